@@ -99,7 +99,7 @@ fn report(failure: Failure) -> ExitCode {
         Failure::OutputClosed => return ExitCode::SUCCESS,
         Failure::Failed(_) | Failure::Denied(_) | Failure::DiskFull(_) => 1,
         Failure::Usage(_) => 2,
-        Failure::Unanswered(_) | Failure::Stale => 3,
+        Failure::Unavailable(_) | Failure::Stale => 3,
         Failure::Incomplete(_) => 4,
     };
     note(&failure);
@@ -116,7 +116,7 @@ fn without_empty_variables(command: Command) -> Command {
 
 impl Cli {
     /// Parses the process arguments. For `--help` or invalid arguments, prints a message and exits.
-    pub fn of_process() -> Cli {
+    pub fn from_process_args() -> Cli {
         let typed = without_empty_variables(Cli::command()).get_matches();
         Cli::from_arg_matches(&typed).unwrap_or_else(|error| error.exit())
     }

@@ -74,7 +74,7 @@ pub fn write(view: &View, after: u64, stores: &[PathBuf], writer: &LayoutWriter)
         }
         let deleted = view.deleted_in(&repo)?.iter().map(|(digest, _)| Subject::of(digest)).collect();
         for (name, tag, digest) in wanted {
-            match copier.image(&repo, tag.as_ref(), digest, &deleted)? {
+            match copier.copy_image(&repo, tag.as_ref(), digest, &deleted)? {
                 Some(entry) => {
                     entries.push(entry);
                     salvaged.images.push(name);
@@ -97,7 +97,7 @@ struct Copier<'a> {
 
 impl Copier<'_> {
     /// Copies every available part of an image, and returns its index entry if it is complete.
-    fn image(
+    fn copy_image(
         &mut self,
         repo: &RepoName,
         tag: Option<&Tag>,
@@ -118,17 +118,17 @@ impl Copier<'_> {
             };
             self.writer.add(manifest.file, &body)?;
             for blob in &manifest.blobs {
-                is_complete &= self.blob(*blob)?;
+                is_complete &= self.copy_blob(*blob)?;
             }
             for layer in &manifest.foreign_layers {
                 // A layer with URLs belongs to the image if it was pushed.
                 if self.view.link(repo, &layer.digest)?.is_some() {
-                    is_complete &= self.blob(*layer)?;
+                    is_complete &= self.copy_blob(*layer)?;
                 } else if self.view.are_layers_migrated()? || !self.view.repos_of(&layer.digest)?.is_empty() {
                     absent.push(layer.digest);
                 } else {
                     // Before the migration, garbage collection unlinked such layers.
-                    self.blob(*layer)?;
+                    self.copy_blob(*layer)?;
                 }
             }
             unvisited.extend(
@@ -149,7 +149,7 @@ impl Copier<'_> {
     }
 
     /// Copies the first intact file of `blob`. Returns whether the layout has the blob.
-    fn blob(&mut self, blob: Blob) -> Result<bool, LayoutError> {
+    fn copy_blob(&mut self, blob: Blob) -> Result<bool, LayoutError> {
         if self.copied.contains(&blob) {
             return Ok(true);
         }
@@ -168,7 +168,7 @@ impl Copier<'_> {
             }
             match partial.finish() {
                 Ok(()) => break,
-                Err(LayoutError::Damaged(..)) => {}
+                Err(LayoutError::Corrupt(..)) => {}
                 Err(error) => return Err(error),
             }
         }

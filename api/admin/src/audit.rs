@@ -1,4 +1,4 @@
 //! The format of audit records, and the filters that select them.
 
 pub mod filter;
-pub mod line;
+pub mod record;

@@ -9,14 +9,14 @@ mod headline;
 mod members;
 mod remedy;
 
-use crate::types::cluster::{TodoDocument, VerdictDocument};
-use crate::types::status::StatusDocument;
+use crate::types::cluster::{HealthSummary, RecommendedAction};
+use crate::types::status::ClusterStatus;
 
-pub use checks::MAY_BE_GONE;
-pub use headline::NOT_BORN;
+pub use checks::POSSIBLY_LOST_AFTER;
+pub use headline::NO_CLUSTER_HEADLINE;
 
 /// Advice for recovering lost blobs. crane, oras and regctl skip the upload if the manifest exists.
-pub const HEAL_LOST: &str = "start a node that still stores them, run `trow lost repair BACKUP_DIR`, or push the images again \
+pub const LOST_BLOBS_ADVICE: &str = "start a node that still stores them, run `trow lost repair BACKUP_DIR`, or push the images again \
     with `skopeo copy --all --preserve-digests` (crane, oras and regctl upload nothing while the manifest exists)";
 
 /// The severity of a finding, in ascending order.
@@ -52,16 +52,16 @@ impl Severity {
 
 /// The results of the health checks. The default is healthy.
 #[derive(Default)]
-pub struct Verdict {
+pub struct Diagnosis {
     severity: Severity,
     findings: Vec<(Severity, String)>,
     advice: Vec<String>,
 }
 
-impl Verdict {
+impl Diagnosis {
     /// Runs all checks.
-    pub fn of(status: &StatusDocument) -> Verdict {
-        let mut verdict = Verdict::default();
+    pub fn of(status: &ClusterStatus) -> Diagnosis {
+        let mut verdict = Diagnosis::default();
         match status.cluster_id {
             None => checks::no_cluster(&mut verdict, status),
             Some(_) => checks::run(&mut verdict, status),
@@ -70,7 +70,7 @@ impl Verdict {
     }
 
     /// Adds a finding.
-    fn find(&mut self, severity: Severity, finding: String) {
+    fn add_finding(&mut self, severity: Severity, finding: String) {
         self.severity = self.severity.max(severity);
         self.findings.push((severity, finding));
     }
@@ -88,15 +88,15 @@ impl Verdict {
     }
 
     /// Returns the most severe finding and its recommended action, in one or two sentences.
-    pub fn headline(&self, status: &StatusDocument) -> String {
+    pub fn headline(&self, status: &ClusterStatus) -> String {
         let worst = self.findings.iter().find(|(severity, _)| *severity == self.severity);
         headline::of(self.severity, worst.map_or("", |(_, finding)| finding), status)
     }
 
     /// Converts to the form in `GET status`. `spare` is the number of further node failures tolerated.
-    pub fn document(&self, status: &StatusDocument, spare: u64) -> VerdictDocument {
-        let todo = |text: &String| TodoDocument { text: text.clone(), command: command_in(text) };
-        VerdictDocument {
+    pub fn document(&self, status: &ClusterStatus, spare: u64) -> HealthSummary {
+        let todo = |text: &String| RecommendedAction { text: text.clone(), command: command_in(text) };
+        HealthSummary {
             severity: self.severity.as_str().to_lowercase(),
             headline: self.headline(status),
             findings: self.texts(),
@@ -111,7 +111,7 @@ impl Verdict {
     }
 
     /// Formats the severity and all findings on one line.
-    pub fn summary(&self, status: &StatusDocument) -> String {
+    pub fn summary(&self, status: &ClusterStatus) -> String {
         let findings = match self.severity {
             Severity::Healthy => {
                 let count = status.members.len() as u64;
@@ -126,7 +126,7 @@ impl Verdict {
     }
 
     /// Formats the summary, followed by one line per recommended action.
-    pub fn with_advice(&self, status: &StatusDocument) -> String {
+    pub fn with_advice(&self, status: &ClusterStatus) -> String {
         let advice: String = self.advice.iter().map(|advice| format!("\n  to do: {advice}")).collect();
         format!("{}{advice}", self.summary(status))
     }

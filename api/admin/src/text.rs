@@ -22,12 +22,12 @@ pub fn human_bytes(bytes: u64) -> String {
 }
 
 /// Formats a count with a noun whose plural takes an s, such as `1 round` and `3 rounds`.
-pub fn counted(count: u64, what: &str) -> String {
+pub fn pluralize(count: u64, what: &str) -> String {
     if count == 1 { format!("1 {what}") } else { format!("{count} {what}s") }
 }
 
 /// Joins names as `n1`, `n1 and n2`, or `n1, n2 and n3`.
-pub fn listed(names: &[&str]) -> String {
+pub fn join_names(names: &[&str]) -> String {
     match names {
         [] => String::new(),
         [one] => (*one).to_owned(),
@@ -50,7 +50,7 @@ pub fn human_duration(ms: u64) -> String {
 }
 
 /// Truncates client-supplied text to at most `max` bytes.
-pub fn cut(text: &str, max: usize) -> Cow<'_, str> {
+pub fn truncate(text: &str, max: usize) -> Cow<'_, str> {
     text[..text.floor_char_boundary(max)].into()
 }
 

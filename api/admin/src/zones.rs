@@ -12,7 +12,10 @@ pub struct SharedZones(BTreeMap<String, Vec<String>>);
 impl SharedZones {
     /// Finds the shared zones among members given as (name, zone). Returns `None` if there is a zone for each
     /// replica. A member without a zone counts as its own zone.
-    pub fn of<'m>(members: impl Iterator<Item = (&'m str, &'m str)>, factor: u32) -> Option<SharedZones> {
+    pub fn from_members<'m>(
+        members: impl Iterator<Item = (&'m str, &'m str)>,
+        factor: u32,
+    ) -> Option<SharedZones> {
         let mut zones: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (name, zone) in members {
             zones.entry(zone.to_owned()).or_default().push(name.to_owned());
@@ -24,9 +27,9 @@ impl SharedZones {
     }
 
     /// Finds the shared zones among the members in `view`.
-    pub fn in_state(view: &View) -> Result<Option<SharedZones>, StateError> {
+    pub fn from_view(view: &View) -> Result<Option<SharedZones>, StateError> {
         let members = view.members()?;
-        Ok(SharedZones::of(members.iter().map(|member| (&*member.name, &*member.zone)), view.rf()?))
+        Ok(SharedZones::from_members(members.iter().map(|member| (&*member.name, &*member.zone)), view.rf()?))
     }
 
     /// Returns the number of shared zones.
@@ -51,7 +54,7 @@ mod tests {
     #[test]
     fn sharing_a_zone_matters_only_where_there_are_fewer_zones_than_copies() {
         let shared = |zones: &[&'static str]| {
-            SharedZones::of(["n1", "n2", "n3", "n4"].into_iter().zip(zones.iter().copied()), 3)
+            SharedZones::from_members(["n1", "n2", "n3", "n4"].into_iter().zip(zones.iter().copied()), 3)
         };
         for zones in [&["a"][..], &["a", "b", "c"], &["a", "a", "b", "c"], &["", "", ""], &["a", "a", "", ""]]
         {

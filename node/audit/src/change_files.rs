@@ -10,15 +10,15 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 
-use trow_api_admin::audit::line::Line;
+use trow_api_admin::audit::record::AuditRecord;
 use trow_api_admin::clock;
 use trow_raft_disk::atomic_file;
 use trow_raft_types::ClusterId;
 
-use super::change_lines;
-use super::change_page::{Entries, Missing, Source};
-use super::change_queue::Queued;
-use super::files::{Files, Part};
+use super::change_page::{EntryReader, MissingEntries, Source};
+use super::change_queue::QueuedBatch;
+use super::change_records;
+use super::files::{Segment, Segments};
 use crate::stdout::count_lines;
 
 const NOT_APPLIED: &str =
@@ -27,9 +27,9 @@ const QUEUE_FULL: &str = "changes arrived faster than they could be written";
 const DROPPED: &str = "older changes were deleted because of audit.keep or audit.max_size";
 
 pub(crate) struct ChangeFiles {
-    files: Files,
+    files: Segments,
     /// Progress for the node's cluster, and for the clusters that it was in before a recovery or restore.
-    reach: BTreeMap<ClusterId, Reach>,
+    reach: BTreeMap<ClusterId, Progress>,
     /// The reason why the entries between `written` and `applied` are missing, if known.
     loss: Option<String>,
     /// The cluster of the last batch.
@@ -38,23 +38,23 @@ pub(crate) struct ChangeFiles {
 
 /// The log indexes up to which one cluster's entries are synced, written and applied.
 #[derive(Clone, Copy, Default)]
-struct Reach {
+struct Progress {
     synced: u64,
     written: u64,
     applied: u64,
 }
 
 /// Parses a file's label into its cluster and the index after which it starts.
-fn label(part: &Part) -> Option<(ClusterId, u64)> {
+fn label(part: &Segment) -> Option<(ClusterId, u64)> {
     let (cluster, after) = part.label.split_once('-')?;
     Some((cluster.parse().ok()?, after.parse().ok()?))
 }
 
 impl ChangeFiles {
     /// Determines the last index that the files cover, and truncates partial writes left by a crash.
-    pub(crate) fn open(mut files: Files) -> io::Result<ChangeFiles> {
+    pub(crate) fn open(mut files: Segments) -> io::Result<ChangeFiles> {
         let mut reach = BTreeMap::new();
-        for part in files.parts.iter_mut().rev() {
+        for part in files.segments.iter_mut().rev() {
             let Some((cluster, after)) = label(part).filter(|(cluster, _)| !reach.contains_key(cluster))
             else {
                 continue;
@@ -65,13 +65,13 @@ impl ChangeFiles {
                 Some(index) => index,
                 None => repair(part, after, &note)?,
             };
-            reach.insert(cluster, Reach { synced: written, written, applied: written });
+            reach.insert(cluster, Progress { synced: written, written, applied: written });
         }
         Ok(ChangeFiles { files, reach, loss: None, cluster: None })
     }
 
     /// Writes the entries of a batch that are not yet in the files.
-    pub(crate) fn write(&mut self, Queued { batch, dropped }: Queued) {
+    pub(crate) fn write(&mut self, QueuedBatch { batch, dropped }: QueuedBatch) {
         let cluster = *self.cluster.insert(batch.cluster);
         let reach = self.reach.entry(cluster).or_default();
         reach.applied = reach.applied.max(batch.after);
@@ -85,8 +85,8 @@ impl ChangeFiles {
         let mut records = batch.records.iter().filter(|record| record.index > known).peekable();
         let mut lines = Vec::new();
         while let Some(record) = records.next() {
-            change_lines::write(cluster, record, &mut lines);
-            if lines.len() < self.files.piece() && records.peek().is_some() {
+            change_records::write(cluster, record, &mut lines);
+            if lines.len() < self.files.chunk_size() && records.peek().is_some() {
                 continue;
             }
             self.files.print(cluster, &lines);
@@ -105,13 +105,13 @@ impl ChangeFiles {
     /// Writes a gap for entries that were applied but not written. Returns whether the files are up to date.
     pub(crate) fn write_gap(&mut self) -> bool {
         let Some(cluster) = self.cluster else { return true };
-        let Reach { written, applied, .. } = self.reach(cluster);
+        let Progress { written, applied, .. } = self.progress(cluster);
         if written >= applied {
             return true;
         }
         let mut gap = Vec::new();
         let why = self.loss.clone().unwrap_or_else(|| NOT_APPLIED.to_owned());
-        Line::gap_in_log(cluster, (written, applied), clock::now(), &why).write(&mut gap);
+        AuditRecord::gap_in_log(cluster, (written, applied), clock::now(), &why).write(&mut gap);
         let is_written = self.append(cluster, &gap, applied);
         if is_written {
             self.files.print(cluster, &gap);
@@ -122,7 +122,7 @@ impl ChangeFiles {
 
     /// Appends `lines`, which cover the log up to `through`. Returns whether the write succeeded.
     fn append(&mut self, cluster: ClusterId, lines: &[u8], through: u64) -> bool {
-        let appended = self.begin_if_due(cluster, clock::now()).and_then(|()| self.files.append(lines));
+        let appended = self.rotate_if_due(cluster, clock::now()).and_then(|()| self.files.append(lines));
         let reach = self.reach.entry(cluster).or_default();
         reach.applied = reach.applied.max(through);
         match &appended {
@@ -132,13 +132,13 @@ impl ChangeFiles {
         appended.is_ok()
     }
 
-    fn begin_if_due(&mut self, cluster: ClusterId, now: u64) -> io::Result<()> {
-        let is_ours = self.files.parts.last().and_then(label).is_some_and(|(of, _)| of == cluster);
-        if is_ours && !self.files.is_due(now) {
+    fn rotate_if_due(&mut self, cluster: ClusterId, now: u64) -> io::Result<()> {
+        let is_ours = self.files.segments.last().and_then(label).is_some_and(|(of, _)| of == cluster);
+        if is_ours && !self.files.needs_rotation(now) {
             return Ok(());
         }
         self.sync_lines(cluster)?;
-        self.files.begin(&format!("{cluster}-{}", self.reach(cluster).written), now)
+        self.files.rotate(&format!("{cluster}-{}", self.progress(cluster).written), now)
     }
 
     fn sync_lines(&mut self, cluster: ClusterId) -> io::Result<()> {
@@ -156,34 +156,35 @@ impl ChangeFiles {
         if let Err(error) = self.sync_lines(cluster) {
             return self.fail(&error);
         }
-        let Some((_, newest)) = self.parts(cluster).pop() else { return };
-        let note = format!("{} {} {}\n", newest.number, newest.len, self.reach(cluster).synced);
+        let Some((_, newest)) = self.segments(cluster).pop() else { return };
+        let note = format!("{} {} {}\n", newest.number, newest.len, self.progress(cluster).synced);
         // Without the marker, the next start reports a gap although no record is missing.
         if let Err(error) = atomic_file::write(&self.files.dir, &format!("{cluster}.synced"), note.as_bytes())
         {
-            self.files.complain(&error);
+            self.files.log_failure(&error);
         }
     }
 
-    pub(crate) fn drop_old(&mut self, now: u64) {
-        if let Some(cluster) = self.cluster.filter(|_| self.files.is_due(now))
-            && let Err(error) = self.begin_if_due(cluster, now)
+    pub(crate) fn prune(&mut self, now: u64) {
+        if let Some(cluster) = self.cluster.filter(|_| self.files.needs_rotation(now))
+            && let Err(error) = self.rotate_if_due(cluster, now)
         {
-            self.files.complain(&error);
+            self.files.log_failure(&error);
         }
-        self.files.drop_old(now);
+        self.files.prune(now);
     }
 
     /// Returns the last index of `cluster` for which this node has records or can report a gap.
     pub(crate) fn end(&self, cluster: ClusterId) -> u64 {
-        self.reach(cluster).applied
+        self.progress(cluster).applied
     }
 
     /// Locates the entries after `after`, skipping files whose records are all older than `since`.
     pub(crate) fn source(&self, cluster: ClusterId, after: u64, since: u64) -> io::Result<Source> {
-        let (Reach { written, applied, .. }, parts) = (self.reach(cluster), self.parts(cluster));
-        let missing =
-            |through, time, why: &str| Ok(Source::Missing(Missing { through, time, why: why.to_owned() }));
+        let (Progress { written, applied, .. }, parts) = (self.progress(cluster), self.segments(cluster));
+        let missing = |through, time, why: &str| {
+            Ok(Source::Missing(MissingEntries { through, time, why: why.to_owned() }))
+        };
         if after >= applied {
             return Ok(Source::End);
         } else if after >= written {
@@ -192,11 +193,11 @@ impl ChangeFiles {
         let (before, later) = parts.split_at(parts.partition_point(|(begins, _)| *begins <= after));
         let (part, next) = (before.last().map(|(_, part)| *part), later.first());
         let through = next.map_or(written, |(begins, _)| *begins);
-        let ended = next.map(|(_, next)| *next).or(self.files.parts.first().filter(|_| part.is_none()));
-        let time = ended.map_or_else(clock::now, |next| next.began);
+        let ended = next.map(|(_, next)| *next).or(self.files.segments.first().filter(|_| part.is_none()));
+        let time = ended.map_or_else(clock::now, |next| next.created_at);
         match part {
             None => missing(through, time, DROPPED),
-            Some(_) if ended.is_some_and(|next| next.began_before(since)) => Ok(Source::TooOld { through }),
+            Some(_) if ended.is_some_and(|next| next.created_before(since)) => Ok(Source::TooOld { through }),
             Some(part) => {
                 let is_followed = ended.is_none_or(|next| next.number - part.number == 1);
                 let Some(file) = part.open()? else {
@@ -208,32 +209,32 @@ impl ChangeFiles {
     }
 
     /// Returns the files of `cluster`, each with the index after which it starts.
-    fn parts(&self, cluster: ClusterId) -> Vec<(u64, &Part)> {
+    fn segments(&self, cluster: ClusterId) -> Vec<(u64, &Segment)> {
         let begins = |part| label(part).filter(|(of, _)| *of == cluster).map(|(_, after)| (after, part));
-        self.files.parts.iter().filter_map(begins).collect()
+        self.files.segments.iter().filter_map(begins).collect()
     }
 
-    fn reach(&self, cluster: ClusterId) -> Reach {
+    fn progress(&self, cluster: ClusterId) -> Progress {
         self.reach.get(&cluster).copied().unwrap_or_default()
     }
 
     fn fail(&mut self, error: &io::Error) {
-        self.files.complain(error);
+        self.files.log_failure(error);
         self.loss.get_or_insert_with(|| format!("failed to write change records: {error}"));
     }
 }
 
 /// Truncates a file to the synced length in the marker `note`, plus any complete entries that follow.
 /// Returns the last index that the file then covers.
-fn repair(part: &mut Part, after: u64, note: &str) -> io::Result<u64> {
+fn repair(part: &mut Segment, after: u64, note: &str) -> io::Result<u64> {
     let numbers: Vec<u64> = note.split_whitespace().filter_map(|number| number.parse().ok()).collect();
     let (mut len, mut through) = match numbers[..] {
         [number, len, through] if number == part.number && len <= part.len => (len, through),
         _ => (0, after),
     };
     let file = File::open(&part.path)?;
-    let mut entries = Entries::new(&file, len, part.len)?;
-    while let Some(entry) = entries.next()?.filter(|entry| !entry.follows_damage) {
+    let mut entries = EntryReader::new(&file, len, part.len)?;
+    while let Some(entry) = entries.next()?.filter(|entry| !entry.follows_corruption) {
         (len, through) = (entries.offset, entry.index);
     }
     part.truncate(len)?;

@@ -5,16 +5,16 @@ use trow_raft_state::journal::Batch;
 /// The maximum number of queued changes, which then use about 40 MiB.
 pub(crate) const CHANGES_MAX: usize = 65_536;
 /// The number of queued changes at which the writer is woken.
-const CHANGES_MANY: usize = 1024;
+const WAKE_THRESHOLD: usize = 1024;
 
 #[derive(Default)]
 pub(crate) struct ChangeQueue {
-    queued: Vec<Queued>,
+    queued: Vec<QueuedBatch>,
     changes: usize,
 }
 
 /// A batch, and the number of changes dropped just before it because the queue was full.
-pub(crate) struct Queued {
+pub(crate) struct QueuedBatch {
     pub batch: Batch,
     pub dropped: u64,
 }
@@ -28,7 +28,7 @@ impl ChangeQueue {
             let batch = Batch { after: batch.through, records: Vec::new(), ..batch };
             let before = self.queued.pop_if(|last| last.dropped > 0 && last.batch.records.is_empty());
             self.queued
-                .push(Queued { batch, dropped: before.map_or(0, |last| last.dropped) + changes as u64 });
+                .push(QueuedBatch { batch, dropped: before.map_or(0, |last| last.dropped) + changes as u64 });
             return true;
         }
         self.changes += changes;
@@ -37,12 +37,12 @@ impl ChangeQueue {
                 last.through = batch.through;
                 last.records.append(&mut batch.records);
             }
-            _ => self.queued.push(Queued { batch, dropped: 0 }),
+            _ => self.queued.push(QueuedBatch { batch, dropped: 0 }),
         }
-        self.changes >= CHANGES_MANY
+        self.changes >= WAKE_THRESHOLD
     }
 
-    pub(crate) fn take(&mut self) -> Vec<Queued> {
+    pub(crate) fn take(&mut self) -> Vec<QueuedBatch> {
         std::mem::take(self).queued
     }
 }

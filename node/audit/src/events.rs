@@ -6,8 +6,8 @@
 //! - **Invariant:** a position passes an event only after the sink has accepted it or a gap records its loss.
 
 mod delivery;
-mod meter;
-pub mod receiver;
+mod metrics;
+pub mod sink;
 #[cfg(test)]
 mod tests;
 
@@ -25,13 +25,13 @@ use trow_raft_types::limits::EVENT_SINKS_MAX;
 use trow_raft_types::{Command, Outcome};
 
 use crate::Audit;
-use crate::nodes::Trails;
+use crate::peers::AuditClient;
 use delivery::{Delivery, Position};
-use meter::Meter;
-use receiver::{Receiver, ReceiverSettings};
+use metrics::Metrics;
+use sink::{EventSink, EventSinkSettings};
 
 /// The interval at which positions are committed.
-const AGREE_EVERY: Duration = Duration::from_secs(10);
+const COMMIT_INTERVAL: Duration = Duration::from_secs(10);
 /// The number of entries without events after which a position is committed anyway. Each commit is itself
 /// such an entry.
 const IDLE_ENTRIES: u64 = 1000;
@@ -42,24 +42,24 @@ const KEEP_UNKNOWN: Duration = Duration::from_secs(3600);
 const RETRY: Duration = Duration::from_millis(500);
 
 /// A node's event dispatcher.
-pub struct Events {
-    receivers: Vec<Receiver>,
+pub struct EventDispatcher {
+    receivers: Vec<EventSink>,
     metadata: Metadata,
     audit: Arc<Audit>,
-    trails: Trails,
-    meter: Meter,
+    trails: AuditClient,
+    meter: Metrics,
 }
 
-impl Events {
+impl EventDispatcher {
     /// Creates the dispatcher and reads the sinks' secrets.
     pub fn new(
-        receivers: &[ReceiverSettings],
+        receivers: &[EventSinkSettings],
         metadata: Metadata,
         audit: Arc<Audit>,
-        trails: Trails,
-    ) -> Events {
-        let receivers = receivers.iter().cloned().map(Receiver::new).collect();
-        Events { receivers, metadata, audit, trails, meter: Meter::default() }
+        trails: AuditClient,
+    ) -> EventDispatcher {
+        let receivers = receivers.iter().cloned().map(EventSink::new).collect();
+        EventDispatcher { receivers, metadata, audit, trails, meter: Metrics::default() }
     }
 
     /// Registers the metrics in `registry`, which must not have a prefix.
@@ -73,7 +73,7 @@ impl Events {
         let leads = |now: &Leadership| now.leader == Some(self.metadata.id());
         loop {
             for receiver in &self.receivers {
-                self.meter.of(receiver.name()).waiting.set(0);
+                self.meter.for_sink(receiver.name()).waiting.set(0);
             }
             let Ok(term) = leadership.wait_for(leads).await.map(|now| now.term) else { return };
             let deposed = async { drop(leadership.wait_for(|now| !leads(now) || now.term != term).await) };
@@ -87,44 +87,52 @@ impl Events {
     async fn lead(&self) {
         let mut applied = self.metadata.applied();
         let agreed = loop {
-            if let Some(agreed) = self.begin().await {
+            if let Some(agreed) = self.init_positions().await {
                 break agreed;
             }
             let _ = tokio::time::timeout(RETRY, applied.changed()).await;
         };
-        let at = |receiver: &Receiver| Position::at(agreed.get(receiver.name()).copied().unwrap_or_default());
+        let at =
+            |receiver: &EventSink| Position::at(agreed.get(receiver.name()).copied().unwrap_or_default());
         let positions: Vec<Position> = self.receivers.iter().map(at).collect();
         let deliveries = self.receivers.iter().zip(&positions).map(|(receiver, position)| {
-            let (trails, audit, meter) = (&self.trails, &*self.audit, self.meter.of(receiver.name()));
-            Delivery { receiver, position, trails, audit, meter, patience: self.metadata.repair_grace() }
-                .run(applied.clone())
+            let (trails, audit, meter) = (&self.trails, &*self.audit, self.meter.for_sink(receiver.name()));
+            Delivery {
+                receiver,
+                position,
+                trails,
+                audit,
+                meter,
+                member_timeout: self.metadata.repair_grace(),
+            }
+            .run(applied.clone())
         });
-        tokio::join!(join_all(deliveries), self.keep_agreeing(agreed.clone(), &positions));
+        tokio::join!(join_all(deliveries), self.commit_periodically(agreed.clone(), &positions));
     }
 
     /// Returns the committed positions, starting new sinks at the current index. Returns `None` if they cannot be
     /// read or committed now.
-    async fn begin(&self) -> Option<BTreeMap<String, u64>> {
+    async fn init_positions(&self) -> Option<BTreeMap<String, u64>> {
         self.metadata.check_level(ACCESS_LEVEL).ok()?;
-        let view = self.metadata.read(AGREE_EVERY).await.ok()?;
+        let view = self.metadata.read(COMMIT_INTERVAL).await.ok()?;
         let (known, now) = (BTreeMap::from_iter(view.delivered().ok()?), view.applied().ok()?);
         let mut all = BTreeMap::new();
-        for name in self.receivers.iter().map(Receiver::name) {
+        for name in self.receivers.iter().map(EventSink::name) {
             all.insert(name.to_owned(), known.get(name).copied().unwrap_or(now));
         }
         let unknown: Vec<_> = known.clone().into_iter().filter(|(name, _)| !all.contains_key(name)).collect();
         all.extend(unknown.into_iter().take(EVENT_SINKS_MAX.saturating_sub(self.receivers.len())));
-        if all != known && !self.agree(&all).await {
+        if all != known && !self.commit_positions(&all).await {
             sleep(RETRY).await;
             return None;
         }
         Some(all)
     }
 
-    async fn keep_agreeing(&self, mut agreed: BTreeMap<String, u64>, positions: &[Position]) {
+    async fn commit_periodically(&self, mut agreed: BTreeMap<String, u64>, positions: &[Position]) {
         let began = Instant::now();
         loop {
-            sleep(AGREE_EVERY).await;
+            sleep(COMMIT_INTERVAL).await;
             let mut next = if began.elapsed() < KEEP_UNKNOWN { agreed.clone() } else { BTreeMap::new() };
             let mut is_due = false;
             for (receiver, position) in self.receivers.iter().zip(positions) {
@@ -134,14 +142,14 @@ impl Events {
                 is_due |= has_sent || passed.saturating_sub(before) >= IDLE_ENTRIES;
                 next.insert(receiver.name().to_owned(), passed);
             }
-            if (is_due || next.len() != agreed.len()) && self.agree(&next).await {
+            if (is_due || next.len() != agreed.len()) && self.commit_positions(&next).await {
                 agreed = next;
             }
         }
     }
 
     /// Commits `positions`. A failure can only cause duplicate deliveries.
-    async fn agree(&self, positions: &BTreeMap<String, u64>) -> bool {
+    async fn commit_positions(&self, positions: &BTreeMap<String, u64>) -> bool {
         let command = Command::SetDelivered { receivers: positions.clone().into_iter().collect() };
         self.metadata.propose(SYSTEM, command).await.is_ok_and(|applied| applied.outcome == Outcome::Done)
     }

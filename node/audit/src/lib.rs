@@ -7,14 +7,14 @@
 //! - **Invariant:** records that a node failed to write or has deleted are always reported as a gap.
 
 mod change_files;
-mod change_lines;
 mod change_page;
 mod change_queue;
+mod change_records;
 pub mod events;
 mod files;
-mod meter;
-pub mod nodes;
-pub mod pull_tally;
+mod metrics;
+pub mod peers;
+pub mod pull_counter;
 pub mod query;
 mod queued_pull;
 mod repeats;
@@ -39,19 +39,19 @@ use trow_raft_state::journal::{Batch, Journal};
 use trow_raft_types::ClusterId;
 
 use change_files::ChangeFiles;
-pub use change_page::{ChangePage, Missing};
-use trow_api_admin::audit::line::Line;
+pub use change_page::{ChangePage, MissingEntries};
+use trow_api_admin::audit::record::AuditRecord;
 
 use change_queue::ChangeQueue;
-use files::Files;
-use meter::Meter;
-use pull_tally::PullTally;
+use files::Segments;
+use metrics::Metrics;
+use pull_counter::PullCounter;
 use request_files::RequestFiles;
 use request_queue::RequestQueue;
 use stdout::Stdout;
 
 /// The maximum time that a record stays in memory, provided that the disk keeps up.
-const WRITE_EVERY: Duration = Duration::from_millis(250);
+const FLUSH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The `[audit]` configuration section.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -80,8 +80,8 @@ pub struct Audit {
     requests: Mutex<RequestFiles>,
     /// Wakes the writer early when a queue is filling up.
     filling: Notify,
-    meter: Meter,
-    pull_tally: PullTally,
+    meter: Metrics,
+    pull_tally: PullCounter,
 }
 
 impl Audit {
@@ -90,9 +90,9 @@ impl Audit {
     /// # Errors
     /// Fails if the existing files cannot be read.
     pub fn open(dir: &Path, name: &str, settings: AuditSettings) -> io::Result<Arc<Audit>> {
-        let meter = Meter::default();
+        let meter = Metrics::default();
         let stdout = settings.stdout.then(|| Stdout::start(name)).transpose()?;
-        let files = |kind| Files::open(dir.join(kind), settings, meter.of(kind), stdout.clone());
+        let files = |kind| Segments::open(dir.join(kind), settings, meter.for_kind(kind), stdout.clone());
         let (changes, requests) =
             (ChangeFiles::open(files("changes")?)?, RequestFiles::open(files("requests")?));
         Ok(Arc::new(Audit {
@@ -104,21 +104,21 @@ impl Audit {
             requests: Mutex::new(requests),
             filling: Notify::new(),
             meter,
-            pull_tally: PullTally::new(),
+            pull_tally: PullCounter::new(),
         }))
     }
 
     /// Records that the node has run before, possibly as a version without an audit log.
-    pub fn has_run_before(&self) {
-        lock(&self.requests).has_run_before();
+    pub fn mark_restarted(&self) {
+        lock(&self.requests).mark_restarted();
     }
 
     /// Writes queued records and deletes old files. Never returns.
     pub async fn write(self: Arc<Self>) {
         loop {
-            let _ = tokio::time::timeout(WRITE_EVERY, self.filling.notified()).await;
+            let _ = tokio::time::timeout(FLUSH_INTERVAL, self.filling.notified()).await;
             let audit = self.clone();
-            blocking(move || audit.tend(clock::now())).await;
+            blocking(move || audit.flush_and_prune(clock::now())).await;
         }
     }
 
@@ -126,14 +126,14 @@ impl Audit {
     pub async fn close(self: Arc<Self>) {
         blocking(move || {
             self.sync();
-            self.request_queue.end_repeats(self.cluster(), u64::MAX);
-            self.written_requests().close();
+            self.request_queue.flush_repeats(self.cluster(), u64::MAX);
+            self.flush_requests().close();
         })
         .await;
     }
 
     /// Records a gap that is local to this node.
-    pub fn note(&self, gap: &Line<'_>) {
+    pub fn record_gap(&self, gap: &AuditRecord<'_>) {
         self.request_queue.push(gap);
     }
 
@@ -142,14 +142,14 @@ impl Audit {
         self.meter.register(registry);
     }
 
-    fn tend(&self, now: u64) {
-        self.written_changes().drop_old(now);
-        self.request_queue.end_repeats(self.cluster(), now);
-        self.written_requests().tend(now);
+    fn flush_and_prune(&self, now: u64) {
+        self.flush_changes().prune(now);
+        self.request_queue.flush_repeats(self.cluster(), now);
+        self.flush_requests().sync_and_prune(now);
     }
 
     /// Writes all queued changes and returns the locked files.
-    fn written_changes(&self) -> MutexGuard<'_, ChangeFiles> {
+    fn flush_changes(&self) -> MutexGuard<'_, ChangeFiles> {
         let mut files = lock(&self.changes);
         let queued = lock(&self.change_queue).take();
         queued.into_iter().for_each(|queued| files.write(queued));
@@ -158,7 +158,7 @@ impl Audit {
     }
 
     /// Writes all queued requests and returns the locked files.
-    fn written_requests(&self) -> MutexGuard<'_, RequestFiles> {
+    fn flush_requests(&self) -> MutexGuard<'_, RequestFiles> {
         let mut files = lock(&self.requests);
         let queue = &self.request_queue;
         queue.take(|lines, dropped| files.write(lines, dropped, self.cluster(), queue.node()));
@@ -179,13 +179,13 @@ impl Journal for Audit {
     }
 
     fn sync(&self) {
-        self.written_changes().sync();
+        self.flush_changes().sync();
     }
 }
 
 impl AuditSink for Audit {
     fn record(&self, event: &RequestEvent<'_>) {
-        self.pull_tally.note(event);
+        self.pull_tally.record(event);
         if event.kind == RequestKind::Pulled && !self.settings.pulls {
             return;
         }

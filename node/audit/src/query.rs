@@ -7,26 +7,26 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use futures::future::join_all;
 use trow_api_admin::audit::filter::Filter;
-use trow_api_admin::audit::line::{Line, kind};
+use trow_api_admin::audit::record::{AuditRecord, kind};
 use trow_api_admin::clock;
 use trow_raft_state::StateError;
 use trow_raft_types::{ClusterId, NodeId};
 
 use super::ChangePage;
 use super::change_page::is_removal;
-use super::nodes::{NoAnswer, Question, Roster, TrailAnswer, Trails};
+use super::peers::{AuditClient, AuditPeerError, AuditRequest, AuditResponse, QueryScope};
 use super::request_files::Cursor;
 
 /// An audit log query. It runs in rounds, each of which reads up to the members' positions at its start.
 pub struct Query {
-    trails: Trails,
+    trails: AuditClient,
     filter: Filter,
-    roster: Roster,
+    roster: QueryScope,
     changes: Changes,
     requests: BTreeMap<NodeId, Requests>,
     /// The members that failed in this round. `reported` has those whose gaps the previous round reported.
-    silent: BTreeMap<NodeId, NoAnswer>,
-    told: BTreeSet<NodeId>,
+    failed: BTreeMap<NodeId, AuditPeerError>,
+    reported: BTreeSet<NodeId>,
     /// Gaps that members could not write, which are emitted at the end of the round.
     unwritten: Vec<(NodeId, String)>,
 }
@@ -52,9 +52,9 @@ struct Requests {
 
 impl Query {
     /// Creates a query. No round has started yet.
-    pub fn new(trails: Trails, filter: Filter) -> Query {
+    pub fn new(trails: AuditClient, filter: Filter) -> Query {
         let (roster, changes, requests, silent, told, unwritten) = Default::default();
-        Query { trails, filter, roster, changes, requests, silent, told, unwritten }
+        Query { trails, filter, roster, changes, requests, failed: silent, reported: told, unwritten }
     }
 
     /// Starts a round, continuing where the previous one ended.
@@ -62,14 +62,15 @@ impl Query {
     /// # Errors
     /// Fails if the metadata store cannot be read.
     pub async fn begin(&mut self) -> Result<(), StateError> {
-        self.roster = (self.trails.roster)()?;
-        let Roster { members, cluster, .. } = &self.roster;
+        self.roster = (self.trails.scope)()?;
+        let QueryScope { members, cluster, .. } = &self.roster;
         self.requests.retain(|node, _| members.iter().any(|(member, _)| member == node));
-        let asked =
-            members.iter().map(|(node, _)| (self.trails.ask)(*node, Question::Ends { cluster: *cluster }));
+        let asked = members
+            .iter()
+            .map(|(node, _)| (self.trails.send)(*node, AuditRequest::Ends { cluster: *cluster }));
         for ((node, _), answer) in members.iter().zip(join_all(asked).await) {
-            let Ok(TrailAnswer::Ends { changes, requests, gaps }) = answer else {
-                self.silent.insert(*node, answer.err().unwrap_or(NoAnswer::Silent));
+            let Ok(AuditResponse::Ends { changes, requests, gaps }) = answer else {
+                self.failed.insert(*node, answer.err().unwrap_or(AuditPeerError::Unreachable));
                 continue;
             };
             self.changes.end = self.changes.end.max(changes);
@@ -83,13 +84,13 @@ impl Query {
 
     /// Performs a bounded part of the round and appends the next records to `out`. Returns whether work remains.
     pub async fn step(&mut self, out: &mut Vec<u8>) -> bool {
-        if self.lacks_changes() {
+        if self.needs_change_page() {
             self.fetch_changes().await;
-        } else if let Some(node) = self.lacking_requests() {
+        } else if let Some(node) = self.node_needing_page() {
             self.fetch_requests(node).await;
         }
         // The earliest record is known only while a page is buffered for every source that has more records.
-        while !self.lacks_changes() && self.lacking_requests().is_none() {
+        while !self.needs_change_page() && self.node_needing_page().is_none() {
             let pages = self.requests.values_mut().map(|requests| &mut requests.page);
             let pages = [&mut self.changes.page].into_iter().chain(pages).filter(|page| !page.is_empty());
             let Some((_, line)) = pages.min_by_key(|page| page[0].0).and_then(Page::pop_front) else {
@@ -102,17 +103,17 @@ impl Query {
     }
 
     fn wants_requests(&self) -> bool {
-        kind::REQUESTS.iter().chain(&[kind::GAP]).any(|kind| self.filter.wants(kind))
+        kind::REQUESTS.iter().chain(&[kind::GAP]).any(|kind| self.filter.matches_type(kind))
     }
 
-    fn lacks_changes(&self) -> bool {
+    fn needs_change_page(&self) -> bool {
         let Changes { era, after, end, page } = &self.changes;
         page.is_empty() && (*era < self.roster.replaced.len() || after < end)
     }
 
-    fn lacking_requests(&self) -> Option<NodeId> {
+    fn node_needing_page(&self) -> Option<NodeId> {
         let lacks = |(node, requests): &(&NodeId, &Requests)| {
-            requests.page.is_empty() && requests.from < requests.end && !self.silent.contains_key(node)
+            requests.page.is_empty() && requests.from < requests.end && !self.failed.contains_key(node)
         };
         self.requests.iter().find(lacks).map(|(node, _)| *node)
     }
@@ -122,9 +123,9 @@ impl Query {
         let replaced = self.roster.replaced.get(era).map(|(cluster, _)| *cluster);
         let cluster = replaced.unwrap_or(self.roster.cluster);
         let nodes = self.roster.members.iter().map(|(node, _)| *node);
-        let nodes: Vec<NodeId> = nodes.filter(|node| !self.silent.contains_key(node)).collect();
+        let nodes: Vec<NodeId> = nodes.filter(|node| !self.failed.contains_key(node)).collect();
         let found = self.trails.changes(&nodes, cluster, after, &self.filter).await;
-        self.silent.extend(found.silent);
+        self.failed.extend(found.failed);
         match found.page {
             ChangePage::Lines { lines, through } => {
                 lines.into_iter().for_each(|text| self.add_change(cluster, text));
@@ -139,7 +140,7 @@ impl Query {
                 };
                 self.add_change(
                     cluster,
-                    Line::gap_in_log(cluster, (after, gap.through), gap.time, why).to_json(),
+                    AuditRecord::gap_in_log(cluster, (after, gap.through), gap.time, why).to_json(),
                 );
                 self.changes.after = gap.through;
             }
@@ -150,12 +151,15 @@ impl Query {
     }
 
     fn add_change(&mut self, cluster: ClusterId, text: String) {
-        let Some(line) = Line::parse(text.as_bytes()) else { return };
+        let Some(line) = AuditRecord::parse(text.as_bytes()) else { return };
         let time = line.millis();
         let gone = (is_removal(&line) && self.wants_requests() && time >= self.filter.since).then(|| {
             let why = format!("{} was removed, along with its request records", line.subject);
-            Line { id: format!("gap.{}", line.id).into(), ..Line::gap(cluster, &line.subject, time, why) }
-                .to_json()
+            AuditRecord {
+                id: format!("gap.{}", line.id).into(),
+                ..AuditRecord::gap(cluster, &line.subject, time, why)
+            }
+            .to_json()
         });
         let wanted = self.filter.matches(&line).then_some(text);
         self.changes.page.extend(wanted.into_iter().chain(gone).map(|text| (time, text)));
@@ -163,14 +167,14 @@ impl Query {
 
     async fn fetch_requests(&mut self, node: NodeId) {
         let requests = self.requests.entry(node).or_default();
-        let question = Question::Requests { from: requests.from, filter: self.filter.clone() };
-        match (self.trails.ask)(node, question).await {
-            Ok(TrailAnswer::Requests(page)) if page.next > requests.from => {
-                let timed = |text: String| Some((Line::parse(text.as_bytes())?.millis(), text));
+        let question = AuditRequest::Requests { from: requests.from, filter: self.filter.clone() };
+        match (self.trails.send)(node, question).await {
+            Ok(AuditResponse::Requests(page)) if page.next > requests.from => {
+                let timed = |text: String| Some((AuditRecord::parse(text.as_bytes())?.millis(), text));
                 (requests.page, requests.from) =
                     (page.lines.into_iter().filter_map(timed).collect(), page.next);
             }
-            answer => drop(self.silent.insert(node, answer.err().unwrap_or(NoAnswer::Silent))),
+            answer => drop(self.failed.insert(node, answer.err().unwrap_or(AuditPeerError::Unreachable))),
         }
     }
 
@@ -178,16 +182,16 @@ impl Query {
     fn end_round(&mut self, out: &mut Vec<u8>) {
         let mut gaps = std::mem::take(&mut self.unwritten);
         for (node, name) in &self.roster.members {
-            if let Some(why) = self.silent.remove(node) {
+            if let Some(why) = self.failed.remove(node) {
                 let why = format!(
                     "{name} {why}: its request records are missing, as are changes that only it recorded"
                 );
-                gaps.push((*node, Line::gap(self.roster.cluster, name, clock::now(), why).to_json()));
+                gaps.push((*node, AuditRecord::gap(self.roster.cluster, name, clock::now(), why).to_json()));
             }
         }
-        for (_, gap) in gaps.iter().filter(|(node, _)| !self.told.contains(node)) {
+        for (_, gap) in gaps.iter().filter(|(node, _)| !self.reported.contains(node)) {
             out.extend([gap.as_bytes(), b"\n"].concat());
         }
-        self.told = gaps.into_iter().map(|(node, _)| node).collect();
+        self.reported = gaps.into_iter().map(|(node, _)| node).collect();
     }
 }

@@ -6,17 +6,17 @@
 
 use std::net::IpAddr;
 
-use trow_api_admin::text::cut;
+use trow_api_admin::text::truncate;
 use trow_api_oci::audit::{RequestEvent, RequestKind};
 
 /// The length limit for client-supplied names, in bytes.
 pub(crate) const NAME_MAX: usize = 512;
 
 /// The cluster ID, the record ID and the time.
-type Numbers = [u64; 3];
+type Header = [u64; 3];
 
 /// Appends an encoded pull. `request` is its request ID.
-pub(crate) fn put(to: &mut Vec<u8>, numbers: Numbers, request: &str, event: &RequestEvent<'_>) {
+pub(crate) fn encode(to: &mut Vec<u8>, numbers: Header, request: &str, event: &RequestEvent<'_>) {
     to.push(0);
     numbers.iter().for_each(|number| to.extend_from_slice(&number.to_ne_bytes()));
     let mut field = |bytes: &[u8]| {
@@ -30,12 +30,12 @@ pub(crate) fn put(to: &mut Vec<u8>, numbers: Numbers, request: &str, event: &Req
     }
     let RequestEvent { actor: who, user_agent: agent, registry, repository, tag, digest, .. } = *event;
     for text in [Some(request), who, agent, registry, repository, tag, digest] {
-        field(cut(text.unwrap_or_default(), NAME_MAX).as_bytes());
+        field(truncate(text.unwrap_or_default(), NAME_MAX).as_bytes());
     }
 }
 
 /// Decodes and removes the pull at the front of `queued`, if there is one.
-pub(crate) fn take<'a>(queued: &mut &'a [u8]) -> Option<(Numbers, &'a str, RequestEvent<'a>)> {
+pub(crate) fn decode<'a>(queued: &mut &'a [u8]) -> Option<(Header, &'a str, RequestEvent<'a>)> {
     let mut rest: &'a [u8] = queued.strip_prefix(&[0])?;
     let mut number = || Some(u64::from_ne_bytes(rest.split_off(..8)?.try_into().ok()?));
     let numbers = [number()?, number()?, number()?];
@@ -72,18 +72,18 @@ mod tests {
     proptest! {
         #[test]
         fn a_pull_comes_back_as_it_was(
-            (numbers, from) in any::<(Numbers, Option<IpAddr>)>(),
+            (numbers, from) in any::<(Header, Option<IpAddr>)>(),
             texts in prop::array::uniform7("(?s).{0,20}"),
         ) {
             let [request, who, agent, registry, repository, tag, digest] = texts.each_ref().map(|text| Some(&**text));
             let pull = RequestEvent::new(RequestKind::Pulled);
             let event = RequestEvent { actor: who, client_ip: from, user_agent: agent, registry, repository, tag, digest, ..pull };
             let mut queued = Vec::new();
-            put(&mut queued, numbers, request.unwrap(), &event);
+            encode(&mut queued, numbers, request.unwrap(), &event);
             queued.extend_from_slice(b"{}\n");
             let mut rest = &queued[..];
-            prop_assert_eq!(format!("{:?}", take(&mut rest)), format!("{:?}", Some((numbers, request.unwrap(), event))));
-            prop_assert!(take(&mut rest).is_none());
+            prop_assert_eq!(format!("{:?}", decode(&mut rest)), format!("{:?}", Some((numbers, request.unwrap(), event))));
+            prop_assert!(decode(&mut rest).is_none());
             prop_assert_eq!(rest, b"{}\n");
         }
     }

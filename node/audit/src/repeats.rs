@@ -5,7 +5,7 @@ use std::collections::HashMap;
 /// The time in milliseconds after a denial during which identical ones are only counted.
 pub(crate) const WINDOW: u64 = 10_000;
 /// The maximum number of tracked denials, each of a few KiB at most. Further denials are not deduplicated.
-pub(crate) const REMEMBERED: usize = 1024;
+pub(crate) const TRACKED_MAX: usize = 1024;
 
 /// Recent denials, keyed by their record without its ID, time and request ID.
 #[derive(Default)]
@@ -23,14 +23,14 @@ impl Repeats {
             window.repeats += 1;
             return true;
         }
-        if self.0.len() < REMEMBERED {
+        if self.0.len() < TRACKED_MAX {
             self.0.insert(refusal, Window { began: now, repeats: 0 });
         }
         false
     }
 
     /// Removes expired windows. Returns the denials that were repeated in them, with their counts.
-    pub(crate) fn end(&mut self, now: u64) -> Vec<(String, u64)> {
+    pub(crate) fn expire(&mut self, now: u64) -> Vec<(String, u64)> {
         // The clock may have been set back.
         let over = self.0.extract_if(|_, window| now.abs_diff(window.began) >= WINDOW);
         over.map(|(refusal, window)| (refusal, window.repeats)).filter(|(_, repeats)| *repeats > 0).collect()

@@ -5,17 +5,17 @@ use std::io::{self, BufRead as _};
 
 use serde::{Deserialize, Serialize};
 use trow_api_admin::audit::filter::Filter;
-use trow_api_admin::audit::line::{Line, kind};
+use trow_api_admin::audit::record::{AuditRecord, kind};
 use trow_api_admin::clock;
 use trow_raft_disk::atomic_file;
 use trow_raft_types::ClusterId;
 
-use super::change_page::PAGE;
-use super::files::{Files, Part, read_between};
+use super::change_page::PAGE_BYTES;
+use super::files::{Segment, Segments, read_between};
 use crate::stdout::count_lines;
 
 /// The interval between fsyncs, in milliseconds.
-const SYNC_EVERY: u64 = 1000;
+const SYNC_INTERVAL: u64 = 1000;
 /// A marker file that exists from the first record of a run until a clean shutdown.
 const RUNNING: &str = "running";
 
@@ -36,7 +36,7 @@ pub struct RequestPage {
 }
 
 pub(crate) struct RequestFiles {
-    files: Files,
+    files: Segments,
     /// Losses not yet recorded as gaps: the reason, and the number of records if known.
     losses: Vec<(String, u64)>,
     synced_at: u64,
@@ -44,10 +44,10 @@ pub(crate) struct RequestFiles {
 }
 
 impl RequestFiles {
-    pub(crate) fn open(mut files: Files) -> RequestFiles {
+    pub(crate) fn open(mut files: Segments) -> RequestFiles {
         let was_killed = files.dir.join(RUNNING).exists();
-        if let Some(Err(error)) = files.parts.last_mut().filter(|_| was_killed).map(cut_torn_line) {
-            files.complain(&error);
+        if let Some(Err(error)) = files.segments.last_mut().filter(|_| was_killed).map(truncate_torn_record) {
+            files.log_failure(&error);
         }
         let why = "the node did not shut down cleanly, so its last seconds of requests may be missing";
         let losses = Vec::from_iter(was_killed.then(|| (why.to_owned(), 0)));
@@ -55,9 +55,9 @@ impl RequestFiles {
     }
 
     /// Records a gap if a node that has run before has no files from earlier runs.
-    pub(crate) fn has_run_before(&mut self) {
-        if self.files.parts.is_empty() {
-            self.lose("the node has no request records from before this start".to_owned(), 0);
+    pub(crate) fn mark_restarted(&mut self) {
+        if self.files.segments.is_empty() {
+            self.record_loss("the node has no request records from before this start".to_owned(), 0);
         }
     }
 
@@ -66,7 +66,7 @@ impl RequestFiles {
         self.files.print(cluster, lines);
         let mut rest = lines;
         while !rest.is_empty() {
-            let size = self.files.piece();
+            let size = self.files.chunk_size();
             let newline = rest.iter().skip(size).position(|byte| *byte == b'\n');
             let (piece, after) = rest.split_at(newline.map_or(rest.len(), |at| size + at + 1));
             if let Err(error) = self.append(piece) {
@@ -76,7 +76,7 @@ impl RequestFiles {
             rest = after;
         }
         if dropped > 0 {
-            self.lose("requests arrived faster than they could be recorded".to_owned(), dropped);
+            self.record_loss("requests arrived faster than they could be recorded".to_owned(), dropped);
         }
         let mut gaps = Vec::new();
         self.gaps(cluster, node).for_each(|gap| gap.write(&mut gaps));
@@ -87,16 +87,20 @@ impl RequestFiles {
     }
 
     /// Returns the gaps that could not be written yet.
-    pub(crate) fn gaps<'a>(&'a self, cluster: ClusterId, node: &'a str) -> impl Iterator<Item = Line<'a>> {
+    pub(crate) fn gaps<'a>(
+        &'a self,
+        cluster: ClusterId,
+        node: &'a str,
+    ) -> impl Iterator<Item = AuditRecord<'a>> {
         self.losses.iter().map(move |(why, count)| {
-            let mut gap = Line::gap(cluster, node, clock::now(), why.clone());
+            let mut gap = AuditRecord::gap(cluster, node, clock::now(), why.clone());
             gap.data.count = Some(*count).filter(|count| *count > 0);
             gap
         })
     }
 
     fn append(&mut self, lines: &[u8]) -> io::Result<()> {
-        self.begin_if_due(clock::now())?;
+        self.rotate_if_due(clock::now())?;
         if !self.is_marked {
             atomic_file::write(&self.files.dir, RUNNING, &[])?;
             self.is_marked = true;
@@ -104,10 +108,10 @@ impl RequestFiles {
         self.files.append(lines)
     }
 
-    fn begin_if_due(&mut self, now: u64) -> io::Result<()> {
-        if self.files.is_due(now) {
+    fn rotate_if_due(&mut self, now: u64) -> io::Result<()> {
+        if self.files.needs_rotation(now) {
             self.sync();
-            self.files.begin("", now)?;
+            self.files.rotate("", now)?;
         }
         Ok(())
     }
@@ -119,15 +123,15 @@ impl RequestFiles {
     }
 
     /// Syncs the files if due, and deletes old ones.
-    pub(crate) fn tend(&mut self, now: u64) {
-        if now.abs_diff(self.synced_at) >= SYNC_EVERY {
+    pub(crate) fn sync_and_prune(&mut self, now: u64) {
+        if now.abs_diff(self.synced_at) >= SYNC_INTERVAL {
             self.sync();
             self.synced_at = now;
         }
-        if let Err(error) = self.begin_if_due(now) {
-            self.files.complain(&error);
+        if let Err(error) = self.rotate_if_due(now) {
+            self.files.log_failure(&error);
         }
-        self.files.drop_old(now);
+        self.files.prune(now);
     }
 
     /// Syncs the files. Unless everything was written, the next start reports a gap.
@@ -140,11 +144,11 @@ impl RequestFiles {
     }
 
     fn fail(&mut self, error: &io::Error, lines: u64) {
-        self.files.complain(error);
-        self.lose(format!("failed to write request records: {error}"), lines);
+        self.files.log_failure(error);
+        self.record_loss(format!("failed to write request records: {error}"), lines);
     }
 
-    fn lose(&mut self, why: String, lines: u64) {
+    fn record_loss(&mut self, why: String, lines: u64) {
         self.files.meter.lost.inc_by(lines);
         match self.losses.iter_mut().find(|(known, _)| *known == why) {
             Some((_, count)) => *count += lines,
@@ -154,13 +158,17 @@ impl RequestFiles {
 
     /// Returns the position after the last record.
     pub(crate) fn end(&self) -> Cursor {
-        self.files.parts.last().map(|part| Cursor { file: part.number, offset: part.len }).unwrap_or_default()
+        self.files
+            .segments
+            .last()
+            .map(|part| Cursor { file: part.number, offset: part.len })
+            .unwrap_or_default()
     }
 
     /// Locates the records after `from`, skipping files whose records are all older than `since`.
     pub(crate) fn source(&self, from: Cursor, since: u64) -> io::Result<Source> {
-        let parts = &self.files.parts;
-        let too_old = parts.iter().rfind(|part| part.began_before(since)).map_or(1, |part| part.number);
+        let parts = &self.files.segments;
+        let too_old = parts.iter().rfind(|part| part.created_before(since)).map_or(1, |part| part.number);
         let mut from = from.max(Cursor { file: too_old, offset: 0 });
         if parts.iter().any(|part| part.number == from.file && part.len <= from.offset) {
             from = Cursor { file: from.file.saturating_add(1), offset: 0 };
@@ -169,14 +177,16 @@ impl RequestFiles {
             None => Source::End(self.end()),
             Some(part) if part.number > from.file => {
                 let why = "older requests were deleted because of audit.keep or audit.max_size";
-                Source::Dropped { next: Cursor { file: part.number, offset: 0 }, time: part.began, why }
+                Source::Dropped { next: Cursor { file: part.number, offset: 0 }, time: part.created_at, why }
             }
             Some(part) => match part.open()? {
                 Some(file) => Source::File { file, from, len: part.len },
                 None => {
                     let next = Cursor { file: part.number.saturating_add(1), offset: 0 };
-                    let time =
-                        parts.iter().find(|it| it.number == next.file).map_or_else(clock::now, |it| it.began);
+                    let time = parts
+                        .iter()
+                        .find(|it| it.number == next.file)
+                        .map_or_else(clock::now, |it| it.created_at);
                     Source::Dropped { next, time, why: "a file of request records was deleted" }
                 }
             },
@@ -184,7 +194,7 @@ impl RequestFiles {
     }
 }
 
-fn cut_torn_line(part: &mut Part) -> io::Result<()> {
+fn truncate_torn_record(part: &mut Segment) -> io::Result<()> {
     let lines = fs::read(&part.path)?;
     part.truncate(lines.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at as u64 + 1))
 }
@@ -207,7 +217,7 @@ pub(crate) enum Source {
 impl Source {
     pub(crate) fn page(self, filter: &Filter, cluster: ClusterId, node: &str) -> io::Result<RequestPage> {
         let gap = |time, why: &str| {
-            let gap = Line::gap(cluster, node, time, why.to_owned());
+            let gap = AuditRecord::gap(cluster, node, time, why.to_owned());
             filter.matches(&gap).then(|| gap.to_json())
         };
         let (file, from, len) = match self {
@@ -221,8 +231,8 @@ impl Source {
         let mut reader = read_between(&file, from.offset, len)?;
         let (mut page, mut text) = (RequestPage { lines: Vec::new(), next: from }, Vec::new());
         let (mut is_damaged, mut time) = (false, clock::now());
-        let wants_pulls = filter.wants(kind::PULLED);
-        while page.next.offset < len && page.next.offset - from.offset < PAGE {
+        let wants_pulls = filter.matches_type(kind::PULLED);
+        while page.next.offset < len && page.next.offset - from.offset < PAGE_BYTES {
             text.clear();
             // A file that was truncated externally ends early.
             let read = reader.read_until(b'\n', &mut text)? as u64;
@@ -230,7 +240,7 @@ impl Source {
             if !wants_pulls && is_pull(&text) {
                 continue;
             }
-            match Line::parse(&text) {
+            match AuditRecord::parse(&text) {
                 Some(line) if filter.matches(&line) => {
                     time = line.millis();
                     page.lines.push(String::from_utf8_lossy(text.trim_ascii_end()).into_owned());
@@ -246,15 +256,16 @@ impl Source {
 
 #[cfg(test)]
 mod tests {
-    use trow_api_admin::audit::line::Data;
+    use trow_api_admin::audit::record::RecordData;
 
     use super::*;
 
     #[test]
     fn a_pull_is_told_by_its_type_alone() {
         let written = |kind| {
-            let (data, mut text) = (Data { who: kind::PULLED.into(), ..Data::default() }, Vec::new());
-            Line::new(ClusterId(1), "1".to_owned(), kind, 0, data).write(&mut text);
+            let (data, mut text) =
+                (RecordData { who: kind::PULLED.into(), ..RecordData::default() }, Vec::new());
+            AuditRecord::new(ClusterId(1), "1".to_owned(), kind, 0, data).write(&mut text);
             text
         };
         assert!(is_pull(&written(kind::PULLED)));

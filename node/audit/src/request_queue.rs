@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use trow_api_admin::audit::line::{Data, Line, kind};
+use trow_api_admin::audit::record::{AuditRecord, RecordData, kind};
 use trow_api_admin::clock;
-use trow_api_admin::text::cut;
+use trow_api_admin::text::truncate;
 use trow_api_oci::audit::{DeniedObject, RequestEvent, RequestKind};
 use trow_api_oci::http::request_id;
 use trow_api_policy::image_policy::Mode;
@@ -22,9 +22,9 @@ const REASON_MAX: usize = 512;
 /// The queue's capacity in bytes, about 70,000 pulls. Formatting them takes about twice as much memory.
 pub(crate) const QUEUE_MAX: usize = 16 << 20;
 /// An upper bound on the length of a record.
-const LINE_ROOM: usize = 32 << 10;
+const RECORD_MAX: usize = 32 << 10;
 /// The number of queued bytes at which the writer is woken.
-const QUEUE_MUCH: usize = 256 << 10;
+const WAKE_THRESHOLD: usize = 256 << 10;
 
 pub(crate) struct RequestQueue {
     node: String,
@@ -59,15 +59,15 @@ impl RequestQueue {
         let request = request.as_ref().and_then(|id| id.to_str().ok()).unwrap_or_default();
         if event.kind == RequestKind::Pulled {
             let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-            return self.push_with(|to| queued_pull::put(to, [cluster.0, id, now], request, event));
+            return self.push_with(|to| queued_pull::encode(to, [cluster.0, id, now], request, event));
         }
         let (kind, data) = describe(event, &self.node);
-        let mut line = Line::new(cluster, self.id(), kind, now, data).about_image();
+        let mut line = AuditRecord::new(cluster, self.id(), kind, now, data).with_image_subject();
         if let Some(reviewed) = event.denied_object {
             describe_review(&mut line, &reviewed);
         }
         if event.kind != RequestKind::LoggedIn {
-            let refusal = Line { id: "".into(), time: "".into(), ..line.clone() }.to_json();
+            let refusal = AuditRecord { id: "".into(), time: "".into(), ..line.clone() }.to_json();
             if lock(&self.repeats).count(refusal, now) {
                 return false;
             }
@@ -77,17 +77,23 @@ impl RequestQueue {
     }
 
     /// Queues a record with a `count` for each repeated denial whose window has expired at `now`.
-    pub(crate) fn end_repeats(&self, cluster: ClusterId, now: u64) {
-        let ended = lock(&self.repeats).end(now);
+    pub(crate) fn flush_repeats(&self, cluster: ClusterId, now: u64) {
+        let ended = lock(&self.repeats).expire(now);
         for (refusal, count) in ended {
-            let Some(Line { kind, subject, data, .. }) = Line::parse(refusal.as_bytes()) else { continue };
-            let data = Data { count: Some(count), ..data };
-            self.push(&Line { kind, subject, ..Line::new(cluster, self.id(), "", clock::now(), data) });
+            let Some(AuditRecord { kind, subject, data, .. }) = AuditRecord::parse(refusal.as_bytes()) else {
+                continue;
+            };
+            let data = RecordData { count: Some(count), ..data };
+            self.push(&AuditRecord {
+                kind,
+                subject,
+                ..AuditRecord::new(cluster, self.id(), "", clock::now(), data)
+            });
         }
     }
 
     /// Queues a record. Returns whether the writer should be woken.
-    pub(crate) fn push(&self, line: &Line<'_>) -> bool {
+    pub(crate) fn push(&self, line: &AuditRecord<'_>) -> bool {
         let mut text = Vec::with_capacity(640);
         line.write(&mut text);
         self.push_with(|to| to.extend_from_slice(&text))
@@ -96,12 +102,12 @@ impl RequestQueue {
     fn push_with(&self, append: impl FnOnce(&mut Vec<u8>)) -> bool {
         let (lines, dropped) = &mut *lock(&self.queued);
         let before = lines.len();
-        if before + LINE_ROOM <= QUEUE_MAX {
+        if before + RECORD_MAX <= QUEUE_MAX {
             append(lines);
         } else {
             *dropped += 1;
         }
-        before < QUEUE_MUCH && lines.len() >= QUEUE_MUCH
+        before < WAKE_THRESHOLD && lines.len() >= WAKE_THRESHOLD
     }
 
     /// Passes the queued records to `write`, with the number dropped after them. The buffers are reused.
@@ -111,19 +117,19 @@ impl RequestQueue {
         self.format(&lines, text);
         write(text, dropped);
         text.clear();
-        text.shrink_to(4 * QUEUE_MUCH);
+        text.shrink_to(4 * WAKE_THRESHOLD);
         lines.clear();
-        lines.shrink_to(2 * QUEUE_MUCH);
+        lines.shrink_to(2 * WAKE_THRESHOLD);
         *spare = lines;
     }
 
     /// Formats the encoded pulls in `queued`, and copies the other records, which are already JSON.
     fn format(&self, mut queued: &[u8], text: &mut Vec<u8>) {
         while !queued.is_empty() {
-            if let Some(([cluster, id, time], request, event)) = queued_pull::take(&mut queued) {
-                let data = Data { request: request.into(), ..describe(&event, &self.node).1 };
-                Line::new(ClusterId(cluster), format!("{id:016x}"), kind::PULLED, time, data)
-                    .about_image()
+            if let Some(([cluster, id, time], request, event)) = queued_pull::decode(&mut queued) {
+                let data = RecordData { request: request.into(), ..describe(&event, &self.node).1 };
+                AuditRecord::new(ClusterId(cluster), format!("{id:016x}"), kind::PULLED, time, data)
+                    .with_image_subject()
                     .write(text);
             } else {
                 let end = memchr::memchr(b'\n', queued).map_or(queued.len(), |at| at + 1);
@@ -138,7 +144,7 @@ impl RequestQueue {
     }
 }
 
-fn describe<'a>(event: &RequestEvent<'a>, node: &'a str) -> (&'static str, Data<'a>) {
+fn describe<'a>(event: &RequestEvent<'a>, node: &'a str) -> (&'static str, RecordData<'a>) {
     let (kind, outcome) = match (event.kind, event.denied_object.map(|reviewed| reviewed.mode())) {
         (RequestKind::Pulled, _) => (kind::PULLED, "done"),
         (RequestKind::LoggedIn, _) => (kind::LOGGED_IN, "done"),
@@ -148,9 +154,9 @@ fn describe<'a>(event: &RequestEvent<'a>, node: &'a str) -> (&'static str, Data<
         (RequestKind::AdmissionDenied, Some(Mode::Warn)) => (kind::ADMISSION_DENIED, "warned"),
         (RequestKind::AdmissionDenied, Some(Mode::Audit)) => (kind::ADMISSION_DENIED, "audited"),
     };
-    let text = |text: Option<&'a str>, max| cut(text.unwrap_or_default(), max);
+    let text = |text: Option<&'a str>, max| truncate(text.unwrap_or_default(), max);
     let is_dry_run = event.denied_object.is_some_and(|reviewed| reviewed.is_dry_run);
-    let data = Data {
+    let data = RecordData {
         who: text(event.actor, NAME_MAX),
         from: event.client_ip.map_or(Cow::Borrowed(""), |from| from.to_string().into()),
         agent: text(event.user_agent, HEADER_MAX),
@@ -162,24 +168,24 @@ fn describe<'a>(event: &RequestEvent<'a>, node: &'a str) -> (&'static str, Data<
         tag: text(event.tag, HEADER_MAX),
         digest: text(event.digest, HEADER_MAX),
         reason: text(event.reason, REASON_MAX),
-        ..Data::default()
+        ..RecordData::default()
     };
     (kind, data)
 }
 
 /// Adds the details of an admission review.
-fn describe_review<'a>(line: &mut Line<'a>, reviewed: &DeniedObject<'a>) {
+fn describe_review<'a>(line: &mut AuditRecord<'a>, reviewed: &DeniedObject<'a>) {
     let DeniedObject { kind, namespace, name, image: judged, .. } = *reviewed;
-    let owned = |text: String| Cow::Owned(cut(&text, NAME_MAX).into_owned());
+    let owned = |text: String| Cow::Owned(truncate(&text, NAME_MAX).into_owned());
     line.subject = owned(format!("{kind} {namespace}/{name}"));
     let data = &mut line.data;
-    (data.namespace, data.object) = (cut(namespace, HEADER_MAX), owned(format!("{kind} {name}")));
+    (data.namespace, data.object) = (truncate(namespace, HEADER_MAX), owned(format!("{kind} {name}")));
     data.mode = reviewed.mode().as_str().into();
     if let Some(judged) = judged {
         (data.container, data.image) =
-            (cut(judged.container, HEADER_MAX), cut(&judged.decision.image, NAME_MAX));
+            (truncate(judged.container, HEADER_MAX), truncate(&judged.decision.image, NAME_MAX));
         (data.rule, data.why) =
-            (owned(judged.decision.rule.to_string()), cut(&judged.decision.why, REASON_MAX));
+            (owned(judged.decision.rule.to_string()), truncate(&judged.decision.why, REASON_MAX));
         data.denial = judged.decision.denial;
         data.revision = judged.revision;
     }

@@ -6,14 +6,14 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use trow_api_admin::audit::line::Line;
+use trow_api_admin::audit::record::AuditRecord;
 use trow_api_admin::clock;
 use trow_raft_types::ClusterId;
 
 /// The maximum number of bytes queued for the reader.
 const QUEUE_MAX: usize = 16 << 20;
 /// The time to wait for the reader at shutdown.
-const LAST_WAIT: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A handle to the output thread, which exits when the last clone is dropped.
 #[derive(Clone)]
@@ -57,7 +57,7 @@ impl Stdout {
     pub(crate) fn finish(&self) {
         let (confirm, confirmed) = mpsc::channel();
         let _ = self.jobs.send(Job::Confirm(confirm));
-        let _ = confirmed.recv_timeout(LAST_WAIT);
+        let _ = confirmed.recv_timeout(FLUSH_TIMEOUT);
     }
 }
 
@@ -69,7 +69,7 @@ fn run(queue: mpsc::Receiver<Job>, counts: &Counts, node: &str) {
                 counts.queued_bytes.fetch_sub(lines.len(), Relaxed);
                 if let count @ 1.. = counts.dropped_lines.swap(0, Relaxed) {
                     let why = "records were dropped from standard output because the reader was too slow";
-                    let mut gap = Line::gap(cluster, node, clock::now(), why.to_owned());
+                    let mut gap = AuditRecord::gap(cluster, node, clock::now(), why.to_owned());
                     gap.data.count = Some(count);
                     gap.write(&mut lines);
                 }

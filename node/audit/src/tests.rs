@@ -12,7 +12,7 @@ use trow_api_admin::clock;
 use trow_raft_state::journal::{Change, Image, ImageAction, Record};
 use trow_raft_types::{Digest, NodeId, Origin};
 
-use super::nodes::{NoAnswer, Roster, Trails};
+use super::peers::{AuditClient, AuditPeerError, QueryScope};
 use super::query::Query;
 use super::*;
 
@@ -55,7 +55,7 @@ impl Node {
     }
 
     fn write(&self) {
-        self.audit.tend(clock::now());
+        self.audit.flush_and_prune(clock::now());
     }
 
     fn files(&self, kind: &str) -> Vec<PathBuf> {
@@ -86,15 +86,15 @@ pub(crate) fn pushed(index: u64, tags: &[&str]) -> Record {
 }
 
 /// A cluster of these members. `None` stands for one that does not answer.
-pub(crate) fn trails(nodes: &[Option<&Node>]) -> Trails {
+pub(crate) fn trails(nodes: &[Option<&Node>]) -> AuditClient {
     let audits: Vec<_> = nodes.iter().map(|node| node.map(|node| node.audit.clone())).collect();
     let members = (0..nodes.len() as u64).map(|at| (NodeId(at), format!("n{}", at + 1))).collect();
-    let roster = Roster { members, replaced: Vec::new(), cluster: CLUSTER };
-    Trails {
-        roster: Arc::new(move || Ok(roster.clone())),
-        ask: Arc::new(move |node, question| {
+    let roster = QueryScope { members, replaced: Vec::new(), cluster: CLUSTER };
+    AuditClient {
+        scope: Arc::new(move || Ok(roster.clone())),
+        send: Arc::new(move |node, question| {
             let audit = audits[node.0 as usize].clone();
-            Box::pin(async move { audit.ok_or(NoAnswer::Silent)?.answer(question).await })
+            Box::pin(async move { audit.ok_or(AuditPeerError::Unreachable)?.handle(question).await })
         }),
     }
 }

@@ -11,7 +11,7 @@ use trow_raft_types::member::write_quorum_members;
 use trow_raft_types::{Member, MemberState, NodeId, Partition};
 
 /// A peer is healthy if it was in contact within this time. Status is polled every 500 ms.
-pub const HEALTHY: Duration = Duration::from_millis(1600);
+pub const HEALTHY_WITHIN: Duration = Duration::from_millis(1600);
 
 /// The members, and the subset that stores new blobs, which excludes joining and leaving members.
 #[derive(Clone, Debug)]
@@ -24,25 +24,25 @@ pub struct Members {
 
 impl Members {
     /// Reads the members from `view`.
-    pub fn of(view: &View) -> Result<Members, StateError> {
-        Ok(Members::at(view.members()?, view.level()?))
+    pub fn from_view(view: &View) -> Result<Members, StateError> {
+        Ok(Members::at_level(view.members()?, view.level()?))
     }
 
     /// Builds the members of a cluster at feature `level`.
-    pub fn at(all: Vec<Member>, level: u32) -> Members {
+    pub fn at_level(all: Vec<Member>, level: u32) -> Members {
         Members { counted: write_quorum_members(&all, level), all }
     }
 }
 
 /// Returns the time since the last contact with a peer, or `None` if there was none.
-pub type Silence<'a> = &'a dyn Fn(NodeId) -> Option<Duration>;
+pub type SinceContactRef<'a> = &'a dyn Fn(NodeId) -> Option<Duration>;
 
 /// Returns whether a node's disk is slow and should be avoided.
 pub type IsSlow<'a> = &'a dyn Fn(NodeId) -> bool;
 
 /// Returns whether the peer was in contact recently.
-pub fn is_healthy(silence: Silence<'_>, node: NodeId) -> bool {
-    silence(node).is_some_and(|quiet| quiet < HEALTHY)
+pub fn is_healthy(silence: SinceContactRef<'_>, node: NodeId) -> bool {
+    silence(node).is_some_and(|quiet| quiet < HEALTHY_WITHIN)
 }
 
 /// Returns the order in which to try the other members when reading a blob.
@@ -50,12 +50,12 @@ pub fn is_healthy(silence: Silence<'_>, node: NodeId) -> bool {
 /// Ready owners come first, then other owners, former owners (`sources`), nodes with an `away` replica, and
 /// the rest. However, every healthy node precedes every unreachable one: a dead owner costs a timeout, while a
 /// healthy node without the blob costs only a round trip.
-pub fn to_read(
+pub fn read_order(
     me: NodeId,
     partition: &Partition,
     away: &[NodeId],
     members: &[Member],
-    silence: Silence<'_>,
+    silence: SinceContactRef<'_>,
 ) -> Vec<NodeId> {
     let ready = partition.owners.iter().filter(|owner| owner.ready).map(|owner| owner.node);
     let unready = partition.owners.iter().filter(|owner| !owner.ready).map(|owner| owner.node);
@@ -73,7 +73,7 @@ pub fn to_read(
 }
 
 /// Moves the nodes with slow disks behind the other healthy ones.
-pub fn slow_last(order: &mut [NodeId], silence: Silence<'_>, is_slow: IsSlow<'_>) {
+pub fn move_slow_last(order: &mut [NodeId], silence: SinceContactRef<'_>, is_slow: IsSlow<'_>) {
     order.sort_by_cached_key(|node| (!is_healthy(silence, *node), is_slow(*node)));
 }
 
@@ -84,11 +84,11 @@ pub fn slow_last(order: &mut [NodeId], silence: Silence<'_>, is_slow: IsSlow<'_>
 /// unreachable ones. Within each group, slow disks come last, because a second zone matters more than speed.
 /// Remaining ties go to `preferred` (the blob's owners, once the digest is known), and are then broken by
 /// `random` to spread the load.
-pub fn to_hold(
+pub fn write_order(
     taken: &[NodeId],
     preferred: &[NodeId],
     members: &Members,
-    silence: Silence<'_>,
+    silence: SinceContactRef<'_>,
     is_slow: IsSlow<'_>,
     random: u64,
 ) -> Vec<NodeId> {
@@ -156,7 +156,7 @@ mod tests {
         };
         let members: Vec<_> = (1..=7).map(|id| member(id, "", MemberState::Active)).collect();
         let away = [NodeId(6)];
-        let order = |dead| ids(&to_read(NodeId(1), &partition, &away, &members, &silent(dead)));
+        let order = |dead| ids(&read_order(NodeId(1), &partition, &away, &members, &silent(dead)));
         assert_eq!(order(&[]), [2, 5, 4, 6, 3, 7]);
         assert_eq!(order(&[2, 6]), [5, 4, 3, 7, 2, 6]);
     }
@@ -165,9 +165,9 @@ mod tests {
     fn holders_span_two_zones_when_two_are_up() {
         let zones = ["a", "a", "b", "b"];
         let members = (1u64..).zip(zones).map(|(id, zone)| member(id, zone, MemberState::Active));
-        let members = Members::at(members.collect(), LEVEL);
+        let members = Members::at_level(members.collect(), LEVEL);
         for lot in 0..50 {
-            let order = |dead| ids(&to_hold(&[NodeId(1)], &[], &members, &silent(dead), &|_| false, lot));
+            let order = |dead| ids(&write_order(&[NodeId(1)], &[], &members, &silent(dead), &|_| false, lot));
             assert!(order(&[])[0] >= 3, "the first mirror is in the other zone");
             assert_eq!(order(&[3, 4])[0], 2, "when that zone is down, any healthy member");
             assert_eq!(order(&[]).len(), 3, "all others remain candidates");
@@ -178,15 +178,15 @@ mod tests {
     fn a_slow_disk_comes_last_unless_it_is_the_only_one_in_another_zone_or_alive() {
         let order = |zones: [&str; 3], dead| {
             let members = (1u64..).zip(zones).map(|(id, zone)| member(id, zone, MemberState::Active));
-            let (members, slow) = (Members::at(members.collect(), LEVEL), NodeId(3));
-            ids(&to_hold(&[NodeId(1)], &[slow], &members, &silent(dead), &|node| node == slow, 0))
+            let (members, slow) = (Members::at_level(members.collect(), LEVEL), NodeId(3));
+            ids(&write_order(&[NodeId(1)], &[slow], &members, &silent(dead), &|node| node == slow, 0))
         };
         assert_eq!(order(["", "", ""], &[]), [2, 3]);
         assert_eq!(order(["a", "b", "c"], &[]), [2, 3]);
         assert_eq!(order(["a", "a", "b"], &[]), [3, 2]);
         assert_eq!(order(["", "", ""], &[2]), [3, 2]);
         let mut readers = [1, 2, 3, 4].map(NodeId);
-        slow_last(&mut readers, &silent(&[4]), &|node| node.0 == 1);
+        move_slow_last(&mut readers, &silent(&[4]), &|node| node.0 == 1);
         assert_eq!(ids(&readers), [2, 3, 1, 4]);
     }
 
@@ -199,10 +199,11 @@ mod tests {
             member(4, "", MemberState::Active),
             member(5, "", MemberState::Retired),
         ];
-        let leaving_counted = Members::at(members.to_vec(), 3);
-        let members = Members::at(members.to_vec(), LEVEL);
+        let leaving_counted = Members::at_level(members.to_vec(), 3);
+        let members = Members::at_level(members.to_vec(), LEVEL);
         for lot in 0..20 {
-            let order = |members| ids(&to_hold(&[NodeId(1)], &[], members, &silent(&[5]), &|_| false, lot));
+            let order =
+                |members| ids(&write_order(&[NodeId(1)], &[], members, &silent(&[5]), &|_| false, lot));
             assert_eq!(order(&members), [4, 5]);
             assert_eq!(order(&leaving_counted), [4, 3, 5], "below the level that changed it");
         }
@@ -211,9 +212,9 @@ mod tests {
     #[test]
     fn the_load_of_holding_spreads_and_owners_are_preferred() {
         let members = (1..=5).map(|id| member(id, "", MemberState::Active)).collect();
-        let members = Members::at(members, LEVEL);
+        let members = Members::at_level(members, LEVEL);
         let first = |preferred: &[NodeId], lot| {
-            to_hold(&[NodeId(1)], preferred, &members, &silent(&[]), &|_| false, lot)[0].0
+            write_order(&[NodeId(1)], preferred, &members, &silent(&[]), &|_| false, lot)[0].0
         };
         let firsts: BTreeSet<u64> = (0..100).map(|lot| first(&[], lot * 7919)).collect();
         assert_eq!(firsts, BTreeSet::from([2, 3, 4, 5]));

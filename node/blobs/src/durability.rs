@@ -8,7 +8,7 @@
 
 mod evidence;
 mod local;
-mod missing_holders;
+mod replicator;
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -18,45 +18,45 @@ use trow_api_oci::UploadError;
 use trow_raft_consensus::ProposeError;
 use trow_raft_types::{Applied, Command, Digest, Outcome, Rejection, RepoName};
 
-use super::AgreedState;
+use super::ClusterState;
 use crate::failpoint::{self, Point};
-use crate::peers::wire::Finished;
-pub use local::LocalHolder;
-pub use missing_holders::MissingHolders;
-use missing_holders::Needed;
+use crate::peers::wire::StoredBlob;
+pub use local::LocalReplicas;
+pub use replicator::QuorumReplicator;
+use replicator::RequiredReplicas;
 
 /// The maximum number of commit attempts before the client is told to retry.
-const ATTEMPTS: u32 = 16;
+const MAX_ATTEMPTS: u32 = 16;
 /// The delay before the second attempt. It doubles with each attempt, up to [`MAX_BACKOFF`]. The evidence of a
 /// member that has just started counts only once its new generation is committed, which takes several entries.
-const PAUSE: Duration = Duration::from_millis(50);
-const LONGEST: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// The time after which no further attempt starts.
-const PATIENCE: Duration = Duration::from_secs(15);
+const RETRY_DEADLINE: Duration = Duration::from_secs(15);
 
 /// Commits the blob to `repo` with the evidence in `finished`, replicating it to more members if necessary.
 /// Stale evidence is collected again while members are reachable.
 pub async fn commit(
-    agreed: &AgreedState,
-    missing_holders: &MissingHolders,
+    agreed: &ClusterState,
+    missing_holders: &QuorumReplicator,
     repo: &RepoName,
     digest: &Digest,
-    finished: Finished,
+    finished: StoredBlob,
     actor: &str,
 ) -> Result<Applied, UploadError> {
-    let Finished { size, mut evidence } = finished;
+    let StoredBlob { size, mut evidence } = finished;
     let mut refused = None;
     let begun = Instant::now();
     let mut missing = None;
-    for attempt in 0..ATTEMPTS {
+    for attempt in 0..MAX_ATTEMPTS {
         if attempt > 0 {
-            if begun.elapsed() > PATIENCE {
+            if begun.elapsed() > RETRY_DEADLINE {
                 break;
             }
-            tokio::time::sleep((PAUSE * (1 << (attempt - 1))).min(LONGEST)).await;
-            evidence = missing_holders.evidence(digest).await?;
+            tokio::time::sleep((INITIAL_BACKOFF * (1 << (attempt - 1))).min(MAX_BACKOFF)).await;
+            evidence = missing_holders.collect_evidence(digest).await?;
         }
-        if let Err(error) = missing_holders.complete(digest, &mut evidence, refused).await {
+        if let Err(error) = missing_holders.reach_quorum(digest, &mut evidence, refused).await {
             debug!(%digest, %error, "blob has too few replicas so far");
             missing = Some(error);
             continue;
@@ -76,7 +76,7 @@ pub async fn commit(
             }
             Outcome::Rejected(Rejection::StaleEvidence { needed: more }) => {
                 debug!(%digest, ?evidence, needed = more, "replica confirmations are stale, retrying");
-                refused = Some(Needed { holders: *more as usize, at: applied.index });
+                refused = Some(RequiredReplicas { count: *more as usize, index: applied.index });
             }
             Outcome::Rejected(refusal) => {
                 warn!(%digest, %repo, %refusal, "commit of uploaded blob rejected");
@@ -92,8 +92,8 @@ pub async fn commit(
 
 /// Returns a successful commit if the blob is already in `repo`. This serves a client that retries its final
 /// request after the response was lost and the upload has ended.
-pub async fn committed_before(
-    agreed: &AgreedState,
+pub async fn already_committed(
+    agreed: &ClusterState,
     repo: &RepoName,
     digest: &Digest,
 ) -> Result<Option<Applied>, UploadError> {

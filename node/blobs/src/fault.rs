@@ -8,7 +8,7 @@ use trow_api_oci::UploadError;
 
 use crate::peers::PeerError;
 use crate::peers::wire::Fault;
-use crate::store::{HoldError, StoreError};
+use crate::store::{PersistError, StoreError};
 
 /// Converts a store error, and logs it unless the disk is full.
 pub(crate) fn store_fault(error: StoreError) -> Fault {
@@ -22,10 +22,10 @@ pub(crate) fn store_fault(error: StoreError) -> Fault {
 }
 
 /// Converts an error from persisting a staged blob.
-pub(crate) fn hold_fault(error: HoldError) -> Fault {
+pub(crate) fn persist_fault(error: PersistError) -> Fault {
     match error {
-        HoldError::DigestMismatch { .. } => Fault::DigestMismatch,
-        HoldError::Store(error) => store_fault(error),
+        PersistError::DigestMismatch { .. } => Fault::DigestMismatch,
+        PersistError::Store(error) => store_fault(error),
     }
 }
 

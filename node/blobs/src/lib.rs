@@ -11,7 +11,7 @@ pub mod failpoint;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 pub mod gc;
-pub mod other_nodes;
+pub mod peer_ops;
 pub mod peers;
 pub mod pins;
 pub mod removal;
@@ -26,8 +26,8 @@ pub mod store_health;
 #[doc(hidden)]
 pub mod testing;
 
-mod agreed_state;
 pub mod candidates;
+mod cluster_state;
 mod durability;
 mod fault;
 pub mod read;
@@ -48,14 +48,14 @@ use trow_api_oci::{Blobs, ByteStream, ReadBlobError, UploadError, UploadToken};
 use trow_raft_state::StateError;
 use trow_raft_types::{Algorithm, Applied, Digest, NodeId, Planted, RepoName};
 
-use crate::peers::wire::Finished;
-use crate::peers::{HeldBlob, PeerBlobs};
+use crate::peers::wire::StoredBlob;
+use crate::peers::{BlobStat, PeerBlobs};
 use crate::store::Store;
-pub use agreed_state::AgreedState;
-use durability::{LocalHolder, MissingHolders, commit, committed_before};
+pub use cluster_state::ClusterState;
+use durability::{LocalReplicas, QuorumReplicator, already_committed, commit};
 use fault::upload_error;
 use uploads::Uploads;
-pub use uploads::{Limits, UploadStats};
+pub use uploads::{UploadLimits, UploadStats};
 
 /// This node's handle to the cluster's blobs. Cheap to clone.
 #[derive(Clone)]
@@ -64,15 +64,15 @@ pub struct ClusterBlobs {
 }
 
 struct Inner {
-    local: LocalHolder,
-    agreed: AgreedState,
+    local: LocalReplicas,
+    state: ClusterState,
     uploads: Arc<Uploads>,
-    missing_holders: MissingHolders,
+    replicator: QuorumReplicator,
 }
 
 /// A replica of a blob, as reported by the node that stores it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Holder {
+pub struct Replica {
     /// The node that stores the replica.
     pub node: NodeId,
     /// The time of the last full verification against the digest, in milliseconds since the Unix epoch.
@@ -85,16 +85,23 @@ impl ClusterBlobs {
     pub fn new(
         me: NodeId,
         store: Store,
-        agreed: AgreedState,
+        agreed: ClusterState,
         peers: PeerBlobs,
         secret: &[u8],
-        limits: Limits,
+        limits: UploadLimits,
         planted: Planted,
     ) -> ClusterBlobs {
-        let local = LocalHolder { me, store: store.clone(), peers: peers.clone() };
-        let missing_holders = MissingHolders::new(agreed.clone(), local.clone());
+        let local = LocalReplicas { me, store: store.clone(), peers: peers.clone() };
+        let missing_holders = QuorumReplicator::new(agreed.clone(), local.clone());
         let uploads = Uploads::new(me, store, agreed.clone(), peers, secret, limits, planted);
-        ClusterBlobs { inner: Arc::new(Inner { local, agreed, uploads: Arc::new(uploads), missing_holders }) }
+        ClusterBlobs {
+            inner: Arc::new(Inner {
+                local,
+                state: agreed,
+                uploads: Arc::new(uploads),
+                replicator: missing_holders,
+            }),
+        }
     }
 
     /// Returns the routes for blob requests from peers, for the HTTP/1.1 side of the peer listener.
@@ -108,28 +115,29 @@ impl ClusterBlobs {
     }
 
     /// Prepares for shutdown: hands off open uploads within `limit`, and starts new uploads on other nodes.
-    pub async fn leave(&self, limit: Duration) {
-        self.inner.uploads.hand_over.leave(limit).await;
+    pub async fn hand_off_uploads(&self, limit: Duration) {
+        self.inner.uploads.failover.hand_off_all(limit).await;
     }
 
     /// Replicates a blob that some members have cached to a write quorum. Returns its size and the evidence, or
     /// `None` if no member has it or too few store it.
-    pub async fn hold_cached(&self, digest: &Digest) -> Option<Finished> {
-        self.inner.missing_holders.hold_cached(digest).await
+    pub async fn promote_cached(&self, digest: &Digest) -> Option<StoredBlob> {
+        self.inner.replicator.promote_cached(digest).await
     }
 
     /// Queries every member for the blob. Returns the replicas and the members that did not respond.
-    pub async fn locate(&self, digest: &Digest) -> Result<(Vec<Holder>, Vec<NodeId>), StateError> {
-        let members = (self.inner.agreed.view)()?.members()?;
-        let LocalHolder { me, store, peers } = &self.inner.local;
+    pub async fn locate(&self, digest: &Digest) -> Result<(Vec<Replica>, Vec<NodeId>), StateError> {
+        let members = (self.inner.state.view)()?.members()?;
+        let LocalReplicas { me, store, peers } = &self.inner.local;
         let answers = members.iter().map(|member| async move {
             if member.id == *me {
-                let held =
-                    store.has(digest).map(|_| Holder { node: *me, verified_at: store.verified_at(digest) });
+                let held = store
+                    .size_of(digest)
+                    .map(|_| Replica { node: *me, verified_at: store.verified_at(digest) });
                 return (*me, Ok(held));
             }
-            let answer = peers.look(member.id, digest).await;
-            let holder = |blob: HeldBlob| Holder { node: member.id, verified_at: blob.verified_at };
+            let answer = peers.stat(member.id, digest).await;
+            let holder = |blob: BlobStat| Replica { node: member.id, verified_at: blob.verified_at };
             (member.id, answer.map(|held| held.map(holder)))
         });
         let (mut holders, mut silent) = (Vec::new(), Vec::new());
@@ -146,8 +154,8 @@ impl ClusterBlobs {
 #[async_trait]
 impl Blobs for ClusterBlobs {
     async fn open(&self, digest: &Digest, size: u64, range: Range<u64>) -> Result<ByteStream, ReadBlobError> {
-        let Inner { local: LocalHolder { me, store, peers }, agreed, .. } = &*self.inner;
-        read::open((*me, store, agreed, peers), digest, size, range).await
+        let Inner { local: LocalReplicas { me, store, peers }, state, .. } = &*self.inner;
+        read::open((*me, store, state, peers), digest, size, range).await
     }
 
     async fn locate_replicas(&self, digest: &Digest) -> Result<BlobReplicas, StateError> {
@@ -197,17 +205,17 @@ impl Blobs for ClusterBlobs {
         body: ByteStream,
         actor: &str,
     ) -> Result<Applied, UploadError> {
-        let Inner { agreed, uploads, missing_holders, .. } = &*self.inner;
+        let Inner { state, uploads, replicator, .. } = &*self.inner;
         let ticket = uploads.issuer.read_token(repo, token)?;
         match uploads.forwarder.finish(repo, &ticket, digest, at, body).await {
-            Ok(finished) => commit(agreed, missing_holders, repo, digest, finished, actor).await,
+            Ok(finished) => commit(state, replicator, repo, digest, finished, actor).await,
             // An earlier attempt of this request may have succeeded, and the nodes that remember the session may
             // be gone.
             Err(UploadError::Unknown) => {
-                committed_before(agreed, repo, digest).await?.ok_or(UploadError::Unknown)
+                already_committed(state, repo, digest).await?.ok_or(UploadError::Unknown)
             }
             Err(error @ UploadError::Unavailable(_)) => {
-                committed_before(agreed, repo, digest).await.ok().flatten().ok_or(error)
+                already_committed(state, repo, digest).await.ok().flatten().ok_or(error)
             }
             Err(error) => Err(error),
         }

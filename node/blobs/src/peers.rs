@@ -4,12 +4,12 @@
 //! and [`trow_cache::cache`], which depend on this module. [`wire`] defines the messages. The caller chooses
 //! the peer and verifies digests: this module trusts nothing that it receives.
 
-pub mod answer;
 mod blobs;
 mod cached;
 mod client;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
+pub mod handler;
 mod manifests;
 pub mod range;
 pub mod wire;
@@ -18,10 +18,10 @@ use axum::body::Body;
 use futures::Stream;
 use trow_raft_types::NodeId;
 
-pub use blobs::{Fetched, HeldBlob};
-pub use cached::Wanted;
-pub use client::Call;
-pub use client::{LONG, PeerBlobs, QUICK};
+pub use blobs::{BlobStat, FetchedBlob};
+pub use cached::CachedBlobRequest;
+pub use client::Transport;
+pub use client::{LONG_TIMEOUT, PeerBlobs, SHORT_TIMEOUT};
 use wire::Fault;
 
 /// The reason why a request to a peer failed.
@@ -41,6 +41,6 @@ pub enum PeerError {
 }
 
 /// Wraps `stream` in a body. An error aborts the connection, so that partial data is never taken as complete.
-pub fn body_of(stream: impl Stream<Item = std::io::Result<bytes::Bytes>> + Send + 'static) -> Body {
+pub fn streaming_body(stream: impl Stream<Item = std::io::Result<bytes::Bytes>> + Send + 'static) -> Body {
     Body::from_stream(stream)
 }

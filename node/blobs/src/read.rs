@@ -17,23 +17,23 @@ use trow_api_oci::{ByteStream, ReadBlobError};
 use trow_raft_state::StateError;
 use trow_raft_types::{Digest, NodeId};
 
-use super::{AgreedState, candidates};
+use super::{ClusterState, candidates};
 use crate::peers::PeerBlobs;
 use crate::store::{ReadError, SMALL, Store};
-use resuming::{Broken, ResumingReader, Source, Sources};
+use resuming::{Interruption, ResumingReader, Source, Sources};
 
 /// The number of times that every node is tried. A replica may move between nodes during a round, so that each
 /// of them reports a miss.
-const ROUNDS: u32 = 4;
+const MAX_ROUNDS: u32 = 4;
 /// The delay before each further round, multiplied by the round's number.
-const PAUSE: Duration = Duration::from_millis(200);
+const ROUND_BACKOFF: Duration = Duration::from_millis(200);
 
 /// Opens `range` of a blob of `size` bytes.
 ///
 /// # Errors
 /// [`ReadBlobError::NotHere`] if no node provides the first byte.
 pub(crate) async fn open(
-    (me, store, agreed, peers): (NodeId, &Store, &AgreedState, &PeerBlobs),
+    (me, store, agreed, peers): (NodeId, &Store, &ClusterState, &PeerBlobs),
     digest: &Digest,
     size: u64,
     range: Range<u64>,
@@ -41,10 +41,10 @@ pub(crate) async fn open(
     if let Some(body) = from_memory(store, digest, size, &range) {
         return Ok(body);
     }
-    let holders = Holders {
+    let holders = ReplicaSources {
         me,
         store: store.clone(),
-        agreed: agreed.clone(),
+        state: agreed.clone(),
         peers: peers.clone(),
         digest: *digest,
         size,
@@ -52,10 +52,10 @@ pub(crate) async fn open(
         round: 0,
     };
     // Boxed, because otherwise every read from memory would copy this large future.
-    Box::pin(first_byte_and_rest(ResumingReader::new(holders, *digest, size, range))).await
+    Box::pin(start_stream(ResumingReader::new(holders, *digest, size, range))).await
 }
 
-async fn first_byte_and_rest(mut reader: ResumingReader<Holders>) -> Result<ByteStream, ReadBlobError> {
+async fn start_stream(mut reader: ResumingReader<ReplicaSources>) -> Result<ByteStream, ReadBlobError> {
     // Fetch the first byte before committing to a response. Until then, the client can still try another node.
     match reader.next().await {
         Ok(first) => Ok(Box::pin(stream::iter(first.map(Ok)).chain(reader.into_stream()))),
@@ -94,10 +94,10 @@ fn once(bytes: Bytes) -> ByteStream {
 }
 
 /// The nodes that may store a blob, including this one.
-struct Holders {
+struct ReplicaSources {
     me: NodeId,
     store: Store,
-    agreed: AgreedState,
+    state: ClusterState,
     peers: PeerBlobs,
     digest: Digest,
     size: u64,
@@ -106,27 +106,30 @@ struct Holders {
     round: u32,
 }
 
-impl Sources for Holders {
+impl Sources for ReplicaSources {
     async fn open(&mut self, range: Range<u64>) -> io::Result<Source> {
         loop {
             while let Some(node) = self.queue.pop_front() {
-                if let Some(body) = self.ask(node, range.clone()).await {
-                    return Ok(Source { node, body, is_checked: node == self.me, may_resume: true });
+                if let Some(body) = self.open_on(node, range.clone()).await {
+                    return Ok(Source { node, body, is_verified: node == self.me, may_resume: true });
                 }
             }
-            if self.round == ROUNDS {
+            if self.round == MAX_ROUNDS {
                 return Err(io::Error::new(io::ErrorKind::NotFound, "no replica can serve the blob"));
             }
             // Even a zero-length sleep lasts until the next timer tick, a millisecond or two.
             if self.round > 0 {
-                tokio::time::sleep(PAUSE * self.round).await;
+                tokio::time::sleep(ROUND_BACKOFF * self.round).await;
             }
             self.round += 1;
-            self.queue = self.in_order().map_err(io::Error::other)?.into();
+            self.queue = self.replicas_by_preference().map_err(io::Error::other)?.into();
         }
     }
 
-    fn broke_off(&mut self, Broken { node, at, gave_bytes, why }: Broken) -> io::Result<()> {
+    fn on_interrupted(
+        &mut self,
+        Interruption { node, at, made_progress: gave_bytes, why }: Interruption,
+    ) -> io::Result<()> {
         warn!(%node, digest = %self.digest, at, error = why, "blob transfer from peer interrupted, resuming from another replica");
         if gave_bytes {
             // Progress resets the round counter.
@@ -135,20 +138,20 @@ impl Sources for Holders {
         Ok(())
     }
 
-    fn keep_small(&mut self, blob: Bytes) {
+    fn cache_small(&mut self, blob: Bytes) {
         self.store.small().put(&self.digest, blob);
     }
 }
 
-impl Holders {
+impl ReplicaSources {
     /// Opens `range` on `node`, or returns `None` if that fails.
-    async fn ask(&self, node: NodeId, range: Range<u64>) -> Option<ByteStream> {
+    async fn open_on(&self, node: NodeId, range: Range<u64>) -> Option<ByteStream> {
         let digest = &self.digest;
         if node == self.me {
             return match from_disk(&self.store, digest, self.size, range).await {
                 Ok(body) => Some(body),
-                Err(ReadError::NotHere) => {
-                    let partition = (self.agreed.view)().and_then(|view| view.partition(digest.partition()));
+                Err(ReadError::NotFound) => {
+                    let partition = (self.state.view)().and_then(|view| view.partition(digest.partition()));
                     if partition.is_ok_and(|partition| partition.owned_by(self.me)) {
                         self.store.report_missing(digest);
                     }
@@ -174,17 +177,18 @@ impl Holders {
     }
 
     /// Returns this node and its peers, in the order to try them.
-    fn in_order(&self) -> Result<Vec<NodeId>, StateError> {
-        let view = (self.agreed.view)()?;
+    fn replicas_by_preference(&self) -> Result<Vec<NodeId>, StateError> {
+        let view = (self.state.view)()?;
         let away = view.blob(&self.digest)?.map(|blob| blob.away).unwrap_or_default();
         let partition = view.partition(self.digest.partition())?;
-        let silence = |node| if node == self.me { Some(Duration::ZERO) } else { self.peers.silence(node) };
-        let peers = candidates::to_read(self.me, &partition, &away, &view.members()?, &silence);
+        let silence =
+            |node| if node == self.me { Some(Duration::ZERO) } else { self.peers.since_contact(node) };
+        let peers = candidates::read_order(self.me, &partition, &away, &view.members()?, &silence);
         let mut order: Vec<NodeId> = std::iter::once(self.me).chain(peers).collect();
         // The local replica saves a network transfer, so it is passed over only if its disk is slow, not just behind.
         let disks = self.peers.disks();
         let is_slow = |node| if node == self.me { disks.is_slow(node) } else { disks.is_behind(node) };
-        candidates::slow_last(&mut order, &silence, &is_slow);
+        candidates::move_slow_last(&mut order, &silence, &is_slow);
         Ok(order)
     }
 }

@@ -36,39 +36,39 @@ use trow_raft_consensus::collected::CollectedBlob;
 use trow_raft_types::limits::STEP;
 use trow_raft_types::{Digest, Planted, Variant};
 
-use crate::AgreedState;
-use crate::other_nodes::OtherNodes;
+use crate::ClusterState;
+use crate::peer_ops::PeerOps;
 #[cfg(test)]
 use crate::simulation::clock::{Instant, sleep, sleep_until, timeout_at};
 use crate::store::{Store, StoreError, blocking};
 pub use error::RemovalError;
 pub use fence::Fence;
-pub use purged::Forget;
+pub use purged::PurgeHook;
 use report::{Progress, Task};
-use search::{Search, Searched};
+use search::{Search, SearchedPartitions};
 use trow_api_admin::text::with_causes;
 use trow_cluster::problems::Problems;
 use unlink::Unlinker;
-use worklist::{Portion, Worklist};
+use worklist::{Batch, Worklist};
 
 /// The interval between full scans of the store.
-const FULL: Duration = Duration::from_secs(3600);
+const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(3600);
 /// The minimum interval between passes. Each may fence the store, which invalidates the evidence of uploads.
-const PAUSE: Duration = Duration::from_secs(3);
+const PASS_INTERVAL: Duration = Duration::from_secs(3);
 /// After an idle period, how long to batch candidates before the first fence.
-const GATHER: Duration = Duration::from_millis(300);
+const BATCH_DELAY: Duration = Duration::from_millis(300);
 /// The initial and maximum backoff for blobs that could not be unlinked.
 const RETRY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(30));
 /// The maximum pause after a batch of the worklist, which leaves disk time for the log and for clients.
-const REST: Duration = Duration::from_millis(200);
+const MAX_THROTTLE: Duration = Duration::from_millis(200);
 /// The pause after a batch of collected blobs, as a multiple of the time that it took.
-const RESTS: u32 = 4;
+const THROTTLE_FACTOR: u32 = 4;
 /// The number of blobs confirmed and unlinked at a time, small enough to keep the confirmations fresh.
 const BATCH: usize = 256;
 
 /// The result of a pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Removed {
+pub struct PassStats {
     /// Blobs unlinked.
     pub unlinked: usize,
     /// Candidates that could not be unlinked yet.
@@ -86,18 +86,18 @@ struct Pass {
     failed: Option<StoreError>,
     /// Candidates that could not be unlinked yet.
     left: Worklist,
-    removed: Removed,
+    removed: PassStats,
 }
 
 /// Removes unneeded blobs from one store.
 #[derive(Clone)]
 pub struct Removal {
     store: Store,
-    state: AgreedState,
+    state: ClusterState,
     fence: Fence,
     search: Search,
     unlinker: Unlinker,
-    forget: Option<Forget>,
+    purge_hook: Option<PurgeHook>,
     /// `gc.grace`.
     grace: Duration,
     progress: Arc<Progress>,
@@ -109,8 +109,8 @@ impl Removal {
     /// Creates the removal task for this node's store. Unknown and quarantined files are kept for `grace`.
     pub fn new(
         store: Store,
-        state: AgreedState,
-        others: OtherNodes,
+        state: ClusterState,
+        others: PeerOps,
         grace: Duration,
         planted: Planted,
     ) -> Removal {
@@ -118,7 +118,7 @@ impl Removal {
             fence: Fence::new(store.clone(), state.clone()),
             search: Search { store: store.clone(), state: state.clone(), planted },
             unlinker: Unlinker { store: store.clone(), state: state.clone(), others },
-            forget: None,
+            purge_hook: None,
             grace,
             progress: Arc::default(),
             problems: Problems::default(),
@@ -129,19 +129,25 @@ impl Removal {
     }
 
     /// Sets a hook that must succeed before a purge is reported as done.
-    pub fn forgetting(self, forget: Forget) -> Removal {
-        Removal { forget: Some(forget), ..self }
+    pub fn with_purge_hook(self, forget: PurgeHook) -> Removal {
+        Removal { purge_hook: Some(forget), ..self }
     }
 
     /// Reports files that cannot be read or deleted to `problems`.
-    pub fn reporting_to(self, problems: Problems) -> Removal {
+    pub fn with_problems(self, problems: Problems) -> Removal {
         Removal { problems, ..self }
     }
 
     /// Runs all removal tasks. Never returns.
     pub async fn run(self) {
-        let purges = purged::run(&self.store, &self.state, &self.fence, self.forget.as_ref());
-        tokio::join!(purges, self.follow(), self.expire_unknown(), self.recheck(), self.expire_quarantined());
+        let purges = purged::run(&self.store, &self.state, &self.fence, self.purge_hook.as_ref());
+        tokio::join!(
+            purges,
+            self.follow_changes(),
+            self.expire_unknown(),
+            self.recheck(),
+            self.expire_quarantined()
+        );
     }
 
     /// Returns whether the cache index is loaded and the list of unknown files belongs to this cluster.
@@ -151,10 +157,10 @@ impl Removal {
     }
 
     /// Deletes collected blobs and surplus replicas. Never returns.
-    pub(crate) async fn follow(&self) {
+    pub(crate) async fn follow_changes(&self) {
         let mut applied = self.state.applied.clone();
         let mut position = self.state.changes.position();
-        let (mut worklist, mut searched) = (Worklist::default(), Searched::default());
+        let (mut worklist, mut searched) = (Worklist::default(), SearchedPartitions::default());
         let mut full_at = Instant::now();
         let mut next = Instant::now();
         let mut retry = RETRY.0;
@@ -162,12 +168,12 @@ impl Removal {
         // promptly, because its evidence does not count until then.
         while !self.is_ready() {
             if next <= Instant::now() && self.fence.is_needed() {
-                if let Err(err) = self.fence.raise().await {
+                if let Err(err) = self.fence.advance().await {
                     tracing::debug!(cause = %err, "failed to fence the blob store, will retry");
                 }
-                next = Instant::now() + PAUSE;
+                next = Instant::now() + PASS_INTERVAL;
             }
-            sleep(GATHER).await;
+            sleep(BATCH_DELAY).await;
         }
         loop {
             let seen = self.state.changes.position();
@@ -196,9 +202,9 @@ impl Removal {
             if is_work && next <= Instant::now() {
                 let removed = self.pass_with(&mut worklist, &collected, full).await;
                 match &removed {
-                    Ok(removed) if *removed == Removed::default() => {}
+                    Ok(removed) if *removed == PassStats::default() => {}
                     Ok(removed) => {
-                        let Removed { unlinked, left } = *removed;
+                        let PassStats { unlinked, left } = *removed;
                         tracing::info!(unlinked, left, "deleted blobs that this node no longer needs");
                     }
                     Err(err) if collected.is_empty() && !matches!(err, RemovalError::Store(_)) => {
@@ -208,24 +214,24 @@ impl Removal {
                         tracing::warn!(cause = with_causes(err), "failed to delete blob files, will retry")
                     }
                 }
-                self.note_outcome(Task::Removal, removed.as_ref().err());
+                self.record_outcome(Task::Removal, removed.as_ref().err());
                 // After an error, the worklist still contains the remaining buckets.
                 if full && !matches!(removed, Err(RemovalError::NotMember)) {
-                    full_at = Instant::now() + FULL;
+                    full_at = Instant::now() + FULL_SCAN_INTERVAL;
                 }
                 (next, retry) = match removed {
-                    Ok(Removed { left: 0, .. }) => (Instant::now() + PAUSE, RETRY.0),
+                    Ok(PassStats { left: 0, .. }) => (Instant::now() + PASS_INTERVAL, RETRY.0),
                     // A new member's evidence counts only once its store is fenced.
-                    Err(RemovalError::NotMember) => (Instant::now() + GATHER, RETRY.0),
+                    Err(RemovalError::NotMember) => (Instant::now() + BATCH_DELAY, RETRY.0),
                     _ => (Instant::now() + retry, (2 * retry).min(RETRY.1)),
                 };
             } else if is_work {
                 sleep_until(next).await;
             } else {
                 let _ = timeout_at(full_at, applied.changed()).await;
-                next = next.max(Instant::now() + GATHER);
+                next = next.max(Instant::now() + BATCH_DELAY);
                 // Nothing is removed before then, so batch the changes that arrive in the meantime.
-                sleep(GATHER).await;
+                sleep(BATCH_DELAY).await;
             }
         }
     }
@@ -236,7 +242,7 @@ impl Removal {
     }
 
     /// Runs one pass, then deletes the unknown files whose grace period has expired.
-    pub async fn pass(&self, worklist: &mut Worklist, full: bool) -> Result<Removed, RemovalError> {
+    pub async fn pass(&self, worklist: &mut Worklist, full: bool) -> Result<PassStats, RemovalError> {
         let removed = self.pass_with(worklist, &self.collected(), full).await?;
         self.delete_expired().await?;
         Ok(removed)
@@ -253,7 +259,7 @@ impl Removal {
         worklist: &mut Worklist,
         collected: &[CollectedBlob],
         full: bool,
-    ) -> Result<Removed, RemovalError> {
+    ) -> Result<PassStats, RemovalError> {
         if (self.state.view)()?.member(self.state.me)?.is_none() {
             return Err(RemovalError::NotMember);
         }
@@ -263,13 +269,13 @@ impl Removal {
         let mut pass = Pass { is_fenced: self.planted.is(Variant::C2NoFence), ..Pass::default() };
         let done = async {
             self.remove_collected(collected, &mut pass).await?;
-            self.go_through(worklist, &mut pass).await
+            self.drain_worklist(worklist, &mut pass).await
         };
         let done = done.await;
         worklist.add(pass.left);
         done?;
         if pass.needs_fence && !pass.is_fenced {
-            self.fence.raise().await?;
+            self.fence.advance().await?;
         }
         pass.failed.map_or(Ok(pass.removed), |err| Err(err.into()))
     }
@@ -282,18 +288,18 @@ impl Removal {
         for some in collected.chunks(STEP) {
             let begun = Instant::now();
             let kept =
-                self.remove(&Portion::Blobs(some.iter().map(|blob| blob.digest).collect()), pass).await?;
+                self.remove(&Batch::Blobs(some.iter().map(|blob| blob.digest).collect()), pass).await?;
             some.iter()
                 .filter(|blob| !kept.contains(&blob.digest))
                 .for_each(|blob| self.state.collected.remove(blob));
-            sleep((begun.elapsed() * RESTS).min(REST)).await;
+            sleep((begun.elapsed() * THROTTLE_FACTOR).min(MAX_THROTTLE)).await;
         }
         Ok(())
     }
 
-    async fn go_through(&self, worklist: &mut Worklist, pass: &mut Pass) -> Result<(), RemovalError> {
+    async fn drain_worklist(&self, worklist: &mut Worklist, pass: &mut Pass) -> Result<(), RemovalError> {
         if !pass.is_fenced && self.fence.is_needed() {
-            self.fence.raise().await?;
+            self.fence.advance().await?;
             pass.is_fenced = true;
         }
         while let Some(portion) = worklist.next() {
@@ -301,25 +307,25 @@ impl Removal {
             self.remove(&portion, pass).await?;
             worklist.done(&portion);
             let took = begun.elapsed();
-            if took > REST / 20 {
-                sleep(took.min(REST)).await;
+            if took > MAX_THROTTLE / 20 {
+                sleep(took.min(MAX_THROTTLE)).await;
             }
         }
         Ok(())
     }
 
     /// Deletes the removable blobs of a batch, fencing the store first. Returns the blobs to retry.
-    async fn remove(&self, portion: &Portion, pass: &mut Pass) -> Result<Vec<Digest>, RemovalError> {
+    async fn remove(&self, portion: &Batch, pass: &mut Pass) -> Result<Vec<Digest>, RemovalError> {
         let (search, looked_at) = (self.search.clone(), portion.clone());
-        let found = blocking(move || search.look(&looked_at)).await?;
+        let found = blocking(move || search.scan(&looked_at)).await?;
         let mut kept = found.acknowledged;
         pass.needs_fence |= !kept.is_empty();
         if !found.candidates.is_empty() && !pass.is_fenced {
-            self.fence.raise().await?;
+            self.fence.advance().await?;
             pass.is_fenced = true;
         }
         for batch in found.candidates.chunks(BATCH) {
-            self.unlinker.report_lost(batch).await?;
+            self.unlinker.report_found(batch).await?;
             let gone = self.unlinker.unlink(batch, &mut pass.failed).await?;
             pass.removed.unlinked += gone.len();
             pass.removed.left += batch.len() - gone.len();

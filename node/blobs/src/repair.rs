@@ -9,11 +9,11 @@
 //! A partition is reported complete only for an assignment applied before the comparison began. Repair never
 //! deletes anything.
 
+mod blocked;
 mod compare;
 mod fetch;
-mod held_up;
-mod limit;
-mod meter;
+mod metrics;
+mod rate_limit;
 mod settle;
 #[cfg(test)]
 pub(crate) mod simulated;
@@ -32,38 +32,38 @@ use trow_raft_consensus::Touched;
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Command, Digest, Outcome, PartitionId};
 
-use crate::AgreedState;
-use crate::other_nodes::OtherNodes;
+use crate::ClusterState;
+use crate::peer_ops::PeerOps;
 use crate::store::Store;
+pub use blocked::BlockedQuery;
 use compare::Differences;
 pub use compare::{missing, vanished};
 use fetch::FetchOutcome;
-pub use held_up::AskHeldUp;
-pub use limit::Limit;
-pub use meter::Meter;
-use work::{RETRY, Work};
+pub use metrics::RepairMetrics;
+pub use rate_limit::RateLimiter;
+use work::{RETRY, WorkQueue};
 
 /// The interval between full comparisons.
-const FULL: Duration = Duration::from_secs(3600);
+const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(3600);
 /// The number of partitions compared before yielding to other work.
-const PARTITIONS: usize = 32;
+const PARTITION_BATCH: usize = 32;
 /// The minimum interval between comparisons of individual blobs. The first after an idle period starts
 /// immediately, and a burst shares one switch to a blocking thread.
-const GATHER: Duration = Duration::from_millis(10);
+const BATCH_DELAY: Duration = Duration::from_millis(10);
 /// The delay per rank for which an owner lets the owners before it settle a blob.
-const SETTLE_TURN: Duration = Duration::from_secs(2);
+const SETTLE_STAGGER: Duration = Duration::from_secs(2);
 
 /// Repairs one store.
 pub struct Repair {
     store: Store,
-    agreed: AgreedState,
-    others: OtherNodes,
-    limit: Arc<limit::Limit>,
-    meter: Meter,
-    work: Work,
+    state: ClusterState,
+    others: PeerOps,
+    limit: Arc<rate_limit::RateLimiter>,
+    metrics: RepairMetrics,
+    work: WorkQueue,
     tasks: JoinSet<TaskDone>,
     /// The channel for queries about blocked partitions.
-    questions: (mpsc::Sender<held_up::Question>, mpsc::Receiver<held_up::Question>),
+    queries: (mpsc::Sender<blocked::Query>, mpsc::Receiver<blocked::Query>),
 }
 
 /// The result of a task.
@@ -76,47 +76,47 @@ enum TaskDone {
 
 impl Repair {
     /// Creates the repair task for this node's store. It fetches at most `rate` bytes per second; 0 is unlimited.
-    pub fn new(store: Store, agreed: AgreedState, others: OtherNodes, rate: u64) -> Repair {
-        let limit = Arc::new(limit::Limit::new(rate));
-        let meter = Meter::new(Arc::clone(&limit));
-        let (work, tasks, questions) = (Work::default(), JoinSet::new(), mpsc::channel(1));
-        Repair { store, agreed, others, limit, meter, work, tasks, questions }
+    pub fn new(store: Store, agreed: ClusterState, others: PeerOps, rate: u64) -> Repair {
+        let limit = Arc::new(rate_limit::RateLimiter::new(rate));
+        let meter = RepairMetrics::new(Arc::clone(&limit));
+        let (work, tasks, questions) = (WorkQueue::default(), JoinSet::new(), mpsc::channel(1));
+        Repair { store, state: agreed, others, limit, metrics: meter, work, tasks, queries: questions }
     }
 
     /// Returns a handle for querying the blocked partitions once repair is running.
-    pub fn held_up(&self) -> AskHeldUp {
-        AskHeldUp::new(self.questions.0.clone())
+    pub fn blocked_query(&self) -> BlockedQuery {
+        BlockedQuery::new(self.queries.0.clone())
     }
 
     /// Returns the repair metrics.
-    pub fn meter(&self) -> &Meter {
-        &self.meter
+    pub fn metrics(&self) -> &RepairMetrics {
+        &self.metrics
     }
 
     /// Runs repair until the node stops.
     pub async fn run(mut self) {
-        let mut applied = self.agreed.applied.clone();
-        let mut damaged = self.store.damaged();
+        let mut applied = self.state.applied.clone();
+        let mut damaged = self.store.repair_hints();
         let (mut full_at, mut compare_at) = (Instant::now(), Instant::now());
         loop {
             if full_at <= Instant::now() {
-                self.work.position = self.agreed.changes.position();
+                self.work.position = self.state.changes.position();
                 self.work.partitions.extend(PartitionId::all());
-                full_at = Instant::now() + FULL;
+                full_at = Instant::now() + FULL_SCAN_INTERVAL;
             }
             if compare_at <= Instant::now() {
                 applied.mark_unchanged();
-                self.note_changes();
+                self.queue_changes();
                 let has_blobs = !self.work.blobs.is_empty();
                 self.compare().await;
                 if has_blobs && self.work.partitions.is_empty() {
-                    compare_at = Instant::now() + GATHER;
+                    compare_at = Instant::now() + BATCH_DELAY;
                 }
             }
             self.start_fetching();
             self.start_settling();
             self.start_reporting();
-            self.meter.queue.set(self.work.missing.len() as i64);
+            self.metrics.queue.set(self.work.missing.len() as i64);
             let gathers = compare_at > Instant::now();
             let due = if gathers { Some(compare_at) } else { self.work.next_due() };
             let wake = due.map_or(full_at, |due| due.min(full_at));
@@ -135,8 +135,8 @@ impl Repair {
                     }
                 }
                 // The channel never closes, because `self` owns a sender.
-                Some(question) = self.questions.1.recv() => {
-                    let _ = question.send(held_up::of(&self.work));
+                Some(question) = self.queries.1.recv() => {
+                    let _ = question.send(blocked::find(&self.work));
                 }
                 _ = timeout_at(wake, std::future::pending::<()>()) => {}
             }
@@ -144,8 +144,8 @@ impl Repair {
     }
 
     /// Queues the blobs and partitions affected by recent metadata changes.
-    fn note_changes(&mut self) {
-        let (touched, position) = self.agreed.changes.since(self.work.position);
+    fn queue_changes(&mut self) {
+        let (touched, position) = self.state.changes.since(self.work.position);
         self.work.position = position;
         for touched in touched {
             match touched {
@@ -161,13 +161,13 @@ impl Repair {
             return;
         }
         let blobs = std::mem::take(&mut self.work.blobs);
-        let room = self.work.room();
+        let room = self.work.has_capacity();
         let partitions: Vec<PartitionId> =
-            self.work.partitions.iter().copied().take(if room { PARTITIONS } else { 0 }).collect();
+            self.work.partitions.iter().copied().take(if room { PARTITION_BATCH } else { 0 }).collect();
         for id in &partitions {
             self.work.partitions.remove(id);
         }
-        let (store, agreed) = (self.store.clone(), self.agreed.clone());
+        let (store, agreed) = (self.store.clone(), self.state.clone());
         let asked = partitions.clone();
         let compared = tokio::task::spawn_blocking(move || {
             let view = (agreed.view)()?;
@@ -182,9 +182,9 @@ impl Repair {
         });
         match compared.await {
             Ok(Ok((single, whole))) => {
-                let agreed = &self.agreed;
-                self.work.compared(&[], single, |digest| turn(agreed, digest));
-                self.work.compared(&partitions, whole, |digest| turn(agreed, digest));
+                let agreed = &self.state;
+                self.work.compared(&[], single, |digest| settle_delay(agreed, digest));
+                self.work.compared(&partitions, whole, |digest| settle_delay(agreed, digest));
             }
             Ok(Err(err)) => {
                 tracing::error!(cause = %err, "repair failed to read the metadata store, will retry");
@@ -198,7 +198,7 @@ impl Repair {
 
     fn start_fetching(&mut self) {
         for digest in self.work.start_fetches() {
-            let (store, agreed, others) = (self.store.clone(), self.agreed.clone(), self.others.clone());
+            let (store, agreed, others) = (self.store.clone(), self.state.clone(), self.others.clone());
             let limit = Arc::clone(&self.limit);
             self.tasks.spawn(async move {
                 TaskDone::Fetch(digest, fetch::fetch(&store, &agreed, &others, &limit, digest).await)
@@ -208,7 +208,7 @@ impl Repair {
 
     fn start_settling(&mut self) {
         let Some(asked) = self.work.start_settling() else { return };
-        let (store, agreed, others) = (self.store.clone(), self.agreed.clone(), self.others.clone());
+        let (store, agreed, others) = (self.store.clone(), self.state.clone(), self.others.clone());
         self.tasks.spawn(async move {
             let left = settle::settle(&store, &agreed, &others, asked.clone()).await;
             TaskDone::Settle { asked, left }
@@ -218,7 +218,7 @@ impl Repair {
     /// Reports the complete partitions.
     fn start_reporting(&mut self) {
         let Some(partitions) = self.work.start_reporting() else { return };
-        let (agreed, generation) = (self.agreed.clone(), self.store.generation());
+        let (agreed, generation) = (self.state.clone(), self.store.generation());
         self.tasks.spawn(async move {
             let node = agreed.me;
             let command = Command::PartitionReady { node, generation, partitions: partitions.clone() };
@@ -231,7 +231,7 @@ impl Repair {
     fn finish(&mut self, finished: TaskDone) {
         match finished {
             TaskDone::Fetch(digest, outcome) => {
-                self.meter.fetched(&outcome);
+                self.metrics.record_fetch(&outcome);
                 if let Some(seen) = self.work.fetched(digest, outcome) {
                     self.record_lost(digest, seen);
                 }
@@ -245,7 +245,7 @@ impl Repair {
     /// Marks the blob as lost, as of the log index `seen`.
     fn record_lost(&mut self, digest: Digest, seen: u64) {
         tracing::error!(%digest, "blob has no replicas, marking it as lost");
-        let propose = Arc::clone(&self.agreed.propose);
+        let propose = Arc::clone(&self.state.propose);
         self.tasks.spawn(async move {
             let _ = propose(SYSTEM, Command::SetLost { digests: vec![digest], seen }).await;
             TaskDone::RecordLost
@@ -254,10 +254,10 @@ impl Repair {
 }
 
 /// Returns how long this node lets the owners before it settle the blob.
-fn turn(agreed: &AgreedState, digest: &Digest) -> Duration {
+fn settle_delay(agreed: &ClusterState, digest: &Digest) -> Duration {
     let partition = (agreed.view)().and_then(|view| view.partition(digest.partition()));
     let rank = partition
         .ok()
         .and_then(|partition| partition.owners.iter().position(|owner| owner.node == agreed.me));
-    SETTLE_TURN.saturating_mul(rank.unwrap_or(0) as u32)
+    SETTLE_STAGGER.saturating_mul(rank.unwrap_or(0) as u32)
 }

@@ -7,8 +7,8 @@
 #[cfg(test)]
 pub mod audit;
 mod comparison;
-mod pace;
 mod partition;
+mod repair_rate;
 #[cfg(test)]
 mod tests;
 
@@ -21,16 +21,16 @@ use tokio::time::{Instant, sleep, timeout};
 use trow_raft_state::StateError;
 use trow_raft_types::PartitionId;
 
-use crate::AgreedState;
+use crate::ClusterState;
 use crate::store::{Store, StoreError, blocking};
 use comparison::Comparison;
 
 /// How long to count before publishing the result.
-const TURN: Duration = Duration::from_millis(50);
+const TIME_SLICE: Duration = Duration::from_millis(50);
 /// The minimum pause between two time slices while clients push.
-const REST: Duration = Duration::from_millis(50);
+const MIN_PAUSE: Duration = Duration::from_millis(50);
 /// The interval for checking files that changed without a metadata change. The old view is also released then.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The retry delay after an error.
 const RETRY: Duration = Duration::from_secs(30);
 /// The number of blobs of a partition that was not counted yet.
@@ -45,20 +45,20 @@ pub struct ReplicaCounts {
     /// The number of partitions that are not counted yet, and are therefore excluded from `sum`.
     pub uncounted: u64,
     /// The totals of the counted partitions.
-    pub sum: Sum,
+    pub sum: ReplicaTotals,
     /// The estimated time until no replica is missing, based on the last minute.
     pub done_in: Option<Duration>,
 }
 
 /// Totals of missing and surplus replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Sum {
+pub struct ReplicaTotals {
     /// Blobs that this node owns and does not have.
     pub missing: u64,
     /// The total size of the missing blobs, in bytes.
     pub missing_bytes: u64,
     /// Blobs that this node stores but does not own, or for which it is an away replica.
-    pub strays: u64,
+    pub surplus: u64,
     /// The log index at or before which the oldest of these differences arose. It is 0 after a change of owners,
     /// which affects blobs of any age.
     pub oldest: Option<u64>,
@@ -81,21 +81,21 @@ pub struct ReplicaCounter {
 
 struct Inner {
     store: Store,
-    state: AgreedState,
+    state: ClusterState,
     latest: watch::Sender<ReplicaCounts>,
     /// The cluster-wide number of blobs in each partition.
     blobs: Arc<[AtomicU64]>,
     /// Notified when a caller waits for fresh counts.
-    asked: Notify,
+    refresh: Notify,
 }
 
 impl ReplicaCounter {
     /// Creates the counter for this node's store. Nothing is counted before [`ReplicaCounter::run`].
-    pub fn new(store: Store, state: AgreedState) -> ReplicaCounter {
+    pub fn new(store: Store, state: ClusterState) -> ReplicaCounter {
         let uncounted = u64::from(PartitionId::COUNT);
         let latest = watch::Sender::new(ReplicaCounts { uncounted, ..ReplicaCounts::default() });
         let blobs = PartitionId::all().map(|_| AtomicU64::new(UNKNOWN)).collect();
-        ReplicaCounter { inner: Arc::new(Inner { store, state, latest, blobs, asked: Notify::new() }) }
+        ReplicaCounter { inner: Arc::new(Inner { store, state, latest, blobs, refresh: Notify::new() }) }
     }
 
     /// Returns the latest counts.
@@ -104,7 +104,7 @@ impl ReplicaCounter {
     }
 
     /// Returns counts that cover all changes before this call, or the latest counts after `limit`.
-    pub async fn now(&self, limit: Duration) -> ReplicaCounts {
+    pub async fn fresh(&self, limit: Duration) -> ReplicaCounts {
         let inner = &self.inner;
         let index = (inner.state.view)().and_then(|view| view.applied()).unwrap_or_default();
         let files = inner.store.changes().position();
@@ -112,7 +112,7 @@ impl ReplicaCounter {
             |counts: &ReplicaCounts| counts.uncounted == 0 && counts.index >= index && counts.files >= files;
         let mut latest = inner.latest.subscribe();
         if !covers(&latest.borrow()) {
-            inner.asked.notify_one();
+            inner.refresh.notify_one();
             let _ = timeout(limit, latest.wait_for(covers)).await;
         }
         self.latest()
@@ -128,12 +128,12 @@ impl ReplicaCounter {
     pub async fn run(self) {
         let inner = &self.inner;
         let mut applied = inner.state.applied.clone();
-        let mut comparison = self.begin();
+        let mut comparison = self.new_comparison();
         loop {
             applied.mark_unchanged();
             let begun = Instant::now();
             let (back, turn) = blocking(move || {
-                let turn = comparison.turn(TURN);
+                let turn = comparison.step(TIME_SLICE);
                 (comparison, turn)
             })
             .await;
@@ -147,27 +147,27 @@ impl ReplicaCounter {
                     tracing::warn!(cause = %err, "failed to count missing replicas, will retry");
                     sleep(RETRY).await;
                     // Some changes may not have been counted.
-                    comparison = self.begin();
+                    comparison = self.new_comparison();
                     continue;
                 }
             };
             if uncounted > 0 {
                 // Pause for as long as counting took, because the log and clients need the disk too.
-                sleep(begun.elapsed().min(TURN * 4)).await;
+                sleep(begun.elapsed().min(TIME_SLICE * 4)).await;
                 continue;
             }
             let rested = async {
-                let _ = timeout(LOOK, applied.changed()).await;
-                sleep(REST).await;
+                let _ = timeout(POLL_INTERVAL, applied.changed()).await;
+                sleep(MIN_PAUSE).await;
             };
             tokio::select! {
                 () = rested => {}
-                () = inner.asked.notified() => {}
+                () = inner.refresh.notified() => {}
             }
         }
     }
 
-    fn begin(&self) -> Comparison {
+    fn new_comparison(&self) -> Comparison {
         let inner = &self.inner;
         inner.blobs.iter().for_each(|blobs| blobs.store(UNKNOWN, Ordering::Relaxed));
         Comparison::new(inner.store.clone(), inner.state.clone(), inner.blobs.clone())

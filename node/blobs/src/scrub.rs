@@ -6,10 +6,10 @@
 //! scrub itself deletes nothing.
 
 mod blobs;
-mod meter;
+mod metrics;
 pub mod pass;
 pub mod peers;
-mod record;
+mod progress;
 pub mod state;
 #[cfg(test)]
 mod tests;
@@ -20,20 +20,20 @@ use std::time::Duration;
 use prometheus_client::registry::Registry;
 use tokio::time::{Instant, timeout};
 use trow_api_admin::types::node::PeerScrub;
-use trow_api_admin::types::scrub::{Pass, Passes};
+use trow_api_admin::types::scrub::{ScrubPass, ScrubPasses};
 use trow_cluster::problems::Problems;
 
-use crate::AgreedState;
+use crate::ClusterState;
 use crate::store::Store;
 use blobs::BlobScrub;
 use pass::now_ms;
-use record::Record;
+use progress::Persisted;
 use state::StateScrub;
 
 /// The delay between startup and a node's first pass, which gives it time to catch up.
-const FIRST: Duration = Duration::from_secs(3600);
+const FIRST_PASS_DELAY: Duration = Duration::from_secs(3600);
 /// The minimum and maximum interval between checks for a due pass. The wall clock may change in between.
-const LOOK: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+const CHECK_INTERVAL: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
 /// The `scrub` section of the configuration.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -46,7 +46,7 @@ pub struct ScrubSettings {
 
 impl ScrubSettings {
     /// Returns the time needed to read `bytes` at the configured rate, if it exceeds the interval.
-    fn too_long_for(self, bytes: u64) -> Option<Duration> {
+    fn overrun(self, bytes: u64) -> Option<Duration> {
         let takes = Duration::from_secs(bytes.checked_div(self.rate)?);
         (!self.interval.is_zero() && takes > self.interval).then_some(takes)
     }
@@ -56,7 +56,7 @@ impl ScrubSettings {
 #[derive(Clone)]
 pub struct Scrub {
     settings: ScrubSettings,
-    record: Record<Passes>,
+    record: Persisted<ScrubPasses>,
     blobs: BlobScrub,
     /// The metadata scrub.
     pub state: StateScrub,
@@ -68,19 +68,24 @@ impl Scrub {
         dir: &Path,
         settings: ScrubSettings,
         store: Store,
-        agreed: AgreedState,
+        agreed: ClusterState,
         state: StateScrub,
     ) -> Scrub {
-        let record = Record::open(dir);
+        let record = Persisted::open(dir);
         let limit = state.limit.clone();
-        Scrub { settings, blobs: BlobScrub { store, agreed, limit, record: record.clone() }, record, state }
+        Scrub {
+            settings,
+            blobs: BlobScrub { store, state: agreed, limit, record: record.clone() },
+            record,
+            state,
+        }
     }
 
     /// Runs passes until the node stops. Reports a problem while the last pass was aborted.
     pub async fn run(self, problems: Problems) {
         self.blobs.store.indexed().await;
         let interval = self.settings.interval;
-        let first = Instant::now() + FIRST.min(interval);
+        let first = Instant::now() + FIRST_PASS_DELAY.min(interval);
         loop {
             if let Some(pass) = self.record.get().running {
                 self.complete(pass).await;
@@ -98,35 +103,38 @@ impl Scrub {
                 Some(last) => pass::next_in(&last, interval, now_ms()),
                 None => first.saturating_duration_since(Instant::now()),
             };
-            let asked = self.record.until(|passes| passes.running.is_some());
-            if timeout(due_in().clamp(LOOK.0, LOOK.1), asked).await.is_err() && due_in().is_zero() {
-                self.record.change(|passes| pass::begin(passes, false));
+            let asked = self.record.wait_for(|passes| passes.running.is_some());
+            if timeout(due_in().clamp(CHECK_INTERVAL.0, CHECK_INTERVAL.1), asked).await.is_err()
+                && due_in().is_zero()
+            {
+                self.record.update(|passes| pass::begin(passes, false));
             }
         }
     }
 
     /// Completes a pass, unless another pass replaces it.
-    async fn complete(&self, Pass { number, asked, state, .. }: Pass) {
+    async fn complete(&self, ScrubPass { number, asked, state, .. }: ScrubPass) {
         // Check the metadata first, because it determines where corrupt blobs are fetched from.
         if state.is_none() {
-            let max_age = if asked { Duration::ZERO } else { state::LATELY.min(self.settings.interval / 2) };
+            let max_age =
+                if asked { Duration::ZERO } else { state::VERIFIED_MAX_AGE.min(self.settings.interval / 2) };
             let report = self.state.check(max_age).await;
             let corrupt_log = self.state.check_log().await;
-            let found = |pass: &mut Pass| (pass.state, pass.corrupt_log) = (Some(report), corrupt_log);
-            self.record.change(|passes| pass::note(passes, number, found));
+            let found = |pass: &mut ScrubPass| (pass.state, pass.corrupt_log) = (Some(report), corrupt_log);
+            self.record.update(|passes| pass::update(passes, number, found));
         }
         tokio::select! {
             () = self.blobs.check_all(number) => {}
-            () = self.record.until(|passes| passes.number() != number) => return,
+            () = self.record.wait_for(|passes| passes.number() != number) => return,
         }
-        self.record.change(|passes| pass::end(passes, number));
+        self.record.update(|passes| pass::end(passes, number));
         self.record.save().await;
     }
 
     /// Starts a pass, unless a requested one is already running. Returns the passes, including the running one.
-    pub async fn begin(&self) -> Passes {
-        let mut begun = Passes::default();
-        self.record.change(|passes| {
+    pub async fn begin(&self) -> ScrubPasses {
+        let mut begun = ScrubPasses::default();
+        self.record.update(|passes| {
             pass::begin(passes, true);
             begun = passes.clone();
         });
@@ -135,16 +143,16 @@ impl Scrub {
     }
 
     /// Returns the running and the last pass.
-    pub fn passes(&self) -> Passes {
+    pub fn passes(&self) -> ScrubPasses {
         self.record.get()
     }
 
     /// Returns this node's scrub status for the cluster status.
     pub fn status(&self) -> PeerScrub {
-        let too_long = self.settings.too_long_for(self.blobs.store.disk().blobs);
+        let too_long = self.settings.overrun(self.blobs.store.disk().blobs);
         let (problem, remedy) = self.state.report().problem().unzip();
         PeerScrub {
-            ended_at_ms: self.record.read(Passes::completed_at),
+            ended_at_ms: self.record.read(ScrubPasses::completed_at),
             too_slow_ms: too_long.map(|takes| takes.as_millis() as u64),
             problem,
             remedy: remedy.map(str::to_owned),
@@ -158,6 +166,6 @@ impl Scrub {
             "Bytes of blobs and metadata that the scrub read",
             self.blobs.limit.taken(),
         );
-        registry.register_collector(Box::new(meter::Meter(self.clone())));
+        registry.register_collector(Box::new(metrics::ScrubMetrics(self.clone())));
     }
 }

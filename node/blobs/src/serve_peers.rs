@@ -15,36 +15,36 @@ use futures::StreamExt as _;
 use http::{HeaderMap, StatusCode, header};
 use trow_raft_types::Digest;
 
-use super::durability::LocalHolder;
+use super::durability::LocalReplicas;
 use super::uploads::{self, Uploads};
-use crate::peers::answer::{JsonReply, Refused, only_peers};
-use crate::peers::wire::{self, Confirm, Confirmed, Fault, Finished, HoldFrom};
-use crate::peers::{body_of, range};
+use crate::peers::handler::{FaultResponse, JsonReply, require_peer};
+use crate::peers::wire::{self, ConfirmRequest, ConfirmResponse, Fault, ReplicateRequest, StoredBlob};
+use crate::peers::{range, streaming_body};
 use crate::store::ReadError;
 
 const OCTETS: &str = "application/octet-stream";
 
 /// Returns the router for the peer listener's HTTP/1.1 side.
-pub fn router(blobs: LocalHolder, uploads: Arc<Uploads>) -> Router {
+pub fn router(blobs: LocalReplicas, uploads: Arc<Uploads>) -> Router {
     Router::new()
         .route("/blob/{digest}", get(blob))
-        .route("/blob/{digest}/hold", post(hold))
+        .route("/blob/{digest}/hold", post(replicate))
         .route("/blob/{digest}/verify/{max_age_s}", post(verify))
         .route("/confirm", post(confirm))
         .layer(DefaultBodyLimit::max(wire::REQUEST_MAX))
         .with_state(blobs)
         .merge(uploads::router(uploads))
-        .layer(middleware::from_fn(only_peers))
+        .layer(middleware::from_fn(require_peer))
 }
 
 /// Handles `GET` and `HEAD`. Only `HEAD` returns the time of the last verification.
 async fn blob(
-    State(LocalHolder { store, .. }): State<LocalHolder>,
+    State(LocalReplicas { store, .. }): State<LocalReplicas>,
     Path(digest): Path<Digest>,
     method: http::Method,
     headers: HeaderMap,
-) -> Result<Response, Refused> {
-    let Some(size) = store.has(&digest) else {
+) -> Result<Response, FaultResponse> {
+    let Some(size) = store.size_of(&digest) else {
         // A client's pull expects the blob here.
         if headers.contains_key(header::RANGE) {
             store.report_missing(&digest);
@@ -71,17 +71,20 @@ async fn blob(
     // A node that relays a pull always sends a range.
     let body = match headers.contains_key(header::RANGE) {
         true => store.open_blob(&digest, Some(range)).await,
-        false => store.open_to_copy(&digest).await,
+        false => store.open_for_replication(&digest).await,
     };
     let body = body.map_err(|error| match error {
-        ReadError::NotHere | ReadError::Damaged { .. } => Fault::Unknown,
+        ReadError::NotFound | ReadError::Corrupt { .. } => Fault::Unknown,
         ReadError::Store(error) => Fault::unavailable(error),
     })?;
-    let body = body_of(body.map(|item| item.map_err(std::io::Error::other)));
+    let body = streaming_body(body.map(|item| item.map_err(std::io::Error::other)));
     reply.header(header::CONTENT_LENGTH, length).body(body).map_err(|error| Fault::unavailable(error).into())
 }
 
-async fn confirm(State(blobs): State<LocalHolder>, Json(question): Json<Confirm>) -> JsonReply<Confirmed> {
+async fn confirm(
+    State(blobs): State<LocalReplicas>,
+    Json(question): Json<ConfirmRequest>,
+) -> JsonReply<ConfirmResponse> {
     if question.digests.len() > wire::CONFIRM_MAX {
         return Err(Fault::TooMany.into());
     }
@@ -90,20 +93,20 @@ async fn confirm(State(blobs): State<LocalHolder>, Json(question): Json<Confirm>
         let confirmed = blobs.store.confirm(digest).await.map_err(Fault::unavailable)?;
         held.push(confirmed.map(|held| held.generation));
     }
-    Ok(Json(Confirmed { held }))
+    Ok(Json(ConfirmResponse { held }))
 }
 
 async fn verify(
-    State(blobs): State<LocalHolder>,
+    State(blobs): State<LocalReplicas>,
     Path((digest, max_age_s)): Path<(Digest, u64)>,
 ) -> Json<bool> {
     Json(blobs.store.is_intact(&digest, Duration::from_secs(max_age_s)).await)
 }
 
-async fn hold(
-    State(blobs): State<LocalHolder>,
+async fn replicate(
+    State(blobs): State<LocalReplicas>,
     Path(digest): Path<Digest>,
-    Json(from): Json<HoldFrom>,
-) -> JsonReply<Finished> {
-    Ok(Json(blobs.hold(&digest, &from.sources).await?))
+    Json(from): Json<ReplicateRequest>,
+) -> JsonReply<StoredBlob> {
+    Ok(Json(blobs.ensure_replica(&digest, &from.sources).await?))
 }

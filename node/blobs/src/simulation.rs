@@ -4,16 +4,16 @@
 //! Each seed runs one cluster on one thread, in simulated time. Faults are injected while clients run. The
 //! cluster is then healed and must converge. Invariant: a run depends only on its seed.
 
+mod checker;
 mod clients;
 pub(crate) mod clock;
 mod faults;
+mod guarantees;
 mod healing;
 mod leader;
 mod log;
 mod network;
 mod process;
-mod promises;
-mod referee;
 pub(crate) mod scheduler;
 mod tests;
 mod trace;
@@ -44,10 +44,10 @@ fn run(seed: u64, planted: Planted) -> Trace {
     let _entered = runtime.enter();
     let scheduler = scheduler::begin(seed);
     let world = Arc::new(World::new(dir.path(), planted));
-    scheduler::spawn(None, story(world.clone()));
+    scheduler::spawn(None, scenario(world.clone()));
     for _ in 0..STEPS_MAX {
         if let Some(node) = scheduler::step() {
-            referee::look_at_disk(&world, node);
+            checker::check_disk(&world, node);
         }
         if world.phase() == Phase::Over {
             break;
@@ -62,8 +62,8 @@ fn run(seed: u64, planted: Planted) -> Trace {
     world.take_trace()
 }
 
-async fn story(world: Arc<World>) {
-    faults::found(&world);
+async fn scenario(world: Arc<World>) {
+    faults::bootstrap(&world);
     scheduler::spawn(None, leader::elect(world.clone()));
     scheduler::spawn(None, faults::run(world.clone()));
     for _ in 0..CLIENTS {

@@ -6,7 +6,7 @@
 //!
 //! Invariant: this affects only the order in which nodes are tried, never the number of replicas or their zones.
 
-mod judge;
+mod detector;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use trow_raft_types::NodeId;
 pub use watch::DiskWatch;
 
 /// The interval at which disks are evaluated, and at which waiting tasks poll the table.
-pub(crate) const LOOK: Duration = Duration::from_millis(100);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The disk speeds that the members report, including this node's. Clones share the table.
 #[derive(Clone, Default)]
 pub struct SlowDisks(Arc<ArcSwap<BTreeMap<NodeId, PeerSpeed>>>);
@@ -43,13 +43,13 @@ impl SlowDisks {
     /// Waits until the node's disk is slow.
     pub async fn until_slow(&self, node: NodeId) {
         while !self.is_slow(node) {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 
     /// Returns the reason why clients should use another node than `me`, if its disk has stalled. The node then
     /// falls behind the log and cannot serve reads by name.
-    pub fn refusal(&self, me: NodeId) -> Option<String> {
+    pub fn not_ready_reason(&self, me: NodeId) -> Option<String> {
         let has_stalled = self.speed(me).is_some_and(PeerSpeed::has_stalled);
         has_stalled.then(|| "disk writes have stalled on this node".to_owned())
     }

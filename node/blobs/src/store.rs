@@ -22,15 +22,15 @@ mod checksum;
 mod delete;
 mod error;
 mod hash;
-mod hold;
 mod hot_chunks;
 mod index;
 mod layout;
 mod ledger;
 mod locks;
-mod no_wait;
+mod nonblocking;
 mod opening;
 mod page_cache;
+mod persist;
 mod quarantine;
 mod read;
 mod sidecar;
@@ -62,17 +62,17 @@ use trow_raft_types::{Algorithm, Digest, Generation, Planted};
 pub use blocking::blocking;
 pub use cached::CachedTotals;
 pub use cached::{CachedBlob, CachedBlobs};
-pub use delete::{Deleted, Proof, Purged, Subject, is_needed};
-pub use error::{HoldError, ReadError, StoreError};
-pub use hold::Held;
+pub use delete::{Deleted, LockedBlob, Proof, Purged, is_needed};
+pub use error::{PersistError, ReadError, StoreError};
 pub use hot_chunks::HotChunks;
 pub use layout::{bucket_of_partition, partitions_of_bucket};
 pub use ledger::{Acknowledged, Ledger};
+pub use persist::PersistedBlob;
 pub use quarantine::Quarantine;
 pub use read::BlobBody;
 pub use small::{SMALL, SmallBlobs};
 pub use space::headroom;
-pub use space::{DiskUsage, MakeRoom, Reserved, Space};
+pub use space::{DiskUsage, ReserveSpace, Space, SpaceReservation};
 pub use staged::{Staged, StagedReader};
 pub use unknown::UnknownFiles;
 pub use unreadable::Unreadable;
@@ -103,7 +103,7 @@ struct Inner {
     changes: Arc<Changes>,
     opening: opening::Opening,
     /// Blobs that repair should check, because they were found corrupt or unreadable, or are usable again.
-    damaged: broadcast::Sender<Digest>,
+    repair_hints: broadcast::Sender<Digest>,
     quarantine: Quarantine,
     unknown: UnknownFiles,
     unreadable: Unreadable,
@@ -111,7 +111,7 @@ struct Inner {
     /// Whether the store had no blobs at startup.
     was_empty: bool,
     /// See [`Store::suspend_deletions`].
-    keeps_everything: AtomicBool,
+    deletions_suspended: AtomicBool,
     /// See [`Store::keep_collected`].
     keeps_collected: AtomicBool,
     /// The latencies of blob writes.
@@ -123,7 +123,7 @@ impl Inner {
     fn notify_repair(&self, digest: &Digest) {
         self.changes.touch_blob(digest);
         // Repair also compares all files periodically, so a missing receiver is harmless.
-        let _ = self.damaged.send(*digest);
+        let _ = self.repair_hints.send(*digest);
     }
 }
 
@@ -133,14 +133,14 @@ impl Store {
     ///
     /// # Errors
     /// The directory cannot be read or written.
-    pub fn begin(dir: &Path, planted: Planted) -> Result<Store, StoreError> {
+    pub fn begin_opening(dir: &Path, planted: Planted) -> Result<Store, StoreError> {
         fs::create_dir_all(dir).map_err(|err| StoreError::io("create directory", dir, err))?;
         let layout = Arc::new(layout::Layout::new(dir));
         let dirs = sync::Directories::default();
         dirs.prepare(layout.common_dirs().chain([layout.staging()]))?;
         let quarantine = Quarantine::open(&layout);
         let (leftovers, next) = opening::leftovers(&layout.staging())?;
-        layout.number_staged_from(next);
+        layout.set_next_staged(next);
         let listed = |err| StoreError::io("list blobs in", dir, err);
         let is_empty = !layout.index().exists() && layout.is_empty().map_err(listed)?;
         let ledger = Ledger::open(dir, &layout.generation())?;
@@ -155,13 +155,13 @@ impl Store {
             bytes: byte_count::ByteCount::default(),
             changes: Arc::default(),
             opening: opening::Opening::new(leftovers),
-            damaged: broadcast::Sender::new(1024),
+            repair_hints: broadcast::Sender::new(1024),
             quarantine,
             unknown: UnknownFiles::new(dir),
             unreadable: Unreadable::default(),
             write_failures: writable::WriteFailures::default(),
             was_empty: is_empty,
-            keeps_everything: AtomicBool::new(false),
+            deletions_suspended: AtomicBool::new(false),
             keeps_collected: AtomicBool::new(false),
             write_times: WriteTimes::default(),
             layout,
@@ -189,7 +189,7 @@ impl Store {
     /// # Errors
     /// See [`Store::begin_opening`].
     pub fn open(dir: &Path, planted: Planted) -> Result<Store, StoreError> {
-        let store = Store::begin(dir, planted)?;
+        let store = Store::begin_opening(dir, planted)?;
         store.finish_opening();
         for bucket in 0..=u8::MAX {
             store.count_bytes(bucket, |_| None)?;
@@ -233,9 +233,9 @@ impl Store {
     ///
     /// # Errors
     /// See [`Store::open_blob`].
-    pub async fn open_to_copy(&self, digest: &Digest) -> Result<BlobBody, ReadError> {
+    pub async fn open_for_replication(&self, digest: &Digest) -> Result<BlobBody, ReadError> {
         self.inner.cached.touch(digest);
-        read::open(Arc::clone(&self.inner), *digest, None, read::Purpose::Copy).await
+        read::open(Arc::clone(&self.inner), *digest, None, read::Purpose::Replication).await
     }
 
     /// Reads a blob of `size` bytes, at most [`SMALL`], from disk and adds it to [`Store::small`].
@@ -265,22 +265,24 @@ impl Store {
 
     /// Returns the size of a blob, if it is present. Unlike a [confirmed](Store::confirm) blob, it may be unlinked
     /// at any time.
-    pub fn has(&self, digest: &Digest) -> Option<u64> {
+    pub fn size_of(&self, digest: &Digest) -> Option<u64> {
         self.inner.layout.blob_size(digest)
     }
 
     /// Like [`Store::size_of`], but waits for a concurrent unlink. Blocks.
-    pub fn present(&self, digest: &Digest) -> Option<u64> {
+    pub fn size_of_locked(&self, digest: &Digest) -> Option<u64> {
         let _lock = self.inner.locks.lock(digest);
         let file = fs::metadata(self.inner.layout.blob(digest));
-        file.map_err(|err| unreadable::failed(&self.inner, digest, "stat", err)).ok().map(|file| file.len())
+        file.map_err(|err| unreadable::record_error(&self.inner, digest, "stat", err))
+            .ok()
+            .map(|file| file.len())
     }
 
     /// Acknowledges a stored blob, so that it is not unlinked in this generation.
     ///
     /// # Errors
     /// The file cannot be read.
-    pub async fn confirm(&self, digest: &Digest) -> Result<Option<Held>, StoreError> {
+    pub async fn confirm(&self, digest: &Digest) -> Result<Option<PersistedBlob>, StoreError> {
         let (inner, digest) = (Arc::clone(&self.inner), *digest);
         inner.opening.wait(OpeningStage::Synced).await;
         blocking(move || check::confirm(&inner, &digest)).await
@@ -325,9 +327,9 @@ impl Store {
     pub async fn retry_unreadable(&self, digest: &Digest) -> bool {
         let verified = self.verify_paced(digest, |_| async {}).await;
         match verified {
-            Ok(None) => unreadable::resolved(&self.inner, digest),
+            Ok(None) => unreadable::mark_resolved(&self.inner, digest),
             Ok(Some(_)) => {}
-            Err(_) => unreadable::persists(&self.inner, digest),
+            Err(_) => unreadable::mark_persistent(&self.inner, digest),
         }
         matches!(verified, Ok(Some(true)))
     }
@@ -348,7 +350,7 @@ impl Store {
     pub async fn delete(
         &self,
         digest: &Digest,
-        prove: impl for<'a> FnOnce(&'a Subject<'a>) -> Option<Proof<'a>> + Send + 'static,
+        prove: impl for<'a> FnOnce(&'a LockedBlob<'a>) -> Option<Proof<'a>> + Send + 'static,
     ) -> Result<Deleted, StoreError> {
         let (inner, digest) = (Arc::clone(&self.inner), *digest);
         blocking(move || delete::delete(&inner, &digest, prove)).await
@@ -369,7 +371,7 @@ impl Store {
     ///
     /// # Errors
     /// A directory cannot be read.
-    pub async fn wipe_traces(&self, digest: &Digest) -> Result<bool, StoreError> {
+    pub async fn finish_purge(&self, digest: &Digest) -> Result<bool, StoreError> {
         let (inner, digest) = (Arc::clone(&self.inner), *digest);
         blocking(move || {
             inner.small.remove(&digest);
@@ -418,8 +420,8 @@ impl Store {
     }
 
     /// Suspends or resumes [`Store::delete`]. Used while the metadata that its callers rely on is known to be wrong.
-    pub fn keep_everything(&self, keep: bool) {
-        self.inner.keeps_everything.store(keep, Ordering::Relaxed);
+    pub fn suspend_deletions(&self, keep: bool) {
+        self.inner.deletions_suspended.store(keep, Ordering::Relaxed);
     }
 
     /// Sets whether the files of collected blobs are treated as unknown, because a previous cluster's metadata may
@@ -473,7 +475,7 @@ impl Store {
     ) -> Result<Vec<Digest>, StoreError> {
         self.inner.bytes.begin(bucket);
         let listed = self.list(bucket);
-        let sized = |digest: &Digest| Some((*digest, size(digest).or_else(|| self.has(digest))?));
+        let sized = |digest: &Digest| Some((*digest, size(digest).or_else(|| self.size_of(digest))?));
         let sizes = listed.as_ref().ok().map(|files| files.iter().filter_map(sized).collect());
         self.inner.bytes.finish(bucket, sizes);
         listed
@@ -512,8 +514,8 @@ impl Store {
     }
 
     /// Subscribes to blobs that are found missing, corrupt or unreadable, or become usable again.
-    pub fn damaged(&self) -> broadcast::Receiver<Digest> {
-        self.inner.damaged.subscribe()
+    pub fn repair_hints(&self) -> broadcast::Receiver<Digest> {
+        self.inner.repair_hints.subscribe()
     }
 
     /// Returns the number of corrupt blobs that this process has quarantined.

@@ -43,7 +43,7 @@ mod tests {
     async fn hold(store: &Store, bytes: &'static [u8]) -> bool {
         let mut staged = store.stage(None).unwrap();
         staged.write(bytes.into()).await.unwrap();
-        staged.hold(&Digest::sha256(bytes)).await.is_ok()
+        staged.persist(&Digest::sha256(bytes)).await.is_ok()
     }
 
     #[tokio::test]

@@ -11,13 +11,13 @@
 //! session. [`crate::durability`] then commits the blob.
 
 mod body;
+mod coordinator;
+mod failover;
 mod forward;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
-mod hand_over;
-mod home;
 mod issuer;
-pub(crate) mod mirror;
+pub(crate) mod replica;
 pub(crate) mod request;
 mod serve;
 mod sessions;
@@ -29,17 +29,17 @@ use std::time::{Duration, Instant};
 use tracing::debug;
 use trow_raft_types::{NodeId, Planted};
 
-use super::AgreedState;
+use super::ClusterState;
 use super::peers::PeerBlobs;
 use super::store::Store;
-use forward::{Forwarder, HomeClient};
-use hand_over::HandOver;
-use home::{Home, Mirrors, Receiver, SlowMirrors};
+use coordinator::{BodyReceiver, Coordinator, ReplicaManager, SlowReplicas};
+use failover::Failover;
+use forward::{CoordinatorClient, Forwarder};
 use issuer::TicketIssuer;
-use mirror::Mirror;
+use replica::UploadReplica;
 pub use serve::router;
 use sessions::Sessions;
-pub use sessions::{Limits, UploadStats};
+pub use sessions::{UploadLimits, UploadStats};
 
 /// The interval between checks for expired sessions. It is shorter if sessions expire sooner.
 const EXPIRE_EVERY: Duration = Duration::from_secs(15);
@@ -49,11 +49,11 @@ pub struct Uploads {
     /// Executes client requests.
     pub forwarder: Forwarder,
     /// The coordinator role.
-    pub home: Arc<Home>,
+    pub coordinator: Arc<Coordinator>,
     /// The replica role, for uploads that another node coordinates.
-    pub mirror: Arc<Mirror>,
+    pub replica: Arc<UploadReplica>,
     /// Moves uploads to another coordinator.
-    pub hand_over: Arc<HandOver>,
+    pub failover: Arc<Failover>,
     /// Issues and verifies tickets.
     pub issuer: TicketIssuer,
     sessions: Arc<Sessions>,
@@ -65,10 +65,10 @@ impl Uploads {
     pub fn new(
         me: NodeId,
         store: Store,
-        agreed: AgreedState,
+        agreed: ClusterState,
         peers: PeerBlobs,
         secret: &[u8],
-        limits: Limits,
+        limits: UploadLimits,
         planted: Planted,
     ) -> Uploads {
         let issuer = TicketIssuer::new(secret, limits.expiry);
@@ -76,40 +76,40 @@ impl Uploads {
         let every = limits.expiry.clamp(Duration::from_secs(1), EXPIRE_EVERY);
         tokio::spawn(expire(Arc::downgrade(&sessions), every));
         let table = Arc::downgrade(&sessions);
-        store.space().drop_uploads_with(Box::new(move |is_needed| {
+        store.space().set_drop_uploads(Box::new(move |is_needed| {
             table.upgrade().map(|table| table.drop_abandoned(Instant::now(), is_needed)).unwrap_or_default()
         }));
-        let slow = SlowMirrors { me, agreed: agreed.clone(), peers: peers.clone() };
-        let mirrors = Arc::new(Mirrors {
+        let slow = SlowReplicas { me, state: agreed.clone(), peers: peers.clone() };
+        let mirrors = Arc::new(ReplicaManager {
             me,
             slow: slow.clone(),
-            agreed: agreed.clone(),
+            state: agreed.clone(),
             peers: peers.clone(),
             issuer: issuer.clone(),
             sessions: sessions.clone(),
             planted,
         });
-        let home = Arc::new(Home {
+        let home = Arc::new(Coordinator {
             me,
             store: store.clone(),
             sessions: sessions.clone(),
             issuer: issuer.clone(),
-            mirrors: mirrors.clone(),
-            receiver: Receiver::new(sessions.clone(), peers.clone(), issuer.clone(), slow, planted),
+            replicas: mirrors.clone(),
+            receiver: BodyReceiver::new(sessions.clone(), peers.clone(), issuer.clone(), slow, planted),
         });
-        let hand_over = Arc::new(HandOver::new(me, sessions.clone(), issuer.clone(), mirrors));
-        let homes = HomeClient {
+        let hand_over = Arc::new(Failover::new(me, sessions.clone(), issuer.clone(), mirrors));
+        let homes = CoordinatorClient {
             me,
-            here: home.clone(),
-            hand_over: hand_over.clone(),
+            local: home.clone(),
+            failover: hand_over.clone(),
             peers,
             issuer: issuer.clone(),
         };
         Uploads {
             forwarder: Forwarder::new(agreed.clone(), homes),
-            home,
-            mirror: Arc::new(Mirror::new(me, store, agreed, sessions.clone(), issuer.clone())),
-            hand_over,
+            coordinator: home,
+            replica: Arc::new(UploadReplica::new(me, store, agreed, sessions.clone(), issuer.clone())),
+            failover: hand_over,
             issuer,
             sessions,
         }
@@ -117,7 +117,7 @@ impl Uploads {
 
     /// Returns the open sessions and staged bytes on this node.
     pub fn stats(&self) -> UploadStats {
-        self.sessions.stats(self.home.me)
+        self.sessions.stats(self.coordinator.me)
     }
 }
 

@@ -13,15 +13,15 @@
 //! module is the registry client.
 
 mod blobs;
+mod credential_sync;
 mod errors;
 mod fetcher_ring;
 mod listed_blobs;
 mod lists;
 mod local_blobs;
 mod local_manifests;
-mod logins;
 mod manifests;
-mod meter;
+mod metrics;
 mod origins;
 mod refresh;
 mod serve_peers;
@@ -39,21 +39,21 @@ use trow_api_oci::upstreams::{PullError, PulledBlob, PulledManifest, UpstreamLis
 use trow_api_spec::UpstreamName;
 use trow_blobs::peers::PeerBlobs;
 use trow_blobs::store::Store;
-use trow_blobs::{AgreedState, ClusterBlobs};
+use trow_blobs::{ClusterBlobs, ClusterState};
 use trow_raft_types::{Digest, Evidence, NodeId, Reference};
 
 use crate::upstream::Registries;
 use blobs::UpstreamBlobs;
+use credential_sync::CredentialSync;
 use fetcher_ring::FetcherRing;
 use listed_blobs::ListedBlobs;
 use lists::Lists;
 use local_blobs::LocalBlobs;
 use local_manifests::LocalManifests;
-use logins::SharedLogins;
 use manifests::Manifests;
 
 /// How long a request waits for the store to load its list of cached blobs.
-const INDEXED: Duration = Duration::from_secs(5);
+const INDEX_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves the content of upstream registries. Cheap to clone.
 #[derive(Clone)]
@@ -65,17 +65,17 @@ pub struct Cache {
     lists: Arc<Lists>,
     blobs: Arc<UpstreamBlobs>,
     /// The task that learns from other nodes which repositories have ever had credentials.
-    pub logins: SharedLogins,
+    pub credential_sync: CredentialSync,
 }
 
 /// The dependencies of a [`Cache`].
-pub struct Parts {
+pub struct CacheParts {
     /// This node's ID.
     pub me: NodeId,
     /// This node's blob store.
     pub store: Store,
     /// The cluster's metadata.
-    pub agreed: AgreedState,
+    pub state: ClusterState,
     /// The client for other nodes.
     pub peers: PeerBlobs,
     /// The cluster's durable blobs.
@@ -88,9 +88,9 @@ pub struct Parts {
 
 impl Cache {
     /// Creates the cache. Must be called within a Tokio runtime.
-    pub fn new(parts: Parts) -> Cache {
-        let Parts { me, store, agreed, peers, blobs, registries, rules } = parts;
-        let ring = FetcherRing::new(me, agreed.clone(), peers.silence_unless_slow());
+    pub fn new(parts: CacheParts) -> Cache {
+        let CacheParts { me, store, state: agreed, peers, blobs, registries, rules } = parts;
+        let ring = FetcherRing::new(me, agreed.clone(), peers.since_contact_unless_slow());
         let local_blobs = LocalBlobs::new(store, registries.clone(), Some(rules));
         let local_manifests = Arc::new(LocalManifests::new(agreed.clone()));
         let manifests = Arc::new(Manifests::new(manifests::Parts {
@@ -127,14 +127,14 @@ impl Cache {
             peers: peers.clone(),
             local: local_blobs.clone(),
         });
-        let logins = SharedLogins { me, agreed, peers, registries: registries.clone() };
+        let logins = CredentialSync { me, agreed, peers, registries: registries.clone() };
         let (lists, blobs) = (Arc::new(lists), Arc::new(blobs));
-        Cache { registries, local_manifests, local_blobs, manifests, lists, blobs, logins }
+        Cache { registries, local_manifests, local_blobs, manifests, lists, blobs, credential_sync: logins }
     }
 
     /// Returns the routes for the HTTP/1.1 side of the peer listener.
     pub fn peer_router(&self) -> Router {
-        let answers = serve_peers::manifests::Answers {
+        let answers = serve_peers::manifests::HandlerState {
             registries: self.registries.clone(),
             local_manifests: self.local_manifests.clone(),
             local_blobs: self.local_blobs.clone(),
@@ -146,8 +146,8 @@ impl Cache {
     }
 
     /// Clears the in-memory manifest cache.
-    pub fn forget_manifests(&self) {
-        self.local_manifests.forget_recent();
+    pub fn clear_recent_manifests(&self) {
+        self.local_manifests.clear_recent();
     }
 
     /// Registers the metrics of the cache and of the upstreams.
@@ -159,19 +159,19 @@ impl Cache {
 
     /// Waits for the store to load its index of cached blobs, without which they would look like pushed blobs.
     /// The wait is short, because clients can try other mirrors.
-    async fn indexed(&self) -> Result<(), PullError> {
+    async fn wait_for_index(&self) -> Result<(), PullError> {
         let unavailable = |_| PullError::Unavailable {
             why: "this node is still loading its cache: try again or use another node".to_owned(),
-            retry: INDEXED,
+            retry: INDEX_TIMEOUT,
         };
-        tokio::time::timeout(INDEXED, self.local_blobs.store.indexed()).await.map_err(unavailable)
+        tokio::time::timeout(INDEX_TIMEOUT, self.local_blobs.store.indexed()).await.map_err(unavailable)
     }
 }
 
 #[async_trait]
 impl Upstreams for Cache {
     fn requires_auth(&self, name: &UpstreamName) -> bool {
-        self.registries.needs_user(name)
+        self.registries.is_private(name)
     }
 
     async fn manifest(
@@ -180,7 +180,7 @@ impl Upstreams for Cache {
         reference: &Reference,
         head: bool,
     ) -> Result<PulledManifest, PullError> {
-        self.indexed().await?;
+        self.wait_for_index().await?;
         self.manifests.manifest(name, reference, head).await
     }
 
@@ -194,7 +194,7 @@ impl Upstreams for Cache {
         digest: &Digest,
         range: &(dyn for<'s> Fn(u64) -> Option<Range<u64>> + Send + Sync),
     ) -> Result<PulledBlob, PullError> {
-        self.indexed().await?;
+        self.wait_for_index().await?;
         self.blobs.blob(name, digest, range).await
     }
 
@@ -227,11 +227,11 @@ impl Upstreams for Cache {
     }
 
     async fn make_durable(&self, name: &UpstreamName, digest: &Digest) -> Option<(u64, Vec<Evidence>)> {
-        self.indexed().await.ok()?;
-        self.blobs.hold(name, digest).await
+        self.wait_for_index().await.ok()?;
+        self.blobs.make_durable(name, digest).await
     }
 
     fn record_served(&self, name: &UpstreamName, bytes: u64, stale: Option<&str>) {
-        self.registries.tally().given(name.host(), bytes, stale.is_some_and(manifests::is_outage));
+        self.registries.stats().record_served(name.host(), bytes, stale.is_some_and(manifests::is_outage));
     }
 }

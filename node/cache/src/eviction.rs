@@ -11,11 +11,11 @@
 //! - **Invariant:** nothing is evicted before this process has fenced the store, because it does not know what
 //!   earlier processes acknowledged.
 
-mod meter;
+mod metrics;
 mod orphans;
 mod recovery;
-mod room;
 mod rule;
+mod space;
 #[cfg(test)]
 mod tests;
 mod unlink;
@@ -25,27 +25,27 @@ use std::collections::HashSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-pub use meter::Meter;
-pub use room::Disk;
-use room::Room;
+pub use metrics::EvictionMetrics;
+use space::CacheSpace;
+pub use space::DiskUsageFn;
 use tokio::time::{Instant, sleep, timeout};
-use trow_blobs::AgreedState;
+use trow_blobs::ClusterState;
 use trow_blobs::removal::{Fence, RemovalError};
-use trow_blobs::store::{MakeRoom, Reserved, Store, StoreError, blocking};
+use trow_blobs::store::{ReserveSpace, SpaceReservation, Store, StoreError, blocking};
 use trow_raft_state::StateError;
 use unlink::Unlinker;
 pub use watermarks::Watermarks;
 
 /// The interval between disk usage checks.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before another attempt after eviction failed to free enough space.
-const STUCK: Duration = Duration::from_secs(10);
+const BACKOFF: Duration = Duration::from_secs(10);
 /// The time that a pull waits for free space before it continues without caching.
-const ROOM_WAIT: Duration = Duration::from_secs(2);
+const SPACE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between scans for blobs that no cached manifest references.
-const ORPHANS: Duration = Duration::from_secs(600);
+const ORPHAN_SCAN_INTERVAL: Duration = Duration::from_secs(600);
 /// The minimum interval between fences whose only purpose is to evict acknowledged blobs.
-const FENCE_PAUSE: Duration = Duration::from_secs(60);
+const FENCE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// An eviction failure. Eviction is retried.
 #[derive(Debug, thiserror::Error)]
@@ -80,20 +80,20 @@ pub struct Evictor {
 
 struct Inner {
     store: Store,
-    state: AgreedState,
-    room: Room,
+    state: ClusterState,
+    space: CacheSpace,
     unlinker: Unlinker,
     /// The lock that serializes eviction passes.
-    turn: tokio::sync::Mutex<()>,
+    pass_lock: tokio::sync::Mutex<()>,
     /// The end of the backoff period after a pass failed to free enough space.
-    stuck_until: Mutex<Option<Instant>>,
+    backoff_until: Mutex<Option<Instant>>,
     /// The time of the last fence made to evict acknowledged blobs.
     fenced_at: Mutex<Option<Instant>>,
 }
 
 impl Evictor {
     /// Creates an evictor and registers it with `store`, which then reserves cache space through it.
-    pub fn new(store: Store, state: AgreedState, watermarks: Watermarks) -> Evictor {
+    pub fn new(store: Store, state: ClusterState, watermarks: Watermarks) -> Evictor {
         let files = store.clone();
         let disk = move || {
             let disk = files.disk();
@@ -103,54 +103,59 @@ impl Evictor {
     }
 
     /// Like [`Evictor::new`], with a custom source of disk usage.
-    pub fn with_disk(store: Store, state: AgreedState, watermarks: Watermarks, disk: Disk) -> Evictor {
+    pub fn with_disk(
+        store: Store,
+        state: ClusterState,
+        watermarks: Watermarks,
+        disk: DiskUsageFn,
+    ) -> Evictor {
         let fence = Fence::new(store.clone(), state.clone());
-        let (files, agreed, meter) = (store.clone(), state.clone(), Meter::default());
+        let (files, agreed, meter) = (store.clone(), state.clone(), EvictionMetrics::default());
         let unlinker = Unlinker { store: files, state: agreed, fence, meter };
         let inner = Arc::new(Inner {
             store,
             state,
-            room: Room::new(watermarks, disk),
+            space: CacheSpace::new(watermarks, disk),
             unlinker,
-            turn: tokio::sync::Mutex::default(),
-            stuck_until: Mutex::default(),
+            pass_lock: tokio::sync::Mutex::default(),
+            backoff_until: Mutex::default(),
             fenced_at: Mutex::default(),
         });
         // Use a weak reference, because the store must close when all other handles are dropped.
         let weak = Arc::downgrade(&inner);
-        let make: MakeRoom = Arc::new(move |bytes| {
+        let make: ReserveSpace = Arc::new(move |bytes| {
             let evictor = weak.upgrade().map(|inner| Evictor { inner });
-            Box::pin(async move { evictor?.room_for(bytes).await })
+            Box::pin(async move { evictor?.reserve(bytes).await })
         });
-        inner.store.space().make_room_with(make);
+        inner.store.space().set_reserve_space(make);
         Evictor { inner }
     }
 
     /// Returns the eviction metrics.
-    pub fn meter(&self) -> &Meter {
+    pub fn metrics(&self) -> &EvictionMetrics {
         &self.inner.unlinker.meter
     }
 
     /// Evicts blobs whenever the disk is too full. Never returns.
     pub async fn run(self) {
-        let Inner { store, state, room, turn, .. } = &*self.inner;
+        let Inner { store, state, space: room, pass_lock: turn, .. } = &*self.inner;
         let mut position = state.changes.position();
         recovery::complete_list(store, state).await;
-        let (mut orphans_at, mut was_full) = (Instant::now() + LOOK, false);
+        let (mut orphans_at, mut was_full) = (Instant::now() + POLL_INTERVAL, false);
         loop {
             tokio::select! {
-                () = sleep(LOOK) => {}
+                () = sleep(POLL_INTERVAL) => {}
                 () = store.space().until_full() => {}
             }
             position = recovery::follow_changes(store, state, position).await;
             if orphans_at <= Instant::now() {
-                report("unreferenced", self.evict_orphans(orphans::AGE).await);
-                orphans_at = Instant::now() + ORPHANS;
+                report("unreferenced", self.evict_orphans(orphans::MIN_AGE).await);
+                orphans_at = Instant::now() + ORPHAN_SCAN_INTERVAL;
             }
             let is_over = room.excess(0) > 0;
-            if is_over && store.cached().totals().blobs > 0 && !self.is_stuck() {
+            if is_over && store.cached().totals().blobs > 0 && !self.is_backing_off() {
                 let _turn = turn.lock().await;
-                report("to free space", self.make_room(0).await);
+                report("to free space", self.free_space(0).await);
             }
             let is_full = is_over && room.excess(0) > 0;
             if is_full && !was_full {
@@ -165,21 +170,21 @@ impl Evictor {
     }
 
     /// Reserves `bytes` for a cached blob, evicting other blobs if necessary and possible.
-    pub async fn room_for(&self, bytes: u64) -> Option<Reserved> {
-        let Inner { store, room, turn, .. } = &*self.inner;
+    pub async fn reserve(&self, bytes: u64) -> Option<SpaceReservation> {
+        let Inner { store, space: room, pass_lock: turn, .. } = &*self.inner;
         if let Some(reserved) = room.reserve(bytes) {
             return Some(reserved);
         }
-        let made = timeout(ROOM_WAIT, async {
+        let made = timeout(SPACE_TIMEOUT, async {
             let _turn = turn.lock().await;
             if let Some(reserved) = room.reserve(bytes) {
                 return Some(reserved);
             }
             // Do not evict anything for a blob that cannot fit anyway.
-            if self.is_stuck() || room.excess(bytes) > store.cached().totals().bytes {
+            if self.is_backing_off() || room.excess(bytes) > store.cached().totals().bytes {
                 return None;
             }
-            report("to free space for another blob", self.make_room(bytes).await);
+            report("to free space for another blob", self.free_space(bytes).await);
             room.reserve(bytes)
         });
         // After a timeout, another task may have freed space.
@@ -187,43 +192,43 @@ impl Evictor {
     }
 
     /// Evicts down to the low watermark, or further if needed to fit `bytes`. The caller must hold `pass_lock`.
-    async fn make_room(&self, bytes: u64) -> Result<Evicted, EvictError> {
-        let Inner { room, unlinker, .. } = &*self.inner;
+    async fn free_space(&self, bytes: u64) -> Result<Evicted, EvictError> {
+        let Inner { space: room, unlinker, .. } = &*self.inner;
         let evicted = unlinker.evict(room.to_evict(bytes)).await;
         let is_short = room.excess(bytes) > 0;
-        *self.stuck_until() = (is_short || evicted.is_err()).then(|| Instant::now() + STUCK);
+        *self.backoff_until() = (is_short || evicted.is_err()).then(|| Instant::now() + BACKOFF);
         if is_short && evicted.as_ref().is_ok_and(|evicted| evicted.acknowledged > 0) && self.may_fence() {
             // After a second fence, the acknowledged blobs can be evicted.
-            unlinker.fence.raise().await?;
+            unlinker.fence.advance().await?;
         }
         evicted
     }
 
     /// Evicts blobs that no cached manifest references and that were not read within `age`.
     async fn evict_orphans(&self, age: Duration) -> Result<Evicted, EvictError> {
-        let Inner { store, state, unlinker, turn, .. } = &*self.inner;
+        let Inner { store, state, unlinker, pass_lock: turn, .. } = &*self.inner;
         let (store, state) = (store.clone(), state.clone());
         let orphans = blocking(move || orphans::find(&store, &state, age)).await?;
         let mut evicted = Evicted::default();
         if !orphans.is_empty() {
             let _turn = turn.lock().await;
-            unlinker.evict_these(&orphans, u64::MAX, &mut evicted, &mut HashSet::new()).await?;
+            unlinker.evict_batch(&orphans, u64::MAX, &mut evicted, &mut HashSet::new()).await?;
         }
         Ok(evicted)
     }
 
-    fn stuck_until(&self) -> std::sync::MutexGuard<'_, Option<Instant>> {
-        self.inner.stuck_until.lock().unwrap_or_else(PoisonError::into_inner)
+    fn backoff_until(&self) -> std::sync::MutexGuard<'_, Option<Instant>> {
+        self.inner.backoff_until.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn is_stuck(&self) -> bool {
-        self.stuck_until().is_some_and(|until| Instant::now() < until)
+    fn is_backing_off(&self) -> bool {
+        self.backoff_until().is_some_and(|until| Instant::now() < until)
     }
 
     /// Returns whether enough time has passed for another fence, and if so records that the caller fences now.
     fn may_fence(&self) -> bool {
         let mut fenced_at = self.inner.fenced_at.lock().unwrap_or_else(PoisonError::into_inner);
-        let may = fenced_at.is_none_or(|at| at + FENCE_PAUSE <= Instant::now());
+        let may = fenced_at.is_none_or(|at| at + FENCE_INTERVAL <= Instant::now());
         if may {
             *fenced_at = Some(Instant::now());
         }

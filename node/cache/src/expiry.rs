@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trow_blobs::AgreedState;
+use trow_blobs::ClusterState;
 use trow_blobs::store::blocking;
 use trow_raft_consensus::{Metadata, ProposeError, Unconfirmed};
 use trow_raft_state::limits::CACHED_MAX;
@@ -33,9 +33,9 @@ pub const KEEP: Duration = Duration::from_secs(30 * 24 * 3600);
 /// shorter time would let a flood of new manifests displace those in use.
 const KEEP_MIN: Duration = Duration::from_secs(2 * 24 * 3600);
 /// The watermarks for the size of cached manifests in the metadata store.
-const ROOM: Room = Room { high: CACHED_MAX / 4 * 3, low: CACHED_MAX / 2 };
+const SIZE_LIMITS: SizeLimits = SizeLimits { high: CACHED_MAX / 4 * 3, low: CACHED_MAX / 2 };
 /// The interval between the leader's expiry passes.
-const EVERY: Duration = Duration::from_secs(3600);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
 /// How many manifests are read at a time, and removed by one log entry.
 const BATCH: usize = 1000;
 
@@ -52,7 +52,7 @@ enum ExpiryError {
 
 /// Size watermarks. Above `high` bytes, manifests are removed until `low` bytes remain.
 #[derive(Clone, Copy)]
-struct Room {
+struct SizeLimits {
     high: u64,
     low: u64,
 }
@@ -62,13 +62,13 @@ type Position = Option<(RepoName, Digest)>;
 
 /// Periodically removes expired manifests while this node is the leader.
 pub async fn run(metadata: Metadata) {
-    let state = AgreedState::from(&metadata);
+    let state = ClusterState::from(&metadata);
     loop {
-        sleep(EVERY).await;
+        sleep(EXPIRY_INTERVAL).await;
         if metadata.leadership().leader != Some(metadata.id()) {
             continue;
         }
-        match remove_expired(&state, ROOM).await {
+        match remove_expired(&state, SIZE_LIMITS).await {
             Ok(0) => {}
             Ok(proposed) => {
                 tracing::info!(proposed, "expired unused cached manifests");
@@ -81,8 +81,8 @@ pub async fn run(metadata: Metadata) {
 }
 
 /// Makes one pass over all cached manifests. Returns the number proposed for removal.
-async fn remove_expired(state: &AgreedState, room: Room) -> Result<u64, ExpiryError> {
-    let crowded = crowded_out(state, room).await?;
+async fn remove_expired(state: &ClusterState, room: SizeLimits) -> Result<u64, ExpiryError> {
+    let crowded = early_expiry_cutoff(state, room).await?;
     let (mut position, mut count) = (None, 0);
     loop {
         let view = (state.confirmed)().await?;
@@ -101,7 +101,7 @@ async fn remove_expired(state: &AgreedState, room: Room) -> Result<u64, ExpiryEr
 }
 
 /// Returns the last-pull time before which manifests must expire to free space, or 0 if there is enough.
-async fn crowded_out(state: &AgreedState, room: Room) -> Result<u64, ExpiryError> {
+async fn early_expiry_cutoff(state: &ClusterState, room: SizeLimits) -> Result<u64, ExpiryError> {
     let view = (state.confirmed)().await?;
     let total = view.cached_bytes()?;
     if total <= room.high {

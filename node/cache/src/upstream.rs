@@ -10,10 +10,10 @@ mod active_config;
 mod address;
 mod blobs;
 mod body;
-mod budget;
 mod challenge;
 mod clients;
 mod credential_helper;
+mod credential_history;
 pub mod credentials;
 mod dns;
 mod error;
@@ -22,16 +22,16 @@ mod files;
 pub(crate) mod fuzzing;
 mod limit_headers;
 mod lists;
-mod login_history;
 mod manifests;
-mod meter;
+mod metrics;
 mod pages;
 mod proxies;
+mod rate_limit;
 mod registry;
 mod reload;
 mod settings;
 mod shared;
-pub mod tally;
+pub mod stats;
 #[cfg(test)]
 mod tests;
 mod token_service;
@@ -49,14 +49,14 @@ use trow_api_spec::{Prefixes, UpstreamName};
 use trow_raft_types::{Digest, Reference};
 
 pub use blobs::BlobStream;
-pub use dns::{Lookup, System};
+pub use credential_history::CredentialHistory;
+pub use dns::{Lookup, SystemResolver};
 pub use error::UpstreamError;
 pub use lists::ListPage;
-pub use login_history::LoginHistory;
 pub use manifests::{Manifest, ManifestInfo};
 pub use pages::last_entry;
 pub use proxies::Proxies;
-pub use settings::{HostSettings, Repositories, Rules, UpstreamSettings};
+pub use settings::{EffectiveSettings, HostSettings, RepositoryFilter, UpstreamSettings};
 pub use via::ViaName;
 
 use trow_tls::watch;
@@ -75,14 +75,14 @@ pub struct Registries {
 }
 
 /// Logs any problems with the files that `settings` refers to, as at startup.
-pub fn warn_of_files(settings: &UpstreamSettings) {
+pub fn log_file_problems(settings: &UpstreamSettings) {
     drop(Files::load(settings, &Files::default(), watch::read));
 }
 
 impl Registries {
     /// Creates a client with the system resolver and the proxies set in the environment.
     pub fn new(settings: UpstreamSettings) -> Registries {
-        Registries::with(settings, Arc::new(System), Proxies::of_process())
+        Registries::with(settings, Arc::new(SystemResolver), Proxies::from_env())
     }
 
     /// Creates a client with a custom resolver and proxies.
@@ -104,11 +104,11 @@ impl Registries {
         closing: CancellationToken,
     ) {
         let Registries { active, shared } = self;
-        Reloader { active, shared, file, read_settings, is_behind: false }.run(closing).await;
+        Reloader { active, shared, file, read_settings, is_config_invalid: false }.run(closing).await;
     }
 
     /// Sets the `Via` name that identifies this cluster in all later requests.
-    pub fn mark_requests(&self, via: ViaName) {
+    pub fn set_via_name(&self, via: ViaName) {
         self.shared.via.store(Some(Arc::new(via)));
     }
 
@@ -119,13 +119,13 @@ impl Registries {
     }
 
     /// Returns the record of which repositories have ever had credentials.
-    pub fn login_history(&self) -> &LoginHistory {
-        &self.shared.logins
+    pub fn credential_history(&self) -> &CredentialHistory {
+        &self.shared.credential_history
     }
 
     /// Returns the traffic and health statistics of the upstreams.
-    pub fn tally(&self) -> &tally::Tally {
-        &self.shared.meter.tally
+    pub fn stats(&self) -> &stats::UpstreamStats {
+        &self.shared.meter.stats
     }
 
     /// Registers the metrics `trow_upstream_…`.
@@ -145,25 +145,25 @@ impl Registries {
     }
 
     /// Returns the effective settings for a repository.
-    pub fn rules(&self, name: &UpstreamName) -> Rules {
+    pub fn rules(&self, name: &UpstreamName) -> EffectiveSettings {
         self.active.load().rules(name)
     }
 
     /// Returns whether the repository is private: it is or was fetched with credentials that are not `public`.
-    pub fn needs_user(&self, name: &UpstreamName) -> bool {
-        self.active.load().needs_user(name)
+    pub fn is_private(&self, name: &UpstreamName) -> bool {
+        self.active.load().is_private(name)
     }
 
     /// Returns whether any upstream has, had or may have had credentials.
-    pub fn had_logins(&self) -> bool {
-        self.active.load().had_logins()
+    pub fn had_credentials(&self) -> bool {
+        self.active.load().had_credentials()
     }
 
     /// Resolves a manifest's digest, type and size, without fetching it if the upstream supports HEAD.
     ///
     /// # Errors
     /// See [`UpstreamError`].
-    pub async fn describe(
+    pub async fn manifest_info(
         &self,
         name: &UpstreamName,
         reference: &Reference,
@@ -176,8 +176,8 @@ impl Registries {
     ///
     /// # Errors
     /// `Unavailable` if it does not.
-    pub fn may_fetch(&self, name: &UpstreamName) -> Result<(), UpstreamError> {
-        self.registry(name)?.may_fetch()
+    pub fn check_rate_limit(&self, name: &UpstreamName) -> Result<(), UpstreamError> {
+        self.registry(name)?.check_rate_limit()
     }
 
     /// Fetches a manifest and checks its digest.

@@ -22,18 +22,18 @@ use trow_api_spec::manifest::parse::parse;
 use trow_raft_types::{Digest, Reference};
 
 pub use platform::Platforms;
-pub use trow_api_admin::types::warm::Event;
+pub use trow_api_admin::types::warm::WarmEvent;
 
 /// The number of images pulled concurrently.
-const IMAGES: usize = 4;
+const IMAGE_CONCURRENCY: usize = 4;
 /// The number of blobs pulled concurrently, across all images.
-const BLOBS: usize = 8;
+const BLOB_CONCURRENCY: usize = 8;
 /// The maximum nesting depth of indexes.
 const DEPTH: usize = 4;
 /// The interval between progress reports for an image.
-const PROGRESS: Duration = Duration::from_millis(500);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum number of events queued for the client. Beyond that, progress reports are dropped.
-const EVENTS: usize = 256;
+const EVENT_QUEUE_MAX: usize = 256;
 
 /// Pulls images. Cheap to clone.
 #[derive(Clone)]
@@ -54,13 +54,13 @@ enum WarmError {
     #[error("indexes are nested more than {DEPTH} levels deep")]
     TooDeep,
     #[error("transfer of blob {0} interrupted: {1}")]
-    Broken(Digest, std::io::Error),
+    Interrupted(Digest, std::io::Error),
 }
 
 impl Warmer {
     /// Creates a warmer that pulls through `upstreams`.
     pub fn new(upstreams: Arc<dyn Upstreams>) -> Self {
-        Warmer { upstreams, blobs: Arc::new(Semaphore::new(BLOBS)) }
+        Warmer { upstreams, blobs: Arc::new(Semaphore::new(BLOB_CONCURRENCY)) }
     }
 
     /// Pulls `images`, and returns a stream of events that ends when all have completed or failed.
@@ -68,13 +68,13 @@ impl Warmer {
         &self,
         images: Vec<UpstreamImage>,
         platforms: Platforms,
-    ) -> impl Stream<Item = Event> + Send + 'static {
-        let (events, received) = mpsc::channel(EVENTS);
+    ) -> impl Stream<Item = WarmEvent> + Send + 'static {
+        let (events, received) = mpsc::channel(EVENT_QUEUE_MAX);
         let (warmer, platforms) = (self.clone(), Arc::new(platforms));
         let mut work = JoinSet::new();
         work.spawn(async move {
             let each = |image| warmer.image(image, &platforms, &events);
-            stream::iter(images).for_each_concurrent(IMAGES, each).await;
+            stream::iter(images).for_each_concurrent(IMAGE_CONCURRENCY, each).await;
         });
         // The work is in the stream's state, so it ends when the stream is dropped.
         stream::unfold((received, work), |(mut received, work)| async move {
@@ -82,9 +82,9 @@ impl Warmer {
         })
     }
 
-    async fn image(&self, image: UpstreamImage, platforms: &Platforms, events: &mpsc::Sender<Event>) {
+    async fn image(&self, image: UpstreamImage, platforms: &Platforms, events: &mpsc::Sender<WarmEvent>) {
         let (name, arrived) = (image.to_string(), AtomicU64::new(0));
-        let mut ticks = interval(PROGRESS);
+        let mut ticks = interval(PROGRESS_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let pull = self.pull(&image, platforms, &arrived, events);
         tokio::pin!(pull);
@@ -93,19 +93,19 @@ impl Warmer {
                 ended = &mut pull => break ended,
                 _ = ticks.tick() => {
                     let bytes = arrived.load(Ordering::Relaxed);
-                    let _ = events.try_send(Event::Progress { image: name.clone(), bytes });
+                    let _ = events.try_send(WarmEvent::Progress { image: name.clone(), bytes });
                 }
             }
         };
         let event = match ended {
-            Ok((digest, blobs, stale)) => Event::Done {
+            Ok((digest, blobs, stale)) => WarmEvent::Done {
                 image: name,
                 digest: digest.to_string(),
                 blobs,
                 bytes: arrived.load(Ordering::Relaxed),
                 stale,
             },
-            Err(error) => Event::Failed { image: name, error: error.to_string() },
+            Err(error) => WarmEvent::Failed { image: name, error: error.to_string() },
         };
         let _ = events.send(event).await;
     }
@@ -116,7 +116,7 @@ impl Warmer {
         image: &UpstreamImage,
         platforms: &Platforms,
         arrived: &AtomicU64,
-        events: &mpsc::Sender<Event>,
+        events: &mpsc::Sender<WarmEvent>,
     ) -> Result<(Digest, u64, Option<String>), WarmError> {
         let mut top = self.upstreams.manifest(&image.name, &image.reference, false).await?;
         // Only the tag can be out of date: everything below is fetched by digest.
@@ -124,7 +124,7 @@ impl Warmer {
         let (digest, mut blobs) = (top.digest, BTreeMap::new());
         let (mut manifests, mut seen) = (vec![(top, 0)], BTreeSet::from([digest]));
         while let Some((pulled, depth)) = manifests.pop() {
-            let Named { blobs: more, children } = read(&pulled, platforms)?;
+            let References { blobs: more, children } = references(&pulled, platforms)?;
             blobs.extend(more);
             if !children.is_empty() && depth == DEPTH {
                 return Err(WarmError::TooDeep);
@@ -138,7 +138,7 @@ impl Warmer {
                 manifests.push((child, depth + 1));
             }
         }
-        let found = Event::Found {
+        let found = WarmEvent::Found {
             image: image.to_string(),
             digest: digest.to_string(),
             blobs: blobs.len() as u64,
@@ -147,7 +147,7 @@ impl Warmer {
         let _ = events.send(found).await;
         let count = blobs.len() as u64;
         let each = |(blob, _)| self.blob(&image.name, blob, arrived);
-        let mut pulls = stream::iter(blobs).map(each).buffer_unordered(BLOBS);
+        let mut pulls = stream::iter(blobs).map(each).buffer_unordered(BLOB_CONCURRENCY);
         while let Some(pulled) = pulls.next().await {
             pulled?;
         }
@@ -160,7 +160,7 @@ impl Warmer {
         let _permit = self.blobs.acquire().await.ok();
         let mut content = self.upstreams.blob(name, &digest, &|size| Some(0..size)).await?;
         while let Some(piece) = content.body.next().await {
-            let piece = piece.map_err(|error| WarmError::Broken(digest, error))?;
+            let piece = piece.map_err(|error| WarmError::Interrupted(digest, error))?;
             arrived.fetch_add(piece.len() as u64, Ordering::Relaxed);
         }
         Ok(())
@@ -168,28 +168,28 @@ impl Warmer {
 }
 
 /// The blobs and manifests that a manifest references.
-struct Named {
+struct References {
     /// The blobs, with their sizes.
     blobs: Vec<(Digest, u64)>,
     /// The images of an index that match the requested platforms.
     children: Vec<Digest>,
 }
 
-fn read(pulled: &PulledManifest, platforms: &Platforms) -> Result<Named, WarmError> {
+fn references(pulled: &PulledManifest, platforms: &Platforms) -> Result<References, WarmError> {
     let unreadable = || WarmError::Manifest(pulled.digest);
     let bytes = pulled.bytes.clone().ok_or_else(unreadable)?;
     let parsed = parse(pulled.digest, Some(&pulled.media_type), bytes.clone()).map_err(|_| unreadable())?;
     let size = |digest: &Digest| parsed.sizes.get(digest).copied().unwrap_or_default();
     let blobs = parsed.manifest.blobs.iter().map(|blob| (*blob, size(blob))).collect();
     if parsed.manifest.children.is_empty() {
-        return Ok(Named { blobs, children: Vec::new() });
+        return Ok(References { blobs, children: Vec::new() });
     }
     let children = platform::children(&bytes).ok_or_else(unreadable)?;
-    let chosen = platforms.choose(&children);
+    let chosen = platforms.select(&children);
     if chosen.is_empty() {
         let there: Vec<String> =
             children.iter().filter_map(|child| child.platform.as_ref()).map(ToString::to_string).collect();
         return Err(WarmError::NoPlatform { wanted: platforms.to_string(), there: there.join(", ") });
     }
-    Ok(Named { blobs, children: chosen })
+    Ok(References { blobs, children: chosen })
 }

@@ -1,6 +1,6 @@
 //! `trow access`: manages and tests the access policy.
 
-mod shown;
+mod text;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,16 +12,16 @@ use trow_api_admin::client::IntoCall;
 use trow_api_admin::endpoints::access::RevokeSessions;
 use trow_api_admin::endpoints::access::{ExplainAccess, GetAccessPolicy, SetAccessPolicy};
 use trow_api_admin::text::human_duration;
-use trow_api_admin::types::access::{AccessAnswer, AccessQuestion, LogIdDocument};
+use trow_api_admin::types::access::{AccessExplainRequest, AccessExplainResponse, RevocationResponse};
 use trow_api_policy::access::{AccessPolicy, AccessRules, AnonymousLimits, Verb, explain};
 
 use super::client::block_on;
 use super::common::Common;
-use super::document::{Document, errors, file};
 use super::failure::Failure;
 use super::output::{Output, note};
+use super::policy_commands::{PolicyKind, errors, file};
 
-const ACCESS: Document = Document {
+const ACCESS: PolicyKind = PolicyKind {
     get: || GetAccessPolicy {}.into_call(),
     name: "the access policy",
     none: "no access policy is set: these defaults follow from the auth settings",
@@ -133,7 +133,7 @@ struct Password {
 
 /// The result of `test`.
 #[derive(Serialize)]
-struct Tested<'a> {
+struct TestResult<'a> {
     who: &'a str,
     verb: Verb,
     repository: &'a str,
@@ -151,15 +151,15 @@ fn claim(text: &str) -> Result<(String, String), &'static str> {
 
 impl Access {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        let show = |answer: AccessAnswer, common: &Common| {
-            ACCESS.finish(common.print(&answer, shown::answer), answer.stale)
+        let show = |answer: AccessExplainResponse, common: &Common| {
+            ACCESS.finish(common.print(&answer, text::format_response), answer.stale)
         };
         match self {
             Access::Get { common } => ACCESS.get(&common),
             Access::Set { file, revision, force, common } => {
                 ACCESS.set(&file, |text| Call::yaml(SetAccessPolicy { revision, force }, text), &common)
             }
-            Access::Diff { file, common } => ACCESS.diff(&valid(&file, &common)?.1, &common),
+            Access::Diff { file, common } => ACCESS.diff(&read_valid_policy(&file, &common)?.1, &common),
             Access::Test { who, verb, repo, assumed, common } => {
                 test(&assumed.ask(who, &repo, &common)?, verb, &common)
             }
@@ -169,7 +169,7 @@ impl Access {
             Access::Explain { repo, token: Some(token), common, .. } => {
                 let answer = ask(
                     &repo,
-                    AccessQuestion { token: Some(read_token(&token)?), ..Default::default() },
+                    AccessExplainRequest { token: Some(read_token(&token)?), ..Default::default() },
                     &common,
                 )?;
                 let refused =
@@ -180,10 +180,12 @@ impl Access {
                     (None, _) => show(answer, &common),
                 }
             }
-            Access::Who { repo, common } => show(ask(&repo, AccessQuestion::default(), &common)?, &common),
+            Access::Who { repo, common } => {
+                show(ask(&repo, AccessExplainRequest::default(), &common)?, &common)
+            }
             Access::Login { common } => login(&common),
             Access::LogOut { common } => {
-                let done: LogIdDocument = common.call(RevokeSessions {})?;
+                let done: RevocationResponse = common.call(RevokeSessions {})?;
                 done.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
                 common.print(&done, |_| "revoked all sessions and tokens".to_owned())
             }
@@ -192,50 +194,64 @@ impl Access {
 }
 
 impl Assumed {
-    fn ask(self, who: String, repo: &str, common: &Common) -> Result<AccessAnswer, Failure> {
+    fn ask(self, who: String, repo: &str, common: &Common) -> Result<AccessExplainResponse, Failure> {
         let Some(path) = self.file else {
             return ask(
                 repo,
-                AccessQuestion { who: Some(who), claims: self.claim, ..Default::default() },
+                AccessExplainRequest { who: Some(who), claims: self.claim, ..Default::default() },
                 common,
             );
         };
-        let (repo, (document, _)) =
-            (explain::repository(repo, &Default::default()).map_err(Failure::Usage)?, valid(&path, common)?);
+        let (repo, (document, _)) = (
+            explain::repository(repo, &Default::default()).map_err(Failure::Usage)?,
+            read_valid_policy(&path, common)?,
+        );
         let rules =
             Arc::new(AccessRules::new(document, 0, Vec::new(), AnonymousLimits { pull: true, push: true }));
-        Ok(AccessAnswer {
+        Ok(AccessExplainResponse {
             repository: repo.to_string(),
             immutable: rules.immutable_tags(&repo).0,
             caller: Some(explain::for_name(&rules, None, &who, self.claim, &repo).map_err(Failure::Usage)?),
-            ..AccessAnswer::default()
+            ..AccessExplainResponse::default()
         })
     }
 }
 
-fn ask(repo: &str, question: AccessQuestion, common: &Common) -> Result<AccessAnswer, Failure> {
+fn ask(
+    repo: &str,
+    question: AccessExplainRequest,
+    common: &Common,
+) -> Result<AccessExplainResponse, Failure> {
     let repository = explain::repository(repo, &Default::default()).map_err(Failure::Usage)?.to_string();
-    common.call(Call::json(ExplainAccess {}, &AccessQuestion { repository, ..question }))
+    common.call(Call::json(ExplainAccess {}, &AccessExplainRequest { repository, ..question }))
 }
 
-fn valid(path: &Path, common: &Common) -> Result<(AccessPolicy, String), Failure> {
+fn read_valid_policy(path: &Path, common: &Common) -> Result<(AccessPolicy, String), Failure> {
     let text = file::read(path)?;
     let document =
         AccessPolicy::parse(&text).map_err(|mistakes| errors::invalid(path, &mistakes, common.output))?;
     Ok((document, text))
 }
 
-fn test(answer: &AccessAnswer, verb: Verb, common: &Common) -> Result<(), Failure> {
+fn test(answer: &AccessExplainResponse, verb: Verb, common: &Common) -> Result<(), Failure> {
     let unclear = || Failure::Failed("invalid response from the server".to_owned());
     let caller = answer.caller.as_ref().ok_or_else(unclear)?;
     let decision = caller.verbs.iter().find(|it| it.right == verb.to_string()).ok_or_else(unclear)?;
     let (who, repository) = (caller.who.as_str(), answer.repository.as_str());
     let (allowed, rule, line) = (decision.allowed, decision.rule.as_deref(), decision.line);
     caller.notes.iter().for_each(|text| note(text));
-    let tested =
-        Tested { who, verb, repository, allowed, rule, line, revision: answer.revision, stale: answer.stale };
+    let tested = TestResult {
+        who,
+        verb,
+        repository,
+        allowed,
+        rule,
+        line,
+        revision: answer.revision,
+        stale: answer.stale,
+    };
     let printed = common.print(&tested, |_| match rule {
-        Some(rule) => format!("allowed: {who} may {verb} {repository} by {}", shown::rule(rule, line)),
+        Some(rule) => format!("allowed: {who} may {verb} {repository} by {}", text::rule(rule, line)),
         None => format!("denied: no rule allows {who} to {verb} {repository}"),
     });
     match allowed || answer.stale {
@@ -261,7 +277,7 @@ fn login(common: &Common) -> Result<(), Failure> {
         ("password", &token),
         ("access_type", "offline"),
     ];
-    let reply: LoginReply = block_on(async { Ok(client.ask_for_token(&form).await?) })?;
+    let reply: LoginReply = block_on(async { Ok(client.request_token(&form).await?) })?;
     let Some((password, expires_in)) = reply.refresh_token.zip(reply.refresh_expires_in) else {
         return Err(Failure::Failed(
             "the token is not from an OIDC provider in the access policy".to_owned(),

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 
 use clap::Args;
-use trow_api_admin::audit::filter::{RepoFilter, any_types as types, since};
-use trow_api_admin::audit::line::{Data, Line, PREFIX};
+use trow_api_admin::audit::filter::{RepoFilter, parse_since, parse_types as types};
+use trow_api_admin::audit::record::{AuditRecord, PREFIX, RecordData};
 use trow_api_admin::endpoints::audit::QueryAudit;
 
 use super::client::block_on;
@@ -16,7 +16,7 @@ use super::output::{Output, note, print};
 #[derive(Debug, Args)]
 pub struct Audit {
     /// Start of the time range: a duration, or a UTC time such as 2026-12-18 or 2026-12-18T18:00:00Z
-    #[arg(long, value_name = "TIME", default_value = "24h", value_parser = |text: &str| since(text).map(|_| text.to_owned()))]
+    #[arg(long, value_name = "TIME", default_value = "24h", value_parser = |text: &str| parse_since(text).map(|_| text.to_owned()))]
     since: String,
     /// Filter by user, robot account or OIDC identity; * is a wildcard
     #[arg(long = "actor", alias = "who", value_name = "NAME")]
@@ -62,7 +62,7 @@ impl Audit {
         }))?;
         if self.follow {
             let why = "the server closed the stream: it is shutting down, or your permission was revoked";
-            return Err(Failure::Unanswered(why.to_owned()));
+            return Err(Failure::Unavailable(why.to_owned()));
         }
         if is_first && self.common.output == Output::Table {
             note(&format!("no matching audit records for --since {}", self.since));
@@ -76,14 +76,14 @@ const HEAD: [&str; 6] = ["TIME", "TYPE", "ACTOR", "SOURCE", "NODE", "DETAILS"];
 /// Formats a row. Column widths are fixed, because rows are printed as they arrive.
 fn row(cells: [&str; 6]) -> String {
     let [time, kind, who, from, node, what] =
-        cells.map(|cell| if cell.is_empty() { "-".into() } else { harmless(cell) });
+        cells.map(|cell| if cell.is_empty() { "-".into() } else { escape(cell) });
     format!("{time:<24}  {kind:<17}  {who:<16}  {from:<15}  {node:<8}  {what}\n")
 }
 
 fn describe(text: &[u8]) -> Result<String, Failure> {
-    let line =
-        Line::parse(text).ok_or_else(|| Failure::Failed("invalid response from the server".to_owned()))?;
-    let Data { who, from, node, action, reason, outcome, .. } = &line.data;
+    let line = AuditRecord::parse(text)
+        .ok_or_else(|| Failure::Failed("invalid response from the server".to_owned()))?;
+    let RecordData { who, from, node, action, reason, outcome, .. } = &line.data;
     let outcome = if matches!(&**outcome, "done" | "denied") { "" } else { outcome };
     let entries = line.data.first_log_id.zip(line.data.log_id);
     let what = [
@@ -101,7 +101,7 @@ fn describe(text: &[u8]) -> Result<String, Failure> {
 
 /// Escapes everything but printable ASCII. Other characters can control a terminal, reverse text or
 /// impersonate another name.
-fn harmless(text: &str) -> Cow<'_, str> {
+fn escape(text: &str) -> Cow<'_, str> {
     let is_plain = |c: char| (' '..='~').contains(&c) && c != '\\';
     if text.chars().all(is_plain) {
         return text.into();
@@ -111,16 +111,19 @@ fn harmless(text: &str) -> Cow<'_, str> {
 
 #[cfg(test)]
 mod tests {
-    use trow_api_admin::audit::line::kind;
+    use trow_api_admin::audit::record::kind;
     use trow_raft_types::ClusterId;
 
     use super::*;
 
     #[test]
     fn a_clients_text_cannot_steer_the_terminal_or_forge_a_row() {
-        let data =
-            Data { who: "\u{1b}[2J\u{9b}a\u{202e}".into(), reason: "no\r\nrow".into(), ..Data::default() };
-        let line = Line::new(ClusterId(1), "1".to_owned(), kind::DENIED, 0, data).to_json();
+        let data = RecordData {
+            who: "\u{1b}[2J\u{9b}a\u{202e}".into(),
+            reason: "no\r\nrow".into(),
+            ..RecordData::default()
+        };
+        let line = AuditRecord::new(ClusterId(1), "1".to_owned(), kind::DENIED, 0, data).to_json();
         let row = describe(line.as_bytes()).unwrap();
         assert!(row.trim_end().bytes().all(|byte| (b' '..=b'~').contains(&byte)), "{row:?}");
         assert!(row.contains(r"\u{1b}[2J\u{9b}a\u{202e}") && row.ends_with("no\\r\\nrow\n"), "{row}");

@@ -14,8 +14,8 @@ use clap::Args;
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
 use trow_api_admin::endpoints::backup::{BeginBackup, RecordBackup, ReleaseBackupHold};
-use trow_api_admin::text::{counted, human_bytes};
-use trow_api_admin::types::backup::BackupDocument;
+use trow_api_admin::text::{human_bytes, pluralize};
+use trow_api_admin::types::backup::BeginBackupResponse;
 use trow_raft_types::{ClusterId, Digest};
 
 use super::client::registry::with_retries;
@@ -24,8 +24,8 @@ use super::common::Common;
 use super::failure::Failure;
 use super::output::note;
 use super::transfer::report::Amount;
-use super::transfer::{in_background, with_outcome};
-use crate::backup_dir::{Backups, Description, Pruned, Pruning};
+use super::transfer::{run_blocking, with_outcome};
+use crate::backup_dir::{BackupDescription, BackupDir, PruneOptions, PruneResult};
 use crate::image_layout::LayoutWriter;
 use copy::{Copied, Copier};
 use hold::{renew, try_renew};
@@ -67,14 +67,14 @@ pub struct Backup {
 struct Report {
     name: String,
     #[serde(flatten)]
-    description: Description,
+    description: BackupDescription,
     copied: Amount,
     /// Whether the backup has every blob that an image references.
     complete: bool,
     /// The referenced blobs that are missing from the backup.
     missing_blobs: Vec<Digest>,
     #[serde(flatten)]
-    pruned: Pruned,
+    pruned: PruneResult,
     /// The number of the cluster's lost blobs that the directory contains.
     #[serde(skip)]
     repairable: usize,
@@ -108,7 +108,7 @@ impl Backup {
         if report.repairable > 0 {
             note(&format_args!(
                 "the cluster has lost {} that this directory still has: repair it with `trow lost repair {dir}`",
-                counted(report.repairable as u64, "blob")
+                pluralize(report.repairable as u64, "blob")
             ));
         }
         let rolled_back = &report.description.rolled_back;
@@ -126,7 +126,7 @@ impl Backup {
         let why = format!(
             "the backup lacks {} that the cluster has lost, so no older backup was deleted; run `trow lost list` \
              for the affected images and how to repair them",
-            counted(report.missing_blobs.len() as u64, "blob")
+            pluralize(report.missing_blobs.len() as u64, "blob")
         );
         Err(Failure::Incomplete(why).after(printed))
     }
@@ -134,19 +134,22 @@ impl Backup {
     /// Runs one backup attempt. Returns `None` if the hold ended early.
     async fn attempt(&self, client: &Client, attempts: &mut Attempts) -> Result<Option<Report>, Failure> {
         let began_at = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
-        let begun: BackupDocument = client.call(BeginBackup {}).await?;
+        let begun: BeginBackupResponse = client.call(BeginBackup {}).await?;
         if attempts.cluster != begun.clusters.first().copied() {
             *attempts = Attempts { cluster: begun.clusters.first().copied(), ..Attempts::default() };
         }
-        let (hold, backups, listed) = (begun.id.to_string(), Backups::at(&self.dir), &attempts.listed);
+        let (hold, backups, listed) = (begun.id.to_string(), BackupDir::at(&self.dir), &attempts.listed);
         let prune = async |writer: &Arc<LayoutWriter>, is_finished, must_free| {
             let (history, attempted) = (begun.history.clone(), listed.borrow().clone());
-            self.prune(writer, Pruning { keep: self.keep.get(), history, attempted, is_finished, must_free })
-                .await
+            self.prune(
+                writer,
+                PruneOptions { keep: self.keep.get(), history, attempted, is_finished, must_free },
+            )
+            .await
         };
         let copy = async {
             let (dir, clusters) = (backups.clone(), begun.clusters.clone());
-            let writer = Arc::new(in_background(move || dir.begin(&clusters)).await?);
+            let writer = Arc::new(run_blocking(move || dir.begin(&clusters)).await?);
             let (layout, verify) = (backups.layout(), self.verify);
             let copier = Copier {
                 client,
@@ -180,9 +183,9 @@ impl Backup {
         let (description, finisher) =
             (copied.contents.describe(begun.id, began_at, copied.metadata, &copied.lost), writer.clone());
         let crate::backup_dir::Backup { name, mut description } =
-            in_background(move || backups.finish(&finisher, description, &copied.contents)).await?;
+            run_blocking(move || backups.finish(&finisher, description, &copied.contents)).await?;
         description.documents.clear();
-        let (missing_blobs, mut pruned) = (copied.lost.missing, Pruned::default());
+        let (missing_blobs, mut pruned) = (copied.lost.missing, PruneResult::default());
         let complete = missing_blobs.is_empty();
         if complete {
             // A node of an earlier version reports no history, and cannot record this either.
@@ -203,7 +206,7 @@ impl Backup {
         copier: &Copier<'_>,
         make_space: Option<impl AsyncFn(u64) -> Vec<String>>,
     ) -> Result<(Copied, Vec<String>), Failure> {
-        let (mut copied, mut removed) = (copier.everything().await, Vec::new());
+        let (mut copied, mut removed) = (copier.copy_all().await, Vec::new());
         // Pushes continue meanwhile, so the first retry may need more space again.
         for _ in 0..2 {
             let Err(Failure::DiskFull(_)) = copied else { break };
@@ -221,7 +224,7 @@ impl Backup {
             if copier.missing_space().await > 0 {
                 break;
             }
-            copied = copier.everything().await;
+            copied = copier.copy_all().await;
         }
         let outcome = match &copied {
             Err(Failure::DiskFull(_)) => {
@@ -245,11 +248,11 @@ impl Backup {
     }
 
     /// Prunes older backups. A failure does not fail the backup.
-    async fn prune(&self, writer: &Arc<LayoutWriter>, pruning: Pruning) -> Pruned {
-        let (backups, writer) = (Backups::at(&self.dir), writer.clone());
-        in_background(move || backups.prune(&writer, pruning)).await.unwrap_or_else(|why| {
+    async fn prune(&self, writer: &Arc<LayoutWriter>, pruning: PruneOptions) -> PruneResult {
+        let (backups, writer) = (BackupDir::at(&self.dir), writer.clone());
+        run_blocking(move || backups.prune(&writer, pruning)).await.unwrap_or_else(|why| {
             note(&format_args!("failed to delete older backups: {why}"));
-            Pruned::default()
+            PruneResult::default()
         })
     }
 }
@@ -263,7 +266,7 @@ async fn record_success(client: &Client, hold: &str) {
 
 impl Report {
     fn text(&self) -> String {
-        let Pruned { removed, retained, unknown_files } = &self.pruned;
+        let PruneResult { removed, retained, unknown_files } = &self.pruned;
         let state = if self.complete { "complete" } else { "INCOMPLETE" };
         let (name, contents, copied) = (&self.name, summary(&self.description), &self.copied);
         let mut text = format!("The backup {name} is {state}: {contents}.\nCopied {copied}.");
@@ -278,14 +281,14 @@ impl Report {
         }
         if *unknown_files > 0 {
             text +=
-                &format!("\nKept for gc.grace: {} that no backup lists.", counted(*unknown_files, "file"));
+                &format!("\nKept for gc.grace: {} that no backup lists.", pluralize(*unknown_files, "file"));
         }
         text
     }
 }
 
 /// Describes the contents of a backup.
-pub(crate) fn summary(backup: &Description) -> String {
+pub(crate) fn summary(backup: &BackupDescription) -> String {
     let repositories = if backup.repositories == 1 {
         "1 repository".to_owned()
     } else {
@@ -293,9 +296,9 @@ pub(crate) fn summary(backup: &Description) -> String {
     };
     format!(
         "{repositories}, {}, {}, {} ({})",
-        counted(backup.tags, "tag"),
-        counted(backup.manifests, "manifest"),
-        counted(backup.blobs, "blob"),
+        pluralize(backup.tags, "tag"),
+        pluralize(backup.manifests, "manifest"),
+        pluralize(backup.blobs, "blob"),
         human_bytes(backup.bytes)
     )
 }

@@ -19,8 +19,8 @@ use trow_raft_types::ClusterId;
 
 use crate::image_layout::{BlobList, Layout, LayoutError, LayoutWriter};
 pub use contents::{Contents, LostBlobs};
-pub use description::{Description, FORMAT};
-pub use prune::{Pruned, Pruning};
+pub use description::{BackupDescription, FORMAT};
+pub use prune::{PruneOptions, PruneResult};
 
 /// The directory of the descriptions.
 const DESCRIPTIONS: &str = "trow-backups";
@@ -33,7 +33,7 @@ pub enum BackupError {
     Layout(#[from] LayoutError),
     /// The directory is not suitable for the command.
     #[error("{0}")]
-    Refused(String),
+    Unsuitable(String),
 }
 
 /// A complete backup.
@@ -42,23 +42,23 @@ pub struct Backup {
     /// The backup's sequence number and start time, such as `000012-20261225T030000Z`.
     pub name: String,
     /// The backup's description.
-    pub description: Description,
+    pub description: BackupDescription,
 }
 
 /// A directory of backups.
 #[derive(Clone, Debug)]
-pub struct Backups {
+pub struct BackupDir {
     dir: PathBuf,
 }
 
-impl Backups {
+impl BackupDir {
     /// Returns a handle to `dir`, which need not exist.
-    pub fn at(dir: &Path) -> Backups {
-        Backups { dir: dir.to_owned() }
+    pub fn at(dir: &Path) -> BackupDir {
+        BackupDir { dir: dir.to_owned() }
     }
 
     /// Returns whether a backup has ever been started in the directory.
-    pub fn exist(&self) -> bool {
+    pub fn is_initialized(&self) -> bool {
         self.dir.join(DESCRIPTIONS).exists()
     }
 
@@ -74,11 +74,11 @@ impl Backups {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
                 return Ok(Vec::new());
             }
-            files => files.map_err(LayoutError::disk(&dir))?,
+            files => files.map_err(LayoutError::io(&dir))?,
         };
         let mut names = Vec::new();
         for file in files {
-            let name = file.map_err(LayoutError::disk(&dir))?.file_name();
+            let name = file.map_err(LayoutError::io(&dir))?.file_name();
             let name = name.to_str().and_then(|name| name.strip_suffix(".json"));
             names.extend(name.filter(|name| number(name).is_some()).map(str::to_owned));
         }
@@ -87,7 +87,7 @@ impl Backups {
     }
 
     fn read(&self, name: &str) -> Result<Backup, LayoutError> {
-        let description = Description::read(&self.dir.join(DESCRIPTIONS).join(format!("{name}.json")))?;
+        let description = BackupDescription::read(&self.dir.join(DESCRIPTIONS).join(format!("{name}.json")))?;
         Ok(Backup { name: name.to_owned(), description })
     }
 
@@ -95,7 +95,7 @@ impl Backups {
     ///
     /// # Errors
     /// Fails if there is no such backup, or if none is given and the last run was interrupted.
-    pub fn choose(&self, wanted: Option<&str>) -> Result<Backup, BackupError> {
+    pub fn select(&self, wanted: Option<&str>) -> Result<Backup, BackupError> {
         let (names, dir, is_cut_off) = (self.names()?, self.dir.display(), self.layout().is_unfinished());
         let is_wanted = |name: &&String| {
             wanted.is_some_and(|wanted| *name == wanted || number(name) == wanted.parse().ok())
@@ -117,7 +117,7 @@ impl Backups {
             ),
             (_, Some(last), None) => return Ok(self.read(last)?),
         };
-        Err(BackupError::Refused(why))
+        Err(BackupError::Unsuitable(why))
     }
 
     /// Starts a new backup. `clusters` lists the cluster being backed up and those that it descends from.
@@ -126,8 +126,8 @@ impl Backups {
     /// Fails if the directory has other content, which later pruning would delete, or is not writable.
     pub fn begin(&self, clusters: &[ClusterId]) -> Result<LayoutWriter, BackupError> {
         let (descriptions, dir) = (self.dir.join(DESCRIPTIONS), self.dir.display());
-        if !self.exist() && !self.layout().digests()?.is_empty() {
-            return Err(BackupError::Refused(format!(
+        if !self.is_initialized() && !self.layout().digests()?.is_empty() {
+            return Err(BackupError::Unsuitable(format!(
                 "{dir} is an image layout but not a backup: use a new or empty directory"
             )));
         }
@@ -135,20 +135,20 @@ impl Backups {
         let names = self.names()?;
         let earlier: Vec<Backup> = names.iter().filter_map(|name| self.read(name).ok()).collect();
         if let (true, Some(Err(why))) = (earlier.is_empty(), names.last().map(|name| self.read(name))) {
-            return Err(BackupError::Refused(format!(
+            return Err(BackupError::Unsuitable(format!(
                 "{why}; no backup in {dir} is readable: keep this directory and use another one"
             )));
         }
         if let Some(last) = earlier.last()
             && !earlier.iter().any(|backup| clusters.contains(&backup.description.cluster_id))
         {
-            return Err(BackupError::Refused(format!(
+            return Err(BackupError::Unsuitable(format!(
                 "{dir} contains backups of another cluster, {}: restore them first, or use another directory",
                 last.description.cluster_id
             )));
         }
         let writer = LayoutWriter::replacing_index(&self.dir)?;
-        fs::create_dir_all(&descriptions).map_err(LayoutError::disk(&descriptions))?;
+        fs::create_dir_all(&descriptions).map_err(LayoutError::io(&descriptions))?;
         Ok(writer)
     }
 
@@ -159,7 +159,7 @@ impl Backups {
     pub fn finish(
         &self,
         writer: &LayoutWriter,
-        mut description: Description,
+        mut description: BackupDescription,
         contents: &Contents,
     ) -> Result<Backup, LayoutError> {
         writer.sync()?;

@@ -8,10 +8,9 @@ mod clean;
 mod connection;
 mod contender;
 mod content;
+mod dataset;
 mod error;
-mod figures;
 mod fill;
-mod filled;
 mod flags;
 mod load;
 mod machine;
@@ -23,6 +22,7 @@ mod process;
 mod report;
 mod run;
 mod series;
+mod stats;
 mod target;
 mod text;
 mod work;
@@ -32,7 +32,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use indicatif::{ProgressBar, ProgressStyle};
-use trow_api_admin::text::{counted, human_bytes};
+use trow_api_admin::text::{human_bytes, pluralize};
 use trow_raft_types::RepoName;
 
 use super::failure::Failure;
@@ -116,7 +116,7 @@ impl Bench {
                 let repository = format!("trow-bench/{:016x}", rand::random::<u64>());
                 let repository: RepoName =
                     repository.parse().map_err(|error| Failure::Failed(format!("{repository}: {error}")))?;
-                let most = human_bytes(run.most_bytes());
+                let most = human_bytes(run.max_bytes());
                 note(&format_args!(
                     "writing to the repository {repository}, at most {most} for each registry"
                 ));
@@ -124,16 +124,16 @@ impl Bench {
                 print_report(output, &report)
             }
             Bench::Read { registry, rounds, manifests, output } => {
-                let read = Reads { plan: rounds.plan(registry)?, filled: manifests.filled() };
+                let read = Reads { plan: rounds.plan(registry)?, dataset: manifests.dataset() };
                 let report = on_all_cores(read.run(&bar(0)))?;
                 print_report(output, &report)
             }
             Bench::Fill { registry, manifests, resume, output } => {
                 let bar = bar(manifests.manifests);
-                let (target, filled) = (registry.target()?, manifests.filled());
+                let (target, filled) = (registry.target()?, manifests.dataset());
                 let fill = Fill {
                     target,
-                    filled,
+                    dataset: filled,
                     ops: registry.ops,
                     clients: usize::from(registry.clients),
                     resume,
@@ -192,7 +192,7 @@ fn check_errors(errors: u64, first: Option<&str>) -> Result<(), Failure> {
         0 => Ok(()),
         _ => Err(Failure::Failed(format!(
             "{} failed; first error: {}",
-            counted(errors, "operation"),
+            pluralize(errors, "operation"),
             first.unwrap_or("?")
         ))),
     }

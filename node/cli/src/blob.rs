@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use trow_api_admin::endpoints::cluster::LocateBlob;
 use trow_api_admin::text::human_bytes;
-use trow_api_admin::types::status::BlobDocument;
+use trow_api_admin::types::status::BlobLocation;
 
 use super::client::{Server, block_on};
 use super::failure::Failure;
@@ -30,17 +30,17 @@ impl Blob {
         let digest: trow_raft_types::Digest =
             digest.parse().map_err(|error| Failure::Usage(format!("{digest:?} is not a digest: {error}")))?;
         let client = server.client()?;
-        let found: BlobDocument = block_on(async {
+        let found: BlobLocation = block_on(async {
             client.call(LocateBlob { digest: digest.to_string() }).await.map_err(Failure::from)
         })?;
         match output {
             Output::Json => print_json(&found),
-            Output::Table => print_line(&shown(&found)),
+            Output::Table => print_line(&format_location(&found)),
         }
     }
 }
 
-fn shown(blob: &BlobDocument) -> String {
+fn format_location(blob: &BlobLocation) -> String {
     let names = |names: &[Option<String>]| {
         let shown: Vec<&str> = names.iter().map(|name| name.as_deref().unwrap_or("(unknown)")).collect();
         if shown.is_empty() { "-".to_owned() } else { shown.join(", ") }

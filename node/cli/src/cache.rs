@@ -4,8 +4,8 @@ use clap::{Args, Subcommand};
 use trow_api_admin::client::IntoCall;
 use trow_api_admin::endpoint::Json;
 use trow_api_admin::endpoints::cache::{ListCachedImages, PinImage, PurgeCache, UnpinImage};
-use trow_api_admin::text::{counted, human_bytes, human_duration};
-use trow_api_admin::types::cache::{CacheDocument, CachedDocument, PinDocument, PurgedDocument};
+use trow_api_admin::text::{human_bytes, human_duration, pluralize};
+use trow_api_admin::types::cache::{CachePurgeResponse, CachedImage, CachedImageList, PinResponse};
 use trow_api_spec::{Host, UpstreamImage};
 
 use super::client::{Client, block_on};
@@ -79,7 +79,7 @@ impl Cache {
 fn list(host: Option<&Host>, common: &Common) -> Result<(), Failure> {
     let client = common.server.client()?;
     let all = block_on(async {
-        let mut all = CacheDocument::default();
+        let mut all = CachedImageList::default();
         loop {
             let host = host.map(ToString::to_string);
             let page =
@@ -94,11 +94,11 @@ fn list(host: Option<&Host>, common: &Common) -> Result<(), Failure> {
     })?;
     match common.output {
         Output::Json => print_json(&all),
-        Output::Table => print_line(&shown(&all)),
+        Output::Table => print_line(&format_list(&all)),
     }
 }
 
-fn pin(call: impl IntoCall<Response = Json<PinDocument>>, common: &Common) -> Result<(), Failure> {
+fn pin(call: impl IntoCall<Response = Json<PinResponse>>, common: &Common) -> Result<(), Failure> {
     let done = common.call(call)?;
     match common.output {
         Output::Json => print_json(&done),
@@ -115,16 +115,16 @@ fn purge(images: &Selection, common: &Common) -> Result<(), Failure> {
         Output::Table => {
             let left = match done.pinned {
                 0 => String::new(),
-                left => format!("; {} kept because of pins", counted(left, "manifest")),
+                left => format!("; {} kept because of pins", pluralize(left, "manifest")),
             };
-            print_line(&format!("{} purged{left}", counted(done.dropped, "manifest")))
+            print_line(&format!("{} purged{left}", pluralize(done.dropped, "manifest")))
         }
     }
 }
 
 /// Repeats the request until the purge is complete, since each one purges a limited number of manifests.
-async fn purge_all(client: &Client, images: &Selection) -> Result<PurgedDocument, Failure> {
-    let mut all = PurgedDocument::default();
+async fn purge_all(client: &Client, images: &Selection) -> Result<CachePurgeResponse, Failure> {
+    let mut all = CachePurgeResponse::default();
     loop {
         let request = PurgeCache {
             image: images.image.as_ref().map(ToString::to_string),
@@ -143,7 +143,7 @@ async fn purge_all(client: &Client, images: &Selection) -> Result<PurgedDocument
     }
 }
 
-fn shown(all: &CacheDocument) -> String {
+fn format_list(all: &CachedImageList) -> String {
     let mut table =
         Table::new(["REPOSITORY", "TAG", "DIGEST", "SIZE", "CACHED", "NODES", "PINNED", "IDLE", "RECORDED"]);
     for image in &all.images {
@@ -171,7 +171,7 @@ fn shown(all: &CacheDocument) -> String {
 }
 
 /// Lists the nodes that cache the image, with a size for those that have only part of it.
-fn nodes(image: &CachedDocument) -> String {
+fn nodes(image: &CachedImage) -> String {
     let nodes = image.nodes.iter().map(|node| {
         let name = node.node.as_deref().unwrap_or("(unknown)");
         if node.bytes == image.size {
@@ -186,15 +186,15 @@ fn nodes(image: &CachedDocument) -> String {
 
 #[cfg(test)]
 mod tests {
-    use trow_api_admin::types::cache::HeldDocument;
+    use trow_api_admin::types::cache::NodeCachedBytes;
 
     use super::*;
 
     #[test]
     fn a_list_shows_who_has_how_much_and_what_is_pinned() {
         let digest = format!("sha256:{}", "ab".repeat(32));
-        let held = |node: &str, bytes| HeldDocument { node: Some(node.to_owned()), bytes };
-        let layers = CachedDocument {
+        let held = |node: &str, bytes| NodeCachedBytes { node: Some(node.to_owned()), bytes };
+        let layers = CachedImage {
             repository: "docker.io/library/nginx".to_owned(),
             tags: vec!["1".to_owned(), "1.27".to_owned()],
             digest: digest.clone(),
@@ -207,7 +207,7 @@ mod tests {
             pushed_at: Some("2026-01-02T03:04:05Z".to_owned()),
             unused_ms: 61_000,
         };
-        let index = CachedDocument {
+        let index = CachedImage {
             tags: vec![],
             blobs: 0,
             size: 0,
@@ -217,14 +217,14 @@ mod tests {
             pushed_at: None,
             ..layers.clone()
         };
-        let all = CacheDocument {
+        let all = CachedImageList {
             stale: false,
             images: vec![layers, index],
             pins: vec!["docker.io/library/nginx:1".to_owned(), "quay.io/a:2".to_owned()],
             next: None,
         };
         assert_eq!(
-            shown(&all),
+            format_list(&all),
             "\
 REPOSITORY               TAG     DIGEST               SIZE     CACHED   NODES           PINNED  IDLE       RECORDED
 docker.io/library/nginx  1,1.27  sha256:abababababab  2.0 KiB  2.0 KiB  n1, n3 (512 B)  yes     1 min 1 s  2026-01-02T03:04:05Z
@@ -233,6 +233,6 @@ docker.io/library/nginx  -       sha256:abababababab  -        -        -       
 pins  docker.io/library/nginx:1
       quay.io/a:2"
         );
-        assert_eq!(shown(&CacheDocument::default()), "the cache is empty");
+        assert_eq!(format_list(&CachedImageList::default()), "the cache is empty");
     }
 }

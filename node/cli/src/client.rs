@@ -27,7 +27,7 @@ const TOKEN_FILES: [&str; 3] =
     ["./data/cluster/admin.token", "./trow-dev/cluster/admin.token", "/var/lib/trow/cluster/admin.token"];
 
 /// The read timeout for a streamed response.
-const SILENCE: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// The overall timeout for a streamed response, chosen to be longer than any takes.
 const STREAM_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
@@ -64,7 +64,7 @@ pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, 
 pub enum ClientError {
     /// The server is unreachable, or the connection failed.
     #[error("no response from {url}: {why}")]
-    NoServer {
+    Unreachable {
         /// The server's address.
         url: String,
         /// The cause.
@@ -75,7 +75,7 @@ pub enum ClientError {
     NoQuorum(String),
     /// The server rejected the request.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// The server rejected a policy with these errors.
     #[error("{}", .0.iter().map(Invalid::to_string).collect::<Vec<_>>().join("\n"))]
     Invalid(Vec<Invalid>),
@@ -84,8 +84,10 @@ pub enum ClientError {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         match error {
-            ClientError::Refused(_) | ClientError::Invalid(_) => Failure::Failed(error.to_string()),
-            ClientError::NoServer { .. } | ClientError::NoQuorum(_) => Failure::Unanswered(error.to_string()),
+            ClientError::Rejected(_) | ClientError::Invalid(_) => Failure::Failed(error.to_string()),
+            ClientError::Unreachable { .. } | ClientError::NoQuorum(_) => {
+                Failure::Unavailable(error.to_string())
+            }
         }
     }
 }
@@ -110,7 +112,7 @@ impl Token {
         self.text.split_once(':')
     }
 
-    fn sign(&self, request: RequestBuilder) -> RequestBuilder {
+    fn authenticate(&self, request: RequestBuilder) -> RequestBuilder {
         match self.name_and_secret() {
             Some((name, secret)) => request.basic_auth(name, Some(secret)),
             None => request.bearer_auth(&self.text),
@@ -142,8 +144,8 @@ impl Server {
             let named = self.ca_file.as_deref().map(trusted_certificates::read).transpose();
             let named = named.map_err(|why| unusable(&why))?.unwrap_or_default();
             let tls = match self.tls_server_name.clone() {
-                Some(name) => server_certificate::expecting(name, named),
-                None => server_certificate::trusting_only(named),
+                Some(name) => server_certificate::with_server_name(name, named),
+                None => server_certificate::with_only_roots(named),
             };
             let mut tls = tls.map_err(|why| unusable(&why))?;
             tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
@@ -179,7 +181,7 @@ impl Client {
         call: impl IntoCall<Response = Json<T>>,
     ) -> Result<T, ClientError> {
         let call = call.into_call();
-        self.answer(&call, self.request(&call)).await
+        self.execute(&call, self.request(&call)).await
     }
 
     /// Calls an endpoint that may take long to respond. `stream` replaces the request body.
@@ -189,41 +191,41 @@ impl Client {
         stream: Option<Body>,
     ) -> Result<T, ClientError> {
         let body = stream.unwrap_or_else(|| call.body.clone().into());
-        self.answer(&call, self.request(&call).body(body).timeout(STREAM_MAX)).await
+        self.execute(&call, self.request(&call).body(body).timeout(STREAM_MAX)).await
     }
 
     /// Posts a form to `/v2/token`, without the credentials of the token file.
     ///
     /// # Errors
     /// See [`ClientError`].
-    pub async fn ask_for_token<T: DeserializeOwned>(&self, form: &[(&str, &str)]) -> Result<T, ClientError> {
+    pub async fn request_token<T: DeserializeOwned>(&self, form: &[(&str, &str)]) -> Result<T, ClientError> {
         let url = format!("{}/v2/token", self.base.as_str().trim_end_matches('/'));
         let form = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
         let request =
             self.http.post(url).header("content-type", "application/x-www-form-urlencoded").body(form);
-        let reply = self.in_time(request.send()).await?;
-        let (status, body) = (reply.status(), self.in_time(reply.bytes()).await?);
+        let reply = self.with_timeout(request.send()).await?;
+        let (status, body) = (reply.status(), self.with_timeout(reply.bytes()).await?);
         match status {
-            StatusCode::OK => serde_json::from_slice(&body).map_err(not_understood),
+            StatusCode::OK => serde_json::from_slice(&body).map_err(invalid_response),
             // Here, 401 does not mean that the admin token is missing.
-            StatusCode::UNAUTHORIZED => Err(self.refusal(StatusCode::FORBIDDEN, &body)),
-            _ => Err(self.refusal(status, &body)),
+            StatusCode::UNAUTHORIZED => Err(self.response_error(StatusCode::FORBIDDEN, &body)),
+            _ => Err(self.response_error(status, &body)),
         }
     }
 
-    async fn answer<T: DeserializeOwned>(
+    async fn execute<T: DeserializeOwned>(
         &self,
         call: &Call<Json<T>>,
         request: RequestBuilder,
     ) -> Result<T, ClientError> {
-        let no_server = |error| self.no_server(&error);
+        let no_server = |error| self.connection_error(&error);
         let reply = request.send().await.map_err(no_server)?;
         let status = reply.status();
         let body = reply.bytes().await.map_err(no_server)?;
         if !status.is_success() {
-            return Err(self.refusal(status, &body));
+            return Err(self.response_error(status, &body));
         }
-        call.decode(&body).map_err(not_understood)
+        call.decode(&body).map_err(invalid_response)
     }
 
     /// Posts `question` to `path` of the admin API, and passes each response line to `on_line` as it arrives.
@@ -237,10 +239,10 @@ impl Client {
     ) -> Result<(), ClientError> {
         let mut reply = self.begin_stream(self.request(&call)).await?;
         let mut unread = BytesMut::new();
-        while let Some(piece) = self.in_time(reply.chunk()).await? {
+        while let Some(piece) = self.with_timeout(reply.chunk()).await? {
             unread.extend_from_slice(&piece);
             while let Some(end) = unread.iter().position(|byte| *byte == b'\n') {
-                on_line(serde_json::from_slice(&unread.split_to(end + 1)).map_err(not_understood)?);
+                on_line(serde_json::from_slice(&unread.split_to(end + 1)).map_err(invalid_response)?);
             }
         }
         Ok(())
@@ -256,26 +258,35 @@ impl Client {
         mut on_piece: impl FnMut(&[u8]) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let mut reply = self.begin_stream(self.request(&call.into_call())).await?;
-        while let Some(piece) = self.in_time(reply.chunk()).await? {
+        while let Some(piece) = self.with_timeout(reply.chunk()).await? {
             on_piece(&piece)?;
         }
         Ok(())
     }
 
     async fn begin_stream(&self, request: RequestBuilder) -> Result<Response, ClientError> {
-        let reply = self.in_time(request.timeout(STREAM_MAX).send()).await?;
+        let reply = self.with_timeout(request.timeout(STREAM_MAX).send()).await?;
         match reply.status() {
             status if status.is_success() => Ok(reply),
-            status => Err(self.refusal(status, &self.in_time(reply.bytes()).await?)),
+            status => Err(self.response_error(status, &self.with_timeout(reply.bytes()).await?)),
         }
     }
 
-    async fn in_time<T>(&self, step: impl Future<Output = reqwest::Result<T>>) -> Result<T, ClientError> {
-        timeout(SILENCE, step).await.map_err(|_| self.silent())?.map_err(|error| self.no_server(&error))
+    async fn with_timeout<T>(
+        &self,
+        step: impl Future<Output = reqwest::Result<T>>,
+    ) -> Result<T, ClientError> {
+        timeout(READ_TIMEOUT, step)
+            .await
+            .map_err(|_| self.timeout_error())?
+            .map_err(|error| self.connection_error(&error))
     }
 
-    fn silent(&self) -> ClientError {
-        ClientError::NoServer { url: self.base.to_string(), why: "the server stopped responding".to_owned() }
+    fn timeout_error(&self) -> ClientError {
+        ClientError::Unreachable {
+            url: self.base.to_string(),
+            why: "the server stopped responding".to_owned(),
+        }
     }
 
     fn request<R>(&self, call: &Call<R>) -> RequestBuilder {
@@ -285,23 +296,26 @@ impl Client {
             request = request.body(call.body.clone());
         }
         match &self.token {
-            Some(token) => token.sign(request),
+            Some(token) => token.authenticate(request),
             None => request,
         }
     }
 
-    fn no_server(&self, error: &reqwest::Error) -> ClientError {
-        ClientError::NoServer { url: self.base.to_string(), why: connect_error::why(&self.base, error) }
+    fn connection_error(&self, error: &reqwest::Error) -> ClientError {
+        ClientError::Unreachable {
+            url: self.base.to_string(),
+            why: connect_error::describe(&self.base, error),
+        }
     }
 
     /// Converts an error response.
-    fn refusal(&self, status: StatusCode, body: &[u8]) -> ClientError {
+    fn response_error(&self, status: StatusCode, body: &[u8]) -> ClientError {
         let response = ErrorResponse::parse(body);
         if let Some(invalid) = response.policy_errors() {
             return ClientError::Invalid(invalid);
         }
         match (status, response.message("\n")) {
-            (StatusCode::UNAUTHORIZED, why) => ClientError::Refused(match &self.token {
+            (StatusCode::UNAUTHORIZED, why) => ClientError::Rejected(match &self.token {
                 // These are not in the format of a generated admin token.
                 Some(token) if token.text.contains([':', '.']) || token.text.starts_with("trow_") => format!(
                     "the server rejected the credentials in {}: {}",
@@ -322,17 +336,17 @@ impl Client {
             (StatusCode::SERVICE_UNAVAILABLE, message) => {
                 ClientError::NoQuorum(message.unwrap_or_else(|| NO_QUORUM.to_owned()))
             }
-            (_, Some(message)) => ClientError::Refused(message),
+            (_, Some(message)) => ClientError::Rejected(message),
             // This is the ops listener, or not Trow at all.
-            (StatusCode::NOT_FOUND, None) => ClientError::Refused(format!(
+            (StatusCode::NOT_FOUND, None) => ClientError::Rejected(format!(
                 "{} is not a Trow client listener: use the server.listen address, such as http://127.0.0.1:5000",
                 self.base.as_str().trim_end_matches('/')
             )),
-            (status, None) => ClientError::Refused(format!("the server returned {status}")),
+            (status, None) => ClientError::Rejected(format!("the server returned {status}")),
         }
     }
 }
 
-fn not_understood(error: serde_json::Error) -> ClientError {
-    ClientError::Refused(format!("invalid response from the server: {error}"))
+fn invalid_response(error: serde_json::Error) -> ClientError {
+    ClientError::Rejected(format!("invalid response from the server: {error}"))
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use trow_api_admin::endpoints::cluster::{DrainMember, FinishUpgrade, GetStatus, RemoveMember};
-use trow_api_admin::types::status::{StatusDocument, UpgradeDocument};
+use trow_api_admin::types::status::{ClusterStatus, FinishUpgradeResponse};
 
 use super::client::{Client, ClientError, Server, block_on};
 use super::failure::Failure;
@@ -94,7 +94,7 @@ impl Cluster {
                 let client = server.client()?;
                 match watch {
                     None => block_on(print_status(&client, output)),
-                    Some(interval) => block_on(repeat_status(&client, output, interval)),
+                    Some(interval) => block_on(watch_status(&client, output, interval)),
                 }
             }
             Cluster::Wait { condition, timeout, output, server } => {
@@ -126,7 +126,7 @@ impl Cluster {
 }
 
 async fn print_status(client: &Client, output: Output) -> Result<(), Failure> {
-    let status: StatusDocument = client.call(GetStatus::default()).await?;
+    let status: ClusterStatus = client.call(GetStatus::default()).await?;
     let printed = match output {
         Output::Json => print_json(&status),
         Output::Table => print_line(&(report(&status) + &super::gc::advice(client, &status).await)),
@@ -135,12 +135,12 @@ async fn print_status(client: &Client, output: Output) -> Result<(), Failure> {
 }
 
 /// Prints the status repeatedly until the output is closed. Connection errors are printed and retried.
-async fn repeat_status(client: &Client, output: Output, interval: Duration) -> Result<(), Failure> {
+async fn watch_status(client: &Client, output: Output, interval: Duration) -> Result<(), Failure> {
     let clear = output == Output::Table && std::io::IsTerminal::is_terminal(&std::io::stdout());
     // In a file or pipe, reports are separated by an empty line.
     let mut printed_before = false;
     loop {
-        let answer: Result<StatusDocument, ClientError> = client.call(GetStatus::default()).await;
+        let answer: Result<ClusterStatus, ClientError> = client.call(GetStatus::default()).await;
         if clear {
             // Moves the cursor to the upper left corner and clears the screen.
             print(b"\x1b[H\x1b[2J")?;
@@ -152,7 +152,7 @@ async fn repeat_status(client: &Client, output: Output, interval: Duration) -> R
             (Ok(status), Output::Table) => {
                 print_line(&(report(&status) + &super::gc::advice(client, &status).await))?
             }
-            (Err(refused @ ClientError::Refused(_)), _) => return Err(refused.into()),
+            (Err(refused @ ClientError::Rejected(_)), _) => return Err(refused.into()),
             (Err(error), Output::Table) => print_line(&error.to_string())?,
             (Err(error), Output::Json) => note(&error),
         }
@@ -161,12 +161,12 @@ async fn repeat_status(client: &Client, output: Output, interval: Duration) -> R
 }
 
 fn finish_upgrade(client: &Client, output: Output) -> Result<(), Failure> {
-    let done: UpgradeDocument = block_on(async { Ok(client.call(FinishUpgrade {}).await?) })?;
+    let done: FinishUpgradeResponse = block_on(async { Ok(client.call(FinishUpgrade {}).await?) })?;
     let line = match done {
-        UpgradeDocument { level, raised: true } => {
+        FinishUpgradeResponse { level, raised: true } => {
             format!("the feature level is now {level}; rollback is no longer possible")
         }
-        UpgradeDocument { level, raised: false } => {
+        FinishUpgradeResponse { level, raised: false } => {
             format!("the feature level is {level}, the highest that the members support: nothing to finish")
         }
     };
@@ -174,7 +174,7 @@ fn finish_upgrade(client: &Client, output: Output) -> Result<(), Failure> {
 }
 
 fn print_upgrade(client: &Client, output: Output) -> Result<(), Failure> {
-    let status: StatusDocument = block_on(async { Ok(client.call(GetStatus::default()).await?) })?;
+    let status: ClusterStatus = block_on(async { Ok(client.call(GetStatus::default()).await?) })?;
     let waits = level(&status);
     let all = || format!("the feature level is {}, the highest that the members support", status.level);
     let line = if waits.is_empty() { all() } else { waits.join("\n") };

@@ -9,7 +9,7 @@ use reqwest::Url;
 use rustls::{CertificateError, InvalidMessage};
 
 /// Describes why a request to `base` received no response.
-pub(crate) fn why(base: &Url, error: &(dyn Error + 'static)) -> String {
+pub(crate) fn describe(base: &Url, error: &(dyn Error + 'static)) -> String {
     let cause = chain(error).last().map(ToString::to_string).unwrap_or_default();
     let advice = match chain(error).find_map(tls) {
         Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     fn explained(base: &str, error: impl Error + 'static) -> String {
-        why(&base.parse().unwrap(), &error)
+        describe(&base.parse().unwrap(), &error)
     }
 
     fn certificate(error: CertificateError) -> io::Error {
@@ -113,7 +113,7 @@ mod tests {
         });
         let _ = rustls::crypto::ring::default_provider().install_default();
         let error = reqwest::Client::builder().no_proxy().build().unwrap().get(base.clone()).send().await;
-        let text = why(&base, &error.unwrap_err());
+        let text = describe(&base, &error.unwrap_err());
         assert!(text.contains(&format!("try https://{}", base.authority())), "{text}");
     }
 }

@@ -50,11 +50,11 @@ impl CredentialProvider {
             let read = input.take(LENGTH_MAX).read_to_end(&mut request);
             read.map_err(|error| Failure::Failed(format!("read standard input: {error}")))?;
         }
-        print_json(&answer(&request).map_err(Failure::Usage)?)
+        print_json(&respond(&request).map_err(Failure::Usage)?)
     }
 }
 
-fn answer(request: &[u8]) -> Result<Value, String> {
+fn respond(request: &[u8]) -> Result<Value, String> {
     let request = serde_json::from_slice::<Request>(request).ok();
     let request = request.filter(|it| it.kind == "CredentialProviderRequest" && !it.image.is_empty());
     let Request { api_version, image, service_account_token, .. } = request.ok_or(NO_REQUEST)?;
@@ -103,13 +103,13 @@ mod tests {
             "cacheDuration": "0s",
             "auth": { "trow.example.com:5000": { "username": "anonymous", "password": "hush" } },
         });
-        assert_eq!(answer(&request(json!({}))), Ok(expected));
+        assert_eq!(respond(&request(json!({}))), Ok(expected));
     }
 
     #[test]
     fn a_pod_without_a_token_gets_no_credentials_and_no_error() {
         for token in [Value::Null, json!("")] {
-            let response = answer(&request(json!({ "serviceAccountToken": token }))).unwrap();
+            let response = respond(&request(json!({ "serviceAccountToken": token }))).unwrap();
             assert_eq!((response.get("auth"), &response["cacheKeyType"]), (None, &json!("Registry")));
         }
     }
@@ -124,7 +124,7 @@ mod tests {
             request(json!({ "image": null })),
             request(json!({ "apiVersion": "credentialprovider.kubelet.k8s.io/v1beta1" })),
         ] {
-            assert!(!answer(&wrong).unwrap_err().contains("hush"));
+            assert!(!respond(&wrong).unwrap_err().contains("hush"));
         }
     }
 }

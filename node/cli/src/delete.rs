@@ -8,8 +8,8 @@ use trow_api_admin::endpoint::Json;
 use trow_api_admin::endpoints::cluster::LocateBlob;
 use trow_api_admin::endpoints::images::ListPendingPurges;
 use trow_api_admin::endpoints::images::{DeleteImages, PurgeImages, UndeleteImages};
-use trow_api_admin::text::counted;
-use trow_api_admin::types::images::ChangedDocument;
+use trow_api_admin::text::pluralize;
+use trow_api_admin::types::images::ImageChanges;
 use trow_api_admin::types::target::Target;
 use trow_raft_types::Digest;
 
@@ -67,17 +67,22 @@ impl Delete {
         if self.purge {
             return self.purge();
         }
-        let deleted =
-            to_the_end(common, DeleteImages { image: image.clone(), force: *force, dry_run: *dry_run })?;
+        let deleted = repeat_until_done(
+            common,
+            DeleteImages { image: image.clone(), force: *force, dry_run: *dry_run },
+        )?;
         for index in &deleted.incomplete {
             note(&format_args!(
                 "warning: {index} lists this manifest, and cannot be pulled or exported completely without it"
             ));
         }
         common.print(&deleted, |deleted| match dry_run {
-            true => format!("{}{} would be deleted", listed(image, deleted), sum(deleted)),
+            true => format!("{}{} would be deleted", listed(image, deleted), summary(deleted)),
             false => {
-                format!("deleted {}; run `trow undelete {image}` within gc.grace to undo this", sum(deleted))
+                format!(
+                    "deleted {}; run `trow undelete {image}` within gc.grace to undo this",
+                    summary(deleted)
+                )
             }
         })
     }
@@ -95,8 +100,10 @@ impl Delete {
         drop(bar);
         let printed = self.common.print(&purged, |purged| {
             let images: String = purged.images.iter().map(|image| format!("{image}\n")).collect();
-            let (manifests, blobs) =
-                (counted(purged.images.len() as u64, "manifest"), counted(purged.blobs.len() as u64, "blob"));
+            let (manifests, blobs) = (
+                pluralize(purged.images.len() as u64, "manifest"),
+                pluralize(purged.blobs.len() as u64, "blob"),
+            );
             format!(
                 "{images}{manifests} and {blobs} {} purged",
                 if self.dry_run { "would be" } else { "were" }
@@ -126,50 +133,50 @@ impl Delete {
 impl Undelete {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let Undelete { image, dry_run, common } = self;
-        let restored = to_the_end(&common, UndeleteImages { image: image.clone(), dry_run })?;
+        let restored = repeat_until_done(&common, UndeleteImages { image: image.clone(), dry_run })?;
         for part in &restored.missing {
             note(&format_args!(
                 "warning: an index lists {part}, which was permanently deleted: that platform cannot be pulled"
             ));
         }
         common.print(&restored, |restored| match dry_run {
-            true => format!("{}{} would be restored", listed(&image, restored), sum(restored)),
-            false => format!("restored {}", sum(restored)),
+            true => format!("{}{} would be restored", listed(&image, restored), summary(restored)),
+            false => format!("restored {}", summary(restored)),
         })
     }
 }
 
 /// Repeats the request until the operation is complete.
-fn to_the_end(
+fn repeat_until_done(
     common: &Common,
-    call: impl IntoCall<Response = Json<ChangedDocument>> + Clone,
-) -> Result<ChangedDocument, Failure> {
-    let (bar, mut all) = (spinner(String::new()), ChangedDocument::default());
+    call: impl IntoCall<Response = Json<ImageChanges>> + Clone,
+) -> Result<ImageChanges, Failure> {
+    let (bar, mut all) = (spinner(String::new()), ImageChanges::default());
     while !all.done {
-        let more: ChangedDocument = common.call(call.clone())?;
+        let more: ImageChanges = common.call(call.clone())?;
         all.manifests.extend(more.manifests);
         all.tags.extend(more.tags);
         all.missing.extend(more.missing);
         all.attachments.extend(more.attachments);
         all.incomplete.extend(more.incomplete);
         all.done = more.done;
-        bar.set_message(format!("{} so far", sum(&all)));
+        bar.set_message(format!("{} so far", summary(&all)));
     }
     Ok(all)
 }
 
-fn sum(changed: &ChangedDocument) -> String {
+fn summary(changed: &ImageChanges) -> String {
     let (tags, manifests) =
-        (counted(changed.tags.len() as u64, "tag"), counted(changed.manifests.len() as u64, "manifest"));
+        (pluralize(changed.tags.len() as u64, "tag"), pluralize(changed.manifests.len() as u64, "manifest"));
     match changed.attachments.len() as u64 {
         0 => format!("{tags} and {manifests}"),
         count => {
-            format!("{tags} and {manifests}, with {} in other repositories", counted(count, "attachment"))
+            format!("{tags} and {manifests}, with {} in other repositories", pluralize(count, "attachment"))
         }
     }
 }
 
-fn listed(Target { repo, .. }: &Target, changed: &ChangedDocument) -> String {
+fn listed(Target { repo, .. }: &Target, changed: &ImageChanges) -> String {
     let tags = changed.tags.iter().map(|tag| format!("{repo}:{tag}"));
     let manifests = changed.manifests.iter().map(|digest| format!("{repo}@{digest}"));
     tags.chain(manifests).chain(changed.attachments.iter().cloned()).map(|name| name + "\n").collect()

@@ -19,7 +19,7 @@ use super::client::registry::Login;
 use super::failure::Failure;
 use super::output::Output;
 use super::transfer::{report, with_outcome};
-use crate::backup_dir::Backups;
+use crate::backup_dir::BackupDir;
 use crate::image_layout::{BlobList, Layout, LayoutError, LayoutWriter};
 use selection::{Selection, Selector};
 
@@ -74,14 +74,14 @@ impl Export {
             }
             let dir = self.to.expect("the parser requires --to or --list");
             let opened = async {
-                if Backups::at(&dir).exist() {
+                if BackupDir::at(&dir).is_initialized() {
                     return Err(Failure::Failed(format!(
                         "{} is a backup directory, where later backups would delete the export: use another directory",
                         dir.display()
                     )));
                 }
                 selection.check_complete(&found)?;
-                check::can_be_finished(&registry, &found, &without, &dir).await?;
+                check::preflight(&registry, &found, &without, &dir).await?;
                 LayoutWriter::open(&dir).map_err(with_remedy)
             };
             let writer = opened.await.map_err(with_outcome("Nothing was written."))?;

@@ -17,7 +17,7 @@ pub enum Failure {
     Usage(String),
     /// The server is unreachable, or there is no quorum: 3.
     #[error("{0}")]
-    Unanswered(String),
+    Unavailable(String),
     /// The printed result is stale, and is already marked as such: 3.
     #[error("no quorum")]
     Stale,

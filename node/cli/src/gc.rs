@@ -8,9 +8,9 @@ use serde::Serialize;
 use trow_api_admin::endpoints::storage::CountUntagged;
 use trow_api_admin::endpoints::storage::GetGcStatus;
 use trow_api_admin::endpoints::storage::RunGc;
-use trow_api_admin::text::{counted, human_bytes, human_duration};
-use trow_api_admin::types::gc::{DeletedFiles, GcDocument, MemberFiles, Reclaimed, Report, Untagged};
-use trow_api_admin::types::status::StatusDocument;
+use trow_api_admin::text::{human_bytes, human_duration, pluralize};
+use trow_api_admin::types::gc::{DeletedFiles, GcReport, GcResult, GcStatus, MemberFiles, UntaggedUsage};
+use trow_api_admin::types::status::ClusterStatus;
 
 use super::client::Client;
 use super::common::Common;
@@ -60,7 +60,7 @@ impl Gc {
 #[derive(Serialize)]
 struct Run {
     #[serde(flatten)]
-    collected: Reclaimed,
+    collected: GcResult,
     /// The files that `--now` deleted on all nodes, other than those of collected blobs.
     deleted: DeletedFiles,
     /// The files remaining on each node.
@@ -68,10 +68,10 @@ struct Run {
 }
 
 fn run(common: &Common, dry_run: bool, now: bool) -> Result<(), Failure> {
-    let gc: GcDocument = common.call(GetGcStatus {})?;
-    let Report { due, undo, log_id, .. } = gc.report;
+    let gc: GcStatus = common.call(GetGcStatus {})?;
+    let GcReport { due, undo, log_id, .. } = gc.report;
     let (mut expected, mut request) =
-        (Reclaimed { blobs: due.blobs, bytes: due.bytes, done: false }, RunGc::default());
+        (GcResult { blobs: due.blobs, bytes: due.bytes, done: false }, RunGc::default());
     if now && !(dry_run && gc.report.migration_pending) {
         (expected.blobs, expected.bytes) = (due.blobs + undo.blobs, due.bytes + undo.bytes);
         // Anything deleted after this listing remains restorable.
@@ -80,7 +80,7 @@ fn run(common: &Common, dry_run: bool, now: bool) -> Result<(), Failure> {
             note(&format_args!("--now permanently deletes the following:\n{}", undoable(&gc.report)));
         }
     }
-    let amount = |of: &Reclaimed| format!("{} ({})", counted(of.blobs, "blob"), human_bytes(of.bytes));
+    let amount = |of: &GcResult| format!("{} ({})", pluralize(of.blobs, "blob"), human_bytes(of.bytes));
     let unknown =
         files::total(
             &gc.nodes,
@@ -142,17 +142,17 @@ fn run(common: &Common, dry_run: bool, now: bool) -> Result<(), Failure> {
 }
 
 /// Repeats the request to `path` until nothing more is due.
-fn collect(common: &Common, request: &RunGc, expected: u64) -> Result<Reclaimed, Failure> {
-    let (bar, mut all) = (ProgressBar::new(expected), Reclaimed::default());
+fn collect(common: &Common, request: &RunGc, expected: u64) -> Result<GcResult, Failure> {
+    let (bar, mut all) = (ProgressBar::new(expected), GcResult::default());
     while !all.done {
         bar.set_position(all.blobs);
-        let more: Reclaimed = common.call(request.clone())?;
-        all = Reclaimed { blobs: all.blobs + more.blobs, bytes: all.bytes + more.bytes, done: more.done };
+        let more: GcResult = common.call(request.clone())?;
+        all = GcResult { blobs: all.blobs + more.blobs, bytes: all.bytes + more.bytes, done: more.done };
     }
     Ok(all)
 }
 
-fn status(gc: &GcDocument) -> String {
+fn status(gc: &GcStatus) -> String {
     let (report, grace) = (&gc.report, human_duration(gc.grace_ms));
     let when = match (gc.begins_in_ms, gc.interval_ms) {
         _ if gc.restoring => {
@@ -196,7 +196,7 @@ fn status(gc: &GcDocument) -> String {
     format!("{when}\n\n{table}{undoable}\n\n{}{}", files::status(&gc.nodes), untagged(gc.untagged))
 }
 
-fn undoable(report: &Report) -> Table {
+fn undoable(report: &GcReport) -> Table {
     let mut table = Table::new(["KEPT FOR UNDO", "MANIFESTS", "TAG CHANGES"]);
     for (repo, kept) in &report.undoable {
         table.row([repo.to_string(), kept.manifests.to_string(), kept.tags.to_string()]);
@@ -204,12 +204,12 @@ fn undoable(report: &Report) -> Table {
     table
 }
 
-fn untagged(untagged: Option<Untagged>) -> String {
+fn untagged(untagged: Option<UntaggedUsage>) -> String {
     match untagged {
         None => "\n\nuntagged manifests are still being counted: try again later".to_owned(),
-        Some(Untagged { held, .. }) if held.blobs == 0 => String::new(),
-        Some(Untagged { manifests, held }) => {
-            let (size, manifests) = (human_bytes(held.bytes), counted(manifests, "untagged manifest"));
+        Some(UntaggedUsage { held, .. }) if held.blobs == 0 => String::new(),
+        Some(UntaggedUsage { manifests, held }) => {
+            let (size, manifests) = (human_bytes(held.bytes), pluralize(manifests, "untagged manifest"));
             format!(
                 "\n\n{size} are used by {manifests}. To delete old ones, pass this policy to `trow retention \
                  set`:\n{RULE}"
@@ -219,7 +219,7 @@ fn untagged(untagged: Option<Untagged>) -> String {
 }
 
 /// Returns the advice that `trow cluster status` adds when a disk is at least 80% full.
-pub(crate) async fn advice(client: &Client, status: &StatusDocument) -> String {
+pub(crate) async fn advice(client: &Client, status: &ClusterStatus) -> String {
     if !status.members.iter().filter_map(|member| member.disk).any(|disk| disk.free <= disk.total / 5) {
         return String::new();
     }

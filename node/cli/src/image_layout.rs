@@ -21,7 +21,7 @@ mod writer;
 
 pub use blob_list::BlobList;
 pub use error::LayoutError;
-pub use index::{Entry, Name};
+pub use index::{Entry, EntryName};
 pub use manifest::{Blob, Manifest};
 pub use new_blob::NewBlob;
 pub use partial_blob::PartialBlob;
@@ -35,4 +35,4 @@ const INDEX: &str = "index.json";
 /// A Trow extension: the directory for partially written blobs. It exists until the writer has finished.
 const UNFINISHED: &str = "trow-unfinished";
 /// A Trow extension: the list of blobs omitted because the destination already has them.
-const LEFT_OUT: &str = "trow-left-out.txt";
+const OMITTED: &str = "trow-left-out.txt";

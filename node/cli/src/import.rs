@@ -55,7 +55,7 @@ impl Import {
                 Ok((layout, plan, registry))
             };
             let (layout, plan, registry) = checked.await.map_err(with_outcome("Nothing was imported."))?;
-            let pushed = push::everything(&registry, &layout, &plan).await;
+            let pushed = push::push_all(&registry, &layout, &plan).await;
             let outcome =
                 "No tag points to incomplete content. Fix the cause, then run the import again to resume.";
             report::print(self.output, &plan, pushed.map_err(with_outcome(outcome))?)

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use serde::Serialize;
 use trow_api_admin::endpoints::storage::ListLostBlobs;
-use trow_api_admin::health::HEAL_LOST;
-use trow_api_admin::text::{counted, human_bytes};
-use trow_api_admin::types::recovery::{LostBlob, LostDocument};
+use trow_api_admin::health::LOST_BLOBS_ADVICE;
+use trow_api_admin::text::{human_bytes, pluralize};
+use trow_api_admin::types::recovery::{LostBlob, LostBlobList};
 use trow_raft_types::Digest;
 
 use super::client::block_on;
@@ -17,7 +17,7 @@ use super::common::Common;
 use super::failure::Failure;
 use super::output::note;
 use super::table::Table;
-use super::transfer::{concurrently, in_background, progress};
+use super::transfer::{concurrently, progress, run_blocking};
 use crate::image_layout::{Blob, Layout, LayoutError};
 
 const REPAIR_HELP: &str = "\
@@ -53,26 +53,26 @@ struct Repaired {
     repaired: Vec<Digest>,
     /// The blobs that the directory contains, but that failed to upload.
     failed: Vec<Digest>,
-    still_lost: LostDocument,
+    still_lost: LostBlobList,
 }
 
 impl Lost {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match self {
             Lost::List { common } => {
-                let lost: LostDocument = common.call(ListLostBlobs {})?;
+                let lost: LostBlobList = common.call(ListLostBlobs {})?;
                 let printed = common.print(&lost, list);
                 if lost.stale { Err(Failure::Stale.after(printed)) } else { printed }
             }
             Lost::Repair { dir, common } => {
                 let done = block_on(repair(&dir, &common))?;
                 let printed = common.print(&done, |Repaired { repaired, still_lost, .. }| {
-                    format!("Repaired {}.\n{}", counted(repaired.len() as u64, "blob"), list(still_lost))
+                    format!("Repaired {}.\n{}", pluralize(repaired.len() as u64, "blob"), list(still_lost))
                 });
                 match done.still_lost.blobs.iter().filter(|blob| !blob.images.is_empty()).count() as u64 {
                     _ if done.still_lost.stale => Err(Failure::Stale.after(printed)),
                     _ if !done.failed.is_empty() => {
-                        let blobs = counted(done.failed.len() as u64, "blob");
+                        let blobs = pluralize(done.failed.len() as u64, "blob");
                         Err(Failure::Failed(format!(
                             "failed to upload {blobs}: fix the cause and run this again"
                         ))
@@ -83,7 +83,7 @@ impl Lost {
                         let why = format!(
                             "{} has no intact file for {}",
                             dir.display(),
-                            counted(left, "lost blob")
+                            pluralize(left, "lost blob")
                         );
                         Err(Failure::Failed(why).after(printed))
                     }
@@ -99,14 +99,14 @@ async fn repair(dir: &Path, common: &Common) -> Result<Repaired, Failure> {
         return Err(LayoutError::NoLayout(dir.to_owned()).into());
     }
     let (layout, client) = (Layout::at(dir), common.server.client()?);
-    let lost: LostDocument = client.call(ListLostBlobs {}).await?;
+    let lost: LostBlobList = client.call(ListLostBlobs {}).await?;
     let registry = Login::as_admin(common.server.clone()).connect().await?;
     let file_of = |lost: &LostBlob| Blob { digest: lost.digest, size: lost.size };
     let bar = progress::of_bytes("blobs", &lost.blobs.iter().map(file_of).collect::<Vec<_>>());
     let uploads = concurrently(&lost.blobs, async |lost| {
         let (blob, files) = (file_of(lost), layout.clone());
         let repo = match (
-            in_background(move || files.check(blob, |_| ())).await,
+            run_blocking(move || files.verify(blob, |_| ())).await,
             lost.repos.first().or(lost.deleted_in.first()),
         ) {
             (Ok(()), Some(repo)) => repo,
@@ -133,7 +133,7 @@ async fn repair(dir: &Path, common: &Common) -> Result<Repaired, Failure> {
     Ok(Repaired { repaired, failed, still_lost: client.call(ListLostBlobs {}).await? })
 }
 
-fn list(lost: &LostDocument) -> String {
+fn list(lost: &LostBlobList) -> String {
     if lost.blobs.is_empty() {
         return match lost.stale {
             true => "No blob was recorded as lost when this node last had a quorum.".to_owned(),
@@ -162,6 +162,6 @@ fn list(lost: &LostDocument) -> String {
         }
     };
     let (blobs, images) =
-        (counted(lost.blobs.len() as u64, "lost blob"), counted(by_image.len() as u64, "image"));
-    format!("{table}\n\n{blobs} in {images}.{unused}\nTo repair them: {HEAL_LOST}.")
+        (pluralize(lost.blobs.len() as u64, "lost blob"), pluralize(by_image.len() as u64, "image"));
+    format!("{table}\n\n{blobs} in {images}.{unused}\nTo repair them: {LOST_BLOBS_ADVICE}.")
 }

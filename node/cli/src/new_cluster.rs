@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use trow_api_admin::endpoints::cluster::GetStatus;
-use trow_api_admin::types::status::{MemberDocument, StatusDocument};
+use trow_api_admin::types::status::{ClusterStatus, MemberStatus};
 use trow_raft_types::ClusterId;
 use trow_raft_types::limits::VOTERS_MAX;
 
@@ -13,13 +13,13 @@ use super::failure::Failure;
 use super::spinner::spinner;
 
 /// The timeout, which allows for sending each node a full snapshot.
-const LIMIT: Duration = Duration::from_secs(600);
-const LOOK: Duration = Duration::from_millis(250);
+const TIMEOUT: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Waits until `cluster` has a quorum, and the named members have its metadata and their voting roles.
 pub(crate) async fn wait(client: &Client, cluster: ClusterId, names: &[String]) -> Result<(), Failure> {
     let (_at_work, until) =
-        (spinner("waiting for the nodes to switch to the new cluster".to_owned()), Instant::now() + LIMIT);
+        (spinner("waiting for the nodes to switch to the new cluster".to_owned()), Instant::now() + TIMEOUT);
     let mut late = names.join(", ");
     while Instant::now() < until {
         // The node is briefly unreachable during the switch.
@@ -30,20 +30,20 @@ pub(crate) async fn wait(client: &Client, cluster: ClusterId, names: &[String]) 
             let behind = status
                 .members
                 .iter()
-                .filter(|member| names.contains(&member.name) && !has_arrived(member, &status));
+                .filter(|member| names.contains(&member.name) && !has_switched(member, &status));
             late = behind.map(|member| member.name.as_str()).collect::<Vec<_>>().join(", ");
             if late.is_empty() {
                 return Ok(());
             }
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     Err(Failure::Failed(format!(
         "the new cluster {cluster} has started, but not yet on {late}: see their logs and `trow cluster status`; do not run this again"
     )))
 }
 
-fn has_arrived(member: &MemberDocument, status: &StatusDocument) -> bool {
+fn has_switched(member: &MemberStatus, status: &ClusterStatus) -> bool {
     let voters = status.members.iter().filter(|member| member.role == "voter").count();
     let needs_no_vote = voters >= VOTERS_MAX || member.state == "draining";
     member.state != "down" && member.applied > Some(0) && (member.role == "voter" || needs_no_vote)

@@ -10,20 +10,20 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use trow_api_admin::client::{Call, IntoCall};
 use trow_api_admin::endpoints::policy::{ExplainImages, GetImagePolicy, SetImagePolicy};
-use trow_api_admin::text::counted;
-use trow_api_admin::types::policy::{DEFAULT_NAMESPACE, DecisionDocument, ExplainDocument, ExplainRequest};
+use trow_api_admin::text::pluralize;
+use trow_api_admin::types::policy::{DEFAULT_NAMESPACE, ExplainRequest, ExplainResponse, ImageDecision};
 use trow_api_policy::image_policy::{self as language, Invalid, Label, Labels, Policy as Rules};
 
 use super::client::{Client, block_on};
 use super::common::Common;
-use super::document::{Document, errors, file};
 use super::failure::Failure;
 use super::output::{Output, note, print, print_json, print_line};
+use super::policy_commands::{PolicyKind, errors, file};
 use super::table::Table;
 use crate::LocalNode;
 use offline::OfflineFlags;
 
-const POLICY: Document = Document {
+const POLICY: PolicyKind = PolicyKind {
     get: || GetImagePolicy {}.into_call(),
     name: "the policy",
     none: "no policy is set: every image is allowed",
@@ -170,7 +170,11 @@ fn difference(path: &Path, common: &Common) -> Result<(), Failure> {
     POLICY.diff(&text, common)
 }
 
-fn ask(client: &Client, images: Vec<String>, namespace: Namespace) -> Result<ExplainDocument, Failure> {
+fn request_decisions(
+    client: &Client,
+    images: Vec<String>,
+    namespace: Namespace,
+) -> Result<ExplainResponse, Failure> {
     let labels = namespace.labels();
     let request =
         ExplainRequest { images, namespace: Some(namespace.namespace), labels, ..Default::default() };
@@ -203,13 +207,13 @@ fn test(
             }
             decided
         }
-        None => ask(&common.server.client()?, images, namespace)?,
+        None => request_decisions(&common.server.client()?, images, namespace)?,
     };
     match common.output {
         Output::Json => print_json(&decided)?,
         Output::Table => print_line(&table(&decided.decisions).to_string())?,
     }
-    match verdict(&decided) {
+    match check_allowed(&decided) {
         // Staleness determines the exit code, so denials are only printed.
         Err(denied) if decided.stale => {
             note(&denied);
@@ -220,7 +224,7 @@ fn test(
 }
 
 /// Fails with the names of the denied images, if there are any.
-fn verdict(decided: &ExplainDocument) -> Result<(), Failure> {
+fn check_allowed(decided: &ExplainResponse) -> Result<(), Failure> {
     let denied: Vec<&str> = decided
         .decisions
         .iter()
@@ -230,11 +234,11 @@ fn verdict(decided: &ExplainDocument) -> Result<(), Failure> {
     if denied.is_empty() {
         return Ok(());
     }
-    let all = counted(decided.decisions.len() as u64, "image");
+    let all = pluralize(decided.decisions.len() as u64, "image");
     Err(Failure::Failed(format!("{} of {all} denied: {}", denied.len(), denied.join(", "))))
 }
 
-fn table(decisions: &[DecisionDocument]) -> Table {
+fn table(decisions: &[ImageDecision]) -> Table {
     let mut table = Table::new(["IMAGE", "DECISION", "MODE", "RULE", "REASON"]);
     for decision in decisions {
         table.row([
@@ -249,7 +253,7 @@ fn table(decisions: &[DecisionDocument]) -> Table {
 }
 
 fn explain(image: String, namespace: Namespace, common: &Common) -> Result<(), Failure> {
-    let decided = ask(&common.server.client()?, vec![image], namespace)?;
+    let decided = request_decisions(&common.server.client()?, vec![image], namespace)?;
     let printed = match (common.output, decided.decisions.as_slice()) {
         (Output::Table, [decision]) => print_line(&explanation(&decided, decision)),
         _ => print_json(&decided),
@@ -257,7 +261,7 @@ fn explain(image: String, namespace: Namespace, common: &Common) -> Result<(), F
     POLICY.finish(printed, decided.stale)
 }
 
-fn explanation(decided: &ExplainDocument, decision: &DecisionDocument) -> String {
+fn explanation(decided: &ExplainResponse, decision: &ImageDecision) -> String {
     let revision = decided.revision.map_or_else(|| "-".to_owned(), |revision| revision.to_string());
     let stale = if decided.stale { ", stale: not confirmed by a quorum" } else { "" };
     let label = |(key, value): (&String, &String)| format!(" {key}={value}");

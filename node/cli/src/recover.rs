@@ -3,8 +3,8 @@
 use clap::Args;
 use trow_api_admin::client::Call;
 use trow_api_admin::endpoints::backup;
-use trow_api_admin::text::{counted, human_bytes};
-use trow_api_admin::types::recovery::{RecoveryDocument, RecoveryRequest};
+use trow_api_admin::text::{human_bytes, pluralize};
+use trow_api_admin::types::recovery::{RecoveryRequest, RecoveryResponse};
 
 use super::client::{Client, block_on};
 use super::common::Common;
@@ -41,7 +41,7 @@ pub struct Recover {
 impl Recover {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let client = self.common.server.client()?;
-        let planned = block_on(self.ask(&client, true)).map_err(with_outcome("Nothing was changed."))?;
+        let planned = block_on(self.request(&client, true)).map_err(with_outcome("Nothing was changed."))?;
         if self.dry_run {
             return self.common.print(&planned, |planned| {
                 let lost: String = planned.lost.iter().map(|name| format!(" --lost {name}")).collect();
@@ -55,11 +55,11 @@ impl Recover {
         }
         note(&plan(&planned));
         let done = block_on(async {
-            let done = self.ask(&client, false).await?;
+            let done = self.request(&client, false).await?;
             if let Some(cluster) = done.cluster_id {
                 new_cluster::wait(&client, cluster, &done.survivors).await?;
             }
-            Ok(RecoveryDocument { missing: done.missing.or(planned.missing), ..done })
+            Ok(RecoveryResponse { missing: done.missing.or(planned.missing), ..done })
         })?;
         self.common.print(&done, |done| {
             format!(
@@ -72,7 +72,7 @@ impl Recover {
         })
     }
 
-    async fn ask(&self, client: &Client, dry_run: bool) -> Result<RecoveryDocument, Failure> {
+    async fn request(&self, client: &Client, dry_run: bool) -> Result<RecoveryResponse, Failure> {
         let _at_work =
             spinner(if dry_run { "contacting the nodes" } else { "writing the new metadata" }.to_owned());
         let request = RecoveryRequest { lost: self.lost.clone(), dry_run };
@@ -80,8 +80,8 @@ impl Recover {
     }
 }
 
-fn plan(plan: &RecoveryDocument) -> String {
-    let RecoveryDocument { source, log_id, no_quorum_since, .. } = plan;
+fn plan(plan: &RecoveryResponse) -> String {
+    let RecoveryResponse { source, log_id, no_quorum_since, .. } = plan;
     let (survivors, lost) = (plan.survivors.join(", "), plan.lost.join(", "));
     let corrupt: String = plan
         .corrupt
@@ -100,20 +100,20 @@ fn plan(plan: &RecoveryDocument) -> String {
     )
 }
 
-fn missing(document: &RecoveryDocument) -> String {
+fn missing(document: &RecoveryResponse) -> String {
     let Some(missing) = document.missing.as_ref().filter(|missing| missing.blobs > 0) else {
         return "The survivors have every blob in that metadata.".to_owned();
     };
     let images = missing.images.iter().map(String::as_str).chain(missing.more_images.then_some("and more"));
     format!(
         "No survivor has {} ({}). These images cannot be pulled until they are repaired, or a lost node rejoins with its disk:{}",
-        counted(missing.blobs, "blob"),
+        pluralize(missing.blobs, "blob"),
         human_bytes(missing.bytes),
         images.map(|image| format!("\n  {image}")).collect::<String>()
     )
 }
 
-fn pending(heading: &str, document: &RecoveryDocument) -> String {
+fn pending(heading: &str, document: &RecoveryResponse) -> String {
     let steps: String = document.pending.iter().map(|step| format!("\n  - {step}")).collect();
     if steps.is_empty() { steps } else { format!("\n\n{heading}:{steps}") }
 }

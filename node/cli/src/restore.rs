@@ -16,9 +16,9 @@ use trow_api_admin::endpoints::backup::{
 };
 use trow_api_admin::endpoints::cluster::GetStatus;
 use trow_api_admin::endpoints::policy::SetImagePolicy;
-use trow_api_admin::text::counted;
-use trow_api_admin::types::backup::RestoreDocument;
-use trow_api_admin::types::status::StatusDocument;
+use trow_api_admin::text::pluralize;
+use trow_api_admin::types::backup::RestoreStatus;
+use trow_api_admin::types::status::ClusterStatus;
 use trow_raft_types::name::STAGING_REPO;
 use trow_raft_types::{ClusterId, Digest, RepoName};
 
@@ -29,8 +29,8 @@ use super::common::Common;
 use super::failure::Failure;
 use super::new_cluster;
 use super::spinner::spinner;
-use super::transfer::{concurrently, in_background, progress, with_outcome};
-use crate::backup_dir::{Backup, Backups, Contents, Description, LostBlobs};
+use super::transfer::{concurrently, progress, run_blocking, with_outcome};
+use crate::backup_dir::{Backup, BackupDescription, BackupDir, Contents, LostBlobs};
 use crate::image_layout::{Blob, Layout, LayoutError};
 
 const EXAMPLES: &str = "\
@@ -50,9 +50,9 @@ const UNCHANGED: &str = "Nothing was changed.";
 const UNFINISHED: &str =
     "The restore is unfinished. Run it again to resume, or abort it with `trow restore --cancel`.";
 /// The timeout for the cluster to bootstrap.
-const FOUNDING: Duration = Duration::from_secs(120);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum number of corrupt files listed.
-const NAMED: usize = 10;
+const LISTED_MAX: usize = 10;
 
 /// `trow restore`.
 #[derive(Debug, Args)]
@@ -81,7 +81,7 @@ pub struct Restore {
 #[derive(Serialize)]
 struct Report {
     name: String,
-    backup: Description,
+    backup: BackupDescription,
     /// The ID of the restored cluster. Null after a check.
     cluster_id: Option<ClusterId>,
     /// The corrupt blobs that were skipped.
@@ -99,7 +99,7 @@ impl Report {
         let (name, contents) = (&self.name, summary(&self.backup));
         let lacking = [(&self.damaged, "corrupt blob"), (&self.missing_blobs, "lost blob")];
         let lacking = lacking.iter().filter(|(blobs, _)| !blobs.is_empty());
-        let lacking: Vec<String> = lacking.map(|(blobs, what)| counted(blobs.len() as u64, what)).collect();
+        let lacking: Vec<String> = lacking.map(|(blobs, what)| pluralize(blobs.len() as u64, what)).collect();
         match (self.cluster_id, lacking.join(" and ").as_str()) {
             _ if self.was_restored_before => format!(
                 "This cluster was already restored from the backup {name}; nothing was changed. Use `trow import` \
@@ -137,7 +137,7 @@ impl Restore {
         }
         let lacking = report.damaged.iter().chain(&report.missing_blobs);
         let named: String =
-            lacking.take(NAMED).map(|digest| format!("{digest} is not in the backup\n")).collect();
+            lacking.take(LISTED_MAX).map(|digest| format!("{digest} is not in the backup\n")).collect();
         let next = match report.cluster_id {
             Some(_) => "Run `trow lost list` for the affected images and how to repair them.",
             None => "The cluster had lost them before the backup. Everything else can be restored.",
@@ -146,9 +146,9 @@ impl Restore {
     }
 
     async fn restore(&self, dir: &Path) -> Result<Report, Failure> {
-        let (backups, unchanged) = (Backups::at(dir), with_outcome(UNCHANGED));
+        let (backups, unchanged) = (BackupDir::at(dir), with_outcome(UNCHANGED));
         let Backup { name, description } =
-            backups.choose(self.backup.as_deref()).map_err(|why| unchanged(why.into()))?;
+            backups.select(self.backup.as_deref()).map_err(|why| unchanged(why.into()))?;
         let (layout, id) = (backups.layout(), description.id.to_string());
         let mut report = Report {
             name,
@@ -160,18 +160,18 @@ impl Restore {
             was_restored_before: false,
         };
         if self.check {
-            return self.whole_blobs(&layout, &mut report).await.map(|_| report);
+            return self.intact_blobs(&layout, &mut report).await.map(|_| report);
         }
         let client = self.common.server.client()?;
         // Check this before reading the files, which may take hours.
         let looked = client.call(GetRestore { id }).await.map_err(|why| unchanged(why.into()))?;
-        if let RestoreDocument::Done { cluster_id } = looked {
+        if let RestoreStatus::Done { cluster_id } = looked {
             return Ok(Report { cluster_id: Some(cluster_id), was_restored_before: true, ..report });
         }
-        let blobs = self.whole_blobs(&layout, &mut report).await.map_err(&unchanged)?;
+        let blobs = self.intact_blobs(&layout, &mut report).await.map_err(&unchanged)?;
         begin(&client, &report.backup).await?;
         self.push(&layout, blobs).await.map_err(with_outcome(UNFINISHED))?;
-        let status: StatusDocument = with_retries(async || Ok(client.call(GetStatus::default()).await?))
+        let status: ClusterStatus = with_retries(async || Ok(client.call(GetStatus::default()).await?))
             .await
             .map_err(with_outcome(UNFINISHED))?;
         let cluster = finish(&client, &layout, &report).await.map_err(with_outcome(UNFINISHED))?;
@@ -186,32 +186,32 @@ impl Restore {
     }
 
     /// Verifies all files, and returns the intact blobs.
-    async fn whole_blobs(&self, layout: &Layout, report: &mut Report) -> Result<Vec<Blob>, Failure> {
+    async fn intact_blobs(&self, layout: &Layout, report: &mut Report) -> Result<Vec<Blob>, Failure> {
         let (files, metadata) = (layout.clone(), report.backup.metadata);
         let read = move || {
             let contents = Contents::read(&files, metadata, |_, _| Ok(()))?;
             Ok::<_, LayoutError>((contents.find_lost(&files), contents))
         };
-        let (LostBlobs { found, missing }, contents) = in_background(read).await?;
+        let (LostBlobs { found, missing }, contents) = run_blocking(read).await?;
         let files: Vec<Blob> = contents.files().collect();
         let bar = progress::of_bytes("checking", &files);
         let checked = concurrently(files, async |file| {
             let (layout, bar) = (layout.clone(), bar.clone());
             let checked =
-                in_background(move || layout.check(file, |piece| bar.inc(piece.len() as u64))).await;
+                run_blocking(move || layout.verify(file, |piece| bar.inc(piece.len() as u64))).await;
             Ok(checked.err().map(|why| (file, why)))
         });
         let damaged: std::collections::BTreeMap<Blob, LayoutError> =
             checked.await?.into_iter().flatten().collect();
         drop(bar);
         if !damaged.is_empty() && !self.without_damaged {
-            let named: Vec<String> = damaged.values().take(NAMED).map(ToString::to_string).collect();
+            let named: Vec<String> = damaged.values().take(LISTED_MAX).map(ToString::to_string).collect();
             return Err(Failure::Failed(format!(
                 "{}\nThe backup {} has {}. If the old cluster is still running, repair the backup with `trow backup \
                  --verify`. Otherwise, choose an older one with --backup, or restore the rest with --skip-corrupt.",
                 named.join("\n"),
                 report.name,
-                counted(damaged.len() as u64, "bad file")
+                pluralize(damaged.len() as u64, "bad file")
             )));
         }
         let (bad, mut whole): (Vec<Blob>, _) =
@@ -238,14 +238,16 @@ impl Restore {
     }
 }
 
-async fn begin(client: &Client, backup: &Description) -> Result<(), Failure> {
+async fn begin(client: &Client, backup: &BackupDescription) -> Result<(), Failure> {
     let (_at_work, until) =
-        (spinner("waiting for the cluster to bootstrap".to_owned()), Instant::now() + FOUNDING);
+        (spinner("waiting for the cluster to bootstrap".to_owned()), Instant::now() + BOOTSTRAP_TIMEOUT);
     let id = || backup.id.to_string();
     let status = async || Ok(client.call(GetRestore { id: id() }).await?);
-    while with_retries(status).await? == RestoreDocument::NoCluster {
+    while with_retries(status).await? == RestoreStatus::NoCluster {
         if Instant::now() >= until {
-            return Err(Failure::Unanswered("the cluster did not bootstrap: see the nodes' logs".to_owned()));
+            return Err(Failure::Unavailable(
+                "the cluster did not bootstrap: see the nodes' logs".to_owned(),
+            ));
         }
         with_retries(async || Ok(client.call(AllowBootstrap {}).await?)).await?;
         sleep(Duration::from_millis(500)).await;
@@ -257,7 +259,7 @@ async fn begin(client: &Client, backup: &Description) -> Result<(), Failure> {
             .call(Call::yaml(SetImagePolicy { revision: Some(0) }, policy.clone()))
             .await
         {
-            Ok(_) | Err(ClientError::Refused(_)) => Ok(()),
+            Ok(_) | Err(ClientError::Rejected(_)) => Ok(()),
             Err(error) => Err(error.into()),
         };
         with_retries(set).await?;
@@ -267,11 +269,11 @@ async fn begin(client: &Client, backup: &Description) -> Result<(), Failure> {
 
 async fn finish(client: &Client, layout: &Layout, report: &Report) -> Result<ClusterId, Failure> {
     let (_at_work, file) = (spinner("metadata".to_owned()), layout.path(&report.backup.metadata.digest));
-    let rows = tokio::fs::File::open(&file).await.map_err(LayoutError::disk(&file))?;
+    let rows = tokio::fs::File::open(&file).await.map_err(LayoutError::io(&file))?;
     let rows = Body::wrap_stream(ReaderStream::with_capacity(rows, 256 << 10));
     let request = FinishRestore { id: report.backup.id.to_string(), may_lack: report.damaged.len() };
     match client.call_and_wait(Call::streamed(request), Some(rows)).await? {
-        RestoreDocument::Done { cluster_id } => Ok(cluster_id),
+        RestoreStatus::Done { cluster_id } => Ok(cluster_id),
         other => Err(Failure::Failed(format!("invalid response from the server: {other:?}"))),
     }
 }

@@ -10,17 +10,17 @@ use trow_api_admin::endpoints::policy::{
     GetRetentionPlan, GetRetentionPolicy, PreviewRetentionPlan, SetRetentionPolicy,
 };
 use trow_api_admin::text::{human_bytes, human_duration};
-use trow_api_admin::types::images::{PlanDocument, RunningList};
+use trow_api_admin::types::images::{InUseTracking, RetentionPlan};
 use trow_api_policy::retention::RetentionPolicy;
 
 use super::client::block_on;
 use super::common::Common;
-use super::document::{Document, errors, file};
 use super::failure::Failure;
+use super::policy_commands::{PolicyKind, errors, file};
 use super::spinner::spinner;
 use super::table::Table;
 
-const RULES: Document = Document {
+const RULES: PolicyKind = PolicyKind {
     get: || GetRetentionPolicy {}.into_call(),
     name: "the retention policy",
     none: "no retention policy is set: nothing is deleted, and there are no quotas",
@@ -78,22 +78,22 @@ impl Retention {
             Retention::Set { file, revision, common } => {
                 RULES.set(&file, |text| Call::yaml(SetRetentionPolicy { revision }, text), &common)
             }
-            Retention::Diff { file, common } => RULES.diff(&valid(&file, &common)?, &common),
+            Retention::Diff { file, common } => RULES.diff(&read_valid_policy(&file, &common)?, &common),
             Retention::Plan { file, common } => {
-                let rules = file.map(|file| valid(&file, &common)).transpose()?;
-                common.print(&plan(rules.as_deref(), &common)?, shown)
+                let rules = file.map(|file| read_valid_policy(&file, &common)).transpose()?;
+                common.print(&plan(rules.as_deref(), &common)?, format_plan)
             }
         }
     }
 }
 
-fn valid(path: &Path, common: &Common) -> Result<String, Failure> {
+fn read_valid_policy(path: &Path, common: &Common) -> Result<String, Failure> {
     let text = file::read(path)?;
     RetentionPolicy::parse(&text).map_err(|mistakes| errors::invalid(path, &mistakes, common.output))?;
     Ok(text)
 }
 
-fn plan(rules: Option<&str>, common: &Common) -> Result<PlanDocument, Failure> {
+fn plan(rules: Option<&str>, common: &Common) -> Result<RetentionPlan, Failure> {
     let (client, bar) = (common.server.client()?, spinner("planning".to_owned()));
     let part = async |after| match rules {
         Some(rules) => client.call(Call::yaml(PreviewRetentionPlan { after }, rules.to_owned())).await,
@@ -111,17 +111,17 @@ fn plan(rules: Option<&str>, common: &Common) -> Result<PlanDocument, Failure> {
     })
 }
 
-fn known(running: RunningList) -> &'static str {
+fn describe_tracking(running: InUseTracking) -> &'static str {
     match running {
-        RunningList::Off => "images in use are not tracked, because retention.running is false",
-        RunningList::Fresh => "images in use in Kubernetes are protected",
-        RunningList::Stale => {
+        InUseTracking::Off => "images in use are not tracked, because retention.running is false",
+        InUseTracking::Fresh => "images in use in Kubernetes are protected",
+        InUseTracking::Stale => {
             "retention is paused because Kubernetes workloads cannot be listed; see the leader's log"
         }
     }
 }
 
-fn shown(plan: &PlanDocument) -> String {
+fn format_plan(plan: &RetentionPlan) -> String {
     let mut due = Table::new(["IMAGE", "RULE", "DELETED IN"]);
     for one in &plan.due {
         let left = if one.in_ms == 0 { "next run".to_owned() } else { human_duration(one.in_ms) };
@@ -144,7 +144,7 @@ fn shown(plan: &PlanDocument) -> String {
         limits.row([one.repos.join(", "), human_bytes(one.used), human_bytes(one.size)]);
     }
     let limits = if plan.limits.is_empty() { String::new() } else { format!("\n\n{limits}") };
-    format!("{}\n{due}{limits}", known(plan.running))
+    format!("{}\n{due}{limits}", describe_tracking(plan.running))
 }
 
 impl WhoUses {
@@ -158,10 +158,10 @@ impl WhoUses {
                 table.row([one.user.clone(), one.digest.to_string(), seen]);
             }
             match (found.running, found.users.is_empty()) {
-                (RunningList::Fresh, true) => "no Kubernetes workload uses this image".to_owned(),
-                (RunningList::Fresh, false) => table.to_string(),
-                (running, true) => known(running).to_owned(),
-                (running, false) => format!("{}\n\n{table}", known(running)),
+                (InUseTracking::Fresh, true) => "no Kubernetes workload uses this image".to_owned(),
+                (InUseTracking::Fresh, false) => table.to_string(),
+                (running, true) => describe_tracking(running).to_owned(),
+                (running, false) => format!("{}\n\n{table}", describe_tracking(running)),
             }
         })
     }

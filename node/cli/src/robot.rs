@@ -4,7 +4,7 @@ use clap::Subcommand;
 use trow_api_admin::client::Call;
 use trow_api_admin::endpoints::access::ListRobots;
 use trow_api_admin::endpoints::access::{CreateRobot, DeleteRobot, RotateRobotSecret};
-use trow_api_admin::types::access::{LogIdDocument, RobotRequest, RobotSecretDocument, RobotsDocument};
+use trow_api_admin::types::access::{RevocationResponse, RobotList, RobotRequest, RobotSecretResponse};
 use trow_api_policy::access::{ROBOT_PREFIX, is_valid_name};
 
 use super::common::Common;
@@ -75,15 +75,17 @@ impl Robot {
                 print_secret(&common.call(Call::json(RotateRobotSecret { name }, &request))?, &common)
             }
             Robot::List { common } => {
-                let list: RobotsDocument = common.call(ListRobots {})?;
+                let list: RobotList = common.call(ListRobots {})?;
                 let printed = common.print(&list, table);
                 let stale = || {
-                    Failure::Unanswered("no quorum: this is the last known list of robot accounts".to_owned())
+                    Failure::Unavailable(
+                        "no quorum: this is the last known list of robot accounts".to_owned(),
+                    )
                 };
                 if list.stale { Err(stale().after(printed)) } else { printed }
             }
             Robot::Delete { name, common } => {
-                let done: LogIdDocument = common.call(DeleteRobot { name: name.clone() })?;
+                let done: RevocationResponse = common.call(DeleteRobot { name: name.clone() })?;
                 done.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
                 common.print(&done, |_| format!("deleted {ROBOT_PREFIX}{name}"))
             }
@@ -92,7 +94,7 @@ impl Robot {
 }
 
 /// Prints only the secret to standard output, so that it can be piped.
-fn print_secret(new: &RobotSecretDocument, common: &Common) -> Result<(), Failure> {
+fn print_secret(new: &RobotSecretResponse, common: &Common) -> Result<(), Failure> {
     if common.output == Output::Table {
         let robot = &new.robot;
         let ends = robot
@@ -109,7 +111,7 @@ fn print_secret(new: &RobotSecretDocument, common: &Common) -> Result<(), Failur
     common.print(new, |new| new.secret.clone())
 }
 
-fn table(list: &RobotsDocument) -> String {
+fn table(list: &RobotList) -> String {
     let mut table = Table::new(["NAME", "GROUPS", "EXPIRES", "OLD SECRET UNTIL", "CREATED BY"]);
     for one in &list.robots {
         let expires = one.expires_at.as_deref().unwrap_or("never");

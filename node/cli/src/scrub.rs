@@ -8,7 +8,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use trow_api_admin::endpoints::storage::GetScrub;
 use trow_api_admin::endpoints::storage::StartScrub;
-use trow_api_admin::types::scrub::{MemberPasses, ScrubDocument};
+use trow_api_admin::types::scrub::{MemberScrubStatus, ScrubStatus};
 
 use super::client::{Client, Server, block_on};
 use super::failure::Failure;
@@ -24,7 +24,7 @@ Exit codes: 0 all data is intact or was repaired; 1 corruption remains, or a nod
 /// The interval at which progress is polled.
 const POLL: Duration = Duration::from_millis(250);
 /// How long to wait for an unreachable member, which resumes its pass after a restart.
-const SILENCE: Duration = Duration::from_secs(60);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// `trow scrub`.
 #[derive(Debug, Args)]
@@ -60,13 +60,13 @@ impl Scrub {
 }
 
 async fn follow(client: &Client, bar: &ProgressBar) -> Result<Report, Failure> {
-    let begun: ScrubDocument = client.call(StartScrub {}).await?;
+    let begun: ScrubStatus = client.call(StartScrub {}).await?;
     if begun.members.is_empty() {
         let why = "this node has not joined a cluster yet: see `trow cluster status`";
-        return Err(Failure::Unanswered(why.to_owned()));
+        return Err(Failure::Unavailable(why.to_owned()));
     }
     let mut lost = begun.lost;
-    let mut members: Vec<Followed> = begun.members.into_iter().map(Followed::new).collect();
+    let mut members: Vec<MemberProgress> = begun.members.into_iter().map(MemberProgress::new).collect();
     loop {
         let done = members.iter().filter(|member| member.is_done()).count();
         if done == members.len() {
@@ -78,36 +78,36 @@ async fn follow(client: &Client, bar: &ProgressBar) -> Result<Report, Failure> {
         let metadata = if passes().any(|pass| pass.state.is_none()) { ", checking metadata" } else { "" };
         bar.set_message(format!("{done} of {} nodes done{metadata}", members.len()));
         tokio::time::sleep(POLL).await;
-        let now: ScrubDocument = client.call(GetScrub {}).await?;
+        let now: ScrubStatus = client.call(GetScrub {}).await?;
         lost = now.lost;
-        members.iter_mut().filter(|member| !member.is_done()).for_each(|member| member.hear(&now));
+        members.iter_mut().filter(|member| !member.is_done()).for_each(|member| member.update(&now));
     }
 }
 
 /// A member and its last reported progress.
-struct Followed {
+struct MemberProgress {
     report: MemberReport,
-    heard: Instant,
-    is_given_up: bool,
+    last_seen: Instant,
+    has_timed_out: bool,
 }
 
-impl Followed {
-    fn new(MemberPasses { id, name, passes, too_old }: MemberPasses) -> Followed {
+impl MemberProgress {
+    fn new(MemberScrubStatus { id, name, passes, too_old }: MemberScrubStatus) -> MemberProgress {
         let report = MemberReport { id, name, too_old, pass: passes.and_then(|passes| passes.running) };
-        Followed { report, heard: Instant::now(), is_given_up: false }
+        MemberProgress { report, last_seen: Instant::now(), has_timed_out: false }
     }
 
     fn is_done(&self) -> bool {
-        self.is_given_up || self.report.pass.as_ref().is_none_or(|pass| pass.ended_at_ms.is_some())
+        self.has_timed_out || self.report.pass.as_ref().is_none_or(|pass| pass.ended_at_ms.is_some())
     }
 
-    fn hear(&mut self, now: &ScrubDocument) {
+    fn update(&mut self, now: &ScrubStatus) {
         let number = self.report.pass.as_ref().map_or(0, |pass| pass.number);
         let member = now.members.iter().find(|member| member.id == self.report.id);
         let passes = member.and_then(|member| member.passes.clone()).unwrap_or_default();
         match passes.last.into_iter().chain(passes.running).find(|pass| pass.number >= number) {
-            Some(pass) => (self.report.pass, self.heard) = (Some(pass), Instant::now()),
-            None => self.is_given_up = self.heard.elapsed() >= SILENCE,
+            Some(pass) => (self.report.pass, self.last_seen) = (Some(pass), Instant::now()),
+            None => self.has_timed_out = self.last_seen.elapsed() >= UNREACHABLE_TIMEOUT,
         }
     }
 }

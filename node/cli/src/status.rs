@@ -7,33 +7,35 @@ mod scrub;
 #[cfg(test)]
 mod tests;
 
-use trow_api_admin::health::Verdict;
+use trow_api_admin::health::Diagnosis;
 use trow_api_admin::text::{human_bytes, human_duration};
-use trow_api_admin::types::status::{LevelRiseDocument, MissingDocument, StatusDocument};
+use trow_api_admin::types::status::{ClusterStatus, MissingReplicas, PendingFeatureLevel};
 use trow_api_admin::zones::SharedZones;
 
 use super::table::Table;
 
 /// Formats the health summary on one line.
-pub(crate) fn summary(status: &StatusDocument) -> String {
-    Verdict::of(status).summary(status)
+pub(crate) fn summary(status: &ClusterStatus) -> String {
+    Diagnosis::of(status).summary(status)
 }
 
 /// Formats the full status.
-pub(crate) fn report(status: &StatusDocument) -> String {
+pub(crate) fn report(status: &ClusterStatus) -> String {
     let blobs = &status.blobs;
     let quorum = if status.quorum { "yes" } else { "NO" };
     let stale = if status.stale { " (stale: last known state)" } else { "" };
     let level: String = level(status).iter().map(|what| format!("\nlevel       {what}")).collect();
-    let zones =
-        SharedZones::of(status.members.iter().map(|member| (&*member.name, &*member.zone)), status.rf);
+    let zones = SharedZones::from_members(
+        status.members.iter().map(|member| (&*member.name, &*member.zone)),
+        status.rf,
+    );
     let zones = zones.map_or_else(String::new, |shared| format!("\n  note: {shared}"));
     let scrub = scrub::too_slow(status);
     let backup = status
         .last_backup_at
         .as_ref()
         .map_or("none recorded".to_owned(), |at| format!("last succeeded at {at}"));
-    let verdict = Verdict::of(status);
+    let verdict = Diagnosis::of(status);
     format!(
         "{}\n{}{zones}\n\n{}\n\ncluster     {}{stale}\nquorum      {quorum}, leader {}, term {}, level {}, applied \
          {}, state {} at {}{level}\npartitions  {} of {} ready, {} moving\nblobs       {} durable ({}), replication \
@@ -68,7 +70,7 @@ pub(crate) fn report(status: &StatusDocument) -> String {
     )
 }
 
-fn members(status: &StatusDocument) -> Table {
+fn members(status: &ClusterStatus) -> Table {
     let none = || "-".to_owned();
     let mut members = Table::new([
         "NAME", "ID", "ZONE", "ROLE", "STATE", "CLIENT", "PEER", "APPLIED", "SEEN", "MISSING", "FREE",
@@ -101,8 +103,8 @@ fn members(status: &StatusDocument) -> Table {
 }
 
 /// Formats the replicas that a member has yet to fetch, with the estimated time.
-fn missing(missing: MissingDocument) -> String {
-    let MissingDocument { blobs, bytes, done_in_ms } = missing;
+fn missing(missing: MissingReplicas) -> String {
+    let MissingReplicas { blobs, bytes, done_in_ms } = missing;
     let rest = done_in_ms.map_or_else(String::new, |ms| format!(", about {}", human_duration(ms)));
     match blobs {
         0 => "0".to_owned(),
@@ -111,8 +113,8 @@ fn missing(missing: MissingDocument) -> String {
 }
 
 /// Describes the pending feature level increase, and the members that block a further one.
-pub(crate) fn level(status: &StatusDocument) -> Vec<String> {
-    let rises = status.level_rise.map(|LevelRiseDocument { level, in_ms }| {
+pub(crate) fn level(status: &ClusterStatus) -> Vec<String> {
+    let rises = status.level_rise.map(|PendingFeatureLevel { level, in_ms }| {
         let left = human_duration(in_ms);
         format!(
             "the feature level rises to {level} in {left}, and rollback is possible until then; `trow cluster \

@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use trow_api_admin::endpoints::images::{GetTagHistory, RestoreTag};
-use trow_api_admin::types::images::PlaceDocument;
+use trow_api_admin::types::images::TagHistoryEntry;
 use trow_api_admin::types::target::Target;
 use trow_raft_types::Digest;
 
@@ -36,7 +36,7 @@ impl Tag {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match self {
             Tag::History { image, common } => {
-                let places: Vec<PlaceDocument> = common.call(GetTagHistory { image })?;
+                let places: Vec<TagHistoryEntry> = common.call(GetTagHistory { image })?;
                 common.print(&places, |places| history(places).to_string())
             }
             Tag::Restore { image, to, common } => {
@@ -47,7 +47,7 @@ impl Tag {
     }
 }
 
-fn history(places: &[PlaceDocument]) -> Table {
+fn history(places: &[TagHistoryEntry]) -> Table {
     let mut table = Table::new(["SINCE", "ACTOR", "DIGEST", "STATE"]);
     for place in places {
         let ended = place.ended_at.as_ref().zip(place.ended_by.as_ref());

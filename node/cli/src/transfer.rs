@@ -14,20 +14,20 @@ use crate::backup_dir::BackupError;
 use crate::image_layout::{Blob, LayoutError, LayoutWriter, PartialBlob};
 
 /// The number of concurrent requests or files.
-const AT_ONCE: usize = 4;
+const CONCURRENCY: usize = 4;
 /// The maximum number of problems listed.
-const NAMED_MAX: usize = 20;
+const LISTED_MAX: usize = 20;
 
 /// Runs `work` on the items with limited concurrency, until the first failure. Results are unordered.
 pub async fn concurrently<I, T>(
     items: impl IntoIterator<Item = I>,
     work: impl AsyncFn(I) -> Result<T, Failure>,
 ) -> Result<Vec<T>, Failure> {
-    stream::iter(items).map(|item| work(item)).buffer_unordered(AT_ONCE).try_collect().await
+    stream::iter(items).map(|item| work(item)).buffer_unordered(CONCURRENCY).try_collect().await
 }
 
 /// Runs disk work in a blocking thread, so that it does not stall connections.
-pub async fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     tokio::task::spawn_blocking(work).await.expect("a panic ends the process")
 }
 
@@ -40,25 +40,25 @@ pub async fn download_file(
 ) -> Result<Option<u64>, Failure> {
     loop {
         let writer = Arc::clone(writer);
-        let Some(mut partial) = in_background(move || writer.begin(blob)).await? else { return Ok(None) };
+        let Some(mut partial) = run_blocking(move || writer.begin(blob)).await? else { return Ok(None) };
         let kept = partial.written();
         if partial.needs_more() {
             fetch_rest(&mut partial).await?;
         }
-        match in_background(move || partial.finish()).await {
+        match run_blocking(move || partial.finish()).await {
             Ok(()) => return Ok(Some(blob.size - kept)),
             // The partial file from an earlier run may have been corrupt. It is deleted now, so this retries only once.
-            Err(LayoutError::Damaged(..)) if kept > 0 => {}
+            Err(LayoutError::Corrupt(..)) if kept > 0 => {}
             Err(error) => return Err(error.into()),
         }
     }
 }
 
 /// Fails with the first few `problems`, if there are any.
-pub fn refuse(mut problems: Vec<String>) -> Result<(), Failure> {
+pub fn fail_on_problems(mut problems: Vec<String>) -> Result<(), Failure> {
     problems.sort();
-    if problems.len() > NAMED_MAX {
-        let more = problems.split_off(NAMED_MAX).len();
+    if problems.len() > LISTED_MAX {
+        let more = problems.split_off(LISTED_MAX).len();
         problems.push(format!("and {more} more"));
     }
     if problems.is_empty() { Ok(()) } else { Err(Failure::Failed(problems.join("\n"))) }
@@ -69,7 +69,7 @@ pub fn with_outcome(outcome: &str) -> impl Fn(Failure) -> Failure {
     move |failure| match failure {
         Failure::Failed(why) => Failure::Failed(format!("{why}\n{outcome}")),
         Failure::Denied(why) => Failure::Denied(format!("{why}\n{outcome}")),
-        Failure::Unanswered(why) => Failure::Unanswered(format!("{why}\n{outcome}")),
+        Failure::Unavailable(why) => Failure::Unavailable(format!("{why}\n{outcome}")),
         Failure::DiskFull(why) => Failure::DiskFull(format!("{why}\n{outcome}")),
         other => other,
     }
@@ -78,7 +78,7 @@ pub fn with_outcome(outcome: &str) -> impl Fn(Failure) -> Failure {
 impl From<LayoutError> for Failure {
     fn from(error: LayoutError) -> Self {
         match &error {
-            LayoutError::Disk(_, cause) if is_disk_full(cause) => Failure::DiskFull(error.to_string()),
+            LayoutError::Io(_, cause) if is_disk_full(cause) => Failure::DiskFull(error.to_string()),
             _ => Failure::Failed(error.to_string()),
         }
     }

@@ -8,9 +8,9 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 use trow_api_admin::client::Call;
 use trow_api_admin::endpoints::cache::WarmCache;
-use trow_api_admin::text::{counted, human_bytes};
+use trow_api_admin::text::{human_bytes, pluralize};
 use trow_api_admin::types::platform::Platform;
-use trow_api_admin::types::warm::{Event, Request};
+use trow_api_admin::types::warm::{WarmEvent, WarmRequest};
 use trow_api_spec::UpstreamImage;
 
 use super::client::{Server, block_on};
@@ -81,24 +81,24 @@ impl Progress {
         Progress { bar, images: BTreeMap::new() }
     }
 
-    fn note(&mut self, event: &Event) {
+    fn note(&mut self, event: &WarmEvent) {
         match event {
-            Event::Found { image, bytes, .. } => self.images.entry(image.clone()).or_default().1 = *bytes,
-            Event::Progress { image, bytes } => self.images.entry(image.clone()).or_default().0 = *bytes,
-            Event::Done { image, bytes, .. } => drop(self.images.insert(image.clone(), (*bytes, *bytes))),
-            Event::Failed { image, .. } => drop(self.images.remove(image)),
+            WarmEvent::Found { image, bytes, .. } => self.images.entry(image.clone()).or_default().1 = *bytes,
+            WarmEvent::Progress { image, bytes } => self.images.entry(image.clone()).or_default().0 = *bytes,
+            WarmEvent::Done { image, bytes, .. } => drop(self.images.insert(image.clone(), (*bytes, *bytes))),
+            WarmEvent::Failed { image, .. } => drop(self.images.remove(image)),
         }
         let (came, all) =
             self.images.values().fold((0, 0), |(came, all), image| (came + image.0, all + image.1));
         self.bar.set_length(all);
         self.bar.set_position(came);
-        self.bar.set_message(counted(self.images.len() as u64, "image"));
+        self.bar.set_message(pluralize(self.images.len() as u64, "image"));
     }
 }
 
 impl Warm {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        let request = Request {
+        let request = WarmRequest {
             images: self.images.iter().map(ToString::to_string).collect(),
             platforms: self.platform.iter().map(ToString::to_string).collect(),
             all_platforms: self.all_platforms,
@@ -107,7 +107,7 @@ impl Warm {
         let mut progress = Progress::new();
         let mut rows: Vec<Row> =
             request.images.iter().map(|image| Row { image: image.clone(), ..Row::default() }).collect();
-        let on_event = |event: Event| {
+        let on_event = |event: WarmEvent| {
             progress.note(&event);
             record(&mut rows, event);
         };
@@ -120,26 +120,26 @@ impl Warm {
         }
         match self.output {
             Output::Json => print_json(&WarmReport { images: &rows })?,
-            Output::Table => print_line(&shown(&rows).to_string())?,
+            Output::Table => print_line(&table(&rows).to_string())?,
         }
         let failed: Vec<&str> =
             rows.iter().filter(|row| row.error.is_some()).map(|row| row.image.as_str()).collect();
         if failed.is_empty() {
             return Ok(());
         }
-        let count = counted(rows.len() as u64, "image");
+        let count = pluralize(rows.len() as u64, "image");
         Err(Failure::Failed(format!("{} of {count} failed: {}", failed.len(), failed.join(", "))))
     }
 }
 
 /// Records the final result of an image in its row.
-fn record(rows: &mut [Row], event: Event) {
+fn record(rows: &mut [Row], event: WarmEvent) {
     let (name, done) = match event {
-        Event::Done { image, digest, blobs, bytes, stale } => {
+        WarmEvent::Done { image, digest, blobs, bytes, stale } => {
             (image, Row { digest: Some(digest), blobs, bytes, stale, ..Row::default() })
         }
-        Event::Failed { image, error } => (image, Row { error: Some(error), ..Row::default() }),
-        Event::Found { .. } | Event::Progress { .. } => return,
+        WarmEvent::Failed { image, error } => (image, Row { error: Some(error), ..Row::default() }),
+        WarmEvent::Found { .. } | WarmEvent::Progress { .. } => return,
     };
     // An image that was specified twice has two rows and two results.
     let open = |row: &&mut Row| row.image == name && row.digest.is_none() && row.error.is_none();
@@ -148,7 +148,7 @@ fn record(rows: &mut [Row], event: Event) {
     }
 }
 
-fn shown(rows: &[Row]) -> Table {
+fn table(rows: &[Row]) -> Table {
     let mut table = Table::new(["IMAGE", "BLOBS", "SIZE", "DIGEST"]);
     for row in rows {
         let failed = row.error.as_ref().map(|error| format!("FAILED: {error}"));

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use trow_api_admin::client::IntoCall;
 use trow_api_admin::endpoints::cluster::{GetWebhookCa, ReplaceWebhookCa};
-use trow_api_admin::types::status::WebhookCaDocument;
+use trow_api_admin::types::status::WebhookCaBundle;
 
 use super::client::{Server, block_on};
 use super::failure::Failure;
@@ -30,7 +30,7 @@ impl Webhook {
         let Webhook::Ca { replace, output, server } = self;
         let client = server.client()?;
         let call = if replace { ReplaceWebhookCa {}.into_call() } else { GetWebhookCa {}.into_call() };
-        let found: WebhookCaDocument = block_on(async { client.call(call).await.map_err(Failure::from) })?;
+        let found: WebhookCaBundle = block_on(async { client.call(call).await.map_err(Failure::from) })?;
         match output {
             Output::Json => print_json(&found),
             Output::Table => print(found.pem.as_bytes()),

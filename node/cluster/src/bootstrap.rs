@@ -6,9 +6,9 @@
 
 mod commitment;
 pub mod decide;
-mod newcomer;
+mod guard;
+mod join_marker;
 mod orphaned_blobs;
-mod overseer;
 #[cfg(test)]
 mod tests;
 mod wait_log;
@@ -25,33 +25,33 @@ use trow_raft_types::{ClusterId, Member, MemberState, NodeId, Planted, Rejection
 
 use crate::identity;
 use crate::peers::discovery::{self, HelloFailure};
-use crate::peers::{BootstrapState, HelloAnswer, Peers};
+use crate::peers::{BootstrapState, HelloResponse, Peers};
 pub use commitment::CommitmentError;
-use commitment::{Commitment, Joined};
+use commitment::{Commitment, JoinedCluster};
 use decide::{Decision, NodeSet, OwnState, WaitReason, decide};
-pub use newcomer::Newcomer;
+pub use guard::{BootstrapGuard, Denied};
+pub use join_marker::JoinMarker;
 pub use orphaned_blobs::has_blobs;
-pub use overseer::{Denied, Overseer};
 use wait_log::WaitLog;
 
 /// The delay between two rounds of hello requests.
-const ROUND: Duration = Duration::from_millis(200);
+const ROUND_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The additional delay after the [`BootstrapGuard`] has denied the bootstrap.
-const DENIED: Duration = Duration::from_secs(2);
+const DENIED_BACKOFF: Duration = Duration::from_secs(2);
 
 /// Settings for bootstrapping or joining a cluster.
-pub struct Bootstrap {
+pub struct BootstrapSettings {
     /// The directory in which commitments are persisted.
     pub data_dir: PathBuf,
     /// The number of initial members, including this node. `None` if this node may only join a cluster.
     pub expect: Option<usize>,
     /// Overrides `expect`, and decides which nodes may bootstrap a cluster.
-    pub overseer: Option<Arc<dyn Overseer>>,
+    pub guard: Option<Arc<dyn BootstrapGuard>>,
     /// The replication factor of a new cluster.
     pub rf: u32,
     /// The marker that records that this node has requested to join.
-    pub newcomer: Newcomer,
+    pub join_marker: JoinMarker,
     /// The data directory has blobs, and the operator has not allowed a new cluster on it.
     pub has_orphaned_blobs: bool,
     /// The cluster to join if the join addresses lead to several.
@@ -75,7 +75,7 @@ pub enum BootstrapError {
          supports; run the same version as the other nodes",
         supported = max_level()
     )]
-    TooOld,
+    UnsupportedLevel,
     /// This data directory has blobs, and a new cluster would delete them.
     #[error("{}", orphaned_blobs::advice(.0))]
     OrphanedBlobs(PathBuf),
@@ -84,7 +84,7 @@ pub enum BootstrapError {
     Commitment(#[from] CommitmentError),
     /// The join marker cannot be written.
     #[error("record the join in the data directory")]
-    Note(#[source] io::Error),
+    JoinMarker(#[source] io::Error),
 }
 
 /// Waits, without a timeout, until this node is a cluster member, and returns the cluster ID. The metadata may
@@ -95,7 +95,7 @@ pub enum BootstrapError {
 pub async fn run(
     peers: &Peers,
     metadata: &Metadata,
-    settings: Bootstrap,
+    settings: BootstrapSettings,
 ) -> Result<ClusterId, BootstrapError> {
     let commitment = Commitment::load(&settings.data_dir, peers.id())?;
     let mut candidate = Candidate {
@@ -104,7 +104,7 @@ pub async fn run(
         settings,
         commitment,
         proposal: None,
-        joins: None,
+        join_only_reason: None,
         log: WaitLog::default(),
     };
     candidate.restore();
@@ -112,53 +112,53 @@ pub async fn run(
     // it continues after the ID is known, and resumes after a restart.
     let mut naming = JoinSet::new();
     loop {
-        candidate.ask_how_many();
-        candidate.present();
-        let known = metadata.local().cluster().ok().flatten().filter(|_| !candidate.is_still_asking());
+        candidate.refresh_expect();
+        candidate.publish_state();
+        let known = metadata.local().cluster().ok().flatten().filter(|_| !candidate.is_join_pending());
         if let Some(cluster) = known {
             peers.set_cluster(cluster);
-            if !candidate.is_founder() {
+            if !candidate.is_initial_member() {
                 return Ok(cluster);
             }
         }
-        if metadata.has_log() && candidate.is_founder() && naming.is_empty() {
+        if metadata.has_log() && candidate.is_initial_member() && naming.is_empty() {
             let (metadata, rf) = (metadata.clone(), candidate.settings.rf);
             let founders = candidate.commitment.set.clone();
             naming.spawn(async move { metadata.bootstrap(rf, founders).await });
         }
-        let next = if known.is_some() { Next::Later } else { candidate.round().await? };
+        let next = if known.is_some() { RoundOutcome::RetryLater } else { candidate.round().await? };
         match next {
-            Next::Member(cluster) => return Ok(cluster),
-            Next::AtOnce => {}
-            Next::Later => tokio::select! {
+            RoundOutcome::Member(cluster) => return Ok(cluster),
+            RoundOutcome::RetryNow => {}
+            RoundOutcome::RetryLater => tokio::select! {
                 Some(Ok(cluster)) = naming.join_next() => {
                     tracing::info!(%cluster, "bootstrapped the cluster");
                     peers.set_cluster(cluster);
                     return Ok(cluster);
                 }
-                () = tokio::time::sleep(ROUND) => {}
+                () = tokio::time::sleep(ROUND_INTERVAL) => {}
             },
         }
     }
 }
 
 /// The next step after a round.
-enum Next {
+enum RoundOutcome {
     Member(ClusterId),
-    AtOnce,
-    Later,
+    RetryNow,
+    RetryLater,
 }
 
 /// A node that is not a member yet.
 struct Candidate<'a> {
     peers: &'a Peers,
     metadata: &'a Metadata,
-    settings: Bootstrap,
+    settings: BootstrapSettings,
     commitment: Commitment,
     /// The initial members that this node proposes.
     proposal: Option<NodeSet>,
     /// The reason for waiting, if the guard only allows this node to join.
-    joins: Option<String>,
+    join_only_reason: Option<String>,
     log: WaitLog,
 }
 
@@ -173,21 +173,21 @@ impl Candidate<'_> {
     }
 
     /// Updates the expected number of initial members from the guard, if there is one.
-    fn ask_how_many(&mut self) {
-        let Some(overseer) = &self.settings.overseer else { return };
+    fn refresh_expect(&mut self) {
+        let Some(overseer) = &self.settings.guard else { return };
         let expect = overseer.expect();
         self.settings.expect = expect.as_ref().ok().copied();
-        self.joins = expect.err();
+        self.join_only_reason = expect.err();
     }
 
     /// Returns whether the guard denied the bootstrap, and logs the reason if so.
     async fn is_denied(&mut self, answer: Result<(), Denied>, failures: &[HelloFailure]) -> bool {
         match answer {
             Ok(()) => return false,
-            Err(Denied::ForNow(why)) => self.log.waiting(&why, failures),
-            Err(Denied::ForGood(why)) => {
-                self.log.needs_help(&why, failures);
-                tokio::time::sleep(DENIED).await;
+            Err(Denied::Pending(why)) => self.log.waiting(&why, failures),
+            Err(Denied::NeedsOperator(why)) => {
+                self.log.needs_operator(&why, failures);
+                tokio::time::sleep(DENIED_BACKOFF).await;
             }
         }
         true
@@ -199,37 +199,37 @@ impl Candidate<'_> {
     }
 
     /// Publishes this node's bootstrap state to its peers.
-    fn present(&self) {
+    fn publish_state(&self) {
         if self.only_joins() {
-            return self.peers.present(BootstrapState::default());
+            return self.peers.set_bootstrap_state(BootstrapState::default());
         }
-        self.peers.present(BootstrapState {
+        self.peers.set_bootstrap_state(BootstrapState {
             expect: self.settings.expect,
             ever_member: self.metadata.has_log(),
             proposal: self.proposal.clone(),
-            committed: self.commitment.founders(),
+            committed: self.commitment.initial_members(),
         });
     }
 
     /// Returns whether this node has committed to bootstrapping a cluster.
-    fn is_founder(&self) -> bool {
+    fn is_initial_member(&self) -> bool {
         !self.commitment.set.is_empty()
     }
 
     /// Returns whether this node has requested to join, and neither a member nor the metadata has confirmed it.
     /// Having the metadata is no proof: a request that is rejected when applied has still made the node a learner.
-    fn is_still_asking(&self) -> bool {
+    fn is_join_pending(&self) -> bool {
         let (view, me) = (self.metadata.local(), self.peers.id());
-        self.settings.newcomer.waits().is_some()
+        self.settings.join_marker.wait_reason().is_some()
             && self.commitment.joined.is_none()
             && matches!((view.member(me), view.removed(me)), (Ok(None), Ok(false)))
     }
 
     /// Queries all peers once and acts on their responses.
-    async fn round(&mut self) -> Result<Next, BootstrapError> {
+    async fn round(&mut self) -> Result<RoundOutcome, BootstrapError> {
         let (mut answers, failures) = discovery::hello_all(self.peers).await;
         let is_preferred =
-            |answer: &HelloAnswer| answer.cluster.is_some() && answer.cluster == self.settings.preferred;
+            |answer: &HelloResponse| answer.cluster.is_some() && answer.cluster == self.settings.preferred;
         if answers.iter().any(is_preferred) {
             answers.retain(is_preferred);
         }
@@ -238,7 +238,7 @@ impl Candidate<'_> {
             // A node that belongs to a cluster waits for its metadata, even if it once bootstrapped a cluster alone.
             expect: self.settings.expect.filter(|_| self.commitment.joined.is_none() && !self.only_joins()),
             ever_member: self.metadata.has_log(),
-            committed: self.commitment.founders(),
+            committed: self.commitment.initial_members(),
             planted: self.settings.planted,
         };
         let decision = decide(&own, &answers);
@@ -255,45 +255,45 @@ impl Candidate<'_> {
             Decision::Commit(founders) => {
                 // Propose even if this node is denied, so that the others reach this step and learn of the denial too.
                 self.proposal = Some(founders.clone());
-                if let Some(overseer) = self.settings.overseer.clone()
-                    && self.is_denied(overseer.may_found(&founders).await, &failures).await
+                if let Some(overseer) = self.settings.guard.clone()
+                    && self.is_denied(overseer.may_bootstrap(&founders).await, &failures).await
                 {
-                    return Ok(Next::Later);
+                    return Ok(RoundOutcome::RetryLater);
                 }
-                self.commitment.set = as_presented(&founders, self.peers.me(), &answers);
+                self.commitment.set = initial_members(&founders, self.peers.me(), &answers);
                 self.commitment.save(&self.settings.data_dir)?;
                 self.peers.expect_members(&self.commitment.set);
                 tracing::info!(nodes = ?founders, "agreed on the initial cluster members");
-                Ok(Next::AtOnce)
+                Ok(RoundOutcome::RetryNow)
             }
             Decision::Initialize(founders) => {
                 if self.commitment.set.is_empty() {
                     // Only a planted protocol violation gets here without a commitment.
-                    self.commitment.set = as_presented(&founders, self.peers.me(), &answers);
+                    self.commitment.set = initial_members(&founders, self.peers.me(), &answers);
                     self.peers.expect_members(&self.commitment.set);
                 }
-                if let Some(overseer) = self.settings.overseer.clone()
+                if let Some(overseer) = self.settings.guard.clone()
                     && self.is_denied(overseer.record(&founders).await, &failures).await
                 {
-                    return Ok(Next::Later);
+                    return Ok(RoundOutcome::RetryLater);
                 }
                 // Another initial member may have initialized first and already replicated to this node's log.
                 if let Err(error) = self.metadata.initialize(founders).await
                     && !self.metadata.has_log()
                 {
                     self.log.waiting(&error.to_string(), &failures);
-                    return Ok(Next::Later);
+                    return Ok(RoundOutcome::RetryLater);
                 }
-                Ok(Next::AtOnce)
+                Ok(RoundOutcome::RetryNow)
             }
-            Decision::Wait { why: WaitReason::NoCluster, .. } if self.is_stranded(&failures) => {
+            Decision::Wait { why: WaitReason::NoCluster, .. } if self.is_blocked_by_old_data(&failures) => {
                 self.wait_for_members(&failures)
             }
             Decision::Wait { proposal, why } => {
                 let changed = self.proposal != proposal;
                 self.proposal = proposal;
                 let why = match (&why, self.commitment.set.len()) {
-                    (WaitReason::Consensus, 0) if self.is_still_asking() => {
+                    (WaitReason::Consensus, 0) if self.is_join_pending() => {
                         "a response to its join request; if this persists, check that --join points to a running node"
                             .to_owned()
                     }
@@ -304,7 +304,7 @@ impl Candidate<'_> {
                     (WaitReason::Consensus, count @ 2..) => {
                         format!("an election among the {count} initial nodes")
                     }
-                    _ => match (&why, &self.joins) {
+                    _ => match (&why, &self.join_only_reason) {
                         (WaitReason::NoCluster, Some(others))
                             if !failures.iter().any(|failure| failure.other_directory) =>
                         {
@@ -314,58 +314,60 @@ impl Candidate<'_> {
                     },
                 };
                 self.log.waiting(&why, &failures);
-                Ok(if changed { Next::AtOnce } else { Next::Later })
+                Ok(if changed { RoundOutcome::RetryNow } else { RoundOutcome::RetryLater })
             }
         }
     }
 
     /// Returns whether this node has no log, and only data left by an earlier cluster prevents a bootstrap.
-    fn is_stranded(&self, failures: &[HelloFailure]) -> bool {
+    fn is_blocked_by_old_data(&self, failures: &[HelloFailure]) -> bool {
         (self.only_joins() || self.commitment.joined.is_some())
             && !failures.iter().any(|failure| failure.other_directory)
     }
 
-    fn wait_for_members(&mut self, failures: &[HelloFailure]) -> Result<Next, BootstrapError> {
+    fn wait_for_members(&mut self, failures: &[HelloFailure]) -> Result<RoundOutcome, BootstrapError> {
         let dir = &self.settings.data_dir;
         match &self.commitment.joined {
-            Some(Joined { cluster, .. }) => {
+            Some(JoinedCluster { cluster, .. }) => {
                 let why = format!(
                     "the metadata of its cluster {cluster}, from another member. If there is none and raft/ was moved, move \
                      it back; see docs/operations/lost-quorum.md#a-node-cannot-start"
                 );
                 self.log.waiting(&why, failures);
             }
-            None if self.settings.expect == Some(1) && self.settings.overseer.is_none() => {
+            None if self.settings.expect == Some(1) && self.settings.guard.is_none() => {
                 return Err(BootstrapError::OrphanedBlobs(dir.clone()));
             }
-            None => self.log.needs_help(&orphaned_blobs::advice(dir), failures),
+            None => self.log.needs_operator(&orphaned_blobs::advice(dir), failures),
         }
-        Ok(Next::Later)
+        Ok(RoundOutcome::RetryLater)
     }
 
     async fn join(
         &mut self,
         cluster: ClusterId,
         through: NodeId,
-        answers: &[HelloAnswer],
+        answers: &[HelloResponse],
         failures: &[HelloFailure],
-    ) -> Result<Next, BootstrapError> {
+    ) -> Result<RoundOutcome, BootstrapError> {
         // From here on this node may be a member without any of its blobs, even if this process ends now.
-        self.settings.newcomer.begin().map_err(BootstrapError::Note)?;
+        self.settings.join_marker.set().map_err(BootstrapError::JoinMarker)?;
         match discovery::join_through(self.peers, through).await {
             Ok(joined) if joined == cluster => {
                 tracing::info!(%cluster, %through, "joined the cluster");
                 self.admitted(cluster, through, answers)
             }
-            Ok(_) => Ok(Next::Later),
-            Err(why) if why.contains(&Rejection::LevelUnsupported.to_string()) => Err(BootstrapError::TooOld),
+            Ok(_) => Ok(RoundOutcome::RetryLater),
+            Err(why) if why.contains(&Rejection::LevelUnsupported.to_string()) => {
+                Err(BootstrapError::UnsupportedLevel)
+            }
             Err(why) => {
                 let why = match is_name_taken(&why) {
                     true => name_taken(&self.peers.me().name),
                     false => format!("{through} rejected the join request: {why}"),
                 };
                 self.log.waiting(&why, failures);
-                Ok(Next::Later)
+                Ok(RoundOutcome::RetryLater)
             }
         }
     }
@@ -376,23 +378,23 @@ impl Candidate<'_> {
         &mut self,
         cluster: ClusterId,
         by: NodeId,
-        answers: &[HelloAnswer],
-    ) -> Result<Next, BootstrapError> {
+        answers: &[HelloResponse],
+    ) -> Result<RoundOutcome, BootstrapError> {
         let member = answers.iter().find(|answer| answer.node.id == by);
         let members = member.map(|answer| answer.members.clone()).unwrap_or_default();
         self.peers.expect_members(&members);
         self.peers.set_cluster(cluster);
-        if self.is_founder() {
-            return Ok(Next::Later);
+        if self.is_initial_member() {
+            return Ok(RoundOutcome::RetryLater);
         }
-        self.commitment.joined = Some(Joined { cluster, members });
+        self.commitment.joined = Some(JoinedCluster { cluster, members });
         self.commitment.save(&self.settings.data_dir)?;
-        Ok(Next::Member(cluster))
+        Ok(RoundOutcome::Member(cluster))
     }
 }
 
 /// Returns the initial members as they advertised themselves, ordered by ID. They are active from the start.
-fn as_presented(founders: &NodeSet, me: &Member, answers: &[HelloAnswer]) -> Vec<Member> {
+fn initial_members(founders: &NodeSet, me: &Member, answers: &[HelloResponse]) -> Vec<Member> {
     let nodes = answers.iter().map(|answer| &answer.node).chain([me]);
     let nodes = nodes.filter(|node| founders.contains(&node.id));
     let mut members: Vec<Member> =
@@ -428,7 +430,7 @@ fn name_taken(name: &str) -> String {
 ///
 /// # Errors
 /// The commitment cannot be read.
-pub fn joined(data_dir: &Path, node: NodeId) -> Result<Option<ClusterId>, CommitmentError> {
+pub fn joined_cluster(data_dir: &Path, node: NodeId) -> Result<Option<ClusterId>, CommitmentError> {
     Ok(Commitment::load(data_dir, node)?.joined.map(|joined| joined.cluster))
 }
 
@@ -436,8 +438,8 @@ pub fn joined(data_dir: &Path, node: NodeId) -> Result<Option<ClusterId>, Commit
 ///
 /// # Errors
 /// The commitment may not be durable.
-pub fn belong_to(data_dir: &Path, node: NodeId, cluster: ClusterId) -> io::Result<()> {
-    let joined = Some(Joined { cluster, members: Vec::new() });
+pub fn record_membership(data_dir: &Path, node: NodeId, cluster: ClusterId) -> io::Result<()> {
+    let joined = Some(JoinedCluster { cluster, members: Vec::new() });
     Commitment { node, set: Vec::new(), joined }.save(data_dir).map_err(io::Error::other)
 }
 
@@ -447,13 +449,13 @@ pub fn belong_to(data_dir: &Path, node: NodeId, cluster: ClusterId) -> io::Resul
 ///
 /// # Errors
 /// A file cannot be removed durably.
-pub fn forget(data_dir: &Path, consensus: &Path) -> io::Result<()> {
+pub fn reset_node(data_dir: &Path, consensus: &Path) -> io::Result<()> {
     // Delete the key last. After an earlier crash this is still the removed node, so the reset is repeated.
     match fs::remove_dir_all(consensus) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         other => other?,
     }
     Commitment::remove(data_dir)?;
-    newcomer::forget(data_dir)?;
-    identity::forget(data_dir).map_err(io::Error::other)
+    join_marker::remove(data_dir)?;
+    identity::remove(data_dir).map_err(io::Error::other)
 }

@@ -22,7 +22,7 @@ pub use files::ClusterFiles;
 use files::{ADMIN_TOKEN, CA_CERT, SECRET_MIN};
 
 /// The salt for deriving the signing keys of client tokens. A new token format needs a new salt.
-const TOKENS: &[u8] = b"trow tokens 1";
+const TOKEN_KEY_SALT: &[u8] = b"trow tokens 1";
 
 /// The content of a cluster directory, read once.
 pub struct ClusterDir {
@@ -64,7 +64,7 @@ pub enum ClusterDirError {
         "{} is shorter than {SECRET_MIN} characters: generate a longer secret, for example with `openssl rand -hex \
          32`, and use it on every node", path.display()
     )]
-    Short {
+    SecretTooShort {
         /// The file.
         path: PathBuf,
     },
@@ -104,7 +104,7 @@ pub fn write_new(path: &Path, files: &ClusterFiles) -> Result<ClusterDir, Cluste
     let fresh = parent.join(fresh);
     let _ = fs::remove_dir_all(&fresh);
     fs::DirBuilder::new().mode(0o700).create(&fresh).map_err(doing("create", &fresh))?;
-    let filled = fill(&fresh, files).and_then(|()| {
+    let filled = write_files(&fresh, files).and_then(|()| {
         fs::rename(&fresh, path).map_err(doing("create", path))?;
         File::open(parent).and_then(|dir| dir.sync_all()).map_err(doing("sync", parent))
     });
@@ -136,7 +136,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
     fs::remove_dir_all(&former)
 }
 
-fn fill(dir: &Path, files: &ClusterFiles) -> Result<(), ClusterDirError> {
+fn write_files(dir: &Path, files: &ClusterFiles) -> Result<(), ClusterDirError> {
     for (name, text) in files.iter() {
         write(dir, name, if name == CA_CERT { 0o644 } else { 0o600 }, text)?;
     }
@@ -162,7 +162,7 @@ fn write(dir: &Path, name: &str, mode: u32, text: &str) -> Result<(), ClusterDir
 /// # Errors
 /// A file is missing, unreadable or invalid.
 pub fn open(path: &Path) -> Result<ClusterDir, ClusterDirError> {
-    ClusterFiles::read(path)?.check(path)
+    ClusterFiles::read(path)?.validate(path)
 }
 
 /// Opens the cluster directory at `path`, creating it if necessary. Used by a standalone node.
@@ -191,7 +191,7 @@ impl ClusterDir {
     /// that all tokens were revoked, so each revocation changes the key.
     pub fn token_key(&self, cluster: ClusterId, voided: u64) -> [u8; 32] {
         let (cluster, voided) = (cluster.0.to_be_bytes(), voided.to_be_bytes());
-        let secret = Salt::new(HKDF_SHA256, TOKENS).extract(&self.join_secret);
+        let secret = Salt::new(HKDF_SHA256, TOKEN_KEY_SALT).extract(&self.join_secret);
         let (mut key, info) = ([0; 32], [&cluster[..], &voided[..]]);
         let derived = secret.expand(&info, HKDF_SHA256).and_then(|derived| derived.fill(&mut key));
         derived.expect("one block is never too long");

@@ -4,7 +4,7 @@ use trow_raft_types::{Member, MemberState};
 
 /// Returns the reason that `leaver` cannot be drained, if any. Without another member to take its blobs, the
 /// drain would never finish, and it cannot be undone.
-pub fn nobody_takes_over(leaver: &Member, members: &[Member]) -> Option<String> {
+pub fn drain_blocker(leaver: &Member, members: &[Member]) -> Option<String> {
     let mut others = members.iter().filter(|member| member.id != leaver.id).peekable();
     let (alone, is_leaving) = (others.peek().is_none(), leaver.state == MemberState::Draining);
     let which = match others.all(|other| other.state == MemberState::Draining) {

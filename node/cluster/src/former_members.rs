@@ -12,7 +12,7 @@ use trow_raft_types::Member;
 
 const FILE: &str = "former-members.json";
 /// How long an entry is kept. After that, its address has probably been reused.
-const KEPT: Duration = Duration::from_secs(30 * 24 * 3600);
+const RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
 
 #[derive(Serialize, Deserialize)]
 struct FormerMember {
@@ -38,7 +38,7 @@ pub fn load(data_dir: &Path) -> Vec<Member> {
 /// # Errors
 /// The disk failed.
 pub fn add(data_dir: &Path, members: Vec<Member>) -> io::Result<()> {
-    let (mut all, until) = (read(data_dir), SystemTime::now() + KEPT);
+    let (mut all, until) = (read(data_dir), SystemTime::now() + RETENTION);
     all.retain(|former| members.iter().all(|member| member.peer != former.member.peer));
     all.extend(members.into_iter().map(|member| FormerMember { member, until }));
     atomic_file::write(data_dir, FILE, &serde_json::to_vec_pretty(&all)?)

@@ -52,7 +52,7 @@ pub enum IdentityError {
     },
     /// The certificate could not be signed.
     #[error("issue a certificate: {0}")]
-    Mint(#[from] rcgen::Error),
+    Issue(#[from] rcgen::Error),
 }
 
 /// A certificate for a node's key.
@@ -72,7 +72,7 @@ impl Identity {
         let path = data_dir.join(KEY_FILE);
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Identity::make(data_dir),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Identity::generate(data_dir),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 return Err(IdentityError::Invalid { path, why: "not a text file".to_owned() });
             }
@@ -80,17 +80,17 @@ impl Identity {
         };
         let key = KeyPair::from_pem(&text)
             .map_err(|error| IdentityError::Invalid { path, why: error.to_string() })?;
-        Ok(Identity::of(key))
+        Ok(Identity::from_key(key))
     }
 
-    fn make(data_dir: &Path) -> Result<Identity, IdentityError> {
+    fn generate(data_dir: &Path) -> Result<Identity, IdentityError> {
         let key = KeyPair::generate()?;
         atomic_file::write_secret(data_dir, KEY_FILE, key.serialize_pem().as_bytes())
             .map_err(|source| IdentityError::Io { doing: "write", path: data_dir.join(KEY_FILE), source })?;
-        Ok(Identity::of(key))
+        Ok(Identity::from_key(key))
     }
 
-    fn of(key: KeyPair) -> Identity {
+    fn from_key(key: KeyPair) -> Identity {
         Identity { id: NodeId::from_public_key(&key.subject_public_key_info()), key }
     }
 
@@ -103,12 +103,12 @@ impl Identity {
     ///
     /// # Errors
     /// Signing failed.
-    pub fn mint(&self, cluster: &ClusterDir) -> Result<Leaf, IdentityError> {
+    pub fn issue_certificate(&self, cluster: &ClusterDir) -> Result<Leaf, IdentityError> {
         let now = time::OffsetDateTime::now_utc();
-        self.mint_between(cluster, self.id, now - BACKDATE, now + LEAF_VALIDITY)
+        self.issue_between(cluster, self.id, now - BACKDATE, now + LEAF_VALIDITY)
     }
 
-    fn mint_between(
+    fn issue_between(
         &self,
         cluster: &ClusterDir,
         id: NodeId,
@@ -130,10 +130,10 @@ impl Identity {
 
     /// Issues an invalid certificate for tests. It names `id` and may be expired.
     #[cfg(test)]
-    pub(crate) fn mint_false(&self, cluster: &ClusterDir, id: NodeId, expired: bool) -> Leaf {
+    pub(crate) fn issue_invalid(&self, cluster: &ClusterDir, id: NodeId, expired: bool) -> Leaf {
         let now = time::OffsetDateTime::now_utc();
         let to = if expired { now - BACKDATE } else { now + LEAF_VALIDITY };
-        self.mint_between(cluster, id, now - 3 * BACKDATE, to).unwrap()
+        self.issue_between(cluster, id, now - 3 * BACKDATE, to).unwrap()
     }
 }
 
@@ -146,7 +146,7 @@ pub fn dns_name(id: NodeId) -> String {
 ///
 /// # Errors
 /// The key file cannot be removed durably.
-pub fn forget(data_dir: &Path) -> Result<(), IdentityError> {
+pub fn remove(data_dir: &Path) -> Result<(), IdentityError> {
     atomic_file::remove(data_dir, KEY_FILE).map_err(|source| IdentityError::Io {
         doing: "remove",
         path: data_dir.join(KEY_FILE),
@@ -164,7 +164,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let first = Identity::open(dir.path()).unwrap().id();
         assert_eq!(Identity::open(dir.path()).unwrap().id(), first);
-        forget(dir.path()).unwrap();
+        remove(dir.path()).unwrap();
         assert_ne!(Identity::open(dir.path()).unwrap().id(), first);
     }
 
@@ -173,7 +173,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let cluster = directory::create(&dir.path().join("cluster")).unwrap();
         let identity = Identity::open(dir.path()).unwrap();
-        let leaf = identity.mint(&cluster).unwrap();
+        let leaf = identity.issue_certificate(&cluster).unwrap();
         let (_, parsed) = x509_parser::parse_x509_certificate(&leaf.cert).unwrap();
         assert_eq!(NodeId::from_public_key(parsed.public_key().raw), identity.id());
     }

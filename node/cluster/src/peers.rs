@@ -9,6 +9,7 @@
 //! `discovery.rs` finds nodes, `poll.rs` polls the members' status, and `probe.rs` looks for other clusters of
 //! the same origin.
 
+mod authorization;
 mod control;
 mod counted_stream;
 mod dial;
@@ -16,8 +17,7 @@ mod direct;
 pub mod discovery;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
-mod gate;
-mod greeting;
+mod handshake;
 mod hello;
 mod hooks;
 mod http;
@@ -25,7 +25,7 @@ pub mod listener;
 mod local;
 pub mod poll;
 pub mod probe;
-mod refusals;
+mod rejection_log;
 mod request_context;
 mod sightings;
 mod status;
@@ -49,7 +49,7 @@ use trow_raft_consensus::metadata::Direct;
 use trow_raft_consensus::{Connect, ConnectError, SinceContact};
 use trow_raft_types::{ClusterId, Member, NodeId};
 
-pub use hello::{BootstrapState, HelloAnswer};
+pub use hello::{BootstrapState, HelloResponse};
 use hooks::Hooks;
 pub use http::PeerHttp;
 use local::LocalNode;
@@ -114,7 +114,7 @@ impl Peers {
 
     fn with_tls(settings: PeerSettings, tls: tls::Tls, closing: CancellationToken) -> Peers {
         let local = Arc::new(LocalNode {
-            table: table::Table::new(settings.me.id, settings.dial),
+            table: table::PeerTable::new(settings.me.id, settings.dial),
             cluster: ArcSwap::from_pointee(settings.cluster),
             replaced: watch::Sender::new(None),
             sightings: sightings::Sightings::default(),
@@ -157,7 +157,7 @@ impl Peers {
     }
 
     /// Publishes `state` in hello responses. Any commitment in it must already be durable.
-    pub(crate) fn present(&self, state: BootstrapState) {
+    pub(crate) fn set_bootstrap_state(&self, state: BootstrapState) {
         self.0.bootstrap.store(Arc::new(state));
     }
 
@@ -199,14 +199,14 @@ impl Peers {
     }
 
     /// Returns the time since the last contact with `node`, or `None` if this process has had none.
-    pub fn silence(&self, node: NodeId) -> Option<Duration> {
-        self.0.local.table.silence(node)
+    pub fn since_contact(&self, node: NodeId) -> Option<Duration> {
+        self.0.local.table.since_contact(node)
     }
 
     /// Returns [`Peers::since_contact`] as a callback for Raft.
-    pub fn silence_fn(&self) -> SinceContact {
+    pub fn since_contact_fn(&self) -> SinceContact {
         let peers = self.clone();
-        Arc::new(move |node| peers.silence(node))
+        Arc::new(move |node| peers.since_contact(node))
     }
 
     /// Returns the last status of `node`, if it was in contact within `limit` and no status request has failed
@@ -254,7 +254,7 @@ impl Peers {
 
     /// Records that this node has replaced its cluster, or is leaving it for another one.
     pub fn set_replaced(&self, replacement: Replacement) {
-        self.0.local.learn(replacement);
+        self.0.local.set_replaced(replacement);
     }
 
     /// Stops polling, certificate renewal, dialling and the control service.

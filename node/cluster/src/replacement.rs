@@ -14,7 +14,7 @@ use trow_raft_types::NodeId;
 use super::{bootstrap, previous};
 use crate::origin::{Replacement, Role};
 
-const NOTE: &str = "replaced.json";
+const MARKER_FILE: &str = "replaced.json";
 /// The directories of the log and metadata store: the current one, and the new cluster's.
 const RAFT: &str = "raft";
 const NEXT: &str = "raft.next";
@@ -37,16 +37,16 @@ impl Replacement {
     ///
     /// # Errors
     /// The marker may or may not have been written.
-    pub fn note(&self, data_dir: &Path) -> io::Result<()> {
-        atomic_file::write(data_dir, NOTE, &serde_json::to_vec(self)?)
+    pub fn save(&self, data_dir: &Path) -> io::Result<()> {
+        atomic_file::write(data_dir, MARKER_FILE, &serde_json::to_vec(self)?)
     }
 
     /// Returns the replacement that was saved but not yet applied.
     ///
     /// # Errors
     /// The marker cannot be read.
-    pub fn noted(data_dir: &Path) -> io::Result<Option<Replacement>> {
-        match fs::read(data_dir.join(NOTE)) {
+    pub fn pending(data_dir: &Path) -> io::Result<Option<Replacement>> {
+        match fs::read(data_dir.join(MARKER_FILE)) {
             Ok(text) => Ok(Some(serde_json::from_slice(&text)?)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
@@ -58,7 +58,7 @@ impl Replacement {
     ///
     /// # Errors
     /// The switch is incomplete and can be retried.
-    pub fn carry_out(&self, data_dir: &Path, me: NodeId) -> io::Result<()> {
+    pub fn apply(&self, data_dir: &Path, me: NodeId) -> io::Result<()> {
         let (raft, next) = (data_dir.join(RAFT), next_dir(data_dir));
         let is_old = self.role != Role::Founder || next.try_exists()?;
         if is_old && raft.try_exists()? {
@@ -69,10 +69,10 @@ impl Replacement {
         }
         File::open(data_dir)?.sync_all()?;
         match self.role {
-            Role::Founder | Role::Member => bootstrap::belong_to(data_dir, me, self.cluster)?,
-            Role::Lost => bootstrap::forget(data_dir, &raft)?,
+            Role::Founder | Role::Member => bootstrap::record_membership(data_dir, me, self.cluster)?,
+            Role::Lost => bootstrap::reset_node(data_dir, &raft)?,
         }
-        atomic_file::remove(data_dir, NOTE)
+        atomic_file::remove(data_dir, MARKER_FILE)
     }
 }
 
@@ -85,6 +85,8 @@ fn remove_dir(dir: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use trow_raft_types::ClusterId;
+
     use super::*;
 
     const BEFORE: &str = "raft.before";
@@ -102,12 +104,12 @@ mod tests {
                 fs::create_dir(data.path().join(dir)).unwrap();
                 fs::write(data.path().join(dir).join("log"), log).unwrap();
             }
-            replacement.note(data.path()).unwrap();
-            Replacement::noted(data.path()).unwrap().unwrap().carry_out(data.path(), NodeId(1)).unwrap();
+            replacement.save(data.path()).unwrap();
+            Replacement::pending(data.path()).unwrap().unwrap().apply(data.path(), NodeId(1)).unwrap();
             let log = |dir: &str| fs::read_to_string(data.path().join(dir).join("log")).unwrap();
             assert_eq!((log(RAFT), log(BEFORE)), ("new".to_owned(), "old".to_owned()), "{left:?}");
-            assert_eq!(Replacement::noted(data.path()).unwrap(), None);
-            assert_eq!(bootstrap::joined(data.path(), NodeId(1)).unwrap(), Some(ClusterId(7)));
+            assert_eq!(Replacement::pending(data.path()).unwrap(), None);
+            assert_eq!(bootstrap::joined_cluster(data.path(), NodeId(1)).unwrap(), Some(ClusterId(7)));
         }
     }
 }

@@ -33,7 +33,7 @@ pub enum SealError {
         "it is corrupt or was encrypted with another join secret: restore the cluster's original join.secret, or \
          create a new CA with `trow webhook ca --replace` and update caBundle"
     )]
-    Foreign,
+    Undecryptable,
     /// No source of randomness is available, or the secret is too long.
     #[error("encryption failed: no random number source is available")]
     Random,
@@ -66,7 +66,7 @@ impl Sealer {
         self.key
             .seal_in_place_append_tag(
                 Nonce::assume_unique_for_key(nonce),
-                Aad::from(self.context(VERSION)),
+                Aad::from(self.aad(VERSION)),
                 &mut sealed,
             )
             .map_err(|_| SealError::Random)?;
@@ -78,23 +78,23 @@ impl Sealer {
     /// # Errors
     /// The secret was sealed by another cluster or a later version, or is corrupt.
     pub fn open(&self, sealed: &[u8]) -> Result<Vec<u8>, SealError> {
-        let (version, rest) = sealed.split_first().ok_or(SealError::Foreign)?;
+        let (version, rest) = sealed.split_first().ok_or(SealError::Undecryptable)?;
         if *version != VERSION {
             return Err(SealError::Version(*version));
         }
-        let (nonce, rest) = rest.split_first_chunk::<NONCE_LEN>().ok_or(SealError::Foreign)?;
+        let (nonce, rest) = rest.split_first_chunk::<NONCE_LEN>().ok_or(SealError::Undecryptable)?;
         let mut secret = rest.to_vec();
-        let aad = Aad::from(self.context(*version));
+        let aad = Aad::from(self.aad(*version));
         let len = match self.key.open_in_place(Nonce::assume_unique_for_key(*nonce), aad, &mut secret) {
             Ok(opened) => opened.len(),
-            Err(_) => return Err(SealError::Foreign),
+            Err(_) => return Err(SealError::Undecryptable),
         };
         secret.truncate(len);
         Ok(secret)
     }
 
     /// Returns the additional authenticated data.
-    fn context(&self, version: u8) -> Vec<u8> {
+    fn aad(&self, version: u8) -> Vec<u8> {
         [&[version], self.purpose.as_bytes()].concat()
     }
 }
@@ -116,7 +116,7 @@ mod tests {
             Sealer::new(&one, ClusterId(2), "a"),
             Sealer::new(&one, ClusterId(1), "b"),
         ] {
-            assert_eq!(foreign.open(&sealed), Err(SealError::Foreign));
+            assert_eq!(foreign.open(&sealed), Err(SealError::Undecryptable));
         }
         assert_ne!(sealer.seal(b"the secret").unwrap(), sealed, "no two are alike");
         assert!(!sealed.windows(6).any(|part| part == b"secret"));
@@ -129,12 +129,12 @@ mod tests {
         let sealer = Sealer::new(&dir, ClusterId(1), "a");
         let sealed = sealer.seal(b"secret").unwrap();
         for len in 0..sealed.len() {
-            assert_eq!(sealer.open(&sealed[..len]), Err(SealError::Foreign));
+            assert_eq!(sealer.open(&sealed[..len]), Err(SealError::Undecryptable));
         }
         for at in 1..sealed.len() {
             let mut damaged = sealed.clone();
             damaged[at] ^= 1;
-            assert_eq!(sealer.open(&damaged), Err(SealError::Foreign), "byte {at}");
+            assert_eq!(sealer.open(&damaged), Err(SealError::Undecryptable), "byte {at}");
         }
         let mut later = sealed;
         later[0] = 2;

@@ -6,12 +6,12 @@ mod filter;
 use http::StatusCode;
 use maud::{Markup, html};
 use serde::Deserialize as _;
-use trow_api_admin::audit::line::{Line, kind};
+use trow_api_admin::audit::record::{AuditRecord, kind};
 use trow_api_admin::endpoints::audit::{CountBy, QueryAudit};
-use trow_api_admin::types::audit::{CountsDocument, EventsDocument, GapDocument};
+use trow_api_admin::types::audit::{AuditCounts, AuditEventList, AuditGap};
 
 use super::markup::{self, State};
-use super::{Failure, Page, Reply, Visit};
+use super::{Failure, Page, PageRequest, Reply};
 use filter::Filter;
 
 const TITLE: &str = "Audit log";
@@ -24,7 +24,7 @@ const TOTALS: [(&str, &str, &str); 3] = [
     (kind::LOGIN_FAILED, "failed login", "failed logins"),
 ];
 
-pub(crate) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> {
+pub(crate) async fn handle(visit: &PageRequest, rest: &str) -> Result<Reply, Failure> {
     if !rest.is_empty() {
         return Err(Failure::no_such_page());
     }
@@ -62,11 +62,11 @@ pub(crate) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> 
         .status(status)
         .command(filter.command())
         .json(&filter.query())
-        .stale(visit.why_no_change().is_some())
+        .stale(visit.read_only_reason().is_some())
         .into())
 }
 
-fn headline(totals: &CountsDocument) -> String {
+fn headline(totals: &AuditCounts) -> String {
     let counts = TOTALS.map(|(kind, one, many)| {
         let count = totals.counts.iter().find(|count| count.key == kind).map_or(0, |count| count.count);
         markup::counted(count, one, many)
@@ -79,9 +79,9 @@ fn headline(totals: &CountsDocument) -> String {
 }
 
 /// Renders warnings about gaps in the audit log.
-pub(crate) fn gaps(gaps: &[GapDocument]) -> Markup {
+pub(crate) fn gaps(gaps: &[AuditGap]) -> Markup {
     html! {
-        @for GapDocument { time, node, reason } in gaps.iter().take(GAPS) {
+        @for AuditGap { time, node, reason } in gaps.iter().take(GAPS) {
             p.remark.warn.gap {
                 (markup::icon(State::Warn))
                 span { "Gap in the audit log" @if let Some(node) = node { " of " (node) } " at " (markup::time_of(time)) ": " (reason) "." }
@@ -91,9 +91,9 @@ pub(crate) fn gaps(gaps: &[GapDocument]) -> Markup {
     }
 }
 
-fn table(visit: &Visit, found: &EventsDocument) -> Markup {
-    let lines: Vec<Line<'_>> =
-        found.events.iter().filter_map(|event| Line::deserialize(event).ok()).collect();
+fn table(visit: &PageRequest, found: &AuditEventList) -> Markup {
+    let lines: Vec<AuditRecord<'_>> =
+        found.events.iter().filter_map(|event| AuditRecord::deserialize(event).ok()).collect();
     html! {
         @if !lines.is_empty() {
             table.first #entries {

@@ -13,12 +13,12 @@ use trow_api_admin::client::{Call, IntoCall};
 use trow_api_admin::endpoint::Json;
 use trow_api_admin::types::errors::{ErrorEntry, ErrorResponse};
 
-use super::Visit;
+use super::PageRequest;
 
 /// The maximum size of an API response.
-const ANSWER_MAX: usize = 32 << 20;
+const RESPONSE_MAX: usize = 32 << 20;
 /// The headers that identify the client, forwarded for the audit log.
-const PASSED_ON: [&str; 4] = ["host", "user-agent", "x-forwarded-for", "x-forwarded-proto"];
+const FORWARDED_HEADERS: [&str; 4] = ["host", "user-agent", "x-forwarded-for", "x-forwarded-proto"];
 
 /// An error response from the API.
 #[derive(Debug, thiserror::Error)]
@@ -31,7 +31,7 @@ pub(crate) struct ApiError {
     pub(crate) errors: Vec<ErrorEntry>,
 }
 
-impl Visit {
+impl PageRequest {
     /// Calls an endpoint of the admin API as the user, and returns its response.
     pub(crate) async fn call<T: DeserializeOwned>(
         &self,
@@ -53,10 +53,10 @@ impl Visit {
     /// Sends an API request with a full path.
     pub(crate) async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, ApiError> {
         // Use a separate span, or each call would add the caller's name to the page's log line again.
-        let answer = self.console().api.clone().oneshot(self.as_visitor(request));
+        let answer = self.console().api.clone().oneshot(self.with_user_context(request));
         let Ok(response) = answer.instrument(tracing::info_span!("api")).await;
         let (head, body) = response.into_parts();
-        let body = axum::body::to_bytes(body, ANSWER_MAX).await.map_err(|error| {
+        let body = axum::body::to_bytes(body, RESPONSE_MAX).await.map_err(|error| {
             let why = format!("failed to read the response ({error}): narrow the request, or try again");
             ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why)
         })?;
@@ -66,12 +66,12 @@ impl Visit {
         }
     }
 
-    fn as_visitor(&self, request: Request<Bytes>) -> Request<Body> {
+    fn with_user_context(&self, request: Request<Bytes>) -> Request<Body> {
         let (mut head, body) = request.into_parts();
         if let Some(from) = self.head().extensions.get::<ConnectInfo<SocketAddr>>() {
             head.extensions.insert(*from);
         }
-        for name in PASSED_ON {
+        for name in FORWARDED_HEADERS {
             for value in self.head().headers.get_all(name) {
                 head.headers.append(name, value.clone());
             }

@@ -17,7 +17,7 @@ static STYLE_HASH: LazyLock<String> = LazyLock::new(|| hash(STYLE));
 static SCRIPT_HASH: LazyLock<String> = LazyLock::new(|| hash(SCRIPT));
 
 /// Returns the `Content-Security-Policy` for a page whose script may also connect to the nodes in `others`.
-pub(crate) fn policy(others: &[&str]) -> String {
+pub(crate) fn content_security_policy(others: &[&str]) -> String {
     let (style, script) = (&*STYLE_HASH, &*SCRIPT_HASH);
     let others: String = others.iter().map(|address| format!(" {address}")).collect();
     format!(
@@ -27,7 +27,7 @@ pub(crate) fn policy(others: &[&str]) -> String {
 }
 
 /// Returns a fingerprint of the assets, which differs between versions whose pages must not be mixed.
-pub(crate) fn edition() -> String {
+pub(crate) fn fingerprint() -> String {
     format!("{:.8}{:.8}", *STYLE_HASH, *SCRIPT_HASH)
 }
 

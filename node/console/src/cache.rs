@@ -7,20 +7,20 @@ mod registries;
 use maud::html;
 use trow_api_admin::endpoints::cache::{CacheOrder, ListCachedImages, ListUpstreams};
 
-use super::{Failure, Page, Reply, Visit, markup};
+use super::{Failure, Page, PageRequest, Reply, markup};
 
 const TITLE: &str = "Cache";
 
-pub(crate) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> {
+pub(crate) async fn handle(visit: &PageRequest, rest: &str) -> Result<Reply, Failure> {
     match (rest, visit.field("do")) {
-        ("", Some(action)) => Box::pin(actions::answer(visit, action)).await,
+        ("", Some(action)) => Box::pin(actions::handle(visit, action)).await,
         ("", None) if visit.is_poll() => Ok(Page::unchanged(TITLE, visit).into()),
         ("", None) => Ok(page(visit).await?.into()),
         _ => Err(Failure::no_such_page()),
     }
 }
 
-async fn page(visit: &Visit) -> Result<Page, Failure> {
+async fn page(visit: &PageRequest) -> Result<Page, Failure> {
     let (host, after) = (visit.field("host"), visit.field("after").map(str::to_owned));
     let list = ListCachedImages {
         order: Some(CacheOrder::Recent),
@@ -39,8 +39,8 @@ async fn page(visit: &Visit) -> Result<Page, Failure> {
         } @else {
             (registries::summary(&all))
         }
-        (markup::silent(&all.silent, "cache traffic"))
-        (registries::to_do(&all))
+        (markup::unreported_warning(&all.silent, "cache traffic"))
+        (registries::recommended_actions(&all))
         (registries::table(visit, &all))
         (images::table(visit, &cached, total))
         (actions::fetch_form(visit))

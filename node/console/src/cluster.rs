@@ -1,40 +1,40 @@
 //! The cluster page: health and recommended actions.
 
-mod figures;
-mod lately;
-mod leave;
+pub(crate) mod charts;
+mod membership;
 mod nodes;
-pub(crate) mod picture;
+mod recent_activity;
+mod summary;
 
 use http::StatusCode;
 use maud::{Markup, html};
 use trow_api_admin::endpoints::cluster::{GetPartitions, GetStatus};
-use trow_api_admin::health::NOT_BORN;
+use trow_api_admin::health::NO_CLUSTER_HEADLINE;
 use trow_api_admin::text::human_duration;
-use trow_api_admin::types::cluster::{PlacementDocument, VerdictDocument};
-use trow_api_admin::types::status::StatusDocument;
+use trow_api_admin::types::cluster::{HealthSummary, PartitionPlacement};
+use trow_api_admin::types::status::ClusterStatus;
 use trow_api_policy::access::ClusterPermission;
 use trow_raft_types::member::write_quorum;
 
-use super::{Failure, Page, Reply, Visit, markup};
+use super::{Failure, Page, PageRequest, Reply, markup};
 
 /// The status route. All open pages of a node share one cached status.
 const STATUS: GetStatus = GetStatus { shared: true };
 
-pub(crate) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> {
+pub(crate) async fn handle(visit: &PageRequest, rest: &str) -> Result<Reply, Failure> {
     if rest == "nodes" {
-        return leave::answer(visit).await;
+        return membership::handle(visit).await;
     }
-    let status: StatusDocument = visit.call(STATUS).await?;
-    let placement: PlacementDocument = visit.call(GetPartitions {}).await?;
+    let status: ClusterStatus = visit.call(STATUS).await?;
+    let placement: PartitionPlacement = visit.call(GetPartitions {}).await?;
     let verdict = status.verdict.clone().unwrap_or_default();
     let main = html! {
-        (picture::patterns())
+        (charts::patterns())
         h1 #headline data-live { (verdict.headline) }
         p.lede #lede data-live { (lede(&status, &verdict)) }
-        div #todo data-live { (todo(&verdict)) }
+        div #todo data-live { (recommended_actions(&verdict)) }
         div #nodes data-live { (nodes::all(&status, &placement)) }
-        div #figures data-live { (figures::all(&status, &verdict, &visit.link("policy/", &[]))) }
+        div #figures data-live { (summary::all(&status, &verdict, &visit.link("policy/", &[]))) }
         @if visit.is_logged_in() && visit.may_cluster(ClusterPermission::Admin) {
             p.acts { a href=(visit.link("nodes", &[])) { "Drain or remove a node" } }
         }
@@ -44,15 +44,15 @@ pub(crate) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> 
         .json(&GetStatus::default())
         .stale(status.stale);
     Ok(Reply::Page(match visit.may_cluster(ClusterPermission::Audit) {
-        true => page.later(lately::events(visit.clone())),
+        true => page.defer(recent_activity::events(visit.clone())),
         false => page,
     }))
 }
 
 /// Returns the page shown until the node joins a cluster. Login is not possible yet, so it reveals nothing else.
-pub(crate) fn not_born() -> Page {
+pub(crate) fn no_cluster_page() -> Page {
     let main = html! {
-        h1 { (NOT_BORN) }
+        h1 { (NO_CLUSTER_HEADLINE) }
         p.lede { "Start the other nodes, which are listed in this node's log. Pushes and pulls are unavailable \
             until then." }
     };
@@ -63,7 +63,7 @@ pub(crate) fn not_born() -> Page {
 }
 
 /// Returns the page title, which includes the severity for background tabs.
-fn title(verdict: &VerdictDocument) -> String {
+fn title(verdict: &HealthSummary) -> String {
     let mut letters = verdict.severity.chars();
     match letters.next() {
         Some(first) if verdict.severity != "healthy" => {
@@ -74,12 +74,12 @@ fn title(verdict: &VerdictDocument) -> String {
 }
 
 /// Renders the findings and their effect on pushes and pulls.
-fn lede(status: &StatusDocument, verdict: &VerdictDocument) -> Markup {
+fn lede(status: &ClusterStatus, verdict: &HealthSummary) -> Markup {
     let service = match (status.quorum, status.restoring) {
         (false, _) => "Images can still be pulled, at least by digest.",
         (true, true) => "Pushes are rejected until the restore finishes.",
         (true, false) if verdict.severity == "healthy" => "Any node can serve pulls and pushes.",
-        (true, false) if serves_all(status, verdict) => "Pulls and pushes are still available.",
+        (true, false) if is_fully_available(status, verdict) => "Pulls and pushes are still available.",
         (true, false) => "",
     };
     html! {
@@ -91,7 +91,7 @@ fn lede(status: &StatusDocument, verdict: &VerdictDocument) -> Markup {
 
 /// Returns whether nothing is known to fail pulls or pushes: no lost blob, no nearly full disk, and enough
 /// reachable owners for every blob.
-fn serves_all(status: &StatusDocument, verdict: &VerdictDocument) -> bool {
+fn is_fully_available(status: &ClusterStatus, verdict: &HealthSummary) -> bool {
     let down = status.members.iter().filter(|member| member.is_down()).count();
     let copies = (status.rf as usize).min(status.members.len());
     let has_owners = down + write_quorum(status.rf, status.members.len()) <= copies;
@@ -99,7 +99,7 @@ fn serves_all(status: &StatusDocument, verdict: &VerdictDocument) -> bool {
     status.blobs.lost == 0 && has_owners && !is_filling
 }
 
-fn todo(verdict: &VerdictDocument) -> Markup {
+fn recommended_actions(verdict: &HealthSummary) -> Markup {
     // The headline already says if no action is needed.
     let steps: Vec<_> = verdict.todo.iter().filter(|step| !step.text.starts_with("nothing")).collect();
     html! {

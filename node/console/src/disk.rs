@@ -3,14 +3,14 @@
 use maud::{Markup, html};
 use trow_api_admin::endpoints::storage::{GetUsage, RecountUsage};
 use trow_api_admin::text::{human_bytes, human_duration};
-use trow_api_admin::types::usage::{NodeUsageDocument, RepoUsageDocument, UsageDocument};
+use trow_api_admin::types::usage::{NodeUsage, RepositoryUsage, StorageUsage};
 use trow_api_policy::access::ClusterPermission;
 
-use super::{Failure, Page, Reply, Visit, markup};
+use super::{Failure, Page, PageRequest, Reply, markup};
 
 const TITLE: &str = "Storage";
 
-pub(crate) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> {
+pub(crate) async fn handle(visit: &PageRequest, rest: &str) -> Result<Reply, Failure> {
     if !rest.is_empty() {
         return Err(Failure::no_such_page());
     }
@@ -21,18 +21,18 @@ pub(crate) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> 
         visit.call(RecountUsage {}).await?;
         return Ok(Reply::SeeOther(visit.link("disk/", &[])));
     }
-    let usage: UsageDocument = visit.call(GetUsage {}).await?;
+    let usage: StorageUsage = visit.call(GetUsage {}).await?;
     let main = html! {
         h1.wrap { (headline(&usage)) }
         p.lede { (growth(&usage)) }
         (nodes(&usage))
-        (what_could_go(&usage))
+        (reclaimable_space(&usage))
         (repositories(visit, &usage))
     };
     Ok(Page::new(TITLE, main).json(&GetUsage {}).stale(usage.stale).into())
 }
 
-fn headline(usage: &UsageDocument) -> Markup {
+fn headline(usage: &StorageUsage) -> Markup {
     let all = markup::size(usage.bytes);
     html! {
         @match usage.repos.first() {
@@ -44,7 +44,7 @@ fn headline(usage: &UsageDocument) -> Markup {
     }
 }
 
-fn growth(usage: &UsageDocument) -> Markup {
+fn growth(usage: &StorageUsage) -> Markup {
     let days = |days| markup::counted(days, "day", "days");
     html! {
         @match usage.grew_per_day {
@@ -59,7 +59,7 @@ fn growth(usage: &UsageDocument) -> Markup {
     }
 }
 
-fn nodes(usage: &UsageDocument) -> Markup {
+fn nodes(usage: &StorageUsage) -> Markup {
     html! {
         h2 { "Nodes " small { "\"other\" includes metadata, uploads, unknown blob files and unrelated files on the same file system" } }
         table #nodes {
@@ -70,11 +70,11 @@ fn nodes(usage: &UsageDocument) -> Markup {
             } }
             tbody { @for node in &usage.nodes { (node_row(node)) } }
         }
-        (markup::silent(&usage.silent, "disk usage"))
+        (markup::unreported_warning(&usage.silent, "disk usage"))
     }
 }
 
-fn node_row(node: &NodeUsageDocument) -> Markup {
+fn node_row(node: &NodeUsage) -> Markup {
     let other = node.other.saturating_add(node.uploads);
     let parts = [("a", node.pushed), ("b", node.cached), ("c", other), ("rest", node.free)];
     let [pushed, cached, others, free] = parts.map(|(_, bytes)| human_bytes(bytes));
@@ -91,8 +91,8 @@ fn node_row(node: &NodeUsageDocument) -> Markup {
     }
 }
 
-fn what_could_go(usage: &UsageDocument) -> Markup {
-    let on_all_nodes = |bytes: fn(&NodeUsageDocument) -> u64| Some(usage.nodes.iter().map(bytes).sum());
+fn reclaimable_space(usage: &StorageUsage) -> Markup {
+    let on_all_nodes = |bytes: fn(&NodeUsage) -> u64| Some(usage.nodes.iter().map(bytes).sum());
     let unreferenced = match usage.unreferenced_kept_ms {
         Some(kept) => html! { "garbage collected " (human_duration(kept)) " after they become unreferenced" },
         None => html! { "delete with " code { "trow gc run" } },
@@ -136,7 +136,7 @@ fn what_could_go(usage: &UsageDocument) -> Markup {
     }
 }
 
-fn repositories(visit: &Visit, usage: &UsageDocument) -> Markup {
+fn repositories(visit: &PageRequest, usage: &StorageUsage) -> Markup {
     let Some(counted_at) = &usage.counted_at else {
         return html! { h2 { "Repositories" } p { (markup::counting()) " " a href=(visit.link("disk/", &[])) { "Refresh" } } };
     };
@@ -170,7 +170,7 @@ fn repositories(visit: &Visit, usage: &UsageDocument) -> Markup {
     }
 }
 
-fn repo_row(visit: &Visit, repo: &RepoUsageDocument, most: u64) -> Markup {
+fn repo_row(visit: &PageRequest, repo: &RepositoryUsage, most: u64) -> Markup {
     html! {
         tr {
             th.wrap scope="row" {

@@ -5,15 +5,15 @@ use maud::html;
 use trow_api_policy::access::ClusterPermission;
 
 use super::api::ApiError;
-use super::{Page, Visit, login, markup};
+use super::{Page, PageRequest, login, markup};
 
 /// The reason that a page cannot be shown.
 #[derive(Debug)]
 pub(crate) enum Failure {
     /// The user must log in first.
-    LogIn,
+    LoginRequired,
     /// The user lacks this permission.
-    Lacks(ClusterPermission),
+    MissingPermission(ClusterPermission),
     /// A form failed a CSRF check, for this reason.
     Forged(&'static str),
     /// Any other error, with its status and message.
@@ -34,31 +34,32 @@ impl Failure {
     }
 
     /// Records a form that the console itself denied in the audit log. The API records its own denials.
-    pub(crate) fn record(&self, visit: &Visit) {
+    pub(crate) fn record(&self, visit: &PageRequest) {
         let why = match self {
-            Failure::Lacks(right) if visit.is_post() => {
+            Failure::MissingPermission(right) if visit.is_post() => {
                 format!("this requires a rule with `cluster: [{right}]`")
             }
             Failure::Forged(why) => (*why).to_owned(),
             _ => return,
         };
-        drop(visit.console().node.auth.deny(visit.rights(), visit.head(), visit.client(), why));
+        drop(visit.console().node.auth.deny(visit.permissions(), visit.head(), visit.client(), why));
     }
 
     /// Renders the error page. If logging in might help, shows the login form at the same URL.
-    pub(crate) fn page(self, visit: &Visit) -> Page {
+    pub(crate) fn page(self, visit: &PageRequest) -> Page {
         match self {
-            Failure::LogIn => login::in_place(visit),
-            Failure::Lacks(_) | Failure::Other(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _)
+            Failure::LoginRequired => login::in_place(visit),
+            Failure::MissingPermission(_)
+            | Failure::Other(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _)
                 if !visit.is_logged_in() && !visit.is_post() =>
             {
                 login::in_place(visit)
             }
-            Failure::Forged(why) => other(visit, StatusCode::FORBIDDEN, why),
-            Failure::Lacks(right) => lacks(visit, right),
+            Failure::Forged(why) => error_page(visit, StatusCode::FORBIDDEN, why),
+            Failure::MissingPermission(right) => permission_denied_page(visit, right),
             // A 401 would make the browser prompt for a password itself.
-            Failure::Other(StatusCode::UNAUTHORIZED, why) => other(visit, StatusCode::FORBIDDEN, &why),
-            Failure::Other(status, why) => other(visit, status, &why),
+            Failure::Other(StatusCode::UNAUTHORIZED, why) => error_page(visit, StatusCode::FORBIDDEN, &why),
+            Failure::Other(status, why) => error_page(visit, status, &why),
         }
     }
 }
@@ -75,21 +76,21 @@ impl From<trow_api_spec::Error> for Failure {
     }
 }
 
-fn lacks(visit: &Visit, right: ClusterPermission) -> Page {
+fn permission_denied_page(visit: &PageRequest, right: ClusterPermission) -> Page {
     let what = match right {
         ClusterPermission::View => "view the cluster",
         ClusterPermission::Audit => "read the audit log",
         ClusterPermission::Admin => "administer the cluster",
     };
     let main = html! {
-        h1 { (visit.rights().caller().name()) " does not have permission to " (what) "." }
+        h1 { (visit.permissions().caller().name()) " does not have permission to " (what) "." }
         p.lede { "Ask an administrator for a rule with " code { "cluster: [" (right) "]" } "." }
         p { a href=(visit.link("you", &[])) { "Your permissions" } }
     };
     Page::new("Permission denied", main).status(StatusCode::FORBIDDEN)
 }
 
-fn other(visit: &Visit, status: StatusCode, why: &str) -> Page {
+fn error_page(visit: &PageRequest, status: StatusCode, why: &str) -> Page {
     let (title, headline) = match status {
         StatusCode::NOT_FOUND => ("Not found", "Not found."),
         StatusCode::FORBIDDEN => ("Permission denied", "Permission denied."),

@@ -14,18 +14,18 @@ use maud::{Markup, html};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use trow_api_policy::image_policy::LENGTH_MAX;
 
-use super::{Failure, Visit, markup};
+use super::{Failure, PageRequest, markup};
 
 /// The name of the CSRF token field.
-pub(crate) const KEY: &str = "form_key";
+pub(crate) const CSRF_FIELD: &str = "form_key";
 /// The maximum form size for users who may not preview a policy.
 const SMALL: usize = 64 << 10;
 /// The maximum form size for other users: the longest policy with every byte percent-encoded.
 const LARGE: usize = 3 * LENGTH_MAX + SMALL;
 /// The maximum number of forms larger than [`SMALL`] in memory at a time.
-const LARGE_AT_ONCE: usize = 8;
+const LARGE_FORMS_MAX: usize = 8;
 /// The timeout for receiving a form, so that slow clients cannot hold on to memory.
-const TIME: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// Further fields are ignored. No page has a tenth of this number.
 const FIELDS_MAX: usize = 256;
 
@@ -36,12 +36,12 @@ pub(crate) struct LargeForms(Arc<Semaphore>);
 #[derive(Default)]
 pub(crate) struct Fields {
     pairs: Vec<(String, String)>,
-    _room: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Default for LargeForms {
     fn default() -> LargeForms {
-        LargeForms(Arc::new(Semaphore::new(LARGE_AT_ONCE)))
+        LargeForms(Arc::new(Semaphore::new(LARGE_FORMS_MAX)))
     }
 }
 
@@ -50,13 +50,14 @@ impl Fields {
         let pairs = url::form_urlencoded::parse(text).take(FIELDS_MAX);
         // Browsers send line breaks in a text area as CRLF.
         let pairs = pairs.map(|(name, value)| (name.into_owned(), value.replace("\r\n", "\n")));
-        Fields { pairs: pairs.collect(), _room: None }
+        Fields { pairs: pairs.collect(), _permit: None }
     }
 
     /// Reads a form. It may be large only if `room` is given.
     pub(crate) async fn read(body: Body, room: Option<&LargeForms>) -> Result<Fields, Failure> {
-        let slow = || Failure::bad_request(format!("The form was not received within {} s", TIME.as_secs()));
-        tokio::time::timeout(TIME, Fields::receive(body, room)).await.unwrap_or_else(|_| Err(slow()))
+        let slow =
+            || Failure::bad_request(format!("The form was not received within {} s", READ_TIMEOUT.as_secs()));
+        tokio::time::timeout(READ_TIMEOUT, Fields::receive(body, room)).await.unwrap_or_else(|_| Err(slow()))
     }
 
     async fn receive(body: Body, room: Option<&LargeForms>) -> Result<Fields, Failure> {
@@ -77,7 +78,7 @@ impl Fields {
             }
             bytes.extend_from_slice(&piece);
         }
-        Ok(Fields { _room: taken, ..Fields::parse(&bytes) })
+        Ok(Fields { _permit: taken, ..Fields::parse(&bytes) })
     }
 
     /// Returns the first value of `name`, unless it is empty.
@@ -104,13 +105,13 @@ pub(crate) fn check_site(head: &Parts) -> Result<(), Failure> {
     }
 }
 
-impl Visit {
+impl PageRequest {
     /// Rejects a form without a session, or without that session's CSRF token.
     pub(crate) fn check_form(&self) -> Result<(), Failure> {
         if self
             .session()
-            .ok_or(Failure::LogIn)?
-            .matches_csrf_token(self.form_fields().get(KEY).unwrap_or_default())
+            .ok_or(Failure::LoginRequired)?
+            .matches_csrf_token(self.form_fields().get(CSRF_FIELD).unwrap_or_default())
         {
             return Ok(());
         }
@@ -123,14 +124,14 @@ impl Visit {
     pub(crate) fn form(&self, action: &str, class: &str, fields: Markup) -> Markup {
         html! {
             form method="post" action=(action) class=(class) {
-                input type="hidden" name=(KEY) value=(self.session().map_or("", |session| session.csrf_token()));
+                input type="hidden" name=(CSRF_FIELD) value=(self.session().map_or("", |session| session.csrf_token()));
                 (fields)
             }
         }
     }
 
     /// Returns the reason that changes are unavailable, if this node sees no quorum.
-    pub(crate) fn why_no_change(&self) -> Option<&'static str> {
+    pub(crate) fn read_only_reason(&self) -> Option<&'static str> {
         let has_quorum = self.console().node.metadata().leadership().quorum;
         (!has_quorum).then_some("Changes are disabled while the cluster has no quorum.")
     }
@@ -139,7 +140,7 @@ impl Visit {
     pub(crate) fn change_button(&self, label: &str, class: &str) -> Markup {
         html! {
             button class=(class) { (label) }
-            @if let Some(why) = self.why_no_change() { span.why { (markup::state(markup::State::Warn, why)) } }
+            @if let Some(why) = self.read_only_reason() { span.why { (markup::state(markup::State::Warn, why)) } }
         }
     }
 }

@@ -2,19 +2,19 @@
 
 mod change;
 mod commands;
+mod download;
 mod image;
 mod pullers;
 mod repos;
 mod repository;
-mod save;
 mod search;
 
 use maud::{Markup, html};
-use trow_api_admin::types::browse::NamedDocument;
+use trow_api_admin::types::browse::ManifestRef;
 use trow_api_admin::types::target::Target;
 use trow_raft_types::{Reference, RepoName};
 
-use super::{Failure, Page, Reply, Visit, markup};
+use super::{Failure, Page, PageRequest, Reply, markup};
 
 /// The name of an image, as used in its page's URL.
 #[derive(Clone)]
@@ -23,7 +23,7 @@ struct ImageName {
     reference: Reference,
 }
 
-pub(crate) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> {
+pub(crate) async fn handle(visit: &PageRequest, rest: &str) -> Result<Reply, Failure> {
     let (action, rest) = (visit.field("do"), rest.trim_end_matches('/'));
     if visit.is_post() && action.is_none() {
         return Err(Failure::no_such_page());
@@ -40,8 +40,8 @@ pub(crate) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> 
     let name = ImageName { repo, reference };
     match action {
         None => image::page(visit, &name).await.map(Reply::from),
-        Some("save") => save::layer(visit, &name).await,
-        Some(action) => change::answer(visit, &name, action).await,
+        Some("save") => download::layer(visit, &name).await,
+        Some(action) => change::handle(visit, &name, action).await,
     }
 }
 
@@ -77,14 +77,14 @@ impl ImageName {
         }
     }
 
-    fn link(&self, visit: &Visit, query: &[(&str, &str)]) -> String {
+    fn link(&self, visit: &PageRequest, query: &[(&str, &str)]) -> String {
         visit.link(&format!("images/{}", self.full()), query)
     }
 
     /// Renders a link to another image in the repository, by tag if it has one.
-    fn other(&self, visit: &Visit, other: &NamedDocument) -> Markup {
+    fn other(&self, visit: &PageRequest, other: &ManifestRef) -> Markup {
         let reference = other.tags.first().cloned().map_or(Reference::Digest(other.digest), Reference::Tag);
-        html! { a.mono.wrap href=(self.with(reference).link(visit, &[])) { (called(other)) } }
+        html! { a.mono.wrap href=(self.with(reference).link(visit, &[])) { (display_name(other)) } }
     }
 }
 
@@ -93,7 +93,7 @@ fn page(title: impl Into<String>, main: Markup) -> Page {
 }
 
 /// Renders breadcrumbs to the repository list, and optionally to `repo`.
-fn trail(visit: &Visit, repo: Option<&RepoName>) -> Markup {
+fn breadcrumbs(visit: &PageRequest, repo: Option<&RepoName>) -> Markup {
     html! {
         p.trail {
             a href=(visit.link("images/", &[])) { "Images" }
@@ -102,7 +102,7 @@ fn trail(visit: &Visit, repo: Option<&RepoName>) -> Markup {
     }
 }
 
-fn repo_link(visit: &Visit, repo: &RepoName) -> String {
+fn repo_link(visit: &PageRequest, repo: &RepoName) -> String {
     visit.link(&format!("images/{repo}"), &[])
 }
 
@@ -116,12 +116,12 @@ fn short(digest: &trow_raft_types::Digest) -> String {
 }
 
 /// Returns the image's first tag, or otherwise its abbreviated digest.
-fn called(image: &NamedDocument) -> String {
+fn display_name(image: &ManifestRef) -> String {
     image.tags.first().map_or_else(|| short(&image.digest), ToString::to_string)
 }
 
 /// Returns a label for an artifact type.
-fn artifact(kind: &str) -> &'static str {
+fn artifact_label(kind: &str) -> &'static str {
     const WORDS: [(&str, &str); 12] = [
         ("simplesigning", "Signature"),
         (".sig.", "Signature"),

@@ -5,6 +5,7 @@
 //! - Pages work without JavaScript, load no external resources and use only relative links.
 //! - The console does no background work.
 
+mod account;
 mod activity;
 mod api;
 mod assets;
@@ -14,16 +15,15 @@ mod disk;
 mod failure;
 mod form;
 mod images;
+mod layout;
 mod links;
 mod login;
 mod markup;
 mod page;
 mod policy;
+mod request;
 mod routes;
 mod serve;
-mod shell;
-mod visit;
-mod you;
 
 use std::sync::Arc;
 
@@ -36,8 +36,8 @@ use trow_raft_types::Member;
 use api::ApiError;
 use failure::Failure;
 use page::{Page, Reply};
+use request::PageRequest;
 use routes::Section;
-use visit::Visit;
 
 /// The node that serves the console.
 pub struct Node {
@@ -60,8 +60,8 @@ struct Console {
 /// Returns the console's router. `api` serves `/v2` and the admin API.
 pub fn router(node: Node, api: Router) -> Router {
     Router::new()
-        .route("/", any(serve::entrance))
-        .route("/ui", any(serve::entrance))
+        .route("/", any(serve::redirect_to_ui))
+        .route("/ui", any(serve::redirect_to_ui))
         .route("/ui/", any(serve::page))
         .route("/ui/{*path}", any(serve::page))
         .with_state(Arc::new(Console { node, api, large_forms: form::LargeForms::default() }))

@@ -6,12 +6,12 @@
 
 use std::fmt::Write as _;
 
-use super::Visit;
+use super::PageRequest;
 
 /// The path prefix of the console on this node.
 pub(crate) const BASE: &str = "/ui/";
 
-impl Visit {
+impl PageRequest {
     /// Returns the link to a path under `/ui/`. Pairs with an empty value are omitted.
     pub(crate) fn link(&self, path: &str, query: &[(&str, &str)]) -> String {
         format!("{}{}", self.root(), route(path, query))

@@ -11,7 +11,7 @@ use trow_api_spec::Problem;
 use trow_raft_types::ClusterId;
 
 use super::page::see_other;
-use super::{Failure, Page, Reply, Section, Visit, form, markup};
+use super::{Failure, Page, PageRequest, Reply, Section, form, markup};
 
 /// The maximum number of session cookies tried. A browser has several if one host serves the console under
 /// several paths.
@@ -34,7 +34,7 @@ pub(crate) fn tokens(head: &Parts, cluster: ClusterId) -> Vec<&str> {
 }
 
 /// Handles `login`: shows the form, or processes it.
-pub(crate) async fn answer(visit: &Visit) -> Result<Reply, Failure> {
+pub(crate) async fn handle(visit: &PageRequest) -> Result<Reply, Failure> {
     let next = visit.field("next").filter(|next| is_page(next)).unwrap_or_default();
     if !visit.is_post() {
         return Ok(page(visit, next, html! {}).into());
@@ -56,7 +56,7 @@ pub(crate) async fn answer(visit: &Visit) -> Result<Reply, Failure> {
 }
 
 /// Handles `logout`. A copy of the cookie remains valid until it expires or `trow access revoke-sessions` runs.
-pub(crate) fn log_out(visit: &Visit) -> Reply {
+pub(crate) fn log_out(visit: &PageRequest) -> Reply {
     match visit.is_post() {
         true => Reply::Raw(with_cookie(visit, "./login", "", 0)),
         false => Reply::SeeOther(visit.link("you", &[])),
@@ -64,9 +64,9 @@ pub(crate) fn log_out(visit: &Visit) -> Reply {
 }
 
 /// Renders the login form in place of a page that requires a login, and redirects back to it afterwards.
-pub(crate) fn in_place(visit: &Visit) -> Page {
+pub(crate) fn in_place(visit: &PageRequest) -> Page {
     let typed =
-        visit.form_fields().pairs().filter(|(name, value)| *name != form::KEY && value.contains('\n'));
+        visit.form_fields().pairs().filter(|(name, value)| *name != form::CSRF_FIELD && value.contains('\n'));
     let said = html! {
         @if visit.is_post() {
             p role="alert" { (markup::state(markup::State::Warn, "Your session has ended, so nothing was changed.")) }
@@ -76,7 +76,7 @@ pub(crate) fn in_place(visit: &Visit) -> Page {
     page(visit, visit.address(), said).status(StatusCode::FORBIDDEN)
 }
 
-fn page(visit: &Visit, next: &str, said: Markup) -> Page {
+fn page(visit: &PageRequest, next: &str, said: Markup) -> Page {
     let main = html! {
         div.login {
             h1.wrap { "Log in to " (visit.host()) }
@@ -110,7 +110,7 @@ fn is_page(address: &str) -> bool {
     address.bytes().all(|byte| byte.is_ascii_graphic()) && !path.split(['/', '\\']).any(climbs)
 }
 
-fn with_cookie(visit: &Visit, to: &str, token: &str, life: u64) -> Response {
+fn with_cookie(visit: &PageRequest, to: &str, token: &str, life: u64) -> Response {
     // Over HTTP, a secure cookie can be neither set nor cleared. Behind a proxy, only the browser knows the scheme.
     let is_https = match visit.head().headers.get(header::ORIGIN).map(|origin| origin.as_bytes()) {
         Some(origin) if origin.starts_with(b"http") => origin.starts_with(b"https:"),

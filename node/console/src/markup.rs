@@ -5,9 +5,9 @@ use std::time::SystemTime;
 use maud::{Markup, Render, html};
 use time::OffsetDateTime;
 use trow_api_admin::clock::millis;
-use trow_api_admin::text::{human_bytes, listed};
+use trow_api_admin::text::{human_bytes, join_names};
 
-use super::Visit;
+use super::PageRequest;
 
 /// A status level. It is shown as an icon and a label, never by colour alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ pub(crate) fn counting() -> Markup {
 
 /// Formats a list, such as `a, b and c`.
 pub(crate) fn list(words: &[impl AsRef<str>]) -> String {
-    listed(&words.iter().map(AsRef::as_ref).collect::<Vec<_>>())
+    join_names(&words.iter().map(AsRef::as_ref).collect::<Vec<_>>())
 }
 
 /// Renders an API message as a sentence, with backtick-quoted text as code.
@@ -108,7 +108,7 @@ pub(crate) fn remark(state: State, message: &str) -> Markup {
 }
 
 /// Renders a warning that `nodes` did not report `what`, if there are any.
-pub(crate) fn silent(nodes: &[String], what: &str) -> Markup {
+pub(crate) fn unreported_warning(nodes: &[String], what: &str) -> Markup {
     html! { @if !nodes.is_empty() { (remark(State::Warn, &format!("{} did not report {what}", list(nodes)))) } }
 }
 
@@ -196,7 +196,7 @@ pub(crate) fn bar(label: &str, parts: &[(&str, u64)], total: u64) -> Markup {
 
 /// Renders pagination links. `next` is the `after` value for the link labelled `word`.
 pub(crate) fn pager(
-    visit: &Visit,
+    visit: &PageRequest,
     shown: usize,
     total: Option<u64>,
     next: Option<&str>,
@@ -216,13 +216,13 @@ pub(crate) fn pager(
 
 /// Renders the placeholder where the script announces that a list has changed, which it detects by a different
 /// `mark`. Rows never move on their own.
-pub(crate) fn newer(mark: &str) -> Markup {
+pub(crate) fn update_notice(mark: &str) -> Markup {
     html! { p #newer data-mark=(mark) hidden {} }
 }
 
 /// Like [`update_notice`], but lets the script report how many of `total` items are new. `newest` detects a
 /// change that leaves the total the same.
-pub(crate) fn newer_counted(total: u64, newest: &str, one: &str, many: &str) -> Markup {
+pub(crate) fn counted_update_notice(total: u64, newest: &str, one: &str, many: &str) -> Markup {
     html! { p #newer data-mark=(total) data-newest=(newest) data-one=(one) data-many=(many) hidden {} }
 }
 

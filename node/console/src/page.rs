@@ -7,7 +7,7 @@ use maud::Markup;
 use trow_api_admin::client;
 use trow_api_admin::endpoint::Endpoint;
 
-use super::Visit;
+use super::PageRequest;
 
 /// The response to a console request.
 pub(crate) enum Reply {
@@ -25,13 +25,13 @@ pub(crate) struct Page {
     pub(crate) status: StatusCode,
     pub(crate) kind: Kind,
     pub(crate) footer: Box<Footer>,
-    pub(crate) later: Option<BoxFuture<'static, Markup>>,
+    pub(crate) deferred: Option<BoxFuture<'static, Markup>>,
 }
 
 /// How the layout and the script treat a page.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    Usual,
+    Normal,
     /// A placeholder for another page, which is loaded once it is available.
     Waiting,
     /// A page without navigation or live updates.
@@ -49,13 +49,13 @@ pub(crate) struct Footer {
 impl Page {
     /// Creates a page. `main` starts with the headline.
     pub(crate) fn new(title: impl Into<String>, main: Markup) -> Page {
-        let (status, kind) = (StatusCode::OK, Kind::Usual);
-        Page { title: title.into(), main, status, kind, footer: Box::default(), later: None }
+        let (status, kind) = (StatusCode::OK, Kind::Normal);
+        Page { title: title.into(), main, status, kind, footer: Box::default(), deferred: None }
     }
 
     /// Returns the response to a poll of a page without live content. Only its title and notices are used.
-    pub(crate) fn unchanged(title: &str, visit: &Visit) -> Page {
-        Page::new(title, Markup::default()).stale(visit.why_no_change().is_some())
+    pub(crate) fn unchanged(title: &str, visit: &PageRequest) -> Page {
+        Page::new(title, Markup::default()).stale(visit.read_only_reason().is_some())
     }
 
     /// Returns whether this is a poll response without content, which leaves the open page as it is.
@@ -86,8 +86,8 @@ impl Page {
     }
 
     /// Adds a final section, which is streamed when it is ready. It is not run for polls.
-    pub(crate) fn later(self, part: impl Future<Output = Markup> + Send + 'static) -> Page {
-        Page { later: Some(Box::pin(part)), ..self }
+    pub(crate) fn defer(self, part: impl Future<Output = Markup> + Send + 'static) -> Page {
+        Page { deferred: Some(Box::pin(part)), ..self }
     }
 
     /// See [`Kind::Waiting`].

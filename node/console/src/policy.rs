@@ -1,6 +1,6 @@
 //! The policy page: recent denials, checking an image, and the current policy.
 
-mod answer;
+mod check;
 mod denied;
 mod draft;
 mod effects;
@@ -15,28 +15,28 @@ use tokio::time::timeout;
 use trow_api_admin::client::Call;
 use trow_api_admin::endpoints::audit::QueryAudit;
 use trow_api_admin::endpoints::policy::{ExplainImages, GetImagePolicy};
-use trow_api_admin::types::policy::{DEFAULT_NAMESPACE, ExplainDocument, ExplainRequest, PolicyDocument};
+use trow_api_admin::types::policy::{DEFAULT_NAMESPACE, ExplainRequest, ExplainResponse, PolicyResponse};
 use trow_api_policy::access::ClusterPermission;
 use trow_api_policy::image_policy::Policy;
 
 use super::markup::{self, State};
-use super::{ApiError, Failure, Page, Reply, Visit};
+use super::{ApiError, Failure, Page, PageRequest, Reply};
 use denied::Denials;
 
 const TITLE: &str = "Policy";
 /// The timeout for searching the audit log for who set the policy.
-const LAST_SET: Duration = Duration::from_millis(1500);
+const LAST_SET_TIMEOUT: Duration = Duration::from_millis(1500);
 
-pub(crate) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> {
+pub(crate) async fn handle(visit: &PageRequest, rest: &str) -> Result<Reply, Failure> {
     match rest {
         "" if visit.is_poll() => Ok(Page::unchanged(TITLE, visit).into()),
         "" => Ok(page(visit).await?.into()),
-        "try" => Box::pin(draft::answer(visit)).await,
+        "try" => Box::pin(draft::handle(visit)).await,
         _ => Err(Failure::no_such_page()),
     }
 }
 
-async fn page(visit: &Visit) -> Result<Page, Failure> {
+async fn page(visit: &PageRequest) -> Result<Page, Failure> {
     let images = visit.field("image").map(pasted::images).unwrap_or_default();
     let namespace = visit.field("namespace").map(str::trim).filter(|name| !name.is_empty());
     let (may_view, may_audit) =
@@ -48,7 +48,7 @@ async fn page(visit: &Visit) -> Result<Page, Failure> {
         ..ExplainRequest::default()
     };
     let (answered, policy, denials, last_set) = tokio::join!(
-        only_if(!images.is_empty(), answer::ask(visit, question)),
+        only_if(!images.is_empty(), check::evaluate(visit, question)),
         only_if(may_view, visit.call(GetImagePolicy {})),
         only_if(may_audit, Denials::read(visit)),
         only_if(may_view && may_audit, last_set(visit)),
@@ -59,13 +59,13 @@ async fn page(visit: &Visit) -> Result<Page, Failure> {
     let main = html! {
         h1 { (headline(denials.as_ref(), policy.as_ref())) }
         p.lede { (lede) }
-        (question_form(visit))
+        (check_form(visit))
         @if let Some(answered) = &answered {
             // A denial message does not include the namespace.
             @if namespace.is_none() && visit.field("image").is_some_and(|text| text.contains("denied")) {
                 (markup::remark(State::Warn, "This result is for the default namespace. Enter your Pod's namespace, which may have different rules."))
             }
-            (answer::sections(answered, may_view))
+            (check::sections(answered, may_view))
         } @else if visit.field("image").is_some() {
             p { (markup::state(State::Warn, "No image reference found in this text.")) " Enter one, such as " code { "nginx:1.29" } "." }
         }
@@ -92,13 +92,13 @@ async fn only_if<T>(is_wanted: bool, read: impl Future<Output = T>) -> Option<T>
     if is_wanted { Some(read.await) } else { None }
 }
 
-async fn explain(visit: &Visit, request: &ExplainRequest) -> Result<ExplainDocument, ApiError> {
+async fn explain(visit: &PageRequest, request: &ExplainRequest) -> Result<ExplainResponse, ApiError> {
     visit.call(Call::json(ExplainImages {}, request)).await
 }
 
-fn headline(denials: Option<&Denials>, policy: Option<&PolicyDocument>) -> String {
+fn headline(denials: Option<&Denials>, policy: Option<&PolicyResponse>) -> String {
     match (denials, policy) {
-        (_, Some(PolicyDocument { revision: None, .. })) => {
+        (_, Some(PolicyResponse { revision: None, .. })) => {
             "No image policy is set: all images are allowed.".to_owned()
         }
         (Some(denials), _) => denials.headline(),
@@ -106,7 +106,7 @@ fn headline(denials: Option<&Denials>, policy: Option<&PolicyDocument>) -> Strin
     }
 }
 
-async fn lede(policy: Option<&PolicyDocument>) -> &'static str {
+async fn lede(policy: Option<&PolicyResponse>) -> &'static str {
     let Some(policy) = policy else {
         return "Paste the error message or an image reference to see which rule applies.";
     };
@@ -124,12 +124,12 @@ async fn lede(policy: Option<&PolicyDocument>) -> &'static str {
 }
 
 /// Returns the latest audit record of a policy change, unless the query times out.
-async fn last_set(visit: &Visit) -> Option<Value> {
+async fn last_set(visit: &PageRequest) -> Option<Value> {
     let query = QueryAudit { since: Some("90d".to_owned()), ..QueryAudit::of_types(&["policy.changed"]) };
-    timeout(LAST_SET, visit.call(query.newest(1))).await.ok()?.ok()?.events.pop()
+    timeout(LAST_SET_TIMEOUT, visit.call(query.newest(1))).await.ok()?.ok()?.events.pop()
 }
 
-fn question_form(visit: &Visit) -> Markup {
+fn check_form(visit: &PageRequest) -> Markup {
     html! {
         form.row action=(visit.link("policy/", &[])) {
             label.wide {

@@ -3,7 +3,7 @@
 use futures::FutureExt as _;
 use trow_api_policy::access::{ClusterPermission, Verb};
 
-use super::{Failure, Reply, Visit, login};
+use super::{Failure, PageRequest, Reply, login};
 
 /// A navigation entry and its pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,43 +35,43 @@ impl Section {
         Section::ALL[1..].iter().find_map(|(section, _, start)| Some((*section, path.strip_prefix(start)?)))
     }
 
-    pub(crate) fn is_open_to(self, visit: &Visit) -> bool {
-        self.admit(visit).is_ok()
+    pub(crate) fn is_open_to(self, visit: &PageRequest) -> bool {
+        self.authorize(visit).is_ok()
     }
 
-    fn admit(self, visit: &Visit) -> Result<(), Failure> {
-        let rights = visit.rights();
+    fn authorize(self, visit: &PageRequest) -> Result<(), Failure> {
+        let rights = visit.permissions();
         match self {
             Section::Cluster | Section::Cache | Section::Disk => visit.require(ClusterPermission::View),
             Section::Activity => visit.require(ClusterPermission::Audit),
             Section::Images if rights.may_below(Verb::Pull, "") => Ok(()),
             Section::Images | Section::Policy => {
-                rights.is_authenticated().then_some(()).ok_or(Failure::LogIn)
+                rights.is_authenticated().then_some(()).ok_or(Failure::LoginRequired)
             }
         }
     }
 }
 
 /// Routes a request that has passed the `Sec-Fetch-Site` check.
-pub(crate) async fn answer(visit: &Visit) -> Result<Reply, Failure> {
+pub(crate) async fn dispatch(visit: &PageRequest) -> Result<Reply, Failure> {
     let path = visit.path();
     if visit.cluster().is_none() {
-        return Ok(super::cluster::not_born().into());
+        return Ok(super::cluster::no_cluster_page().into());
     }
     match path {
-        "login" => return login::answer(visit).await,
+        "login" => return login::handle(visit).await,
         "logout" if !visit.is_logged_in() => return Ok(Reply::SeeOther(visit.link("login", &[]))),
         _ if visit.is_post() => visit.check_form()?,
         _ => {}
     }
     match (path, Section::of(path)) {
         ("logout", _) => Ok(login::log_out(visit)),
-        ("you", _) => super::you::answer(visit),
+        ("you", _) => super::account::handle(visit),
         ("", _) if !Section::Cluster.is_open_to(visit) && Section::Images.is_open_to(visit) => {
             Ok(Reply::SeeOther(visit.link("images/", &[])))
         }
         (_, Some((section, rest))) => {
-            section.admit(visit)?;
+            section.authorize(visit)?;
             page(visit, section, rest).await
         }
         _ if Section::of(&format!("{path}/")).is_some() => Ok(Reply::SeeOther(
@@ -81,13 +81,13 @@ pub(crate) async fn answer(visit: &Visit) -> Result<Reply, Failure> {
     }
 }
 
-async fn page(visit: &Visit, section: Section, rest: &str) -> Result<Reply, Failure> {
+async fn page(visit: &PageRequest, section: Section, rest: &str) -> Result<Reply, Failure> {
     match section {
-        Section::Cluster => super::cluster::answer(visit, rest).boxed().await,
-        Section::Images => super::images::answer(visit, rest).boxed().await,
-        Section::Cache => super::cache::answer(visit, rest).boxed().await,
-        Section::Policy => super::policy::answer(visit, rest).boxed().await,
-        Section::Activity => super::activity::answer(visit, rest).boxed().await,
-        Section::Disk => super::disk::answer(visit, rest).boxed().await,
+        Section::Cluster => super::cluster::handle(visit, rest).boxed().await,
+        Section::Images => super::images::handle(visit, rest).boxed().await,
+        Section::Cache => super::cache::handle(visit, rest).boxed().await,
+        Section::Policy => super::policy::handle(visit, rest).boxed().await,
+        Section::Activity => super::activity::handle(visit, rest).boxed().await,
+        Section::Disk => super::disk::handle(visit, rest).boxed().await,
     }
 }

@@ -12,17 +12,17 @@ use trow_api_policy::access::ClusterPermission;
 use super::form::{self, Fields};
 use super::links::BASE;
 use super::page::see_other;
-use super::visit::Arrival;
-use super::{Console, Failure, Reply, assets, routes, shell};
+use super::request::RequestHead;
+use super::{Console, Failure, Reply, assets, layout, routes};
 
 /// Handles `/` and `/ui`, which redirect browsers to the home page.
-pub(crate) async fn entrance(State(console): State<Arc<Console>>, request: Request) -> Response {
+pub(crate) async fn redirect_to_ui(State(console): State<Arc<Console>>, request: Request) -> Response {
     let accepts = request.headers().get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let is_meant = request.uri().path() != "/" || accepts.is_some_and(|accept| accept.contains("text/html"));
     if is_meant && matches!(*request.method(), Method::GET | Method::HEAD) {
         return see_other("./ui/");
     }
-    pass_on(&console, request).await
+    forward_to_api(&console, request).await
 }
 
 /// Handles all paths under `/ui/`.
@@ -30,7 +30,7 @@ pub(crate) async fn page(State(console): State<Arc<Console>>, request: Request) 
     let path = request.uri().path().strip_prefix(BASE).unwrap_or_default();
     // One of `prefixes` may be named `ui`. Its clients request `/ui/v2/`.
     if routes::Section::of(path).is_none() && path.split('/').any(|segment| segment == "v2") {
-        return pass_on(&console, request).await;
+        return forward_to_api(&console, request).await;
     }
     let mut response = match *request.method() {
         Method::GET | Method::HEAD if path == "icon.svg" => {
@@ -50,14 +50,14 @@ pub(crate) async fn page(State(console): State<Arc<Console>>, request: Request) 
     response
 }
 
-async fn pass_on(console: &Console, request: Request) -> Response {
+async fn forward_to_api(console: &Console, request: Request) -> Response {
     let Ok(response) = console.api.clone().oneshot(request).await;
     response
 }
 
 async fn visit(console: Arc<Console>, request: Request) -> Response {
     let (head, body) = request.into_parts();
-    let arrival = match Arrival::new(console, head) {
+    let arrival = match RequestHead::new(console, head) {
         Ok(arrival) => arrival,
         Err(error) => return error.into_response(),
     };
@@ -67,32 +67,32 @@ async fn visit(console: Arc<Console>, request: Request) -> Response {
     };
     let reply = match refused {
         Some(failure) => Err(failure),
-        None => routes::answer(&visit).await,
+        None => routes::dispatch(&visit).await,
     };
     match reply
         .inspect_err(|failure| failure.record(&visit))
         .unwrap_or_else(|failure| failure.page(&visit).into())
     {
-        Reply::Page(page) => shell::around(&visit, page).await,
+        Reply::Page(page) => layout::render(&visit, page).await,
         Reply::SeeOther(link) => see_other(&link),
         Reply::Raw(response) => response,
     }
 }
 
-async fn read_form(arrival: &Arrival, body: Body) -> Result<Fields, Failure> {
+async fn read_form(arrival: &RequestHead, body: Body) -> Result<Fields, Failure> {
     if arrival.head.method != Method::POST {
         return Ok(Fields::default());
     }
     form::check_site(&arrival.head)?;
     let may_try_policies =
-        arrival.session.is_some() && arrival.rights.decide_cluster(ClusterPermission::View).is_some();
+        arrival.session.is_some() && arrival.permissions.decide_cluster(ClusterPermission::View).is_some();
     let room = may_try_policies.then_some(&arrival.console.large_forms);
     match Fields::read(body, room).await {
         // This may be a policy from a user whose session has expired.
         Err(Failure::Other(StatusCode::PAYLOAD_TOO_LARGE, _))
             if arrival.session.is_none() && arrival.path != "login" =>
         {
-            Err(Failure::LogIn)
+            Err(Failure::LoginRequired)
         }
         read => read,
     }

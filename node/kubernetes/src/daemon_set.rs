@@ -10,16 +10,16 @@ use super::api::KubernetesApi;
 use super::{ApiError, client_config};
 
 /// How long a terminating process retries the check. Kubernetes gives a Pod 30 s to stop.
-const ASK: Duration = Duration::from_secs(5);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The name of a DaemonSet, as `<namespace>/<name>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DaemonSet {
+pub struct DaemonSetName {
     namespace: String,
     name: String,
 }
 
-impl FromStr for DaemonSet {
+impl FromStr for DaemonSetName {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -29,14 +29,14 @@ impl FromStr for DaemonSet {
         };
         match text.split_once('/') {
             Some((namespace, name)) if is_name(namespace) && is_name(name) => {
-                Ok(DaemonSet { namespace: namespace.to_owned(), name: name.to_owned() })
+                Ok(DaemonSetName { namespace: namespace.to_owned(), name: name.to_owned() })
             }
             _ => Err(format!("expected <namespace>/<name> of a DaemonSet, not {text:?}")),
         }
     }
 }
 
-impl fmt::Display for DaemonSet {
+impl fmt::Display for DaemonSetName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.namespace, self.name)
     }
@@ -44,7 +44,7 @@ impl fmt::Display for DaemonSet {
 
 /// A DaemonSet and an API client to query it.
 pub struct OwnDaemonSet {
-    name: DaemonSet,
+    name: DaemonSetName,
     api: KubernetesApi,
 }
 
@@ -53,17 +53,17 @@ impl OwnDaemonSet {
     ///
     /// # Errors
     /// Fails if this process is not in a Pod with access to the Kubernetes API.
-    pub async fn of_pod(name: DaemonSet) -> anyhow::Result<OwnDaemonSet> {
-        OwnDaemonSet::over(client_config().await?, name)
+    pub async fn of_pod(name: DaemonSetName) -> anyhow::Result<OwnDaemonSet> {
+        OwnDaemonSet::new(client_config().await?, name)
     }
 
-    pub(crate) fn over(config: kube::Config, name: DaemonSet) -> anyhow::Result<OwnDaemonSet> {
+    pub(crate) fn new(config: kube::Config, name: DaemonSetName) -> anyhow::Result<OwnDaemonSet> {
         let api = KubernetesApi::new(config, &name.namespace)?;
         Ok(OwnDaemonSet { name, api })
     }
 
     /// Returns the DaemonSet's name.
-    pub fn name(&self) -> &DaemonSet {
+    pub fn name(&self) -> &DaemonSetName {
         &self.name
     }
 
@@ -71,12 +71,12 @@ impl OwnDaemonSet {
     ///
     /// # Errors
     /// Fails if the API's response is inconclusive.
-    pub async fn is_gone(&self) -> Result<bool, ApiError> {
-        match self.api.insist(ASK, || self.api.get::<Object>(&self.name.name)).await {
+    pub async fn is_deleted(&self) -> Result<bool, ApiError> {
+        match self.api.retry(CHECK_TIMEOUT, || self.api.get::<Object>(&self.name.name)).await {
             // With foreground deletion, the DaemonSet exists until its Pods are deleted.
             Ok(found) => Ok(found.metadata.deletion_timestamp.is_some()),
             // An uninstall also removes the service account and its permissions, possibly before this Pod.
-            Err(ApiError::Refused { code: 401 | 403 | 404, .. }) => Ok(true),
+            Err(ApiError::Rejected { code: 401 | 403 | 404, .. }) => Ok(true),
             Err(error) => Err(error),
         }
     }
@@ -88,9 +88,9 @@ mod tests {
 
     #[test]
     fn a_daemonset_is_named_with_its_namespace() {
-        assert_eq!("trow/trow-mirror".parse::<DaemonSet>().unwrap().to_string(), "trow/trow-mirror");
+        assert_eq!("trow/trow-mirror".parse::<DaemonSetName>().unwrap().to_string(), "trow/trow-mirror");
         for wrong in ["", "trow", "trow/", "/trow", "a/b/c", "a/B", "a/..", "a b/c"] {
-            assert!(wrong.parse::<DaemonSet>().is_err(), "{wrong:?}");
+            assert!(wrong.parse::<DaemonSetName>().is_err(), "{wrong:?}");
         }
     }
 }

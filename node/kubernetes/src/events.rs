@@ -7,12 +7,12 @@ use time::format_description::well_known::Rfc3339;
 use super::Kubernetes;
 
 /// Emits a `Normal` event for the StatefulSet.
-pub async fn tell(kubernetes: &Kubernetes, reason: &str, note: &str) {
+pub async fn emit_event(kubernetes: &Kubernetes, reason: &str, note: &str) {
     write(kubernetes, "Normal", reason, note).await;
 }
 
 /// Emits a `Warning` event for the StatefulSet, and logs it.
-pub async fn warn(kubernetes: &Kubernetes, reason: &str, note: &str) {
+pub async fn emit_warning(kubernetes: &Kubernetes, reason: &str, note: &str) {
     tracing::warn!(reason, "{note}");
     write(kubernetes, "Warning", reason, note).await;
 }

@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use trow_cluster::directory::{self, ClusterFiles};
 
 use super::ClusterSecret;
-use super::trouble::Trouble;
+use super::failure_log::FailureLog;
 
 /// The delay between attempts.
 const RETRY: Duration = Duration::from_secs(1);
@@ -27,11 +27,11 @@ const RETRY: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// Fails if the directory cannot be written or the port is in use.
-pub async fn provide_cluster_dir(secret: &ClusterSecret, dir: &Path, ops: SocketAddr) -> anyhow::Result<()> {
+pub async fn ensure_cluster_dir(secret: &ClusterSecret, dir: &Path, ops: SocketAddr) -> anyhow::Result<()> {
     if dir.join("ca.crt").exists() {
         return Ok(());
     }
-    let files = match secret.read_or_make_files().await {
+    let files = match secret.read_or_create_files().await {
         Ok(files) => files,
         Err(why) => wait_for_files(secret, why, ops).await?,
     };
@@ -48,16 +48,16 @@ async fn wait_for_files(
     let waits_for = Arc::new(Mutex::new(why.clone()));
     let shown = Arc::clone(&waits_for);
     let files = async {
-        let mut trouble = Trouble::default();
+        let mut trouble = FailureLog::default();
         let mut last = Err(why);
         loop {
-            trouble.note("get the cluster's keys from its Secret", &last);
+            trouble.record("get the cluster's keys from its Secret", &last);
             match last {
                 Ok(files) => return files,
                 Err(why) => *waits_for.lock().unwrap_or_else(PoisonError::into_inner) = why,
             }
             sleep(RETRY).await;
-            last = secret.read_or_make_files().await;
+            last = secret.read_or_create_files().await;
         }
     };
     tokio::select! {

@@ -21,40 +21,40 @@ use tokio::time::{sleep, timeout};
 use trow_api_policy::image_policy::{Invalid, Policy};
 use trow_raft_consensus::Metadata;
 
-use super::trouble::Trouble;
-use super::{Enforcement, Kubernetes, leads};
+use super::failure_log::FailureLog;
+use super::{Enforcement, Kubernetes, is_leader};
 use object::ImagePolicy;
 use status::Outcome;
 
 /// The duration of a watch, after which the object is reread and overrides any policy set by other means.
-const WATCH: Duration = Duration::from_secs(30);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay before a retry.
 const RETRY: Duration = Duration::from_secs(1);
 /// The time that a policy update waits to learn whether the object exists.
-const ASK: Duration = Duration::from_secs(2);
+const ORIGIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long the status waits for the webhook's registration before it says that it is pending.
-const REGISTER: Duration = Duration::from_secs(10);
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The inputs of a reconciliation: the object's UID and generation, the current revision and the feature level.
 type Inputs = (Option<String>, i64, Option<u64>, u32);
 
 /// The controller for the `ImagePolicy` object.
-pub struct PolicyObject(pub Kubernetes);
+pub struct PolicyController(pub Kubernetes);
 
-impl PolicyObject {
+impl PolicyController {
     /// Syncs the policy from its object while this node is the leader. Never returns.
-    pub async fn keep(
+    pub async fn run(
         self,
         metadata: Metadata,
         store: impl PolicyStore,
         mut enforcement: Receiver<Enforcement>,
     ) {
-        let (mut seen, mut trouble) = (None, Trouble::default());
+        let (mut seen, mut trouble) = (None, FailureLog::default());
         loop {
-            if leads(&metadata) {
+            if is_leader(&metadata) {
                 let followed = self.follow_policy(&metadata, &store, &mut enforcement, &mut seen).await;
-                trouble.note("sync the ImagePolicy", &followed);
+                trouble.record("sync the ImagePolicy", &followed);
             } else {
                 seen = None;
             }
@@ -69,10 +69,10 @@ impl PolicyObject {
         enforcement: &mut Receiver<Enforcement>,
         seen: &mut Option<Inputs>,
     ) -> Result<(), String> {
-        let objects = match self.0.api.watch::<ImagePolicy>(&self.0.names.set, WATCH).await {
+        let objects = match self.0.api.watch::<ImagePolicy>(&self.0.names.set, WATCH_TIMEOUT).await {
             // The CustomResourceDefinition is not installed, so no object can exist.
-            Err(error) if error.is_absent() => {
-                sleep(WATCH).await;
+            Err(error) if error.is_not_found() => {
+                sleep(WATCH_TIMEOUT).await;
                 return Ok(());
             }
             objects => objects.map_err(|error| error.to_string())?,
@@ -88,18 +88,18 @@ impl PolicyObject {
             };
             let Some(object) = object else { break };
             let object = object.map_err(|error| error.to_string())?;
-            if !leads(metadata) {
+            if !is_leader(metadata) {
                 break;
             }
-            if let Some(object) = object.filter(ImagePolicy::stays) {
-                self.take(&object, metadata, store, enforcement, seen).await?;
+            if let Some(object) = object.filter(ImagePolicy::is_live) {
+                self.reconcile(&object, metadata, store, enforcement, seen).await?;
             }
         }
         Ok(())
     }
 
     /// Sets the cluster's policy from the object, and writes the outcome to its status.
-    async fn take(
+    async fn reconcile(
         &self,
         object: &ImagePolicy,
         metadata: &Metadata,
@@ -120,16 +120,20 @@ impl PolicyObject {
         let outcome = self.propose(object, metadata, store).await?;
         let mut enforced = None;
         if let Outcome::Accepted { revision, .. } = outcome {
-            let _ = timeout(REGISTER, enforcement.wait_for(|now| now.of(revision).is_some())).await;
-            enforced = enforcement.borrow_and_update().of(revision);
+            let _ = timeout(
+                REGISTRATION_TIMEOUT,
+                enforcement.wait_for(|now| now.for_revision(revision).is_some()),
+            )
+            .await;
+            enforced = enforcement.borrow_and_update().for_revision(revision);
         }
         // The next leader may have written the status by now.
-        if !leads(metadata) {
+        if !is_leader(metadata) {
             return Ok(());
         }
         let enforced = enforced.unwrap_or_else(|| Err("the webhook is not registered yet".to_owned()));
-        if let Outcome::Refused { why, .. } = &outcome {
-            let shown = self.0.names.shown_policy();
+        if let Outcome::Rejected { why, .. } = &outcome {
+            let shown = self.0.names.display_policy();
             tracing::warn!(object = shown, ?why, "ImagePolicy is invalid, keeping the current policy");
         }
         let time = OffsetDateTime::now_utc().replace_nanosecond(0).map_err(|error| error.to_string())?;
@@ -154,15 +158,19 @@ impl PolicyObject {
         let stays = current.as_ref().map(|row| row.revision);
         // Parsing a large policy is slow.
         let read = tokio::task::spawn_blocking(move || {
-            let text = object::document(&spec)?;
-            let same = current.filter(|row| object::says(&row.document, &spec)).map(|row| row.revision);
+            let text = object::to_yaml(&spec)?;
+            let same =
+                current.filter(|row| object::matches_spec(&row.document, &spec)).map(|row| row.revision);
             Ok::<_, String>((Policy::parse(&text), text, same))
         });
         let (policy, text, same) = read.await.map_err(|error| error.to_string())??;
         let policy = match policy {
             Ok(policy) => policy,
             Err(mistakes) => {
-                return Ok(Outcome::Refused { why: mistakes.iter().map(in_spec).collect(), stays });
+                return Ok(Outcome::Rejected {
+                    why: mistakes.iter().map(format_error).collect(),
+                    current: stays,
+                });
             }
         };
         if let Some(revision) = same {
@@ -171,22 +179,22 @@ impl PolicyObject {
         }
         // Compare and set, so that a leader that was suspended in the meantime cannot restore an older policy.
         let base = Some(stays.unwrap_or_default());
-        match store.commit(&self.0.names.shown_policy(), base, text, &policy).await {
+        match store.commit(&self.0.names.display_policy(), base, text, &policy).await {
             Ok((revision, warnings)) => Ok(Outcome::Accepted { revision, warnings }),
             Err(CommitError::Transient(why)) => Err(why),
-            Err(CommitError::Rejected(why)) => Ok(Outcome::Refused { why: vec![why], stays }),
+            Err(CommitError::Rejected(why)) => Ok(Outcome::Rejected { why: vec![why], current: stays }),
         }
     }
 
     /// Returns whether the policy is managed by an object, in which case it must not be set by other means.
     pub async fn origin(&self) -> Origin {
         let names = &self.0.names;
-        let object = names.shown_policy();
+        let object = names.display_policy();
         let edit = format!("kubectl -n {} edit imagepolicy {}", names.namespace, names.set);
-        match timeout(ASK, self.0.api.get::<ImagePolicy>(&names.set)).await {
-            Ok(Ok(found)) if found.stays() => Origin::Object { object, edit },
+        match timeout(ORIGIN_TIMEOUT, self.0.api.get::<ImagePolicy>(&names.set)).await {
+            Ok(Ok(found)) if found.is_live() => Origin::Object { object, edit },
             Ok(Ok(_)) => Origin::Commands,
-            Ok(Err(error)) if error.is_absent() => Origin::Commands,
+            Ok(Err(error)) if error.is_not_found() => Origin::Commands,
             Ok(Err(error)) => Origin::Unknown { object, edit, why: error.to_string() },
             Err(_) => Origin::Unknown { object, edit, why: "the Kubernetes API is unreachable".to_owned() },
         }
@@ -195,13 +203,13 @@ impl PolicyObject {
 
 impl ImagePolicy {
     /// Returns whether the object is not being deleted.
-    fn stays(&self) -> bool {
+    fn is_live(&self) -> bool {
         self.metadata.deletion_timestamp.is_none()
     }
 }
 
 /// Formats a validation error with its field path. Line and column are omitted, as they refer to generated text.
-fn in_spec(mistake: &Invalid) -> String {
+fn format_error(mistake: &Invalid) -> String {
     let dot = if mistake.field.is_empty() { "" } else { "." };
     format!("spec{dot}{}: {}", mistake.field, mistake.why)
 }

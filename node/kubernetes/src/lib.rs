@@ -7,19 +7,20 @@
 //! - **Invariant:** a node writes only fields that nothing else writes, and creates or deletes no objects except
 //!   the cluster's Secret and events.
 
-mod answers;
 mod api;
-mod budget;
+mod bootstrap;
 mod daemon_set;
+mod disruption_budget;
+mod enforcement;
 mod events;
+mod failure_log;
 mod first_start;
-mod founding;
 mod image_policy;
-mod in_force;
 mod leave;
-mod left_behind;
 mod names;
 mod namespaces;
+mod orphaned_members;
+mod reachability;
 mod roles;
 mod scale;
 mod secret;
@@ -29,7 +30,6 @@ mod spread;
 pub mod testing;
 #[cfg(test)]
 mod tests;
-mod trouble;
 mod watch_all;
 mod webhook_file;
 mod webhooks;
@@ -47,21 +47,21 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use trow_raft_consensus::Metadata;
 
-pub use answers::register;
 pub use api::ApiError;
 use api::KubernetesApi;
-pub use budget::Budget;
-pub use daemon_set::{DaemonSet, OwnDaemonSet};
-pub use events::{tell, warn};
-pub use first_start::provide_cluster_dir;
-pub use founding::Founding;
-pub use image_policy::{CommitError, Origin, PolicyObject, PolicyStore};
-pub use in_force::Enforcement;
-pub use leave::{do_all_stop, is_replaced, is_scaled_away};
-pub use left_behind::finish_leaving;
+pub use bootstrap::SecretGuard;
+pub use daemon_set::{DaemonSetName, OwnDaemonSet};
+pub use disruption_budget::DisruptionBudget;
+pub use enforcement::Enforcement;
+pub use events::{emit_event, emit_warning};
+pub use first_start::ensure_cluster_dir;
+pub use image_policy::{CommitError, Origin, PolicyController, PolicyStore};
+pub use leave::{are_all_stopping, is_replaced, is_scaled_down};
 use names::Names;
+use namespaces::LabelCache;
 pub use namespaces::NamespaceLabels;
-use namespaces::Watched;
+pub use orphaned_members::drain_orphans;
+pub use reachability::register;
 pub use roles::RoleWatch;
 use scale::Scale;
 pub use secret::ClusterSecret;
@@ -71,10 +71,10 @@ pub use webhook_file::Webhooks;
 pub use webhooks::{WebhookConfigurations, WebhookSources};
 pub use workloads::WorkloadWatch;
 
-use trow_api_admin::types::status::StatefulSetDocument;
+use trow_api_admin::types::status::StatefulSetInfo;
 
 /// The polling interval for the StatefulSet, and the delay before a retry.
-const LOOK: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_secs(1);
 
 /// This node's handle to Kubernetes. Cheap to clone.
@@ -85,9 +85,9 @@ pub struct Kubernetes {
     /// The StatefulSet's scale at the last poll, or `None` if that failed.
     scale: watch::Sender<Option<Scale>>,
     /// The reason why this node may not bootstrap a cluster.
-    held_up: Arc<ArcSwapOption<String>>,
+    bootstrap_blocker: Arc<ArcSwapOption<String>>,
     /// The labels of namespaces.
-    namespaces: Arc<Watched>,
+    namespaces: Arc<LabelCache>,
 }
 
 impl Kubernetes {
@@ -96,7 +96,7 @@ impl Kubernetes {
     /// # Errors
     /// Fails if this process is not running in a Pod of that StatefulSet.
     pub async fn open(settings: &Settings, host_name: String) -> anyhow::Result<Option<Kubernetes>> {
-        if settings.set.is_empty() {
+        if settings.statefulset.is_empty() {
             return Ok(None);
         }
         let api = client_config().await.context(
@@ -108,37 +108,37 @@ impl Kubernetes {
             "" => api.default_namespace.clone(),
             named => named.to_owned(),
         };
-        Ok(Some(Kubernetes::over(api, Names::new(&settings.set, &pod, &namespace)?)?))
+        Ok(Some(Kubernetes::new(api, Names::new(&settings.statefulset, &pod, &namespace)?)?))
     }
 
-    fn over(api: kube::Config, names: Names) -> anyhow::Result<Kubernetes> {
+    fn new(api: kube::Config, names: Names) -> anyhow::Result<Kubernetes> {
         let api = KubernetesApi::new(api, &names.namespace).context("create the Kubernetes client")?;
         Ok(Kubernetes {
             api: api.into(),
             names: names.into(),
             scale: watch::Sender::new(None),
-            held_up: Arc::default(),
+            bootstrap_blocker: Arc::default(),
             namespaces: Arc::default(),
         })
     }
 
     /// Polls the StatefulSet. Never returns.
-    pub async fn follow(self) {
-        let mut trouble = trouble::Trouble::default();
+    pub async fn poll_scale(self) {
+        let mut trouble = failure_log::FailureLog::default();
         loop {
-            let scale = self.ask_scale().await;
-            trouble.note("read the StatefulSet", &scale);
-            let pause = if scale.is_ok() { LOOK } else { RETRY };
+            let scale = self.get_scale().await;
+            trouble.record("read the StatefulSet", &scale);
+            let pause = if scale.is_ok() { POLL_INTERVAL } else { RETRY };
             self.scale.send_replace(scale.ok());
             sleep(pause).await;
         }
     }
 
     /// Returns the StatefulSet's details for the cluster status.
-    pub fn stateful_set(&self) -> StatefulSetDocument {
+    pub fn stateful_set(&self) -> StatefulSetInfo {
         let Names { namespace, set, .. } = &*self.names;
         let scale = *self.scale.borrow();
-        StatefulSetDocument {
+        StatefulSetInfo {
             namespace: namespace.clone(),
             name: set.clone(),
             replicas: scale.and_then(|scale| u32::try_from(scale.replicas).ok()),
@@ -146,25 +146,26 @@ impl Kubernetes {
     }
 
     async fn is_namespace_deleted(&self) -> bool {
-        let namespace = self.api.ask(self.api.everywhere::<Namespace>().get(&self.names.namespace)).await;
+        let namespace =
+            self.api.request(self.api.cluster_scoped::<Namespace>().get(&self.names.namespace)).await;
         namespace.is_ok_and(|namespace| namespace.metadata.deletion_timestamp.is_some())
     }
 
     /// Reads the StatefulSet's current scale.
-    async fn ask_scale(&self) -> Result<Scale, ApiError> {
+    async fn get_scale(&self) -> Result<Scale, ApiError> {
         let set = self.api.get::<StatefulSet>(&self.names.set).await?;
         Ok(Scale::of(&set))
     }
 
     /// Like [`Kubernetes::get_scale`], but retries transient errors for up to `limit`.
-    async fn ask_scale_within(&self, limit: Duration) -> Result<Scale, ApiError> {
-        self.api.insist(limit, || self.ask_scale()).await
+    async fn get_scale_within(&self, limit: Duration) -> Result<Scale, ApiError> {
+        self.api.retry(limit, || self.get_scale()).await
     }
 }
 
 /// Returns whether this node is the leader. Two nodes may briefly both believe so, and then write the
 /// same values.
-fn leads(metadata: &Metadata) -> bool {
+fn is_leader(metadata: &Metadata) -> bool {
     let leadership = metadata.leadership();
     leadership.quorum && leadership.leader == Some(metadata.id())
 }

@@ -37,7 +37,7 @@ impl Names {
     }
 
     /// Returns the name of the cluster-scoped objects.
-    pub(crate) fn wide(&self) -> String {
+    pub(crate) fn cluster_scoped(&self) -> String {
         format!("{}.{}", self.set, self.namespace)
     }
 
@@ -47,13 +47,13 @@ impl Names {
     }
 
     /// Returns the Secret's name for use in messages.
-    pub(crate) fn shown_secret(&self) -> String {
+    pub(crate) fn display_secret(&self) -> String {
         format!("Secret {}/{}", self.namespace, self.secret())
     }
 
     /// Returns the `ImagePolicy`'s name, for messages and as the actor that sets the policy. It cannot collide with
     /// a user name, which never contains whitespace.
-    pub(crate) fn shown_policy(&self) -> String {
+    pub(crate) fn display_policy(&self) -> String {
         format!("ImagePolicy {}/{}", self.namespace, self.set)
     }
 }

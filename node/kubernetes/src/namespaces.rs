@@ -19,27 +19,27 @@ use trow_api_admission::Namespaces;
 use trow_api_policy::image_policy::Labels;
 use trow_raft_consensus::Metadata;
 
-use super::in_force::InForce;
-use super::trouble::Trouble;
+use super::enforcement::PolicyTraitsCache;
+use super::failure_log::FailureLog;
 use super::{ApiError, Kubernetes};
 
 /// The interval at which to check whether the policy uses labels.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The duration of a watch, after which it is restarted. This bounds the staleness of labels if the connection
 /// dies unnoticed.
-const WATCH: Duration = Duration::from_secs(30);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// The additional time allowed for the API to end a watch.
-const LATE: Duration = Duration::from_secs(5);
+const WATCH_SLACK: Duration = Duration::from_secs(5);
 
 /// The labels received by the current watch, by namespace.
 #[derive(Default)]
-pub(crate) struct Watched {
+pub(crate) struct LabelCache {
     labels: Mutex<HashMap<String, Labels>>,
     /// Whether the API denied the last namespace request for lack of permission.
     is_forbidden: AtomicBool,
 }
 
-impl Watched {
+impl LabelCache {
     #[cfg(test)]
     pub(crate) fn is_watching(&self) -> bool {
         !self.all().is_empty()
@@ -55,53 +55,56 @@ pub struct NamespaceLabels(pub Kubernetes);
 
 impl NamespaceLabels {
     /// Checks whether this node may read namespaces, so that setting a policy with labels can warn if it may not.
-    pub async fn check_right(&self) {
+    pub async fn check_permission(&self) {
         let api = &self.0.api;
-        self.note_right(&api.ask(api.everywhere::<Namespace>().get_metadata(&self.0.names.namespace)).await);
+        self.record_permission(
+            &api.request(api.cluster_scoped::<Namespace>().get_metadata(&self.0.names.namespace)).await,
+        );
     }
 
-    fn note_right<T>(&self, answer: &Result<T, ApiError>) {
-        let is_forbidden = matches!(answer, Err(ApiError::Refused { code: 403, .. }));
+    fn record_permission<T>(&self, answer: &Result<T, ApiError>) {
+        let is_forbidden = matches!(answer, Err(ApiError::Rejected { code: 403, .. }));
         self.0.namespaces.is_forbidden.store(is_forbidden, Ordering::Relaxed);
     }
 
     /// Watches namespaces while the policy uses labels. Never returns.
     pub async fn watch(self, metadata: Metadata) {
-        let (mut policy, mut trouble) = (InForce::default(), Trouble::default());
+        let (mut policy, mut trouble) = (PolicyTraitsCache::default(), FailureLog::default());
         loop {
             if uses_labels(&mut policy, &metadata).await {
                 let ended = tokio::select! {
                     ended = self.follow_namespaces() => ended,
-                    () = async { while uses_labels(&mut policy, &metadata).await { sleep(LOOK).await } } => Ok(()),
+                    () = async { while uses_labels(&mut policy, &metadata).await { sleep(POLL_INTERVAL).await } } => Ok(()),
                 };
                 self.0.namespaces.all().clear();
-                trouble.note("watch namespace labels", &ended);
-                if ended.is_err_and(|error| !error.may_pass()) {
+                trouble.record("watch namespace labels", &ended);
+                if ended.is_err_and(|error| !error.is_transient()) {
                     // The permission is missing. Each review that needs a label queries the API and reports the error.
-                    sleep(WATCH).await;
+                    sleep(WATCH_TIMEOUT).await;
                 }
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Lists all labels and applies changes to them until the API ends the watch.
     async fn follow_namespaces(&self) -> Result<(), ApiError> {
         let (api, watched) = (&self.0.api, &self.0.namespaces);
-        let namespaces = api.everywhere::<Namespace>();
-        let there = api.ask(namespaces.list_metadata(&ListParams::default())).await;
-        self.note_right(&there);
+        let namespaces = api.cluster_scoped::<Namespace>();
+        let there = api.request(namespaces.list_metadata(&ListParams::default())).await;
+        self.record_permission(&there);
         let there = there?;
         for PartialObjectMeta { metadata, .. } in there.items {
             watched.all().insert(metadata.name.unwrap_or_default(), metadata.labels.unwrap_or_default());
         }
-        let params = WatchParams::default().timeout(u32::try_from(WATCH.as_secs()).unwrap_or(u32::MAX));
+        let params =
+            WatchParams::default().timeout(u32::try_from(WATCH_TIMEOUT.as_secs()).unwrap_or(u32::MAX));
         // A watch without a version should start with the current state, but does not with every etcd.
         let version = there.metadata.resource_version.unwrap_or_default();
-        let events = api.ask(namespaces.watch_metadata(&params, &version)).await?;
-        let mut events = pin!(events.take_until(sleep(WATCH + LATE)));
+        let events = api.request(namespaces.watch_metadata(&params, &version)).await?;
+        let mut events = pin!(events.take_until(sleep(WATCH_TIMEOUT + WATCH_SLACK)));
         while let Some(event) = events.next().await {
-            match event.map_err(ApiError::of)? {
+            match event.map_err(ApiError::from_kube)? {
                 WatchEvent::Added(namespace) | WatchEvent::Modified(namespace) => {
                     let labels = namespace.metadata.labels.unwrap_or_default();
                     watched.all().insert(namespace.metadata.name.unwrap_or_default(), labels);
@@ -110,14 +113,14 @@ impl NamespaceLabels {
                     watched.all().remove(&namespace.metadata.name.unwrap_or_default());
                 }
                 WatchEvent::Bookmark(_) => {}
-                WatchEvent::Error(status) => return Err(ApiError::of(kube::Error::Api(status))),
+                WatchEvent::Error(status) => return Err(ApiError::from_kube(kube::Error::Api(status))),
             }
         }
         Ok(())
     }
 }
 
-async fn uses_labels(policy: &mut InForce, metadata: &Metadata) -> bool {
+async fn uses_labels(policy: &mut PolicyTraitsCache, metadata: &Metadata) -> bool {
     // An unreadable metadata store terminates the process elsewhere.
     policy.traits(&metadata.local()).await.is_ok_and(|traits| traits.is_some_and(|traits| traits.uses_labels))
 }
@@ -129,7 +132,7 @@ impl Namespaces for NamespaceLabels {
             return Ok(labels.clone());
         }
         let api = &self.0.api;
-        let found = api.ask(api.everywhere::<Namespace>().get_metadata(namespace)).await;
+        let found = api.request(api.cluster_scoped::<Namespace>().get_metadata(namespace)).await;
         found.map(|found| found.metadata.labels.unwrap_or_default()).map_err(|error| error.to_string())
     }
 

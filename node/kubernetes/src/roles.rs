@@ -19,22 +19,22 @@ use trow_raft_consensus::Metadata;
 use trow_raft_types::limits::POLICY_MAX;
 use trow_raft_types::{Command, Outcome};
 
-use super::trouble::Trouble;
-use super::watch_all::Seen;
-use super::{ApiError, Kubernetes, leads};
+use super::failure_log::FailureLog;
+use super::watch_all::WatchUpdate;
+use super::{ApiError, Kubernetes, is_leader};
 use objects::{Kind, Objects};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 /// The actor recorded in the log.
 const ACTOR: &str = "kubernetes";
 /// The interval between checks for changes. Changes within an interval are proposed together.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The delay before relisting.
 const RETRY: Duration = Duration::from_secs(3);
 
 /// The objects received since the watches started.
 #[derive(Default)]
-struct Known {
+struct WatchCache {
     /// Shared with any translation in progress.
     objects: Arc<Objects>,
     is_listed: [bool; Kind::ALL.len()],
@@ -48,37 +48,37 @@ pub struct RoleWatch {
     metadata: Metadata,
     rules: CurrentRules,
     /// `kubernetes.roles`.
-    is_on: bool,
-    known: Mutex<Known>,
+    is_enabled: bool,
+    known: Mutex<WatchCache>,
 }
 
 /// The conditions already logged, to avoid repeating them.
 #[derive(Default)]
-struct Told {
+struct Logged {
     /// The remedy that was logged for unreadable Roles.
     unread: Option<&'static str>,
     /// The number of omitted bindings.
-    left_out: usize,
-    trouble: Trouble,
+    omitted: usize,
+    failures: FailureLog,
 }
 
 impl RoleWatch {
     /// Creates the watcher, which does nothing until [`RoleWatch::run`].
     pub fn new(kubernetes: Kubernetes, metadata: Metadata, rules: CurrentRules, is_on: bool) -> RoleWatch {
-        RoleWatch { kubernetes, metadata, rules, is_on, known: Mutex::default() }
+        RoleWatch { kubernetes, metadata, rules, is_enabled: is_on, known: Mutex::default() }
     }
 
     /// Syncs the rules while this node is the leader and the access policy trusts Kubernetes tokens. Never returns.
     pub async fn run(self) {
-        let mut told = Told::default();
+        let mut told = Logged::default();
         loop {
-            match self.is_wanted() {
+            match self.should_sync() {
                 Some(true) => {
                     let ended = tokio::select! {
                         ended = self.watch() => ended,
-                        () = self.keep(&mut told) => Ok(()),
+                        () = self.sync(&mut told) => Ok(()),
                     };
-                    *self.known() = Known::default();
+                    *self.known() = WatchCache::default();
                     if let Err(error) = ended {
                         told.cannot_read(&error);
                     }
@@ -86,22 +86,22 @@ impl RoleWatch {
                 }
                 // Otherwise a binding deleted in the meantime would apply again when the provider is re-enabled.
                 Some(false) => {
-                    told.trouble.note("clear permissions from Kubernetes Roles", &self.forget().await)
+                    told.failures.record("clear permissions from Kubernetes Roles", &self.clear().await)
                 }
-                None => told = Told::default(),
+                None => told = Logged::default(),
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Returns whether Roles should be synced, or `None` if this node is not the leader.
-    fn is_wanted(&self) -> Option<bool> {
+    fn should_sync(&self) -> Option<bool> {
         // An unreadable metadata store terminates the process elsewhere.
-        let rules = leads(&self.metadata).then(|| self.rules.get().ok())??;
-        Some(self.is_on && rules.issuers().iter().any(OidcProvider::is_kubernetes))
+        let rules = is_leader(&self.metadata).then(|| self.rules.get().ok())??;
+        Some(self.is_enabled && rules.issuers().iter().any(OidcProvider::is_kubernetes))
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, WatchCache> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -109,7 +109,7 @@ impl RoleWatch {
     async fn watch(&self) -> Result<(), ApiError> {
         let watches = Kind::ALL.map(|kind| {
             Box::pin(async move {
-                let note = |seen: Seen<'_>| self.known().note(kind, seen);
+                let note = |seen: WatchUpdate<'_>| self.known().apply(kind, seen);
                 self.kubernetes.watch_all((GROUP, kind.name()), &self.metadata, &note).await
             })
         });
@@ -117,9 +117,9 @@ impl RoleWatch {
     }
 
     /// Proposes the rules whenever the objects change, for as long as they should be synced.
-    async fn keep(&self, told: &mut Told) {
+    async fn sync(&self, told: &mut Logged) {
         let mut agreed = None;
-        while self.is_wanted() == Some(true) {
+        while self.should_sync() == Some(true) {
             let complete = self.known().complete();
             if let Some((changes, objects)) = complete {
                 if told.unread.take().is_some() {
@@ -130,37 +130,37 @@ impl RoleWatch {
                 let inputs = Some((changes, revision.ok()));
                 if inputs != agreed {
                     let done = self.translate(objects, told).await;
-                    told.trouble.note("sync Kubernetes Roles", &done);
+                    told.failures.record("sync Kubernetes Roles", &done);
                     agreed = inputs.filter(|_| done.is_ok());
                 }
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn translate(&self, objects: Arc<Objects>, told: &mut Told) -> anyhow::Result<()> {
-        let in_force = self.in_force()?;
+    async fn translate(&self, objects: Arc<Objects>, told: &mut Logged) -> anyhow::Result<()> {
+        let in_force = self.current_rules()?;
         // Translating thousands of bindings is slow.
         let (fitted, in_force) =
-            tokio::task::spawn_blocking(move || (fit::document(&objects, &in_force, POLICY_MAX), in_force))
+            tokio::task::spawn_blocking(move || (fit::encode(&objects, &in_force, POLICY_MAX), in_force))
                 .await?;
         let fitted = fitted?;
-        if let Some(first) = fitted.left_out.first().filter(|_| fitted.left_out.len() != told.left_out) {
+        if let Some(first) = fitted.omitted.first().filter(|_| fitted.omitted.len() != told.omitted) {
             tracing::error!(
-                bindings = fitted.left_out.len(),
+                bindings = fitted.omitted.len(),
                 first,
                 "Kubernetes Roles exceed 1 MiB of rules or 64 KiB per namespace, ignoring some bindings"
             );
         }
-        told.left_out = fitted.left_out.len();
+        told.omitted = fitted.omitted.len();
         if fitted.document == in_force { Ok(()) } else { self.propose(fitted.document).await }
     }
 
-    async fn forget(&self) -> anyhow::Result<()> {
-        if self.in_force()? == fit::EMPTY { Ok(()) } else { self.propose(fit::EMPTY.to_vec()).await }
+    async fn clear(&self) -> anyhow::Result<()> {
+        if self.current_rules()? == fit::EMPTY { Ok(()) } else { self.propose(fit::EMPTY.to_vec()).await }
     }
 
-    fn in_force(&self) -> anyhow::Result<Vec<u8>> {
+    fn current_rules(&self) -> anyhow::Result<Vec<u8>> {
         Ok(self.metadata.local().roles()?.map_or_else(|| fit::EMPTY.to_vec(), |row| row.document.to_vec()))
     }
 
@@ -174,12 +174,12 @@ impl RoleWatch {
     }
 }
 
-impl Known {
-    fn note(&mut self, kind: Kind, seen: Seen<'_>) {
+impl WatchCache {
+    fn apply(&mut self, kind: Kind, seen: WatchUpdate<'_>) {
         let changed = match seen {
-            Seen::Object(object) => Arc::make_mut(&mut self.objects).put(kind, object),
-            Seen::Deleted(object) => Arc::make_mut(&mut self.objects).remove(kind, object),
-            Seen::AllUntil(_) => {
+            WatchUpdate::Applied(object) => Arc::make_mut(&mut self.objects).put(kind, object),
+            WatchUpdate::Deleted(object) => Arc::make_mut(&mut self.objects).remove(kind, object),
+            WatchUpdate::SyncedUntil(_) => {
                 self.is_listed[kind as usize] = true;
                 false
             }
@@ -192,10 +192,10 @@ impl Known {
     }
 }
 
-impl Told {
+impl Logged {
     /// Logs a read failure. Deduplicates by remedy, because the cause depends on which watch happened to end first.
     fn cannot_read(&mut self, error: &ApiError) {
-        let remedy = match error.may_pass() {
+        let remedy = match error.is_transient() {
             true => "check that the API server is running and that no NetworkPolicy blocks access to it",
             false => {
                 "allow Trow to list and watch Roles, ClusterRoles and their bindings, as the chart does with access.roles"

@@ -3,7 +3,7 @@
 use k8s_openapi::api::apps::v1::StatefulSet;
 
 /// The maximum number of bootstrap nodes. The rest join later, so an unschedulable one blocks nothing.
-const FOUNDERS_MAX: i32 = 3;
+const BOOTSTRAP_NODES_MAX: i32 = 3;
 
 /// The desired Pods of a StatefulSet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,20 +35,20 @@ impl Scale {
     }
 
     /// Returns the number of nodes that this Pod bootstraps with, including itself, or `None` if it only joins.
-    pub(crate) fn founders(&self, ordinal: i32) -> Option<usize> {
-        let founders = self.replicas.min(FOUNDERS_MAX);
+    pub(crate) fn bootstrap_expect(&self, ordinal: i32) -> Option<usize> {
+        let founders = self.replicas.min(BOOTSTRAP_NODES_MAX);
         let founds = !self.is_deleted && self.position(ordinal)? < founders;
         founds.then(|| usize::try_from(founders).ok())?
     }
 
     /// Returns whether a scale-down has permanently removed the Pod. Deleting the set or scaling it to zero does not
     /// count, because both are ways to stop a cluster temporarily.
-    pub(crate) fn is_scaled_away(&self, ordinal: i32) -> bool {
+    pub(crate) fn is_scaled_down(&self, ordinal: i32) -> bool {
         !self.is_deleted && self.replicas > 0 && self.position(ordinal).is_none()
     }
 
     /// Returns whether all Pods are being stopped.
-    pub(crate) fn stops(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         self.is_deleted || self.replicas <= 0
     }
 }
@@ -63,29 +63,33 @@ mod tests {
 
     #[test]
     fn a_pod_leaves_only_if_others_stay_and_it_is_not_among_them() {
-        assert!(scale(0, 3).is_scaled_away(3));
-        assert!(scale(0, 1).is_scaled_away(1));
-        assert!(!scale(0, 3).is_scaled_away(2));
-        assert!(!scale(0, 0).is_scaled_away(0), "a stop of all");
-        assert!(!Scale { is_deleted: true, ..scale(0, 1) }.is_scaled_away(2), "an uninstall");
-        assert!(!scale(5, 3).is_scaled_away(7));
-        assert!(scale(5, 3).is_scaled_away(8) && scale(5, 3).is_scaled_away(0));
-        assert!(!scale(i32::MAX, 1).is_scaled_away(i32::MAX));
+        assert!(scale(0, 3).is_scaled_down(3));
+        assert!(scale(0, 1).is_scaled_down(1));
+        assert!(!scale(0, 3).is_scaled_down(2));
+        assert!(!scale(0, 0).is_scaled_down(0), "a stop of all");
+        assert!(!Scale { is_deleted: true, ..scale(0, 1) }.is_scaled_down(2), "an uninstall");
+        assert!(!scale(5, 3).is_scaled_down(7));
+        assert!(scale(5, 3).is_scaled_down(8) && scale(5, 3).is_scaled_down(0));
+        assert!(!scale(i32::MAX, 1).is_scaled_down(i32::MAX));
     }
 
     #[test]
     fn the_first_three_found_and_the_others_join() {
         let founders =
-            |replicas| (0..5).map(|ordinal| scale(0, replicas).founders(ordinal)).collect::<Vec<_>>();
+            |replicas| (0..5).map(|ordinal| scale(0, replicas).bootstrap_expect(ordinal)).collect::<Vec<_>>();
         assert_eq!(founders(1), [Some(1), None, None, None, None]);
         assert_eq!(founders(2), [Some(2), Some(2), None, None, None]);
         assert_eq!(founders(5), [Some(3), Some(3), Some(3), None, None]);
         assert_eq!(founders(0), [None; 5]);
         assert_eq!(
-            (scale(2, 4).founders(1), scale(2, 4).founders(4), scale(2, 4).founders(5)),
+            (
+                scale(2, 4).bootstrap_expect(1),
+                scale(2, 4).bootstrap_expect(4),
+                scale(2, 4).bootstrap_expect(5)
+            ),
             (None, Some(3), None)
         );
-        assert_eq!(Scale { is_deleted: true, ..scale(0, 3) }.founders(0), None);
+        assert_eq!(Scale { is_deleted: true, ..scale(0, 3) }.bootstrap_expect(0), None);
     }
 
     #[test]

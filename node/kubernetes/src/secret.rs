@@ -19,19 +19,19 @@ use trow_cluster::bootstrap::decide::NodeSet;
 use trow_cluster::directory::{self, ClusterFiles};
 use trow_raft_consensus::Metadata;
 
-use super::trouble::Trouble;
-use super::{ApiError, Kubernetes, leads};
+use super::failure_log::FailureLog;
+use super::{ApiError, Kubernetes, is_leader};
 
 /// The key of the bootstrap record, which lists the nodes that bootstrapped the cluster.
-pub(crate) const BIRTH: &str = "birth";
+pub(crate) const BOOTSTRAP_KEY: &str = "birth";
 /// The interval at which the leader checks that the Secret is complete.
-const LOOK: Duration = Duration::from_secs(30);
+const SYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// The interval at which a node checks whether it is the leader.
-const LEADS: Duration = Duration::from_secs(1);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval at which a node without a cluster checks the Secret for new keys.
-const LOOK_AGAIN: Duration = Duration::from_secs(5);
+const KEY_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The time that a starting node waits for the current admin token.
-const ASK: Duration = Duration::from_secs(2);
+const TOKEN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The entries of a Secret.
 pub(crate) type Data = BTreeMap<String, ByteString>;
@@ -46,7 +46,7 @@ enum Correction {
 }
 
 /// The [`BOOTSTRAP_KEY`] entry as a member would write it.
-enum Birth {
+enum BootstrapRecord {
     /// The bootstrap nodes are no longer known, so an existing record is kept.
     IfMissing(String),
     /// The node that created the cluster by a recovery or restore, which replaces the old cluster's record.
@@ -55,20 +55,20 @@ enum Birth {
 
 /// Compares the Secret with a member's state. `copy` is its cluster directory, or `None` if that is provided
 /// externally.
-fn correction(found: Option<&Data>, copy: Option<&ClusterFiles>, birth: &Birth) -> Correction {
-    let (Birth::IfMissing(nodes) | Birth::Replacing(nodes)) = birth;
+fn correction(found: Option<&Data>, copy: Option<&ClusterFiles>, birth: &BootstrapRecord) -> Correction {
+    let (BootstrapRecord::IfMissing(nodes) | BootstrapRecord::Replacing(nodes)) = birth;
     let mut all = copy.map(entries).unwrap_or_default();
-    all.insert(BIRTH.to_owned(), ByteString(nodes.as_str().into()));
+    all.insert(BOOTSTRAP_KEY.to_owned(), ByteString(nodes.as_str().into()));
     let Some(found) = found else { return Correction::Write(all) };
     let same =
         |name: &str| found.get(name).is_none_or(|there| all.get(name).is_none_or(|ours| ours == there));
     if !ClusterFiles::KEYS.into_iter().all(same) {
         // A node without data generated new keys while the Secret was missing. No cluster uses them.
-        return if found.contains_key(BIRTH) { Correction::Foreign } else { Correction::Write(all) };
+        return if found.contains_key(BOOTSTRAP_KEY) { Correction::Foreign } else { Correction::Write(all) };
     }
     all.extend(found.clone());
-    if let Birth::Replacing(_) = birth {
-        all.insert(BIRTH.to_owned(), ByteString(nodes.as_str().into()));
+    if let BootstrapRecord::Replacing(_) = birth {
+        all.insert(BOOTSTRAP_KEY.to_owned(), ByteString(nodes.as_str().into()));
     }
     if all == *found { Correction::Nothing } else { Correction::Write(all) }
 }
@@ -91,7 +91,7 @@ fn files(data: &Data, shown: &str) -> Result<ClusterFiles, String> {
     let files = ClusterFiles::from_text(|name| {
         String::from_utf8(data[name].0.clone()).map_err(|_| format!("{shown}: {name} is not text"))
     })?;
-    files.check(Path::new(shown)).map_err(|error| error.to_string())?;
+    files.validate(Path::new(shown)).map_err(|error| error.to_string())?;
     Ok(files)
 }
 
@@ -102,7 +102,7 @@ impl ClusterSecret {
     /// Reads the cluster's Secret, if it exists.
     pub(crate) async fn read(&self) -> Result<Option<Secret>, ApiError> {
         match self.0.api.get::<Secret>(&self.0.names.secret()).await {
-            Err(error) if error.is_absent() => Ok(None),
+            Err(error) if error.is_not_found() => Ok(None),
             found => found.map(Some),
         }
     }
@@ -116,12 +116,14 @@ impl ClusterSecret {
             return api.create(&secret).await.map(|_| ());
         };
         let secret = Secret { data: Some(data), ..found };
-        api.ask(api.here::<Secret>().replace(&name, &PostParams::default(), &secret)).await.map(|_| ())
+        api.request(api.namespaced::<Secret>().replace(&name, &PostParams::default(), &secret))
+            .await
+            .map(|_| ())
     }
 
     /// Reads the cluster directory from the Secret. If there is no Secret, a bootstrap node creates it.
-    pub(crate) async fn read_or_make_files(&self) -> Result<ClusterFiles, String> {
-        let shown = self.0.names.shown_secret();
+    pub(crate) async fn read_or_create_files(&self) -> Result<ClusterFiles, String> {
+        let shown = self.0.names.display_secret();
         let read = async || {
             let found = self.read().await.map_err(|error| error.to_string())?;
             found.map(|secret| files(&secret.data.unwrap_or_default(), &shown)).transpose()
@@ -129,8 +131,8 @@ impl ClusterSecret {
         if let Some(files) = read().await? {
             return Ok(files);
         }
-        let scale = self.0.ask_scale().await.map_err(|error| error.to_string())?;
-        if scale.founders(self.0.names.ordinal).is_none() {
+        let scale = self.0.get_scale().await.map_err(|error| error.to_string())?;
+        if scale.bootstrap_expect(self.0.names.ordinal).is_none() {
             return Err(format!(
                 "{shown} does not exist yet: waiting for another Pod to create or restore it"
             ));
@@ -150,14 +152,14 @@ impl ClusterSecret {
 
     /// Copies the admin token from the Secret, where operators change it, to the cluster directory at `dir`.
     /// If the API does not respond, the node starts with its existing token.
-    pub async fn take_token(&self, dir: &Path) {
-        let shown = self.0.names.shown_secret();
-        let Ok(Ok(Some(found))) = timeout(ASK, self.read()).await else { return };
+    pub async fn sync_admin_token(&self, dir: &Path) {
+        let shown = self.0.names.display_secret();
+        let Ok(Ok(Some(found))) = timeout(TOKEN_TIMEOUT, self.read()).await else { return };
         let (Ok(copy), Ok(found)) = (ClusterFiles::read(dir), files(&found.data.unwrap_or_default(), &shown))
         else {
             return;
         };
-        let Some(token) = copy.new_token(&found) else { return };
+        let Some(token) = copy.changed_admin_token(&found) else { return };
         match directory::replace_token(dir, token) {
             Ok(()) => tracing::info!(secret = shown, "loaded new admin token"),
             Err(error) => {
@@ -167,32 +169,32 @@ impl ClusterSecret {
     }
 
     /// Waits until the Secret's keys differ from `copy`, the cluster directory of a node without a cluster.
-    pub async fn keys_replaced(&self, copy: &ClusterFiles) {
-        let shown = self.0.names.shown_secret();
+    pub async fn wait_for_new_keys(&self, copy: &ClusterFiles) {
+        let shown = self.0.names.display_secret();
         loop {
             if let Ok(Some(found)) = self.read().await
                 && files(&found.data.unwrap_or_default(), &shown).is_ok_and(|found| found != *copy)
             {
                 return;
             }
-            sleep(LOOK_AGAIN).await;
+            sleep(KEY_POLL_INTERVAL).await;
         }
     }
 
     /// Restores missing entries while this node is the leader. `copy` is as for [`correction`]. Never returns.
-    pub async fn keep(self, metadata: Metadata, copy: Option<ClusterFiles>) {
-        let mut trouble = Trouble::default();
+    pub async fn run(self, metadata: Metadata, copy: Option<ClusterFiles>) {
+        let mut trouble = FailureLog::default();
         loop {
-            while !leads(&metadata) {
-                sleep(LEADS).await;
+            while !is_leader(&metadata) {
+                sleep(LEADER_POLL_INTERVAL).await;
             }
-            let kept = self.put_back(&metadata, copy.as_ref()).await;
-            trouble.note("sync the cluster's Secret", &kept);
-            sleep(LOOK).await;
+            let kept = self.reconcile(&metadata, copy.as_ref()).await;
+            trouble.record("sync the cluster's Secret", &kept);
+            sleep(SYNC_INTERVAL).await;
         }
     }
 
-    pub(crate) async fn put_back(
+    pub(crate) async fn reconcile(
         &self,
         metadata: &Metadata,
         copy: Option<&ClusterFiles>,
@@ -204,11 +206,13 @@ impl ClusterSecret {
         // Any record prevents a new cluster from being bootstrapped.
         let founder = metadata.local().founder().map_err(|error| error.to_string())?;
         let birth = match founder {
-            Some(founder) => Birth::Replacing(format_record(&[founder].into())),
-            None => Birth::IfMissing(format_record(&members.iter().map(|member| member.id).collect())),
+            Some(founder) => BootstrapRecord::Replacing(format_record(&[founder].into())),
+            None => {
+                BootstrapRecord::IfMissing(format_record(&members.iter().map(|member| member.id).collect()))
+            }
         };
         let found = self.read().await.map_err(|error| error.to_string())?;
-        let shown = self.0.names.shown_secret();
+        let shown = self.0.names.display_secret();
         match correction(
             found.as_ref().map(|secret| secret.data.clone().unwrap_or_default()).as_ref(),
             copy,
@@ -238,14 +242,15 @@ mod tests {
     use super::*;
 
     fn correction(found: Option<&Data>, copy: Option<&ClusterFiles>, birth: &str) -> Correction {
-        super::correction(found, copy, &Birth::IfMissing(birth.to_owned()))
+        super::correction(found, copy, &BootstrapRecord::IfMissing(birth.to_owned()))
     }
 
     #[test]
     fn the_founder_of_a_recovered_cluster_replaces_those_of_the_old_one() {
-        let (old, birth) = (written(correction(None, None, "1,2,3")), Birth::Replacing("2".to_owned()));
+        let (old, birth) =
+            (written(correction(None, None, "1,2,3")), BootstrapRecord::Replacing("2".to_owned()));
         let new = written(super::correction(Some(&old), None, &birth));
-        assert_eq!(new[BIRTH].0, b"2");
+        assert_eq!(new[BOOTSTRAP_KEY].0, b"2");
         assert_eq!(super::correction(Some(&new), None, &birth), Correction::Nothing);
     }
 
@@ -259,13 +264,13 @@ mod tests {
         let [ours, other] = [(); 2].map(|()| ClusterFiles::generate().unwrap());
         let all = written(correction(None, Some(&ours), "1,2"));
         assert!(files(&all, "it").unwrap() == ours);
-        assert_eq!(all[BIRTH].0, b"1,2");
+        assert_eq!(all[BOOTSTRAP_KEY].0, b"1,2");
         assert_eq!(
             correction(Some(&all), Some(&ours), "1,2,3"),
             Correction::Nothing,
             "the first entry stays"
         );
-        for name in ClusterFiles::NAMES.into_iter().chain([BIRTH]) {
+        for name in ClusterFiles::NAMES.into_iter().chain([BOOTSTRAP_KEY]) {
             let mut found = all.clone();
             found.remove(name);
             found.insert("note".to_owned(), ByteString(b"of somebody".into()));
@@ -291,7 +296,7 @@ mod tests {
     #[test]
     fn keys_that_nodes_get_in_another_way_are_not_copied() {
         let data = written(correction(None, None, "1"));
-        assert_eq!(data.keys().collect::<Vec<_>>(), [BIRTH]);
+        assert_eq!(data.keys().collect::<Vec<_>>(), [BOOTSTRAP_KEY]);
         assert_eq!(correction(Some(&data), None, "1"), Correction::Nothing);
     }
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
     /// The StatefulSet that this node's Pod belongs to. If it is empty, the Kubernetes API is not used.
-    pub set: String,
+    pub statefulset: String,
     /// The name of this node's Pod. If empty, the host name is used.
     pub pod: String,
     /// The Pod's namespace. If empty, the namespace of its service account is used.

@@ -6,20 +6,21 @@ use tokio::time::sleep;
 use trow_api_admin::zones::SharedZones;
 use trow_raft_consensus::Metadata;
 
-use super::{Kubernetes, events, leads};
+use super::{Kubernetes, events, is_leader};
 
 /// The interval between the leader's checks.
-const LOOK: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Emits an event whenever the set of nodes that share a zone changes, while this node is the leader.
 /// Never returns.
 pub async fn watch_spread(kubernetes: Kubernetes, metadata: Metadata) {
     let mut told = None;
     loop {
-        sleep(LOOK).await;
-        let shared = SharedZones::in_state(&metadata.local()).ok().flatten().filter(|_| leads(&metadata));
+        sleep(POLL_INTERVAL).await;
+        let shared =
+            SharedZones::from_view(&metadata.local()).ok().flatten().filter(|_| is_leader(&metadata));
         if let Some(shared) = shared.as_ref().filter(|_| shared != told) {
-            events::warn(&kubernetes, "SharedZone", &shared.to_string()).await;
+            events::emit_warning(&kubernetes, "SharedZone", &shared.to_string()).await;
         }
         told = shared;
     }

@@ -79,7 +79,7 @@ impl FakeApi {
 
     /// The DaemonSet of this name, as its Pods ask for it.
     pub fn own_daemon_set(&self, name: &str) -> OwnDaemonSet {
-        OwnDaemonSet::over(self.config(), name.parse().unwrap()).unwrap()
+        OwnDaemonSet::new(self.config(), name.parse().unwrap()).unwrap()
     }
 
     fn world(&self) -> MutexGuard<'_, World> {
@@ -278,6 +278,6 @@ impl Kubernetes {
     /// The node in the Pod `trow-<ordinal>` of the namespace `apps`.
     pub fn of_fake(api: &FakeApi, ordinal: i32) -> Kubernetes {
         let names = Names::new("trow", &format!("trow-{ordinal}"), "apps").unwrap();
-        Kubernetes::over(api.config(), names).unwrap()
+        Kubernetes::new(api.config(), names).unwrap()
     }
 }

@@ -28,26 +28,31 @@ use tokio::time::sleep;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::View;
 
-use super::in_force::{Enforcement, InForce, Traits};
-use super::trouble::Trouble;
-use super::{ApiError, Kubernetes, events, leads};
+use super::enforcement::{Enforcement, PolicyTraits, PolicyTraitsCache};
+use super::failure_log::FailureLog;
+use super::{ApiError, Kubernetes, events, is_leader};
 use crate::Webhooks;
 
 /// The interval between the leader's checks. When a namespace is deleted, Kubernetes waits 5 s
 /// (`namespaceDeletionGracePeriod`) before deleting its contents, including Trow's permissions.
-const LOOK: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval at which the objects are reread even if the desired state has not changed.
-const READ: Duration = Duration::from_secs(30);
+const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// API servers learn of a changed configuration through a watch, and do not report when they have.
 const PROPAGATION: Duration = Duration::from_secs(1);
 /// How often a warning is repeated. Kubernetes keeps events for an hour.
 const REPEAT: Duration = Duration::from_secs(1800);
 /// The annotation with the hash of the webhooks that the leader last wrote.
-const WRITTEN: &str = "trow.io/webhooks";
+const HASH_ANNOTATION: &str = "trow.io/webhooks";
 
 /// Returns the webhooks to register, or none without a policy. `authority` is the CA bundle in PEM.
-fn wanted(listed: &[Value], policy: Option<Traits>, stops: bool, authority: &str) -> Vec<Value> {
-    let Some(Traits { denies, .. }) = policy.filter(|_| !stops) else { return Vec::new() };
+fn desired_webhooks(
+    listed: &[Value],
+    policy: Option<PolicyTraits>,
+    stops: bool,
+    authority: &str,
+) -> Vec<Value> {
+    let Some(PolicyTraits { denies, .. }) = policy.filter(|_| !stops) else { return Vec::new() };
     let registered = |webhook: &Value| {
         let mut webhook = webhook.clone();
         webhook["clientConfig"]["caBundle"] = BASE64_STANDARD.encode(authority).into();
@@ -65,7 +70,7 @@ fn hash(webhooks: &[Value]) -> String {
 
 /// Returns whether the object must be written. `written` is its hash annotation, and `is_empty` is set if it
 /// currently has no webhooks.
-fn differs(written: Option<&str>, is_empty: bool, wanted: &[Value]) -> bool {
+fn needs_update(written: Option<&str>, is_empty: bool, wanted: &[Value]) -> bool {
     match written {
         // Some platforms modify selectors, so the webhooks themselves are not compared.
         Some(written) => written != hash(wanted),
@@ -86,7 +91,7 @@ pub struct WebhookSources {
 /// The last comparison of an object with its desired state.
 struct Comparison {
     /// The hash of the desired webhooks.
-    wanted: String,
+    desired_hash: String,
     at: Instant,
     /// The time of the last warning that Kubernetes does not call the webhook, or `None` if it does.
     warned: Option<Instant>,
@@ -101,15 +106,16 @@ pub struct WebhookConfigurations(pub Kubernetes);
 
 impl WebhookConfigurations {
     /// Reconciles both configurations while this node is the leader. Never returns.
-    pub async fn keep(self, metadata: Metadata, sources: WebhookSources, enforcement: Sender<Enforcement>) {
-        let (mut seen, mut policy, mut trouble) = ((None, None), InForce::default(), Trouble::default());
+    pub async fn run(self, metadata: Metadata, sources: WebhookSources, enforcement: Sender<Enforcement>) {
+        let (mut seen, mut policy, mut trouble) =
+            ((None, None), PolicyTraitsCache::default(), FailureLog::default());
         loop {
-            if !leads(&metadata) {
+            if !is_leader(&metadata) {
                 seen = (None, None);
                 enforcement.send_replace(Enforcement::Pending);
                 // Stopping Trow is the operator's way out of a lost quorum, when there is no leader to do this.
-                if !metadata.leadership().quorum && self.is_ending().await {
-                    trouble.note("clear the webhook configurations", &self.empty().await);
+                if !metadata.leadership().quorum && self.is_shutting_down().await {
+                    trouble.record("clear the webhook configurations", &self.empty().await);
                 }
             } else if sources.is_open.load(Ordering::Relaxed) {
                 let view = metadata.local();
@@ -125,9 +131,9 @@ impl WebhookConfigurations {
                     };
                     enforcement.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
                 }
-                trouble.note("register the webhooks", &kept);
+                trouble.record("register the webhooks", &kept);
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -136,15 +142,15 @@ impl WebhookConfigurations {
         &self,
         view: &View,
         sources: &WebhookSources,
-        policy: &mut InForce,
+        policy: &mut PolicyTraitsCache,
         seen: &mut (Compared, Compared),
     ) -> Result<Option<String>, String> {
         let listed = Webhooks::read(&sources.file)?;
         let policy = policy.traits(view).await?;
-        let stops = self.is_ending().await;
+        let stops = self.is_shutting_down().await;
         let is_empty = stops || policy.is_none();
         let authority = if is_empty { String::new() } else { (sources.ca_bundle)(view)? };
-        let wanted = |listed: &[Value]| wanted(listed, policy, stops, &authority);
+        let wanted = |listed: &[Value]| desired_webhooks(listed, policy, stops, &authority);
         let (validating, mutating) = (wanted(&listed.validating), wanted(&listed.mutating));
         let text = |error: ApiError| error.to_string();
         self.register::<ValidatingWebhookConfiguration>(&validating, &mut seen.0).await.map_err(text)?;
@@ -165,8 +171,8 @@ impl WebhookConfigurations {
     }
 
     /// Returns whether all Trow nodes are being stopped or deleted, so that the webhook will soon be unreachable.
-    async fn is_ending(&self) -> bool {
-        let stops = self.0.scale.borrow().is_some_and(|scale| scale.stops());
+    async fn is_shutting_down(&self) -> bool {
+        let stops = self.0.scale.borrow().is_some_and(|scale| scale.is_stopping());
         stops || self.0.is_namespace_deleted().await
     }
 
@@ -176,7 +182,7 @@ impl WebhookConfigurations {
         K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Serialize,
     {
         let now = hash(wanted);
-        if seen.as_ref().is_some_and(|last| last.wanted == now && last.at.elapsed() < READ) {
+        if seen.as_ref().is_some_and(|last| last.desired_hash == now && last.at.elapsed() < RESYNC_INTERVAL) {
             return Ok(());
         }
         let obstacle = self.write::<K>(wanted, &now).await?.filter(|_| !wanted.is_empty());
@@ -184,10 +190,10 @@ impl WebhookConfigurations {
             seen.take().and_then(|last| last.warned).filter(|at| obstacle.is_some() && at.elapsed() < REPEAT);
         if let (Some(obstacle), None) = (&obstacle, warned) {
             let note = format!("a policy is set, but Kubernetes does not call the webhook: {obstacle}");
-            events::warn(&self.0, "WebhookMissing", &note).await;
+            events::emit_warning(&self.0, "WebhookMissing", &note).await;
             warned = Some(Instant::now());
         }
-        *seen = Some(Comparison { wanted: now, at: Instant::now(), warned, obstacle });
+        *seen = Some(Comparison { desired_hash: now, at: Instant::now(), warned, obstacle });
         Ok(())
     }
 
@@ -196,21 +202,22 @@ impl WebhookConfigurations {
     where
         K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Serialize,
     {
-        let (api, name) = (&self.0.api, self.0.names.wide());
-        let objects: Api<K> = api.everywhere();
+        let (api, name) = (&self.0.api, self.0.names.cluster_scoped());
+        let objects: Api<K> = api.cluster_scoped();
         let shown = format!("{} {name}", K::kind(&()).to_lowercase());
-        let object = match api.ask(objects.get(&name)).await {
+        let object = match api.request(objects.get(&name)).await {
             // An uninstall deletes the object before the Pods. Nodes never recreate it.
-            Err(error) if error.is_absent() => {
+            Err(error) if error.is_not_found() => {
                 return Ok(Some(format!("{shown} was deleted; run `helm upgrade` to recreate it")));
             }
             found => found?,
         };
-        let written = object.meta().annotations.as_ref().and_then(|all| all.get(WRITTEN));
+        let written = object.meta().annotations.as_ref().and_then(|all| all.get(HASH_ANNOTATION));
         let there = serde_json::to_value(&object).unwrap_or_default();
         let is_empty = there["webhooks"].as_array().is_none_or(Vec::is_empty);
-        if differs(written.map(String::as_str), is_empty, wanted) {
-            let fields = json!({ "metadata": { "annotations": { WRITTEN: now } }, "webhooks": wanted });
+        if needs_update(written.map(String::as_str), is_empty, wanted) {
+            let fields =
+                json!({ "metadata": { "annotations": { HASH_ANNOTATION: now } }, "webhooks": wanted });
             api.merge(&objects, &name, &fields).await?;
             tracing::info!(object = name, webhooks = wanted.len(), "registered admission webhooks");
             if !wanted.is_empty() {
@@ -219,7 +226,7 @@ impl WebhookConfigurations {
             return Ok(None);
         }
         Ok(is_empty.then(|| {
-            format!("{shown} was emptied; run `kubectl annotate {shown} {WRITTEN}-` to register the webhooks again")
+            format!("{shown} was emptied; run `kubectl annotate {shown} {HASH_ANNOTATION}-` to register the webhooks again")
         }))
     }
 }
@@ -228,8 +235,8 @@ impl WebhookConfigurations {
 mod tests {
     use super::*;
 
-    const DENIES: Option<Traits> = Some(Traits { denies: true, uses_labels: false });
-    const OBSERVES: Option<Traits> = Some(Traits { denies: false, uses_labels: false });
+    const DENIES: Option<PolicyTraits> = Some(PolicyTraits { denies: true, uses_labels: false });
+    const OBSERVES: Option<PolicyTraits> = Some(PolicyTraits { denies: false, uses_labels: false });
 
     fn listed() -> Vec<Value> {
         vec![
@@ -241,24 +248,24 @@ mod tests {
     #[test]
     fn webhooks_are_registered_only_while_a_policy_is_in_force_and_trow_runs() {
         for (policy, stops) in [(None, false), (DENIES, true), (OBSERVES, true)] {
-            assert_eq!(wanted(&listed(), policy, stops, "PEM"), Vec::<Value>::new());
+            assert_eq!(desired_webhooks(&listed(), policy, stops, "PEM"), Vec::<Value>::new());
         }
-        let denies = wanted(&listed(), DENIES, false, "PEM");
+        let denies = desired_webhooks(&listed(), DENIES, false, "PEM");
         let config = json!({ "service": { "name": "trow" }, "caBundle": "UEVN" });
         assert_eq!((&denies[0]["clientConfig"], &denies[0]["failurePolicy"]), (&config, &json!("Fail")));
-        let observes = wanted(&listed(), OBSERVES, false, "PEM");
+        let observes = desired_webhooks(&listed(), OBSERVES, false, "PEM");
         assert!(observes.iter().all(|webhook| webhook["failurePolicy"] == "Ignore"), "it stops no Pod");
     }
 
     #[test]
     fn what_a_platform_adds_stays_and_what_we_want_otherwise_is_written() {
-        let (ours, other) = (listed(), wanted(&listed(), OBSERVES, false, "PEM"));
-        assert!(!differs(Some(&hash(&ours)), false, &ours));
-        assert!(!differs(Some(&hash(&ours)), true, &ours), "somebody emptied it on purpose");
-        assert!(differs(Some(&hash(&ours)), false, &other));
-        assert!(differs(Some(&hash(&ours)), false, &[]));
-        assert!(differs(None, true, &ours), "as the chart makes it");
-        assert!(!differs(None, true, &[]));
-        assert!(differs(None, false, &[]), "filled in by an earlier way");
+        let (ours, other) = (listed(), desired_webhooks(&listed(), OBSERVES, false, "PEM"));
+        assert!(!needs_update(Some(&hash(&ours)), false, &ours));
+        assert!(!needs_update(Some(&hash(&ours)), true, &ours), "somebody emptied it on purpose");
+        assert!(needs_update(Some(&hash(&ours)), false, &other));
+        assert!(needs_update(Some(&hash(&ours)), false, &[]));
+        assert!(needs_update(None, true, &ours), "as the chart makes it");
+        assert!(!needs_update(None, true, &[]));
+        assert!(needs_update(None, false, &[]), "filled in by an earlier way");
     }
 }

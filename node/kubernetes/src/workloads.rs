@@ -11,12 +11,12 @@ use std::time::Duration;
 use futures::future::join_all;
 use kube::api::DynamicObject;
 use tokio::time::{Instant, sleep};
-use trow_blobs::gc::running::{ImageUse, USERS_MAX, Workloads};
+use trow_blobs::gc::in_use::{ImageUse, USERS_MAX, Workloads};
 use trow_raft_consensus::Metadata;
 
-use super::trouble::Trouble;
-use super::watch_all::Seen;
-use super::{Kubernetes, leads};
+use super::failure_log::FailureLog;
+use super::watch_all::WatchUpdate;
+use super::{Kubernetes, is_leader};
 
 /// Group and kind. Deployments keep their templates in ReplicaSets, StatefulSets and DaemonSets in ControllerRevisions.
 const KINDS: [(&str, &str); 5] = [
@@ -71,13 +71,13 @@ impl WorkloadWatch {
     /// Watches workloads while this node is the leader. Never returns.
     pub async fn run(&self, metadata: &Metadata) {
         join_all((0..KINDS.len()).map(|kind| async move {
-            let mut trouble = Trouble::default();
+            let mut trouble = FailureLog::default();
             loop {
-                if leads(metadata) {
-                    let note = |seen: Seen<'_>| self.note(kind, seen);
+                if is_leader(metadata) {
+                    let note = |seen: WatchUpdate<'_>| self.apply(kind, seen);
                     let ended = self.kubernetes.watch_all(KINDS[kind], metadata, &note).await;
                     *self.objects(kind) = Objects::default();
-                    trouble.note("track images in use, for retention.running", &ended);
+                    trouble.record("track images in use, for retention.running", &ended);
                 }
                 sleep(RETRY).await;
             }
@@ -89,19 +89,19 @@ impl WorkloadWatch {
         self.kinds[kind].lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn note(&self, kind: usize, seen: Seen<'_>) {
+    fn apply(&self, kind: usize, seen: WatchUpdate<'_>) {
         let mut objects = self.objects(kind);
         match seen {
-            Seen::Object(object) => {
-                drop(objects.images.insert(shown(kind, object), images::of(&object.data)))
+            WatchUpdate::Applied(object) => {
+                drop(objects.images.insert(display_name(kind, object), images::extract(&object.data)))
             }
-            Seen::Deleted(object) => drop(objects.images.remove(&shown(kind, object))),
-            Seen::AllUntil(end) => objects.known_until = Some(end),
+            WatchUpdate::Deleted(object) => drop(objects.images.remove(&display_name(kind, object))),
+            WatchUpdate::SyncedUntil(end) => objects.known_until = Some(end),
         }
     }
 }
 
-fn shown(kind: usize, object: &DynamicObject) -> String {
+fn display_name(kind: usize, object: &DynamicObject) -> String {
     let (namespace, name) = (object.metadata.namespace.as_deref(), object.metadata.name.as_deref());
     format!("{} {}/{}", KINDS[kind].1, namespace.unwrap_or_default(), name.unwrap_or_default())
 }

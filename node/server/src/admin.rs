@@ -33,24 +33,24 @@ mod webhook;
 
 use std::sync::Arc;
 
-use trow_api_admin::types::status::StatefulSetDocument;
+use trow_api_admin::types::status::StatefulSetInfo;
 use trow_api_admission::Explainer;
 use trow_api_oci::Auth;
 use trow_blobs::ClusterBlobs;
-use trow_blobs::scrub::peers::AskMembers;
+use trow_blobs::scrub::peers::CollectPasses;
 use trow_cache::warm::Warmer;
 use trow_raft_consensus::Metadata;
 
 use crate::recovery::restore::Restore;
-use crate::recovery::survivors::Survivors;
-use crate::stats::Observer;
+use crate::recovery::survivors::QuorumRecovery;
+use crate::stats::StatsCollector;
 use crate::webhook_tls::Trust;
-use policy::AskOrigin;
+use policy::GetPolicySource;
 pub use routes::{openapi, router};
-use survey::{BlobsIn, Holds, IsHeard, Survey};
+use survey::{CountBlobs, IsReachable, LocateBlobs, Survey};
 
 /// Returns this node's StatefulSet and its desired replica count.
-pub type StatefulSet = Arc<dyn Fn() -> Option<StatefulSetDocument> + Send + Sync>;
+pub type GetStatefulSet = Arc<dyn Fn() -> Option<StatefulSetInfo> + Send + Sync>;
 
 /// The node components that the admin API uses. Cheap to clone.
 #[derive(Clone)]
@@ -62,27 +62,27 @@ pub struct Admin {
     /// Queries the status of all members.
     pub survey: Survey,
     /// Reports whether a member is reachable.
-    pub is_heard: IsHeard,
+    pub is_reachable: IsReachable,
     /// The cached cluster status.
-    pub last_status: status::LastStatus,
+    pub status_cache: status::StatusCache,
     /// Counts the blobs in a partition.
-    pub blobs_in: BlobsIn,
+    pub count_blobs: CountBlobs,
     /// Prefetches images from upstream registries.
     pub warmer: Warmer,
     /// Evaluates the image policy as the admission webhook does.
     pub explainer: Explainer,
     /// Collects statistics from all members.
-    pub observer: Observer,
+    pub observer: StatsCollector,
     /// Reports disk usage.
     pub usage: usage::Usage,
     /// Reports whether a Kubernetes object manages the image policy.
-    pub policy_origin: AskOrigin,
+    pub policy_origin: GetPolicySource,
     /// Returns this node's StatefulSet, if any.
-    pub stateful_set: StatefulSet,
+    pub stateful_set: GetStatefulSet,
     /// Queries which members store a set of blobs.
-    pub holds: Holds,
+    pub locate_blobs: LocateBlobs,
     /// Starts a scrub on all members, or queries its progress.
-    pub scrub: AskMembers,
+    pub scrub: CollectPasses,
     /// Authenticates and authorizes requests.
     pub auth: Auth,
     /// The repository prefixes that map to upstream registries.
@@ -96,7 +96,7 @@ pub struct Admin {
     /// Lists repositories and images.
     pub browse: browse::Browse,
     /// Recovers from quorum loss.
-    pub survivors: Survivors,
+    pub survivors: QuorumRecovery,
     /// Restores a backup.
     pub restore: Restore,
 }

@@ -8,8 +8,8 @@ mod address;
 mod aliases;
 mod audit;
 mod check;
-pub mod read_again;
 mod reader;
+pub mod reload;
 mod tree;
 mod upstream;
 mod value;
@@ -23,7 +23,7 @@ use std::path::PathBuf;
 
 use trow_api_spec::Prefixes;
 
-pub use reader::{FlagValue, Problem};
+pub use reader::{ConfigError, FlagValue};
 pub use tree::{Config, host_name};
 
 use reader::Reader;
@@ -41,7 +41,7 @@ pub struct Sources {
 
 impl Sources {
     /// Combines `flags` and `file` with this process's environment variables.
-    pub fn of_process(flags: Vec<FlagValue>, file: Option<PathBuf>) -> Self {
+    pub fn with_process_env(flags: Vec<FlagValue>, file: Option<PathBuf>) -> Self {
         let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
             Some((name.into_string().ok()?, value.to_string_lossy().into_owned()))
         };
@@ -53,9 +53,9 @@ impl Sources {
 
 /// All errors in a configuration. Never empty.
 #[derive(Debug)]
-pub struct Problems(pub Vec<Problem>);
+pub struct ConfigErrors(pub Vec<ConfigError>);
 
-impl fmt::Display for Problems {
+impl fmt::Display for ConfigErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let count = self.0.len();
         write!(f, "the configuration has {count} invalid value{}:", if count == 1 { "" } else { "s" })?;
@@ -63,7 +63,7 @@ impl fmt::Display for Problems {
     }
 }
 
-impl std::error::Error for Problems {}
+impl std::error::Error for ConfigErrors {}
 
 impl Config {
     /// Returns whether the cluster directory is inside the data directory, and so belongs to this node alone.
@@ -76,14 +76,14 @@ impl Config {
     ///
     /// # Errors
     /// Returns every invalid value, and every violated constraint on names.
-    pub fn names(sources: Sources) -> Result<(Vec<String>, Prefixes), Problems> {
+    pub fn load_names(sources: Sources) -> Result<(Vec<String>, Prefixes), ConfigErrors> {
         let mut reader = reader(sources)?;
         let config = Config::read(&mut reader);
         check::names(&config, &mut reader);
         upstream::check_prefixes(&config.upstream, &config.server.hostnames, &mut reader);
         let problems = reader.finish();
         if !problems.is_empty() {
-            return Err(Problems(problems));
+            return Err(ConfigErrors(problems));
         }
         // Validation has confirmed that every prefix parses.
         let prefixes = config.upstream.prefixes.into_iter();
@@ -95,18 +95,18 @@ impl Config {
     ///
     /// # Errors
     /// Returns every invalid value.
-    pub fn load(sources: Sources) -> Result<Config, Problems> {
+    pub fn load(sources: Sources) -> Result<Config, ConfigErrors> {
         let mut reader = reader(sources)?;
         let config = Config::read(&mut reader);
-        check::rules(&config, &mut reader);
+        check::all(&config, &mut reader);
         match reader.finish() {
             problems if problems.is_empty() => Ok(config),
-            problems => Err(Problems(problems)),
+            problems => Err(ConfigErrors(problems)),
         }
     }
 }
 
-fn reader(sources: Sources) -> Result<Reader, Problems> {
+fn reader(sources: Sources) -> Result<Reader, ConfigErrors> {
     let (file_name, table) = match &sources.file {
         None => (String::new(), toml::Table::new()),
         Some(path) => (path.display().to_string(), read_file(path)?),
@@ -114,8 +114,8 @@ fn reader(sources: Sources) -> Result<Reader, Problems> {
     Ok(Reader::new(sources.flags, sources.env, file_name, table))
 }
 
-fn read_file(path: &std::path::Path) -> Result<toml::Table, Problems> {
-    let problem = |why: String| Problems(vec![Problem { setting: path.display().to_string(), why }]);
+fn read_file(path: &std::path::Path) -> Result<toml::Table, ConfigErrors> {
+    let problem = |why: String| ConfigErrors(vec![ConfigError { setting: path.display().to_string(), why }]);
     let text = std::fs::read_to_string(path).map_err(|error| problem(format!("cannot be read: {error}")))?;
     text.parse().map_err(|error: toml::de::Error| {
         let line = error.span().map(|span| text[..span.start.min(text.len())].matches('\n').count() + 1);

@@ -13,7 +13,7 @@ mod framing;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
 mod limits;
-mod refusal;
+mod rejection;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -48,7 +48,8 @@ pub async fn serve(
     closing: CancellationToken,
 ) {
     let permits = Arc::new(Semaphore::new(limits.connections));
-    let (tracker, notice, drain, stall) = (TaskTracker::new(), limits.notice, limits.drain, limits.stall);
+    let (tracker, notice, drain, stall) =
+        (TaskTracker::new(), limits.shutdown_delay, limits.drain_timeout, limits.stall_timeout);
     let port = listener.local_addr().map_or(0, |address| address.port());
     let ending = CancellationToken::new();
     let server =
@@ -78,7 +79,7 @@ pub async fn serve(
         ending.cancel();
         tracker.wait().await;
     }
-    unsent::sent(port, end.saturating_duration_since(Instant::now()), stall).await;
+    unsent::wait_until_sent(port, end.saturating_duration_since(Instant::now()), stall).await;
 }
 
 async fn accept(
@@ -115,7 +116,7 @@ impl Server {
         let (ending, closing) = (self.ending.child_token(), self.closing.child_token());
         let epoch = self.tls.as_ref().map(|tls| tls.epoch.ended());
         let epoch_ended = epoch.clone();
-        let drain = self.limits.drain;
+        let drain = self.limits.drain_timeout;
         let outlived = async {
             match epoch {
                 Some(epoch) => epoch.cancelled().await,
@@ -134,7 +135,7 @@ impl Server {
             };
             let Some(tls) = self.tls else { return connection.serve(tcp).await };
             let accepted = TlsAcceptor::from(tls.config).accept(tcp);
-            match tokio::time::timeout(self.limits.head_time, accepted).await {
+            match tokio::time::timeout(self.limits.head_timeout, accepted).await {
                 // The client was verified against CAs that have since been replaced.
                 Ok(Ok(_)) if epoch_ended.as_ref().is_some_and(CancellationToken::is_cancelled) => {}
                 Ok(Ok(stream)) => connection.serve(stream).await,

@@ -12,7 +12,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer, fmt};
 
 use crate::traces::{self, TraceConfig};
-use queue::{Lines, Queue};
+use queue::{Queue, QueueMakeWriter};
 
 static QUEUE: OnceLock<Arc<Queue>> = OnceLock::new();
 
@@ -29,12 +29,12 @@ pub fn start(filter: &str, format: Format, traces: TraceConfig) -> Result<(), St
     };
     let queue =
         Queue::start(std::io::stderr(), report).map_err(|error| format!("initialize logging: {error}"))?;
-    let queue = Lines(QUEUE.get_or_init(|| queue).clone());
+    let queue = QueueMakeWriter(QUEUE.get_or_init(|| queue).clone());
     let registry = tracing_subscriber::registry();
     match traces {
         // Each has its own filter, so that traces do not depend on the log level.
-        Some(traces) => registry.with(traces).with(lines(format, queue).with_filter(filter)).try_init(),
-        None => registry.with(lines(format, queue)).with(filter).try_init(),
+        Some(traces) => registry.with(traces).with(fmt_layer(format, queue).with_filter(filter)).try_init(),
+        None => registry.with(fmt_layer(format, queue)).with(filter).try_init(),
     }
     .map_err(|error| error.to_string())?;
     traces::warn(&unusable);
@@ -50,7 +50,7 @@ pub fn finish() {
 
 /// Builds the formatting layer. The logger's internal errors are not logged, because the macro that would do so
 /// panics if standard error is closed.
-fn lines<S>(format: Format, queue: Lines) -> Box<dyn Layer<S> + Send + Sync>
+fn fmt_layer<S>(format: Format, queue: QueueMakeWriter) -> Box<dyn Layer<S> + Send + Sync>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
 {

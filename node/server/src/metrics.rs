@@ -21,7 +21,7 @@ use trow_api_oci::ManifestCache;
 use trow_blobs::replica_counts::ReplicaCounter;
 use trow_blobs::slow_disks::SlowDisks;
 use trow_blobs::store::Store;
-use trow_blobs::{ClusterBlobs, Limits, UploadStats};
+use trow_blobs::{ClusterBlobs, UploadLimits, UploadStats};
 use trow_cluster::peers::{Direction, Kind, Peers};
 use trow_cluster::problems::Problems;
 use trow_raft_consensus::Metadata;
@@ -31,7 +31,7 @@ use trow_raft_types::MemberState;
 use crate::admin::status::is_settled;
 
 /// A member counts as down after this long without contact.
-const SILENT: Duration = Duration::from_secs(2);
+const DOWN_AFTER: Duration = Duration::from_secs(2);
 
 /// Registers the build and process metrics.
 pub fn register_process(registry: &mut Registry) {
@@ -58,7 +58,7 @@ pub struct NodeMetrics {
     /// The members with slow disks.
     pub disks: SlowDisks,
     /// The upload limits.
-    pub limits: Limits,
+    pub limits: UploadLimits,
     /// The conditions that need an operator's attention.
     pub problems: Problems,
 }
@@ -131,7 +131,7 @@ impl NodeMetrics {
             "state",
             &self.members(&view),
         )?;
-        let shared = SharedZones::in_state(&view).ok().flatten().map_or(0, |shared| shared.count());
+        let shared = SharedZones::from_view(&view).ok().flatten().map_or(0, |shared| shared.count());
         gauge(out, "trow_shared_zones", "Zones that may store several replicas of the same blob", shared)?;
         let disk = self.store.disk();
         let kinds = [("total", disk.total), ("free", disk.free), ("blobs", disk.blobs)];
@@ -160,7 +160,8 @@ impl NodeMetrics {
     /// Counts the members in each state.
     fn members(&self, view: &View) -> [(&'static str, u64); 4] {
         let me = self.metadata.id();
-        let is_up = |node| node == me || self.peers.silence(node).is_some_and(|silence| silence < SILENT);
+        let is_up =
+            |node| node == me || self.peers.since_contact(node).is_some_and(|silence| silence < DOWN_AFTER);
         let mut states = [("up", 0), ("down", 0), ("joining", 0), ("draining", 0)];
         for member in view.members().unwrap_or_default() {
             let state = match member.state {
@@ -176,12 +177,12 @@ impl NodeMetrics {
 
     fn uploads(&self, out: &mut DescriptorEncoder) -> fmt::Result {
         let uploads = self.blobs.stats();
-        let roles = [("home", uploads.home), ("mirror", uploads.mirror)];
+        let roles = [("home", uploads.coordinated), ("mirror", uploads.replicated)];
         labelled(out, "trow_uploads", "Open uploads, by this node's role", "role", &roles)?;
         gauge(out, "trow_upload_bytes", "Bytes staged for open uploads", uploads.bytes)?;
         let help = "Utilization of uploads.max_sessions or uploads.max_bytes, whichever is higher";
         let descriptor = out.encode_descriptor("trow_uploads_used_ratio", help, None, MetricType::Gauge)?;
-        ConstGauge::new(used_share(uploads, self.limits)).encode(descriptor)
+        ConstGauge::new(utilization(uploads, self.limits)).encode(descriptor)
     }
 
     fn certificate(&self, out: &mut DescriptorEncoder) -> fmt::Result {
@@ -225,9 +226,9 @@ impl NodeMetrics {
 }
 
 /// Returns the utilization of the upload limits, from 0 to 1.
-fn used_share(uploads: UploadStats, limits: Limits) -> f64 {
+fn utilization(uploads: UploadStats, limits: UploadLimits) -> f64 {
     let share = |used: u64, most: u64| used as f64 / most.max(1) as f64;
-    let sessions = share(uploads.home + uploads.mirror, limits.max_sessions as u64);
+    let sessions = share(uploads.coordinated + uploads.replicated, limits.max_sessions as u64);
     sessions.max(share(uploads.bytes, limits.max_bytes))
 }
 

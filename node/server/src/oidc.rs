@@ -10,7 +10,7 @@ mod fetch;
 mod files;
 mod key_set;
 mod keyring;
-mod meter;
+mod metrics;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -22,14 +22,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
 use async_trait::async_trait;
-pub use fetch::AskKubernetes;
+pub use fetch::KubernetesGet;
 use fetch::{FetchError, Fetcher};
 use files::KeyFiles;
 use futures::future::join_all;
 use key_set::KeySet;
 use keyring::Keyring;
-use source::Source;
-use token::{Flaw, Token};
+use source::KeySource;
+use token::{Token, TokenError};
 use tokio::sync::watch;
 use trow_api_oci::current_rules::CurrentRules;
 use trow_api_policy::access::oidc::{
@@ -42,38 +42,38 @@ const NO_KUBERNETES: &str = "this node does not use the Kubernetes API (kubernet
 
 /// The token verifier, with the keys of all OIDC providers. Cheap to clone.
 #[derive(Clone)]
-pub struct Issuers(Arc<Inner>);
+pub struct OidcVerifier(Arc<Inner>);
 
 struct Inner {
     fetcher: Fetcher,
     files: KeyFiles,
     /// The keyrings by key source. Providers that differ only in name and audience share one.
-    keyrings: Mutex<HashMap<Source, Arc<Keyring>>>,
+    keyrings: Mutex<HashMap<KeySource, Arc<Keyring>>>,
     /// The keyrings of the current access policy, by provider name.
     named: Mutex<Vec<(String, Arc<Keyring>)>>,
 }
 
-impl Issuers {
+impl OidcVerifier {
     /// Creates a verifier that caches keys under `data_dir`. `kubernetes` is `None` outside Kubernetes.
-    pub fn new(data_dir: &Path, kubernetes: Option<AskKubernetes>) -> Issuers {
-        let (fetcher, files) = (Fetcher { kubernetes }, KeyFiles::below(data_dir));
-        Issuers(Arc::new(Inner { fetcher, files, keyrings: Mutex::default(), named: Mutex::default() }))
+    pub fn new(data_dir: &Path, kubernetes: Option<KubernetesGet>) -> OidcVerifier {
+        let (fetcher, files) = (Fetcher { kubernetes }, KeyFiles::in_data_dir(data_dir));
+        OidcVerifier(Arc::new(Inner { fetcher, files, keyrings: Mutex::default(), named: Mutex::default() }))
     }
 
     /// Refreshes the keys of the configured providers. `applied` signals metadata changes.
     ///
     /// Each new revision of the access policy triggers an immediate refresh of all keys. This lets an administrator
     /// drop a key that its provider has revoked, without waiting for the hourly refresh.
-    pub async fn follow(self, rules: CurrentRules, mut applied: watch::Receiver<u64>) {
+    pub async fn run(self, rules: CurrentRules, mut applied: watch::Receiver<u64>) {
         loop {
             // An unreadable metadata store terminates the process elsewhere.
             let Ok(current) = rules.get() else { return };
-            let keyrings = self.put_in_force(current.issuers());
+            let keyrings = self.set_providers(current.issuers());
             let (files, sources) =
                 (self.0.files.clone(), Vec::from_iter(lock(&self.0.keyrings).keys().cloned()));
             blocking(move || files.remove_old(&sources)).await;
             let keep = async {
-                join_all(keyrings.iter().map(Keyring::keep_fresh)).await;
+                join_all(keyrings.iter().map(Keyring::refresh_periodically)).await;
                 std::future::pending().await
             };
             let next_revision = async {
@@ -90,7 +90,7 @@ impl Issuers {
     }
 
     /// Returns the keyrings of `issuers`, and drops those of all other providers.
-    fn put_in_force(&self, issuers: &[OidcProvider]) -> Vec<Arc<Keyring>> {
+    fn set_providers(&self, issuers: &[OidcProvider]) -> Vec<Arc<Keyring>> {
         let mut named = Vec::new();
         for issuer in issuers.iter().filter(|issuer| issuer.keys.is_none()) {
             match self.keyring(issuer) {
@@ -110,24 +110,24 @@ impl Issuers {
             return None;
         }
         let new =
-            |source: &Source| Keyring::new(source.clone(), self.0.fetcher.clone(), self.0.files.clone());
-        Some(lock(&self.0.keyrings).entry(Source::of(issuer)).or_insert_with_key(new).clone())
+            |source: &KeySource| Keyring::new(source.clone(), self.0.fetcher.clone(), self.0.files.clone());
+        Some(lock(&self.0.keyrings).entry(KeySource::of(issuer)).or_insert_with_key(new).clone())
     }
 
-    async fn check_signature(&self, issuer: &OidcProvider, token: &Token<'_>) -> Result<(), Flaw> {
+    async fn check_signature(&self, issuer: &OidcProvider, token: &Token<'_>) -> Result<(), TokenError> {
         match &issuer.keys {
             // With `kubernetes: true` there is no `iss` to compare. The keys alone identify the cluster.
-            Some(keys) => KeySet::parse(keys).map_err(|_| Flaw::UnknownKey)?.check(token),
-            None => self.keyring(issuer).ok_or(Flaw::UnknownIssuer)?.check(token).await,
+            Some(keys) => KeySet::parse(keys).map_err(|_| TokenError::UnknownKey)?.verify(token),
+            None => self.keyring(issuer).ok_or(TokenError::UnknownIssuer)?.verify(token).await,
         }
     }
 
-    async fn verify_now(&self, issuers: &[OidcProvider], text: &str) -> Result<VerifiedToken, Flaw> {
+    async fn verify_now(&self, issuers: &[OidcProvider], text: &str) -> Result<VerifiedToken, TokenError> {
         let token = Token::parse(text)?;
         let candidates = token.candidates(issuers)?;
         // Check this before the signature, so that an expired token with an old key triggers no fetch.
         let expires_at = token.check_times(now())?;
-        let mut flaw = Flaw::UnknownIssuer;
+        let mut flaw = TokenError::UnknownIssuer;
         for issuer in candidates {
             match self.check_signature(issuer, &token).await {
                 Ok(()) => {
@@ -137,7 +137,7 @@ impl Issuers {
                         expires_at,
                     });
                 }
-                Err(other) if flaw != Flaw::KeyNotAtHand => flaw = other,
+                Err(other) if flaw != TokenError::KeyUnavailable => flaw = other,
                 Err(_) => {}
             }
         }
@@ -146,10 +146,10 @@ impl Issuers {
 }
 
 #[async_trait]
-impl TokenVerifier for Issuers {
+impl TokenVerifier for OidcVerifier {
     async fn verify(&self, issuers: &[OidcProvider], token: &str) -> Result<VerifiedToken, TokenRejection> {
         self.verify_now(issuers, token).await.map_err(|flaw| match flaw {
-            Flaw::KeyNotAtHand => TokenRejection::Unavailable(flaw.to_string()),
+            TokenError::KeyUnavailable => TokenRejection::Unavailable(flaw.to_string()),
             _ => TokenRejection::Invalid(flaw.to_string()),
         })
     }
@@ -167,7 +167,7 @@ impl TokenVerifier for Issuers {
         if issuer.is_kubernetes() && self.0.fetcher.kubernetes.is_none() {
             return Some(ProviderProblem::Warning(NO_KUBERNETES.to_owned()));
         }
-        let source = Source::of(issuer);
+        let source = KeySource::of(issuer);
         let error = self.0.fetcher.fetch(&source).await.err()?;
         let keyring = lock(&self.0.keyrings).get(&source).cloned();
         let age = match keyring {
@@ -176,8 +176,8 @@ impl TokenVerifier for Issuers {
         };
         // A provider that has worked before is only a warning. Otherwise its outage would block revoking permissions.
         Some(match (age, &error) {
-            (None, FetchError::Wrong(_)) => ProviderProblem::Error(error.to_string()),
-            _ => ProviderProblem::Warning(format!("{error}; {}", keyring::meanwhile(age))),
+            (None, FetchError::Invalid(_)) => ProviderProblem::Error(error.to_string()),
+            _ => ProviderProblem::Warning(format!("{error}; {}", keyring::outage_impact(age))),
         })
     }
 }

@@ -18,14 +18,14 @@ use trow_raft_types::NodeId;
 type Check = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
 /// Counts missing blobs.
-type Count = Box<dyn Fn() -> Missing + Send + Sync>;
+type Count = Box<dyn Fn() -> MissingBlobs + Send + Sync>;
 
 /// The not-ready reason during shutdown.
 pub const STOPPING: &str = "stopping";
 
 /// The numbers of blobs that are assigned to this node but missing from its disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
-pub struct Missing {
+pub struct MissingBlobs {
     /// Blobs that other nodes may have.
     pub here: u64,
     /// Blobs with no replica on any member.
@@ -52,23 +52,23 @@ impl Readiness {
             inner: Arc::new(Mutex::new(Inner {
                 stopping: false,
                 check,
-                missing: Box::new(Missing::default),
+                missing: Box::new(MissingBlobs::default),
             })),
         }
     }
 
     /// Sets the readiness check.
-    pub fn check_with(&self, check: impl Fn() -> Option<String> + Send + Sync + 'static) {
+    pub fn set_check(&self, check: impl Fn() -> Option<String> + Send + Sync + 'static) {
         self.lock().check = Box::new(check);
     }
 
     /// Sets the function that counts missing blobs.
-    pub fn count_with(&self, missing: impl Fn() -> Missing + Send + Sync + 'static) {
+    pub fn set_missing_counter(&self, missing: impl Fn() -> MissingBlobs + Send + Sync + 'static) {
         self.lock().missing = Box::new(missing);
     }
 
     /// Returns the numbers of missing blobs.
-    pub fn missing(&self) -> Missing {
+    pub fn missing(&self) -> MissingBlobs {
         (self.lock().missing)()
     }
 
@@ -162,11 +162,11 @@ mod tests {
         };
         let (status, body) = ready(&ops).await;
         assert_eq!((status, &body["ready"]), (StatusCode::SERVICE_UNAVAILABLE, &false.into()));
-        ops.readiness.check_with(|| None);
+        ops.readiness.set_check(|| None);
         let (status, body) = ready(&ops).await;
         assert_eq!((status, &body["ready"], &body["node"]), (StatusCode::OK, &true.into(), &"n1".into()));
         assert_eq!(body["missing"], serde_json::json!({ "here": 0, "lost": 0 }));
-        ops.readiness.count_with(|| Missing { here: 3, lost: 1 });
+        ops.readiness.set_missing_counter(|| MissingBlobs { here: 3, lost: 1 });
         let (status, body) = ready(&ops).await;
         assert_eq!(
             (status, &body["missing"]["here"]),

@@ -5,19 +5,19 @@
 //! writing one file. Nothing changes until then. The other nodes learn of the switch at their next contact with
 //! that node. See `cluster/replacement.rs`.
 
-mod links;
 pub(crate) mod missing;
 pub mod restore;
-mod roll_call;
+mod survey;
 pub mod survivors;
+mod transport;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
-pub use links::Links;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, OwnedMutexGuard};
-pub use trow_api_admin::types::recovery::Missing;
+pub use transport::RecoveryTransport;
+pub use trow_api_admin::types::recovery::MissingContent;
 use trow_blobs::store::blocking;
 use trow_cluster::origin::{Replacement, Role};
 use trow_cluster::replacement;
@@ -68,48 +68,48 @@ impl From<ProposeError> for RecoveryError {
 
 /// Creates a new cluster on this node to replace the current one. Cheap to clone.
 #[derive(Clone)]
-pub struct Founder {
+pub struct ClusterReplacer {
     metadata: Metadata,
     data_dir: PathBuf,
     /// Stops this node so that it restarts in the new cluster.
     restart: Arc<dyn Fn(Replacement) + Send + Sync>,
     /// Held during an attempt, and permanently after a successful one.
-    turn: Arc<Mutex<()>>,
+    lock: Arc<Mutex<()>>,
 }
 
-impl Founder {
+impl ClusterReplacer {
     /// Creates a replacer for the node with this metadata and data directory.
     pub fn new(
         metadata: Metadata,
         data_dir: PathBuf,
         restart: impl Fn(Replacement) + Send + Sync + 'static,
-    ) -> Founder {
-        Founder { metadata, data_dir, restart: Arc::new(restart), turn: Arc::default() }
+    ) -> ClusterReplacer {
+        ClusterReplacer { metadata, data_dir, restart: Arc::new(restart), lock: Arc::default() }
     }
 
     /// Calls `write` to create the new log and metadata store in the given directory, and switches to them if it
     /// succeeds. Runs to completion even if the caller is cancelled.
-    async fn found<F>(&self, write: impl FnOnce(PathBuf) -> F) -> Result<ClusterId, RecoveryError>
+    async fn replace<F>(&self, write: impl FnOnce(PathBuf) -> F) -> Result<ClusterId, RecoveryError>
     where
         F: Future<Output = Result<ClusterId, RecoveryError>> + Send + 'static,
     {
-        let turn = self.take_turn()?;
+        let turn = self.try_lock()?;
         let (founder, written) = (self.clone(), write(replacement::next_dir(&self.data_dir)));
         let work = tokio::spawn(async move {
             let written = written.await;
-            blocking(move || founder.change_over(written, turn)).await
+            blocking(move || founder.switch_cluster(written, turn)).await
         });
         work.await.map_err(|_| RecoveryError::Unavailable("this node is shutting down".to_owned()))?
     }
 
     /// Calls `write` with the same directory and then deletes it. Runs to completion even if the caller is
     /// cancelled.
-    async fn rehearse<T, F>(&self, write: impl FnOnce(PathBuf) -> F) -> Result<T, RecoveryError>
+    async fn dry_run<T, F>(&self, write: impl FnOnce(PathBuf) -> F) -> Result<T, RecoveryError>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, RecoveryError>> + Send + 'static,
     {
-        let turn = self.take_turn()?;
+        let turn = self.try_lock()?;
         let (data_dir, written) = (self.data_dir.clone(), write(replacement::next_dir(&self.data_dir)));
         let work = tokio::spawn(async move {
             let written = written.await;
@@ -121,15 +121,15 @@ impl Founder {
         work.await.map_err(|_| RecoveryError::Unavailable("this node is shutting down".to_owned()))?
     }
 
-    fn take_turn(&self) -> Result<OwnedMutexGuard<()>, RecoveryError> {
-        self.turn.clone().try_lock_owned().map_err(|_| {
+    fn try_lock(&self) -> Result<OwnedMutexGuard<()>, RecoveryError> {
+        self.lock.clone().try_lock_owned().map_err(|_| {
             RecoveryError::Unavailable(
                 "a recovery or restore is already running on this node: wait for it to finish".to_owned(),
             )
         })
     }
 
-    fn change_over(
+    fn switch_cluster(
         &self,
         written: Result<ClusterId, RecoveryError>,
         turn: OwnedMutexGuard<()>,
@@ -141,7 +141,7 @@ impl Founder {
         // The marker may be on disk even if writing it fails, and then needs this directory unchanged.
         std::mem::forget(turn);
         let replacement = Replacement { cluster, role: Role::Founder };
-        let noted = replacement.note(&self.data_dir);
+        let noted = replacement.save(&self.data_dir);
         (self.restart)(replacement);
         noted.map(|()| cluster).map_err(|error| {
             RecoveryError::Unavailable(format!("a disk error occurred ({error}), so it is unknown whether the new cluster will start: see `trow cluster status`"))

@@ -11,7 +11,6 @@ pub mod data_dir;
 
 mod audit;
 mod auth;
-mod changeover;
 mod clients;
 mod cluster;
 mod content;
@@ -19,15 +18,16 @@ mod disk;
 mod end;
 mod health;
 mod initial_sync;
-mod issuers;
 mod keep_quorum;
 mod kubernetes;
 mod leave;
+mod oidc;
 mod other_clusters;
 mod peer_server;
 mod policy_store;
 mod ports;
 mod ready;
+mod replaced_cluster;
 mod settings;
 mod stall;
 mod stop;
@@ -46,12 +46,12 @@ use tokio_util::sync::CancellationToken;
 use trow_blobs::gc as reclaim;
 use trow_cluster::former_members;
 use trow_cluster::peers::probe;
-use trow_kubernetes::{Kubernetes, is_scaled_away};
+use trow_kubernetes::{Kubernetes, is_scaled_down};
 use trow_raft_types::Planted;
 
 use crate::config::{Config, Sources};
 use crate::listener;
-use end::{Ended, Signals};
+use end::{ExitReason, Signals};
 use ready::Startup;
 use stop::Running;
 
@@ -72,10 +72,10 @@ pub fn run(config: Config, sources: &Sources) -> anyhow::Result<()> {
         });
         runtime.shutdown_timeout(Duration::from_secs(1));
         match ended? {
-            Ended::Stopped => return Ok(()),
-            Ended::Removed => end::prepare_to_join_again(&config)?,
-            Ended::OtherKeys => end::forget_keys(&config)?,
-            Ended::Replaced(_) => {}
+            ExitReason::Stopped => return Ok(()),
+            ExitReason::Removed => end::prepare_rejoin(&config)?,
+            ExitReason::KeysChanged => end::discard_keys(&config)?,
+            ExitReason::Replaced(_) => {}
         }
     }
 }
@@ -86,17 +86,17 @@ async fn run_once(
     planted: Planted,
     mut signals: Signals,
     kubernetes: Option<&Kubernetes>,
-) -> anyhow::Result<Ended> {
+) -> anyhow::Result<ExitReason> {
     let closing = CancellationToken::new();
     let mut tasks = JoinSet::new();
 
     // Local resources: directories, ports, certificates and users. Health checks are served from here on.
     let disk = tokio::select! {
         disk = disk::open(config, kubernetes) => disk?,
-        () = signals.next() => return Ok(Ended::Stopped),
+        () = signals.next() => return Ok(ExitReason::Stopped),
     };
     let has_orphaned_blobs = cluster::check_blobs(config, &disk)?;
-    let ports = ports::take(config).await?;
+    let ports = ports::bind(config).await?;
     let addresses = ports.addresses()?;
     let tls = settings::tls(config, &closing)?;
     let health = health::serve(config, disk.identity.id(), ports.ops, &mut tasks);
@@ -116,26 +116,32 @@ async fn run_once(
     let peer_server = peer_server::start(ports.peers, &cluster, &content);
 
     // Clients and the admission webhook. Both listeners open once this node has caught up.
-    let verifier = issuers::start(&disk, &cluster, kubernetes, &health, &mut tasks)?;
+    let verifier = oidc::start(&disk, &cluster, kubernetes, &health, &mut tasks)?;
     let audit = audit::start(config, &cluster, &health, &closing, &mut tasks)?;
     let auth = auth::build(&api.auth, &disk, &cluster, verifier);
-    let drain = stop::for_requests(config.server.stop_within);
-    let limits = listener::Limits { drain, ..Default::default() };
+    let drain = stop::drain_timeout(config.server.shutdown_timeout);
+    let limits = listener::Limits { drain_timeout: drain, ..Default::default() };
     let webhook = webhook::open(config, ports.webhook, &disk, &cluster, &closing)?;
     let certificates = (tls.as_ref(), webhook.as_ref().map(|webhook| &*webhook.tls));
     let metrics = health.register(config, certificates, &cluster, &content, &upkeep, kubernetes)?;
     let startup = Startup::begin(&disk, &cluster, webhook.is_some(), &mut tasks)?;
-    health.readiness.count_with(ready::missing_blobs(&cluster.metadata, upkeep.repair.meter()));
+    health.readiness.set_missing_counter(ready::missing_blobs(&cluster.metadata, upkeep.repair.metrics()));
     let check = startup.check(&cluster.metadata, &content.registries, has_orphaned_blobs);
     let state_scrub = content.scrub.state.clone();
     let (disks, id) = (content.disks.clone(), disk.identity.id());
-    let check = move || state_scrub.refusal().or_else(|| disks.refusal(id)).or_else(&check);
-    health.readiness.check_with(kubernetes::with_its_reason(kubernetes, check));
+    let check = move || state_scrub.rejection_reason().or_else(|| disks.not_ready_reason(id)).or_else(&check);
+    health.readiness.set_check(kubernetes::with_bootstrap_reason(kubernetes, check));
     let webhook = webhook.map(|webhook| {
         let prefixes = api.prefixes.clone();
         let router = webhook::router(config, prefixes, &cluster, &content, &metrics, namespaces);
         let (metadata, open) = (cluster.metadata.clone(), startup.webhook_open.clone());
-        webhook.serve(content.scrub.state.guard(router), limits.drain, metadata, open, closing.clone())
+        webhook.serve(
+            content.scrub.state.guard(router),
+            limits.drain_timeout,
+            metadata,
+            open,
+            closing.clone(),
+        )
     });
     let trust = webhook::trust(config, &disk, &cluster);
     let router = clients::router(
@@ -160,12 +166,12 @@ async fn run_once(
 
     // Membership and background tasks.
     tasks.spawn(initial_sync::new(config, &cluster, &content, &upkeep, &startup.newcomer, planted).watch());
-    tasks.spawn(disk::follow_growth(content.store.clone(), cluster.metadata.clone()));
+    tasks.spawn(disk::watch_disk_size(content.store.clone(), cluster.metadata.clone()));
     let membership =
         cluster.bootstrap(config, &disk, startup.newcomer, has_orphaned_blobs, kubernetes, planted);
     let (data_dir, peers, metadata) = (disk.data.path(), cluster.peers.clone(), cluster.metadata.clone());
     tasks.spawn(probe::run(peers.clone(), former_members::load(data_dir)));
-    tasks.spawn(changeover::report_unrecovered(
+    tasks.spawn(replaced_cluster::report_unrecovered(
         data_dir.to_owned(),
         metadata.clone(),
         cluster.problems.clone(),
@@ -173,39 +179,37 @@ async fn run_once(
     ));
     upkeep.start(&cluster, &content, &mut tasks);
     let workloads = kubernetes::workloads(config, kubernetes, &cluster.metadata, &mut tasks);
-    tasks.spawn(reclaim::run(
-        cluster.metadata.clone(),
-        content.reclaim,
-        content.reclaim_meter.clone(),
-        workloads,
-    ));
+    tasks.spawn(reclaim::run(cluster.metadata.clone(), content.gc, content.gc_metrics.clone(), workloads));
     if let Some(kubernetes) = kubernetes {
         let webhook = (trust, startup.webhook_open);
         kubernetes::start(config, kubernetes, &cluster, &content, webhook, &mut tasks)?;
     }
 
-    let other_keys = kubernetes::other_keys(config, kubernetes, &cluster.metadata)?;
+    let other_keys = kubernetes::keys_changed(config, kubernetes, &cluster.metadata)?;
     let confirmed = || startup.confirmed.load(Ordering::Relaxed) && metadata.fork().is_none();
     let ended = tokio::select! {
         biased;
         ended = end::wait(&mut signals, membership, &mut listeners, &peers, confirmed, other_keys) => ended,
         overlooked = other_clusters::watch(&cluster, config.cluster.join_recovered) => Err(overlooked),
     };
-    if let Ok(Ended::Replaced(replacement)) = &ended {
-        changeover::begin(replacement, data_dir, &peers, &metadata).await?;
+    if let Ok(ExitReason::Replaced(replacement)) = &ended {
+        replaced_cluster::begin(replacement, data_dir, &peers, &metadata).await?;
     }
-    if let (Ok(Ended::Stopped), Some(kubernetes)) = (&ended, kubernetes) {
+    if let (Ok(ExitReason::Stopped), Some(kubernetes)) = (&ended, kubernetes) {
         keep_quorum::wait(kubernetes, &cluster, &mut signals).await;
-        if is_scaled_away(kubernetes).await {
+        if is_scaled_down(kubernetes).await {
             // Clients move to the other nodes, which also receive this node's blobs.
             closing.cancel();
             leave::leave(kubernetes, &cluster, &mut signals).await;
         }
     }
     let running = Running { health, closing, listeners, uploads: content.blobs, tasks, cluster, peer_server };
-    running.stop(config.server.stop_within).await;
-    if matches!((&ended, metadata.fork()), (Ok(Ended::Replaced(_)), _) | (Ok(Ended::Removed), Some(_))) {
-        changeover::summarize(data_dir, &peers, &metadata).await?;
+    running.stop(config.server.shutdown_timeout).await;
+    if matches!(
+        (&ended, metadata.fork()),
+        (Ok(ExitReason::Replaced(_)), _) | (Ok(ExitReason::Removed), Some(_))
+    ) {
+        replaced_cluster::summarize(data_dir, &peers, &metadata).await?;
     }
     ended
 }

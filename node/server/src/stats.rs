@@ -17,109 +17,109 @@ use trow_api_admission::{SeenImages, SeenList};
 use trow_api_spec::UpstreamName;
 use trow_blobs::ClusterBlobs;
 use trow_blobs::peers::PeerBlobs;
-use trow_blobs::peers::answer::only_peers;
+use trow_blobs::peers::handler::require_peer;
 use trow_blobs::store::{Store, blocking};
-use trow_cache::upstream::tally::{HostReport, Tally, WEEK};
+use trow_cache::upstream::stats::{HostReport, UpstreamStats, WEEK};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 use trow_raft_types::NodeId;
 
 /// The size limit for a member's response, in bytes. The list of images is the largest.
-const ANSWER_MAX: usize = 32 << 20;
+const RESPONSE_MAX: usize = 32 << 20;
 
 /// Reads this node's statistics and queries the other members for theirs. Cheap to clone.
 #[derive(Clone)]
-pub struct Observer {
+pub struct StatsCollector {
     pub metadata: Metadata,
     pub peers: PeerBlobs,
     pub store: Store,
     pub blobs: ClusterBlobs,
-    pub tally: Tally,
+    pub tally: UpstreamStats,
     pub seen: SeenImages,
     /// This node's start time, in milliseconds since the Unix epoch.
     pub started: u64,
 }
 
 /// A kind of node-local statistics.
-pub trait Observation: Serialize + DeserializeOwned + Send + 'static {
+pub trait NodeStats: Serialize + DeserializeOwned + Send + 'static {
     /// The path on the peer listener that serves these statistics.
     const PATH: &str;
     /// The timeout for a member's response.
-    const PATIENCE: Duration = Duration::from_secs(1);
+    const TIMEOUT: Duration = Duration::from_secs(1);
 
     /// Reads this node's statistics. Blocks.
-    fn of(observer: &Observer) -> Self;
+    fn collect(observer: &StatsCollector) -> Self;
 }
 
 /// The statistics collected from all members.
-pub struct Answers<T> {
+pub struct ClusterStats<T> {
     /// The responses, sorted by member name.
-    pub told: Vec<(String, T)>,
+    pub members: Vec<(String, T)>,
     /// The members that are unreachable or whose version does not support the request.
-    pub silent: Vec<String>,
+    pub unreachable: Vec<String>,
     /// The start of the period that all responses cover, in milliseconds since the Unix epoch. At most a week ago.
     pub since: u64,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Answer<T> {
+struct StatsResponse<T> {
     started: u64,
     observed: T,
 }
 
-impl Observer {
+impl StatsCollector {
     /// Queries every member, including this node.
     ///
     /// # Errors
     /// Fails if the metadata store cannot be read.
-    pub async fn ask_all<T: Observation>(&self) -> Result<Answers<T>, StateError> {
+    pub async fn query_all<T: NodeStats>(&self) -> Result<ClusterStats<T>, StateError> {
         let mut members = self.metadata.local().members()?;
         members.sort_by(|a, b| a.name.cmp(&b.name));
-        let answered = join_all(members.iter().map(|member| self.ask::<T>(member.id))).await;
-        let mut answers = Answers { told: Vec::new(), silent: Vec::new(), since: now().saturating_sub(WEEK) };
+        let answered = join_all(members.iter().map(|member| self.query::<T>(member.id))).await;
+        let mut answers =
+            ClusterStats { members: Vec::new(), unreachable: Vec::new(), since: now().saturating_sub(WEEK) };
         for (member, answer) in members.into_iter().zip(answered) {
             match answer {
-                Some(Answer { started, observed }) => {
+                Some(StatsResponse { started, observed }) => {
                     answers.since = answers.since.max(started);
-                    answers.told.push((member.name, observed));
+                    answers.members.push((member.name, observed));
                 }
-                None => answers.silent.push(member.name),
+                None => answers.unreachable.push(member.name),
             }
         }
         Ok(answers)
     }
 
-    async fn ask<T: Observation>(&self, node: NodeId) -> Option<Answer<T>> {
+    async fn query<T: NodeStats>(&self, node: NodeId) -> Option<StatsResponse<T>> {
         if node == self.metadata.id() {
-            return Some(answer(State(self.clone())).await.0);
+            return Some(serve_stats(State(self.clone())).await.0);
         }
         let read = async {
-            let reply =
-                self.peers.send(node, T::PATIENCE, Request::get(T::PATH), Body::empty()).await.ok()?;
-            to_bytes(reply.into_body(), ANSWER_MAX).await.ok()
+            let reply = self.peers.send(node, T::TIMEOUT, Request::get(T::PATH), Body::empty()).await.ok()?;
+            to_bytes(reply.into_body(), RESPONSE_MAX).await.ok()
         };
-        serde_json::from_slice(&tokio::time::timeout(T::PATIENCE, read).await.ok()??).ok()
+        serde_json::from_slice(&tokio::time::timeout(T::TIMEOUT, read).await.ok()??).ok()
     }
 
     /// Returns the routes for the peer listener.
     pub fn peer_router(&self) -> Router {
         Router::new()
-            .route(Disk::PATH, get(answer::<Disk>))
-            .route(Traffic::PATH, get(answer::<Traffic>))
-            .route(SeenList::PATH, get(answer::<SeenList>))
-            .route_layer(middleware::from_fn(only_peers))
+            .route(DiskStats::PATH, get(serve_stats::<DiskStats>))
+            .route(UpstreamTraffic::PATH, get(serve_stats::<UpstreamTraffic>))
+            .route(SeenList::PATH, get(serve_stats::<SeenList>))
+            .route_layer(middleware::from_fn(require_peer))
             .with_state(self.clone())
     }
 }
 
-async fn answer<T: Observation>(State(observer): State<Observer>) -> Json<Answer<T>> {
-    Json(blocking(move || Answer { started: observer.started, observed: T::of(&observer) }).await)
+async fn serve_stats<T: NodeStats>(State(observer): State<StatsCollector>) -> Json<StatsResponse<T>> {
+    Json(blocking(move || StatsResponse { started: observer.started, observed: T::collect(&observer) }).await)
 }
 
 /// A node's disk usage, in bytes.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Disk {
+pub struct DiskStats {
     /// The size of the file system.
     pub total: u64,
     pub free: u64,
@@ -133,46 +133,46 @@ pub struct Disk {
     pub unknown: u64,
 }
 
-impl Observation for Disk {
+impl NodeStats for DiskStats {
     const PATH: &str = "/observed/disk";
 
-    fn of(observer: &Observer) -> Disk {
+    fn collect(observer: &StatsCollector) -> DiskStats {
         let (disk, cached) = (observer.store.disk(), observer.store.cached().totals().bytes);
         let unknown = observer.store.count_unknown().0.bytes;
         let (pushed, uploads) =
             (disk.blobs.saturating_sub(cached).saturating_sub(unknown), observer.blobs.stats().bytes);
-        Disk { total: disk.total, free: disk.free, pushed, cached, uploads, unknown }
+        DiskStats { total: disk.total, free: disk.free, pushed, cached, uploads, unknown }
     }
 }
 
 /// A node's traffic with upstream registries, by host.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Traffic {
+pub struct UpstreamTraffic {
     pub hosts: HashMap<String, HostReport>,
     /// The number of bytes cached on the node's disk.
     pub kept: HashMap<String, u64>,
 }
 
-impl Observation for Traffic {
+impl NodeStats for UpstreamTraffic {
     const PATH: &str = "/observed/traffic";
 
-    fn of(observer: &Observer) -> Traffic {
+    fn collect(observer: &StatsCollector) -> UpstreamTraffic {
         let mut kept: HashMap<String, u64> = HashMap::new();
         for (origin, bytes) in observer.store.cached().bytes_by_origin() {
             if let Some(name) = UpstreamName::from_stored(&origin) {
                 *kept.entry(name.host().to_string()).or_default() += bytes;
             }
         }
-        Traffic { hosts: observer.tally.report(), kept }
+        UpstreamTraffic { hosts: observer.tally.report(), kept }
     }
 }
 
-impl Observation for SeenList {
+impl NodeStats for SeenList {
     const PATH: &str = "/observed/images";
-    const PATIENCE: Duration = Duration::from_secs(3);
+    const TIMEOUT: Duration = Duration::from_secs(3);
 
-    fn of(observer: &Observer) -> SeenList {
+    fn collect(observer: &StatsCollector) -> SeenList {
         observer.seen.list(Instant::now())
     }
 }

@@ -40,7 +40,11 @@ fn parse(path: &Path, content: &Content) -> Result<Htpasswd, Vec<String>> {
 ///
 /// # Errors
 /// Fails like [`read`].
-pub fn serve(path: PathBuf, problems: Problems, closing: CancellationToken) -> Result<Users, Vec<String>> {
+pub fn load_and_watch(
+    path: PathBuf,
+    problems: Problems,
+    closing: CancellationToken,
+) -> Result<Users, Vec<String>> {
     let content = watch::read(&path);
     let file = parse(&path, &content)?;
     if file.is_empty() {

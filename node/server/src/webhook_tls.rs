@@ -4,10 +4,10 @@
 //! That CA's key is encrypted in the metadata. Admission decisions are made in `api/admission`.
 
 mod authority;
-mod callers;
-mod keeper;
+mod client_auth;
 mod keyring;
 mod leaf;
+mod renewer;
 mod served;
 #[cfg(test)]
 mod tests;
@@ -22,20 +22,20 @@ use rustls::crypto::ring::default_provider;
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
 use tokio_util::sync::CancellationToken;
 
-pub use callers::check as check_client_ca;
-pub use keeper::ServerNames;
+pub use client_auth::check as check_client_ca;
 pub use keyring::WebhookCaError;
+pub use renewer::ServerNames;
 pub use trust::{Bundle, Trust, TrustError};
 
-use trow_blobs::AgreedState;
+use trow_blobs::ClusterState;
 use trow_cluster::directory::ClusterDir;
 use trow_tls::client_certificate::ClientVerifier;
 
 use crate::listener;
 use crate::tls::certificate::{self, CertificateError};
 use crate::tls::files::CertificateFiles;
-use keeper::Keeper;
 use keyring::Keyring;
+use renewer::Renewer;
 use served::ServedCertificate;
 
 /// An error in setting up TLS for the webhook.
@@ -67,12 +67,12 @@ pub struct Settings {
 /// TLS for the webhook's listener.
 pub struct WebhookTls {
     /// HTTP/1.1 and HTTP/2 over TLS 1.2 or 1.3. Existing connections close when `webhook.client_ca` changes.
-    pub accepts: listener::Tls,
-    certificate: Certificate,
+    pub listener_tls: listener::Tls,
+    certificate: CertificateSource,
 }
 
 /// The source of the server certificate.
-enum Certificate {
+enum CertificateSource {
     Files(certificate::ServerTls),
     OwnAuthority(ServedCertificate),
 }
@@ -83,30 +83,30 @@ enum Certificate {
 /// Fails if the configured files are unusable.
 pub fn start(
     settings: Settings,
-    agreed: AgreedState,
+    agreed: ClusterState,
     cluster: Arc<ClusterDir>,
     closing: &CancellationToken,
 ) -> Result<WebhookTls, WebhookError> {
     let (certificate, resolver): (_, Arc<dyn ResolvesServerCert>) = match &settings.tls {
         Some(files) => {
-            let tls = certificate::follow(files, closing.clone())?;
+            let tls = certificate::load_and_watch(files, closing.clone())?;
             let resolver = tls.resolver();
-            (Certificate::Files(tls), resolver)
+            (CertificateSource::Files(tls), resolver)
         }
         None => {
             let served = ServedCertificate::default();
-            let keyring = Keyring { agreed, cluster };
-            let keeper = Keeper { keyring, names: settings.names, served: served.clone(), stored: None };
+            let keyring = Keyring { state: agreed, cluster };
+            let keeper = Renewer { keyring, names: settings.names, served: served.clone(), stored: None };
             tokio::spawn(keeper.run(closing.clone()));
-            (Certificate::OwnAuthority(served.clone()), Arc::new(served))
+            (CertificateSource::OwnAuthority(served.clone()), Arc::new(served))
         }
     };
     let epoch = listener::Epoch::default();
     let names = settings.client_names;
     let callers =
-        settings.client_ca.map(|path| callers::verifier(path, names, epoch.clone(), closing.clone()));
+        settings.client_ca.map(|path| client_auth::verifier(path, names, epoch.clone(), closing.clone()));
     let config = config(resolver, callers.transpose().map_err(WebhookError::ClientCa)?)?;
-    Ok(WebhookTls { accepts: listener::Tls { config: Arc::new(config), epoch }, certificate })
+    Ok(WebhookTls { listener_tls: listener::Tls { config: Arc::new(config), epoch }, certificate })
 }
 
 fn config(
@@ -132,18 +132,18 @@ fn config(
 
 impl WebhookTls {
     /// Returns whether the first attempt to obtain a certificate has finished, successfully or not.
-    pub fn has_looked(&self) -> bool {
+    pub fn is_initialized(&self) -> bool {
         match &self.certificate {
-            Certificate::Files(_) => true,
-            Certificate::OwnAuthority(served) => served.has_looked(),
+            CertificateSource::Files(_) => true,
+            CertificateSource::OwnAuthority(served) => served.is_initialized(),
         }
     }
 
     /// Registers the certificate expiry metrics.
     pub fn register(&self, registry: &mut Registry) {
         match &self.certificate {
-            Certificate::Files(tls) => tls.register(registry),
-            Certificate::OwnAuthority(served) => served.register(registry),
+            CertificateSource::Files(tls) => tls.register(registry),
+            CertificateSource::OwnAuthority(served) => served.register(registry),
         }
     }
 }

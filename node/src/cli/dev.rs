@@ -23,7 +23,7 @@ use process::Process;
 /// The interval at which the nodes are checked.
 const POLL: Duration = Duration::from_millis(100);
 /// After this long, a message lists the nodes that are not ready yet.
-const PATIENCE: Duration = Duration::from_secs(15);
+const SLOW_START: Duration = Duration::from_secs(15);
 
 /// `trow dev`.
 #[derive(Debug, Args)]
@@ -167,7 +167,7 @@ async fn until_ready(nodes: &mut [Process]) -> Result<(), Failure> {
             return Ok(());
         }
         bar.set_message(waiting.join("; "));
-        if !noted && began.elapsed() > PATIENCE {
+        if !noted && began.elapsed() > SLOW_START {
             noted = true;
             note(&format_args!("not ready yet: {}", waiting.join("; ")));
         }
@@ -183,7 +183,7 @@ async fn watch(nodes: &mut [Process], signals: &mut Signals) {
             () = tokio::time::sleep(POLL) => {}
         }
         for node in nodes.iter_mut() {
-            if let Some(status) = node.newly_ended() {
+            if let Some(status) = node.take_exit_status() {
                 let PlannedNode { name, serve_command, .. } = node.planned();
                 let command = plan::quoted(serve_command);
                 note(&format_args!("{name} has exited ({status}). Restart it with: {command}"));

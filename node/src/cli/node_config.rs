@@ -20,12 +20,12 @@ use trow_api_spec::Host;
 use trow_cli::client::block_on;
 use trow_cli::failure::Failure;
 use trow_cli::output::{Output, note, print, print_json, print_line};
-use trow_kubernetes::{DaemonSet, OwnDaemonSet};
+use trow_kubernetes::{DaemonSetName, OwnDaemonSet};
 
 use arguments::{Mirror, Upstream};
 use config_file::{ConfigFile, Settings};
 use follow::Follow;
-use write::{Foreign, WrittenFile};
+use write::{Unmanaged, WrittenFile};
 
 /// The default upstream registries, which most clusters pull from.
 const UPSTREAMS: [&str; 7] =
@@ -81,7 +81,7 @@ pub struct NodeConfig {
     follow: bool,
     /// DaemonSet that runs this command; the files are removed on exit if it has been deleted
     #[arg(long, value_name = "NAMESPACE/NAME", requires = "follow")]
-    daemonset: Option<DaemonSet>,
+    daemonset: Option<DaemonSetName>,
     /// Path of containerd's config.toml, used to warn if config_path is not set correctly
     #[arg(long, value_name = "FILE", requires = "follow")]
     containerd_config: Option<PathBuf>,
@@ -121,11 +121,11 @@ impl Runtime {
     }
 
     /// Returns the remaining manual steps and caveats.
-    fn to_do(self) -> &'static [&'static str] {
+    fn manual_steps(self) -> &'static [&'static str] {
         match self {
-            Runtime::Containerd => &containerd::TO_DO,
-            Runtime::Crio => &containers::TO_DO,
-            Runtime::Docker => &docker::TO_DO,
+            Runtime::Containerd => &containerd::MANUAL_STEPS,
+            Runtime::Crio => &containers::MANUAL_STEPS,
+            Runtime::Docker => &docker::MANUAL_STEPS,
         }
     }
 }
@@ -133,12 +133,12 @@ impl Runtime {
 /// The JSON output.
 #[derive(Debug, Serialize)]
 struct ConfigReport {
-    files: Vec<FileDocument>,
+    files: Vec<FileReport>,
     to_do: &'static [&'static str],
 }
 
 #[derive(Debug, Serialize)]
-struct FileDocument {
+struct FileReport {
     path: PathBuf,
     content: String,
     /// Whether the file changed; only with `--write`.
@@ -150,7 +150,7 @@ impl NodeConfig {
     pub(super) fn run(self) -> Result<(), Failure> {
         let settings = self.settings()?;
         let files = self.runtime.files(&settings).map_err(Failure::Usage)?;
-        let to_do = self.runtime.to_do();
+        let to_do = self.runtime.manual_steps();
         match self.write {
             Some(dir) if self.follow => {
                 let containerd_config = self.containerd_config;
@@ -173,12 +173,12 @@ impl NodeConfig {
             }
             Some(dir) => {
                 let foreign = match (self.force, self.keep_foreign) {
-                    (true, _) => Foreign::Overwrite,
-                    (_, true) => Foreign::Keep,
-                    _ => Foreign::Refuse,
+                    (true, _) => Unmanaged::Overwrite,
+                    (_, true) => Unmanaged::Keep,
+                    _ => Unmanaged::Fail,
                 };
                 let written = write::all(&dir, files, foreign).map_err(Failure::Failed)?;
-                for path in &written.foreign {
+                for path in &written.unmanaged {
                     note(&format_args!("skipped {}, which this command did not create", path.display()));
                 }
                 let files = written
@@ -217,8 +217,8 @@ impl NodeConfig {
             }
             _ => None,
         };
-        let upstreams = for_runtime(self.runtime, without_repeats(upstreams), self.upstream.is_empty());
-        let own = without_repeats(self.own.clone());
+        let upstreams = for_runtime(self.runtime, deduplicate(upstreams), self.upstream.is_empty());
+        let own = deduplicate(self.own.clone());
         let is_own =
             |upstream: &&Upstream| matches!(upstream, Upstream::Named { host, .. } if own.contains(host));
         if let Some(Upstream::Named { host, .. }) = upstreams.iter().find(is_own) {
@@ -226,12 +226,12 @@ impl NodeConfig {
         }
         let keeper = self.daemonset.as_ref().map(ToString::to_string);
         let heading = config_file::heading(keeper.as_deref());
-        Ok(Settings { mirrors: self.mirror.clone(), upstreams, own, ca, authorization, heading })
+        Ok(Settings { mirrors: self.mirror.clone(), upstreams, hostnames: own, ca, authorization, heading })
     }
 }
 
 /// Removes duplicates, keeping the first occurrence.
-fn without_repeats<T: PartialEq>(registries: Vec<T>) -> Vec<T> {
+fn deduplicate<T: PartialEq>(registries: Vec<T>) -> Vec<T> {
     let mut seen = Vec::new();
     for registry in registries {
         if !seen.contains(&registry) {
@@ -257,7 +257,7 @@ fn show(
     to_do: &'static [&'static str],
 ) -> Result<(), Failure> {
     if output == Output::Json {
-        let file = |(path, content, written)| FileDocument { path, content, written };
+        let file = |(path, content, written)| FileReport { path, content, written };
         return print_json(&ConfigReport { files: files.into_iter().map(file).collect(), to_do });
     }
     match files.as_slice() {

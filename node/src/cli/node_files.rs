@@ -15,7 +15,7 @@ impl LocalNode for NodeFiles {
     }
 
     fn registry_names(&self, config: &Path) -> Result<(Vec<String>, Prefixes), String> {
-        Config::names(Sources::of_process(Vec::new(), Some(config.to_owned())))
+        Config::load_names(Sources::with_process_env(Vec::new(), Some(config.to_owned())))
             .map_err(|errors| errors.to_string())
     }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::Args;
-use trow_api_admin::text::counted;
+use trow_api_admin::text::pluralize;
 use trow_cli::client::block_on;
 use trow_cli::failure::Failure;
 use trow_cli::image_layout::{Layout, LayoutWriter};
@@ -112,7 +112,7 @@ impl Salvage {
             0 => "No image is complete.".to_owned(),
             count => format!(
                 "Wrote {} to {dir}:{}\nPush them with `trow import {dir}`. It moves these tags if they exist.",
-                counted(count, "image"),
+                pluralize(count, "image"),
                 list(images),
                 dir = self.dir.display()
             ),

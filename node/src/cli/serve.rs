@@ -168,11 +168,11 @@ impl Serve {
                 values: vec!["true".to_owned()],
             });
         }
-        let sources = Sources::of_process(flags, self.config);
+        let sources = Sources::with_process_env(flags, self.config);
         let config =
             Config::load(sources.clone()).map_err(|problems| Failure::Usage(problems.to_string()))?;
         if self.check {
-            trow_cache::upstream::warn_of_files(&config.upstream);
+            trow_cache::upstream::log_file_problems(&config.upstream);
             return print_line("the configuration is valid");
         }
         if self.stop_with_parent {

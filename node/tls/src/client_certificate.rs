@@ -32,7 +32,7 @@ impl ClientCas {
     ///
     /// # Errors
     /// `roots` is empty.
-    pub fn of(roots: RootCertStore) -> Result<ClientCas, VerifierBuilderError> {
+    pub fn new(roots: RootCertStore) -> Result<ClientCas, VerifierBuilderError> {
         let provider = Arc::new(default_provider());
         Ok(ClientCas(WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build()?))
     }

@@ -19,7 +19,7 @@ use rustls_platform_verifier::Verifier;
 /// Accepts the pinned certificates, and those that the CA verifier accepts.
 #[derive(Debug)]
 struct ServerVerifier {
-    named: Vec<CertificateDer<'static>>,
+    pinned: Vec<CertificateDer<'static>>,
     by_ca: Arc<dyn ServerCertVerifier>,
     /// The name that a certificate must have, instead of the dialled name.
     name: Option<ServerName<'static>>,
@@ -29,16 +29,16 @@ struct ServerVerifier {
 ///
 /// # Errors
 /// One of the certificates is not a valid trust anchor.
-pub fn trusting_also(named: Vec<CertificateDer<'static>>) -> Result<ClientConfig, Error> {
-    client(named.clone(), with_machine(named)?, None)
+pub fn with_extra_roots(named: Vec<CertificateDer<'static>>) -> Result<ClientConfig, Error> {
+    client(named.clone(), system_verifier(named)?, None)
 }
 
 /// Returns a client configuration that trusts only these certificates.
 ///
 /// # Errors
 /// There are none, or one is not a valid trust anchor.
-pub fn trusting_only(named: Vec<CertificateDer<'static>>) -> Result<ClientConfig, Error> {
-    client(named.clone(), only(named)?, None)
+pub fn with_only_roots(named: Vec<CertificateDer<'static>>) -> Result<ClientConfig, Error> {
+    client(named.clone(), roots_verifier(named)?, None)
 }
 
 /// Returns a client configuration that requires a certificate for `name`, whichever address it dials. It trusts
@@ -46,19 +46,19 @@ pub fn trusting_only(named: Vec<CertificateDer<'static>>) -> Result<ClientConfig
 ///
 /// # Errors
 /// One of the certificates is not a valid trust anchor.
-pub fn expecting(
+pub fn with_server_name(
     name: ServerName<'static>,
     named: Vec<CertificateDer<'static>>,
 ) -> Result<ClientConfig, Error> {
-    let by_ca = if named.is_empty() { with_machine(Vec::new()) } else { only(named.clone()) };
+    let by_ca = if named.is_empty() { system_verifier(Vec::new()) } else { roots_verifier(named.clone()) };
     client(named, by_ca?, Some(name))
 }
 
-fn with_machine(named: Vec<CertificateDer<'static>>) -> Result<Arc<dyn ServerCertVerifier>, Error> {
+fn system_verifier(named: Vec<CertificateDer<'static>>) -> Result<Arc<dyn ServerCertVerifier>, Error> {
     Ok(Arc::new(Verifier::new_with_extra_roots(named, provider())?))
 }
 
-fn only(named: Vec<CertificateDer<'static>>) -> Result<Arc<dyn ServerCertVerifier>, Error> {
+fn roots_verifier(named: Vec<CertificateDer<'static>>) -> Result<Arc<dyn ServerCertVerifier>, Error> {
     let mut roots = RootCertStore::empty();
     named.into_iter().try_for_each(|certificate| roots.add(certificate))?;
     let by_ca = WebPkiServerVerifier::builder_with_provider(roots.into(), provider()).build();
@@ -75,7 +75,7 @@ fn client(
     name: Option<ServerName<'static>>,
 ) -> Result<ClientConfig, Error> {
     let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
-    let verifier = Arc::new(ServerVerifier { named, by_ca, name });
+    let verifier = Arc::new(ServerVerifier { pinned: named, by_ca, name });
     Ok(config.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }
 
@@ -89,11 +89,11 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let name = self.name.as_ref().unwrap_or(name);
-        if !self.named.iter().any(|named| named == certificate) {
+        if !self.pinned.iter().any(|named| named == certificate) {
             return self.by_ca.verify_server_cert(certificate, intermediates, name, ocsp, now);
         }
         verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
-        is_for_servers_now(certificate, now)?;
+        check_validity_and_usage(certificate, now)?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -120,7 +120,7 @@ impl ServerCertVerifier for ServerVerifier {
     }
 }
 
-fn is_for_servers_now(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), CertificateError> {
+fn check_validity_and_usage(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), CertificateError> {
     let (_, parsed) =
         x509_parser::parse_x509_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
     let seconds = |timestamp: i64| u64::try_from(timestamp).unwrap_or_default();

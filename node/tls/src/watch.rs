@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// The polling interval. A change takes effect after the second read.
-const POLL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum file size.
 const BYTES_MAX: u64 = 16 << 20;
 
@@ -41,7 +41,7 @@ pub async fn on_change<const N: usize>(
     loop {
         tokio::select! {
             () = closing.cancelled() => return,
-            () = tokio::time::sleep(POLL) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
         let paths = files.clone();
         // Read on a blocking thread, because a file system may hang.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use trow_api_spec::pattern::{InvalidPattern, Pattern};
 use trow_raft_types::request::wildcard_match;
 
-use super::line::{Line, PREFIX, kind};
+use super::record::{AuditRecord, PREFIX, kind};
 use crate::clock::millis;
 
 /// Criteria that a record must all match. An empty criterion matches every record.
@@ -46,16 +46,16 @@ impl From<RepoFilter> for String {
 
 impl RepoFilter {
     /// Returns whether the record refers to a matching repository.
-    pub fn matches(&self, line: &Line<'_>) -> bool {
+    pub fn matches(&self, line: &AuditRecord<'_>) -> bool {
         !line.data.repository.is_empty() && self.0.matches(&line.data.repository)
     }
 }
 
 impl Filter {
     /// Returns whether the record matches. A gap could hide any record, so only its time is checked.
-    pub fn matches(&self, line: &Line<'_>) -> bool {
+    pub fn matches(&self, line: &AuditRecord<'_>) -> bool {
         let is_about_it = || {
-            self.wants(&line.kind)
+            self.matches_type(&line.kind)
                 && self.who.as_ref().is_none_or(|who| wildcard_match(who, &line.data.who))
                 && self.repo.as_ref().is_none_or(|repo| repo.matches(line))
         };
@@ -63,7 +63,7 @@ impl Filter {
     }
 
     /// Returns whether records of this type can match.
-    pub fn wants(&self, kind: &str) -> bool {
+    pub fn matches_type(&self, kind: &str) -> bool {
         self.types.is_empty() || self.types.iter().any(|wanted| wanted == kind)
     }
 }
@@ -72,7 +72,7 @@ impl Filter {
 ///
 /// # Errors
 /// Fails if no type matches.
-pub fn types(written: &str, all: &[&[&str]]) -> Result<Vec<String>, String> {
+pub fn expand_types(written: &str, all: &[&[&str]]) -> Result<Vec<String>, String> {
     fn short(kind: &str) -> &str {
         kind.strip_prefix(PREFIX).unwrap_or(kind)
     }
@@ -87,12 +87,12 @@ pub fn types(written: &str, all: &[&[&str]]) -> Result<Vec<String>, String> {
 }
 
 /// Parses `written` into the event types that it selects.
-pub fn any_types(written: &str) -> Result<Vec<String>, String> {
-    types(written, &[kind::CHANGES, kind::REQUESTS, &[kind::GAP]])
+pub fn parse_types(written: &str) -> Result<Vec<String>, String> {
+    expand_types(written, &[kind::CHANGES, kind::REQUESTS, &[kind::GAP]])
 }
 
 /// Parses a duration before now, or a timestamp, into Unix milliseconds.
-pub fn since(text: &str) -> Result<u64, String> {
+pub fn parse_since(text: &str) -> Result<u64, String> {
     let ago = humantime::parse_duration(text).map(|ago| SystemTime::now().checked_sub(ago).map_or(0, millis));
     let at = || [text, &format!("{text}T00:00:00Z")].iter().find_map(|at| humantime::parse_rfc3339(at).ok());
     ago.ok().or_else(|| at().map(millis)).ok_or_else(|| {

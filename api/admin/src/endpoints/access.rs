@@ -5,14 +5,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Access, Empty, Json, Yaml, endpoint};
 use crate::types::access::{
-    AccessAnswer, AccessQuestion, LogIdDocument, RobotRequest, RobotSecretDocument, RobotsDocument,
+    AccessExplainRequest, AccessExplainResponse, RevocationResponse, RobotList, RobotRequest,
+    RobotSecretResponse,
 };
-use crate::types::policy::{PolicyDocument, PolicySetDocument};
+use crate::types::policy::{PolicyResponse, SetPolicyResponse};
 
 /// Returns the access policy.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct GetAccessPolicy {}
-endpoint!(GetAccessPolicy: GET "access", Access::VIEW, Empty => Json<PolicyDocument>);
+endpoint!(GetAccessPolicy: GET "access", Access::VIEW, Empty => Json<PolicyResponse>);
 
 /// Sets the access policy.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -24,7 +25,7 @@ pub struct SetAccessPolicy {
     #[serde(default)]
     pub force: bool,
 }
-endpoint!(SetAccessPolicy: PUT "access", Access::ADMIN, Yaml => Json<PolicySetDocument>);
+endpoint!(SetAccessPolicy: PUT "access", Access::ADMIN, Yaml => Json<SetPolicyResponse>);
 
 /// Explains a caller's permissions on a repository.
 ///
@@ -32,17 +33,17 @@ endpoint!(SetAccessPolicy: PUT "access", Access::ADMIN, Yaml => Json<PolicySetDo
 /// With neither, the response lists everyone who has access.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct ExplainAccess {}
-endpoint!(ExplainAccess: POST "access/explain", Access::VIEW, Json<AccessQuestion> => Json<AccessAnswer>);
+endpoint!(ExplainAccess: POST "access/explain", Access::VIEW, Json<AccessExplainRequest> => Json<AccessExplainResponse>);
 
 /// Revokes all tokens and sessions.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct RevokeSessions {}
-endpoint!(RevokeSessions: POST "access/log-out", Access::ADMIN, Empty => Json<LogIdDocument>);
+endpoint!(RevokeSessions: POST "access/log-out", Access::ADMIN, Empty => Json<RevocationResponse>);
 
 /// Lists robot accounts.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct ListRobots {}
-endpoint!(ListRobots: GET "robots", Access::ADMIN, Empty => Json<RobotsDocument>);
+endpoint!(ListRobots: GET "robots", Access::ADMIN, Empty => Json<RobotList>);
 
 /// Creates a robot account.
 ///
@@ -52,7 +53,7 @@ pub struct CreateRobot {
     /// The name of the account, with or without the `robot+` prefix.
     pub name: String,
 }
-endpoint!(CreateRobot: PUT "robots/{name}", Access::ADMIN, Json<RobotRequest> => Json<RobotSecretDocument>);
+endpoint!(CreateRobot: PUT "robots/{name}", Access::ADMIN, Json<RobotRequest> => Json<RobotSecretResponse>);
 
 /// Rotates a robot account's secret.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -60,7 +61,7 @@ pub struct RotateRobotSecret {
     /// The name of the account, with or without the `robot+` prefix.
     pub name: String,
 }
-endpoint!(RotateRobotSecret: POST "robots/{name}/secret", Access::ADMIN, Json<RobotRequest> => Json<RobotSecretDocument>);
+endpoint!(RotateRobotSecret: POST "robots/{name}/secret", Access::ADMIN, Json<RobotRequest> => Json<RobotSecretResponse>);
 
 /// Deletes a robot account.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -68,4 +69,4 @@ pub struct DeleteRobot {
     /// The name of the account, with or without the `robot+` prefix.
     pub name: String,
 }
-endpoint!(DeleteRobot: DELETE "robots/{name}", Access::ADMIN, Empty => Json<LogIdDocument>);
+endpoint!(DeleteRobot: DELETE "robots/{name}", Access::ADMIN, Empty => Json<RevocationResponse>);

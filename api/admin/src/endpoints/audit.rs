@@ -3,9 +3,9 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::audit::line::Line;
+use crate::audit::record::AuditRecord;
 use crate::endpoint::{Access, Either, Empty, Json, JsonLines, endpoint};
-use crate::types::audit::{AuditResult, CountsDocument, EventsDocument};
+use crate::types::audit::{AuditCounts, AuditEventList, AuditResult};
 
 /// Queries the audit log.
 ///
@@ -34,7 +34,7 @@ pub struct QueryAudit {
     /// The `next` value of the previous page.
     pub after: Option<String>,
 }
-endpoint!(QueryAudit: GET "audit", Access::AUDIT, Empty => Either<JsonLines<Line<'static>>, Json<AuditResult>>);
+endpoint!(QueryAudit: GET "audit", Access::AUDIT, Empty => Either<JsonLines<AuditRecord<'static>>, Json<AuditResult>>);
 
 /// A field by which audit records are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
@@ -61,12 +61,12 @@ pub enum AuditOrder {
 /// [`QueryAudit`] with `count_by`, which determines the response type.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct CountAudit(QueryAudit);
-endpoint!(CountAudit: GET "audit", Access::AUDIT, Empty => Json<CountsDocument>);
+endpoint!(CountAudit: GET "audit", Access::AUDIT, Empty => Json<AuditCounts>);
 
 /// [`QueryAudit`] with `order=newest`, which determines the response type.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct PageAudit(QueryAudit);
-endpoint!(PageAudit: GET "audit", Access::AUDIT, Empty => Json<EventsDocument>);
+endpoint!(PageAudit: GET "audit", Access::AUDIT, Empty => Json<AuditEventList>);
 
 impl QueryAudit {
     /// Returns a query for the given record types.

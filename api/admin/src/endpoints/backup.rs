@@ -4,20 +4,20 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Access, Binary, Empty, Json, endpoint};
-use crate::types::backup::{BackupDocument, HoldsDocument, RestoreDocument};
-use crate::types::recovery::{RecoveryDocument, RecoveryRequest};
+use crate::types::backup::{BackupHoldList, BeginBackupResponse, RestoreStatus};
+use crate::types::recovery::{RecoveryRequest, RecoveryResponse};
 
 /// Starts a backup.
 ///
 /// This creates a hold, which protects all blobs from garbage collection for ten minutes.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct BeginBackup {}
-endpoint!(BeginBackup: POST "backups", Access::ADMIN, Empty => Json<BackupDocument>);
+endpoint!(BeginBackup: POST "backups", Access::ADMIN, Empty => Json<BeginBackupResponse>);
 
 /// Lists each hold with its expiry time.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct ListBackupHolds {}
-endpoint!(ListBackupHolds: GET "backups", Access::ADMIN, Empty => Json<HoldsDocument>);
+endpoint!(ListBackupHolds: GET "backups", Access::ADMIN, Empty => Json<BackupHoldList>);
 
 /// Renews a hold.
 ///
@@ -71,7 +71,7 @@ pub struct GetRestore {
     /// The ID of the backup.
     pub id: String,
 }
-endpoint!(GetRestore: GET "restore/{id}", Access::ADMIN, Empty => Json<RestoreDocument>);
+endpoint!(GetRestore: GET "restore/{id}", Access::ADMIN, Empty => Json<RestoreStatus>);
 
 /// Starts a restore.
 ///
@@ -81,7 +81,7 @@ pub struct BeginRestore {
     /// The ID of the backup.
     pub id: String,
 }
-endpoint!(BeginRestore: POST "restore/{id}", Access::ADMIN, Empty => Json<RestoreDocument>);
+endpoint!(BeginRestore: POST "restore/{id}", Access::ADMIN, Empty => Json<RestoreStatus>);
 
 /// Finishes a restore, with the backup's metadata as the body.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -93,7 +93,7 @@ pub struct FinishRestore {
     #[serde(default)]
     pub may_lack: usize,
 }
-endpoint!(FinishRestore: PUT "restore/{id}", Access::ADMIN, Binary => Json<RestoreDocument>);
+endpoint!(FinishRestore: PUT "restore/{id}", Access::ADMIN, Binary => Json<RestoreStatus>);
 
 /// Cancels the restore.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
@@ -108,4 +108,4 @@ endpoint!(AllowBootstrap: POST "restore", Access::ADMIN, Empty => Json<()>);
 /// Recovers from a lost quorum, like `trow recover`.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct Recover {}
-endpoint!(Recover: POST "recovery", Access::ADMIN, Json<RecoveryRequest> => Json<RecoveryDocument>);
+endpoint!(Recover: POST "recovery", Access::ADMIN, Json<RecoveryRequest> => Json<RecoveryResponse>);

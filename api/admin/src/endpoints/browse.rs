@@ -6,7 +6,7 @@ use trow_api_policy::access::{ClusterPermission, Permissions, Verb};
 use trow_raft_types::RepoName;
 
 use crate::endpoint::{Access, Empty, Json, endpoint};
-use crate::types::browse::{DetailDocument, ImagesDocument, PullersDocument, ReposDocument, SearchDocument};
+use crate::types::browse::{ImageDetails, ImageList, ImagePulls, RepositoryList, SearchResults};
 use crate::types::target::Target;
 
 /// Lists repositories with statistics.
@@ -23,7 +23,7 @@ pub struct ListRepositories {
     /// The `next` value of the previous page.
     pub after: Option<String>,
 }
-endpoint!(ListRepositories: GET "repos", Access::PerRepository, Empty => Json<ReposDocument>);
+endpoint!(ListRepositories: GET "repos", Access::PerRepository, Empty => Json<RepositoryList>);
 
 /// Lists the images of a repository with their tags.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -43,7 +43,7 @@ pub struct ListImages {
     /// The `next` value of the previous page.
     pub after: Option<String>,
 }
-endpoint!(ListImages: GET "images", Access::PerRepository, Empty => Json<ImagesDocument>);
+endpoint!(ListImages: GET "images", Access::PerRepository, Empty => Json<ImageList>);
 
 /// Returns the details of an image.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -52,7 +52,7 @@ pub struct GetImage {
     /// `REPO:TAG` or `REPO@DIGEST`, without the registry host.
     pub name: Target,
 }
-endpoint!(GetImage: GET "image", Access::PerRepository, Empty => Json<DetailDocument>);
+endpoint!(GetImage: GET "image", Access::PerRepository, Empty => Json<ImageDetails>);
 
 /// Lists the clients that pulled an image.
 ///
@@ -63,7 +63,7 @@ pub struct GetImagePulls {
     /// `REPO:TAG` or `REPO@DIGEST`, without the registry host.
     pub name: Target,
 }
-endpoint!(GetImagePulls: GET "image/pulls", Access::AUDIT, Empty => Json<PullersDocument>);
+endpoint!(GetImagePulls: GET "image/pulls", Access::AUDIT, Empty => Json<ImagePulls>);
 
 /// Returns up to 50 each of matching repositories, tags and digests.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -72,7 +72,7 @@ pub struct Search {
     /// Part of a repository name or tag, or a digest.
     pub q: String,
 }
-endpoint!(Search: GET "search", Access::PerRepository, Empty => Json<SearchDocument>);
+endpoint!(Search: GET "search", Access::PerRepository, Empty => Json<SearchResults>);
 
 /// The order of a list of repositories.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Access, Empty, Json, JsonLines, endpoint};
-use crate::types::cache::{CacheDocument, PinDocument, PurgedDocument, RegistriesDocument};
+use crate::types::cache::{CachePurgeResponse, CachedImageList, PinResponse, UpstreamList};
 use crate::types::warm;
 
 /// Lists cached images.
@@ -20,12 +20,12 @@ pub struct ListCachedImages {
     /// The `next` value of the previous page.
     pub after: Option<String>,
 }
-endpoint!(ListCachedImages: GET "cache", Access::VIEW, Empty => Json<CacheDocument>);
+endpoint!(ListCachedImages: GET "cache", Access::VIEW, Empty => Json<CachedImageList>);
 
 /// Returns the bytes fetched and served for each upstream registry.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct ListUpstreams {}
-endpoint!(ListUpstreams: GET "cache/registries", Access::VIEW, Empty => Json<RegistriesDocument>);
+endpoint!(ListUpstreams: GET "cache/registries", Access::VIEW, Empty => Json<UpstreamList>);
 
 /// Purges cached images.
 ///
@@ -44,7 +44,7 @@ pub struct PurgeCache {
     /// The `next` value of the previous page.
     pub after: Option<String>,
 }
-endpoint!(PurgeCache: DELETE "cache", Access::ADMIN, Empty => Json<PurgedDocument>);
+endpoint!(PurgeCache: DELETE "cache", Access::ADMIN, Empty => Json<CachePurgeResponse>);
 
 /// Pins an image, which protects it from eviction.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -53,7 +53,7 @@ pub struct PinImage {
     /// An upstream image, such as `docker.io/library/nginx:1.29`.
     pub image: String,
 }
-endpoint!(PinImage: PUT "cache/pins", Access::ADMIN, Empty => Json<PinDocument>);
+endpoint!(PinImage: PUT "cache/pins", Access::ADMIN, Empty => Json<PinResponse>);
 
 /// Unpins an image.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -62,12 +62,12 @@ pub struct UnpinImage {
     /// An upstream image, such as `docker.io/library/nginx:1.29`.
     pub image: String,
 }
-endpoint!(UnpinImage: DELETE "cache/pins", Access::ADMIN, Empty => Json<PinDocument>);
+endpoint!(UnpinImage: DELETE "cache/pins", Access::ADMIN, Empty => Json<PinResponse>);
 
 /// Prefetches images, and streams the progress.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct WarmCache {}
-endpoint!(WarmCache: POST "cache/warm", Access::ADMIN, Json<warm::Request> => JsonLines<warm::Event>);
+endpoint!(WarmCache: POST "cache/warm", Access::ADMIN, Json<warm::WarmRequest> => JsonLines<warm::WarmEvent>);
 
 /// The order of a list of cached images.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -4,9 +4,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Access, Empty, Json, endpoint};
-use crate::types::cluster::PlacementDocument;
+use crate::types::cluster::PartitionPlacement;
 use crate::types::status::{
-    BlobDocument, HealthDocument, MemberChange, StatusDocument, UpgradeDocument, WebhookCaDocument,
+    BlobLocation, ClusterStatus, FinishUpgradeResponse, HealthResponse, MemberChange, WebhookCaBundle,
 };
 
 /// Returns the cluster status.
@@ -16,12 +16,12 @@ pub struct GetStatus {
     #[serde(default)]
     pub shared: bool,
 }
-endpoint!(GetStatus: GET "status", Access::VIEW, Empty => Json<StatusDocument>);
+endpoint!(GetStatus: GET "status", Access::VIEW, Empty => Json<ClusterStatus>);
 
 /// Returns the partitions that each node stores.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct GetPartitions {}
-endpoint!(GetPartitions: GET "partitions", Access::VIEW, Empty => Json<PlacementDocument>);
+endpoint!(GetPartitions: GET "partitions", Access::VIEW, Empty => Json<PartitionPlacement>);
 
 /// Reports whether the cluster is healthy or settled, or why not.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
@@ -32,7 +32,7 @@ pub struct CheckHealth {
     /// Ignore pushes after this log index. When polling, pass the `since` value of the first response.
     pub since: Option<u64>,
 }
-endpoint!(CheckHealth: GET "health", Access::VIEW, Empty => Json<HealthDocument>);
+endpoint!(CheckHealth: GET "health", Access::VIEW, Empty => Json<HealthResponse>);
 
 /// Drains a member.
 ///
@@ -58,24 +58,24 @@ pub struct LocateBlob {
     /// The digest of the blob.
     pub digest: String,
 }
-endpoint!(LocateBlob: GET "blobs/{digest}", Access::VIEW, Empty => Json<BlobDocument>);
+endpoint!(LocateBlob: GET "blobs/{digest}", Access::VIEW, Empty => Json<BlobLocation>);
 
 /// Raises the feature level immediately.
 ///
 /// A 409 response lists the members that must be upgraded first.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct FinishUpgrade {}
-endpoint!(FinishUpgrade: POST "upgrade/finish", Access::ADMIN, Empty => Json<UpgradeDocument>);
+endpoint!(FinishUpgrade: POST "upgrade/finish", Access::ADMIN, Empty => Json<FinishUpgradeResponse>);
 
 /// Returns the admission webhook's CA.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct GetWebhookCa {}
-endpoint!(GetWebhookCa: GET "webhook/ca", Access::VIEW, Empty => Json<WebhookCaDocument>);
+endpoint!(GetWebhookCa: GET "webhook/ca", Access::VIEW, Empty => Json<WebhookCaBundle>);
 
 /// Replaces the admission webhook's CA.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct ReplaceWebhookCa {}
-endpoint!(ReplaceWebhookCa: POST "webhook/ca", Access::ADMIN, Empty => Json<WebhookCaDocument>);
+endpoint!(ReplaceWebhookCa: POST "webhook/ca", Access::ADMIN, Empty => Json<WebhookCaBundle>);
 
 /// Returns the OpenAPI document of this API.
 #[derive(Clone, Debug, Serialize, JsonSchema)]

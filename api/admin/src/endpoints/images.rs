@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use trow_raft_types::Digest;
 
 use crate::endpoint::{Access, Empty, Json, endpoint};
-use crate::types::images::{ChangedDocument, PlaceDocument, PurgeDocument, UsersDocument};
+use crate::types::images::{ImageChanges, ImagePurgeResponse, TagHistoryEntry, WorkloadList};
 use crate::types::target::Target;
 
 /// Deletes a tag, a manifest or a repository.
@@ -23,7 +23,7 @@ pub struct DeleteImages {
     #[serde(default)]
     pub dry_run: bool,
 }
-endpoint!(DeleteImages: DELETE "images", Access::ADMIN, Empty => Json<ChangedDocument>);
+endpoint!(DeleteImages: DELETE "images", Access::ADMIN, Empty => Json<ImageChanges>);
 
 /// Undoes a deletion.
 ///
@@ -37,7 +37,7 @@ pub struct UndeleteImages {
     #[serde(default)]
     pub dry_run: bool,
 }
-endpoint!(UndeleteImages: POST "images/undelete", Access::ADMIN, Empty => Json<ChangedDocument>);
+endpoint!(UndeleteImages: POST "images/undelete", Access::ADMIN, Empty => Json<ImageChanges>);
 
 /// Deletes an image and its blobs permanently.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -57,7 +57,7 @@ pub struct PurgeImages {
     #[serde(default)]
     pub dry_run: bool,
 }
-endpoint!(PurgeImages: POST "images/purge", Access::ADMIN, Empty => Json<PurgeDocument>);
+endpoint!(PurgeImages: POST "images/purge", Access::ADMIN, Empty => Json<ImagePurgeResponse>);
 
 /// Lists the members that may still have purged files.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
@@ -71,7 +71,7 @@ pub struct GetTagHistory {
     /// `REPO:TAG`, without the registry host.
     pub image: Target,
 }
-endpoint!(GetTagHistory: GET "images/history", Access::VIEW, Empty => Json<Vec<PlaceDocument>>);
+endpoint!(GetTagHistory: GET "images/history", Access::VIEW, Empty => Json<Vec<TagHistoryEntry>>);
 
 /// Restores a tag to an earlier digest.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -82,7 +82,7 @@ pub struct RestoreTag {
     /// The digest to restore. The default is the previous one.
     pub to: Option<Digest>,
 }
-endpoint!(RestoreTag: POST "images/restore", Access::ADMIN, Empty => Json<PlaceDocument>);
+endpoint!(RestoreTag: POST "images/restore", Access::ADMIN, Empty => Json<TagHistoryEntry>);
 
 /// Lists the Kubernetes workloads that use an image.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -91,4 +91,4 @@ pub struct ListImageUsers {
     /// A repository or an image, with or without the registry host.
     pub image: String,
 }
-endpoint!(ListImageUsers: GET "images/users", Access::VIEW, Empty => Json<UsersDocument>);
+endpoint!(ListImageUsers: GET "images/users", Access::VIEW, Empty => Json<WorkloadList>);

@@ -5,13 +5,13 @@ use serde::{Deserialize, Serialize};
 use trow_raft_types::RepoName;
 
 use crate::endpoint::{Access, Empty, Json, Yaml, endpoint};
-use crate::types::images::PlanDocument;
-use crate::types::policy::{ExplainDocument, ExplainRequest, PolicyDocument, PolicySetDocument};
+use crate::types::images::RetentionPlan;
+use crate::types::policy::{ExplainRequest, ExplainResponse, PolicyResponse, SetPolicyResponse};
 
 /// Returns the image policy.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct GetImagePolicy {}
-endpoint!(GetImagePolicy: GET "policy", Access::VIEW, Empty => Json<PolicyDocument>);
+endpoint!(GetImagePolicy: GET "policy", Access::VIEW, Empty => Json<PolicyResponse>);
 
 /// Sets the image policy.
 ///
@@ -22,7 +22,7 @@ pub struct SetImagePolicy {
     /// Fail with 409 unless this is the current revision. 0 means that no policy is set.
     pub revision: Option<u64>,
 }
-endpoint!(SetImagePolicy: PUT "policy", Access::ADMIN, Yaml => Json<PolicySetDocument>);
+endpoint!(SetImagePolicy: PUT "policy", Access::ADMIN, Yaml => Json<SetPolicyResponse>);
 
 /// Evaluates images against the image policy.
 ///
@@ -31,12 +31,12 @@ endpoint!(SetImagePolicy: PUT "policy", Access::ADMIN, Yaml => Json<PolicySetDoc
 /// All lookups share a 10-second timeout.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct ExplainImages {}
-endpoint!(ExplainImages: POST "policy/explain", Access::Authenticated, Json<ExplainRequest> => Json<ExplainDocument>);
+endpoint!(ExplainImages: POST "policy/explain", Access::Authenticated, Json<ExplainRequest> => Json<ExplainResponse>);
 
 /// Returns the retention policy.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct GetRetentionPolicy {}
-endpoint!(GetRetentionPolicy: GET "retention", Access::VIEW, Empty => Json<PolicyDocument>);
+endpoint!(GetRetentionPolicy: GET "retention", Access::VIEW, Empty => Json<PolicyResponse>);
 
 /// Sets the retention policy.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -45,7 +45,7 @@ pub struct SetRetentionPolicy {
     /// Fail with 409 unless this is the current revision. 0 means that no policy is set.
     pub revision: Option<u64>,
 }
-endpoint!(SetRetentionPolicy: PUT "retention", Access::ADMIN, Yaml => Json<PolicySetDocument>);
+endpoint!(SetRetentionPolicy: PUT "retention", Access::ADMIN, Yaml => Json<SetPolicyResponse>);
 
 /// Returns a page of the images that the retention policy would delete.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -54,7 +54,7 @@ pub struct GetRetentionPlan {
     /// The `next` value of the previous page.
     pub after: Option<RepoName>,
 }
-endpoint!(GetRetentionPlan: GET "retention/plan", Access::VIEW, Empty => Json<PlanDocument>);
+endpoint!(GetRetentionPlan: GET "retention/plan", Access::VIEW, Empty => Json<RetentionPlan>);
 
 /// Returns a page of the images that the policy in the request would delete.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -63,4 +63,4 @@ pub struct PreviewRetentionPlan {
     /// The `next` value of the previous page.
     pub after: Option<RepoName>,
 }
-endpoint!(PreviewRetentionPlan: POST "retention/plan", Access::VIEW, Yaml => Json<PlanDocument>);
+endpoint!(PreviewRetentionPlan: POST "retention/plan", Access::VIEW, Yaml => Json<RetentionPlan>);

@@ -4,32 +4,32 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Access, Empty, Json, endpoint};
-use crate::types::gc::{GcDocument, MemberFiles, Reclaimed, Untagged};
-use crate::types::recovery::LostDocument;
-use crate::types::scrub::ScrubDocument;
-use crate::types::usage::UsageDocument;
+use crate::types::gc::{GcResult, GcStatus, MemberFiles, UntaggedUsage};
+use crate::types::recovery::LostBlobList;
+use crate::types::scrub::ScrubStatus;
+use crate::types::usage::StorageUsage;
 
 /// Returns disk usage.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct GetUsage {}
-endpoint!(GetUsage: GET "usage", Access::VIEW, Empty => Json<UsageDocument>);
+endpoint!(GetUsage: GET "usage", Access::VIEW, Empty => Json<StorageUsage>);
 
 /// Recalculates the repository sizes, and returns disk usage.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct RecountUsage {}
-endpoint!(RecountUsage: POST "usage", Access::ADMIN, Empty => Json<UsageDocument>);
+endpoint!(RecountUsage: POST "usage", Access::ADMIN, Empty => Json<StorageUsage>);
 
 /// Reports on garbage collection.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct GetGcStatus {}
-endpoint!(GetGcStatus: GET "gc", Access::VIEW, Empty => Json<GcDocument>);
+endpoint!(GetGcStatus: GET "gc", Access::VIEW, Empty => Json<GcStatus>);
 
 /// Reports on untagged manifests.
 ///
 /// The response is `null` while they are being counted.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct CountUntagged {}
-endpoint!(CountUntagged: GET "gc/untagged", Access::VIEW, Empty => Json<Option<Untagged>>);
+endpoint!(CountUntagged: GET "gc/untagged", Access::VIEW, Empty => Json<Option<UntaggedUsage>>);
 
 /// Runs garbage collection.
 ///
@@ -41,7 +41,7 @@ pub struct RunGc {
     /// gc`.
     pub give_up: Option<u64>,
 }
-endpoint!(RunGc: POST "gc/run", Access::ADMIN, Empty => Json<Reclaimed>);
+endpoint!(RunGc: POST "gc/run", Access::ADMIN, Empty => Json<GcResult>);
 
 /// Reports each member's pending, unknown and quarantined files.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
@@ -56,14 +56,14 @@ endpoint!(DeleteUnknownFiles: POST "gc/delete-unknown", Access::ADMIN, Empty => 
 /// Returns the progress of each member's scrub.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct GetScrub {}
-endpoint!(GetScrub: GET "scrub", Access::VIEW, Empty => Json<ScrubDocument>);
+endpoint!(GetScrub: GET "scrub", Access::VIEW, Empty => Json<ScrubStatus>);
 
 /// Starts a scrub on all members.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct StartScrub {}
-endpoint!(StartScrub: POST "scrub", Access::ADMIN, Empty => Json<ScrubDocument>);
+endpoint!(StartScrub: POST "scrub", Access::ADMIN, Empty => Json<ScrubStatus>);
 
 /// Lists lost blobs and all affected images.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct ListLostBlobs {}
-endpoint!(ListLostBlobs: GET "lost", Access::VIEW, Empty => Json<LostDocument>);
+endpoint!(ListLostBlobs: GET "lost", Access::VIEW, Empty => Json<LostBlobList>);

@@ -7,35 +7,35 @@ use std::time::Duration;
 use trow_raft_types::member::write_quorum;
 
 use super::remedy::Remedies;
-use super::{HEAL_LOST, Severity, Verdict, members, nodes};
-use crate::text::{counted, human_duration, listed};
-use crate::types::status::{MemberDocument, StatusDocument};
+use super::{Diagnosis, LOST_BLOBS_ADVICE, Severity, members, nodes};
+use crate::text::{human_duration, join_names, pluralize};
+use crate::types::status::{ClusterStatus, MemberStatus};
 
 /// Reports that the node has not joined a cluster yet.
-pub(super) fn no_cluster(verdict: &mut Verdict, status: &StatusDocument) {
-    verdict.find(Severity::NoCluster, "this node has not joined a cluster yet".to_owned());
-    verdict.advise(Remedies::of(status).begin());
+pub(super) fn no_cluster(verdict: &mut Diagnosis, status: &ClusterStatus) {
+    verdict.add_finding(Severity::NoCluster, "this node has not joined a cluster yet".to_owned());
+    verdict.advise(Remedies::of(status).bootstrap());
 }
 
 /// Runs all checks.
-pub(super) fn run(verdict: &mut Verdict, status: &StatusDocument) {
+pub(super) fn run(verdict: &mut Diagnosis, status: &ClusterStatus) {
     quorum(verdict, status);
     restore(verdict, status);
     lost(verdict, status);
     status.members.iter().filter(|member| member.is_down()).for_each(|member| down(verdict, status, member));
-    copies(verdict, status);
+    replicas(verdict, status);
     status.members.iter().for_each(|member| members::check(verdict, status, member));
-    few(verdict, status);
+    too_few_nodes(verdict, status);
 }
 
-fn quorum(verdict: &mut Verdict, status: &StatusDocument) {
+fn quorum(verdict: &mut Diagnosis, status: &ClusterStatus) {
     if status.quorum {
         return;
     }
-    let voters: Vec<&MemberDocument> = status.members.iter().filter(|m| m.role == "voter").collect();
+    let voters: Vec<&MemberStatus> = status.members.iter().filter(|m| m.role == "voter").collect();
     let silent: Vec<&str> = voters.iter().filter(|m| m.is_down()).map(|m| m.name.as_str()).collect();
     let answer = voters.len() - silent.len();
-    verdict.find(
+    verdict.add_finding(
         Severity::NoQuorum,
         format!("{answer} of {} voters are reachable from this node", voters.len()),
     );
@@ -54,8 +54,9 @@ fn quorum(verdict: &mut Verdict, status: &StatusDocument) {
     verdict.advise(
         "until then, writes are rejected, pulls by digest work, and tags and this status may be stale",
     );
-    let may_be_gone = |member: &&MemberDocument| {
-        member.is_down() && member.last_seen_ms.is_none_or(|ago| Duration::from_millis(ago) >= MAY_BE_GONE)
+    let may_be_gone = |member: &&MemberStatus| {
+        member.is_down()
+            && member.last_seen_ms.is_none_or(|ago| Duration::from_millis(ago) >= POSSIBLY_LOST_AFTER)
     };
     if voters.iter().copied().filter(may_be_gone).count() * 2 >= voters.len() {
         verdict.advise(
@@ -64,28 +65,31 @@ fn quorum(verdict: &mut Verdict, status: &StatusDocument) {
     }
 }
 
-fn restore(verdict: &mut Verdict, status: &StatusDocument) {
+fn restore(verdict: &mut Diagnosis, status: &ClusterStatus) {
     if status.restoring {
-        verdict.find(Severity::Changing, "a backup is being restored, and pushes are rejected".to_owned());
+        verdict.add_finding(
+            Severity::Changing,
+            "a backup is being restored, and pushes are rejected".to_owned(),
+        );
         verdict.advise(
             "if `trow restore` is no longer running, run it again or abort with `trow restore --cancel`",
         );
     }
 }
 
-fn lost(verdict: &mut Verdict, status: &StatusDocument) {
+fn lost(verdict: &mut Diagnosis, status: &ClusterStatus) {
     let lost = status.blobs.lost;
     if lost > 0 {
         let are = if lost == 1 { "blob is" } else { "blobs are" };
-        verdict.find(Severity::DataLost, format!("{lost} {are} missing from all nodes"));
+        verdict.add_finding(Severity::DataLost, format!("{lost} {are} missing from all nodes"));
         verdict.advise("run `trow lost list` to see the images that cannot be pulled");
-        verdict.advise(HEAL_LOST);
+        verdict.advise(LOST_BLOBS_ADVICE);
     }
 }
 
-fn down(verdict: &mut Verdict, status: &StatusDocument, member: &MemberDocument) {
+fn down(verdict: &mut Diagnosis, status: &ClusterStatus, member: &MemberStatus) {
     let name = &member.name;
-    verdict.find(
+    verdict.add_finding(
         Severity::Degraded,
         match member.last_seen_ms {
             Some(ms) => format!("{name} has been unreachable for {}", human_duration(ms)),
@@ -95,7 +99,7 @@ fn down(verdict: &mut Verdict, status: &StatusDocument, member: &MemberDocument)
     if !status.quorum {
         return;
     }
-    let start = Remedies::of(status).start_again(name);
+    let start = Remedies::of(status).restart(name);
     let up = status.members.iter().filter(|member| member.state == "up").count() as u64;
     let room = up >= u64::from(status.rf);
     verdict.advise(match (room, member.repair_in_ms) {
@@ -111,7 +115,11 @@ fn down(verdict: &mut Verdict, status: &StatusDocument, member: &MemberDocument)
         }
     });
     // Removing a node that was only slow would discard its replicas.
-    if member.silent_ms.or(member.last_seen_ms).is_some_and(|ms| Duration::from_millis(ms) >= MAY_BE_GONE) {
+    if member
+        .silent_ms
+        .or(member.last_seen_ms)
+        .is_some_and(|ms| Duration::from_millis(ms) >= POSSIBLY_LOST_AFTER)
+    {
         let down = status.members.iter().filter(|member| member.is_down()).count();
         // A new blob has only this many replicas when it is acknowledged.
         let may_have_last_replica = down >= write_quorum(status.rf, status.members.len());
@@ -125,11 +133,11 @@ fn down(verdict: &mut Verdict, status: &StatusDocument, member: &MemberDocument)
     }
 }
 
-fn copies(verdict: &mut Verdict, status: &StatusDocument) {
+fn replicas(verdict: &mut Diagnosis, status: &ClusterStatus) {
     let blobs = &status.blobs;
     let members = status.members.iter().filter(|member| member.state != "joining").count() as u64;
     let goal = u64::from(status.rf).min(members);
-    let down = status.members.iter().any(MemberDocument::is_down);
+    let down = status.members.iter().any(MemberStatus::is_down);
     let worst = if down { Severity::Degraded } else { Severity::Repairing };
     let moving = status.partitions.moving;
     if blobs.under_replicated == 0 && blobs.counted && blobs.away == 0 && moving == 0 {
@@ -140,13 +148,19 @@ fn copies(verdict: &mut Verdict, status: &StatusDocument) {
     }
     if blobs.under_replicated > 0 {
         let copies = if goal == 1 { "1 replica".to_owned() } else { format!("{goal} replicas") };
-        verdict.find(worst, format!("{} below {copies}", there(blobs.under_replicated, "blob")));
+        verdict.add_finding(
+            worst,
+            format!("{} below {copies}", count_with_verb(blobs.under_replicated, "blob")),
+        );
     }
     if blobs.away > 0 {
-        verdict.find(Severity::Repairing, format!("{} waiting to be rebalanced", there(blobs.away, "blob")));
+        verdict.add_finding(
+            Severity::Repairing,
+            format!("{} waiting to be rebalanced", count_with_verb(blobs.away, "blob")),
+        );
     }
     if moving > 0 {
-        verdict.find(Severity::Repairing, format!("{} moving", there(moving, "partition")));
+        verdict.add_finding(Severity::Repairing, format!("{} moving", count_with_verb(moving, "partition")));
     }
     verdict.advise(match verdict.has_advice() {
         true => {
@@ -166,29 +180,30 @@ fn copies(verdict: &mut Verdict, status: &StatusDocument) {
 }
 
 /// Reports members that are still checking their files, so that the replication status is unknown.
-fn uncounted(verdict: &mut Verdict, status: &StatusDocument) {
+fn uncounted(verdict: &mut Diagnosis, status: &ClusterStatus) {
     let answer = status.members.iter().filter(|member| !member.is_down());
     let counting: Vec<&str> =
         answer.filter(|member| member.missing.is_none()).map(|member| member.name.as_str()).collect();
     let who = match counting.as_slice() {
         [] => "this node is".to_owned(),
         [one] => format!("{one} is"),
-        more => format!("{} are", listed(more)),
+        more => format!("{} are", join_names(more)),
     };
     let what = "still checking local files, so the replication status is not known yet";
-    verdict.find(Severity::Counting, format!("{who} {what}"));
+    verdict.add_finding(Severity::Counting, format!("{who} {what}"));
 }
 
 /// Checks for fewer members than the replication factor.
-fn few(verdict: &mut Verdict, status: &StatusDocument) {
+fn too_few_nodes(verdict: &mut Diagnosis, status: &ClusterStatus) {
     let members = status.members.iter().filter(|member| member.state != "joining").count() as u64;
     let wanted = u64::from(status.rf);
     // Members that are down have findings of their own.
-    if members >= wanted || status.members.iter().any(MemberDocument::is_down) {
+    if members >= wanted || status.members.iter().any(MemberStatus::is_down) {
         return;
     }
     let (on, more) = (nodes(members), wanted - members);
-    verdict.find(Severity::TooFew, format!("each blob is on {on}, but replication.factor is {wanted}"));
+    verdict
+        .add_finding(Severity::TooFew, format!("each blob is on {on}, but replication.factor is {wanted}"));
     let meanwhile = match members {
         1 => "until then, a disk failure loses data",
         2 => "until then, pushes fail while either node is down",
@@ -198,10 +213,10 @@ fn few(verdict: &mut Verdict, status: &StatusDocument) {
 }
 
 /// `1 blob is` or `3 blobs are`.
-fn there(count: u64, what: &str) -> String {
-    format!("{} {}", counted(count, what), if count == 1 { "is" } else { "are" })
+fn count_with_verb(count: u64, what: &str) -> String {
+    format!("{} {}", pluralize(count, what), if count == 1 { "is" } else { "are" })
 }
 
 /// A member that is unreachable for this long may be permanently lost, since a restart takes less time.
 /// Removing it is not recommended any earlier.
-pub const MAY_BE_GONE: Duration = Duration::from_secs(30);
+pub const POSSIBLY_LOST_AFTER: Duration = Duration::from_secs(30);

@@ -1,29 +1,32 @@
 //! Health checks of a member's disk: free space, inodes and write latency.
 
 use super::remedy::Remedies;
-use super::{Severity, Verdict};
+use super::{Diagnosis, Severity};
 use crate::text::{human_bytes, human_duration};
-use crate::types::node::{INODES_KEPT, PeerInodes};
-use crate::types::status::{MemberDocument, StatusDocument};
+use crate::types::node::{PeerInodes, RESERVED_INODES};
+use crate::types::status::{ClusterStatus, MemberStatus};
 
 /// A disk is nearly full if the free fraction of its bytes or inodes is below this.
-const FREE: f64 = 0.1;
+const FREE_RATIO_MIN: f64 = 0.1;
 
 /// Checks the member's disk.
-pub(super) fn check(verdict: &mut Verdict, status: &StatusDocument, member: &MemberDocument) {
+pub(super) fn check(verdict: &mut Diagnosis, status: &ClusterStatus, member: &MemberStatus) {
     let (name, Some(disk)) = (&member.name, member.disk) else { return };
-    let is_little = |free: u64, total: u64| (free as f64) < total as f64 * FREE;
-    let make_room = Remedies::of(status).make_room(name);
+    let is_little = |free: u64, total: u64| (free as f64) < total as f64 * FREE_RATIO_MIN;
+    let make_room = Remedies::of(status).free_space(name);
     if is_little(disk.free, disk.total) {
-        verdict.find(Severity::Degraded, format!("{name} has {} of disk space left", human_bytes(disk.free)));
+        verdict.add_finding(
+            Severity::Degraded,
+            format!("{name} has {} of disk space left", human_bytes(disk.free)),
+        );
         verdict.advise(format!("{make_room}: when the disk is full, pushes fail with 507"));
     }
     if let Some(PeerInodes { total, free }) = disk.inodes
-        && (is_little(free, total) || free < INODES_KEPT)
+        && (is_little(free, total) || free < RESERVED_INODES)
     {
-        verdict.find(Severity::Degraded, format!("{name} has {free} of {total} inodes left"));
+        verdict.add_finding(Severity::Degraded, format!("{name} has {free} of {total} inodes left"));
         verdict.advise(format!(
-            "{make_room}: each blob uses two inodes, and pushes fail with 507 below {INODES_KEPT}"
+            "{make_room}: each blob uses two inodes, and pushes fail with 507 below {RESERVED_INODES}"
         ));
     }
     if let Some(speed) = disk.speed.filter(|speed| speed.slow) {
@@ -32,7 +35,7 @@ pub(super) fn check(verdict: &mut Verdict, status: &StatusDocument, member: &Mem
             true => format!("has stalled: a write takes {}", human_duration(ms)),
             false => format!("is slow: a write takes {ms} ms"),
         };
-        verdict.find(Severity::Degraded, format!("the disk of {name} {what}"));
+        verdict.add_finding(Severity::Degraded, format!("the disk of {name} {what}"));
         verdict.advise(format!(
             "check the disk of {name} and other workloads that use it; pushes and pulls use the other nodes' disks \
              in the meantime"

@@ -1,16 +1,16 @@
 //! Health checks of one member: membership state, log lag, readiness and reported problems.
 
-use super::{Severity, Verdict, disks};
+use super::{Diagnosis, Severity, disks};
 use crate::types::node::{LOG_DIVERGED, PeerScrub};
-use crate::types::status::{Lag, MemberDocument, StatusDocument};
+use crate::types::status::{ClusterStatus, Lag, MemberStatus};
 
 /// Earlier versions do not report lag. A member counts as lagging if it is more than this many entries behind.
-const BEHIND: u64 = 1024;
+const LAG_THRESHOLD: u64 = 1024;
 
-pub(super) fn check(verdict: &mut Verdict, status: &StatusDocument, member: &MemberDocument) {
+pub(super) fn check(verdict: &mut Diagnosis, status: &ClusterStatus, member: &MemberStatus) {
     let findings_before = verdict.findings.len();
     for problem in &member.problems {
-        verdict.find(Severity::Degraded, format!("{} {}", member.name, problem.text));
+        verdict.add_finding(Severity::Degraded, format!("{} {}", member.name, problem.text));
         verdict.advise(&problem.remedy);
     }
     membership(verdict, member);
@@ -18,7 +18,7 @@ pub(super) fn check(verdict: &mut Verdict, status: &StatusDocument, member: &Mem
         log(verdict, status, member);
     }
     if let Some(PeerScrub { problem: Some(problem), remedy: Some(remedy), .. }) = &member.scrub {
-        verdict.find(Severity::Degraded, format!("{} {problem}", member.name));
+        verdict.add_finding(Severity::Degraded, format!("{} {problem}", member.name));
         verdict.advise(remedy);
     }
     let is_explained = verdict.findings.len() > findings_before;
@@ -28,15 +28,15 @@ pub(super) fn check(verdict: &mut Verdict, status: &StatusDocument, member: &Mem
     }
 }
 
-fn membership(verdict: &mut Verdict, member: &MemberDocument) {
+fn membership(verdict: &mut Diagnosis, member: &MemberStatus) {
     let name = &member.name;
     match member.state.as_str() {
         "joining" => {
-            verdict.find(Severity::Changing, format!("{name} is joining"));
+            verdict.add_finding(Severity::Changing, format!("{name} is joining"));
             verdict.advise("nothing: it becomes a full member when it has caught up");
         }
         "draining" => {
-            verdict.find(Severity::Changing, format!("{name} is draining"));
+            verdict.add_finding(Severity::Changing, format!("{name} is draining"));
             verdict.advise(format!(
                 "keep {name} running until it has left; use `trow cluster drain {name}` to wait for that"
             ));
@@ -45,7 +45,7 @@ fn membership(verdict: &mut Verdict, member: &MemberDocument) {
     }
 }
 
-fn log(verdict: &mut Verdict, status: &StatusDocument, member: &MemberDocument) {
+fn log(verdict: &mut Diagnosis, status: &ClusterStatus, member: &MemberStatus) {
     let name = &member.name;
     let behind = member.applied.map_or(0, |applied| status.applied.saturating_sub(applied));
     if member.lag == Some(Lag::Stalled) && member.state != "joining" {
@@ -53,26 +53,28 @@ fn log(verdict: &mut Verdict, status: &StatusDocument, member: &MemberDocument) 
         let leader = status.members.iter().find(|member| status.leader.as_ref() == Some(&member.name));
         let lead = leader.and_then(|leader| leader.applied?.checked_sub(member.applied?));
         let behind = if behind > 0 { behind } else { lead.unwrap_or(0).max(1) };
-        verdict
-            .find(Severity::Degraded, format!("{name} is not applying log entries, and is {behind} behind"));
+        verdict.add_finding(
+            Severity::Degraded,
+            format!("{name} is not applying log entries, and is {behind} behind"),
+        );
         verdict.advise(format!(
             "this is normal while {name} receives a snapshot; otherwise see its log and the leader's, and replace \
              it if it was restored from an older copy"
         ));
-    } else if member.lag.is_some() || behind > BEHIND {
-        verdict.find(Severity::Changing, format!("{name} is {behind} log entries behind"));
+    } else if member.lag.is_some() || behind > LAG_THRESHOLD {
+        verdict.add_finding(Severity::Changing, format!("{name} is {behind} log entries behind"));
         verdict.advise(format!(
             "nothing while it catches up; if this persists, check the disk and the log of {name}"
         ));
     }
 }
 
-fn readiness(verdict: &mut Verdict, status: &StatusDocument, member: &MemberDocument) {
+fn readiness(verdict: &mut Diagnosis, status: &ClusterStatus, member: &MemberStatus) {
     let (name, Some(reason)) = (&member.name, &member.not_ready) else { return };
     // A new node is not ready until it has its replicas, and that has a finding of its own.
     let is_copying = status.partitions.moving > 0 || member.missing.is_some_and(|missing| missing.blobs > 0);
     if member.role == "voter" && !is_copying {
-        verdict.find(Severity::Degraded, format!("{name} is not ready: {reason}"));
+        verdict.add_finding(Severity::Degraded, format!("{name} is not ready: {reason}"));
         verdict.advise(format!("if {name} does not become ready, see its log"));
     }
 }

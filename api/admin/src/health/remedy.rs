@@ -1,25 +1,25 @@
 //! Advice for starting, adding and replacing nodes. The commands differ on Kubernetes.
 
 use crate::pod_name::ordinal;
-use crate::text::listed;
-use crate::types::status::{StatefulSetDocument, StatusDocument};
+use crate::text::join_names;
+use crate::types::status::{ClusterStatus, StatefulSetInfo};
 
 /// Advice for the environment in which the cluster runs.
 #[derive(Clone, Copy)]
-pub(super) struct Remedies<'s>(Option<&'s StatefulSetDocument>);
+pub(super) struct Remedies<'s>(Option<&'s StatefulSetInfo>);
 
 impl<'s> Remedies<'s> {
-    pub(super) fn of(status: &'s StatusDocument) -> Remedies<'s> {
+    pub(super) fn of(status: &'s ClusterStatus) -> Remedies<'s> {
         Remedies(status.stateful_set.as_ref())
     }
 
     /// Returns whether nodes are started manually rather than by a StatefulSet.
-    pub(super) fn is_by_hand(self) -> bool {
+    pub(super) fn is_manual(self) -> bool {
         self.0.is_none()
     }
 
     /// Returns advice for a node that is waiting for peers to bootstrap a cluster.
-    pub(super) fn begin(self) -> String {
+    pub(super) fn bootstrap(self) -> String {
         match self.0 {
             None => "start the other nodes, which are listed in this node's log".to_owned(),
             Some(set) => {
@@ -33,11 +33,11 @@ impl<'s> Remedies<'s> {
     pub(super) fn start(self, names: &[&str]) -> String {
         match (self.0, names) {
             (_, []) => "start the voters".to_owned(),
-            (None, names) => format!("start {}", listed(names)),
-            (Some(set), names) => match scaled_to(set, names) {
+            (None, names) => format!("start {}", join_names(names)),
+            (Some(set), names) => match required_replicas(set, names) {
                 Some(replicas) => format!(
                     "{} stopped when the StatefulSet was scaled down: `kubectl -n {} scale statefulset/{} --replicas={replicas}`",
-                    listed(names),
+                    join_names(names),
                     set.namespace,
                     set.name
                 ),
@@ -47,7 +47,7 @@ impl<'s> Remedies<'s> {
     }
 
     /// Returns advice for an unreachable node in a cluster that still has a quorum.
-    pub(super) fn start_again(self, name: &str) -> String {
+    pub(super) fn restart(self, name: &str) -> String {
         match self.0 {
             None => format!("restart {name}"),
             Some(set) => describe(set, &[name]),
@@ -78,7 +78,7 @@ impl<'s> Remedies<'s> {
             Some(set) if set.replicas.is_some_and(|replicas| u64::from(replicas) >= wanted) => {
                 format!("check why the other Pods have not joined: `kubectl -n {} get pods`", set.namespace)
             }
-            Some(StatefulSetDocument { namespace, name, .. }) => format!(
+            Some(StatefulSetInfo { namespace, name, .. }) => format!(
                 "run `kubectl -n {namespace} scale statefulset/{name} --replicas={wanted}`, and update `replicas` \
                  in the chart's values"
             ),
@@ -86,7 +86,7 @@ impl<'s> Remedies<'s> {
     }
 
     /// Returns advice for a disk that is nearly full.
-    pub(super) fn make_room(self, name: &str) -> String {
+    pub(super) fn free_space(self, name: &str) -> String {
         match self.0 {
             None => format!("free disk space on {name} or add a node"),
             Some(_) => format!("expand the volume of {name} (see docs/kubernetes/volumes.md) or add a node"),
@@ -94,14 +94,14 @@ impl<'s> Remedies<'s> {
     }
 }
 
-fn describe(set: &StatefulSetDocument, names: &[&str]) -> String {
-    let (who, pods) = (listed(names), names.join(" "));
+fn describe(set: &StatefulSetInfo, names: &[&str]) -> String {
+    let (who, pods) = (join_names(names), names.join(" "));
     let (are_not, space) = (if names.len() == 1 { "is not" } else { "are not" }, &set.namespace);
     format!("check why {who} {are_not} running: `kubectl -n {space} describe pod {pods}`")
 }
 
 /// Returns the replica count needed to run these Pods, or `None` if the StatefulSet already includes them.
-fn scaled_to(set: &StatefulSetDocument, names: &[&str]) -> Option<u32> {
+fn required_replicas(set: &StatefulSetInfo, names: &[&str]) -> Option<u32> {
     let last = names.iter().filter_map(|name| ordinal(&set.name, name)).max()?;
     let needed = u32::try_from(last).ok()?.checked_add(1)?;
     (needed > set.replicas?).then_some(needed)

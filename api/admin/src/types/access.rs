@@ -7,7 +7,7 @@ use trow_api_policy::access::explain::{Explanation, Grantee};
 /// The request body of `POST access/explain`. Without `who` or `token`, it lists everyone with access.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct AccessQuestion {
+pub struct AccessExplainRequest {
     /// The repository to check.
     pub repository: String,
     /// The caller to check, named as in the access policy.
@@ -23,7 +23,7 @@ pub struct AccessQuestion {
 
 /// The response to `POST access/explain`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct AccessAnswer {
+pub struct AccessExplainResponse {
     /// The repository name that rules are matched against.
     pub repository: String,
     /// The revision of the access policy. Null if none is set or it comes from a file.
@@ -42,7 +42,7 @@ pub struct AccessAnswer {
 
 /// The response to a revocation.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct LogIdDocument {
+pub struct RevocationResponse {
     /// Warnings that name any members that have not confirmed the change.
     #[serde(default)]
     pub warnings: Vec<String>,
@@ -52,16 +52,16 @@ pub struct LogIdDocument {
 
 /// The response to `GET robots`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct RobotsDocument {
+pub struct RobotList {
     /// The robot accounts, sorted by name.
-    pub robots: Vec<RobotDocument>,
+    pub robots: Vec<RobotAccount>,
     /// Whether the response may be outdated because no quorum confirmed it.
     pub stale: bool,
 }
 
 /// A robot account.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct RobotDocument {
+pub struct RobotAccount {
     /// The login name, such as `robot+ci`.
     pub name: String,
     /// The groups that the account belongs to.
@@ -95,10 +95,10 @@ pub struct RobotRequest {
 
 /// The response to creating a robot account or rotating its secret. The secret cannot be retrieved again.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct RobotSecretDocument {
+pub struct RobotSecretResponse {
     /// The robot account.
     #[serde(flatten)]
-    pub robot: RobotDocument,
+    pub robot: RobotAccount,
     /// The secret, used as the password.
     pub secret: String,
     /// Warnings about the account or the change.

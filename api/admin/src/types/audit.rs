@@ -5,20 +5,20 @@ use serde::{Deserialize, Serialize};
 
 /// The response to `GET audit?count_by=…`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct CountsDocument {
+pub struct AuditCounts {
     /// The counts, highest first.
-    pub counts: Vec<CountDocument>,
+    pub counts: Vec<AuditCount>,
     /// The number of events omitted from `counts` because there are too many distinct keys.
     pub others: u64,
     /// Known gaps in the audit log.
-    pub gaps: Vec<GapDocument>,
+    pub gaps: Vec<AuditGap>,
     /// False if the query timed out before counting the newest records.
     pub complete: bool,
 }
 
 /// The number of audit events with one key.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct CountDocument {
+pub struct AuditCount {
     /// The user, repository or event type. Empty for records without that field.
     pub key: String,
     /// The number of events, including repeats.
@@ -29,7 +29,7 @@ pub struct CountDocument {
 
 /// A gap in the audit log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct GapDocument {
+pub struct AuditGap {
     /// The time when the gap was last recorded (RFC 3339).
     pub time: String,
     /// The node whose records are missing. Null if the gap affects all nodes.
@@ -40,13 +40,13 @@ pub struct GapDocument {
 
 /// The response to `GET audit?order=newest`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct EventsDocument {
+pub struct AuditEventList {
     /// The audit records, newest first, excluding gap records.
     pub events: Vec<serde_json::Value>,
     /// The `after` value for the next page, which may be empty. Null if there are no older records.
     pub next: Option<String>,
     /// Known gaps in the searched time range.
-    pub gaps: Vec<GapDocument>,
+    pub gaps: Vec<AuditGap>,
     /// False if the query timed out before the page was full.
     pub complete: bool,
 }
@@ -56,7 +56,7 @@ pub struct EventsDocument {
 #[serde(untagged)]
 pub enum AuditResult {
     /// The response with `count_by`.
-    Counts(CountsDocument),
+    Counts(AuditCounts),
     /// The response with `order`.
-    Page(EventsDocument),
+    Page(AuditEventList),
 }

@@ -6,7 +6,7 @@ use trow_raft_types::{BackupId, ClusterId};
 
 /// The response to `POST backups`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct BackupDocument {
+pub struct BeginBackupResponse {
     /// The ID of the backup, for use in further requests.
     pub id: BackupId,
     /// The IDs of this cluster, the clusters that it replaced and the cluster that it was restored from.
@@ -21,14 +21,14 @@ pub struct BackupDocument {
 
 /// The response to `GET backups`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct HoldsDocument {
+pub struct BackupHoldList {
     /// The backups that keep garbage collection from deleting blobs.
-    pub holds: Vec<HoldDocument>,
+    pub holds: Vec<BackupHold>,
 }
 
 /// A hold that prevents garbage collection during a backup.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct HoldDocument {
+pub struct BackupHold {
     /// The ID of the backup.
     pub id: BackupId,
     /// Milliseconds until the hold expires, unless the backup renews it.
@@ -53,7 +53,7 @@ pub struct ClusterHistory {
 /// The progress of a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "state", rename_all = "snake_case")]
-pub enum RestoreDocument {
+pub enum RestoreStatus {
     /// The nodes have not bootstrapped a cluster yet.
     NoCluster,
     /// The restore can start.

@@ -12,9 +12,9 @@ pub const IMAGE: &str = "image";
 
 /// The response to `GET repos`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct ReposDocument {
+pub struct RepositoryList {
     /// One page of repositories.
-    pub repos: Vec<RepoDocument>,
+    pub repos: Vec<RepositorySummary>,
     /// The number of repositories on all pages.
     pub total: u64,
     /// The total size of their unique blobs in bytes. Null until counted.
@@ -35,7 +35,7 @@ pub struct ReposDocument {
 
 /// A repository. Statistics are null until counted.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct RepoDocument {
+pub struct RepositorySummary {
     /// The repository name.
     pub name: RepoName,
     /// The number of tags, excluding signature tags.
@@ -43,7 +43,7 @@ pub struct RepoDocument {
     /// The number of manifests that those tags point to.
     pub images: Option<u64>,
     /// The most recently set tag.
-    pub newest: Option<NewestDocument>,
+    pub newest: Option<NewestTag>,
     /// The bytes of blobs not shared with another repository that is visible to the caller.
     pub bytes: Option<u64>,
     /// The number of manifests served in the last 7 days.
@@ -54,7 +54,7 @@ pub struct RepoDocument {
 
 /// The most recently set tag of a repository.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct NewestDocument {
+pub struct NewestTag {
     /// The tag name.
     pub tag: Tag,
     /// The time when the tag was set (RFC 3339).
@@ -65,15 +65,15 @@ pub struct NewestDocument {
 
 /// The response to `GET images`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct ImagesDocument {
+pub struct ImageList {
     /// One page of images.
-    pub images: Vec<ImageDocument>,
+    pub images: Vec<ImageSummary>,
     /// The number of images on all pages.
     pub total: u64,
     /// The number of matching tags on all pages.
     pub tags: u64,
     /// The most recently set tag in the repository.
-    pub newest: Option<NewestDocument>,
+    pub newest: Option<NewestTag>,
     /// The `after` value for the next page. Null on the last page.
     pub next: Option<String>,
     /// Whether the response may be outdated because no quorum confirmed it.
@@ -82,7 +82,7 @@ pub struct ImagesDocument {
 
 /// A manifest with its tags.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct ImageDocument {
+pub struct ImageSummary {
     /// The manifest digest.
     pub digest: Digest,
     /// Up to 100 tags, matching tags first.
@@ -93,7 +93,7 @@ pub struct ImageDocument {
     #[serde(rename = "type")]
     pub kind: String,
     /// The manifest itself or, for an index, up to 64 child manifests.
-    pub platforms: Vec<PlatformDocument>,
+    pub platforms: Vec<PlatformImage>,
     /// The total number of platforms.
     pub platform_count: u64,
     /// The image policy keys that signed the image. Null until the policy has found a signature.
@@ -106,7 +106,7 @@ pub struct ImageDocument {
 
 /// The image for one platform.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct PlatformDocument {
+pub struct PlatformImage {
     /// The platform, such as `linux/arm64`. Null if none is declared or the config is currently unreadable.
     pub platform: Option<String>,
     /// The manifest digest.
@@ -115,12 +115,12 @@ pub struct PlatformDocument {
     pub bytes: Option<u64>,
     /// Config and layer details. Only returned by `GET image`.
     #[serde(flatten)]
-    pub inside: Option<InsideDocument>,
+    pub inside: Option<PlatformDetails>,
 }
 
 /// The config and layers of the image for one platform.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct InsideDocument {
+pub struct PlatformDetails {
     /// The config digest, which Docker and Podman use as the image ID.
     pub image_id: Option<Digest>,
     /// The build time that the config declares (RFC 3339).
@@ -128,14 +128,14 @@ pub struct InsideDocument {
     /// The bytes not present in the same platform of `compared_with`.
     pub new_bytes: Option<u64>,
     /// Up to 256 layers, base layer first.
-    pub layers: Vec<LayerDocument>,
+    pub layers: Vec<ImageLayer>,
     /// The total number of layers.
     pub layer_count: u64,
 }
 
 /// An image layer.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct LayerDocument {
+pub struct ImageLayer {
     /// The blob digest.
     pub digest: Digest,
     /// The size in bytes.
@@ -150,35 +150,35 @@ pub struct LayerDocument {
 
 /// The response to `GET image`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct DetailDocument {
+pub struct ImageDetails {
     /// The fields that `GET images` also returns.
     #[serde(flatten)]
-    pub image: ImageDocument,
+    pub image: ImageSummary,
     /// Up to 32 manifest annotations, truncated to 512 bytes. Requires pull permission.
     pub annotations: BTreeMap<String, String>,
     /// The tag's previous target, or otherwise the image that was tagged before this one.
-    pub compared_with: Option<NamedDocument>,
+    pub compared_with: Option<ManifestRef>,
     /// Up to 10 indexes that reference the manifest.
-    pub listed_by: Vec<NamedDocument>,
+    pub listed_by: Vec<ManifestRef>,
     /// The manifest that this one is attached to.
-    pub subject: Option<NamedDocument>,
+    pub subject: Option<ManifestRef>,
     /// Up to 50 attachments, such as signatures and SBOMs.
-    pub attached: Vec<AttachedDocument>,
+    pub attached: Vec<ImageAttachment>,
     /// The tag's previous targets, newest first.
-    pub moves: Vec<MoveDocument>,
+    pub moves: Vec<PreviousTagTarget>,
     /// The nodes assigned to store any of the image's blobs. Empty for anonymous callers.
-    pub nodes: Vec<HoldingDocument>,
+    pub nodes: Vec<ImageReplicaStatus>,
     /// The number of the image's blobs and manifests that are missing from the registry.
     pub missing: u64,
     /// The changes that the caller may make.
-    pub may: ChangesDocument,
+    pub may: AllowedChanges,
     /// Whether the response may be outdated because no quorum confirmed it.
     pub stale: bool,
 }
 
 /// A reference to another manifest in the same repository.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct NamedDocument {
+pub struct ManifestRef {
     /// The manifest digest.
     pub digest: Digest,
     /// Up to 5 of the manifest's tags.
@@ -187,7 +187,7 @@ pub struct NamedDocument {
 
 /// An artifact attached to an image, such as a signature or an SBOM.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct AttachedDocument {
+pub struct ImageAttachment {
     /// The manifest digest.
     pub digest: Digest,
     /// The artifact type.
@@ -203,10 +203,10 @@ pub struct AttachedDocument {
 
 /// A previous target of a tag.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct MoveDocument {
+pub struct PreviousTagTarget {
     /// The manifest, with its current tags.
     #[serde(flatten)]
-    pub place: NamedDocument,
+    pub place: ManifestRef,
     /// The time when the tag was set to this manifest (RFC 3339).
     pub at: Option<String>,
     /// The user who set the tag.
@@ -217,7 +217,7 @@ pub struct MoveDocument {
 
 /// The replication status of an image on one node.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct HoldingDocument {
+pub struct ImageReplicaStatus {
     /// The node name.
     pub node: String,
     /// Whether the node stores all of the image's blobs that are assigned to it. Null if it did not respond.
@@ -226,7 +226,7 @@ pub struct HoldingDocument {
 
 /// The changes that the caller may make to an image.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct ChangesDocument {
+pub struct AllowedChanges {
     /// Whether the caller may move the tag.
     pub move_tag: bool,
     /// Whether the caller may delete the tag.
@@ -239,7 +239,7 @@ pub struct ChangesDocument {
 
 /// The response to `GET image/pulls`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct PullersDocument {
+pub struct ImagePulls {
     /// The hours of audit log covered: 168, 24 or 1, depending on how much was read in time. 0 if none was.
     pub hours: u64,
     /// The number of times that the manifest was served.
@@ -248,14 +248,14 @@ pub struct PullersDocument {
     /// by digest.
     pub by_tag: u64,
     /// The 50 users with the most pulls.
-    pub pullers: Vec<PullerDocument>,
+    pub pullers: Vec<ImagePuller>,
     /// The reasons that pulls may be missing.
     pub gaps: Vec<String>,
 }
 
 /// A user who pulled an image.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct PullerDocument {
+pub struct ImagePuller {
     /// The user name.
     pub who: String,
     /// The number of pulls.
@@ -270,13 +270,13 @@ pub struct PullerDocument {
 
 /// The response to `GET search`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct SearchDocument {
+pub struct SearchResults {
     /// Repositories whose name contains the search string.
     pub repos: Vec<RepoName>,
     /// Tags that contain the search string, as `repository:tag`.
     pub tags: Vec<String>,
     /// Digests that start with the search string.
-    pub digests: Vec<FoundDigest>,
+    pub digests: Vec<DigestMatch>,
     /// False if there may be more results. Each list is limited to 50 entries, and the tag search to one second.
     pub complete: bool,
     /// Whether the response may be outdated because no quorum confirmed it.
@@ -285,7 +285,7 @@ pub struct SearchDocument {
 
 /// A digest that matches a search.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct FoundDigest {
+pub struct DigestMatch {
     /// The full digest.
     pub digest: Digest,
     /// The kind of content that the digest identifies.

@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 
 /// The response to `GET cache`: a page of cached manifests.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct CacheDocument {
+pub struct CachedImageList {
     /// The cached manifests, sorted by repository unless the order is `recent`.
-    pub images: Vec<CachedDocument>,
+    pub images: Vec<CachedImage>,
     /// All pins. Only on the first page, unless the order is `recent`.
     pub pins: Vec<String>,
     /// The `after` value for the next page. Null on the last page.
@@ -20,7 +20,7 @@ pub struct CacheDocument {
 
 /// A cached manifest.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct CachedDocument {
+pub struct CachedImage {
     /// The repository, including the upstream host.
     pub repository: String,
     /// The tags that point to the manifest.
@@ -36,7 +36,7 @@ pub struct CachedDocument {
     /// The bytes cached on at least one node.
     pub cached_bytes: u64,
     /// The bytes cached per node. Omits nodes that have none or did not respond.
-    pub nodes: Vec<HeldDocument>,
+    pub nodes: Vec<NodeCachedBytes>,
     /// Whether a pin protects the manifest from eviction.
     pub pinned: bool,
     /// The time when the manifest was first cached (RFC 3339).
@@ -47,7 +47,7 @@ pub struct CachedDocument {
 
 /// The part of an image that is cached on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct HeldDocument {
+pub struct NodeCachedBytes {
     /// The node name.
     pub node: Option<String>,
     /// The bytes of the image's blobs on the node's disk.
@@ -56,7 +56,7 @@ pub struct HeldDocument {
 
 /// The response to `PUT cache/pins` and `DELETE cache/pins`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct PinDocument {
+pub struct PinResponse {
     /// The fully qualified image name.
     pub image: String,
     /// Whether the image is now pinned.
@@ -67,7 +67,7 @@ pub struct PinDocument {
 
 /// The response to `DELETE cache`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct PurgedDocument {
+pub struct CachePurgeResponse {
     /// The number of manifests purged.
     pub dropped: u64,
     /// The number of manifests kept because they are pinned.
@@ -80,11 +80,11 @@ pub struct PurgedDocument {
 
 /// The response to `GET cache/registries`: cache statistics per upstream registry.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct RegistriesDocument {
+pub struct UpstreamList {
     /// The start of the period that all responding members cover (RFC 3339): 7 days ago, or the latest restart.
     pub since: String,
     /// The upstream registries, most bytes served first.
-    pub registries: Vec<RegistryDocument>,
+    pub registries: Vec<UpstreamSummary>,
     /// The members whose statistics are missing.
     pub silent: Vec<String>,
     /// Whether the image counts may be outdated because no quorum confirmed them.
@@ -93,7 +93,7 @@ pub struct RegistriesDocument {
 
 /// The cache statistics of an upstream registry.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct RegistryDocument {
+pub struct UpstreamSummary {
     /// The registry host.
     pub host: String,
     /// The number of cached images. An index and its child manifests count as one.
@@ -105,18 +105,18 @@ pub struct RegistryDocument {
     /// The bytes served to clients, counted when a response starts.
     pub given_bytes: u64,
     /// The registry's outages, oldest first.
-    pub outages: Vec<OutageDocument>,
+    pub outages: Vec<UpstreamOutage>,
     /// The time of the latest upstream request (RFC 3339). Null if there was none after `since`.
     pub asked_at: Option<String>,
     /// The registry's rate limit. Null if it has not reported one recently.
-    pub limit: Option<LimitDocument>,
+    pub limit: Option<UpstreamRateLimit>,
     /// The error of the latest upstream request. Null if it succeeded.
-    pub error: Option<TroubleDocument>,
+    pub error: Option<UpstreamFailureStatus>,
 }
 
 /// A period in which requests to an upstream registry failed.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct OutageDocument {
+pub struct UpstreamOutage {
     /// The time of the first failure (RFC 3339).
     pub from: String,
     /// The time of the last failure (RFC 3339).
@@ -127,7 +127,7 @@ pub struct OutageDocument {
 
 /// The rate limit that an upstream registry last reported.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct LimitDocument {
+pub struct UpstreamRateLimit {
     /// The number of remaining pulls.
     pub left: u64,
     /// The total number of pulls allowed. Null if not reported.
@@ -138,9 +138,9 @@ pub struct LimitDocument {
 
 /// The current failure of an upstream registry.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct TroubleDocument {
+pub struct UpstreamFailureStatus {
     /// `unavailable`, or `refused` if the registry rejected the credentials.
-    pub kind: TroubleKind,
+    pub kind: HostFailureKind,
     /// The start of the failure (RFC 3339).
     pub since: String,
     /// The error message returned to clients.
@@ -152,7 +152,7 @@ pub struct TroubleDocument {
 /// The kind of a registry failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum TroubleKind {
+pub enum HostFailureKind {
     /// The registry rejected the configured credentials for a repository.
     Refused,
     /// The registry is unreachable, failing or rate limited.

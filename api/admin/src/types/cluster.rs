@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// A summary of the cluster's health.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct VerdictDocument {
+pub struct HealthSummary {
     /// From best to worst: `healthy`, `too few nodes`, `counting`, `changing`, `repairing`, `degraded`,
     /// `data lost`, `no quorum` or `not born`.
     pub severity: String,
@@ -14,7 +14,7 @@ pub struct VerdictDocument {
     /// All findings.
     pub findings: Vec<String>,
     /// The recommended actions, in order.
-    pub todo: Vec<TodoDocument>,
+    pub todo: Vec<RecommendedAction>,
     /// The number of further node failures that would leave a quorum and a replica of every blob.
     pub spare: u64,
     /// Milliseconds until missing replicas are rebuilt. Null if none are missing or there is no estimate.
@@ -23,7 +23,7 @@ pub struct VerdictDocument {
 
 /// A recommended action.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct TodoDocument {
+pub struct RecommendedAction {
     /// The description, with commands in backticks.
     pub text: String,
     /// The first command in the description, if any.
@@ -32,20 +32,20 @@ pub struct TodoDocument {
 
 /// The response to `GET partitions`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct PlacementDocument {
+pub struct PartitionPlacement {
     /// The number of partitions.
     pub total: usize,
     /// The replication factor.
     pub rf: u32,
     /// All members, sorted by name.
-    pub nodes: Vec<NodePartitionsDocument>,
+    pub nodes: Vec<NodePartitions>,
     /// Whether the response may be outdated because this node sees no quorum.
     pub stale: bool,
 }
 
 /// The partitions of one member.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct NodePartitionsDocument {
+pub struct NodePartitions {
     /// The node name.
     pub node: String,
     /// The node ID.
@@ -56,10 +56,10 @@ pub struct NodePartitionsDocument {
 }
 
 /// The node stores the partition, as an owner or until the owners do.
-pub const HAS: u8 = b'h';
+pub const STORED: u8 = b'h';
 /// The node owns the partition and is copying it.
 pub const COPYING: u8 = b'c';
 /// The replica is missing because the node is unreachable.
 pub const MISSING: u8 = b'm';
 /// The partition is not assigned to the node.
-pub const NOT_ITS_OWN: u8 = b'.';
+pub const NOT_ASSIGNED: u8 = b'.';

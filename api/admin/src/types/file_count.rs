@@ -6,7 +6,7 @@ use std::ops::AddAssign;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::text::{counted, human_bytes};
+use crate::text::{human_bytes, pluralize};
 
 /// A number of files and their total size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -41,6 +41,6 @@ impl FromIterator<u64> for FileCount {
 
 impl fmt::Display for FileCount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({})", counted(self.files, "file"), human_bytes(self.bytes))
+        write!(f, "{} ({})", pluralize(self.files, "file"), human_bytes(self.bytes))
     }
 }

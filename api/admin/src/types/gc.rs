@@ -10,7 +10,7 @@ use super::file_count::FileCount;
 
 /// The response to `GET gc`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct GcDocument {
+pub struct GcStatus {
     /// `gc.grace`.
     pub grace_ms: u64,
     /// The `gc.interval` setting, in milliseconds. 0 if automatic garbage collection is disabled.
@@ -22,9 +22,9 @@ pub struct GcDocument {
     pub backups: usize,
     /// The unused data.
     #[serde(flatten)]
-    pub report: Report,
+    pub report: GcReport,
     /// The data referenced by untagged manifests. Null while it is being counted.
-    pub untagged: Option<Untagged>,
+    pub untagged: Option<UntaggedUsage>,
     /// Whether a restore is running. Nothing is collected or deleted until it ends.
     #[serde(default)]
     pub restoring: bool,
@@ -35,17 +35,17 @@ pub struct GcDocument {
 
 /// Blobs that are unreferenced in at least one repository, by garbage collection state.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Report {
+pub struct GcReport {
     /// Blobs that the next run will delete.
-    pub due: Amount,
+    pub due: BlobTotals,
     /// Blobs referenced by deleted manifests that can still be restored.
-    pub undo: Amount,
+    pub undo: BlobTotals,
     /// Blobs in their grace period, which a manifest may still reference.
-    pub waiting: Amount,
+    pub waiting: BlobTotals,
     /// Blobs that another repository uses.
-    pub shared: Amount,
+    pub shared: BlobTotals,
     /// Changes that can be undone, by repository.
-    pub undoable: BTreeMap<RepoName, Undoable>,
+    pub undoable: BTreeMap<RepoName, UndoableCounts>,
     /// Garbage collection is paused until the metadata is migrated. Meanwhile foreign layers may be counted as unused.
     #[serde(default)]
     pub migration_pending: bool,
@@ -55,7 +55,7 @@ pub struct Report {
 
 /// The number and total size of a set of distinct blobs.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Amount {
+pub struct BlobTotals {
     /// The number of blobs.
     pub blobs: u64,
     /// Their bytes.
@@ -64,7 +64,7 @@ pub struct Amount {
 
 /// The number of changes that can be undone in one repository.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Undoable {
+pub struct UndoableCounts {
     /// Deleted manifests.
     pub manifests: u64,
     /// Moved and deleted tags.
@@ -73,17 +73,17 @@ pub struct Undoable {
 
 /// The manifests that no tag reaches, and the blobs that only they reference.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Untagged {
+pub struct UntaggedUsage {
     /// The number of manifests.
     pub manifests: u64,
     /// The blobs that only these manifests reference.
     #[serde(flatten)]
-    pub held: Amount,
+    pub held: BlobTotals,
 }
 
 /// The result of a garbage collection run.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Reclaimed {
+pub struct GcResult {
     /// How many blobs.
     pub blobs: u64,
     /// The total size of the deleted blobs in bytes, excluding additional replicas.

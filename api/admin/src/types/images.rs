@@ -8,7 +8,7 @@ use trow_raft_types::{Digest, RepoName, Tag};
 
 /// The result or dry-run result of `DELETE images` and `POST images/undelete`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct ChangedDocument {
+pub struct ImageChanges {
     /// The affected manifests.
     pub manifests: Vec<Digest>,
     /// The affected tags.
@@ -27,7 +27,7 @@ pub struct ChangedDocument {
 
 /// An entry of `GET images/history`: a current or previous target of a tag.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct PlaceDocument {
+pub struct TagHistoryEntry {
     /// The manifest digest.
     pub digest: Digest,
     /// The time when the tag was set to this manifest (RFC 3339).
@@ -48,7 +48,7 @@ pub struct PlaceDocument {
 
 /// The response to `POST images/purge`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct PurgeDocument {
+pub struct ImagePurgeResponse {
     /// The purged manifests, as `repository@digest`.
     pub images: Vec<String>,
     /// The purged blobs.
@@ -59,16 +59,16 @@ pub struct PurgeDocument {
 
 /// The response to `GET images/users`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct UsersDocument {
+pub struct WorkloadList {
     /// The state of in-use tracking.
-    pub running: RunningList,
+    pub running: InUseTracking,
     /// The workloads that use the image, up to ten per digest and image name.
-    pub users: Vec<UserDocument>,
+    pub users: Vec<ImageWorkload>,
 }
 
 /// A Kubernetes object that uses an image.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct UserDocument {
+pub struct ImageWorkload {
     /// The object's kind, namespace and name.
     pub user: String,
     /// The manifest digest.
@@ -80,7 +80,7 @@ pub struct UserDocument {
 /// The state of tracking which images are in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum RunningList {
+pub enum InUseTracking {
     /// Tracking is disabled, because `retention.running` is false.
     Off,
     /// The list of images in use is complete and current.
@@ -91,22 +91,22 @@ pub enum RunningList {
 
 /// The response to `GET retention/plan`, or to `POST retention/plan` for a draft policy.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct PlanDocument {
+pub struct RetentionPlan {
     /// The state of in-use tracking.
-    pub running: RunningList,
+    pub running: InUseTracking,
     /// Whether the policy has `mode: delete` and no setting disables deletion.
     pub deletes: bool,
     /// The tags and manifests that the rules select for deletion.
-    pub due: Vec<DueDocument>,
+    pub due: Vec<PlannedDeletion>,
     /// The quotas. Only on the first page.
-    pub limits: Vec<LimitDocument>,
+    pub limits: Vec<QuotaUsage>,
     /// The `after` value for the next page. Null on the last page.
     pub next: Option<RepoName>,
 }
 
 /// A tag or manifest that a retention rule selects for deletion.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct DueDocument {
+pub struct PlannedDeletion {
     /// `repository:tag` or `repository@digest`.
     pub image: String,
     /// The matching rule, such as `delete[0]`.
@@ -117,7 +117,7 @@ pub struct DueDocument {
 
 /// A quota and its usage.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct LimitDocument {
+pub struct QuotaUsage {
     /// The repository patterns that the quota covers.
     pub repos: Vec<String>,
     /// The limit in bytes.

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The write latency at which a slow disk counts as stalled.
-const STALLED: Duration = Duration::from_secs(5);
+const STALL_THRESHOLD: Duration = Duration::from_secs(5);
 /// The kind of problem of a node that abstains from elections.
 pub const LOG_INCOMPLETE: &str = "log_incomplete";
 
@@ -25,7 +25,7 @@ pub struct NodeProblem {
 }
 
 /// The number of inodes kept free, which the node needs to start and to receive the metadata.
-pub const INODES_KEPT: u64 = 128;
+pub const RESERVED_INODES: u64 = 128;
 
 /// The status of a node's scrub.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -64,6 +64,6 @@ pub struct PeerSpeed {
 impl PeerSpeed {
     /// Returns whether the disk is too slow for the node to serve clients.
     pub fn has_stalled(self) -> bool {
-        self.slow && Duration::from_micros(self.write_us) >= STALLED
+        self.slow && Duration::from_micros(self.write_us) >= STALL_THRESHOLD
     }
 }

@@ -21,7 +21,7 @@ pub struct InvalidPlatform(String);
 
 impl Platform {
     /// Returns the platform that this binary runs on.
-    pub fn here() -> Self {
+    pub fn current() -> Self {
         let architecture = match std::env::consts::ARCH {
             "x86_64" => "amd64",
             "x86" => "386",

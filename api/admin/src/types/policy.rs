@@ -6,7 +6,7 @@ use trow_api_policy::image_policy::{Decision, Denial, Labels};
 
 /// The response to `GET policy`, `GET access` and `GET retention`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct PolicyDocument {
+pub struct PolicyResponse {
     /// The policy revision. Null until a policy is set.
     pub revision: Option<u64>,
     /// The policy text.
@@ -20,7 +20,7 @@ pub struct PolicyDocument {
 
 /// The response to `PUT policy`, `PUT access` and `PUT retention`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct PolicySetDocument {
+pub struct SetPolicyResponse {
     /// The new revision.
     pub revision: u64,
     /// Whether the policy was converted from the `image_validation` block of Trow before version 1.
@@ -57,7 +57,7 @@ pub struct ExplainRequest {
 
 /// The response to `POST policy/explain`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct ExplainDocument {
+pub struct ExplainResponse {
     /// The policy revision. Null if none is set or it comes from a file.
     pub revision: Option<u64>,
     /// The namespace used for evaluation. Empty if each decision has its own.
@@ -66,7 +66,7 @@ pub struct ExplainDocument {
     #[serde(default)]
     pub labels: Option<Labels>,
     /// The decisions, in request order.
-    pub decisions: Vec<DecisionDocument>,
+    pub decisions: Vec<ImageDecision>,
     /// Whether the policy may be outdated because no quorum confirmed it.
     #[serde(default)]
     pub stale: bool,
@@ -78,12 +78,12 @@ pub struct ExplainDocument {
     pub warnings: Vec<String>,
     /// The coverage of the reviewed images, if the request sets `seen`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub seen: Option<SeenDocument>,
+    pub seen: Option<SeenImagesCoverage>,
 }
 
 /// The completeness of the list of images that the webhooks reviewed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct SeenDocument {
+pub struct SeenImagesCoverage {
     /// The start of the period that all responding members cover (RFC 3339). A restart clears a node's list.
     pub since: Option<String>,
     /// The members that did not respond.
@@ -94,7 +94,7 @@ pub struct SeenDocument {
 
 /// The policy decision for an image.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct DecisionDocument {
+pub struct ImageDecision {
     /// The image reference as given.
     pub image: String,
     /// The fully qualified image name.
@@ -137,12 +137,12 @@ pub struct DecisionDocument {
     pub namespace: Option<String>,
     /// The decision of the current policy, if the request has a draft in `document`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub before: Option<BeforeDocument>,
+    pub before: Option<CurrentDecision>,
 }
 
 /// The decision of the current policy, for comparison with that of a draft.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct BeforeDocument {
+pub struct CurrentDecision {
     /// `allow` or `deny`.
     pub verdict: String,
     /// `enforce`, `warn` or `audit`.
@@ -155,9 +155,9 @@ pub struct BeforeDocument {
     pub uncertain: bool,
 }
 
-impl From<Decision> for BeforeDocument {
+impl From<Decision> for CurrentDecision {
     fn from(decision: Decision) -> Self {
-        BeforeDocument {
+        CurrentDecision {
             verdict: decision.verdict.as_str().to_owned(),
             mode: decision.mode.as_str().to_owned(),
             rule: decision.rule.to_string(),
@@ -167,7 +167,7 @@ impl From<Decision> for BeforeDocument {
     }
 }
 
-impl DecisionDocument {
+impl ImageDecision {
     /// Describes the decision for `image`, which is the reference as given.
     pub fn new(image: &str, decision: &Decision, unchecked: Vec<String>) -> Self {
         let listed = decision.rule.rule_ref();
@@ -177,7 +177,7 @@ impl DecisionDocument {
             needed => format!("if {}: not checked without the registry", needed.join(", ")),
         };
         let decision = &Decision { why, ..decision.clone() };
-        DecisionDocument {
+        ImageDecision {
             image: image.to_owned(),
             name: decision.image.clone(),
             verdict: decision.verdict.as_str().to_owned(),

@@ -20,7 +20,7 @@ pub struct RecoveryRequest {
 
 /// The result of a recovery or of its dry run.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct RecoveryDocument {
+pub struct RecoveryResponse {
     /// The names of the reachable members.
     pub survivors: Vec<String>,
     /// The names of the unreachable members.
@@ -34,7 +34,7 @@ pub struct RecoveryDocument {
     pub no_quorum_since: String,
     /// The content that no survivor has. Null only if the source runs a version before feature level 10 and this is
     /// not a dry run.
-    pub missing: Option<Missing>,
+    pub missing: Option<MissingContent>,
     /// The survivors that were skipped as the source because their metadata is corrupt.
     #[serde(default)]
     pub corrupt: Vec<String>,
@@ -50,7 +50,7 @@ pub struct RecoveryDocument {
 
 /// Content that cannot be pulled after a recovery, until it is pushed again or a lost node returns with it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Missing {
+pub struct MissingContent {
     /// How many blobs.
     pub blobs: u64,
     /// Their bytes.
@@ -63,7 +63,7 @@ pub struct Missing {
 
 /// The response to `GET lost`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct LostDocument {
+pub struct LostBlobList {
     /// Whether the response may be outdated because no quorum confirmed it. Recording a loss requires a quorum.
     pub stale: bool,
     /// Every image that cannot be pulled, as `repository:tag` or, without a tag, `repository@digest`.

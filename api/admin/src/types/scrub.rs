@@ -8,9 +8,9 @@ use trow_raft_types::Digest;
 
 /// The scrub status of the cluster, returned by `GET scrub` and `POST scrub`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct ScrubDocument {
+pub struct ScrubStatus {
     /// All members, ordered by name.
-    pub members: Vec<MemberPasses>,
+    pub members: Vec<MemberScrubStatus>,
     /// The number of blobs that no member has. A pass does not report blobs that were lost before it started.
     #[serde(default)]
     pub lost: u64,
@@ -18,30 +18,30 @@ pub struct ScrubDocument {
 
 /// The scrub status of one member.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct MemberPasses {
+pub struct MemberScrubStatus {
     /// Its id.
     pub id: String,
     /// Its name.
     pub name: String,
     /// The member's passes. Null if it is unreachable or does not support scrubbing.
-    pub passes: Option<Passes>,
+    pub passes: Option<ScrubPasses>,
     /// Whether the member runs a version that does not support scrubbing.
     pub too_old: bool,
 }
 
 /// The scrub passes of one node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Passes {
+pub struct ScrubPasses {
     /// The running pass, if any.
-    pub running: Option<Pass>,
+    pub running: Option<ScrubPass>,
     /// The last pass that ended.
-    pub last: Option<Pass>,
+    pub last: Option<ScrubPass>,
     /// If `last` was aborted, the end time of the last complete pass, in milliseconds since the Unix epoch.
     #[serde(default)]
     pub completed_at_ms: Option<u64>,
 }
 
-impl Passes {
+impl ScrubPasses {
     /// Returns the number of the latest pass.
     pub fn number(&self) -> u64 {
         self.running.as_ref().or(self.last.as_ref()).map_or(0, |pass| pass.number)
@@ -56,7 +56,7 @@ impl Passes {
 /// One scrub of all data on a node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct Pass {
+pub struct ScrubPass {
     /// The sequence number of the pass on its node.
     pub number: u64,
     /// Whether an administrator requested the pass.
@@ -80,7 +80,7 @@ pub struct Pass {
     /// The number of corrupt or missing blobs.
     pub damaged: u64,
     /// The first 1,000 corrupt or missing blobs.
-    pub damage: Vec<Damage>,
+    pub damage: Vec<CorruptBlob>,
     /// The number of files and directories that could not be checked.
     pub unchecked: u64,
     /// The error of the first file or directory that could not be checked.
@@ -93,17 +93,17 @@ pub struct Pass {
 
 /// A blob that the scrub found corrupt or missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Damage {
+pub struct CorruptBlob {
     /// The blob's digest.
     pub digest: Digest,
     /// The state of its repair when the pass ended.
-    pub outcome: Outcome,
+    pub outcome: RepairOutcome,
 }
 
 /// The state of the repair of a corrupt or missing blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Outcome {
+pub enum RepairOutcome {
     /// The blob was restored from another node's replica.
     Healed,
     /// The node does not need the blob, because it was only cached or belongs to other nodes.
@@ -119,7 +119,7 @@ pub enum Outcome {
 #[serde(default)]
 pub struct StateReport {
     /// The summary of the result.
-    pub verdict: Verdict,
+    pub verdict: MetadataCondition,
     /// Whether the node's own metadata is corrupt.
     pub damaged: bool,
     /// A description of the finding. Empty if there is none.
@@ -129,7 +129,7 @@ pub struct StateReport {
 /// How a node's metadata compares with the other nodes'.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Verdict {
+pub enum MetadataCondition {
     /// No problem is known. After a check, the metadata is intact and matches the majority's.
     #[default]
     Sound,
@@ -147,23 +147,25 @@ pub enum Verdict {
 
 impl StateReport {
     /// Returns whether the node rejects client requests.
-    pub fn refuses_clients(&self) -> bool {
-        matches!(self.verdict, Verdict::Differs | Verdict::DiffersAgain)
+    pub fn rejects_clients(&self) -> bool {
+        matches!(self.verdict, MetadataCondition::Differs | MetadataCondition::DiffersAgain)
     }
 
     /// Returns the problem, as a phrase that follows the node's name, and its remedy.
     pub fn problem(&self) -> Option<(String, &'static str)> {
         let (what, remedy) = match self.verdict {
-            Verdict::Sound | Verdict::NotCompared | Verdict::Replaced => return None,
-            Verdict::Differs => (
+            MetadataCondition::Sound | MetadataCondition::NotCompared | MetadataCondition::Replaced => {
+                return None;
+            }
+            MetadataCondition::Differs => (
                 "rejects client requests, because its metadata differs from the majority's",
                 "nothing while the node resyncs its metadata; if this persists, see its log",
             ),
-            Verdict::DiffersAgain => (
+            MetadataCondition::DiffersAgain => (
                 "rejects client requests, because its metadata differs from the majority's for the second time",
                 "replace its disk or host: add a node if needed for capacity, then drain this one; see docs/operations/scrub.md",
             ),
-            Verdict::NoMajority => (
+            MetadataCondition::NoMajority => (
                 "found no majority with intact and identical metadata, so no metadata was replaced",
                 "start or upgrade any missing voters; otherwise see docs/operations/scrub.md",
             ),

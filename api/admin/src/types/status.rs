@@ -7,12 +7,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trow_raft_types::NodeId;
 
-use crate::types::cluster::VerdictDocument;
+use crate::types::cluster::HealthSummary;
 use crate::types::node::{LOG_INCOMPLETE, NodeProblem, PeerInodes, PeerScrub, PeerSpeed};
 
 /// The response to `GET status`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct StatusDocument {
+pub struct ClusterStatus {
     /// The cluster ID. Null until the cluster is bootstrapped.
     pub cluster_id: Option<String>,
     /// Whether the cluster has a quorum.
@@ -34,20 +34,20 @@ pub struct StatusDocument {
     /// The log index at which `state_hash` was computed.
     pub state_hash_at: u64,
     /// All members.
-    pub members: Vec<MemberDocument>,
+    pub members: Vec<MemberStatus>,
     /// Partition counts by replication state.
-    pub partitions: PartitionsDocument,
+    pub partitions: PartitionSummary,
     /// Blob counts. Each blob counts once, regardless of its replicas.
-    pub blobs: BlobsDocument,
+    pub blobs: BlobSummary,
     /// The revision of the image policy. Null if none is set, in which case all images are allowed.
     #[serde(default)]
     pub policy_revision: Option<u64>,
     /// The pending feature level increase. Null while any member does not support a higher level.
     #[serde(default)]
-    pub level_rise: Option<LevelRiseDocument>,
+    pub level_rise: Option<PendingFeatureLevel>,
     /// The StatefulSet that runs the nodes. Null outside Kubernetes, or if they do not use the Kubernetes API.
     #[serde(default)]
-    pub stateful_set: Option<StatefulSetDocument>,
+    pub stateful_set: Option<StatefulSetInfo>,
     /// Whether a restore is in progress.
     #[serde(default)]
     pub restoring: bool,
@@ -59,12 +59,12 @@ pub struct StatusDocument {
     pub asked_at: Option<String>,
     /// The health summary. Null from a node of an earlier version.
     #[serde(default)]
-    pub verdict: Option<VerdictDocument>,
+    pub verdict: Option<HealthSummary>,
 }
 
 /// A Kubernetes StatefulSet.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct StatefulSetDocument {
+pub struct StatefulSetInfo {
     /// The namespace of the StatefulSet.
     pub namespace: String,
     /// The name of the StatefulSet.
@@ -75,7 +75,7 @@ pub struct StatefulSetDocument {
 
 /// A scheduled increase of the feature level.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct LevelRiseDocument {
+pub struct PendingFeatureLevel {
     /// The next feature level.
     pub level: u32,
     /// Milliseconds until the increase, unless the upgrade is finished earlier.
@@ -84,14 +84,14 @@ pub struct LevelRiseDocument {
 
 /// The response to `POST upgrade/finish`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct UpgradeDocument {
+pub struct FinishUpgradeResponse {
     /// The active feature level.
     pub level: u32,
     /// Whether this request raised the level.
     pub raised: bool,
 }
 
-impl StatusDocument {
+impl ClusterStatus {
     /// Returns whether `node` is the name or ID of a member.
     pub fn has_member(&self, node: &str) -> bool {
         self.members.iter().any(|member| member.name == node || member.id == node)
@@ -100,7 +100,7 @@ impl StatusDocument {
 
 /// The status of a cluster member.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct MemberDocument {
+pub struct MemberStatus {
     /// The node ID.
     pub id: String,
     /// The node name.
@@ -129,9 +129,9 @@ pub struct MemberDocument {
     pub repair_in_ms: Option<u64>,
     /// The replicas that the member lacks. Null if it is unreachable, still counting or of an earlier version.
     #[serde(default)]
-    pub missing: Option<MissingDocument>,
+    pub missing: Option<MissingReplicas>,
     /// Disk usage. Null if the member is unreachable.
-    pub disk: Option<DiskDocument>,
+    pub disk: Option<DiskStatus>,
     /// The highest feature level that the member supports, as recorded in the metadata.
     #[serde(default)]
     pub max_level: u32,
@@ -140,7 +140,7 @@ pub struct MemberDocument {
     pub version: Option<String>,
     /// Open uploads, including upload replicas. Null if not reported.
     #[serde(default)]
-    pub uploads: Option<UploadsDocument>,
+    pub uploads: Option<OpenUploads>,
     /// The scrub status. Null if the member is unreachable or of an earlier version.
     #[serde(default)]
     pub scrub: Option<PeerScrub>,
@@ -165,7 +165,7 @@ pub enum Lag {
     Stalled,
 }
 
-impl MemberDocument {
+impl MemberStatus {
     /// Returns whether the member is unreachable.
     pub fn is_down(&self) -> bool {
         // An unreachable member that is draining or joining keeps that state, but has no applied index.
@@ -180,7 +180,7 @@ impl MemberDocument {
 
 /// The replicas that a member has yet to fetch.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct MissingDocument {
+pub struct MissingReplicas {
     /// The number of blobs.
     pub blobs: u64,
     /// Their total size in bytes.
@@ -192,7 +192,7 @@ pub struct MissingDocument {
 
 /// The open uploads of a node. Its configuration limits both values.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct UploadsDocument {
+pub struct OpenUploads {
     /// The number of open uploads.
     pub sessions: u64,
     /// Bytes staged for them.
@@ -201,7 +201,7 @@ pub struct UploadsDocument {
 
 /// The disk of a node.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct DiskDocument {
+pub struct DiskStatus {
     /// The size of the file system in bytes.
     pub total: u64,
     /// The free space in bytes.
@@ -218,7 +218,7 @@ pub struct DiskDocument {
 
 /// Partition counts by replication state.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct PartitionsDocument {
+pub struct PartitionSummary {
     /// The total number of partitions.
     pub total: u64,
     /// The number of partitions whose owners store all of their blobs.
@@ -229,7 +229,7 @@ pub struct PartitionsDocument {
 
 /// Blob counts, by unique digest.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct BlobsDocument {
+pub struct BlobSummary {
     /// The number of durable blobs.
     pub durable: u64,
     /// The total size of durable blobs in bytes, excluding additional replicas.
@@ -254,7 +254,7 @@ fn yes() -> bool {
 
 /// The response to `GET health?for=healthy|settled[&since=INDEX]`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct HealthDocument {
+pub struct HealthResponse {
     /// The requested condition: `healthy` or `settled`.
     pub condition: String,
     /// Whether the condition is met.
@@ -269,7 +269,7 @@ pub struct HealthDocument {
 
 /// The response to `GET blobs/<digest>`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct BlobDocument {
+pub struct BlobLocation {
     /// The blob's digest.
     pub digest: String,
     /// The size in bytes.
@@ -285,7 +285,7 @@ pub struct BlobDocument {
     /// The nodes that store the blob until its owners do.
     pub away: Vec<Option<String>>,
     /// The nodes that reported a replica during this request.
-    pub holders: Vec<HolderDocument>,
+    pub holders: Vec<BlobReplica>,
     /// The nodes that did not respond, and may also store a replica.
     #[serde(default)]
     pub silent: Vec<Option<String>>,
@@ -293,7 +293,7 @@ pub struct BlobDocument {
 
 /// A replica of a blob.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct HolderDocument {
+pub struct BlobReplica {
     /// The name of the node that stores the replica.
     pub node: Option<String>,
     /// The time when the replica was last verified against its digest (RFC 3339). Null if unknown.
@@ -302,7 +302,7 @@ pub struct HolderDocument {
 
 /// The response to `webhook/ca`: the CA certificates that clients of the admission webhook must trust.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct WebhookCaDocument {
+pub struct WebhookCaBundle {
     /// `own` if the cluster generated the certificates, `files` if they come from `webhook.tls`.
     pub source: String,
     /// The details of each certificate.

@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 
 /// The response to `GET usage` and `POST usage`: disk usage across the cluster.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct UsageDocument {
+pub struct StorageUsage {
     /// The members that responded, sorted by name.
-    pub nodes: Vec<NodeUsageDocument>,
+    pub nodes: Vec<NodeUsage>,
     /// The members that did not respond.
     pub silent: Vec<String>,
     /// The total size of durable blobs in bytes, excluding additional replicas.
@@ -28,7 +28,7 @@ pub struct UsageDocument {
     /// The time when the repositories were counted (RFC 3339). Null during the first count.
     pub counted_at: Option<String>,
     /// The largest repositories, in descending order.
-    pub repos: Vec<RepoUsageDocument>,
+    pub repos: Vec<RepositoryUsage>,
     /// The number of repositories not listed.
     pub other_repos: u64,
     /// The bytes used by the repositories not listed.
@@ -41,7 +41,7 @@ pub struct UsageDocument {
 
 /// The disk usage of a node.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct NodeUsageDocument {
+pub struct NodeUsage {
     /// The node name.
     pub node: String,
     /// The size of the file system in bytes.
@@ -63,7 +63,7 @@ pub struct NodeUsageDocument {
 
 /// The disk usage of a repository.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct RepoUsageDocument {
+pub struct RepositoryUsage {
     /// The repository name.
     pub name: String,
     /// The bytes not shared with another repository.

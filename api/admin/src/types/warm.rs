@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// A request to warm the cache.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Request {
+pub struct WarmRequest {
     /// Image references, as for `docker pull`.
     pub images: Vec<String>,
     /// Platforms, as `os/architecture` or `os/architecture/variant`. Defaults to the node's own platform.
@@ -21,7 +21,7 @@ pub struct Request {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "event", rename_all = "snake_case")]
 #[allow(missing_docs, reason = "the fields are the nouns of the variant's sentence")]
-pub enum Event {
+pub enum WarmEvent {
     /// The image's manifests have been fetched. Reports the number of blobs and their total size in bytes.
     Found { image: String, digest: String, blobs: u64, bytes: u64 },
     /// The number of bytes of the image received so far.

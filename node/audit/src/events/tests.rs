@@ -11,7 +11,7 @@ use http::request::Parts;
 use http::{HeaderMap, StatusCode, header};
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
-use trow_api_admin::audit::line::kind;
+use trow_api_admin::audit::record::kind;
 use trow_api_admin::clock;
 use trow_raft_state::journal::Record;
 
@@ -44,8 +44,8 @@ impl Hook {
         Hook { url, requests }
     }
 
-    fn settings(&self, secret_file: Option<&Path>) -> ReceiverSettings {
-        ReceiverSettings {
+    fn settings(&self, secret_file: Option<&Path>) -> EventSinkSettings {
+        EventSinkSettings {
             name: "hook".to_owned(),
             url: self.url.parse().unwrap(),
             types: vec![kind::PUSHED.to_owned(), kind::GAP.to_owned()],
@@ -68,15 +68,16 @@ impl Hook {
 }
 
 /// Delivers the entries up to `through`, with the first of `nodes` as the leader.
-async fn deliver(settings: ReceiverSettings, nodes: &[Option<&Node>], through: u64) -> meter::ReceiverMeter {
-    let (receiver, position, trails) = (&Receiver::new(settings), &Position::at(0), &trails(nodes));
-    let meters = Meter::default();
-    let (audit, meter) = (&*nodes[0].unwrap().audit, meters.of("hook"));
-    let delivery = Delivery { receiver, position, trails, audit, meter, patience: Duration::from_secs(1) };
+async fn deliver(settings: EventSinkSettings, nodes: &[Option<&Node>], through: u64) -> metrics::SinkMetrics {
+    let (receiver, position, trails) = (&EventSink::new(settings), &Position::at(0), &trails(nodes));
+    let meters = Metrics::default();
+    let (audit, meter) = (&*nodes[0].unwrap().audit, meters.for_sink("hook"));
+    let delivery =
+        Delivery { receiver, position, trails, audit, meter, member_timeout: Duration::from_secs(1) };
     let applied = watch::channel(through).1;
     tokio::time::timeout(BOUND, delivery.run(applied)).await.unwrap();
     assert_eq!(position.passed.load(Relaxed), through);
-    meters.of("hook")
+    meters.for_sink("hook")
 }
 
 #[tokio::test]
@@ -91,11 +92,11 @@ async fn an_event_is_repeated_after_the_pause_that_is_asked_for_and_later_ones_w
 #[test]
 fn pauses_double_from_a_second_to_five_minutes() {
     let pause =
-        |failures, asked: Option<u64>| delivery::pause(failures, asked.map(Duration::from_secs)).as_secs();
+        |failures, asked: Option<u64>| delivery::backoff(failures, asked.map(Duration::from_secs)).as_secs();
     assert_eq!([0, 1, 2, 8, 9, u32::MAX].map(|failures| pause(failures, None)), [1, 2, 4, 256, 300, 300]);
     assert_eq!([0, 900, u64::MAX].map(|asked| pause(0, Some(asked))), [1, 900, 3600]);
-    assert!(receiver::retry_after("Fri, 31 Dec 9999 23:59:59 GMT").is_some());
-    assert_eq!(["soon", "-1", "Sun, 06 Nov 1994 08:49:37 GMT"].map(receiver::retry_after), [None; 3]);
+    assert!(sink::parse_retry_after("Fri, 31 Dec 9999 23:59:59 GMT").is_some());
+    assert_eq!(["soon", "-1", "Sun, 06 Nov 1994 08:49:37 GMT"].map(sink::parse_retry_after), [None; 3]);
 }
 
 #[tokio::test]
@@ -130,8 +131,8 @@ async fn other_types_and_repositories_are_passed_over() {
     let (node, mut hook) = (Node::new(), Hook::start(&[]).await);
     node.push(0, 1);
     let other_repos =
-        ReceiverSettings { repos: vec!["team".to_owned().try_into().unwrap()], ..hook.settings(None) };
-    let other_types = ReceiverSettings { types: vec![kind::DELETED.to_owned()], ..hook.settings(None) };
+        EventSinkSettings { repos: vec!["team".to_owned().try_into().unwrap()], ..hook.settings(None) };
+    let other_types = EventSinkSettings { types: vec![kind::DELETED.to_owned()], ..hook.settings(None) };
     for settings in [other_repos, other_types] {
         deliver(settings, &[Some(&node)], 1).await;
     }
@@ -142,7 +143,7 @@ async fn other_types_and_repositories_are_passed_over() {
 async fn a_new_secret_counts_at_once_and_the_last_one_while_its_file_is_gone() {
     let (dir, mut hook) = (tempfile::tempdir().unwrap(), Hook::start(&[]).await);
     let file = dir.path().join("secret");
-    let receiver = Receiver::new(ReceiverSettings { send_secret: true, ..hook.settings(Some(&file)) });
+    let receiver = EventSink::new(EventSinkSettings { send_secret: true, ..hook.settings(Some(&file)) });
     assert!(receiver.post("{}").await.unwrap_err().why.contains("secret cannot be read"));
     for content in [Some("one\n"), Some("two"), Some(""), None] {
         content.map_or_else(|| std::fs::remove_file(&file), |text| std::fs::write(&file, text)).unwrap();
@@ -156,11 +157,11 @@ async fn a_new_secret_counts_at_once_and_the_last_one_while_its_file_is_gone() {
 #[tokio::test]
 async fn a_redirect_is_not_followed_and_no_error_has_the_path() {
     let mut hook = Hook::start(&[307]).await;
-    assert!(Receiver::new(hook.settings(None)).post("{}").await.unwrap_err().why.contains("307"));
+    assert!(EventSink::new(hook.settings(None)).post("{}").await.unwrap_err().why.contains("307"));
     assert_eq!(hook.taken().len(), 1);
     let url = format!("{}?secret=0123", hook.url.replace("http:", "https:")).parse().unwrap();
-    let no_tls = ReceiverSettings { url, ..hook.settings(None) };
-    let said = format!("{no_tls:?} {:?}", Receiver::new(no_tls.clone()).post("{}").await.unwrap_err());
+    let no_tls = EventSinkSettings { url, ..hook.settings(None) };
+    let said = format!("{no_tls:?} {:?}", EventSink::new(no_tls.clone()).post("{}").await.unwrap_err());
     assert!(!said.contains("/hook") && !said.contains("secret=0123"), "{said}");
 }
 
@@ -187,7 +188,7 @@ async fn a_receiver_with_a_private_certificate_is_trusted_by_ca_file_alone() {
     });
     let file = dir.path().join("ca.crt");
     let receiver =
-        Receiver::new(ReceiverSettings { url, ca_file: Some(file.clone()), ..hook.settings(None) });
+        EventSink::new(EventSinkSettings { url, ca_file: Some(file.clone()), ..hook.settings(None) });
     for (named, is_trusted) in [(other, false), (own, true)] {
         std::fs::write(&file, named.cert.pem()).unwrap();
         assert_eq!(receiver.post("{}").await.is_ok(), is_trusted);

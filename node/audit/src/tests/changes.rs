@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use trow_api_admin::audit::line::kind;
+use trow_api_admin::audit::record::kind;
 use trow_api_admin::clock;
 
 use super::*;
@@ -90,7 +90,7 @@ async fn what_the_disk_does_not_take_is_a_gap_at_once_and_stays_one() {
     fs::write(&in_the_way, "").unwrap();
     node.push(0, 2);
     assert_eq!(ids_of(&lines(&[&node]).await), ["gap.1-2"]);
-    assert_eq!(node.audit.meter.of("changes").lost.get(), 2);
+    assert_eq!(node.audit.meter.for_kind("changes").lost.get(), 2);
     fs::remove_file(&in_the_way).unwrap();
     node.push(2, 3);
     node.audit.sync();
@@ -114,7 +114,7 @@ async fn what_is_dropped_for_size_or_age_is_a_gap() {
         (dropped + 1..=3000).map(|index| format!("{index}.0")).collect::<Vec<_>>()
     );
 
-    (1..=2).for_each(|hours| node.audit.tend(clock::now() + hours * 3_700_000));
+    (1..=2).for_each(|hours| node.audit.flush_and_prune(clock::now() + hours * 3_700_000));
     assert_eq!(node.size("changes"), 0);
     assert_eq!(lines(&[&node]).await[0]["id"], "gap.1-3000");
 }
@@ -151,7 +151,7 @@ async fn a_large_file_is_read_from_any_entry_on() {
         else {
             panic!("no lines after {after}");
         };
-        assert_eq!(Line::parse(lines[0].as_bytes()).unwrap().id, format!("{}.0", after / 2 * 2 + 2));
+        assert_eq!(AuditRecord::parse(lines[0].as_bytes()).unwrap().id, format!("{}.0", after / 2 * 2 + 2));
     }
 }
 
@@ -161,8 +161,8 @@ async fn the_trail_of_a_replaced_cluster_comes_first_and_a_gap_marks_the_change(
     node.audit.applied(Batch { cluster: old, after: 0, through: 5, records: vec![pushed(5, &["a"])] });
     node.push(1000, 1001);
     let roster =
-        Roster { members: vec![(NodeId(0), "n1".into())], replaced: vec![(old, 5)], cluster: CLUSTER };
-    let trails = Trails { roster: Arc::new(move || Ok(roster.clone())), ..trails(&[Some(&node)]) };
+        QueryScope { members: vec![(NodeId(0), "n1".into())], replaced: vec![(old, 5)], cluster: CLUSTER };
+    let trails = AuditClient { scope: Arc::new(move || Ok(roster.clone())), ..trails(&[Some(&node)]) };
     let found = round(&mut Query::new(trails, Filter::default())).await;
     assert_eq!(ids_of(&found), ["5.0", "gap.1-1000", "1001.0"]);
     assert!(reason(&found[1]).contains("recovery") && found[0]["source"] != found[2]["source"]);

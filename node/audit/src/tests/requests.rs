@@ -1,10 +1,10 @@
 //! Requests, and queries over several nodes.
 
-use trow_api_admin::audit::line::kind;
+use trow_api_admin::audit::record::kind;
 use trow_api_admin::clock;
 
 use super::*;
-use crate::repeats::{REMEMBERED, WINDOW};
+use crate::repeats::{TRACKED_MAX, WINDOW};
 use crate::request_queue::QUEUE_MAX;
 
 fn pull() -> RequestEvent<'static> {
@@ -46,13 +46,13 @@ async fn a_clients_texts_are_cut_and_cannot_forge_a_line() {
 #[tokio::test]
 async fn repeated_refusals_are_counted_and_none_is_lost_when_there_are_too_many_kinds() {
     let node = Node::new();
-    let names: Vec<String> = (0..REMEMBERED + 10).map(|number| number.to_string()).collect();
+    let names: Vec<String> = (0..TRACKED_MAX + 10).map(|number| number.to_string()).collect();
     (0..3).for_each(|_| names.iter().for_each(|name| node.audit.record(&denial(name))));
-    assert_eq!(lines(&[&node]).await.len(), REMEMBERED + 30);
-    node.audit.tend(clock::now() + WINDOW);
+    assert_eq!(lines(&[&node]).await.len(), TRACKED_MAX + 30);
+    node.audit.flush_and_prune(clock::now() + WINDOW);
     let counts: Vec<u64> =
         lines(&[&node]).await.iter().map(|line| line["data"]["count"].as_u64().unwrap_or(1)).collect();
-    assert_eq!((counts.len(), counts.iter().sum()), (2 * REMEMBERED + 30, 3 * names.len() as u64));
+    assert_eq!((counts.len(), counts.iter().sum()), (2 * TRACKED_MAX + 30, 3 * names.len() as u64));
 }
 
 #[tokio::test]
@@ -64,7 +64,7 @@ async fn a_flood_of_requests_becomes_gaps_and_pushes_out_no_change() {
     (0..sent).for_each(|_| node.audit.record(&event));
     node.write();
     assert!(node.size("requests") <= 512 << 10);
-    let (lines, meter) = (lines(&[&node]).await, node.audit.meter.of("requests"));
+    let (lines, meter) = (lines(&[&node]).await, node.audit.meter.for_kind("requests"));
     let gaps: Vec<_> = lines.iter().filter(|line| line["type"] == kind::GAP).collect();
     assert!(
         lines[0]["id"] == "1.0" && gaps.len() == 2 && reason(gaps[0]).contains("audit.max_size"),
@@ -152,7 +152,7 @@ async fn files_that_are_deleted_under_a_running_node_are_a_gap_and_the_trail_goe
 async fn requests_from_before_a_node_had_a_trail_are_a_gap_once() {
     let mut node = Node::new();
     for _ in 0..2 {
-        node.audit.has_run_before();
+        node.audit.mark_restarted();
         node.audit.clone().close().await;
         node.restart();
     }

@@ -50,7 +50,7 @@ mod tests {
             member(3, MemberState::Retired, 1),
             member(4, MemberState::Draining, 2),
         ];
-        let members = Members::at(members.to_vec(), LEVEL);
+        let members = Members::at_level(members.to_vec(), LEVEL);
         let check = |given: &[(u64, u64)], expected: &[(u64, u64)]| {
             let word =
                 |&(node, generation)| Evidence { node: NodeId(node), generation: Generation(generation) };

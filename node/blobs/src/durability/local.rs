@@ -4,14 +4,14 @@ use futures::TryStreamExt as _;
 use tracing::debug;
 use trow_raft_types::{Digest, NodeId};
 
-use crate::fault::{hold_fault, peer_fault, store_fault};
+use crate::fault::{peer_fault, persist_fault, store_fault};
 use crate::peers::PeerBlobs;
-use crate::peers::wire::{Fault, Finished};
+use crate::peers::wire::{Fault, StoredBlob};
 use crate::store::Store;
 
 /// Stores replicas on this node's disk and provides evidence for them.
 #[derive(Clone)]
-pub struct LocalHolder {
+pub struct LocalReplicas {
     /// This node.
     pub me: NodeId,
     /// This node's blob store.
@@ -20,15 +20,15 @@ pub struct LocalHolder {
     pub peers: PeerBlobs,
 }
 
-impl LocalHolder {
+impl LocalReplicas {
     /// Returns evidence for the blob, first fetching it from one of `sources` if it is missing.
     ///
     /// # Errors
     /// No source provided the blob, or the disk failed.
-    pub async fn hold(&self, digest: &Digest, sources: &[NodeId]) -> Result<Finished, Fault> {
+    pub async fn ensure_replica(&self, digest: &Digest, sources: &[NodeId]) -> Result<StoredBlob, Fault> {
         let mut last = match self.store.confirm(digest).await {
             Ok(Some(held)) => {
-                return Ok(Finished { size: held.size, evidence: vec![held.evidence(self.me)] });
+                return Ok(StoredBlob { size: held.size, evidence: vec![held.evidence(self.me)] });
             }
             Ok(None) => Fault::Unknown,
             // An unreadable file is replaced.
@@ -46,14 +46,14 @@ impl LocalHolder {
         Err(last)
     }
 
-    async fn fetch(&self, source: NodeId, digest: &Digest) -> Result<Finished, Fault> {
+    async fn fetch(&self, source: NodeId, digest: &Digest) -> Result<StoredBlob, Fault> {
         let fetched = self.peers.fetch(source, digest, None).await.map_err(peer_fault)?;
         let mut staged = self.store.stage(Some(digest.algorithm())).map_err(store_fault)?;
         let mut body = fetched.body;
         while let Some(bytes) = body.try_next().await.map_err(Fault::unavailable)? {
             staged.write(bytes).await.map_err(store_fault)?;
         }
-        let held = staged.hold(digest).await.map_err(hold_fault)?;
-        Ok(Finished { size: held.size, evidence: vec![held.evidence(self.me)] })
+        let held = staged.persist(digest).await.map_err(persist_fault)?;
+        Ok(StoredBlob { size: held.size, evidence: vec![held.evidence(self.me)] })
     }
 }

@@ -8,7 +8,7 @@ use trow_raft_types::Command;
 use trow_raft_types::command::{DATA_SAFETY_LEVEL, ForeignLayers, ScanProgress};
 use trow_raft_types::limits::STEP;
 
-use super::steps::{ReclaimError, Steps};
+use super::steps::{GcError, StepRunner};
 
 /// One step reads at most this many manifests, and ends early after this many bytes.
 const READ_MAX: (usize, usize) = (16 * STEP, 8 << 20);
@@ -17,10 +17,10 @@ const READ_MAX: (usize, usize) = (16 * STEP, 8 << 20);
 ///
 /// # Errors
 /// [`GcError::Paused`] below feature level 10.
-pub async fn run(steps: &Steps) -> Result<bool, ReclaimError> {
-    steps.metadata.check_level(DATA_SAFETY_LEVEL).map_err(ReclaimError::Paused)?;
+pub async fn run(steps: &StepRunner) -> Result<bool, GcError> {
+    steps.metadata.check_level(DATA_SAFETY_LEVEL).map_err(GcError::Paused)?;
     while let Some(step) = steps.read(next_step).await? {
-        steps.take(step).await?;
+        steps.commit(step).await?;
         if steps.metadata.local().are_layers_migrated()? {
             tracing::info!("metadata migration complete, garbage collection resumes");
         } else if steps.is_time_up() {
@@ -31,7 +31,7 @@ pub async fn run(steps: &Steps) -> Result<bool, ReclaimError> {
 }
 
 /// The leader's task: runs the migration as soon as the feature level allows it.
-pub(super) async fn run_when_possible(steps: &Steps) -> Result<(), ReclaimError> {
+pub(super) async fn run_when_possible(steps: &StepRunner) -> Result<(), GcError> {
     if steps.metadata.check_level(DATA_SAFETY_LEVEL).is_ok()
         && !steps.metadata.local().are_layers_migrated()?
     {

@@ -3,14 +3,14 @@
 
 use std::collections::HashSet;
 
-use trow_api_admin::types::gc::{Amount, Report};
+use trow_api_admin::types::gc::{BlobTotals, GcReport};
 use trow_raft_state::{Page, StateError, View};
 use trow_raft_types::{Digest, Reference};
 
 use super::Settings;
 use super::unused::due_before;
 
-pub(super) fn add_blob(amount: &mut Amount, view: &View, blob: &Digest) -> Result<(), StateError> {
+pub(super) fn add_blob(amount: &mut BlobTotals, view: &View, blob: &Digest) -> Result<(), StateError> {
     if let Some(row) = view.blob(blob)? {
         amount.blobs += 1;
         amount.bytes += row.size;
@@ -19,11 +19,11 @@ pub(super) fn add_blob(amount: &mut Amount, view: &View, blob: &Digest) -> Resul
 }
 
 /// Builds the report from the indexes. After an upgrade, it scans all links and blobs until they exist.
-pub fn compute(view: &View, settings: Settings) -> Result<Report, StateError> {
-    let mut report = Report {
+pub fn compute(view: &View, settings: Settings) -> Result<GcReport, StateError> {
+    let mut report = GcReport {
         log_id: view.applied()?,
         migration_pending: !view.are_layers_migrated()?,
-        ..Report::default()
+        ..GcReport::default()
     };
     for one in Page::all(|from| view.undoable(from)) {
         let one = one?;
@@ -44,23 +44,23 @@ pub fn compute(view: &View, settings: Settings) -> Result<Report, StateError> {
     for link in links {
         let link = link?;
         if counted.insert(link.digest) {
-            add_blob(fate(&mut report, view, &link.digest, link.since, before)?, view, &link.digest)?;
+            add_blob(category(&mut report, view, &link.digest, link.since, before)?, view, &link.digest)?;
         }
     }
     for blob in blobs {
         let blob = blob?;
-        add_blob(fate(&mut report, view, &blob.digest, blob.since, before)?, view, &blob.digest)?;
+        add_blob(category(&mut report, view, &blob.digest, blob.since, before)?, view, &blob.digest)?;
     }
     Ok(report)
 }
 
-fn fate<'r>(
-    report: &'r mut Report,
+fn category<'r>(
+    report: &'r mut GcReport,
     view: &View,
     blob: &Digest,
     mut since: u64,
     before: Option<u64>,
-) -> Result<&'r mut Amount, StateError> {
+) -> Result<&'r mut BlobTotals, StateError> {
     let mut is_awaited = false;
     for repo in view.repos_of(blob)? {
         if view.in_use(&repo, blob)? {

@@ -10,15 +10,15 @@ use trow_raft_types::limits::STEP;
 use trow_raft_types::{Command, Reference, RepoName};
 
 use super::Settings;
-use super::running::{self, ListWorkloads};
-use super::steps::{ReclaimError, Steps};
+use super::in_use::{self, ListWorkloads};
+use super::steps::{GcError, StepRunner};
 
 /// Makes one pass over all repositories.
 pub(super) async fn run(
-    steps: &Steps,
+    steps: &StepRunner,
     settings: Settings,
     workloads: Option<&ListWorkloads>,
-) -> Result<(), ReclaimError> {
+) -> Result<(), GcError> {
     let (revision, rules) =
         steps.read(|view| Ok((view.retention_revision()?, Arc::new(RetentionPolicy::load(view)?)))).await?;
     if revision == 0 {
@@ -36,23 +36,23 @@ pub(super) async fn run(
         };
         let (Plan { due, no_longer_due: saved }, _) = planned().await?;
         for some in saved.chunks(STEP) {
-            steps.take(Command::SetDue { add: Vec::new(), remove: named(&repo, some) }).await?;
+            steps.commit(Command::SetDue { add: Vec::new(), remove: with_repo(&repo, some) }).await?;
         }
-        for some in those(&due, |one| !one.notice_started).chunks(STEP) {
-            steps.take(Command::SetDue { add: named(&repo, some), remove: Vec::new() }).await?;
+        for some in references_where(&due, |one| !one.notice_started).chunks(STEP) {
+            steps.commit(Command::SetDue { add: with_repo(&repo, some), remove: Vec::new() }).await?;
         }
         let is_over = |one: &PendingDeletion| one.notice_started && one.notice_remaining.is_zero();
-        if !rules.deletion_enabled || !settings.may_delete || !due.iter().any(is_over) {
+        if !rules.deletion_enabled || !settings.deletion_enabled || !due.iter().any(is_over) {
             continue;
         }
         // A failure to list workloads must not be mistaken for no images in use. Plan again with the fresh list.
-        if !running::update(steps, workloads).await? {
+        if !in_use::update(steps, workloads).await? {
             tracing::warn!(%repo, "retention paused because Kubernetes workloads cannot be listed");
             continue;
         }
         let (Plan { due, .. }, planned) = planned().await?;
-        for some in those(&due, is_over).chunks(STEP) {
-            steps.take(Command::DeleteDue { references: named(&repo, some), planned }).await?;
+        for some in references_where(&due, is_over).chunks(STEP) {
+            steps.commit(Command::DeleteDue { references: with_repo(&repo, some), planned }).await?;
             let what: Vec<String> = some.iter().map(Reference::to_string).collect();
             tracing::info!(%repo, ?what, "retention deleted images");
         }
@@ -60,10 +60,10 @@ pub(super) async fn run(
     Ok(())
 }
 
-fn those(due: &[PendingDeletion], is_one: impl Fn(&PendingDeletion) -> bool) -> Vec<Reference> {
+fn references_where(due: &[PendingDeletion], is_one: impl Fn(&PendingDeletion) -> bool) -> Vec<Reference> {
     due.iter().filter(|one| is_one(one)).map(|one| one.reference.clone()).collect()
 }
 
-fn named(repo: &RepoName, references: &[Reference]) -> Vec<(RepoName, Reference)> {
+fn with_repo(repo: &RepoName, references: &[Reference]) -> Vec<(RepoName, Reference)> {
     references.iter().map(|reference| (repo.clone(), reference.clone())).collect()
 }

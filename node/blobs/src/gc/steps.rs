@@ -12,15 +12,15 @@ use trow_raft_types::{Command, Outcome, Rejection, TagPatterns};
 use crate::store::blocking;
 
 /// The time that a read waits for a quorum.
-const CONFIRM: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a step, as a multiple of the step's duration, and its upper limit.
-const REST: (u32, Duration) = (4, Duration::from_millis(500));
+const PAUSE: (u32, Duration) = (4, Duration::from_millis(500));
 /// The time limit for one request. The CLI then sends another.
-const REQUEST: Duration = Duration::from_secs(5);
+const REQUEST_TIME_LIMIT: Duration = Duration::from_secs(5);
 
 /// An error that interrupted the operation. The operation can be retried.
 #[derive(Debug, thiserror::Error)]
-pub enum ReclaimError {
+pub enum GcError {
     /// There is no quorum.
     #[error(transparent)]
     Unconfirmed(#[from] Unconfirmed),
@@ -37,11 +37,11 @@ pub enum ReclaimError {
     Paused(ProposeError),
     /// A command was rejected because of a concurrent change.
     #[error(transparent)]
-    Refused(#[from] Rejection),
+    Rejected(#[from] Rejection),
 }
 
 /// Executes the steps of one operation.
-pub struct Steps {
+pub struct StepRunner {
     /// The cluster's metadata.
     pub metadata: Metadata,
     actor: String,
@@ -49,44 +49,50 @@ pub struct Steps {
     end: Option<OnceLock<Instant>>,
 }
 
-impl Steps {
+impl StepRunner {
     /// Creates a runner without a time limit, for a background task.
-    pub fn by_system(metadata: &Metadata) -> Steps {
-        Steps { metadata: metadata.clone(), actor: SYSTEM.to_owned(), end: None }
+    pub fn for_system(metadata: &Metadata) -> StepRunner {
+        StepRunner { metadata: metadata.clone(), actor: SYSTEM.to_owned(), end: None }
     }
 
     /// Creates a time-limited runner for one request by `actor`.
-    pub fn of_request(metadata: &Metadata, actor: &str) -> Steps {
-        Steps { metadata: metadata.clone(), actor: actor.to_owned(), end: Some(OnceLock::new()) }
+    pub fn for_request(metadata: &Metadata, actor: &str) -> StepRunner {
+        StepRunner { metadata: metadata.clone(), actor: actor.to_owned(), end: Some(OnceLock::new()) }
     }
 
     /// Returns whether the time limit has expired, leaving the remaining work to the next request.
     pub fn is_time_up(&self) -> bool {
-        self.end.as_ref().is_some_and(|end| *end.get_or_init(|| Instant::now() + REQUEST) <= Instant::now())
+        self.end
+            .as_ref()
+            .is_some_and(|end| *end.get_or_init(|| Instant::now() + REQUEST_TIME_LIMIT) <= Instant::now())
     }
 
     /// Performs a linearizable read of the metadata on a blocking thread.
     pub async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&View) -> Result<T, StateError> + Send + 'static,
-    ) -> Result<T, ReclaimError> {
-        let view = self.metadata.read(CONFIRM).await?;
+    ) -> Result<T, GcError> {
+        let view = self.metadata.read(READ_TIMEOUT).await?;
         Ok(blocking(move || read(&view)).await?)
     }
 
     /// Commits a command, then pauses. Returns the command's log index.
-    pub async fn take(&self, command: Command) -> Result<u64, ReclaimError> {
-        self.take_keeping(command, TagPatterns::default()).await
+    pub async fn commit(&self, command: Command) -> Result<u64, GcError> {
+        self.commit_with_immutable_tags(command, TagPatterns::default()).await
     }
 
     /// Like [`StepRunner::commit`], but the command is rejected if it would move or delete a `fixed` tag.
-    pub async fn take_keeping(&self, command: Command, fixed: TagPatterns) -> Result<u64, ReclaimError> {
+    pub async fn commit_with_immutable_tags(
+        &self,
+        command: Command,
+        fixed: TagPatterns,
+    ) -> Result<u64, GcError> {
         let began = Instant::now();
         let applied = self.metadata.propose_with_immutable_tags(&self.actor, command, fixed).await?;
         if let Outcome::Rejected(refusal) = applied.outcome {
             return Err(refusal.into());
         }
-        sleep((began.elapsed() * REST.0).min(REST.1)).await;
+        sleep((began.elapsed() * PAUSE.0).min(PAUSE.1)).await;
         Ok(applied.index)
     }
 }

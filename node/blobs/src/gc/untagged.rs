@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use trow_api_admin::types::gc::Untagged;
+use trow_api_admin::types::gc::UntaggedUsage;
 use trow_api_spec::image;
 use trow_api_spec::image::contents::RepositoryContents;
 use trow_raft_state::{StateError, View};
@@ -12,8 +12,8 @@ use trow_raft_types::Digest;
 use super::report::add_blob;
 
 /// Counts untagged manifests by scanning all manifests. Blocks.
-pub fn count(view: &View) -> Result<Untagged, StateError> {
-    let mut untagged = Untagged::default();
+pub fn count(view: &View) -> Result<UntaggedUsage, StateError> {
+    let mut untagged = UntaggedUsage::default();
     // For each blob, the number of repositories in which only untagged manifests reference it.
     let mut held: HashMap<Digest, usize> = HashMap::new();
     for repo in view.repos(None, usize::MAX)? {

@@ -2,15 +2,15 @@
 //!
 //! Each is indexed by age, so a run reads little more than it deletes.
 
-use trow_api_admin::types::gc::Reclaimed;
+use trow_api_admin::types::gc::GcResult;
 use trow_raft_state::{Position, StateError, View};
 use trow_raft_types::{Command, Digest};
 
-use super::steps::{ReclaimError, Steps};
-use super::{Meter, Settings, migration};
+use super::steps::{GcError, StepRunner};
+use super::{GcMetrics, Settings, migration};
 
 /// Indexes the links and blobs that became unreferenced at a lower feature level, unless already done.
-pub(super) async fn index(steps: &Steps) -> Result<(), ReclaimError> {
+pub(super) async fn index(steps: &StepRunner) -> Result<(), GcError> {
     if steps.metadata.local().indexed_at()?.is_some() {
         return Ok(());
     }
@@ -19,7 +19,7 @@ pub(super) async fn index(steps: &Steps) -> Result<(), ReclaimError> {
         let page = steps.read(move |view| view.search_unused_links(&from)).await?;
         let links: Vec<_> = page.items.into_iter().map(|link| (link.repo, link.digest)).collect();
         if !links.is_empty() {
-            steps.take(Command::IndexUnused { links, blobs: Vec::new(), is_last: false }).await?;
+            steps.commit(Command::IndexUnused { links, blobs: Vec::new(), is_last: false }).await?;
         }
         next = page.next;
     }
@@ -29,7 +29,7 @@ pub(super) async fn index(steps: &Steps) -> Result<(), ReclaimError> {
         let (blobs, is_last): (Vec<_>, _) =
             (page.items.iter().map(|blob| blob.digest).collect(), page.next.is_none());
         if !blobs.is_empty() || is_last {
-            steps.take(Command::IndexUnused { links: Vec::new(), blobs, is_last }).await?;
+            steps.commit(Command::IndexUnused { links: Vec::new(), blobs, is_last }).await?;
         }
         next = page.next;
     }
@@ -44,27 +44,27 @@ pub(crate) fn due_before(view: &View, settings: Settings) -> Result<Option<u64>,
     if !view.are_layers_migrated()? {
         return Ok(None);
     }
-    let (before, began) = (view.time()?.checked_sub(settings.kept_for()), view.indexed_at()?);
+    let (before, began) = (view.time()?.checked_sub(settings.grace_millis()), view.indexed_at()?);
     Ok(before.filter(|before| began.is_some_and(|began| began < *before)))
 }
 
 /// Collects all data that is due. With `give_up`, also collects data deleted up to that log index, regardless
 /// of its age.
-pub async fn reclaim(
-    steps: &Steps,
+pub async fn collect(
+    steps: &StepRunner,
     settings: Settings,
-    meter: &Meter,
+    meter: &GcMetrics,
     give_up: Option<u64>,
-) -> Result<Reclaimed, ReclaimError> {
-    let mut reclaimed = Reclaimed::default();
+) -> Result<GcResult, GcError> {
+    let mut reclaimed = GcResult::default();
     if !migration::run(steps).await? {
         return Ok(reclaimed);
     }
     let before = steps.read(move |view| due_before(view, settings)).await?;
-    if undo(steps, before, give_up).await? && links(steps, before.unwrap_or_default()).await? {
+    if expire_undo(steps, before, give_up).await? && collect_links(steps, before.unwrap_or_default()).await? {
         // Clients cannot request an unlinked blob, so none can depend on it.
         reclaimed.done = match give_up.map(|_| u64::MAX).or(before) {
-            Some(before) => blobs(steps, before, meter, &mut reclaimed).await?,
+            Some(before) => collect_blobs(steps, before, meter, &mut reclaimed).await?,
             None => true,
         };
     }
@@ -72,20 +72,20 @@ pub async fn reclaim(
 }
 
 /// Discards expired undo history. Like the next two functions, returns false if the time limit expires.
-async fn undo(steps: &Steps, before: Option<u64>, give_up: Option<u64>) -> Result<bool, ReclaimError> {
+async fn expire_undo(steps: &StepRunner, before: Option<u64>, give_up: Option<u64>) -> Result<bool, GcError> {
     loop {
         let oldest = steps.read(|view| view.undoable(&Position::default())).await?.items;
         let due =
             oldest.iter().rfind(|one| Some(one.since.time) < before || Some(one.since.index) <= give_up);
         let Some(last) = due else { return Ok(true) };
-        steps.take(Command::GiveUpUndo { through: last.since.index }).await?;
+        steps.commit(Command::GiveUpUndo { through: last.since.index }).await?;
         if steps.is_time_up() {
             return Ok(false);
         }
     }
 }
 
-async fn links(steps: &Steps, before: u64) -> Result<bool, ReclaimError> {
+async fn collect_links(steps: &StepRunner, before: u64) -> Result<bool, GcError> {
     let mut next = Some(Position::default());
     while let Some(from) = next {
         let page = steps.read(move |view| view.unused_links(&from)).await?;
@@ -94,7 +94,7 @@ async fn links(steps: &Steps, before: u64) -> Result<bool, ReclaimError> {
         if links.is_empty() {
             break;
         }
-        steps.take(Command::Reclaim { links, blobs: Vec::new(), before }).await?;
+        steps.commit(Command::Reclaim { links, blobs: Vec::new(), before }).await?;
         if steps.is_time_up() {
             return Ok(false);
         }
@@ -103,12 +103,12 @@ async fn links(steps: &Steps, before: u64) -> Result<bool, ReclaimError> {
     Ok(true)
 }
 
-async fn blobs(
-    steps: &Steps,
+async fn collect_blobs(
+    steps: &StepRunner,
     before: u64,
-    meter: &Meter,
-    reclaimed: &mut Reclaimed,
-) -> Result<bool, ReclaimError> {
+    meter: &GcMetrics,
+    reclaimed: &mut GcResult,
+) -> Result<bool, GcError> {
     let mut next = Some(Position::default());
     while let Some(from) = next {
         let due;
@@ -117,13 +117,13 @@ async fn blobs(
             continue;
         }
         let blobs = due.iter().map(|(digest, _)| *digest).collect();
-        steps.take(Command::Reclaim { links: Vec::new(), blobs, before }).await?;
+        steps.commit(Command::Reclaim { links: Vec::new(), blobs, before }).await?;
         let view = steps.metadata.local();
         for (digest, size) in due {
             if view.blob(&digest)?.is_none() {
                 reclaimed.blobs += 1;
                 reclaimed.bytes += size;
-                meter.reclaimed(size);
+                meter.record_collected(size);
             }
         }
         if steps.is_time_up() {

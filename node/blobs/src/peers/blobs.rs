@@ -8,12 +8,16 @@ use http::{Request, header};
 use trow_api_oci::ByteStream;
 use trow_raft_types::{Digest, Evidence, NodeId, RepoName};
 
-use super::client::{LONG, QUICK, STALL, garbled, json, number, posted};
-use super::wire::{self, AskHas, Confirm, Confirmed, Fault, Finished, Has, HoldFrom};
+use super::client::{
+    LONG_TIMEOUT, SHORT_TIMEOUT, STALL_TIMEOUT, header_u64, invalid_response, json, post_json,
+};
+use super::wire::{
+    self, ConfirmRequest, ConfirmResponse, Fault, HasRequest, HasResponse, ReplicateRequest, StoredBlob,
+};
 use super::{PeerBlobs, PeerError, range};
 
 /// A blob that is streamed from a peer. The receiver must verify the digest.
-pub struct Fetched {
+pub struct FetchedBlob {
     /// The size of the whole blob, regardless of the range.
     pub size: u64,
     /// The requested bytes. The stream fails if the peer dies or finds a corrupt chunk.
@@ -24,7 +28,7 @@ pub struct Fetched {
 
 /// A peer's information about a blob that it stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HeldBlob {
+pub struct BlobStat {
     /// Its size in bytes.
     pub size: u64,
     /// The time of the last full verification, in milliseconds since the Unix epoch.
@@ -41,28 +45,30 @@ impl PeerBlobs {
         node: NodeId,
         digest: &Digest,
         wanted: Option<Range<u64>>,
-    ) -> Result<Fetched, PeerError> {
+    ) -> Result<FetchedBlob, PeerError> {
         let mut request = Request::get(format!("/blob/{digest}"));
         if let Some(wanted) = wanted.filter(|wanted| !wanted.is_empty()) {
             request = request.header(header::RANGE, range::format(&wanted));
         }
-        let reply = self.send(node, QUICK, request, Body::empty()).await?;
-        let size = number(reply.headers(), wire::SIZE).ok_or_else(|| garbled(node, "no size"))?;
-        Ok(Fetched { size, body: self.body(node, STALL, reply), origin: None })
+        let reply = self.send(node, SHORT_TIMEOUT, request, Body::empty()).await?;
+        let size =
+            header_u64(reply.headers(), wire::SIZE).ok_or_else(|| invalid_response(node, "no size"))?;
+        Ok(FetchedBlob { size, body: self.body(node, STALL_TIMEOUT, reply), origin: None })
     }
 
     /// Returns information about the replica on `node`, if it has one. The node does not promise to keep it.
     ///
     /// # Errors
     /// The node did not respond.
-    pub async fn look(&self, node: NodeId, digest: &Digest) -> Result<Option<HeldBlob>, PeerError> {
+    pub async fn stat(&self, node: NodeId, digest: &Digest) -> Result<Option<BlobStat>, PeerError> {
         let request = Request::head(format!("/blob/{digest}"));
-        let reply = match self.send(node, QUICK, request, Body::empty()).await {
+        let reply = match self.send(node, SHORT_TIMEOUT, request, Body::empty()).await {
             Err(PeerError::Fault(Fault::Unknown)) => return Ok(None),
             other => other?,
         };
-        let size = number(reply.headers(), wire::SIZE).ok_or_else(|| garbled(node, "no size"))?;
-        Ok(Some(HeldBlob { size, verified_at: number(reply.headers(), wire::VERIFIED_AT) }))
+        let size =
+            header_u64(reply.headers(), wire::SIZE).ok_or_else(|| invalid_response(node, "no size"))?;
+        Ok(Some(BlobStat { size, verified_at: header_u64(reply.headers(), wire::VERIFIED_AT) }))
     }
 
     /// Requests fresh evidence from `node` for each digest, in order, with `None` for blobs that it does not store.
@@ -77,10 +83,11 @@ impl PeerBlobs {
     ) -> Result<Vec<Option<Evidence>>, PeerError> {
         let mut all = Vec::with_capacity(digests.len());
         for part in digests.chunks(wire::CONFIRM_MAX) {
-            let question = Confirm { digests: part.to_vec() };
-            let answer: Confirmed = self.ask(node, LONG, posted("/confirm"), json(&question)).await?;
+            let question = ConfirmRequest { digests: part.to_vec() };
+            let answer: ConfirmResponse =
+                self.request_json(node, LONG_TIMEOUT, post_json("/confirm"), json(&question)).await?;
             if answer.held.len() != part.len() {
-                return Err(garbled(node, "wrong number of results"));
+                return Err(invalid_response(node, "wrong number of results"));
             }
             let evidence = |generation| Evidence { node, generation };
             all.extend(answer.held.into_iter().map(|held| held.map(evidence)));
@@ -95,21 +102,21 @@ impl PeerBlobs {
     /// The node is unreachable or runs an earlier version.
     pub async fn verify(&self, node: NodeId, digest: &Digest, max_age: Duration) -> Result<bool, PeerError> {
         let path = format!("/blob/{digest}/verify/{}", max_age.as_secs());
-        self.ask(node, LONG, Request::post(path), Body::empty()).await
+        self.request_json(node, LONG_TIMEOUT, Request::post(path), Body::empty()).await
     }
 
     /// Asks `node` to store the blob and return evidence. It fetches the blob from `sources` if necessary.
     ///
     /// # Errors
     /// The node cannot store the blob, or did not respond.
-    pub async fn hold(
+    pub async fn replicate(
         &self,
         node: NodeId,
         digest: &Digest,
         sources: &[NodeId],
-    ) -> Result<Finished, PeerError> {
-        let body = json(&HoldFrom { sources: sources.to_vec() });
-        self.ask(node, LONG, posted(&format!("/blob/{digest}/hold")), body).await
+    ) -> Result<StoredBlob, PeerError> {
+        let body = json(&ReplicateRequest { sources: sources.to_vec() });
+        self.request_json(node, LONG_TIMEOUT, post_json(&format!("/blob/{digest}/hold")), body).await
     }
     /// Returns whether each blob is on the disk of `node`, in order. With `repo`, only blobs that it may serve to
     /// readers of that repository count. For `for_user`, see [`CachedBlobRequest`](super::CachedBlobRequest).
@@ -125,10 +132,11 @@ impl PeerBlobs {
     ) -> Result<Vec<bool>, PeerError> {
         let mut all = Vec::with_capacity(digests.len());
         for part in digests.chunks(wire::CONFIRM_MAX) {
-            let question = AskHas { digests: part.to_vec(), repo: repo.cloned(), for_user };
-            let answer: Has = self.ask(node, QUICK, posted("/cache/has"), json(&question)).await?;
+            let question = HasRequest { digests: part.to_vec(), repo: repo.cloned(), for_user };
+            let answer: HasResponse =
+                self.request_json(node, SHORT_TIMEOUT, post_json("/cache/has"), json(&question)).await?;
             if answer.has.len() != part.len() {
-                return Err(garbled(node, "wrong number of results"));
+                return Err(invalid_response(node, "wrong number of results"));
             }
             all.extend(answer.has);
         }

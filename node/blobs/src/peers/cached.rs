@@ -7,16 +7,16 @@ use axum::body::Body;
 use http::{Request, header};
 use trow_raft_types::{Digest, NodeId, RepoName};
 
-use super::client::{LONG, garbled, json, number, posted};
-use super::wire::{self, Fault, KeepFrom};
-use super::{Fetched, PeerBlobs, PeerError, range};
+use super::client::{LONG_TIMEOUT, header_u64, invalid_response, json, post_json};
+use super::wire::{self, Fault, ReplicateCachedRequest};
+use super::{FetchedBlob, PeerBlobs, PeerError, range};
 
 /// The timeout for asking whether a node has a blob. A client is waiting for the first byte meanwhile.
-const LOOK: Duration = Duration::from_secs(1);
+const STAT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A request for bytes of a cached blob.
 #[derive(Clone, Debug)]
-pub struct Wanted<'a> {
+pub struct CachedBlobRequest<'a> {
     /// The repository in the client's request: `f/<host>/<repository>`.
     pub repo: &'a RepoName,
     /// The blob's digest.
@@ -26,7 +26,7 @@ pub struct Wanted<'a> {
     /// The requested byte range.
     pub range: Range<u64>,
     /// Serve only a blob that the node has or is already fetching, without contacting the upstream or other nodes.
-    pub only_there: bool,
+    pub only_if_cached: bool,
     /// This node knows that the repository requires authentication, and has authenticated its client. A node that
     /// fetches the repository with credentials responds only if this is set.
     pub for_user: bool,
@@ -34,11 +34,11 @@ pub struct Wanted<'a> {
 
 /// A peer's information about a cached blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CachedCopy {
+pub struct CachedBlobStat {
     /// The size of the whole blob, in bytes.
     pub size: u64,
     /// Whether the node is still fetching the blob from the upstream.
-    pub is_arriving: bool,
+    pub is_downloading: bool,
 }
 
 impl PeerBlobs {
@@ -48,13 +48,17 @@ impl PeerBlobs {
     /// # Errors
     /// [`Fault::Upstream`] if the upstream does not provide the blob. [`Fault::Unknown`] if the node does not have
     /// it and `only_if_cached` is set.
-    pub async fn cached(&self, node: NodeId, wanted: Wanted<'_>) -> Result<Fetched, PeerError> {
-        let Wanted { repo, digest, size, range, only_there, for_user } = wanted;
+    pub async fn fetch_cached(
+        &self,
+        node: NodeId,
+        wanted: CachedBlobRequest<'_>,
+    ) -> Result<FetchedBlob, PeerError> {
+        let CachedBlobRequest { repo, digest, size, range, only_if_cached: only_there, for_user } = wanted;
         let mut request = Request::get(format!("/cache/blob/{digest}"))
             .header(wire::REPO, repo.as_str())
             .header(wire::SIZE, size);
         if only_there {
-            request = request.header(wire::ONLY_THERE, "1");
+            request = request.header(wire::ONLY_IF_CACHED, "1");
         }
         if for_user {
             request = request.header(wire::FOR_USER, "1");
@@ -62,10 +66,11 @@ impl PeerBlobs {
         if !range.is_empty() && range != (0..size) {
             request = request.header(header::RANGE, range::format(&range));
         }
-        let reply = self.send(node, LONG, request, Body::empty()).await?;
-        let size = number(reply.headers(), wire::SIZE).ok_or_else(|| garbled(node, "no size"))?;
+        let reply = self.send(node, LONG_TIMEOUT, request, Body::empty()).await?;
+        let size =
+            header_u64(reply.headers(), wire::SIZE).ok_or_else(|| invalid_response(node, "no size"))?;
         let origin = reply.headers().get(wire::ORIGIN).and_then(|name| name.to_str().ok()?.parse().ok());
-        Ok(Fetched { size, body: self.body(node, LONG, reply), origin })
+        Ok(FetchedBlob { size, body: self.body(node, LONG_TIMEOUT, reply), origin })
     }
 
     /// Returns information about the blob on `node`, if the node may serve it to readers of `repo`. For
@@ -73,26 +78,30 @@ impl PeerBlobs {
     ///
     /// # Errors
     /// The node did not respond in time.
-    pub async fn look_cached(
+    pub async fn stat_cached(
         &self,
         node: NodeId,
         repo: &RepoName,
         digest: &Digest,
         for_user: bool,
-    ) -> Result<Option<CachedCopy>, PeerError> {
+    ) -> Result<Option<CachedBlobStat>, PeerError> {
         let mut request = Request::head(format!("/cache/blob/{digest}")).header(wire::REPO, repo.as_str());
         if for_user {
             request = request.header(wire::FOR_USER, "1");
         }
-        let asked = tokio::time::timeout(LOOK, self.send(node, LOOK, request, Body::empty())).await;
+        let asked =
+            tokio::time::timeout(STAT_TIMEOUT, self.send(node, STAT_TIMEOUT, request, Body::empty())).await;
         let reply = match asked {
             Ok(Err(PeerError::Fault(Fault::Unknown))) => return Ok(None),
             Ok(answer) => answer?,
-            Err(_) => return Err(PeerError::Unreachable { node, why: format!("timed out after {LOOK:?}") }),
+            Err(_) => {
+                return Err(PeerError::Unreachable { node, why: format!("timed out after {STAT_TIMEOUT:?}") });
+            }
         };
-        let size = number(reply.headers(), wire::SIZE).ok_or_else(|| garbled(node, "no size"))?;
-        let is_arriving = reply.headers().contains_key(wire::ARRIVING);
-        Ok(Some(CachedCopy { size, is_arriving }))
+        let size =
+            header_u64(reply.headers(), wire::SIZE).ok_or_else(|| invalid_response(node, "no size"))?;
+        let is_arriving = reply.headers().contains_key(wire::DOWNLOADING);
+        Ok(Some(CachedBlobStat { size, is_downloading: is_arriving }))
     }
 
     /// Asks `node` to cache the blob, fetching it from `sources` if necessary. The replica may be evicted at any
@@ -101,7 +110,7 @@ impl PeerBlobs {
     ///
     /// # Errors
     /// The node cannot cache the blob, or did not respond.
-    pub async fn keep_cached(
+    pub async fn replicate_cached(
         &self,
         node: NodeId,
         digest: &Digest,
@@ -109,7 +118,7 @@ impl PeerBlobs {
         origin: Option<RepoName>,
         for_user: bool,
     ) -> Result<(), PeerError> {
-        let body = json(&KeepFrom { sources: sources.to_vec(), origin, for_user });
-        self.ask(node, LONG, posted(&format!("/cache/blob/{digest}/keep")), body).await
+        let body = json(&ReplicateCachedRequest { sources: sources.to_vec(), origin, for_user });
+        self.request_json(node, LONG_TIMEOUT, post_json(&format!("/cache/blob/{digest}/keep")), body).await
     }
 }

@@ -25,31 +25,31 @@ use super::wire::{Fault, REPLY_MAX};
 use crate::slow_disks::SlowDisks;
 
 /// The timeout of a small request. A peer with no contact on any connection for this long is not waited for.
-pub const QUICK: Duration = Duration::from_secs(2);
+pub const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval at which a peer's liveness is checked during a longer request.
-const LOOK: Duration = Duration::from_millis(100);
+const LIVENESS_INTERVAL: Duration = Duration::from_millis(100);
 /// The timeout of a request to a live peer, which allows for a large blob on a slow disk.
-pub const LONG: Duration = Duration::from_secs(600);
+pub const LONG_TIMEOUT: Duration = Duration::from_secs(600);
 /// The longest that a live peer may stall in the middle of a body, in either direction.
-pub(super) const STALL: Duration = Duration::from_secs(15);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Sends a request to a peer over pooled mutual TLS connections. The URI has only a path and a query. An error
 /// means that there was no response.
-pub type Call =
+pub type Transport =
     Arc<dyn Fn(NodeId, Request<Body>) -> BoxFuture<'static, Result<Response<Body>, String>> + Send + Sync>;
 
 /// The client for blob requests to peers. Cheap to clone.
 #[derive(Clone)]
 pub struct PeerBlobs {
-    call: Call,
-    silence: SinceContact,
+    call: Transport,
+    since_contact: SinceContact,
     disks: SlowDisks,
 }
 
 impl PeerBlobs {
     /// Creates a client that uses the blob connections of `peers`.
-    pub fn over(peers: &Peers) -> PeerBlobs {
-        let silence = peers.silence_fn();
+    pub fn from_peers(peers: &Peers) -> PeerBlobs {
+        let silence = peers.since_contact_fn();
         let peers = peers.clone();
         let call = move |node, request| {
             let http = peers.http(node);
@@ -59,8 +59,8 @@ impl PeerBlobs {
     }
 
     /// Creates a client with a custom transport.
-    pub fn new(call: Call, silence: SinceContact) -> PeerBlobs {
-        PeerBlobs { call, silence, disks: SlowDisks::default() }
+    pub fn new(call: Transport, silence: SinceContact) -> PeerBlobs {
+        PeerBlobs { call, since_contact: silence, disks: SlowDisks::default() }
     }
 
     /// Returns the table of slow disks, which a [`DiskWatch`](crate::slow_disks::DiskWatch) updates.
@@ -69,23 +69,23 @@ impl PeerBlobs {
     }
 
     /// Like [`PeerBlobs::since_contact_fn`], but reports no contact for a node whose disk is slow.
-    pub fn silence_unless_slow(&self) -> SinceContact {
+    pub fn since_contact_unless_slow(&self) -> SinceContact {
         let peers = self.clone();
-        Arc::new(move |node| peers.silence(node).filter(|_| !peers.disks.is_slow(node)))
+        Arc::new(move |node| peers.since_contact(node).filter(|_| !peers.disks.is_slow(node)))
     }
 
     /// Returns [`PeerBlobs::since_contact`] as a callback.
-    pub fn silence_fn(&self) -> SinceContact {
-        Arc::clone(&self.silence)
+    pub fn since_contact_fn(&self) -> SinceContact {
+        Arc::clone(&self.since_contact)
     }
 
     /// Returns the time since the last contact with the node, or `None` if this process has had none.
-    pub fn silence(&self, node: NodeId) -> Option<Duration> {
-        (self.silence)(node)
+    pub fn since_contact(&self, node: NodeId) -> Option<Duration> {
+        (self.since_contact)(node)
     }
 
     /// Sends a request and parses the JSON response.
-    pub async fn ask<T: DeserializeOwned>(
+    pub async fn request_json<T: DeserializeOwned>(
         &self,
         node: NodeId,
         limit: Duration,
@@ -94,8 +94,11 @@ impl PeerBlobs {
     ) -> Result<T, PeerError> {
         let reply = self.send(node, limit, request, body).await?;
         let read = axum::body::to_bytes(reply.into_body(), REPLY_MAX);
-        let bytes = self.watched(node, QUICK, read).await?.map_err(|error| garbled(node, error))?;
-        serde_json::from_slice(&bytes).map_err(|error| garbled(node, error))
+        let bytes = self
+            .with_timeout(node, SHORT_TIMEOUT, read)
+            .await?
+            .map_err(|error| invalid_response(node, error))?;
+        serde_json::from_slice(&bytes).map_err(|error| invalid_response(node, error))
     }
 
     /// Sends a request. An unsuccessful response is parsed as a [`Fault`].
@@ -106,13 +109,13 @@ impl PeerBlobs {
         request: http::request::Builder,
         body: Body,
     ) -> Result<Response<Body>, PeerError> {
-        let mut request = request.body(body).map_err(|error| garbled(node, error))?;
+        let mut request = request.body(body).map_err(|error| invalid_response(node, error))?;
         if let Some(id) = request_id::current() {
             request.headers_mut().insert(request_id::HEADER, id.to_header());
             trace_context::add_to_headers(request.headers_mut());
         }
         let unreachable = |why| PeerError::Unreachable { node, why };
-        let reply = self.watched(node, limit, (self.call)(node, request)).await?.map_err(unreachable)?;
+        let reply = self.with_timeout(node, limit, (self.call)(node, request)).await?.map_err(unreachable)?;
         if reply.status().is_success() {
             return Ok(reply);
         }
@@ -121,7 +124,7 @@ impl PeerBlobs {
             return Err(Fault::Unknown.into());
         }
         let read = axum::body::to_bytes(reply.into_body(), REPLY_MAX);
-        let bytes = self.watched(node, QUICK, read).await?.unwrap_or_default();
+        let bytes = self.with_timeout(node, SHORT_TIMEOUT, read).await?.unwrap_or_default();
         let fault = serde_json::from_slice(&bytes)
             .unwrap_or_else(|_| Fault::unavailable(format_args!("{node} returned {status}")));
         Err(PeerError::Fault(fault))
@@ -129,7 +132,7 @@ impl PeerBlobs {
 
     /// Awaits `work`, which depends on `node`, for at most `limit`. Gives up after [`SHORT_TIMEOUT`] if the node
     /// is also unresponsive on its control connection.
-    pub(super) async fn watched<T>(
+    pub(super) async fn with_timeout<T>(
         &self,
         node: NodeId,
         limit: Duration,
@@ -137,16 +140,16 @@ impl PeerBlobs {
     ) -> Result<T, PeerError> {
         let begun = Instant::now();
         let mut work = pin!(work);
-        let mut step = QUICK;
+        let mut step = SHORT_TIMEOUT;
         loop {
             if let Ok(done) = tokio::time::timeout(step, &mut work).await {
                 return Ok(done);
             }
-            if self.is_silent(node) || begun.elapsed() >= limit {
+            if self.is_unreachable(node) || begun.elapsed() >= limit {
                 let why = format!("no progress for {:?}", begun.elapsed());
                 return Err(PeerError::Unreachable { node, why });
             }
-            step = LOOK;
+            step = LIVENESS_INTERVAL;
         }
     }
 
@@ -157,21 +160,22 @@ impl PeerBlobs {
         Box::pin(stream::try_unfold(body, move |mut body| {
             let silence = silence.clone();
             async move {
-                let next = silence.watched(node, pause, body.next()).await.map_err(std::io::Error::other)?;
+                let next =
+                    silence.with_timeout(node, pause, body.next()).await.map_err(std::io::Error::other)?;
                 Ok(next.transpose().map_err(std::io::Error::other)?.map(|bytes| (bytes, body)))
             }
         }))
     }
 
     /// Returns whether the peer has been out of contact for too long to wait for it.
-    fn is_silent(&self, node: NodeId) -> bool {
-        self.silence(node).is_none_or(|quiet| quiet >= QUICK)
+    fn is_unreachable(&self, node: NodeId) -> bool {
+        self.since_contact(node).is_none_or(|quiet| quiet >= SHORT_TIMEOUT)
     }
 
     /// Sends `piece` to the queue for `node`. Waits for capacity while the node is reachable, for at most
     /// [`STALL_TIMEOUT`]. Returns `false` if the queue accepts no more data.
-    pub(crate) async fn pass<T>(&self, node: NodeId, pieces: &mpsc::Sender<T>, piece: T) -> bool {
-        let room = self.watched(node, STALL, pieces.reserve()).await;
+    pub(crate) async fn enqueue<T>(&self, node: NodeId, pieces: &mpsc::Sender<T>, piece: T) -> bool {
+        let room = self.with_timeout(node, STALL_TIMEOUT, pieces.reserve()).await;
         let Ok(Ok(room)) = room else { return false };
         room.send(piece);
         true
@@ -179,12 +183,12 @@ impl PeerBlobs {
 }
 
 /// Returns the error for an invalid response from `node`.
-pub(super) fn garbled(node: NodeId, why: impl std::fmt::Display) -> PeerError {
+pub(super) fn invalid_response(node: NodeId, why: impl std::fmt::Display) -> PeerError {
     PeerError::Unreachable { node, why: format!("invalid response: {why}") }
 }
 
 /// Starts a `POST` request with a JSON content type.
-pub(super) fn posted(path: &str) -> http::request::Builder {
+pub(super) fn post_json(path: &str) -> http::request::Builder {
     Request::post(path).header(header::CONTENT_TYPE, "application/json")
 }
 
@@ -195,6 +199,6 @@ pub(super) fn json(value: &impl Serialize) -> Body {
 }
 
 /// Parses a numeric header.
-pub(super) fn number(headers: &HeaderMap, name: &str) -> Option<u64> {
+pub(super) fn header_u64(headers: &HeaderMap, name: &str) -> Option<u64> {
     headers.get(name)?.to_str().ok()?.parse().ok()
 }

@@ -6,8 +6,9 @@ use serde::de::DeserializeOwned;
 
 use super::range;
 use super::wire::{
-    AskHas, AskList, AskListedSize, AskManifest, CONFIRM_MAX, Claimed, Confirm, Confirmed, Fault, Finished,
-    Has, HoldFrom, KeepFrom, Length, ListedSizeAnswer, ManifestAnswer, REQUEST_MAX, UploadQuery,
+    CONFIRM_MAX, ConfirmRequest, ConfirmResponse, Fault, HasRequest, HasResponse, ListRequest,
+    ListedSizeRequest, ListedSizeResponse, ManifestRequest, ManifestResponse, REQUEST_MAX, ReplicaLength,
+    ReplicateCachedRequest, ReplicateRequest, StoredBlob, UploadQuery, UploadStatus,
 };
 
 /// Checks that the query of an upload request survives a round trip.
@@ -24,26 +25,26 @@ pub(crate) fn query(bytes: &[u8]) -> bool {
 /// Parses a JSON body as each request and response type, and checks that it survives a round trip.
 pub(crate) fn body(bytes: &[u8]) -> bool {
     let stable = [
-        is_stable::<Confirm>(bytes),
-        is_stable::<Confirmed>(bytes),
-        is_stable::<HoldFrom>(bytes),
-        is_stable::<KeepFrom>(bytes),
-        is_stable::<Claimed>(bytes),
-        is_stable::<Length>(bytes),
-        is_stable::<Finished>(bytes),
-        is_stable::<Fault>(bytes),
-        is_stable::<AskManifest>(bytes),
-        is_stable::<AskList>(bytes),
-        is_stable::<AskListedSize>(bytes),
-        is_stable::<ListedSizeAnswer>(bytes),
-        is_stable::<AskHas>(bytes),
-        is_stable::<Has>(bytes),
+        round_trips::<ConfirmRequest>(bytes),
+        round_trips::<ConfirmResponse>(bytes),
+        round_trips::<ReplicateRequest>(bytes),
+        round_trips::<ReplicateCachedRequest>(bytes),
+        round_trips::<UploadStatus>(bytes),
+        round_trips::<ReplicaLength>(bytes),
+        round_trips::<StoredBlob>(bytes),
+        round_trips::<Fault>(bytes),
+        round_trips::<ManifestRequest>(bytes),
+        round_trips::<ListRequest>(bytes),
+        round_trips::<ListedSizeRequest>(bytes),
+        round_trips::<ListedSizeResponse>(bytes),
+        round_trips::<HasRequest>(bytes),
+        round_trips::<HasResponse>(bytes),
     ];
     if let Ok(fault) = serde_json::from_slice::<Fault>(bytes) {
         assert!(!fault.status().is_success());
     }
     // The largest request fits within the body limit.
-    if let Ok(question) = serde_json::from_slice::<Confirm>(bytes) {
+    if let Ok(question) = serde_json::from_slice::<ConfirmRequest>(bytes) {
         let one = serde_json::to_vec(&question).map_or(0, |text| text.len());
         assert!(question.digests.len() > CONFIRM_MAX || one <= REQUEST_MAX);
     }
@@ -53,14 +54,14 @@ pub(crate) fn body(bytes: &[u8]) -> bool {
 /// Checks that a manifest response, a header line followed by the manifest, survives a round trip.
 pub(crate) fn manifest(bytes: &[u8]) -> bool {
     let body = bytes::Bytes::copy_from_slice(bytes);
-    let Some((told, manifest)) = ManifestAnswer::read(&body) else { return false };
+    let Some((told, manifest)) = ManifestResponse::read(&body) else { return false };
     assert!(!told.follows || manifest.len() as u64 == told.size);
     let written = bytes::Bytes::from(told.write(&manifest));
-    assert_eq!(ManifestAnswer::read(&written), Some((told, manifest)));
+    assert_eq!(ManifestResponse::read(&written), Some((told, manifest)));
     true
 }
 
-fn is_stable<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> bool {
+fn round_trips<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> bool {
     let Ok(read) = serde_json::from_slice::<T>(bytes) else { return false };
     let once = serde_json::to_value(&read).expect("our own types");
     let again: T = serde_json::from_value(once.clone()).expect("what was written");

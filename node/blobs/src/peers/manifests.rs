@@ -7,15 +7,16 @@ use bytes::Bytes;
 use http::Request;
 use trow_raft_types::{Digest, NodeId, RepoName};
 
-use super::client::{QUICK, garbled, json, posted};
+use super::client::{SHORT_TIMEOUT, invalid_response, json, post_json};
 use super::wire::{
-    AskList, AskListedSize, AskManifest, ListAnswer, ListedSizeAnswer, ManifestAnswer, PULLED_MAX,
+    ListRequest, ListResponse, ListedSizeRequest, ListedSizeResponse, ManifestRequest, ManifestResponse,
+    UPSTREAM_REPLY_MAX,
 };
 use super::{PeerBlobs, PeerError};
-use crate::peers::wire::KnownLogins;
+use crate::peers::wire::KnownCredentials;
 
 /// The timeout for the body of a manifest or list, once the response has started.
-const ARRIVES: Duration = Duration::from_secs(10);
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl PeerBlobs {
     /// Asks `node` to fetch a manifest from the upstream for the whole cluster. The response includes the content
@@ -28,12 +29,13 @@ impl PeerBlobs {
         &self,
         node: NodeId,
         limit: Duration,
-        question: &AskManifest,
-    ) -> Result<(ManifestAnswer, Bytes), PeerError> {
-        let body = self.pulled(node, limit, "/cache/manifest", json(question)).await?;
-        let (answer, bytes) = ManifestAnswer::read(&body).ok_or_else(|| garbled(node, "no manifest"))?;
+        question: &ManifestRequest,
+    ) -> Result<(ManifestResponse, Bytes), PeerError> {
+        let body = self.request_bytes(node, limit, "/cache/manifest", json(question)).await?;
+        let (answer, bytes) =
+            ManifestResponse::read(&body).ok_or_else(|| invalid_response(node, "no manifest"))?;
         let is_right = !answer.follows || Digest::of(answer.digest.algorithm(), &bytes) == answer.digest;
-        if is_right { Ok((answer, bytes)) } else { Err(garbled(node, "manifest digest mismatch")) }
+        if is_right { Ok((answer, bytes)) } else { Err(invalid_response(node, "manifest digest mismatch")) }
     }
 
     /// Asks `node` to fetch a list from the upstream for the whole cluster. Waits for at most `limit`, and only
@@ -46,22 +48,22 @@ impl PeerBlobs {
         &self,
         node: NodeId,
         limit: Duration,
-        question: &AskList,
-    ) -> Result<(ListAnswer, Bytes), PeerError> {
-        let body = self.pulled(node, limit, "/cache/list", json(question)).await?;
-        ListAnswer::read(&body).ok_or_else(|| garbled(node, "no list"))
+        question: &ListRequest,
+    ) -> Result<(ListResponse, Bytes), PeerError> {
+        let body = self.request_bytes(node, limit, "/cache/list", json(question)).await?;
+        ListResponse::read(&body).ok_or_else(|| invalid_response(node, "no list"))
     }
 
-    async fn pulled(
+    async fn request_bytes(
         &self,
         node: NodeId,
         limit: Duration,
         path: &'static str,
         question: Body,
     ) -> Result<Bytes, PeerError> {
-        let reply = self.send(node, limit, posted(path), question).await?;
-        let read = axum::body::to_bytes(reply.into_body(), PULLED_MAX);
-        self.watched(node, ARRIVES, read).await?.map_err(|error| garbled(node, error))
+        let reply = self.send(node, limit, post_json(path), question).await?;
+        let read = axum::body::to_bytes(reply.into_body(), UPSTREAM_REPLY_MAX);
+        self.with_timeout(node, BODY_TIMEOUT, read).await?.map_err(|error| invalid_response(node, error))
     }
 
     /// Returns the size of a blob, if `node` recently served a manifest of the repository that lists it. For
@@ -76,8 +78,9 @@ impl PeerBlobs {
         blob: &Digest,
         for_user: bool,
     ) -> Result<Option<u64>, PeerError> {
-        let question = AskListedSize { repo: repo.clone(), blob: *blob, for_user };
-        let answer: ListedSizeAnswer = self.ask(node, QUICK, posted("/cache/lists"), json(&question)).await?;
+        let question = ListedSizeRequest { repo: repo.clone(), blob: *blob, for_user };
+        let answer: ListedSizeResponse =
+            self.request_json(node, SHORT_TIMEOUT, post_json("/cache/lists"), json(&question)).await?;
         Ok(answer.size)
     }
 
@@ -85,7 +88,7 @@ impl PeerBlobs {
     ///
     /// # Errors
     /// The node did not respond.
-    pub async fn logins(&self, node: NodeId) -> Result<KnownLogins, PeerError> {
-        self.ask(node, QUICK, Request::get("/cache/logins"), Body::empty()).await
+    pub async fn credential_history(&self, node: NodeId) -> Result<KnownCredentials, PeerError> {
+        self.request_json(node, SHORT_TIMEOUT, Request::get("/cache/logins"), Body::empty()).await
     }
 }

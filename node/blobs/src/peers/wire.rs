@@ -29,15 +29,15 @@
 //! ```
 
 mod fault;
-mod pulled;
+mod upstream;
 
 use serde::{Deserialize, Serialize};
 use trow_raft_types::{Algorithm, Digest, Evidence, Generation, NodeId, RepoName};
 
-pub use fault::{Fault, UpstreamSaid};
-pub use pulled::{
-    AskHas, AskList, AskListedSize, AskManifest, Has, KnownLogins, List, ListAnswer, ListedSizeAnswer,
-    ManifestAnswer, PULLED_MAX,
+pub use fault::{Fault, UpstreamFailure};
+pub use upstream::{
+    HasRequest, HasResponse, KnownCredentials, List, ListRequest, ListResponse, ListedSizeRequest,
+    ListedSizeResponse, ManifestRequest, ManifestResponse, UPSTREAM_REPLY_MAX,
 };
 
 /// The header with the sealed ticket of the upload.
@@ -47,11 +47,11 @@ pub const REPO: &str = "trow-repo";
 /// The header with the size of the whole blob in bytes, in every response about a blob.
 pub const SIZE: &str = "trow-size";
 /// Request header for a cached blob: serve it only if it is present, and fetch nothing.
-pub const ONLY_THERE: &str = "trow-only-there";
+pub const ONLY_IF_CACHED: &str = "trow-only-there";
 /// Request header for a cached blob: the sender knows that the repository requires authentication.
 pub const FOR_USER: &str = "trow-for-user";
 /// `HEAD` response header for a cached blob: it is still being fetched from the upstream.
-pub const ARRIVING: &str = "trow-arriving";
+pub const DOWNLOADING: &str = "trow-arriving";
 /// `GET` response header for a cached blob: the repository that it was fetched from upstream, if known.
 pub const ORIGIN: &str = "trow-origin";
 /// `HEAD` response header: the time of the last verification, in milliseconds since the Unix epoch.
@@ -65,28 +65,28 @@ pub const REPLY_MAX: usize = 1 << 20;
 
 /// `POST /confirm`: requests evidence for these blobs.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Confirm {
+pub struct ConfirmRequest {
     /// At most [`CONFIRM_MAX`].
     pub digests: Vec<Digest>,
 }
 
 /// The response to a [`ConfirmRequest`], in the order of its digests.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Confirmed {
+pub struct ConfirmResponse {
     /// The store generation in which each blob was confirmed, or `None` if it is not stored.
     pub held: Vec<Option<Generation>>,
 }
 
 /// `POST /blob/<digest>/hold`: requests a durable replica.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct HoldFrom {
+pub struct ReplicateRequest {
     /// The nodes that store the blob, in order of preference.
     pub sources: Vec<NodeId>,
 }
 
 /// `POST /cache/blob/<digest>/keep`: requests a cached replica.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct KeepFrom {
+pub struct ReplicateCachedRequest {
     /// The nodes that have the blob.
     pub sources: Vec<NodeId>,
     /// The repository that the blob was fetched from upstream, if known.
@@ -99,7 +99,7 @@ pub struct KeepFrom {
 
 /// The status of an upload, as reported by its coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claimed {
+pub struct UploadStatus {
     /// The sealed ticket for the next request.
     pub ticket: String,
     /// The number of bytes that the coordinator has.
@@ -110,14 +110,14 @@ pub struct Claimed {
 
 /// The status of an upload, as reported by an upload replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Length {
+pub struct ReplicaLength {
     /// The number of bytes that the replica has.
     pub length: u64,
 }
 
 /// A durably stored blob.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Finished {
+pub struct StoredBlob {
     /// Its size in bytes.
     pub size: u64,
     /// The evidence of the nodes that store it.

@@ -23,20 +23,20 @@ pub struct Source {
     /// The bytes.
     pub body: ByteStream,
     /// Whether the data is already verified, or its end is withheld until all of it is.
-    pub is_checked: bool,
+    pub is_verified: bool,
     /// Whether another source may continue after an error. False if the error can mean that earlier bytes were
     /// corrupt and this reader does not hash them.
     pub may_resume: bool,
 }
 
 /// A source that ended before it had sent all requested bytes.
-pub struct Broken {
+pub struct Interruption {
     /// The sending node.
     pub node: NodeId,
     /// The offset of the first missing byte.
     pub at: u64,
     /// Whether the source sent any bytes.
-    pub gave_bytes: bool,
+    pub made_progress: bool,
     /// The cause.
     pub why: String,
 }
@@ -53,10 +53,10 @@ pub trait Sources: Send + 'static {
     ///
     /// # Errors
     /// No further source should be tried. This ends the stream.
-    fn broke_off(&mut self, source: Broken) -> io::Result<()>;
+    fn on_interrupted(&mut self, source: Interruption) -> io::Result<()>;
 
     /// Called with a complete small blob that came from peers and matches its digest.
-    fn keep_small(&mut self, blob: Bytes);
+    fn cache_small(&mut self, blob: Bytes);
 }
 
 /// Reads a range of a blob from `S`.
@@ -67,7 +67,7 @@ pub struct ResumingReader<S> {
     /// The offset of the next byte, and the exclusive end of the range.
     at: u64,
     end: u64,
-    current: Option<Current>,
+    current: Option<ActiveSource>,
     /// The hash of the bytes so far, if the whole blob is read from peers.
     hash: Option<Hasher>,
     /// For a small blob, the bytes that were hashed.
@@ -76,7 +76,7 @@ pub struct ResumingReader<S> {
     senders: Vec<NodeId>,
 }
 
-struct Current {
+struct ActiveSource {
     source: Source,
     /// The offset at which the source started.
     begun: u64,
@@ -101,7 +101,7 @@ impl<S: Sources> ResumingReader<S> {
 
     /// Sets an already opened source as the first one.
     pub fn starting_with(mut self, source: Source) -> Self {
-        self.current = Some(Current { source, begun: self.at });
+        self.current = Some(ActiveSource { source, begun: self.at });
         self
     }
 
@@ -114,7 +114,7 @@ impl<S: Sources> ResumingReader<S> {
         while self.at < self.end {
             let mut current = match self.current.take() {
                 Some(current) => current,
-                None => Current { source: self.sources.open(self.at..self.end).await?, begun: self.at },
+                None => ActiveSource { source: self.sources.open(self.at..self.end).await?, begun: self.at },
             };
             let why = match current.source.body.next().await {
                 Some(Ok(bytes)) if bytes.is_empty() => {
@@ -123,7 +123,7 @@ impl<S: Sources> ResumingReader<S> {
                 }
                 Some(Ok(bytes)) if bytes.len() as u64 <= self.end - self.at => {
                     self.at += bytes.len() as u64;
-                    self.check(&current.source, &bytes)?;
+                    self.verify(&current.source, &bytes)?;
                     self.current = Some(current);
                     return Ok(Some(bytes));
                 }
@@ -133,7 +133,7 @@ impl<S: Sources> ResumingReader<S> {
                 None => "unexpected end of data".to_owned(),
             };
             let (node, at) = (current.source.node, self.at);
-            self.sources.broke_off(Broken { node, at, gave_bytes: at > current.begun, why })?;
+            self.sources.on_interrupted(Interruption { node, at, made_progress: at > current.begun, why })?;
         }
         Ok(None)
     }
@@ -151,16 +151,16 @@ impl<S: Sources> ResumingReader<S> {
     }
 
     /// Hashes data from peers, and fails on the last piece if the blob does not match the digest.
-    fn check(&mut self, source: &Source, bytes: &Bytes) -> io::Result<()> {
+    fn verify(&mut self, source: &Source, bytes: &Bytes) -> io::Result<()> {
         let are_first = self.at == bytes.len() as u64;
-        if source.is_checked && are_first {
+        if source.is_verified && are_first {
             // Hashing every local read would be too expensive. If a peer takes over, its part relies on that
             // peer's own verification.
             self.hash = None;
         }
         let Some(hash) = &mut self.hash else { return Ok(()) };
         hash.update(bytes);
-        if !source.is_checked && self.senders.last() != Some(&source.node) {
+        if !source.is_verified && self.senders.last() != Some(&source.node) {
             self.senders.push(source.node);
         }
         let is_small = self.size <= SMALL;
@@ -178,7 +178,7 @@ impl<S: Sources> ResumingReader<S> {
             ));
         }
         if is_small {
-            self.sources.keep_small(std::mem::take(&mut self.whole).into());
+            self.sources.cache_small(std::mem::take(&mut self.whole).into());
         }
         Ok(())
     }

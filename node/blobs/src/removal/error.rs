@@ -17,7 +17,7 @@ pub enum RemovalError {
     Propose(#[from] ProposeError),
     /// The cluster rejected the fence.
     #[error("the fence was rejected: {0}")]
-    Refused(Rejection),
+    Rejected(Rejection),
     /// The fence is committed, but this node has not applied it.
     #[error("timed out waiting for the fence to be applied")]
     Lagging,

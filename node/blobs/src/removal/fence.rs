@@ -8,13 +8,13 @@ use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Command, Outcome};
 
 use super::RemovalError;
-use crate::AgreedState;
+use crate::ClusterState;
 #[cfg(test)]
 use crate::simulation::clock::timeout;
 use crate::store::Store;
 
 /// The timeout for applying a committed fence on this node.
-const APPLY_MAX: Duration = Duration::from_secs(10);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of acknowledged blobs that triggers a new generation, because the store tracks them in memory.
 const ACKNOWLEDGED_MAX: usize = 50_000;
 
@@ -22,12 +22,12 @@ const ACKNOWLEDGED_MAX: usize = 50_000;
 #[derive(Clone)]
 pub struct Fence {
     store: Store,
-    state: AgreedState,
+    state: ClusterState,
 }
 
 impl Fence {
     /// Creates the fence for this node's store.
-    pub fn new(store: Store, state: AgreedState) -> Fence {
+    pub fn new(store: Store, state: ClusterState) -> Fence {
         Fence { store, state }
     }
 
@@ -44,13 +44,13 @@ impl Fence {
     ///
     /// # Errors
     /// See [`RemovalError`]. The store keeps its current generation.
-    pub async fn raise(&self) -> Result<(), RemovalError> {
+    pub async fn advance(&self) -> Result<(), RemovalError> {
         let me = self.state.me;
         let member = (self.state.view)()?.member(me)?.ok_or(RemovalError::NotMember)?;
         let generation = self.store.reserve_generation(member.generation).await?;
         let applied = (self.state.propose)(SYSTEM, Command::FenceStore { node: me, generation }).await?;
         if let Outcome::Rejected(refusal) = applied.outcome {
-            return Err(RemovalError::Refused(refusal));
+            return Err(RemovalError::Rejected(refusal));
         }
         let mut batches = self.state.applied.clone();
         let is_applied = async {
@@ -63,7 +63,7 @@ impl Fence {
                 batches.changed().await.map_err(|_| RemovalError::Lagging)?;
             }
         };
-        timeout(APPLY_MAX, is_applied).await.map_err(|_| RemovalError::Lagging)??;
+        timeout(APPLY_TIMEOUT, is_applied).await.map_err(|_| RemovalError::Lagging)??;
         self.store.ledger().adopt(generation);
         Ok(())
     }

@@ -12,24 +12,24 @@ use trow_raft_types::Command;
 use trow_raft_types::command::SYSTEM;
 
 use super::{Fence, RETRY, RemovalError};
-use crate::AgreedState;
+use crate::ClusterState;
 use crate::store::{Purged, Store, blocking};
 
 /// The interval at which the metadata is checked for purges.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Removes the manifests purged up to a log index from everywhere on this node outside the metadata store. An
 /// error describes why some may remain.
-pub type Forget = Arc<dyn Fn(u64) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+pub type PurgeHook = Arc<dyn Fn(u64) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 /// Executes each purge. Never returns.
-pub(super) async fn run(store: &Store, state: &AgreedState, fence: &Fence, forget: Option<&Forget>) {
+pub(super) async fn run(store: &Store, state: &ClusterState, fence: &Fence, forget: Option<&PurgeHook>) {
     store.indexed().await;
-    let mut pause = LOOK;
+    let mut pause = POLL_INTERVAL;
     loop {
         let cause =
             remove(store, state, fence, forget).await.unwrap_or_else(|error| Some(with_causes(&error)));
-        pause = if cause.is_some() { (2 * pause).clamp(RETRY.0, RETRY.1) } else { LOOK };
+        pause = if cause.is_some() { (2 * pause).clamp(RETRY.0, RETRY.1) } else { POLL_INTERVAL };
         if let Some(cause) = cause {
             tracing::warn!(cause, "failed to remove purged content, will retry");
         }
@@ -40,20 +40,20 @@ pub(super) async fn run(store: &Store, state: &AgreedState, fence: &Fence, forge
 /// Removes purged blobs, except those pushed again since. Returns the reason if work remains for the next call.
 async fn remove(
     store: &Store,
-    state: &AgreedState,
+    state: &ClusterState,
     fence: &Fence,
-    forget: Option<&Forget>,
+    forget: Option<&PurgeHook>,
 ) -> Result<Option<String>, RemovalError> {
     let purged = Purged::pending(&(state.view)()?, state.me)?;
     let Some(last) = purged.iter().map(Purged::index).max() else { return Ok(None) };
-    fence.raise().await?;
+    fence.advance().await?;
     let mut is_done = BTreeMap::new();
     let files = store.clone();
     blocking(move || files.reload_quarantine()).await?;
     for purged in purged {
         let (view, index, digest) = (state.view.clone(), purged.index(), purged.digest());
         store.delete(&digest, move |blob| blob.purged(&view().ok()?, purged)).await?;
-        let is_gone = store.wipe_traces(&digest).await?;
+        let is_gone = store.finish_purge(&digest).await?;
         *is_done.entry(index).or_insert(true) &= is_gone || (state.view)()?.blob(&digest)?.is_some();
     }
     if let Some(forget) = forget

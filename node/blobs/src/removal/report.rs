@@ -11,14 +11,14 @@ use trow_api_admin::types::file_count::FileCount;
 use trow_api_admin::types::gc::{DeletedFiles, FilesReport};
 use trow_raft_state::StateError;
 
-use super::worklist::Portion;
+use super::worklist::Batch;
 use super::{Removal, RemovalError};
 use crate::store::{Purged, blocking};
 
 /// How long a report waits for this node to apply the log, and then for a scan.
-const WAIT: Duration = Duration::from_secs(2);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between two requested scans, as a multiple of their duration.
-const RESTS: u32 = 9;
+const THROTTLE_FACTOR: u32 = 9;
 
 /// The parts of removal that fail independently.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,10 +48,11 @@ impl Removal {
     /// Reports on this node's files as of the log index `index`. With `delete`, first deletes the unknown ones.
     pub async fn report(&self, index: u64, delete: bool) -> FilesReport {
         let mut applied = self.state.applied.clone();
-        let is_current = matches!(timeout(WAIT, applied.wait_for(|it| *it >= index)).await, Ok(Ok(_)));
+        let is_current =
+            matches!(timeout(WAIT_TIMEOUT, applied.wait_for(|it| *it >= index)).await, Ok(Ok(_)));
         // On a large store the scan continues in the background, for the next report.
         let removal = self.clone();
-        let _ = timeout(WAIT, tokio::spawn(async move { removal.scan().await })).await;
+        let _ = timeout(WAIT_TIMEOUT, tokio::spawn(async move { removal.scan().await })).await;
         let mut deleted = DeletedFiles::default();
         let failed = if delete { self.delete_now(&mut deleted).await.err() } else { None };
         let removal = self.clone();
@@ -78,7 +79,7 @@ impl Removal {
         let collected = collected.filter(|digest| !self.store.cached().contains(digest));
         for digest in collected.chain(Purged::pending(&view, self.state.me)?.iter().map(Purged::digest)) {
             if view.blob(&digest)?.is_none() {
-                pending.extend(self.store.has(&digest));
+                pending.extend(self.store.size_of(&digest));
             }
         }
         Ok(pending)
@@ -94,18 +95,18 @@ impl Removal {
         let mut failed = None;
         for bucket in 0..=u8::MAX {
             let search = self.search.clone();
-            failed = blocking(move || search.look(&Portion::Bucket(bucket))).await.err().or(failed);
+            failed = blocking(move || search.scan(&Batch::Bucket(bucket))).await.err().or(failed);
         }
         self.progress.is_scanned.store(failed.is_none(), Ordering::Relaxed);
-        self.note_outcome(Task::Scan, failed.as_ref());
+        self.record_outcome(Task::Scan, failed.as_ref());
         // A quick scan is cheap enough for every report.
         let took = began.elapsed();
-        *next = (took > WAIT / 4).then(|| Instant::now() + RESTS * took);
+        *next = (took > WAIT_TIMEOUT / 4).then(|| Instant::now() + THROTTLE_FACTOR * took);
     }
 
     /// Records the outcome of a task's last attempt. Only disk errors are kept, because the status already shows a
     /// lost quorum.
-    pub(super) fn note_outcome(&self, task: Task, error: Option<&RemovalError>) {
+    pub(super) fn record_outcome(&self, task: Task, error: Option<&RemovalError>) {
         let mut errors = self.progress.errors();
         match error {
             Some(error @ RemovalError::Store(_)) => drop(errors.insert(task, with_causes(error))),

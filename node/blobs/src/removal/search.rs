@@ -9,15 +9,15 @@ use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, PartitionId, Planted, Variant};
 
 use super::RemovalError;
-use super::worklist::{Portion, Worklist};
-use crate::AgreedState;
+use super::worklist::{Batch, Worklist};
+use crate::ClusterState;
 use crate::store::{Store, bucket_of_partition, is_needed};
 
 /// Searches one store. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Search {
     pub(super) store: Store,
-    pub(super) state: AgreedState,
+    pub(super) state: ClusterState,
     pub(super) planted: Planted,
 }
 
@@ -35,7 +35,7 @@ pub(super) struct Removable {
 ///
 /// A flag would not be enough: a partition may be assigned and removed between two checks, leaving its blobs.
 #[derive(Default)]
-pub(super) struct Searched(HashMap<PartitionId, u64>);
+pub(super) struct SearchedPartitions(HashMap<PartitionId, u64>);
 
 impl Search {
     /// Adds the blobs that a metadata change may have made removable to the worklist. A partition is added only if
@@ -43,7 +43,7 @@ impl Search {
     pub(super) fn add_changes(
         &self,
         news: &ChangeSet,
-        searched: &mut Searched,
+        searched: &mut SearchedPartitions,
         worklist: &mut Worklist,
     ) -> Result<(), StateError> {
         let view = (self.state.view)()?;
@@ -51,7 +51,7 @@ impl Search {
         for digest in news.blobs.iter().filter(|digest| self.exists(digest)) {
             // Collected blobs are tracked in a separate list.
             if view.blob(digest)?.is_some() {
-                self.look_at(&view, digest, &mut found)?;
+                self.classify(&view, digest, &mut found)?;
             }
         }
         found.candidates.into_iter().for_each(|digest| worklist.add_blob(digest));
@@ -73,13 +73,13 @@ impl Search {
     }
 
     /// Classifies all local blobs of a batch.
-    pub(super) fn look(&self, portion: &Portion) -> Result<Removable, RemovalError> {
+    pub(super) fn scan(&self, portion: &Batch) -> Result<Removable, RemovalError> {
         let mut found = Removable::default();
         // Take a new view for each batch, because an open view prevents the metadata store from reusing pages.
         let view = (self.state.view)()?;
         let digests: BTreeSet<Digest> = match portion {
-            Portion::Blobs(digests) => digests.iter().copied().filter(|digest| self.exists(digest)).collect(),
-            Portion::Bucket(bucket) => {
+            Batch::Blobs(digests) => digests.iter().copied().filter(|digest| self.exists(digest)).collect(),
+            Batch::Bucket(bucket) => {
                 let mut files = self.store.quarantine().digests();
                 files.retain(|digest| digest.as_bytes()[0] == *bucket);
                 files.extend(self.store.list(*bucket)?);
@@ -89,20 +89,20 @@ impl Search {
                 files
             }
         };
-        digests.iter().try_for_each(|digest| self.look_at(&view, digest, &mut found))?;
+        digests.iter().try_for_each(|digest| self.classify(&view, digest, &mut found))?;
         Ok(found)
     }
 
     /// Returns whether the blob has a local file, possibly in quarantine.
     pub(super) fn exists(&self, digest: &Digest) -> bool {
-        self.store.has(digest).is_some() || self.store.quarantine().contains(digest)
+        self.store.size_of(digest).is_some() || self.store.quarantine().contains(digest)
     }
 
-    fn look_at(&self, view: &View, digest: &Digest, found: &mut Removable) -> Result<(), StateError> {
+    fn classify(&self, view: &View, digest: &Digest, found: &mut Removable) -> Result<(), StateError> {
         let (store, unknown) = (&self.store, self.store.unknown());
         if view.blob(digest)?.is_some() {
             unknown.remove(digest);
-            if !is_needed(view, self.state.me, digest)? && store.has(digest).is_some() {
+            if !is_needed(view, self.state.me, digest)? && store.size_of(digest).is_some() {
                 found.candidates.push(*digest);
             }
         } else if store.cached().contains(digest) {
@@ -110,13 +110,13 @@ impl Search {
         } else if self.state.collected.contains(view, digest) && !store.keeps_collected() {
             unknown.remove(digest);
             let acknowledged = store.ledger().acknowledged(digest);
-            match (acknowledged.now || acknowledged.before) && !self.planted.is(Variant::C2NoFence) {
+            match (acknowledged.current || acknowledged.previous) && !self.planted.is(Variant::C2NoFence) {
                 true => found.acknowledged.push(*digest),
                 false => found.candidates.push(*digest),
             }
         } else if store.cached().is_complete() && unknown.belongs_to(view) {
             // This waits for the digest's lock, under which a new cache entry is both stored and marked.
-            let size = store.present(digest);
+            let size = store.size_of_locked(digest);
             if store.cached().contains(digest) {
                 return Ok(());
             }

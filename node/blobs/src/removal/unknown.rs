@@ -9,7 +9,7 @@ use trow_raft_types::{Digest, Variant};
 
 use super::report::Task;
 use super::{RETRY, Removal, RemovalError};
-use crate::pins::pinned;
+use crate::pins::pinned_blobs;
 #[cfg(test)]
 use crate::simulation::clock::{Instant, sleep};
 use crate::store::{StoreError, blocking};
@@ -19,7 +19,7 @@ use trow_api_admin::types::gc::DeletedFiles;
 /// The initial and maximum step by which files age. A restart loses the current step, so the first are short.
 const STEP: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
 /// The time that one request may spend deleting files. The client then sends another.
-const REQUEST: Duration = Duration::from_secs(5);
+const REQUEST_BUDGET: Duration = Duration::from_secs(5);
 
 /// Why unknown files are deleted.
 #[derive(Clone, Copy)]
@@ -53,7 +53,7 @@ impl Removal {
             if let Err(err) = &deleted {
                 tracing::warn!(cause = with_causes(err), "failed to delete unknown files, will retry");
             }
-            self.note_outcome(Task::Unknown, deleted.as_ref().err());
+            self.record_outcome(Task::Unknown, deleted.as_ref().err());
             // Each attempt fences the store, which makes uploads renew their confirmations.
             (retry_at, retry) = match deleted {
                 Ok(0) => (Instant::now(), RETRY.0),
@@ -78,10 +78,10 @@ impl Removal {
         if !self.is_ready() {
             return Err(RemovalError::Starting);
         }
-        let until = Instant::now() + REQUEST;
+        let until = Instant::now() + REQUEST_BUDGET;
         let unknown = self.store.unknown().expired(Duration::ZERO);
         let outcome = self.delete_unknown(&unknown, Trigger::Requested { until }, deleted).await;
-        self.note_outcome(Task::Unknown, outcome.as_ref().err());
+        self.record_outcome(Task::Unknown, outcome.as_ref().err());
         for digest in self.store.quarantine().digests() {
             if Instant::now() < until {
                 deleted.quarantined += self.unlinker.unlink_quarantined(&digest).await?;
@@ -100,10 +100,10 @@ impl Removal {
             return Ok(());
         }
         if !self.planted.is(Variant::C2NoFence) {
-            self.fence.raise().await?;
+            self.fence.advance().await?;
         }
         let view = self.state.view.clone();
-        let pinned = blocking(move || pinned(&view()?)).await?;
+        let pinned = blocking(move || pinned_blobs(&view()?)).await?;
         let mut failed = None;
         for digest in digests {
             if matches!(trigger, Trigger::Requested { until } if until <= Instant::now()) {
@@ -134,7 +134,7 @@ impl Removal {
         let is_listed = (self.state.view)().and_then(|view| view.blob(digest)).is_ok_and(|row| row.is_some());
         if is_listed {
             self.store.unknown().remove(digest);
-        } else if pinned.contains(digest) && self.store.has(digest).is_some() {
+        } else if pinned.contains(digest) && self.store.size_of(digest).is_some() {
             // A pinned image needs the file, so it becomes a cache entry.
             let (store, adopted) = (self.store.clone(), *digest);
             blocking(move || store.cached().recover(&adopted)).await?;

@@ -10,15 +10,15 @@ use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Command, Digest, Evidence, Hasher, NodeId};
 
 use super::RemovalError;
-use crate::AgreedState;
-use crate::other_nodes::OtherNodes;
+use crate::ClusterState;
+use crate::peer_ops::PeerOps;
 use crate::store::{Deleted, SMALL, Store, StoreError};
 
 /// A replica verified within this time, such as a freshly pushed one, is not read again unless it is the only
 /// one.
-const RECENT: Duration = Duration::from_secs(30);
+const VERIFIED_MAX_AGE: Duration = Duration::from_secs(30);
 /// Outdated confirmations are renewed for this many blobs at a time, few enough to delete before the owners fence again.
-const RENEWAL: usize = 16;
+const RENEWAL_BATCH: usize = 16;
 
 /// The owners' confirmations of each blob.
 type Confirmations = HashMap<Digest, Vec<Evidence>>;
@@ -27,8 +27,8 @@ type Confirmations = HashMap<Digest, Vec<Evidence>>;
 #[derive(Clone)]
 pub(super) struct Unlinker {
     pub(super) store: Store,
-    pub(super) state: AgreedState,
-    pub(super) others: OtherNodes,
+    pub(super) state: ClusterState,
+    pub(super) others: PeerOps,
 }
 
 impl Unlinker {
@@ -40,10 +40,10 @@ impl Unlinker {
         digests: &[Digest],
         failed: &mut Option<StoreError>,
     ) -> Result<Vec<Digest>, RemovalError> {
-        let mut confirmed = self.ask_owners(digests).await?;
+        let mut confirmed = self.confirm_with_owners(digests).await?;
         self.discard_unverified(digests, &mut confirmed).await?;
         let mut unlinked = Vec::new();
-        for chunk in digests.chunks(RENEWAL) {
+        for chunk in digests.chunks(RENEWAL_BATCH) {
             self.renew_outdated(chunk, &mut confirmed).await?;
             for digest in chunk {
                 match self.delete(digest, confirmed.remove(digest).unwrap_or_default()).await {
@@ -71,7 +71,7 @@ impl Unlinker {
         if (state.view)()?.blob(digest)?.is_none() {
             return Ok(FileCount::default());
         }
-        let mut confirmed = self.ask_owners(&[*digest]).await?;
+        let mut confirmed = self.confirm_with_owners(&[*digest]).await?;
         // An owner verifies its own replica below.
         if !(state.view)()?.partition(digest.partition())?.owned_by(state.me) {
             self.discard_unverified(&[*digest], &mut confirmed).await?;
@@ -86,7 +86,7 @@ impl Unlinker {
     }
 
     /// Requests fresh evidence from the other owners for each blob that the metadata lists.
-    async fn ask_owners(&self, digests: &[Digest]) -> Result<Confirmations, RemovalError> {
+    async fn confirm_with_owners(&self, digests: &[Digest]) -> Result<Confirmations, RemovalError> {
         let mut questions: HashMap<NodeId, Vec<Digest>> = HashMap::new();
         {
             let view = (self.state.view)()?;
@@ -170,7 +170,7 @@ impl Unlinker {
 
     /// Whether one of the owners has verified all bytes of the blob.
     async fn is_intact_on_any(&self, owners: &[NodeId], digest: Digest) -> bool {
-        let max_age = if owners.len() > 1 { RECENT } else { Duration::ZERO };
+        let max_age = if owners.len() > 1 { VERIFIED_MAX_AGE } else { Duration::ZERO };
         // The digest picks the owner that is asked first, which spreads the load.
         let first = usize::from(digest.as_bytes()[8]);
         for turn in 0..owners.len() {
@@ -203,7 +203,7 @@ impl Unlinker {
 
     /// Reports blobs that are marked as lost but exist on this node, for example after a long outage. Their owners
     /// then fetch them.
-    pub(super) async fn report_lost(&self, digests: &[Digest]) -> Result<(), RemovalError> {
+    pub(super) async fn report_found(&self, digests: &[Digest]) -> Result<(), RemovalError> {
         let mut blobs = Vec::new();
         for digest in digests {
             let is_lost = (self.state.view)()?.blob(digest)?.is_some_and(|row| row.lost);

@@ -10,14 +10,14 @@ use trow_cluster::previous::{self, Comparison, Summary};
 
 use crate::store::{Store, blocking};
 
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts the protection before returning, if it is needed. The returned task ends it. New directories appear only between runs.
 pub fn protect(store: Store, data_dir: PathBuf) -> impl Future<Output = ()> + Send + 'static {
     store.keep_collected(has_unrecovered(&data_dir));
     async move {
         while store.keeps_collected() {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let dir = data_dir.clone();
             let keep = blocking(move || has_unrecovered(&dir)).await;
             store.keep_collected(keep);

@@ -18,7 +18,7 @@ pub struct Worklist {
 
 /// A batch of blobs that are checked together.
 #[derive(Clone, Debug)]
-pub(super) enum Portion {
+pub(super) enum Batch {
     /// Individual blobs.
     Blobs(Vec<Digest>),
     /// All blobs of a bucket.
@@ -61,17 +61,17 @@ impl Worklist {
     }
 
     /// Returns the next batch. It remains in the list until [`Worklist::done`].
-    pub(super) fn next(&self) -> Option<Portion> {
+    pub(super) fn next(&self) -> Option<Batch> {
         match self.buckets.first() {
-            _ if !self.blobs.is_empty() => Some(Portion::Blobs(self.blobs.iter().copied().collect())),
-            bucket => bucket.copied().map(Portion::Bucket),
+            _ if !self.blobs.is_empty() => Some(Batch::Blobs(self.blobs.iter().copied().collect())),
+            bucket => bucket.copied().map(Batch::Bucket),
         }
     }
 
-    pub(super) fn done(&mut self, portion: &Portion) {
+    pub(super) fn done(&mut self, portion: &Batch) {
         match portion {
-            Portion::Blobs(_) => self.blobs.clear(),
-            Portion::Bucket(bucket) => drop(self.buckets.remove(bucket)),
+            Batch::Blobs(_) => self.blobs.clear(),
+            Batch::Bucket(bucket) => drop(self.buckets.remove(bucket)),
         }
     }
 }
@@ -89,8 +89,8 @@ mod tests {
         let mut found = BTreeSet::new();
         while let Some(portion) = worklist.next() {
             match &portion {
-                Portion::Blobs(blobs) => found.extend(blobs.iter().copied()),
-                Portion::Bucket(bucket) => {
+                Batch::Blobs(blobs) => found.extend(blobs.iter().copied()),
+                Batch::Bucket(bucket) => {
                     found.extend(all.iter().filter(|digest| digest.as_bytes()[0] == *bucket).copied());
                 }
             }

@@ -31,7 +31,7 @@ pub(super) fn blob(
     if let Some(row) = view.blob(digest)?
         && view.partition(digest.partition())?.owned_by(me)
     {
-        row_of(store, digest, &row, found);
+        compare_row(store, digest, &row, found);
     }
     Ok(())
 }
@@ -46,7 +46,7 @@ pub(super) fn partition(
 ) -> Result<(), StateError> {
     let partition = view.partition(id)?;
     let Some(mine) = partition.owners.iter().find(|owner| owner.node == me) else { return Ok(()) };
-    each_row(view, id, |digest, row| row_of(store, digest, row, found))?;
+    each_row(view, id, |digest, row| compare_row(store, digest, row, found))?;
     if !mine.ready {
         found.unready.push((id, mine.added_at));
     }
@@ -61,7 +61,7 @@ pub fn missing(store: &Store, view: &View, me: NodeId) -> Result<(u64, u64), Sta
             continue;
         }
         each_row(view, id, |digest, row| {
-            if !row.lost && store.has(digest) != Some(row.size) {
+            if !row.lost && store.size_of(digest) != Some(row.size) {
                 (blobs, bytes) = (blobs + 1, bytes + row.size);
             }
         })?;
@@ -90,8 +90,8 @@ fn each_row(view: &View, id: PartitionId, mut see: impl FnMut(&Digest, &BlobRow)
     }
 }
 
-fn row_of(store: &Store, digest: &Digest, row: &BlobRow, found: &mut Differences) {
-    match store.present(digest).filter(|_| !store.unreadable().is_persistent(digest)) {
+fn compare_row(store: &Store, digest: &Digest, row: &BlobRow, found: &mut Differences) {
+    match store.size_of_locked(digest).filter(|_| !store.unreadable().is_persistent(digest)) {
         // A file that is unreadable or has the wrong length is replaced by fetching it again.
         Some(size) if size == row.size => {
             if row.lost || !row.away.is_empty() {

@@ -6,14 +6,14 @@ use futures::StreamExt;
 use trow_raft_state::{BlobRow, StateError, View};
 use trow_raft_types::{Digest, NodeId, Partition};
 
-use super::limit::Limit;
-use crate::other_nodes::OtherNodes;
-use crate::store::{HoldError, Store};
-use crate::{AgreedState, candidates};
+use super::rate_limit::RateLimiter;
+use crate::peer_ops::PeerOps;
+use crate::store::{PersistError, Store};
+use crate::{ClusterState, candidates};
 
 /// A blob whose only file is unreadable is recorded as lost after this long, so that clients push it again. The file is kept,
 /// and the record is withdrawn once it can be read.
-const UNREADABLE_MAX: Duration = Duration::from_secs(60);
+const UNREADABLE_LOST_AFTER: Duration = Duration::from_secs(60);
 
 /// The outcome of a fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(super) enum FetchOutcome {
     /// The fetch failed although a member has the blob. It will be retried.
     Failed,
     /// These members did not respond, and all others reported that they do not have the blob.
-    Unanswered(Vec<NodeId>),
+    Unreachable(Vec<NodeId>),
     /// Every other member reported that it does not have the blob.
     FoundNowhere {
         /// The applied log index before the members were queried.
@@ -36,9 +36,9 @@ pub(super) enum FetchOutcome {
 /// Fetches, verifies and stores a blob.
 pub(super) async fn fetch(
     store: &Store,
-    agreed: &AgreedState,
-    others: &OtherNodes,
-    limit: &Limit,
+    agreed: &ClusterState,
+    others: &PeerOps,
+    limit: &RateLimiter,
     digest: Digest,
 ) -> FetchOutcome {
     let (order, seen) = match (agreed.view)().and_then(|view| sources(&view, agreed.me, &digest, others)) {
@@ -51,11 +51,13 @@ pub(super) async fn fetch(
     };
     // The file may have become readable again, or have been restored from quarantine.
     let row = (agreed.view)().and_then(|view| view.blob(&digest)).ok().flatten();
-    if row.is_some_and(|row| store.has(&digest) == Some(row.size)) && !store.unreadable().contains(&digest) {
+    if row.is_some_and(|row| store.size_of(&digest) == Some(row.size))
+        && !store.unreadable().contains(&digest)
+    {
         return FetchOutcome::Done;
     }
     for node in &order {
-        match from(store, agreed, others, limit, *node, digest).await {
+        match fetch_from(store, agreed, others, limit, *node, digest).await {
             Ok(()) => {
                 tracing::debug!(%digest, source = %node, "fetched a missing blob");
                 return FetchOutcome::Done;
@@ -66,7 +68,7 @@ pub(super) async fn fetch(
             }
         }
     }
-    if store.unreadable().duration(&digest).is_some_and(|duration| duration < UNREADABLE_MAX) {
+    if store.unreadable().duration(&digest).is_some_and(|duration| duration < UNREADABLE_LOST_AFTER) {
         return FetchOutcome::Failed;
     }
     let said = others.confirm_all(order.iter().map(|node| (*node, vec![digest]))).await;
@@ -75,7 +77,7 @@ pub(super) async fn fetch(
     }
     let silent: Vec<NodeId> =
         said.into_iter().filter(|(_, said)| said.is_empty()).map(|(node, _)| node).collect();
-    if silent.is_empty() { FetchOutcome::FoundNowhere { seen } } else { FetchOutcome::Unanswered(silent) }
+    if silent.is_empty() { FetchOutcome::FoundNowhere { seen } } else { FetchOutcome::Unreachable(silent) }
 }
 
 enum Failure {
@@ -83,16 +85,16 @@ enum Failure {
     Source(String),
 }
 
-async fn from(
+async fn fetch_from(
     store: &Store,
-    agreed: &AgreedState,
-    others: &OtherNodes,
-    limit: &Limit,
+    agreed: &ClusterState,
+    others: &PeerOps,
+    limit: &RateLimiter,
     node: NodeId,
     digest: Digest,
 ) -> Result<(), Failure> {
-    let store_failed = |err: HoldError| match err {
-        HoldError::Store(crate::store::StoreError::NoSpace) => Failure::NoSpace,
+    let store_failed = |err: PersistError| match err {
+        PersistError::Store(crate::store::StoreError::NoSpace) => Failure::NoSpace,
         err => Failure::Source(err.to_string()),
     };
     let mut body = (others.fetch)(node, digest).await.map_err(Failure::Source)?;
@@ -106,7 +108,7 @@ async fn from(
     let unreadable = |err: StateError| Failure::Source(err.to_string());
     let before = (agreed.view)().map_err(unreadable)?;
     if wanted(&before, agreed.me, &digest).map_err(unreadable)?.is_some() {
-        staged.hold(&digest).await.map_err(store_failed)?;
+        staged.persist(&digest).await.map_err(store_failed)?;
         let after = (agreed.view)().map_err(unreadable)?;
         if wanted(&after, agreed.me, &digest).map_err(unreadable)?.is_none() {
             agreed.changes.touch_blob(&digest);
@@ -121,10 +123,10 @@ fn sources(
     view: &View,
     me: NodeId,
     digest: &Digest,
-    others: &OtherNodes,
+    others: &PeerOps,
 ) -> Result<Option<(Vec<NodeId>, u64)>, StateError> {
     let Some((partition, row)) = wanted(view, me, digest)? else { return Ok(None) };
-    let order = candidates::to_read(me, &partition, &row.away, &view.members()?, &*others.silence);
+    let order = candidates::read_order(me, &partition, &row.away, &view.members()?, &*others.since_contact);
     Ok(Some((order, view.applied()?)))
 }
 

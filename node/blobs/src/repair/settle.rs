@@ -6,8 +6,8 @@ use trow_raft_state::{StateError, View};
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Command, Digest, Evidence, NodeId, Outcome};
 
-use crate::AgreedState;
-use crate::other_nodes::OtherNodes;
+use crate::ClusterState;
+use crate::peer_ops::PeerOps;
 use crate::store::Store;
 
 /// An unsettled blob: its owners, and how many of them must store it.
@@ -37,8 +37,8 @@ fn pending(view: &View, digests: &[Digest]) -> Result<BTreeMap<Digest, Pending>,
 /// stores. Returns the blobs that remain unsettled.
 pub(super) async fn settle(
     store: &Store,
-    agreed: &AgreedState,
-    others: &OtherNodes,
+    agreed: &ClusterState,
+    others: &PeerOps,
     digests: Vec<Digest>,
 ) -> Vec<Digest> {
     let pending = match (agreed.view)().and_then(|view| pending(&view, &digests)) {

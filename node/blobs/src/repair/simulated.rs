@@ -21,13 +21,13 @@ const NEVER: Duration = Duration::from_secs(86_400);
 
 /// Repairs the first `partitions` partitions. Never returns.
 pub async fn run(mut repair: Repair, partitions: usize) {
-    let mut applied = repair.agreed.applied.clone();
+    let mut applied = repair.state.applied.clone();
     let (done, mut finished) = mpsc::unbounded_channel();
     let (past, mut retry_at) = (tokio::time::Instant::now(), Instant::now());
     repair.work.partitions.extend(PartitionId::all());
     loop {
         applied.mark_unchanged();
-        repair.note_changes();
+        repair.queue_changes();
         repair.work.partitions.retain(|id| usize::from(id.index()) < partitions);
         if !repair.work.blobs.is_empty() || !repair.work.partitions.is_empty() {
             block_on(repair.compare());
@@ -55,16 +55,16 @@ pub async fn run(mut repair: Repair, partitions: usize) {
 }
 
 fn start(repair: &mut Repair, done: &mpsc::UnboundedSender<TaskDone>) {
-    let node = repair.agreed.me;
+    let node = repair.state.me;
     let mut tasks = Vec::new();
     for digest in repair.work.start_fetches() {
-        let (store, agreed, others) = (repair.store.clone(), repair.agreed.clone(), repair.others.clone());
+        let (store, agreed, others) = (repair.store.clone(), repair.state.clone(), repair.others.clone());
         let limit = repair.limit.clone();
         let fetched = async move { fetch::fetch(&store, &agreed, &others, &limit, digest).await };
         tasks.push(fetched.map(move |outcome| TaskDone::Fetch(digest, outcome)).boxed());
     }
     if let Some(asked) = repair.work.start_settling() {
-        let (store, agreed, others) = (repair.store.clone(), repair.agreed.clone(), repair.others.clone());
+        let (store, agreed, others) = (repair.store.clone(), repair.state.clone(), repair.others.clone());
         let settled = async move {
             let left = settle::settle(&store, &agreed, &others, asked.clone()).await;
             TaskDone::Settle { asked, left }
@@ -74,7 +74,7 @@ fn start(repair: &mut Repair, done: &mpsc::UnboundedSender<TaskDone>) {
     if let Some(partitions) = repair.work.start_reporting() {
         let generation = repair.store.generation();
         let command = Command::PartitionReady { node, generation, partitions: partitions.clone() };
-        let reported = (repair.agreed.propose)(SYSTEM, command).map(|reported| {
+        let reported = (repair.state.propose)(SYSTEM, command).map(|reported| {
             let is_done = reported.is_ok_and(|applied| applied.outcome == Outcome::Done);
             TaskDone::Report { partitions, is_done }
         });
@@ -89,7 +89,7 @@ fn start(repair: &mut Repair, done: &mpsc::UnboundedSender<TaskDone>) {
 fn finish(repair: &mut Repair, task: TaskDone) {
     let TaskDone::Fetch(digest, outcome) = task else { return repair.finish(task) };
     if let Some(seen) = repair.work.fetched(digest, outcome) {
-        let recorded = (repair.agreed.propose)(SYSTEM, Command::SetLost { digests: vec![digest], seen });
-        spawn(Some(repair.agreed.me), recorded.map(drop));
+        let recorded = (repair.state.propose)(SYSTEM, Command::SetLost { digests: vec![digest], seen });
+        spawn(Some(repair.state.me), recorded.map(drop));
     }
 }

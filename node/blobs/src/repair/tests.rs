@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use trow_raft_types::{Digest, NodeId, PartitionId, Planted};
 
 use super::Repair;
-use crate::other_nodes::OtherNodes;
+use crate::peer_ops::PeerOps;
 use crate::replica_counts::audit::{Audit, Auditor};
 use crate::testing::sim::{Sim, until};
 
@@ -28,7 +28,7 @@ impl Drop for Running {
 
 fn run(sim: &Arc<Sim>, nodes: &[u64]) -> Running {
     let start = |node: &u64| {
-        let repair = Repair::new(sim.store(*node), sim.agreed(*node), sim.others(), 0);
+        let repair = Repair::new(sim.store(*node), sim.cluster_state(*node), sim.peer_ops(), 0);
         tokio::spawn(repair.run())
     };
     Running(nodes.iter().map(start).collect())
@@ -44,7 +44,7 @@ fn blobs(count: usize) -> Vec<(Bytes, Digest)> {
 }
 
 fn audit(sim: &Sim, node: u64) -> Audit {
-    Auditor::new(sim.store(node), sim.agreed(node)).audit().unwrap()
+    Auditor::new(sim.store(node), sim.cluster_state(node)).audit().unwrap()
 }
 
 fn ready(sim: &Sim) -> bool {
@@ -58,7 +58,7 @@ async fn the_copies_a_commit_lacks_are_made_right_after_it() {
     until("all are ready", LIMIT, || ready(&sim)).await;
     let (bytes, digest) = blobs(1).remove(0);
     sim.push(&bytes, &[1, 2]).await;
-    until("the third copy", Duration::from_secs(20), || sim.holders(&digest).len() == 3).await;
+    until("the third copy", Duration::from_secs(20), || sim.replicas(&digest).len() == 3).await;
     assert_eq!(audit(&sim, 3), Audit::default());
 }
 
@@ -74,7 +74,7 @@ async fn blobs_held_elsewhere_come_home_and_are_settled() {
     until("nothing is away", LIMIT, || sim.view(1).away_count().unwrap() == 0).await;
     until("all copies", LIMIT, || (1..=3).all(|node| audit(&sim, node).missing == 0)).await;
     until("all are ready", LIMIT, || ready(&sim)).await;
-    assert_eq!(audit(&sim, 4), Audit { missing: 0, strays: 40 });
+    assert_eq!(audit(&sim, 4), Audit { missing: 0, surplus: 40 });
 }
 
 #[tokio::test]
@@ -84,8 +84,8 @@ async fn a_blob_that_came_after_its_partition_moved_on_is_not_kept() {
     sim.push(&bytes, &[1, 2]).await;
     let (begun, mut begins) = tokio::sync::mpsc::unbounded_channel();
     let go = tokio_util::sync::CancellationToken::new();
-    let (fetch, gate) = (sim.others().fetch, go.clone());
-    let slow = OtherNodes {
+    let (fetch, gate) = (sim.peer_ops().fetch, go.clone());
+    let slow = PeerOps {
         fetch: Arc::new(move |node, digest| {
             let (fetch, gate, begun) = (fetch.clone(), gate.clone(), begun.clone());
             async move {
@@ -96,17 +96,17 @@ async fn a_blob_that_came_after_its_partition_moved_on_is_not_kept() {
             }
             .boxed()
         }),
-        ..sim.others()
+        ..sim.peer_ops()
     };
-    sim.own(&[2, 3]);
-    let repair = Repair::new(sim.store(3), sim.agreed(3), slow, 0);
-    let meter = repair.meter().clone();
+    sim.assign_partitions(&[2, 3]);
+    let repair = Repair::new(sim.store(3), sim.cluster_state(3), slow, 0);
+    let meter = repair.metrics().clone();
     let _running = Running(vec![tokio::spawn(repair.run())]);
     tokio::time::timeout(LIMIT, begins.recv()).await.unwrap();
-    sim.own(&[1, 2]);
+    sim.assign_partitions(&[1, 2]);
     go.cancel();
     until("the fetch is over", LIMIT, || meter.queue.get() == 0).await;
-    assert_eq!(sim.holders(&digest), BTreeSet::from([1, 2]));
+    assert_eq!(sim.replicas(&digest), BTreeSet::from([1, 2]));
 }
 
 #[tokio::test]
@@ -120,10 +120,10 @@ async fn moved_partitions_are_ready_only_with_all_their_blobs() {
         }
         until("all are ready", LIMIT, || ready(&sim)).await;
     }
-    sim.own(&[3, 4]);
-    sim.reach(1, false);
+    sim.assign_partitions(&[3, 4]);
+    sim.set_reachable(1, false);
     let _running = run(&sim, &[3]);
-    let has_all = |node| all.iter().all(|(_, digest)| sim.holders(digest).contains(&node));
+    let has_all = |node| all.iter().all(|(_, digest)| sim.replicas(digest).contains(&node));
     until("the first new owner has all", LIMIT, || has_all(3)).await;
     let said = |node: u64| {
         let partitions = sim.view(1).partitions().unwrap();
@@ -144,9 +144,9 @@ async fn a_partition_with_an_unreachable_blob_is_not_ready() {
     let sim = Sim::new(3, 2, &[1, 2], Planted::NONE);
     let (bytes, digest) = blobs(1).remove(0);
     sim.push(&bytes, &[1, 2]).await;
-    sim.reach(1, false);
-    sim.reach(2, false);
-    sim.own(&[2, 3]);
+    sim.set_reachable(1, false);
+    sim.set_reachable(2, false);
+    sim.assign_partitions(&[2, 3]);
     let _running = run(&sim, &[3]);
     let ready = || {
         let partitions = sim.view(1).partitions().unwrap();
@@ -162,7 +162,7 @@ async fn a_partition_with_an_unreachable_blob_is_not_ready() {
     until("the others are ready", LIMIT, || ready().len() <= 1).await;
     assert_eq!(ready(), [digest.partition()]);
     assert!(!sim.view(1).blob(&digest).unwrap().unwrap().lost, "unreachable is not denied");
-    sim.reach(1, true);
+    sim.set_reachable(1, true);
     until("it is ready too", LIMIT, || ready().is_empty()).await;
 }
 
@@ -172,7 +172,7 @@ async fn wrong_bytes_of_a_source_are_not_kept_and_the_next_one_is_asked() {
     let (bytes, digest) = blobs(1).remove(0);
     sim.push(&bytes, &[1, 2]).await;
     // Node 1 sends other bytes; its checksums are its own to make.
-    let (honest, lies) = (sim.others(), Arc::new(AtomicUsize::new(0)));
+    let (honest, lies) = (sim.peer_ops(), Arc::new(AtomicUsize::new(0)));
     let (fetch, told) = (honest.fetch.clone(), lies.clone());
     let lying = move |node, digest| {
         let (body, told) = (fetch(node, digest), told.clone());
@@ -188,10 +188,10 @@ async fn wrong_bytes_of_a_source_are_not_kept_and_the_next_one_is_asked() {
         }
         .boxed()
     };
-    let others = OtherNodes { fetch: Arc::new(lying), ..honest };
-    let repair = Repair::new(sim.store(3), sim.agreed(3), others, 0);
+    let others = PeerOps { fetch: Arc::new(lying), ..honest };
+    let repair = Repair::new(sim.store(3), sim.cluster_state(3), others, 0);
     let _running = Running(vec![tokio::spawn(repair.run())]);
-    until("the copy is there", LIMIT, || sim.holders(&digest).contains(&3)).await;
+    until("the copy is there", LIMIT, || sim.replicas(&digest).contains(&3)).await;
     assert!(lies.load(Ordering::Relaxed) > 0, "nobody lied");
     assert_eq!(fs::read(sim.path(3, &digest)).unwrap(), bytes);
     assert_eq!(sim.store(3).verify(&digest).await.unwrap(), Some(true));
@@ -209,7 +209,7 @@ async fn a_damaged_blob_is_healed_from_a_peer() {
     .await;
     fs::write(sim.path(1, &digest), vec![0; bytes.len()]).unwrap();
     assert_eq!(sim.store(1).verify(&digest).await.unwrap(), Some(false));
-    until("it is healed", Duration::from_secs(20), || sim.store(1).has(&digest).is_some()).await;
+    until("it is healed", Duration::from_secs(20), || sim.store(1).size_of(&digest).is_some()).await;
     assert_eq!(fs::read(sim.path(1, &digest)).unwrap(), bytes);
 }
 
@@ -220,7 +220,7 @@ async fn a_truncated_blob_is_found_at_start_and_fetched_again() {
     sim.push(&bytes, &[1, 2, 3]).await;
     fs::write(sim.path(1, &digest), b"").unwrap();
     let _running = run(&sim, &[1]);
-    until("it is whole", LIMIT, || sim.store(1).has(&digest) == Some(bytes.len() as u64)).await;
+    until("it is whole", LIMIT, || sim.store(1).size_of(&digest) == Some(bytes.len() as u64)).await;
     assert_eq!(sim.store(1).verify(&digest).await.unwrap(), Some(true));
 }
 
@@ -239,5 +239,5 @@ async fn a_blob_that_every_member_denies_is_recorded_lost() {
     // Somebody pushes it again.
     sim.push(&bytes, &[1, 2]).await;
     assert!(!lost());
-    until("it is repaired", LIMIT, || sim.holders(&digest) == BTreeSet::from([1, 2, 3])).await;
+    until("it is repaired", LIMIT, || sim.replicas(&digest) == BTreeSet::from([1, 2, 3])).await;
 }

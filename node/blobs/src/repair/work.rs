@@ -10,21 +10,21 @@ use super::compare::Differences;
 use super::fetch::FetchOutcome;
 
 /// The maximum number of concurrent fetches.
-const FETCHES: usize = 4;
+const MAX_FETCHES: usize = 4;
 /// The initial and maximum retry backoff.
 pub(super) const RETRY: (Duration, Duration) = (Duration::from_millis(300), Duration::from_secs(30));
 /// The delay before a failed partition report is retried.
-const REPORT_AGAIN: Duration = Duration::from_secs(1);
+const REPORT_RETRY: Duration = Duration::from_secs(1);
 /// The number of queued fetches at which partition comparisons pause, to bound memory use.
 const MISSING_MAX: usize = 4096;
 /// The maximum number of blobs settled in one proposal.
-const SETTLE: usize = 256;
+const SETTLE_BATCH: usize = 256;
 /// The number of consecutive times that no member must have a blob before it is marked as lost.
-const NOWHERE_MAX: u32 = 4;
+const LOST_AFTER_MISSES: u32 = 4;
 
 /// The outstanding repair work.
 #[derive(Default)]
-pub(super) struct Work {
+pub(super) struct WorkQueue {
     /// The position in the feed of metadata changes.
     pub(super) position: u64,
     /// Partitions to compare.
@@ -66,7 +66,7 @@ impl Attempt {
     }
 
     /// Records a failure and schedules a retry with exponential backoff.
-    fn again(&mut self) {
+    fn schedule_retry(&mut self) {
         let pause = RETRY.0.saturating_mul(1 << self.tries.min(10)).min(RETRY.1);
         self.tries += 1;
         (self.busy, self.found_again) = (false, false);
@@ -78,10 +78,10 @@ impl Attempt {
     }
 }
 
-impl Work {
+impl WorkQueue {
     /// Returns whether more partitions may be compared. Blobs whose fetch failed do not count: they may never
     /// arrive.
-    pub(super) fn room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         self.missing.values().filter(|attempt| attempt.tries == 0).count() < MISSING_MAX
     }
 
@@ -113,7 +113,7 @@ impl Work {
 
     /// Returns the blobs to fetch now, and marks them as in progress.
     pub(super) fn start_fetches(&mut self) -> Vec<Digest> {
-        let due = self.due(FETCHES.saturating_sub(self.fetching));
+        let due = self.due(MAX_FETCHES.saturating_sub(self.fetching));
         self.fetching += due.len();
         for digest in &due {
             self.missing.entry(*digest).and_modify(|attempt| attempt.busy = true);
@@ -133,22 +133,22 @@ impl Work {
             return None;
         }
         let attempt = self.missing.get_mut(&digest)?;
-        attempt.again();
+        attempt.schedule_retry();
         let FetchOutcome::FoundNowhere { seen } = outcome else {
             attempt.found_nowhere = 0;
-            if let FetchOutcome::Unanswered(by) = outcome {
+            if let FetchOutcome::Unreachable(by) = outcome {
                 self.unanswered.insert(digest, by);
             }
             return None;
         };
         attempt.found_nowhere += 1;
-        (attempt.found_nowhere >= NOWHERE_MAX).then_some(seen)
+        (attempt.found_nowhere >= LOST_AFTER_MISSES).then_some(seen)
     }
 
     /// Returns the blobs to settle now, and marks them as in progress.
     pub(super) fn start_settling(&mut self) -> Option<Vec<Digest>> {
         let due = self.unsettled.iter().filter(|(_, attempt)| attempt.due());
-        let due: Vec<Digest> = due.map(|(digest, _)| *digest).take(SETTLE).collect();
+        let due: Vec<Digest> = due.map(|(digest, _)| *digest).take(SETTLE_BATCH).collect();
         if self.settling || due.is_empty() {
             return None;
         }
@@ -165,7 +165,7 @@ impl Work {
         for digest in asked {
             match self.unsettled.get_mut(&digest) {
                 // The proposal succeeds even if a fence has invalidated the evidence for some of its blobs.
-                Some(attempt) if attempt.found_again || left.contains(&digest) => attempt.again(),
+                Some(attempt) if attempt.found_again || left.contains(&digest) => attempt.schedule_retry(),
                 _ => drop(self.unsettled.remove(&digest)),
             }
         }
@@ -178,7 +178,7 @@ impl Work {
         }
         let wait = self.report_after.is_some_and(|after| after > Instant::now());
         // Wait for pending comparisons, so that one log entry covers many partitions.
-        let more = self.room() && !self.partitions.is_empty();
+        let more = self.has_capacity() && !self.partitions.is_empty();
         if self.reporting || wait || more {
             return None;
         }
@@ -204,7 +204,7 @@ impl Work {
                 self.partitions.insert(id);
             }
         }
-        self.report_after = (!is_done).then(|| Instant::now() + REPORT_AGAIN);
+        self.report_after = (!is_done).then(|| Instant::now() + REPORT_RETRY);
     }
 
     /// Returns up to `count` missing blobs that are due, longest overdue first, so that unavailable blobs do not
@@ -225,10 +225,10 @@ impl Work {
     /// Returns the time at which the next work is due, if any is waiting only for time to pass.
     pub(super) fn next_due(&self) -> Option<Instant> {
         let now = Instant::now();
-        if !self.blobs.is_empty() || (!self.partitions.is_empty() && self.room()) {
+        if !self.blobs.is_empty() || (!self.partitions.is_empty() && self.has_capacity()) {
             return Some(now);
         }
-        let fetch = self.missing.values().filter(|_| self.fetching < FETCHES);
+        let fetch = self.missing.values().filter(|_| self.fetching < MAX_FETCHES);
         let settle = self.unsettled.values().filter(|_| !self.settling);
         let attempts = fetch.chain(settle).filter(|attempt| !attempt.busy).map(|attempt| attempt.at);
         let report = self.report_after.filter(|_| !self.unready.is_empty() && !self.reporting);
@@ -242,7 +242,8 @@ mod tests {
 
     #[test]
     fn a_blob_that_its_proposal_left_unsettled_is_tried_again() {
-        let (mut work, digests) = (Work::default(), [Digest::sha256(b"stays"), Digest::sha256(b"settles")]);
+        let (mut work, digests) =
+            (WorkQueue::default(), [Digest::sha256(b"stays"), Digest::sha256(b"settles")]);
         let found =
             |unsettled: &[Digest]| Differences { unsettled: unsettled.to_vec(), ..Differences::default() };
         work.compared(&[], found(&digests), |_| Duration::ZERO);
@@ -255,7 +256,7 @@ mod tests {
     #[test]
     fn what_nobody_gives_does_not_keep_others_from_their_turn() {
         let now = Instant::now();
-        let mut work = Work::default();
+        let mut work = WorkQueue::default();
         let mut digests: Vec<Digest> = (0..50u32).map(|n| Digest::sha256(&n.to_be_bytes())).collect();
         digests.sort();
         // The lowest digests failed before, and are due again since a moment ago.
@@ -263,7 +264,7 @@ mod tests {
             let since = if place < 46 { Duration::from_millis(1) } else { Duration::from_millis(20) };
             work.missing.insert(*digest, Attempt::at(now - since));
         }
-        let mut tried = work.due(FETCHES);
+        let mut tried = work.due(MAX_FETCHES);
         tried.sort();
         assert_eq!(tried, digests[46..]);
         assert!(work.due(0).is_empty());

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use trow_raft_state::StateError;
 use trow_raft_types::{Digest, PartitionId};
 
-use crate::AgreedState;
+use crate::ClusterState;
 use crate::store::{Store, StoreError};
 
 /// The result of an audit.
@@ -14,7 +14,7 @@ pub struct Audit {
     /// Blobs that this node owns and does not have.
     pub missing: u64,
     /// Blobs that this node has and does not own.
-    pub strays: u64,
+    pub surplus: u64,
 }
 
 /// The comparison failed.
@@ -32,12 +32,12 @@ pub enum AuditError {
 #[derive(Clone)]
 pub struct Auditor {
     store: Store,
-    state: AgreedState,
+    state: ClusterState,
 }
 
 impl Auditor {
     /// Creates an auditor for this node's store.
-    pub fn new(store: Store, state: AgreedState) -> Auditor {
+    pub fn new(store: Store, state: ClusterState) -> Auditor {
         Auditor { store, state }
     }
 
@@ -56,7 +56,7 @@ impl Auditor {
             for (digest, row) in view.blobs_in(id, None, usize::MAX)? {
                 let here = files.contains(&digest);
                 audit.missing += u64::from(owned && !here && !row.lost);
-                audit.strays += u64::from(!owned && here);
+                audit.surplus += u64::from(!owned && here);
             }
         }
         Ok(audit)

@@ -13,10 +13,10 @@ use trow_raft_consensus::{ChangeSet, Touched};
 use trow_raft_state::{BlobRow, StateError, View};
 use trow_raft_types::{Digest, PartitionId};
 
-use super::pace::Pace;
-use super::partition::{PartitionReplicas, Wrong};
-use super::{CountError, ReplicaCounts, Sum, UNKNOWN};
-use crate::AgreedState;
+use super::partition::{Discrepancy, PartitionReplicas};
+use super::repair_rate::RepairRate;
+use super::{CountError, ReplicaCounts, ReplicaTotals, UNKNOWN};
+use crate::ClusterState;
 use crate::store::{Store, bucket_of_partition, partitions_of_bucket};
 
 /// The number of rows read at a time.
@@ -25,13 +25,13 @@ const PAGE: usize = 1024;
 const TRIES: u32 = 200;
 /// Partitions with too many discrepancies are compared repeatedly. The pause in between is this multiple of the
 /// comparison's duration, which limits it to a tenth of the time.
-const RESTS: u32 = 9;
+const THROTTLE_FACTOR: u32 = 9;
 
 /// The state of the incremental comparison.
 pub(super) struct Comparison {
     store: Store,
-    state: AgreedState,
-    seen: Option<Seen>,
+    state: ClusterState,
+    snapshot: Option<MetadataSnapshot>,
     /// The position in the feed of file changes.
     files: u64,
     partitions: Vec<PartitionReplicas>,
@@ -40,13 +40,13 @@ pub(super) struct Comparison {
     /// Partitions that are not compared yet.
     waiting: BTreeSet<PartitionId>,
     /// Changed partitions that have too many discrepancies to track individually.
-    again: BTreeSet<PartitionId>,
-    again_at: Instant,
-    pace: Pace,
+    rescan: BTreeSet<PartitionId>,
+    rescan_at: Instant,
+    pace: RepairRate,
 }
 
 /// A view of the metadata and its position in the change feed.
-struct Seen {
+struct MetadataSnapshot {
     view: View,
     position: u64,
     index: u64,
@@ -54,26 +54,26 @@ struct Seen {
 
 impl Comparison {
     /// Creates a comparison in which all partitions are waiting.
-    pub(super) fn new(store: Store, state: AgreedState, blobs: Arc<[AtomicU64]>) -> Comparison {
+    pub(super) fn new(store: Store, state: ClusterState, blobs: Arc<[AtomicU64]>) -> Comparison {
         Comparison {
             files: store.changes().position(),
             store,
             state,
-            seen: None,
+            snapshot: None,
             partitions: PartitionId::all().map(|_| PartitionReplicas::new()).collect(),
             blobs,
             waiting: PartitionId::all().collect(),
-            again: BTreeSet::new(),
-            again_at: Instant::now(),
-            pace: Pace::default(),
+            rescan: BTreeSet::new(),
+            rescan_at: Instant::now(),
+            pace: RepairRate::default(),
         }
     }
 
     /// Processes all changes, then compares waiting partitions for about `time`.
-    pub(super) fn turn(&mut self, time: Duration) -> Result<ReplicaCounts, CountError> {
+    pub(super) fn step(&mut self, time: Duration) -> Result<ReplicaCounts, CountError> {
         let end = Instant::now() + time;
         let index = self.follow_changes()?;
-        while self.seen.is_some()
+        while self.snapshot.is_some()
             && let Some(first) = self.waiting.first().copied()
         {
             self.compare(bucket_of_partition(first))?;
@@ -82,32 +82,34 @@ impl Comparison {
             }
         }
         let begun = Instant::now();
-        if self.waiting.is_empty() && self.again_at <= begun {
-            while let Some(first) = self.again.first().copied() {
+        if self.waiting.is_empty() && self.rescan_at <= begun {
+            while let Some(first) = self.rescan.first().copied() {
                 self.compare(bucket_of_partition(first))?;
                 if begun.elapsed() >= time {
                     break;
                 }
             }
-            self.again_at = Instant::now() + begun.elapsed() * RESTS;
+            self.rescan_at = Instant::now() + begun.elapsed() * THROTTLE_FACTOR;
         }
-        let mut sum = Sum::default();
+        let mut sum = ReplicaTotals::default();
         self.partitions.iter().map(PartitionReplicas::sum).for_each(|partition| {
             sum.missing += partition.missing;
             sum.missing_bytes = sum.missing_bytes.saturating_add(partition.missing_bytes);
-            sum.strays += partition.strays;
+            sum.surplus += partition.surplus;
             sum.oldest = sum.oldest.into_iter().chain(partition.oldest).min();
         });
         let uncounted = self.waiting.len() as u64;
-        let done_in = if uncounted > 0 { None } else { self.pace.rest(&sum, Instant::now()) };
+        let done_in = if uncounted > 0 { None } else { self.pace.remaining(&sum, Instant::now()) };
         Ok(ReplicaCounts { index, files: self.files, uncounted, sum, done_in })
     }
 
     /// Processes all changes since the last step. Returns the log index up to which everything is counted.
     fn follow_changes(&mut self) -> Result<u64, CountError> {
-        let Some(now) = self.see()? else { return Ok(self.seen.as_ref().map_or(0, |seen| seen.index)) };
+        let Some(now) = self.take_snapshot()? else {
+            return Ok(self.snapshot.as_ref().map_or(0, |seen| seen.index));
+        };
         let (changed, files) = self.store.changes().since(self.files);
-        let before = self.seen.take();
+        let before = self.snapshot.take();
         // Any new discrepancy arose at this index or later.
         let since = before.as_ref().map_or(0, |before| before.index);
         let news = match &before {
@@ -115,44 +117,44 @@ impl Comparison {
             None => ChangeSet { placements: PartitionId::all().collect(), ..ChangeSet::default() },
         };
         for id in &news.partitions {
-            self.compare_anew(*id);
-            self.blobs[at(*id)].store(UNKNOWN, Ordering::Relaxed);
+            self.invalidate(*id);
+            self.blobs[index_of(*id)].store(UNKNOWN, Ordering::Relaxed);
         }
         for id in &news.placements {
             let owned = now.view.partition(*id)?.owned_by(self.state.me);
-            if std::mem::replace(&mut self.partitions[at(*id)].owned, owned) != owned {
-                self.compare_anew(*id);
+            if std::mem::replace(&mut self.partitions[index_of(*id)].owned, owned) != owned {
+                self.invalidate(*id);
             }
         }
         if let Some(before) = &before {
             self.count_blobs(&before.view, &now.view, &news.blobs)?;
         }
         for digest in &news.blobs {
-            self.look_at(&now.view, digest, since)?;
+            self.update_blob(&now.view, digest, since)?;
         }
         // Blobs whose file changed without a metadata change.
         let mut touched = BTreeSet::new();
         for changed in changed {
             match changed {
                 Touched::Blob(digest) => drop(touched.insert(digest)),
-                Touched::Partition(id) => self.compare_anew(id),
+                Touched::Partition(id) => self.invalidate(id),
             }
         }
         for digest in touched.difference(&news.blobs) {
-            self.look_at_file(&now.view, digest, since)?;
+            self.update_file(&now.view, digest, since)?;
         }
         let index = now.index;
-        (self.seen, self.files) = (Some(now), files);
+        (self.snapshot, self.files) = (Some(now), files);
         Ok(index)
     }
 
     /// Returns the current metadata with its position in the change feed, or `None` if it keeps changing.
-    fn see(&self) -> Result<Option<Seen>, CountError> {
+    fn take_snapshot(&self) -> Result<Option<MetadataSnapshot>, CountError> {
         for _ in 0..TRIES {
             if let Some((view, position)) = self.state.changes.read_quiescent(|| (self.state.view)()) {
                 let view = view?;
                 let index = view.applied()?;
-                return Ok(Some(Seen { view, position, index }));
+                return Ok(Some(MetadataSnapshot { view, position, index }));
             }
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -160,16 +162,16 @@ impl Comparison {
     }
 
     /// Queues the partition for a full comparison.
-    fn compare_anew(&mut self, id: PartitionId) {
-        self.partitions[at(id)].forget();
-        self.again.remove(&id);
+    fn invalidate(&mut self, id: PartitionId) {
+        self.partitions[index_of(id)].reset();
+        self.rescan.remove(&id);
         self.waiting.insert(id);
     }
 
     /// Updates the number of blobs of partitions that are counted.
     fn count_blobs(&self, before: &View, now: &View, blobs: &BTreeSet<Digest>) -> Result<(), StateError> {
         for digest in blobs {
-            let count = &self.blobs[at(digest.partition())];
+            let count = &self.blobs[index_of(digest.partition())];
             if count.load(Ordering::Relaxed) == UNKNOWN {
                 continue;
             }
@@ -183,37 +185,39 @@ impl Comparison {
     }
 
     /// Updates a blob whose file changed without a metadata change. If it is now missing, it may be of any age.
-    fn look_at_file(&mut self, view: &View, digest: &Digest, since: u64) -> Result<(), StateError> {
-        let is_missing = matches!(self.wrong(view, digest)?, Some(Wrong::Missing { .. }));
-        self.look_at(view, digest, if is_missing { 0 } else { since })
+    fn update_file(&mut self, view: &View, digest: &Digest, since: u64) -> Result<(), StateError> {
+        let is_missing = matches!(self.discrepancy(view, digest)?, Some(Discrepancy::Missing { .. }));
+        self.update_blob(view, digest, if is_missing { 0 } else { since })
     }
 
-    fn wrong(&self, view: &View, digest: &Digest) -> Result<Option<Wrong>, StateError> {
-        let owned = self.partitions[at(digest.partition())].owned;
-        let here =
-            || self.store.has(digest).is_some() && !(owned && self.store.unreadable().is_persistent(digest));
-        Ok(view.blob(digest)?.and_then(|row| Wrong::with(&row, owned, here(), self.state.me)))
+    fn discrepancy(&self, view: &View, digest: &Digest) -> Result<Option<Discrepancy>, StateError> {
+        let owned = self.partitions[index_of(digest.partition())].owned;
+        let here = || {
+            self.store.size_of(digest).is_some() && !(owned && self.store.unreadable().is_persistent(digest))
+        };
+        Ok(view.blob(digest)?.and_then(|row| Discrepancy::detect(&row, owned, here(), self.state.me)))
     }
 
-    fn look_at(&mut self, view: &View, digest: &Digest, since: u64) -> Result<(), StateError> {
+    fn update_blob(&mut self, view: &View, digest: &Digest, since: u64) -> Result<(), StateError> {
         let id = digest.partition();
-        let wrong = if self.partitions[at(id)].follows() { self.wrong(view, digest)? } else { None };
-        let partition = &mut self.partitions[at(id)];
-        if partition.follows()
-            && let Some(size) = partition.note(digest, wrong, since)
+        let wrong =
+            if self.partitions[index_of(id)].is_tracked() { self.discrepancy(view, digest)? } else { None };
+        let partition = &mut self.partitions[index_of(id)];
+        if partition.is_tracked()
+            && let Some(size) = partition.update(digest, wrong, since)
         {
-            self.pace.came(1, size);
+            self.pace.record(1, size);
         }
-        if partition.is_known() && !partition.follows() {
-            self.again.insert(id);
+        if partition.is_compared() && !partition.is_tracked() {
+            self.rescan.insert(id);
         }
         Ok(())
     }
 
     /// Compares the queued partitions of a bucket.
     fn compare(&mut self, bucket: u8) -> Result<(), CountError> {
-        let Some(seen) = &self.seen else { return Ok(()) };
-        let due = |id: &PartitionId| self.waiting.contains(id) || self.again.contains(id);
+        let Some(seen) = &self.snapshot else { return Ok(()) };
+        let due = |id: &PartitionId| self.waiting.contains(id) || self.rescan.contains(id);
         let due: Vec<PartitionId> = partitions_of_bucket(bucket).filter(due).collect();
         let rows = due.iter().map(|id| rows(&seen.view, *id)).collect::<Result<Vec<_>, _>>()?;
         let files: HashSet<Digest> = match self.store.is_counted(bucket) {
@@ -224,21 +228,21 @@ impl Comparison {
         .collect();
         let (me, unreadable) = (self.state.me, self.store.unreadable());
         for (id, rows) in due.iter().zip(rows) {
-            let partition = &mut self.partitions[at(*id)];
-            let (owned, before) = (partition.owned, partition.is_known().then(|| partition.sum()));
-            self.blobs[at(*id)].store(rows.len() as u64, Ordering::Relaxed);
+            let partition = &mut self.partitions[index_of(*id)];
+            let (owned, before) = (partition.owned, partition.is_compared().then(|| partition.sum()));
+            self.blobs[index_of(*id)].store(rows.len() as u64, Ordering::Relaxed);
             let wrong = |(digest, row): (Digest, BlobRow)| {
                 let here = files.contains(&digest) && !(owned && unreadable.is_persistent(&digest));
-                Some((digest, Wrong::with(&row, owned, here, me)?))
+                Some((digest, Discrepancy::detect(&row, owned, here, me)?))
             };
             partition.compared(rows.into_iter().filter_map(wrong));
             if let Some(before) = before {
                 let now = partition.sum();
                 let bytes = before.missing_bytes.saturating_sub(now.missing_bytes);
-                self.pace.came(before.missing.saturating_sub(now.missing), bytes);
+                self.pace.record(before.missing.saturating_sub(now.missing), bytes);
             }
             self.waiting.remove(id);
-            self.again.remove(id);
+            self.rescan.remove(id);
         }
         Ok(())
     }
@@ -266,6 +270,6 @@ fn size(partitions: &[Vec<(Digest, BlobRow)>], digest: &Digest) -> Option<u64> {
     })
 }
 
-fn at(id: PartitionId) -> usize {
+fn index_of(id: PartitionId) -> usize {
     usize::from(id.index())
 }

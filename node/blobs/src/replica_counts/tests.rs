@@ -8,8 +8,8 @@ use bytes::Bytes;
 use tokio::task::JoinHandle;
 use trow_raft_types::{Command, Digest, Generation, MemberState, NodeId, PartitionId, Planted};
 
-use super::partition::{FOLLOWED_MAX, PartitionReplicas, Wrong};
-use super::{ReplicaCounter, ReplicaCounts, Sum};
+use super::partition::{Discrepancy, PartitionReplicas, TRACKED_MAX};
+use super::{ReplicaCounter, ReplicaCounts, ReplicaTotals};
 use crate::replica_counts::audit::{Audit, Auditor};
 use crate::testing::sim::Sim;
 
@@ -23,19 +23,19 @@ struct Counting {
 
 impl Counting {
     fn start(sim: &Arc<Sim>, node: u64) -> Counting {
-        let counts = ReplicaCounter::new(sim.store(node), sim.agreed(node));
+        let counts = ReplicaCounter::new(sim.store(node), sim.cluster_state(node));
         Counting { running: tokio::spawn(counts.clone().run()), counts }
     }
 
     async fn now(&self) -> ReplicaCounts {
-        let counted = self.counts.now(LIMIT).await;
+        let counted = self.counts.fresh(LIMIT).await;
         assert_eq!(counted.uncounted, 0, "not counted in time");
         counted
     }
 
     async fn audit(&self) -> Audit {
-        let Sum { missing, strays, .. } = self.now().await.sum;
-        Audit { missing, strays }
+        let ReplicaTotals { missing, surplus: strays, .. } = self.now().await.sum;
+        Audit { missing, surplus: strays }
     }
 }
 
@@ -66,14 +66,14 @@ async fn counts_follow_each_change_of_files_and_state() {
         "it was not missing before: {counted:?}"
     );
     assert_eq!(counting.counts.blobs_in(first.1.partition()), Some(1));
-    sim.hold(2, &first.0).await;
+    sim.persist(2, &first.0).await;
     assert_eq!(counting.audit().await, Audit::default());
-    sim.hold(2, &second.0).await;
+    sim.persist(2, &second.0).await;
     assert_eq!(counting.audit().await, Audit::default(), "the state does not know it");
-    sim.own(&[3, 4]);
-    assert_eq!(counting.audit().await, Audit { missing: 0, strays: 1 });
+    sim.assign_partitions(&[3, 4]);
+    assert_eq!(counting.audit().await, Audit { missing: 0, surplus: 1 });
     sim.store(2).unlink(&first.1, |_| true).await.unwrap();
-    assert_eq!(counting.now().await.sum, Sum::default());
+    assert_eq!(counting.now().await.sum, ReplicaTotals::default());
 }
 
 #[tokio::test]
@@ -90,14 +90,14 @@ async fn a_change_of_membership_compares_nothing_anew() {
     sim.commit(Command::SetMemberState { node: NodeId(2), state: MemberState::Retired });
     sim.commit(Command::RemoveMember { node: NodeId(3) });
     assert_eq!(counting.audit().await, Audit::default());
-    assert_eq!(Auditor::new(sim.store(1), sim.agreed(1)).audit().unwrap().missing, 1);
+    assert_eq!(Auditor::new(sim.store(1), sim.cluster_state(1)).audit().unwrap().missing, 1);
 }
 
 #[tokio::test]
 async fn what_is_not_counted_yet_is_unknown() {
     let sim = Sim::new(1, 1, &[1], Planted::NONE);
-    let counts = ReplicaCounter::new(sim.store(1), sim.agreed(1));
-    assert_eq!(counts.now(Duration::from_millis(10)).await.uncounted, u64::from(PartitionId::COUNT));
+    let counts = ReplicaCounter::new(sim.store(1), sim.cluster_state(1));
+    assert_eq!(counts.fresh(Duration::from_millis(10)).await.uncounted, u64::from(PartitionId::COUNT));
     assert_eq!(counts.blobs_in(blob(1).1.partition()), None);
 }
 
@@ -105,7 +105,7 @@ async fn what_is_not_counted_yet_is_unknown() {
 async fn whatever_happens_counts_come_to_the_same_as_comparing_everything() {
     let sim = Sim::new(4, 2, &[1, 2], Planted::NONE);
     let counting = Counting::start(&sim, 2);
-    let auditor = Auditor::new(sim.store(2), sim.agreed(2));
+    let auditor = Auditor::new(sim.store(2), sim.cluster_state(2));
     let mut random = 7_u32;
     let mut next = |most: u32| {
         random = random.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -116,10 +116,10 @@ async fn whatever_happens_counts_come_to_the_same_as_comparing_everything() {
         match next(7) {
             0 => sim.push(&bytes, &[3, 4]).await,
             1 => sim.push(&bytes, &[1, 2]).await,
-            2 => drop(sim.hold(2, &bytes).await),
+            2 => drop(sim.persist(2, &bytes).await),
             3 => drop(sim.store(2).unlink(&digest, |_| true).await.unwrap()),
-            4 => sim.own(&[1, 2]),
-            5 => sim.own(&[3, 4]),
+            4 => sim.assign_partitions(&[1, 2]),
+            5 => sim.assign_partitions(&[3, 4]),
             _ => {
                 let seen = sim.view(1).applied().unwrap();
                 sim.commit(Command::SetLost { digests: vec![digest], seen });
@@ -137,21 +137,22 @@ async fn whatever_happens_counts_come_to_the_same_as_comparing_everything() {
 
 #[test]
 fn however_much_is_missing_memory_is_bounded_and_the_rest_is_exact() {
-    let many: Vec<Digest> = (0..2 * FOLLOWED_MAX as u32).map(|number| blob(number).1).collect();
-    let missing = |count: usize| many.iter().take(count).map(|digest| (*digest, Wrong::Missing { size: 10 }));
+    let many: Vec<Digest> = (0..2 * TRACKED_MAX as u32).map(|number| blob(number).1).collect();
+    let missing =
+        |count: usize| many.iter().take(count).map(|digest| (*digest, Discrepancy::Missing { size: 10 }));
     let mut partition = PartitionReplicas::new();
-    partition.compared(missing(2 * FOLLOWED_MAX));
-    assert!(!partition.follows() && partition.is_known());
+    partition.compared(missing(2 * TRACKED_MAX));
+    assert!(!partition.is_tracked() && partition.is_compared());
     assert_eq!(
         (partition.sum().missing, partition.sum().missing_bytes),
-        (2 * FOLLOWED_MAX as u64, 20 * FOLLOWED_MAX as u64)
+        (2 * TRACKED_MAX as u64, 20 * TRACKED_MAX as u64)
     );
     partition.compared(missing(2));
-    assert!(partition.follows());
-    assert_eq!(partition.note(&many[0], None, 9), Some(10));
-    assert_eq!(partition.note(&many[5], Some(Wrong::Stray), 9), None);
-    assert_eq!(partition.sum(), Sum { missing: 1, missing_bytes: 10, strays: 1, oldest: Some(0) });
-    assert_eq!(partition.note(&many[1], None, 10), Some(10));
+    assert!(partition.is_tracked());
+    assert_eq!(partition.update(&many[0], None, 9), Some(10));
+    assert_eq!(partition.update(&many[5], Some(Discrepancy::Surplus), 9), None);
+    assert_eq!(partition.sum(), ReplicaTotals { missing: 1, missing_bytes: 10, surplus: 1, oldest: Some(0) });
+    assert_eq!(partition.update(&many[1], None, 10), Some(10));
     assert_eq!(partition.sum().oldest, Some(9));
 }
 
@@ -172,7 +173,7 @@ async fn asking_takes_less_than_a_second_whatever_there_is() {
     println!("{count} blobs made in {:.1?}", begun.elapsed());
     let begun = Instant::now();
     let counting = Counting::start(&sim, 1);
-    while counting.counts.now(LIMIT).await.uncounted > 0 {
+    while counting.counts.fresh(LIMIT).await.uncounted > 0 {
         assert!(begun.elapsed() < Duration::from_secs(1800), "the first count does not end");
     }
     println!("compared once in {:.1?}", begun.elapsed());

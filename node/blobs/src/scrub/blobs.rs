@@ -6,22 +6,22 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use trow_api_admin::text::with_causes;
-use trow_api_admin::types::scrub::{Damage, Outcome, Pass, Passes};
+use trow_api_admin::types::scrub::{CorruptBlob, RepairOutcome, ScrubPass, ScrubPasses};
 use trow_raft_state::StateError;
 use trow_raft_types::{Digest, PartitionId};
 
-use super::record::Record;
-use crate::AgreedState;
-use crate::repair::{Limit, vanished};
+use super::progress::Persisted;
+use crate::ClusterState;
+use crate::repair::{RateLimiter, vanished};
 use crate::store::{Store, StoreError, blocking};
 
 /// The interval at which progress is saved. This much work is repeated after a restart.
-const SAVE: Duration = Duration::from_secs(5);
+const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of corrupt blobs that a pass lists. The log has all of them.
-const NAMED: usize = 1000;
+const LISTED_MAX: usize = 1000;
 /// How long the end of a pass waits for the next blob to be repaired, and the polling interval.
-const HEAL: Duration = Duration::from_secs(60);
-const LOOK: Duration = Duration::from_millis(200);
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The delays before a file is read again after an error.
 const RETRIES: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(1)];
 /// A pass is aborted after this many consecutive files that cannot be read: the disk is failing, not the files.
@@ -30,9 +30,9 @@ const FAILURES_MAX: u32 = 5;
 #[derive(Clone)]
 pub(super) struct BlobScrub {
     pub store: Store,
-    pub agreed: AgreedState,
-    pub limit: Arc<Limit>,
-    pub record: Record<Passes>,
+    pub state: ClusterState,
+    pub limit: Arc<RateLimiter>,
+    pub record: Persisted<ScrubPasses>,
 }
 
 impl BlobScrub {
@@ -44,19 +44,20 @@ impl BlobScrub {
         'pass: for bucket in after.map_or(0, |after| after.as_bytes()[0])..=u8::MAX {
             let store = self.store.clone();
             let (listed, total) = blocking(move || (store.list(bucket), store.disk().blobs)).await;
-            self.note(number, |pass| pass.total_bytes = total);
-            let mut digests = listed.inspect_err(|error| self.unchecked(number, error)).unwrap_or_default();
+            self.update_pass(number, |pass| pass.total_bytes = total);
+            let mut digests =
+                listed.inspect_err(|error| self.record_unchecked(number, error)).unwrap_or_default();
             digests.retain(|digest| after.is_none_or(|after| digest.as_bytes() > after.as_bytes()));
             digests.sort_by(|a, b| a.as_bytes().cmp(b.as_bytes()));
             for digest in digests {
                 let checked = self.check(number, digest).await;
                 failures = if checked.is_err() { failures + 1 } else { 0 };
                 if failures == FAILURES_MAX {
-                    self.note(number, |pass| pass.aborted = true);
+                    self.update_pass(number, |pass| pass.aborted = true);
                     break 'pass;
                 }
                 // Save corruption immediately: the file is quarantined, so it would not be found again.
-                if matches!(checked, Ok(Some(false))) || saved.elapsed() >= SAVE {
+                if matches!(checked, Ok(Some(false))) || saved.elapsed() >= SAVE_INTERVAL {
                     self.record.save().await;
                     saved = Instant::now();
                 }
@@ -67,15 +68,18 @@ impl BlobScrub {
     }
 
     /// Reports to repair the blobs that should have a local file but do not. Returns up to [`LISTED_MAX`] of them.
-    async fn find_missing(&self, number: u64) -> Vec<Damage> {
+    async fn find_missing(&self, number: u64) -> Vec<CorruptBlob> {
         let (corrupt, mut missing) = (self.record.get().running.unwrap_or_default().damage, Vec::new());
         for id in PartitionId::all() {
-            let (store, agreed) = (self.store.clone(), self.agreed.clone());
+            let (store, agreed) = (self.store.clone(), self.state.clone());
             let found = blocking(move || vanished(&store, &(agreed.view)()?, agreed.me, id)).await;
-            for digest in found.inspect_err(|error| self.unchecked(number, error)).unwrap_or_default() {
+            for digest in found.inspect_err(|error| self.record_unchecked(number, error)).unwrap_or_default()
+            {
                 self.store.report_missing(&digest);
-                if corrupt.len() + missing.len() < NAMED && !corrupt.iter().any(|one| one.digest == digest) {
-                    missing.push(Damage { digest, outcome: Outcome::Waiting });
+                if corrupt.len() + missing.len() < LISTED_MAX
+                    && !corrupt.iter().any(|one| one.digest == digest)
+                {
+                    missing.push(CorruptBlob { digest, outcome: RepairOutcome::Waiting });
                 }
             }
         }
@@ -84,15 +88,16 @@ impl BlobScrub {
 
     /// Checks one blob and records the result: whether it is intact, or `None` if it is gone.
     async fn check(&self, number: u64, digest: Digest) -> Result<Option<bool>, StoreError> {
-        let checked = self.verify(number, &digest).await.inspect_err(|error| self.unchecked(number, error));
+        let checked =
+            self.verify(number, &digest).await.inspect_err(|error| self.record_unchecked(number, error));
         let whole = checked.as_ref().ok().copied().flatten();
         let is_damaged = whole == Some(false);
-        self.note(number, |pass| {
+        self.update_pass(number, |pass| {
             pass.after = Some(digest);
             pass.blobs += u64::from(whole.is_some());
             pass.damaged += u64::from(is_damaged);
-            if is_damaged && pass.damage.len() < NAMED {
-                pass.damage.push(Damage { digest, outcome: Outcome::Waiting });
+            if is_damaged && pass.damage.len() < LISTED_MAX {
+                pass.damage.push(CorruptBlob { digest, outcome: RepairOutcome::Waiting });
             }
         });
         checked
@@ -101,13 +106,13 @@ impl BlobScrub {
     /// Verifies one blob, retrying after read errors.
     async fn verify(&self, number: u64, digest: &Digest) -> Result<Option<bool>, StoreError> {
         let pace = |bytes| {
-            self.note(number, |pass| pass.bytes += bytes as u64);
+            self.update_pass(number, |pass| pass.bytes += bytes as u64);
             self.limit.take(bytes)
         };
         let mut pauses = RETRIES.into_iter();
         loop {
             let verified = self.store.verify_paced(digest, pace).await;
-            self.note(number, |pass| pass.read_errors += u64::from(verified.is_err()));
+            self.update_pass(number, |pass| pass.read_errors += u64::from(verified.is_err()));
             match pauses.next().filter(|_| verified.is_err()) {
                 Some(pause) => sleep(pause).await,
                 None => return verified,
@@ -115,8 +120,8 @@ impl BlobScrub {
         }
     }
 
-    fn unchecked(&self, number: u64, error: &(dyn std::error::Error + 'static)) {
-        self.note(number, |pass| {
+    fn record_unchecked(&self, number: u64, error: &(dyn std::error::Error + 'static)) {
+        self.update_pass(number, |pass| {
             pass.unchecked += 1;
             if pass.error.is_none() {
                 let cause = with_causes(error);
@@ -127,49 +132,50 @@ impl BlobScrub {
     }
 
     /// Tracks the outcome of the corrupt and `missing` blobs for as long as repair makes progress.
-    async fn wait_for_repair(&self, number: u64, mut missing: Vec<Damage>) {
+    async fn wait_for_repair(&self, number: u64, mut missing: Vec<CorruptBlob>) {
         let (mut fewest, mut since) = (usize::MAX, Instant::now());
-        while since.elapsed() < HEAL {
+        while since.elapsed() < REPAIR_TIMEOUT {
             let damage = self.with_outcomes(self.record.get().running.unwrap_or_default().damage).await;
             missing = self.with_outcomes(missing).await;
-            let waiting = damage.iter().chain(&missing).filter(|one| one.outcome == Outcome::Waiting).count();
-            self.note(number, |pass| pass.damage = damage);
+            let waiting =
+                damage.iter().chain(&missing).filter(|one| one.outcome == RepairOutcome::Waiting).count();
+            self.update_pass(number, |pass| pass.damage = damage);
             if waiting == 0 {
                 break;
             }
             if waiting < fewest {
                 (fewest, since) = (waiting, Instant::now());
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         // The last replica of every new blob is briefly missing, so blobs that have arrived are not reported.
-        missing.retain(|one| matches!(one.outcome, Outcome::Waiting | Outcome::Lost));
-        self.note(number, |pass| {
+        missing.retain(|one| matches!(one.outcome, RepairOutcome::Waiting | RepairOutcome::Lost));
+        self.update_pass(number, |pass| {
             pass.damaged += missing.len() as u64;
             pass.damage.extend(missing);
         });
     }
 
-    async fn with_outcomes(&self, blobs: Vec<Damage>) -> Vec<Damage> {
+    async fn with_outcomes(&self, blobs: Vec<CorruptBlob>) -> Vec<CorruptBlob> {
         let scrub = self.clone();
-        let updated = move |one: Damage| Damage {
-            outcome: scrub.outcome(&one.digest).unwrap_or(Outcome::Waiting),
+        let updated = move |one: CorruptBlob| CorruptBlob {
+            outcome: scrub.outcome(&one.digest).unwrap_or(RepairOutcome::Waiting),
             ..one
         };
         blocking(move || blobs.into_iter().map(updated).collect()).await
     }
 
-    fn outcome(&self, digest: &Digest) -> Result<Outcome, StateError> {
-        let view = (self.agreed.view)()?;
+    fn outcome(&self, digest: &Digest) -> Result<RepairOutcome, StateError> {
+        let view = (self.state.view)()?;
         Ok(match view.blob(digest)? {
-            _ if self.store.has(digest).is_some() => Outcome::Healed,
-            Some(row) if row.lost => Outcome::Lost,
-            Some(_) if view.partition(digest.partition())?.owned_by(self.agreed.me) => Outcome::Waiting,
-            _ => Outcome::NotNeeded,
+            _ if self.store.size_of(digest).is_some() => RepairOutcome::Healed,
+            Some(row) if row.lost => RepairOutcome::Lost,
+            Some(_) if view.partition(digest.partition())?.owned_by(self.state.me) => RepairOutcome::Waiting,
+            _ => RepairOutcome::NotNeeded,
         })
     }
 
-    fn note(&self, number: u64, change: impl FnOnce(&mut Pass)) {
-        self.record.change(|passes| super::pass::note(passes, number, change));
+    fn update_pass(&self, number: u64, change: impl FnOnce(&mut ScrubPass)) {
+        self.record.update(|passes| super::pass::update(passes, number, change));
     }
 }

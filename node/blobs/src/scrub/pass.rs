@@ -2,10 +2,10 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use trow_api_admin::types::scrub::{Pass, Passes};
+use trow_api_admin::types::scrub::{ScrubPass, ScrubPasses};
 
 /// The maximum time between the start of an aborted pass and the next pass.
-const AFTER_ABORT: Duration = Duration::from_secs(3600);
+const ABORT_RETRY: Duration = Duration::from_secs(3600);
 
 pub(super) fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
@@ -13,24 +13,24 @@ pub(super) fn now_ms() -> u64 {
 
 /// Starts a pass if none is running. A requested pass also replaces a scheduled one, which may have read its
 /// first blobs weeks ago.
-pub(super) fn begin(passes: &mut Passes, asked: bool) {
+pub(super) fn begin(passes: &mut ScrubPasses, asked: bool) {
     if passes.running.as_ref().is_none_or(|running| asked && !running.asked) {
         let number = passes.number().wrapping_add(1);
-        passes.running = Some(Pass { number, asked, began_at_ms: now_ms(), ..Pass::default() });
+        passes.running = Some(ScrubPass { number, asked, began_at_ms: now_ms(), ..ScrubPass::default() });
     }
 }
 
 /// Updates the pass `number`, if it is still running.
-pub(super) fn note(passes: &mut Passes, number: u64, change: impl FnOnce(&mut Pass)) {
+pub(super) fn update(passes: &mut ScrubPasses, number: u64, change: impl FnOnce(&mut ScrubPass)) {
     if let Some(pass) = passes.running.as_mut().filter(|pass| pass.number == number) {
         change(pass);
     }
 }
 
 /// Ends the pass `number`, if it is still running.
-pub(super) fn end(passes: &mut Passes, number: u64) {
+pub(super) fn end(passes: &mut ScrubPasses, number: u64) {
     if let Some(pass) = passes.running.take_if(|pass| pass.number == number) {
-        let Pass { blobs, bytes, damaged, unchecked, .. } = pass;
+        let ScrubPass { blobs, bytes, damaged, unchecked, .. } = pass;
         match pass.aborted {
             true => {
                 tracing::error!(blobs, bytes, damaged, unchecked, "scrub aborted after repeated read errors")
@@ -40,13 +40,13 @@ pub(super) fn end(passes: &mut Passes, number: u64) {
             }
         }
         passes.completed_at_ms = passes.completed_at().filter(|_| pass.aborted);
-        passes.last = Some(Pass { ended_at_ms: Some(now_ms()), after: None, ..pass });
+        passes.last = Some(ScrubPass { ended_at_ms: Some(now_ms()), after: None, ..pass });
     }
 }
 
 /// Returns the time until the next pass is due, or zero if a wrong clock put this pass's start in the future.
-pub(super) fn next_in(pass: &Pass, interval: Duration, now_ms: u64) -> Duration {
-    let interval = if pass.aborted { interval.min(AFTER_ABORT) } else { interval };
+pub(super) fn next_in(pass: &ScrubPass, interval: Duration, now_ms: u64) -> Duration {
+    let interval = if pass.aborted { interval.min(ABORT_RETRY) } else { interval };
     let age = now_ms.checked_sub(pass.began_at_ms).map(Duration::from_millis);
     age.map_or(Duration::ZERO, |age| interval.saturating_sub(age))
 }

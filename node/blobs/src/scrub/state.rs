@@ -9,10 +9,10 @@
 //! - No blob is deleted based on metadata that is known to be wrong.
 
 mod compare;
-mod judge;
-mod own_rows;
-mod refuse;
+mod decide;
+mod reject;
 mod report;
+mod verify_rows;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,26 +22,26 @@ use std::time::Duration;
 use axum::Router;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
-use trow_api_admin::types::scrub::{StateReport, Verdict};
+use trow_api_admin::types::scrub::{MetadataCondition, StateReport};
 use trow_raft_consensus::Metadata;
 use trow_raft_disk::atomic_file;
 use trow_raft_types::NodeId;
 
-use super::record::Record;
+use super::progress::Persisted;
 use crate::peers::PeerBlobs;
-use crate::repair::Limit;
+use crate::repair::RateLimiter;
 use crate::store::{Store, blocking};
 use compare::Comparison;
-use judge::Judgement;
+use decide::Decision;
 
 /// The marker file that records that the metadata was resynced.
-const FETCHED: &str = "state-fetched";
+const RESYNC_MARKER: &str = "state-fetched";
 /// The interval at which metadata that is not known to be correct is compared again.
-const AGAIN: Duration = Duration::from_secs(30);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// A recheck does not read the rows again if they were verified within this time.
-pub(super) const LATELY: Duration = Duration::from_secs(24 * 3600);
+pub(super) const VERIFIED_MAX_AGE: Duration = Duration::from_secs(24 * 3600);
 /// The same after a member rejected a snapshot, which it does repeatedly if it lacks free space.
-const AFTER_REFUSAL: Duration = Duration::from_secs(300);
+const REJECTED_MAX_AGE: Duration = Duration::from_secs(300);
 /// The number of attempts per member in one resync, and the delay between attempts.
 const TRIES: usize = 5;
 const PAUSE: Duration = Duration::from_secs(1);
@@ -54,31 +54,31 @@ pub struct StateScrub {
     comparison: Comparison,
     /// The `scrub.rate` limiter, shared with the blob scrub because peers can trigger a row verification at any
     /// time.
-    pub(super) limit: Arc<Limit>,
+    pub(super) limit: Arc<RateLimiter>,
     dir: PathBuf,
-    report: Record<StateReport>,
+    report: Persisted<StateReport>,
     /// Whether the report requires rejecting clients, cached because every request checks it.
-    refuses: Arc<AtomicBool>,
+    rejects_clients: Arc<AtomicBool>,
     /// Whether the metadata was resynced. Locked during a check.
-    was_fetched: Arc<Mutex<bool>>,
+    was_resynced: Arc<Mutex<bool>>,
 }
 
 impl StateScrub {
     /// Opens the scrub with the results saved in `dir`. That is the Raft directory, so they are deleted together
     /// with the metadata.
     pub fn open(dir: &Path, metadata: Metadata, store: Store, peers: PeerBlobs, rate: u64) -> StateScrub {
-        let limit = Arc::new(Limit::new(rate));
+        let limit = Arc::new(RateLimiter::new(rate));
         let scrub = StateScrub {
             comparison: Comparison::new(metadata.clone(), peers, limit.clone()),
             limit,
             metadata,
             store,
             dir: dir.to_owned(),
-            report: Record::open(dir),
-            refuses: Arc::default(),
-            was_fetched: Arc::new(Mutex::new(dir.join(FETCHED).exists())),
+            report: Persisted::open(dir),
+            rejects_clients: Arc::default(),
+            was_resynced: Arc::new(Mutex::new(dir.join(RESYNC_MARKER).exists())),
         };
-        scrub.act_on(&scrub.report());
+        scrub.enforce(&scrub.report());
         scrub
     }
 
@@ -102,15 +102,15 @@ impl StateScrub {
     pub async fn run(self) {
         let check_again = async {
             loop {
-                if self.report().verdict != Verdict::Sound {
-                    self.check(LATELY).await;
+                if self.report().verdict != MetadataCondition::Sound {
+                    self.check(VERIFIED_MAX_AGE).await;
                 }
-                sleep(AGAIN).await;
+                sleep(RECHECK_INTERVAL).await;
             }
         };
         let never_lead = async {
             loop {
-                self.report.until(StateReport::refuses_clients).await;
+                self.report.wait_for(StateReport::rejects_clients).await;
                 self.metadata.transfer_leadership().await;
                 sleep(PAUSE).await;
             }
@@ -121,7 +121,7 @@ impl StateScrub {
             loop {
                 let refusals = self.metadata.snapshot_rejections();
                 if std::mem::replace(&mut seen, refusals) < refusals {
-                    self.check(AFTER_REFUSAL).await;
+                    self.check(REJECTED_MAX_AGE).await;
                 }
                 sleep(PAUSE).await;
             }
@@ -132,33 +132,37 @@ impl StateScrub {
     /// Checks the metadata, and resyncs it if that is necessary and allowed. Rows verified within `max_age` are not
     /// read again.
     pub(super) async fn check(&self, max_age: Duration) -> StateReport {
-        let mut was_fetched = self.was_fetched.lock().await;
+        let mut was_fetched = self.was_resynced.lock().await;
         let found = self.comparison.compare(max_age).await;
-        let report = self.note(report::after(self.report(), &found, *was_fetched)).await;
-        let (Judgement::Differs { majority, .. }, false) = (&found.judgement, *was_fetched) else {
+        let report = self.record(report::after(self.report(), &found, *was_fetched)).await;
+        let (Decision::Differs { majority, .. }, false) = (&found.decision, *was_fetched) else {
             return report;
         };
-        if let Err(cause) = self.fetch(majority, found.installs).await {
+        if let Err(cause) = self.resync(majority, found.installs).await {
             tracing::error!(cause, "failed to resync metadata, will retry");
             return report;
         }
         *was_fetched = true;
         let dir = self.dir.clone();
-        if let Err(error) = blocking(move || atomic_file::write(&dir, FETCHED, b"")).await {
+        if let Err(error) = blocking(move || atomic_file::write(&dir, RESYNC_MARKER, b"")).await {
             tracing::warn!(cause = %error, "failed to record metadata resync");
         }
         let now = self
-            .note(report::after(StateReport::default(), &self.comparison.compare(LATELY).await, true))
+            .record(report::after(
+                StateReport::default(),
+                &self.comparison.compare(VERIFIED_MAX_AGE).await,
+                true,
+            ))
             .await;
         if now.problem().is_some() {
             now
         } else {
-            StateReport { verdict: Verdict::Replaced, damaged: false, ..report }
+            StateReport { verdict: MetadataCondition::Replaced, damaged: false, ..report }
         }
     }
 
     /// Replaces the metadata with a snapshot from a member of `majority`.
-    async fn fetch(&self, majority: &[NodeId], installs: u64) -> Result<(), String> {
+    async fn resync(&self, majority: &[NodeId], installs: u64) -> Result<(), String> {
         let mut why = "no other voter accepted the leadership".to_owned();
         for node in majority.repeat(TRIES) {
             if *self.metadata.snapshot_installs().borrow() != installs {
@@ -179,10 +183,10 @@ impl StateScrub {
         Err(why)
     }
 
-    async fn note(&self, report: StateReport) -> StateReport {
+    async fn record(&self, report: StateReport) -> StateReport {
         let before = self.report();
-        self.act_on(&report);
-        self.report.change(|noted| *noted = report.clone());
+        self.enforce(&report);
+        self.report.update(|noted| *noted = report.clone());
         if (before.verdict, before.damaged) != (report.verdict, report.damaged) {
             if let Some((what, remedy)) = report.problem() {
                 tracing::error!("this node {what}; to do: {remedy}");
@@ -192,8 +196,8 @@ impl StateScrub {
         report
     }
 
-    fn act_on(&self, report: &StateReport) {
-        self.refuses.store(report.refuses_clients(), Ordering::Relaxed);
-        self.store.keep_everything(report.damaged || report.refuses_clients());
+    fn enforce(&self, report: &StateReport) {
+        self.rejects_clients.store(report.rejects_clients(), Ordering::Relaxed);
+        self.store.suspend_deletions(report.damaged || report.rejects_clients());
     }
 }

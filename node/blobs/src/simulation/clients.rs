@@ -18,7 +18,7 @@ use super::process::Process;
 use super::scheduler::{below, one_in, pick, spawn, up_to};
 use super::trace::Event;
 use super::world::{BLOBS, GC, Phase, REPOS, World};
-use crate::candidates::{Members, to_hold};
+use crate::candidates::{Members, write_order};
 use crate::store::Store;
 
 /// The number of commit attempts per push.
@@ -49,7 +49,7 @@ impl Request {
     async fn any(self) -> Option<Outcome> {
         let (repo, (digest, bytes)) = (self.repo.clone(), pick(&BLOBS)?);
         let view = self.process.view();
-        let images: Vec<_> = self.world.promises().images().filter(|(of, _)| *of == repo).collect();
+        let images: Vec<_> = self.world.guarantees().images().filter(|(of, _)| *of == repo).collect();
         let (there, gone): (Vec<_>, Vec<_>) = images
             .into_iter()
             .map(|(_, image)| image)
@@ -109,21 +109,21 @@ impl Request {
             let renewal = Command::WantLinks { links: vec![(repo.clone(), digest)] };
             return self.process.propose(renewal).await == Some(Outcome::Done);
         }
-        self.world.note(Event::HeadAnswered, format_args!("{repo} {digest}"));
-        self.world.promises().told(repo, digest, &view);
+        self.world.record(Event::HeadAnswered, format_args!("{repo} {digest}"));
+        self.world.guarantees().record_head(repo, digest, &view);
         true
     }
 
     /// Persists the blob on a write quorum and commits it.
     async fn push(&self, digest: Digest, bytes: Bytes) -> Option<Outcome> {
-        let (world, me) = (&self.world, self.process.agreed.me);
+        let (world, me) = (&self.world, self.process.state.me);
         let mut evidence = self.upload(digest, &bytes).await?;
         if one_in(12) {
-            world.note(Event::UploadAbandoned, digest);
+            world.record(Event::UploadAbandoned, digest);
             return None;
         }
         // Fences protect the interval between evidence and commit.
-        if world.strikes(12) {
+        if world.should_inject(12) {
             spawn(None, crash(world.clone(), pick(&evidence)?.node, up_to(500)));
             sleep(up_to(5000)).await;
         }
@@ -145,18 +145,20 @@ impl Request {
     /// Uploads the blob to a write quorum, as this node computes it, and returns the evidence.
     async fn upload(&self, digest: Digest, bytes: &Bytes) -> Option<Vec<Evidence>> {
         let (world, view) = (&self.world, self.process.view());
-        let (members, needed) = (Members::of(&view).unwrap(), view.write_quorum().unwrap());
+        let (members, needed) = (Members::from_view(&view).unwrap(), view.write_quorum().unwrap());
         drop(view);
         let mut evidence = Vec::new();
-        for node in to_hold(&[], &[], &members, &|node| world.silence(node), &|_| false, below(u64::MAX)) {
+        for node in
+            write_order(&[], &[], &members, &|node| world.since_contact(node), &|_| false, below(u64::MAX))
+        {
             let bytes = bytes.clone();
             let hold = move |store: Store| async move {
                 let mut staged = store.stage(Some(digest.algorithm())).unwrap();
                 staged.write(bytes).await.unwrap();
-                Ok(staged.hold(&digest).await.unwrap().evidence(node))
+                Ok(staged.persist(&digest).await.unwrap().evidence(node))
             };
-            world.promises().uploaded.insert((node, digest));
-            evidence.extend(call(world.clone(), (self.process.agreed.me, node), hold).await);
+            world.guarantees().uploaded.insert((node, digest));
+            evidence.extend(call(world.clone(), (self.process.state.me, node), hold).await);
             if evidence.len() == needed {
                 return Some(evidence);
             }

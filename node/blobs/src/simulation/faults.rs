@@ -17,7 +17,7 @@ use super::world::{BLOBS, Phase, World};
 const NODES_MAX: u64 = 7;
 
 /// Bootstraps a cluster of three to five members, which own no partitions yet.
-pub fn found(world: &Arc<World>) {
+pub fn bootstrap(world: &Arc<World>) {
     let rf = pick(&[2, 2, 3, 3, 3, 4]).unwrap();
     administer(world, Command::Bootstrap { cluster: ClusterId(1), rf, level: LEVEL });
     for node in (1..=3 + below(3)).map(NodeId) {
@@ -43,9 +43,9 @@ pub async fn run(world: Arc<World>) {
         let lasts = up_to(if one_in(2) { 3000 } else { 15_000 });
         match below(14) {
             0..3 => spawn(None, crash(world.clone(), node, lasts)),
-            3..6 => spawn(None, cut_off(world.clone(), node, lasts)),
+            3..6 => spawn(None, isolate(world.clone(), node, lasts)),
             6..9 => {
-                world.note(Event::Stall, format_args!("n{} for {lasts:?}", node.0));
+                world.record(Event::Stall, format_args!("n{} for {lasts:?}", node.0));
                 world.machines().get_mut(&node).unwrap().stalled_until = now() + lasts;
             }
             _ if !world.has_quorum() => {}
@@ -66,7 +66,7 @@ pub async fn run(world: Arc<World>) {
 
 /// Returns whether every blob has a guaranteed replica on another node.
 fn survives_without(world: &World, node: NodeId) -> bool {
-    BLOBS.iter().all(|(digest, _)| world.promises().copies(digest) != 1 || !world.has_file(node, digest))
+    BLOBS.iter().all(|(digest, _)| world.guarantees().replicas(digest) != 1 || !world.has_file(node, digest))
 }
 
 fn join(world: &Arc<World>, node: NodeId) {
@@ -91,7 +91,7 @@ pub async fn crash(world: Arc<World>, node: NodeId, lasts: Duration) {
     if is_running(&world) != Some(true) || world.phase() != Phase::Faults {
         return;
     }
-    world.note(Event::Crash, format_args!("n{}", node.0));
+    world.record(Event::Crash, format_args!("n{}", node.0));
     process::stop(&world, node);
     sleep(lasts).await;
     if is_running(&world) == Some(false) {
@@ -99,21 +99,21 @@ pub async fn crash(world: Arc<World>, node: NodeId, lasts: Duration) {
     }
 }
 
-async fn cut_off(world: Arc<World>, node: NodeId, lasts: Duration) {
-    if !world.answers(node) || world.phase() != Phase::Faults {
+async fn isolate(world: Arc<World>, node: NodeId, lasts: Duration) {
+    if !world.is_reachable(node) || world.phase() != Phase::Faults {
         return;
     }
-    world.note(Event::CutOff, format_args!("n{} for {lasts:?}", node.0));
-    world.machines().entry(node).and_modify(|it| (it.is_cut_off, it.silent_since) = (true, now()));
+    world.record(Event::CutOff, format_args!("n{} for {lasts:?}", node.0));
+    world.machines().entry(node).and_modify(|it| (it.is_isolated, it.unreachable_since) = (true, now()));
     sleep(lasts).await;
-    world.machines().entry(node).and_modify(|it| it.is_cut_off = false);
+    world.machines().entry(node).and_modify(|it| it.is_isolated = false);
 }
 
 /// Ends all faults.
 pub fn heal(world: &Arc<World>) {
     let mut down = Vec::new();
     for (node, machine) in world.machines().iter_mut() {
-        (machine.is_cut_off, machine.stalled_until) = (false, Duration::ZERO);
+        (machine.is_isolated, machine.stalled_until) = (false, Duration::ZERO);
         down.extend(machine.process.is_none().then_some(*node));
     }
     down.into_iter().for_each(|node| process::start(world, node));

@@ -20,10 +20,10 @@ pub async fn run(world: &Arc<World>) -> Result<(), String> {
     faults::heal(world);
     sleep(IN_FLIGHT).await;
     // Five minutes, which is too short for the hourly scan to help.
-    until(150, Duration::from_secs(2), || is_at_rest(world, true)).await?;
+    until(150, Duration::from_secs(2), || check_converged(world, true)).await?;
     world.enter(Phase::Waiting);
     // An uncommitted upload is found by the hourly scan, and deleted after the grace period and two fences.
-    until(4, Duration::from_secs(3700), || is_at_rest(world, false)).await
+    until(4, Duration::from_secs(3700), || check_converged(world, false)).await
 }
 
 async fn until(times: usize, pause: Duration, check: impl Fn() -> Result<(), String>) -> Result<(), String> {
@@ -36,9 +36,9 @@ async fn until(times: usize, pause: Duration, check: impl Fn() -> Result<(), Str
     check().map_err(|why| format!("the cluster does not come to rest: {why}"))
 }
 
-fn is_at_rest(world: &World, may_keep_uploads: bool) -> Result<(), String> {
+fn check_converged(world: &World, may_keep_uploads: bool) -> Result<(), String> {
     let view = world.log.view();
-    is_placed(&view)?;
+    check_placement(&view)?;
     let first = Position::default();
     if let Some(link) = view.search_unused_links(&first).unwrap().items.first() {
         return Err(format!("{link:?} is not reclaimed"));
@@ -46,9 +46,9 @@ fn is_at_rest(world: &World, may_keep_uploads: bool) -> Result<(), String> {
     if let Some(undo) = view.undoable(&first).unwrap().items.first() {
         return Err(format!("{undo:?} is not given up"));
     }
-    let used = world.promises().used();
+    let used = world.guarantees().used();
     for (digest, _) in BLOBS.iter() {
-        let (row, holders) = (view.blob(digest).unwrap(), world.holders(digest));
+        let (row, holders) = (view.blob(digest).unwrap(), world.replicas(digest));
         if row.is_some() != used.contains(digest) {
             return Err(format!("{digest} has the row {row:?}, and images use {used:?}"));
         }
@@ -61,15 +61,15 @@ fn is_at_rest(world: &World, may_keep_uploads: bool) -> Result<(), String> {
             owners.extend(view.partition(digest.partition()).unwrap().owners.iter().map(|owner| owner.node));
         }
         let may_stay =
-            |node: &NodeId| may_keep_uploads && world.promises().uploaded.contains(&(*node, *digest));
+            |node: &NodeId| may_keep_uploads && world.guarantees().uploaded.contains(&(*node, *digest));
         if !owners.is_subset(&holders) || !holders.difference(&owners).all(may_stay) {
             return Err(format!("{digest} is on {holders:?}, and belongs on {owners:?}"));
         }
     }
-    world.promises().check_rows(&view)
+    world.guarantees().check_rows(&view)
 }
 
-fn is_placed(view: &View) -> Result<(), String> {
+fn check_placement(view: &View) -> Result<(), String> {
     let members = view.members().unwrap();
     if let Some(member) = members.iter().find(|member| member.state != MemberState::Active) {
         return Err(format!("{} is {:?}", member.name, member.state));

@@ -21,7 +21,7 @@ use super::world::{GC, Phase, World, partitions};
 use crate::gc::unused::{due_before, due_blobs};
 
 /// The interval of the leader's loops.
-const EVERY: Duration = Duration::from_millis(500);
+const INTERVAL: Duration = Duration::from_millis(500);
 /// `repair.grace`.
 const GRACE: Duration = Duration::from_secs(5);
 
@@ -37,35 +37,35 @@ pub async fn elect(world: Arc<World>) {
         let stays = |node| view.member(node).unwrap().is_some_and(|row| row.state != MemberState::Draining);
         let (staying, leaving): (Vec<_>, Vec<_>) = able.partition(|(node, _)| stays(*node));
         let able = if staying.is_empty() { leaving } else { staying };
-        if term.as_ref().is_none_or(|(leader, _)| !able.contains(leader)) || world.strikes(60) {
+        if term.as_ref().is_none_or(|(leader, _)| !able.contains(leader)) || world.should_inject(60) {
             term = pick(&able).map(|(node, boot)| {
-                world.note(Event::LeaderElected, format_args!("n{}", node.0));
+                world.record(Event::LeaderElected, format_args!("n{}", node.0));
                 let (lasts, term) = watch::channel(());
                 let process = world.connected(node).unwrap();
                 spawn(Some(node), control(world.clone(), process.clone(), lasts.clone()));
                 spawn(Some(node), async move {
                     while !lasts.is_closed() {
-                        reclaim(&process).await;
+                        collect_garbage(&process).await;
                         sleep(GC.interval).await;
                     }
                 });
                 ((node, boot), term)
             });
         }
-        sleep(EVERY).await;
+        sleep(INTERVAL).await;
     }
 }
 
 async fn control(world: Arc<World>, process: Process, term: watch::Sender<()>) {
-    while (process.agreed.confirmed)().await.is_err() && !term.is_closed() {
-        sleep(EVERY).await;
+    while (process.state.confirmed)().await.is_err() && !term.is_closed() {
+        sleep(INTERVAL).await;
     }
     let mut ticked = Instant::now();
     while !term.is_closed() {
         if let Some(Step { command, voters }) = next_step(&world, &process) {
             let is_committed = match command {
                 Some(command) => process.propose(command).await.is_some(),
-                None => world.reaches_log(process.agreed.me),
+                None => world.reaches_log(process.state.me),
             };
             if let Some(mut voters) = voters.filter(|_| is_committed && !term.is_closed()) {
                 voters.retain(|voter| world.machines().contains_key(voter));
@@ -77,7 +77,7 @@ async fn control(world: Arc<World>, process: Process, term: watch::Sender<()>) {
             let elapsed = std::mem::replace(&mut ticked, Instant::now()).elapsed().as_millis() as u64;
             process.propose(Command::Tick { elapsed }).await;
         }
-        sleep(EVERY).await;
+        sleep(INTERVAL).await;
     }
 }
 
@@ -86,11 +86,11 @@ fn next_step(world: &World, process: &Process) -> Option<Step> {
     let members = view.members().unwrap();
     let ids = || members.iter().map(|member| member.id);
     let away: BTreeSet<_> = ids().filter(|id| !view.away_on(*id, None, 1).unwrap().is_empty()).collect();
-    let silence: BTreeMap<_, _> = ids().filter_map(|id| Some((id, world.silence(id)?))).collect();
-    let behind = |node: Process| *world.log.last.borrow() - *node.agreed.applied.borrow();
+    let silence: BTreeMap<_, _> = ids().filter_map(|id| Some((id, world.since_contact(id)?))).collect();
+    let behind = |node: Process| *world.log.last.borrow() - *node.state.applied.borrow();
     let lag: BTreeMap<_, _> = ids().filter_map(|id| Some((id, behind(world.connected(id)?)))).collect();
     decide(&Observed {
-        me: process.agreed.me,
+        me: process.state.me,
         members: &members,
         voters: &world.voters(),
         partitions: &partitions(&view),
@@ -109,8 +109,8 @@ fn next_step(world: &World, process: &Process) -> Option<Step> {
 }
 
 /// Mirrors the steps of `gc/unused.rs`, which needs the real handle: one page each of undo, links and blobs.
-async fn reclaim(process: &Process) -> Option<()> {
-    let (read, first) = (&process.agreed.confirmed, Position::default());
+async fn collect_garbage(process: &Process) -> Option<()> {
+    let (read, first) = (&process.state.confirmed, Position::default());
     let take = |command| async { process.propose(command).await.filter(|done| *done == Outcome::Done) };
     let before = due_before(&read().await.ok()?, GC).unwrap()?;
     let undoable = read().await.ok()?.undoable(&first).unwrap().items;

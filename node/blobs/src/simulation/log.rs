@@ -15,14 +15,14 @@ use trow_raft_state::{ApplyEntry, State, View};
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Applied, Command, Envelope, NodeId, Outcome, Planted, Rejection};
 
+use super::checker;
 use super::clock::{sleep, timeout};
-use super::referee;
 use super::scheduler::{one_in, spawn, up_to};
 use super::trace::Event;
 use super::world::{Phase, World};
 
 /// How long a proposer waits for the outcome.
-const PATIENCE: Duration = Duration::from_secs(5);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The committed entries, and the metadata after the last one.
 pub struct Log {
@@ -101,7 +101,7 @@ fn append(world: &World, envelope: &Envelope, is_repeated: bool) -> Applied {
         world.write(format_args!("hash {hash:016x}"));
     }
     if !is_repeated {
-        referee::look_at_entry(world, command, &applied.outcome, &before, &after);
+        checker::check_entry(world, command, &applied.outcome, &before, &after);
     }
     applied
 }
@@ -110,15 +110,15 @@ fn append(world: &World, envelope: &Envelope, is_repeated: bool) -> Applied {
 pub async fn propose(world: Arc<World>, envelope: Envelope) -> Result<Applied, ProposeError> {
     let node = envelope.node;
     if !world.reaches_log(node) {
-        sleep(PATIENCE).await;
+        sleep(PROPOSE_TIMEOUT).await;
         return Err(ProposeError::NoLeader);
     }
     let (answer, answered) = oneshot::channel();
     spawn(None, deliver(world.clone(), envelope, answer));
-    match timeout(PATIENCE, answered).await {
-        Ok(Ok(applied)) if world.reaches_log(node) && !world.strikes(40) => Ok(applied),
+    match timeout(PROPOSE_TIMEOUT, answered).await {
+        Ok(Ok(applied)) if world.reaches_log(node) && !world.should_inject(40) => Ok(applied),
         _ => {
-            world.note(Event::OutcomeUnknown, format_args!("n{}", node.0));
+            world.record(Event::OutcomeUnknown, format_args!("n{}", node.0));
             Err(ProposeError::Unknown("there was no answer".to_owned()))
         }
     }
@@ -126,7 +126,8 @@ pub async fn propose(world: Arc<World>, envelope: Envelope) -> Result<Applied, P
 
 async fn deliver(world: Arc<World>, envelope: Envelope, answer: oneshot::Sender<Applied>) {
     // A collection can be wrong only if another entry is committed between its listing and its own entry.
-    let is_late = world.strikes(if matches!(envelope.command, Command::Reclaim { .. }) { 2 } else { 15 });
+    let is_late =
+        world.should_inject(if matches!(envelope.command, Command::Reclaim { .. }) { 2 } else { 15 });
     if is_late {
         world.count(Event::EntryDelayed);
     }
@@ -136,7 +137,7 @@ async fn deliver(world: Arc<World>, envelope: Envelope, answer: oneshot::Sender<
     }
     let first = append(&world, &envelope, false);
     let _ = answer.send(first.clone());
-    if !world.strikes(12) {
+    if !world.should_inject(12) {
         return;
     }
     sleep(up_to(if one_in(2) { 6000 } else { 100 })).await;

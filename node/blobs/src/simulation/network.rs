@@ -12,42 +12,46 @@ use super::clock::sleep;
 use super::process::Process;
 use super::scheduler::{mix, now, one_in, spawn, up_to};
 use super::world::{Phase, World};
-use crate::other_nodes::OtherNodes;
+use crate::peer_ops::PeerOps;
 use crate::store::Store;
 
 impl World {
     /// Returns true with a probability of one in `times`, during the fault phase only.
-    pub fn strikes(&self, times: u64) -> bool {
+    pub fn should_inject(&self, times: u64) -> bool {
         self.phase() == Phase::Faults && one_in(times)
     }
 
     /// Returns the node's process, if it is running and not isolated.
     pub fn connected(&self, node: NodeId) -> Option<Process> {
-        self.machines().get(&node).filter(|machine| !machine.is_cut_off)?.process.clone()
+        self.machines().get(&node).filter(|machine| !machine.is_isolated)?.process.clone()
     }
 
     /// Returns how long a member has been unreachable.
-    pub fn silence(&self, node: NodeId) -> Option<Duration> {
+    pub fn since_contact(&self, node: NodeId) -> Option<Duration> {
         let machines = self.machines();
         let machine = machines.get(&node)?;
-        let answers = machine.process.is_some() && !machine.is_cut_off;
-        Some(if answers { Duration::ZERO } else { now() - machine.silent_since + Duration::from_nanos(1) })
+        let answers = machine.process.is_some() && !machine.is_isolated;
+        Some(if answers {
+            Duration::ZERO
+        } else {
+            now() - machine.unreachable_since + Duration::from_nanos(1)
+        })
     }
 
     /// Returns whether the node is running and not isolated.
-    pub fn answers(&self, node: NodeId) -> bool {
-        self.silence(node) == Some(Duration::ZERO)
+    pub fn is_reachable(&self, node: NodeId) -> bool {
+        self.since_contact(node) == Some(Duration::ZERO)
     }
 
     /// Returns whether a majority of the voters is reachable.
     pub fn has_quorum(&self) -> bool {
         let voters = self.voters();
-        2 * voters.iter().filter(|voter| self.answers(**voter)).count() > voters.len()
+        2 * voters.iter().filter(|voter| self.is_reachable(**voter)).count() > voters.len()
     }
 
     /// Returns whether the node can propose and receive entries.
     pub fn reaches_log(&self, node: NodeId) -> bool {
-        self.answers(node) && self.has_quorum()
+        self.is_reachable(node) && self.has_quorum()
     }
 }
 
@@ -60,7 +64,7 @@ pub async fn call<T: Send + 'static, F: Future<Output = Result<T, String>> + Sen
     // Callers start concurrent calls in hash map order, so this delay must not use the random generator.
     let delay = mix(mix(now().as_nanos() as u64) ^ (from.0 << 32) ^ to.0) % 20_000_000;
     sleep(Duration::from_nanos(10_000 + delay)).await;
-    let Some(process) = world.connected(to).filter(|_| world.answers(from)) else {
+    let Some(process) = world.connected(to).filter(|_| world.is_reachable(from)) else {
         sleep(up_to(1000)).await;
         return Err("it cannot be reached".to_owned());
     };
@@ -68,8 +72,8 @@ pub async fn call<T: Send + 'static, F: Future<Output = Result<T, String>> + Sen
     spawn(Some(to), work(process.store.clone()).map(|done| drop(answer.send(done))));
     drop(process);
     let done = answered.await;
-    sleep(up_to(if world.strikes(15) { 4000 } else { 20 })).await;
-    done.ok().filter(|_| world.answers(from)).unwrap_or_else(|| Err("the connection broke".to_owned()))
+    sleep(up_to(if world.should_inject(15) { 4000 } else { 20 })).await;
+    done.ok().filter(|_| world.is_reachable(from)).unwrap_or_else(|| Err("the connection broke".to_owned()))
 }
 
 /// Requests evidence for blobs from `to`.
@@ -89,7 +93,7 @@ pub async fn confirm(
 }
 
 /// Returns the peer operations of the node `me`.
-pub fn others(world: &Arc<World>, me: NodeId) -> OtherNodes {
+pub fn peer_ops(world: &Arc<World>, me: NodeId) -> PeerOps {
     let (fetching, confirming, listening) = (world.clone(), world.clone(), world.clone());
     let fetch = move |node, digest| {
         let read = move |store: Store| async move {
@@ -99,11 +103,11 @@ pub fn others(world: &Arc<World>, me: NodeId) -> OtherNodes {
         let chunks = call(fetching.clone(), (me, node), read);
         async move { Ok(futures::stream::iter(chunks.await?).map(Ok).boxed()) }.boxed()
     };
-    OtherNodes {
+    PeerOps {
         fetch: Arc::new(fetch),
         confirm: Arc::new(move |node, digests| confirm(confirming.clone(), (me, node), digests).boxed()),
         // All simulated blobs are small, so their confirmations verify them.
         verify: Arc::new(|_, _, _| async { Err::<bool, String>("not simulated".to_owned()) }.boxed()),
-        silence: Arc::new(move |node| listening.silence(node)),
+        since_contact: Arc::new(move |node| listening.since_contact(node)),
     }
 }

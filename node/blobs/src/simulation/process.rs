@@ -18,8 +18,8 @@ use super::clock::{sleep, timeout};
 use super::scheduler::{self, below, now, one_in, spawn, up_to};
 use super::trace::Event;
 use super::world::{GC, PARTITIONS, World};
-use super::{log, network, referee};
-use crate::AgreedState;
+use super::{checker, log, network};
+use crate::ClusterState;
 use crate::removal::Removal;
 use crate::repair::{Repair, simulated};
 use crate::store::Store;
@@ -33,7 +33,7 @@ pub struct Parts {
     /// Its blobs.
     pub store: Store,
     /// Its metadata handle.
-    pub agreed: AgreedState,
+    pub state: ClusterState,
 }
 
 impl Deref for Process {
@@ -47,12 +47,12 @@ impl Deref for Process {
 impl Process {
     /// Returns the applied metadata.
     pub fn view(&self) -> View {
-        (self.agreed.view)().unwrap()
+        (self.state.view)().unwrap()
     }
 
     /// Proposes a command. Returns `None` if the outcome is unknown.
     pub async fn propose(&self, command: Command) -> Option<Outcome> {
-        (self.agreed.propose)(SYSTEM, command).await.ok().map(|applied| applied.outcome)
+        (self.state.propose)(SYSTEM, command).await.ok().map(|applied| applied.outcome)
     }
 }
 
@@ -63,7 +63,7 @@ pub fn start(world: &Arc<World>, node: NodeId) {
     let dir = world.dir(node);
     // A directory in place of this marker disables the store's index, which has its own threads.
     std::fs::create_dir_all(dir.join("index.running")).unwrap();
-    let store = Store::begin(&dir, world.planted).unwrap();
+    let store = Store::begin_opening(&dir, world.planted).unwrap();
     store.finish_opening();
     store.cached().set_complete();
     store.unknown().join(ClusterId(1), &[]);
@@ -75,38 +75,38 @@ pub fn start(world: &Arc<World>, node: NodeId) {
     }
     let applied = watch::Sender::new(index);
     let boot = world.machines().get(&node).map_or(0, |machine| machine.boots) + 1;
-    let agreed = agreed(world, (node, boot), &state, &applied);
-    let others = network::others(world, node);
+    let agreed = cluster_state(world, (node, boot), &state, &applied);
+    let others = network::peer_ops(world, node);
     let removal = Removal::new(store.clone(), agreed.clone(), others.clone(), GC.grace, world.planted);
     let expiry = removal.clone();
-    spawn(Some(node), async move { removal.follow().await });
+    spawn(Some(node), async move { removal.follow_changes().await });
     spawn(Some(node), async move { expiry.expire_unknown().await });
     spawn(Some(node), simulated::run(Repair::new(store.clone(), agreed.clone(), others, 0), PARTITIONS));
     spawn(Some(node), follow(world.clone(), node, state, agreed.clone(), applied));
     let mut machines = world.machines();
     let machine = machines.entry(node).or_default();
     (machine.boots, machine.watched) = (boot, 0);
-    machine.process = Some(Process(Arc::new(Parts { store, agreed })));
+    machine.process = Some(Process(Arc::new(Parts { store, state: agreed })));
 }
 
 /// Kills the process.
 pub fn stop(world: &World, node: NodeId) {
-    let answered = world.answers(node);
+    let answered = world.is_reachable(node);
     scheduler::kill(node);
     if let Some(machine) = world.machines().get_mut(&node) {
         machine.process = None;
         if answered {
-            machine.silent_since = now();
+            machine.unreachable_since = now();
         }
     }
 }
 
-fn agreed(
+fn cluster_state(
     world: &Arc<World>,
     (me, boot): (NodeId, u64),
     state: &Arc<State>,
     applied: &watch::Sender<u64>,
-) -> AgreedState {
+) -> ClusterState {
     let (proposing, here, seq) = (world.clone(), applied.subscribe(), AtomicU64::new(1));
     let propose = move |_: &str, command| {
         let envelope = log::envelope(me, boot, seq.fetch_add(1, Ordering::Relaxed), command);
@@ -133,7 +133,7 @@ fn agreed(
         .boxed()
     };
     let state = state.clone();
-    AgreedState {
+    ClusterState {
         me,
         view: Arc::new(move || state.view()),
         confirmed: Arc::new(confirmed),
@@ -153,7 +153,7 @@ async fn follow(
     world: Arc<World>,
     node: NodeId,
     state: Arc<State>,
-    agreed: AgreedState,
+    agreed: ClusterState,
     applied: watch::Sender<u64>,
 ) {
     let mut last = world.log.last.subscribe();
@@ -161,7 +161,7 @@ async fn follow(
         let index = *applied.borrow();
         last.wait_for(|last| *last > index).map(drop).await;
         sleep(up_to(100)).await;
-        if !world.answers(node) || world.machines()[&node].stalled_until > now() {
+        if !world.is_reachable(node) || world.machines()[&node].stalled_until > now() {
             sleep(up_to(1000)).await;
             continue;
         }
@@ -170,7 +170,7 @@ async fn follow(
         agreed.changes.track(commands, || state.apply(&entries)).unwrap();
         agreed.collected.record_entries(&entries, || state.view().unwrap());
         applied.send_replace(index + entries.len() as u64);
-        referee::look_at_state(&world, node, &state.view().unwrap());
+        checker::check_state(&world, node, &state.view().unwrap());
         if one_in(100) {
             state.checkpoint().unwrap();
         }

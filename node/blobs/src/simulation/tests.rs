@@ -13,7 +13,7 @@ const SEEDS: Range<u64> = 0..20;
 fn run(seed: u64, planted: Planted) -> Trace {
     let thread = std::thread::Builder::new().name(format!("seed {seed}"));
     let ended = thread.spawn(move || super::run(seed, planted)).unwrap().join();
-    ended.unwrap_or_else(|_| Trace { broken: Some("it panicked".to_owned()), ..Trace::default() })
+    ended.unwrap_or_else(|_| Trace { violation: Some("it panicked".to_owned()), ..Trace::default() })
 }
 
 fn chosen_seeds() -> Range<u64> {
@@ -36,7 +36,7 @@ fn every_seed_keeps_the_promises_and_comes_to_rest() {
         if count == 1 {
             println!("{}", trace.lines.join("\n"));
         }
-        if let Some(why) = trace.broken {
+        if let Some(why) = trace.violation {
             println!("SIMULATION_SEEDS={seed}: {why}");
             failed.push(seed);
         }
@@ -65,12 +65,12 @@ fn assert_same(first: &Trace, again: &Trace) {
 /// Some seed of those that pass with the right rules breaks a promise with this one, and does so again in the same way.
 fn assert_caught(variant: Variant, by: &[&str]) {
     let planted = Planted::new(variant);
-    let caught = SEEDS.map(|seed| (seed, run(seed, planted))).find(|(_, trace)| trace.broken.is_some());
+    let caught = SEEDS.map(|seed| (seed, run(seed, planted))).find(|(_, trace)| trace.violation.is_some());
     let (seed, trace) = caught.unwrap_or_else(|| panic!("no seed catches {variant}"));
-    let why = trace.broken.as_ref().unwrap();
+    let why = trace.violation.as_ref().unwrap();
     assert!(by.iter().any(|promise| why.starts_with(promise)), "seed {seed}: {why}");
     assert_same(&trace, &run(seed, planted));
-    assert_eq!(run(seed, Planted::NONE).broken, None);
+    assert_eq!(run(seed, Planted::NONE).violation, None);
 }
 
 #[test]

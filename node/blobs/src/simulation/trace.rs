@@ -79,7 +79,7 @@ pub struct Trace {
     /// The events by kind.
     pub counts: Counts,
     /// The first violated guarantee.
-    pub broken: Option<String>,
+    pub violation: Option<String>,
 }
 
 impl Trace {

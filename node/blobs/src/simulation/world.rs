@@ -13,9 +13,9 @@ use bytes::Bytes;
 use trow_raft_state::View;
 use trow_raft_types::{Digest, NodeId, Partition, PartitionId, Planted, RepoName};
 
+use super::guarantees::Guarantees;
 use super::log::Log;
 use super::process::Process;
-use super::promises::Promises;
 use super::trace::{Event, Trace};
 use crate::gc::Settings;
 
@@ -27,8 +27,8 @@ pub const GC: Settings = Settings {
     grace: Duration::from_secs(6),
     interval: Duration::from_secs(2),
     tick: Duration::from_secs(1),
-    knows_running: false,
-    may_delete: true,
+    tracks_running: false,
+    deletion_enabled: true,
 };
 
 /// The blobs that clients push. There are few, so that clients conflict with each other and with GC.
@@ -67,9 +67,9 @@ pub struct Machine {
     /// The number of times that it was started.
     pub boots: u64,
     /// Whether it is isolated from the log and from other nodes.
-    pub is_cut_off: bool,
+    pub is_isolated: bool,
     /// The time at which it last became unreachable.
-    pub silent_since: Duration,
+    pub unreachable_since: Duration,
     /// The time until which it applies no entries, although it is reachable.
     pub stalled_until: Duration,
     /// The checker's position in its store's change feed.
@@ -85,7 +85,7 @@ pub struct World {
     dir: PathBuf,
     machines: Mutex<BTreeMap<NodeId, Machine>>,
     voters: Mutex<BTreeSet<NodeId>>,
-    promises: Mutex<Promises>,
+    guarantees: Mutex<Guarantees>,
     trace: Mutex<Trace>,
     phase: Mutex<Phase>,
 }
@@ -99,7 +99,7 @@ impl World {
             dir: dir.to_owned(),
             machines: Mutex::default(),
             voters: Mutex::default(),
-            promises: Mutex::default(),
+            guarantees: Mutex::default(),
             trace: Mutex::default(),
             phase: Mutex::new(Phase::Faults),
         }
@@ -116,8 +116,8 @@ impl World {
     }
 
     /// Returns the guarantees to clients.
-    pub fn promises(&self) -> MutexGuard<'_, Promises> {
-        self.promises.try_lock().unwrap()
+    pub fn guarantees(&self) -> MutexGuard<'_, Guarantees> {
+        self.guarantees.try_lock().unwrap()
     }
 
     /// The data directory of a node.
@@ -132,7 +132,7 @@ impl World {
     }
 
     /// Returns the members that have the blob's file.
-    pub fn holders(&self, digest: &Digest) -> BTreeSet<NodeId> {
+    pub fn replicas(&self, digest: &Digest) -> BTreeSet<NodeId> {
         self.machines().keys().copied().filter(|node| self.has_file(*node, digest)).collect()
     }
 
@@ -159,7 +159,7 @@ impl World {
     }
 
     /// Counts an event and writes its line.
-    pub fn note(&self, event: Event, what: impl Display) {
+    pub fn record(&self, event: Event, what: impl Display) {
         self.write(format_args!("{event:?} {what}"));
         self.count(event);
     }
@@ -167,7 +167,7 @@ impl World {
     /// Records a violated guarantee and ends the run.
     pub fn fail(&self, why: String) {
         self.write(&why);
-        self.trace.try_lock().unwrap().broken.get_or_insert(why);
+        self.trace.try_lock().unwrap().violation.get_or_insert(why);
         self.enter(Phase::Over);
     }
 

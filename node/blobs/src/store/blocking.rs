@@ -12,12 +12,12 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
         scheduler::wait_for_disk().await;
         return work();
     }
-    joined(&mut tokio::task::spawn_blocking(work)).await
+    join_blocking(&mut tokio::task::spawn_blocking(work)).await
 }
 
 /// Awaits a blocking task and propagates its panic. If the runtime shuts down without running the task, this
 /// future never completes.
-pub(super) async fn joined<T>(task: &mut JoinHandle<T>) -> T {
+pub(super) async fn join_blocking<T>(task: &mut JoinHandle<T>) -> T {
     #[cfg(test)]
     if scheduler::is_running() {
         return scheduler::block_on(task).expect("a blocking task failed");

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::CHUNK;
 
 /// The maximum number of pooled buffers, 4 MiB in total.
-const KEPT: usize = 16;
+const POOL_SIZE: usize = 16;
 
 static UNUSED: Mutex<Vec<Box<[u8]>>> = Mutex::new(Vec::new());
 
@@ -47,7 +47,7 @@ impl AsMut<[u8]> for Buffer {
 impl Drop for Buffer {
     fn drop(&mut self) {
         let mut unused = unused();
-        if unused.len() < KEPT {
+        if unused.len() < POOL_SIZE {
             unused.push(std::mem::take(&mut self.memory));
         }
     }

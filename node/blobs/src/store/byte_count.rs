@@ -22,7 +22,7 @@ struct Bucket {
     /// None until the bucket is counted.
     bytes: Option<u64>,
     /// The new sizes of the files that changed while the bucket is being counted. `None` for a deleted file.
-    meanwhile: Option<HashMap<Digest, Option<u64>>>,
+    concurrent_changes: Option<HashMap<Digest, Option<u64>>>,
 }
 
 impl Default for ByteCount {
@@ -40,21 +40,21 @@ impl ByteCount {
             // Corruption may have changed the file's size since it was counted, so avoid an underflow.
             *bytes = bytes.saturating_sub(before.unwrap_or(0)).saturating_add(now.unwrap_or(0));
         }
-        if let Some(meanwhile) = &mut bucket.meanwhile {
+        if let Some(meanwhile) = &mut bucket.concurrent_changes {
             meanwhile.insert(*digest, now);
         }
     }
 
     /// Starts counting a bucket. Call it before listing the bucket's files.
     pub(super) fn begin(&self, bucket: u8) {
-        self.lock()[usize::from(bucket)].meanwhile = Some(HashMap::new());
+        self.lock()[usize::from(bucket)].concurrent_changes = Some(HashMap::new());
     }
 
     /// Finishes counting a bucket with its files and their sizes, or `None` if they could not be listed.
     pub(super) fn finish(&self, bucket: u8, files: Option<Vec<(Digest, u64)>>) {
         let mut buckets = self.lock();
         let bucket = &mut buckets[usize::from(bucket)];
-        let meanwhile = bucket.meanwhile.take().unwrap_or_default();
+        let meanwhile = bucket.concurrent_changes.take().unwrap_or_default();
         if let Some(files) = files {
             let stayed = files.iter().filter(|(digest, _)| !meanwhile.contains_key(digest));
             let stayed: u64 = stayed.map(|(_, size)| size).sum();

@@ -25,8 +25,8 @@ use rows::{Row, Rows};
 /// The maximum staleness of an access time in the index, in milliseconds.
 const INDEX_DELAY: u64 = 5 * 60 * 1000;
 /// Above this many cached blobs, [`CachedBlobs::digest_sample`] is recomputed only every [`SAMPLE_TTL`].
-const LEAST_COUNT: u64 = 10_000;
-const LEAST_EVERY: Duration = Duration::from_secs(10);
+const SAMPLE_CACHE_THRESHOLD: u64 = 10_000;
+const SAMPLE_TTL: Duration = Duration::from_secs(10);
 
 /// The number and total size of the cached blobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub struct CachedBlobs {
     rows: Mutex<Rows>,
     is_complete: AtomicBool,
     /// The last result of [`CachedBlobs::digest_sample`], and its time.
-    least: Mutex<Option<(Instant, u64, Vec<u64>)>>,
+    last_sample: Mutex<Option<(Instant, u64, Vec<u64>)>>,
     index: Arc<Index>,
     layout: Arc<Layout>,
     locks: Arc<Locks>,
@@ -68,7 +68,14 @@ impl CachedBlobs {
         locks: Arc<Locks>,
     ) -> CachedBlobs {
         let is_complete = AtomicBool::new(is_empty);
-        CachedBlobs { rows: Mutex::default(), is_complete, least: Mutex::default(), index, layout, locks }
+        CachedBlobs {
+            rows: Mutex::default(),
+            is_complete,
+            last_sample: Mutex::default(),
+            index,
+            layout,
+            locks,
+        }
     }
 
     fn rows(&self) -> MutexGuard<'_, Rows> {
@@ -133,15 +140,15 @@ impl CachedBlobs {
 
     /// Returns the number of cached blobs and their `max` lowest digest prefixes, in order. With many blobs, the
     /// result may be several seconds old.
-    pub fn least(&self, max: usize) -> (u64, Vec<u64>) {
-        let mut last = self.least.lock().unwrap_or_else(PoisonError::into_inner);
+    pub fn digest_sample(&self, max: usize) -> (u64, Vec<u64>) {
+        let mut last = self.last_sample.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((at, count, numbers)) = &*last
-            && *count > LEAST_COUNT
-            && at.elapsed() < LEAST_EVERY
+            && *count > SAMPLE_CACHE_THRESHOLD
+            && at.elapsed() < SAMPLE_TTL
         {
             return (*count, numbers.clone());
         }
-        let (count, numbers) = self.rows().least(max);
+        let (count, numbers) = self.rows().digest_sample(max);
         *last = Some((Instant::now(), count, numbers.clone()));
         (count, numbers)
     }

@@ -12,10 +12,10 @@ use super::error::StoreError;
 use super::hash::verify_file;
 use super::hot_chunks::FileVersion;
 use super::quarantine::quarantine_locked;
-use super::{Held, Inner, SMALL, no_wait, sidecar, unreadable};
+use super::{Inner, PersistedBlob, SMALL, nonblocking, sidecar, unreadable};
 
 /// The maximum number of bytes read and verified on the async thread when a blob is opened.
-const AT_ONCE: u64 = 16 << 10;
+const INLINE_MAX: u64 = 16 << 10;
 
 /// A blob that is open for reading.
 pub(super) enum Opened {
@@ -62,30 +62,30 @@ pub(super) fn open_locked(inner: &Inner, digest: &Digest) -> Result<Option<Opene
                 sidecar::rebuild(inner, digest, sums)?;
                 inner.index.set_verified(digest);
             }
-            unreadable::resolved(inner, digest);
+            unreadable::mark_resolved(inner, digest);
             Ok(Some(opened))
         }
         Ok(None) => damaged("digest mismatch"),
         Err(err) if err.kind() == io::ErrorKind::UnexpectedEof => damaged("the file is truncated"),
-        Err(err) => Err(unreadable::failed(inner, digest, "read", err)),
+        Err(err) => Err(unreadable::record_error(inner, digest, "read", err)),
     }
 }
 
 /// Like [`open_locked`], but succeeds only if the blob is intact and the kernel has the needed data cached. It
 /// needs no lock, because all files of one digest are identical.
-pub(super) fn open_without_waiting(inner: &Inner, digest: &Digest) -> Option<Opened> {
-    let file = no_wait::open(&inner.layout.blob(digest))?;
+pub(super) fn open_nonblocking(inner: &Inner, digest: &Digest) -> Option<Opened> {
+    let file = nonblocking::open(&inner.layout.blob(digest))?;
     let metadata = file.metadata().ok()?;
     let (len, version) = (metadata.len(), FileVersion::of(&metadata));
     let read = |file: &File, len: u64| {
-        let mut bytes = vec![0; (len <= AT_ONCE).then_some(len as usize)?];
-        no_wait::read(file, &mut bytes, 0).map(|()| bytes)
+        let mut bytes = vec![0; (len <= INLINE_MAX).then_some(len as usize)?];
+        nonblocking::read(file, &mut bytes, 0).map(|()| bytes)
     };
     if len <= SMALL {
         let bytes = read(&file, len).filter(|bytes| Digest::of(digest.algorithm(), bytes) == *digest);
         return bytes.map(|bytes| Opened::Small(bytes.into()));
     }
-    let sidecar = read(&no_wait::open(&inner.layout.sidecar(digest))?, Checksums::encoded_len(len))?;
+    let sidecar = read(&nonblocking::open(&inner.layout.sidecar(digest))?, Checksums::encoded_len(len))?;
     let sums = Checksums::decode(&sidecar).filter(|sums| sums.length() == len)?;
     Some(Opened::Chunked(file, version, sums))
 }
@@ -98,14 +98,14 @@ fn read_small(file: &File, len: u64, digest: &Digest) -> io::Result<Option<Bytes
 }
 
 /// Acknowledges a stored blob if it can be opened. Blocks.
-pub(super) fn confirm(inner: &Inner, digest: &Digest) -> Result<Option<Held>, StoreError> {
+pub(super) fn confirm(inner: &Inner, digest: &Digest) -> Result<Option<PersistedBlob>, StoreError> {
     let _lock = inner.locks.lock(digest);
     let Some(opened) = open_locked(inner, digest)? else { return Ok(None) };
     // Opening a large blob reads none of its data, but other nodes delete their replicas based on a confirmation.
     if inner.unreadable.contains(digest) {
         return Err(StoreError::io("read", &inner.layout.blob(digest), rustix::io::Errno::IO.into()));
     }
-    Ok(Some(Held { size: opened.size(), generation: inner.ledger.acknowledge(digest) }))
+    Ok(Some(PersistedBlob { size: opened.size(), generation: inner.ledger.acknowledge(digest) }))
 }
 
 pub(super) fn open_file(
@@ -116,8 +116,8 @@ pub(super) fn open_file(
     let file = match File::open(&path) {
         Ok(file) => file,
         Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(err) => return Err(unreadable::failed(inner, digest, "open", err)),
+        Err(err) => return Err(unreadable::record_error(inner, digest, "open", err)),
     };
-    let metadata = file.metadata().map_err(|err| unreadable::failed(inner, digest, "stat", err))?;
+    let metadata = file.metadata().map_err(|err| unreadable::record_error(inner, digest, "stat", err))?;
     Ok(Some((file, metadata)))
 }

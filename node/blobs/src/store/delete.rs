@@ -26,7 +26,7 @@ use super::error::StoreError;
 use super::{Acknowledged, Inner};
 
 /// A blob whose digest is locked, so that it cannot be acknowledged. The checks need a view taken after locking.
-pub struct Subject<'a> {
+pub struct LockedBlob<'a> {
     inner: &'a Inner,
     digest: Digest,
     acknowledged: Acknowledged,
@@ -88,7 +88,7 @@ pub struct Deleted {
     pub quarantined: FileCount,
 }
 
-impl Subject<'_> {
+impl LockedBlob<'_> {
     /// Whether the blob was acknowledged in the last two generations.
     pub fn acknowledged(&self) -> Acknowledged {
         self.acknowledged
@@ -170,12 +170,12 @@ impl Subject<'_> {
     /// until the first fence.
     fn is_promised(&self) -> bool {
         !self.inner.planted.is(Variant::C2NoFence)
-            && (self.acknowledged.now || !self.inner.ledger.is_fenced())
+            && (self.acknowledged.current || !self.inner.ledger.is_fenced())
     }
 
     /// An upload whose confirmation was invalidated by the last fence may be about to request a new one.
     fn may_be_committed(&self) -> bool {
-        self.is_promised() || (self.acknowledged.before && !self.inner.planted.is(Variant::C2NoFence))
+        self.is_promised() || (self.acknowledged.previous && !self.inner.planted.is(Variant::C2NoFence))
     }
 
     fn is_on_all_owners(&self, view: &View, confirmed: &[Evidence]) -> Option<bool> {
@@ -205,23 +205,23 @@ pub fn is_needed(view: &View, me: NodeId, digest: &Digest) -> Result<bool, State
 pub(super) fn delete(
     inner: &Inner,
     digest: &Digest,
-    prove: impl for<'a> FnOnce(&'a Subject<'a>) -> Option<Proof<'a>>,
+    prove: impl for<'a> FnOnce(&'a LockedBlob<'a>) -> Option<Proof<'a>>,
 ) -> Result<Deleted, StoreError> {
     let _lock = inner.locks.lock(digest);
     let mut deleted = Deleted::default();
-    if inner.keeps_everything.load(Ordering::Relaxed) {
+    if inner.deletions_suspended.load(Ordering::Relaxed) {
         return Ok(deleted);
     }
-    let subject = Subject { inner, digest: *digest, acknowledged: inner.ledger.acknowledged(digest) };
+    let subject = LockedBlob { inner, digest: *digest, acknowledged: inner.ledger.acknowledged(digest) };
     let Some(Proof { reason, .. }) = prove(&subject) else { return Ok(deleted) };
     if reason != Reason::Replaced {
         deleted.blob = unlink(&inner.layout.blob(digest))?;
-        deleted.blob.into_iter().for_each(|size| forget(inner, digest, size));
+        deleted.blob.into_iter().for_each(|size| remove_derived(inner, digest, size));
     }
     if !matches!(reason, Reason::Replicated | Reason::CacheEntry) {
         for path in inner.quarantine.paths(digest) {
             deleted.quarantined.extend(unlink(&path)?);
-            inner.quarantine.forget(digest, &path);
+            inner.quarantine.remove(digest, &path);
         }
         inner.unknown.remove(digest);
     }
@@ -240,7 +240,7 @@ fn unlink(path: &Path) -> Result<Option<u64>, StoreError> {
 
 /// Removes all state derived from a deleted blob file that was counted as `size` bytes. The caller holds the
 /// digest's lock.
-pub(super) fn forget(inner: &Inner, digest: &Digest, size: u64) {
+pub(super) fn remove_derived(inner: &Inner, digest: &Digest, size: u64) {
     // A sidecar left behind by a crash is harmless, because it is valid for any file of that digest.
     let _ = fs::remove_file(inner.layout.sidecar(digest));
     inner.bytes.changed(digest, Some(size), None);

@@ -14,7 +14,7 @@ pub enum StoreError {
     /// The generation file is corrupt. The store cannot restart at 1, because a generation must never be reused.
     #[error("{} is corrupt ({why}); restore it, or overwrite it with the current Unix time in milliseconds, which \
         exceeds every generation used so far; keep the rest of the data directory", path.display())]
-    Damaged {
+    Corrupt {
         /// The file.
         path: PathBuf,
         /// The reason why it is invalid.
@@ -45,7 +45,7 @@ impl StoreError {
 
 /// An error turning staged data into a blob.
 #[derive(Debug, thiserror::Error)]
-pub enum HoldError {
+pub enum PersistError {
     /// The data does not match the digest. Clients receive 400 `DIGEST_INVALID`.
     #[error("the content has digest {computed}, not {claimed}")]
     DigestMismatch {
@@ -64,10 +64,10 @@ pub enum HoldError {
 pub enum ReadError {
     /// The blob is missing, or was found corrupt when it was opened.
     #[error("the blob is not on this node")]
-    NotHere,
+    NotFound,
     /// A chunk is corrupt. None of its data was returned.
     #[error("blob {digest} is corrupt at byte {offset} and was quarantined")]
-    Damaged {
+    Corrupt {
         /// The blob's digest.
         digest: Digest,
         /// The offset of the corrupt chunk.

@@ -9,13 +9,13 @@ use trow_raft_types::{Algorithm, Digest, Hasher};
 use super::checksum::{ChecksumBuilder, Checksums};
 
 /// The size of each read, in bytes.
-const READ: usize = 256 << 10;
+const READ_SIZE: usize = 256 << 10;
 
 /// Computes the digest and checksums of a whole file. Blocks.
 pub(super) fn hash_file(mut file: &File, algorithm: Algorithm) -> io::Result<(Digest, Checksums)> {
     let mut hasher = Hasher::new(algorithm);
     let mut sums = ChecksumBuilder::default();
-    let mut buffer = vec![0; READ];
+    let mut buffer = vec![0; READ_SIZE];
     loop {
         let n = match file.read(&mut buffer) {
             Ok(0) => return Ok((hasher.finish(), sums.finish())),

@@ -14,9 +14,9 @@ use trow_raft_types::Digest;
 use super::CHUNK;
 
 /// The capacity of the cache, in bytes.
-const LIMIT: u64 = 32 << 20;
+const CAPACITY: u64 = 32 << 20;
 /// The maximum size of a cached blob. Chunks of larger blobs would be evicted before they are read again.
-pub(super) const LONGEST: u64 = 4 << 20;
+pub(super) const BLOB_SIZE_MAX: u64 = 4 << 20;
 /// The memory overhead per chunk, in bytes.
 const OVERHEAD: u64 = 200;
 
@@ -54,7 +54,7 @@ impl Weighter<Key, (FileVersion, Bytes)> for Weigh {
 
 impl Default for HotChunks {
     fn default() -> Self {
-        HotChunks(MemoryCache::new(LIMIT, CHUNK as u64, CHUNK as u64, Weigh))
+        HotChunks(MemoryCache::new(CAPACITY, CHUNK as u64, CHUNK as u64, Weigh))
     }
 }
 
@@ -77,7 +77,7 @@ impl HotChunks {
 
     /// Evicts a blob's chunks. Call it after the blob's file was unlinked or quarantined.
     pub(super) fn remove(&self, digest: &Digest) {
-        for number in 0..LONGEST / CHUNK as u64 {
+        for number in 0..BLOB_SIZE_MAX / CHUNK as u64 {
             self.0.remove(&(*digest, number));
         }
     }

@@ -33,7 +33,7 @@ impl Layout {
     }
 
     /// Sets the number of the next staged file.
-    pub(super) fn number_staged_from(&self, next: u64) {
+    pub(super) fn set_next_staged(&self, next: u64) {
         self.next_staged.store(next, Ordering::Relaxed);
     }
 
@@ -52,18 +52,18 @@ impl Layout {
 
     /// `blobs/<algorithm>/<first two hex digits>`.
     pub(super) fn blob_dir(&self, algorithm: Algorithm, bucket: u8) -> PathBuf {
-        self.below(&["blobs", algorithm.as_str(), &format!("{bucket:02x}")])
+        self.path(&["blobs", algorithm.as_str(), &format!("{bucket:02x}")])
     }
 
     /// `blobs/<algorithm>/<first two hex digits>/<hex>`.
     pub(super) fn blob(&self, digest: &Digest) -> PathBuf {
         let hex = digest.hex();
-        self.below(&["blobs", digest.algorithm().as_str(), &hex[..2], &hex])
+        self.path(&["blobs", digest.algorithm().as_str(), &hex[..2], &hex])
     }
 
     /// Builds a path in the data directory with one allocation. Each `join` takes two, and a push needs a dozen
     /// paths.
-    fn below(&self, names: &[&str]) -> PathBuf {
+    fn path(&self, names: &[&str]) -> PathBuf {
         let length = self.root.as_os_str().len() + names.iter().map(|name| 1 + name.len()).sum::<usize>();
         let mut path = PathBuf::with_capacity(length);
         path.push(&self.root);

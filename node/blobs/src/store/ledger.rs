@@ -31,9 +31,9 @@ const IN_FLIGHT: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Acknowledged {
     /// Acknowledged in the current generation, so valid evidence may exist.
-    pub now: bool,
+    pub current: bool,
     /// Acknowledged in the previous generation, so new evidence may be about to be requested.
-    pub before: bool,
+    pub previous: bool,
 }
 
 /// The acknowledgements of this process.
@@ -58,7 +58,7 @@ struct Inner {
 impl Ledger {
     /// Reads `file`, which is in the directory `root`, or starts at generation 1.
     pub(super) fn open(root: &Path, file: &Path) -> Result<Ledger, StoreError> {
-        let damaged = |why| StoreError::Damaged { path: file.to_owned(), why };
+        let damaged = |why| StoreError::Corrupt { path: file.to_owned(), why };
         let generation = match fs::read_to_string(file) {
             Ok(text) => {
                 let number = text.trim_end().parse().map(Generation);
@@ -107,7 +107,7 @@ impl Ledger {
     /// as in [`Store::delete`](super::Store::delete).
     pub fn acknowledged(&self, digest: &Digest) -> Acknowledged {
         let inner = self.inner();
-        Acknowledged { now: inner.now.contains(digest), before: inner.before.contains(digest) }
+        Acknowledged { current: inner.now.contains(digest), previous: inner.before.contains(digest) }
     }
 
     /// Returns whether the blob was acknowledged so recently that its commit may be in flight, regardless of fences.
@@ -211,13 +211,13 @@ mod tests {
         let ledger = open(dir.path());
         let digest = Digest::sha256(b"x");
         assert_eq!(ledger.acknowledge(&digest), Generation(1));
-        assert_eq!(ledger.acknowledged(&digest), Acknowledged { now: true, before: false });
+        assert_eq!(ledger.acknowledged(&digest), Acknowledged { current: true, previous: false });
         ledger.adopt(Generation(1));
         assert!(!ledger.is_fenced(), "an earlier process acknowledged in it");
         ledger.adopt(Generation(2));
         assert!(ledger.is_fenced());
         ledger.adopt(Generation(2));
-        assert_eq!(ledger.acknowledged(&digest), Acknowledged { now: false, before: true });
+        assert_eq!(ledger.acknowledged(&digest), Acknowledged { current: false, previous: true });
         ledger.adopt(Generation(3));
         assert_eq!(ledger.acknowledged(&digest), Acknowledged::default());
     }

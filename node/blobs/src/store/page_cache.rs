@@ -11,14 +11,14 @@ use std::ops::Range;
 use rustix::fs::{Advice, fadvise};
 
 /// The length of a blob's prefix that stays in the page cache. Most layers are smaller.
-pub(super) const KEPT: u64 = 64 << 20;
+pub(super) const RETAINED_PREFIX: u64 = 64 << 20;
 /// The kernel evicts only whole runs of pages, which may be this long and may start before a range.
-const RUN: u64 = 2 << 20;
+const PAGE_RUN: u64 = 2 << 20;
 
 /// Advises the kernel to evict `bytes` of a blob's file, except for the first [`RETAINED_PREFIX`]. Dirty pages
 /// are kept. Blocks.
 pub(super) fn release(file: &File, bytes: Range<u64>) {
-    let from = (bytes.start / RUN * RUN).max(KEPT);
+    let from = (bytes.start / PAGE_RUN * PAGE_RUN).max(RETAINED_PREFIX);
     if let Some(length) = NonZeroU64::new(bytes.end.saturating_sub(from)) {
         // The call is only advisory, so errors are ignored.
         let _ = fadvise(file, from, Some(length), Advice::DontNeed);

@@ -17,7 +17,7 @@ use rustix::fs::{Advice, fadvise};
 use trow_api_admin::types::file_count::FileCount;
 use trow_raft_types::Digest;
 
-use super::delete::forget;
+use super::delete::remove_derived;
 use super::error::StoreError;
 use super::hash::verify_file;
 use super::index::millis;
@@ -100,7 +100,7 @@ impl Quarantine {
     }
 
     /// Records that a file has left the quarantine.
-    pub(super) fn forget(&self, digest: &Digest, path: &Path) {
+    pub(super) fn remove(&self, digest: &Digest, path: &Path) {
         let mut files = self.files();
         if let Some(paths) = files.get_mut(digest) {
             paths.remove(path);
@@ -150,10 +150,10 @@ pub(super) fn quarantine_locked(
     // Corruption may have changed the length. The blob was counted with the one in the sidecar. A small blob has none, so the
     // count may be off by its size until the next start.
     let size = sidecar::read(inner, digest).map_or(metadata.len(), |sums| sums.length());
-    forget(inner, digest, size);
+    remove_derived(inner, digest, size);
     inner.quarantine.moved.fetch_add(1, Ordering::Relaxed);
     // Repair also finds missing files itself, so a missing receiver is harmless.
-    let _ = inner.damaged.send(*digest);
+    let _ = inner.repair_hints.send(*digest);
     Ok(())
 }
 
@@ -187,7 +187,7 @@ fn restore_file(inner: &Inner, digest: &Digest, kept: &Path) -> Result<bool, Sto
     let dir = inner.layout.blob_dir(digest.algorithm(), bucket(digest));
     inner.dirs.ensure(inner.layout.root(), &dir)?;
     fs::rename(kept, inner.layout.blob(digest)).map_err(|err| StoreError::io("rename", kept, err))?;
-    inner.quarantine.forget(digest, kept);
+    inner.quarantine.remove(digest, kept);
     inner.bytes.changed(digest, None, Some(sums.length()));
     sync::directory(&dir)?;
     inner.index.set_verified(digest);

@@ -20,19 +20,19 @@ use rustix::fs::{Advice, fadvise};
 use trow_raft_types::Digest;
 
 use super::buffer::Buffer;
-use super::check::{Opened, open_locked, open_without_waiting};
+use super::check::{Opened, open_locked, open_nonblocking};
 use super::checksum::Checksums;
 use super::error::ReadError;
 use super::hot_chunks::{self, FileVersion};
 use super::quarantine::quarantine;
-use super::{CHUNK, Inner, blocking, no_wait, page_cache, unreadable};
+use super::{CHUNK, Inner, blocking, nonblocking, page_cache, unreadable};
 
 /// The read-ahead after a read has blocked, in bytes.
-const AHEAD: u64 = 2 << 20;
+const READ_AHEAD: u64 = 2 << 20;
 /// The number of chunks after which a download yields to other tasks.
-const TURN: u64 = 8;
+const YIELD_INTERVAL: u64 = 8;
 /// The step, in bytes, in which a read for replication releases the page cache.
-const RELEASE: u64 = 16 << 20;
+const RELEASE_STEP: u64 = 16 << 20;
 
 /// The content of a blob or of a range, in pieces of at most [`CHUNK`] bytes.
 ///
@@ -55,7 +55,7 @@ pub(super) enum Purpose {
     /// A client's pull, which other pulls may follow.
     Pull,
     /// Replication to another node. Data read from disk for it is not kept in the page cache.
-    Copy,
+    Replication,
 }
 
 /// Opens `range` of a blob, clamped to its size, or the whole blob.
@@ -65,7 +65,7 @@ pub(super) async fn open(
     range: Option<Range<u64>>,
     purpose: Purpose,
 ) -> Result<BlobBody, ReadError> {
-    let opened = match open_without_waiting(&inner, &digest) {
+    let opened = match open_nonblocking(&inner, &digest) {
         Some(opened) => opened,
         None => {
             let inner = Arc::clone(&inner);
@@ -73,7 +73,7 @@ pub(super) async fn open(
                 let _lock = inner.locks.lock(&digest);
                 open_locked(&inner, &digest)
             };
-            blocking(open).await?.ok_or(ReadError::NotHere)?
+            blocking(open).await?.ok_or(ReadError::NotFound)?
         }
     };
     let cut = |size: u64| {
@@ -104,7 +104,7 @@ pub(super) fn small(inner: &Inner, digest: &Digest, size: u64) -> Result<Bytes, 
             inner.small.put_verified(digest, bytes.clone());
             Ok(bytes)
         }
-        _ => Err(ReadError::NotHere),
+        _ => Err(ReadError::NotFound),
     }
 }
 
@@ -117,10 +117,10 @@ async fn next((blob, left): Reading) -> Result<Option<(Bytes, Reading)>, ReadErr
         return Ok(None);
     }
     let number = left.start / CHUNK as u64;
-    if number.is_multiple_of(TURN) && number > 0 {
+    if number.is_multiple_of(YIELD_INTERVAL) && number > 0 {
         tokio::task::yield_now().await;
     }
-    let chunk = blob.bytes_of(number);
+    let chunk = blob.chunk_range(number);
     let bytes = match blob.hot_chunk(number) {
         Some(bytes) => bytes,
         None => from_file(&blob, number, left.end).await?,
@@ -132,20 +132,20 @@ async fn next((blob, left): Reading) -> Result<Option<(Bytes, Reading)>, ReadErr
 
 /// Reads and verifies chunk `number`. `until` is the end of the requested range.
 async fn from_file(blob: &Arc<OpenBlob>, number: u64, until: u64) -> Result<Bytes, ReadError> {
-    let chunk = blob.bytes_of(number);
-    let buffer = match blob.read_without_waiting(number) {
+    let chunk = blob.chunk_range(number);
+    let buffer = match blob.read_nonblocking(number) {
         Some(buffer) => buffer,
         None => {
             let blob = Arc::clone(blob);
             blocking(move || blob.read(number, until)).await?
         }
     };
-    if chunk.end.is_multiple_of(RELEASE)
-        && blob.purpose == Purpose::Copy
+    if chunk.end.is_multiple_of(RELEASE_STEP)
+        && blob.purpose == Purpose::Replication
         && blob.was_cold.load(Ordering::Relaxed)
     {
         let blob = Arc::clone(blob);
-        blocking(move || page_cache::release(&blob.file, chunk.end - RELEASE..chunk.end)).await;
+        blocking(move || page_cache::release(&blob.file, chunk.end - RELEASE_STEP..chunk.end)).await;
     }
     if blob.may_be_hot() {
         blob.inner.hot_chunks.offer((blob.digest, number), &blob.file, blob.version, buffer.as_ref());
@@ -167,13 +167,13 @@ struct OpenBlob {
 }
 
 impl OpenBlob {
-    fn bytes_of(&self, chunk: u64) -> Range<u64> {
+    fn chunk_range(&self, chunk: u64) -> Range<u64> {
         let start = chunk * CHUNK as u64;
         start..(start + CHUNK as u64).min(self.sums.length())
     }
 
     fn may_be_hot(&self) -> bool {
-        self.purpose == Purpose::Pull && self.sums.length() <= hot_chunks::LONGEST
+        self.purpose == Purpose::Pull && self.sums.length() <= hot_chunks::BLOB_SIZE_MAX
     }
 
     fn hot_chunk(&self, number: u64) -> Option<Bytes> {
@@ -181,35 +181,35 @@ impl OpenBlob {
     }
 
     /// Returns chunk `number` if it can be read without blocking and is intact. [`OpenBlob::read`] handles the rest.
-    fn read_without_waiting(&self, number: u64) -> Option<Buffer> {
-        let Range { start, end } = self.bytes_of(number);
+    fn read_nonblocking(&self, number: u64) -> Option<Buffer> {
+        let Range { start, end } = self.chunk_range(number);
         let mut buffer = Buffer::take((end - start) as usize);
-        no_wait::read(&self.file, buffer.as_mut(), start)?;
+        nonblocking::read(&self.file, buffer.as_mut(), start)?;
         self.sums.matches(number, buffer.as_ref()).then_some(buffer)
     }
 
     /// Reads and verifies chunk `number`. `until` is the end of the requested range. Blocks.
     fn read(&self, number: u64, until: u64) -> Result<Buffer, ReadError> {
-        let Range { start, end } = self.bytes_of(number);
+        let Range { start, end } = self.chunk_range(number);
         self.was_cold.store(true, Ordering::Relaxed);
-        if let Some(ahead) = NonZeroU64::new(until.saturating_sub(end).min(AHEAD)) {
+        if let Some(ahead) = NonZeroU64::new(until.saturating_sub(end).min(READ_AHEAD)) {
             let _ = fadvise(&self.file, end, Some(ahead), Advice::WillNeed);
         }
         let mut buffer = Buffer::take((end - start) as usize);
         match self.file.read_exact_at(buffer.as_mut(), start) {
             Ok(()) if self.sums.matches(number, buffer.as_ref()) => Ok(buffer),
-            Ok(()) => Err(self.damaged(start, "chunk checksum mismatch")),
+            Ok(()) => Err(self.on_corrupt(start, "chunk checksum mismatch")),
             Err(err) if err.kind() == io::ErrorKind::UnexpectedEof => {
-                Err(self.damaged(start, "the file is truncated"))
+                Err(self.on_corrupt(start, "the file is truncated"))
             }
-            Err(err) => Err(unreadable::failed(&self.inner, &self.digest, "read", err).into()),
+            Err(err) => Err(unreadable::record_error(&self.inner, &self.digest, "read", err).into()),
         }
     }
 
     /// Quarantines the blob and returns the error for the reader.
-    fn damaged(&self, offset: u64, why: &str) -> ReadError {
+    fn on_corrupt(&self, offset: u64, why: &str) -> ReadError {
         match quarantine(&self.inner, &self.digest, self.version.inode(), why) {
-            Ok(()) => ReadError::Damaged { digest: self.digest, offset },
+            Ok(()) => ReadError::Corrupt { digest: self.digest, offset },
             Err(err) => ReadError::Store(err),
         }
     }

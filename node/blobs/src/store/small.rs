@@ -10,7 +10,7 @@ use trow_raft_types::Digest;
 use super::CHUNK;
 
 /// The capacity of the cache, in bytes.
-const LIMIT: u64 = 64 << 20;
+const CAPACITY: u64 = 64 << 20;
 /// The memory overhead per blob, in bytes.
 const OVERHEAD: u64 = 200;
 /// The size of a typical small blob, such as a configuration or a signature.
@@ -33,7 +33,7 @@ impl Weighter<Digest, Bytes> for Weigh {
 
 impl Default for SmallBlobs {
     fn default() -> Self {
-        SmallBlobs(MemoryCache::new(LIMIT, TYPICAL, SMALL, Weigh))
+        SmallBlobs(MemoryCache::new(CAPACITY, TYPICAL, SMALL, Weigh))
     }
 }
 

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use rustix::fs::{StatVfs, statvfs};
 use tokio::sync::Notify;
 use trow_api_admin::types::file_count::FileCount;
-use trow_api_admin::types::node::INODES_KEPT;
+use trow_api_admin::types::node::RESERVED_INODES;
 
 use super::error::StoreError;
 
@@ -21,13 +21,13 @@ const HEADROOM_SHARE: u64 = 20;
 const HEADROOM: std::ops::RangeInclusive<u64> = (8 << 20)..=(1 << 30);
 /// The free inode counts at which blob writes stop. Zero is excluded, because file systems without a limit
 /// report it. If no inode is really free, creating a file fails anyway.
-const FEW_INODES: std::ops::Range<u64> = 1..INODES_KEPT;
+const FEW_INODES: std::ops::Range<u64> = 1..RESERVED_INODES;
 /// The maximum reservation for a cached blob before it arrives, in bytes. The size comes from the upstream and
 /// must not evict the whole cache. Space for the rest is freed as the disk fills.
 const RESERVED_MAX: u64 = 64 << 20;
 
 /// Frees and reserves space for this many bytes of a cached blob. Returns `None` if it cannot.
-pub type MakeRoom = Arc<dyn Fn(u64) -> BoxFuture<'static, Option<Reserved>> + Send + Sync>;
+pub type ReserveSpace = Arc<dyn Fn(u64) -> BoxFuture<'static, Option<SpaceReservation>> + Send + Sync>;
 
 /// Drops abandoned uploads for as long as the condition holds, and counts them.
 type DropUploads = Box<dyn Fn(&dyn Fn() -> bool) -> FileCount + Send + Sync>;
@@ -48,7 +48,7 @@ pub struct Space {
     root: PathBuf,
     /// Notified when a write finds too little free space.
     full: Notify,
-    make_room: OnceLock<MakeRoom>,
+    reserve_space: OnceLock<ReserveSpace>,
     drop_uploads: OnceLock<DropUploads>,
     /// Simulates a full disk in tests.
     is_full: std::sync::atomic::AtomicBool,
@@ -59,7 +59,7 @@ impl Space {
         Space {
             root: root.to_owned(),
             full: Notify::new(),
-            make_room: OnceLock::new(),
+            reserve_space: OnceLock::new(),
             drop_uploads: OnceLock::new(),
             is_full: Default::default(),
         }
@@ -106,7 +106,7 @@ impl Space {
     }
 
     /// Sets the callback that drops abandoned uploads. It must not keep the store alive. Only the first call counts.
-    pub fn drop_uploads_with(&self, drop_uploads: DropUploads) {
+    pub fn set_drop_uploads(&self, drop_uploads: DropUploads) {
         let _ = self.drop_uploads.set(drop_uploads);
     }
 
@@ -117,8 +117,8 @@ impl Space {
 
     /// Sets the callback that frees space for cached blobs. It must not keep the store alive. Only the first call
     /// counts.
-    pub fn make_room_with(&self, make: MakeRoom) {
-        let _ = self.make_room.set(make);
+    pub fn set_reserve_space(&self, make: ReserveSpace) {
+        let _ = self.reserve_space.set(make);
     }
 
     /// Sets whether the store behaves as if its disk were full.
@@ -127,8 +127,8 @@ impl Space {
     }
 
     /// Reserves space for a cached blob of `size` bytes, if the size is known.
-    pub(super) async fn reserve(&self, size: Option<u64>) -> Result<Option<Reserved>, StoreError> {
-        let Some(make) = self.make_room.get() else { return Ok(None) };
+    pub(super) async fn reserve(&self, size: Option<u64>) -> Result<Option<SpaceReservation>, StoreError> {
+        let Some(make) = self.reserve_space.get() else { return Ok(None) };
         let reserved = make(size.unwrap_or(0).min(RESERVED_MAX)).await;
         reserved.ok_or(StoreError::NoSpace).map(Some)
     }
@@ -137,16 +137,16 @@ impl Space {
 /// Space reserved for an incoming cached blob. It is released as the data is written and shows up in the disk
 /// usage, or on drop.
 #[derive(Debug)]
-pub struct Reserved {
+pub struct SpaceReservation {
     /// The total of all reservations.
     all: Arc<AtomicU64>,
     left: u64,
 }
 
-impl Reserved {
+impl SpaceReservation {
     /// Takes ownership of `bytes` that the caller has added to `all`.
-    pub fn of(all: &Arc<AtomicU64>, bytes: u64) -> Reserved {
-        Reserved { all: Arc::clone(all), left: bytes }
+    pub fn new(all: &Arc<AtomicU64>, bytes: u64) -> SpaceReservation {
+        SpaceReservation { all: Arc::clone(all), left: bytes }
     }
 
     pub(super) fn wrote(&mut self, bytes: u64) {
@@ -156,7 +156,7 @@ impl Reserved {
     }
 }
 
-impl Drop for Reserved {
+impl Drop for SpaceReservation {
     fn drop(&mut self) {
         self.wrote(self.left);
     }

@@ -17,13 +17,13 @@ use tokio::task::JoinHandle;
 use trow_raft_types::{Algorithm, Digest, RepoName};
 
 use super::Inner;
-use super::blocking::{blocking, joined};
+use super::blocking::{blocking, join_blocking};
 use super::checksum::Checksums;
-use super::error::{HoldError, StoreError};
+use super::error::{PersistError, StoreError};
 use super::hash::{StreamHasher, hash_file};
-use super::hold::{self, Held};
 use super::opening::OpeningStage;
-use super::space::Reserved;
+use super::persist::{self, PersistedBlob};
+use super::space::SpaceReservation;
 use file::StagedFile;
 pub use file::StagedReader;
 use write_back::WriteBack;
@@ -33,7 +33,7 @@ const BATCH: usize = 256 << 10;
 /// The maximum batch size. Batches grow to a sixteenth of the blob, because each costs two thread switches.
 const BATCH_MAX: usize = 1 << 20;
 /// The maximum size of a blob that may stay in memory until it is persisted. See [`Staged::retain`].
-const IN_MEMORY: u64 = 8 << 10;
+const IN_MEMORY_MAX: u64 = 8 << 10;
 
 /// Data in memory or in a file in `staging/`, with its running hashes. The file is deleted on drop and does not
 /// outlive the process. The value is unusable after an error.
@@ -46,13 +46,13 @@ pub struct Staged {
     /// The number of bytes in the file, and in the batch being written.
     written: u64,
     writing: u64,
-    gathered: Vec<Bytes>,
-    gathered_len: usize,
+    buffered: Vec<Bytes>,
+    buffered_len: usize,
     state: State,
     write_back: WriteBack,
     /// Whether the file is read while it is being written.
-    is_read_along: bool,
-    reserved: Option<Reserved>,
+    has_reader: bool,
+    reserved: Option<SpaceReservation>,
     origin: Option<RepoName>,
 }
 
@@ -70,7 +70,7 @@ impl Staged {
     pub(super) fn new(
         inner: Arc<Inner>,
         expected: Option<Algorithm>,
-        reserved: Option<Reserved>,
+        reserved: Option<SpaceReservation>,
     ) -> Result<Staged, StoreError> {
         inner.space.require(BATCH as u64)?;
         Ok(Staged {
@@ -79,11 +79,11 @@ impl Staged {
             len: 0,
             written: 0,
             writing: 0,
-            gathered: Vec::new(),
-            gathered_len: 0,
+            buffered: Vec::new(),
+            buffered_len: 0,
             state: State::Idle(Box::new(StreamHasher::new(expected))),
             write_back: WriteBack::default(),
-            is_read_along: false,
+            has_reader: false,
             reserved,
             origin: None,
         })
@@ -102,18 +102,18 @@ impl Staged {
         if bytes.is_empty() {
             return Ok(());
         }
-        if self.gathered_len >= self.batch() {
+        if self.buffered_len >= self.batch() {
             self.start_batch().await?;
         }
         self.len += bytes.len() as u64;
-        self.gathered_len += bytes.len();
-        self.gathered.push(bytes);
+        self.buffered_len += bytes.len();
+        self.buffered.push(bytes);
         Ok(())
     }
 
     fn batch(&self) -> usize {
         // A concurrent reader waits for each batch.
-        let most = if self.is_read_along { BATCH } else { BATCH_MAX };
+        let most = if self.has_reader { BATCH } else { BATCH_MAX };
         (self.written / 16).clamp(BATCH as u64, most as u64) as usize
     }
 
@@ -122,7 +122,7 @@ impl Staged {
     /// # Errors
     /// As [`Staged::write`].
     pub async fn flush(&mut self) -> Result<(), StoreError> {
-        if !self.gathered.is_empty() {
+        if !self.buffered.is_empty() {
             self.start_batch().await?;
         }
         self.finish_batch().await
@@ -134,16 +134,16 @@ impl Staged {
     ///
     /// # Errors
     /// See [`Staged::write`].
-    pub async fn secure(&mut self) -> Result<(), StoreError> {
-        if self.len > IN_MEMORY {
+    pub async fn retain(&mut self) -> Result<(), StoreError> {
+        if self.len > IN_MEMORY_MAX {
             return self.flush().await;
         }
         self.finish_batch().await?;
-        if self.gathered.is_empty() {
+        if self.buffered.is_empty() {
             return Ok(());
         }
         // Copy the data, because the pieces keep a connection's whole buffer alive.
-        self.gathered = vec![self.gathered.concat().into()];
+        self.buffered = vec![self.buffered.concat().into()];
         self.inner.space.require(self.len)
     }
 
@@ -167,7 +167,7 @@ impl Staged {
 
     /// Returns all data so far, if it is still entirely in memory.
     pub fn in_memory(&self) -> Option<&[Bytes]> {
-        (self.gathered_len as u64 == self.len).then_some(&self.gathered)
+        (self.buffered_len as u64 == self.len).then_some(&self.buffered)
     }
 
     /// Returns the number of bytes that can be read from the file.
@@ -180,7 +180,7 @@ impl Staged {
     /// # Errors
     /// The file cannot be created.
     pub async fn reader(&mut self) -> Result<StagedReader, StoreError> {
-        self.is_read_along = true;
+        self.has_reader = true;
         Ok(self.file().await?.reader())
     }
 
@@ -211,7 +211,7 @@ impl Staged {
     ///
     /// # Errors
     /// See [`Staged::write`].
-    pub async fn has_digest(&mut self, digest: &Digest) -> Result<bool, StoreError> {
+    pub async fn matches_digest(&mut self, digest: &Digest) -> Result<bool, StoreError> {
         self.flush().await?;
         let State::Idle(hasher) = &self.state else { return Err(self.broken()) };
         let algorithm = digest.algorithm();
@@ -229,11 +229,11 @@ impl Staged {
     ///
     /// # Errors
     /// [`PersistError::DigestMismatch`]. The staged data is discarded.
-    pub async fn hold(self, digest: &Digest) -> Result<Held, HoldError> {
+    pub async fn persist(self, digest: &Digest) -> Result<PersistedBlob, PersistError> {
         let digest = *digest;
         self.inner.opening.wait(OpeningStage::Synced).await;
         let install = move |inner: &Inner, file: &StagedFile, sums: &Checksums| {
-            hold::hold(inner, &file.path, &file.file, &digest, sums)
+            persist::persist(inner, &file.path, &file.file, &digest, sums)
         };
         self.install(digest, install).await
     }
@@ -242,12 +242,12 @@ impl Staged {
     ///
     /// # Errors
     /// See [`Staged::persist`].
-    pub async fn cache(mut self, digest: &Digest) -> Result<u64, HoldError> {
+    pub async fn cache(mut self, digest: &Digest) -> Result<u64, PersistError> {
         let (digest, origin) = (*digest, self.origin.take());
         // The cache mark is written to the index, so the index must be open.
         self.inner.opening.wait(OpeningStage::Indexed).await;
         let install = move |inner: &Inner, file: &StagedFile, sums: &Checksums| {
-            hold::cache(inner, &file.path, &file.file, &digest, sums, origin)
+            persist::cache(inner, &file.path, &file.file, &digest, sums, origin)
         };
         self.install(digest, install).await
     }
@@ -257,12 +257,12 @@ impl Staged {
         mut self,
         digest: Digest,
         install: impl FnOnce(&Inner, &StagedFile, &Checksums) -> Result<T, StoreError> + Send + 'static,
-    ) -> Result<T, HoldError> {
+    ) -> Result<T, PersistError> {
         self.finish_batch().await?;
         let State::Idle(mut hasher) = std::mem::replace(&mut self.state, State::Broken) else {
             return Err(self.broken().into());
         };
-        let Staged { inner, file, gathered, gathered_len, mut write_back, .. } = self;
+        let Staged { inner, file, buffered: gathered, buffered_len: gathered_len, mut write_back, .. } = self;
         write_back.finish().await;
         #[allow(clippy::result_large_err, reason = "two digests, once per blob")]
         let work = move || {
@@ -278,12 +278,12 @@ impl Staged {
                 None => digest_of(&file.path, digest.algorithm())?,
             };
             if computed != digest {
-                return Err(HoldError::DigestMismatch { claimed: digest, computed });
+                return Err(PersistError::DigestMismatch { claimed: digest, computed });
             }
             let sums = hasher.checksums();
             let installed = inner.write_times.time(|| install(&inner, &file, &sums)).inspect_err(failed)?;
             inner.write_failures.clear();
-            file.was_renamed();
+            file.mark_renamed();
             Ok(installed)
         };
         blocking(work).await
@@ -296,12 +296,12 @@ impl Staged {
         let State::Idle(mut hasher) = std::mem::replace(&mut self.state, State::Broken) else {
             return Err(self.broken());
         };
-        self.inner.space.require(self.gathered_len as u64)?;
+        self.inner.space.require(self.buffered_len as u64)?;
         if let Some(reserved) = &mut self.reserved {
-            reserved.wrote(self.gathered_len as u64);
+            reserved.wrote(self.buffered_len as u64);
         }
-        let batch = Arc::new(std::mem::take(&mut self.gathered));
-        self.writing = std::mem::take(&mut self.gathered_len) as u64;
+        let batch = Arc::new(std::mem::take(&mut self.buffered));
+        self.writing = std::mem::take(&mut self.buffered_len) as u64;
         let (times, pieces) = (self.inner.write_times.clone(), Arc::clone(&batch));
         let writing = tokio::task::spawn_blocking(move || times.time(|| file::append(&file, &pieces)));
         let hashing = tokio::task::spawn_blocking(move || {
@@ -315,18 +315,18 @@ impl Staged {
     /// Waits for the batch in progress. Cancel-safe: a task's result is stored before its handle is dropped.
     async fn finish_batch(&mut self) -> Result<(), StoreError> {
         if let (State::Busy(_, writing), Some(file)) = (&mut self.state, &self.file) {
-            let written = joined(writing).await;
+            let written = join_blocking(writing).await;
             let busy = std::mem::replace(&mut self.state, State::Broken);
             let written = written.map_err(|err| StoreError::io("write", &file.path, err));
             written.inspect_err(|error| self.inner.write_failures.record(error))?;
             self.written += std::mem::take(&mut self.writing);
-            self.write_back.wrote(file, self.written, self.is_read_along);
+            self.write_back.wrote(file, self.written, self.has_reader);
             if let State::Busy(hashing, _) = busy {
                 self.state = State::Hashing(hashing);
             }
         }
         if let State::Hashing(hashing) = &mut self.state {
-            self.state = State::Idle(joined(hashing).await);
+            self.state = State::Idle(join_blocking(hashing).await);
         }
         match self.state {
             State::Idle(_) => Ok(()),

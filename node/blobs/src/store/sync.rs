@@ -14,7 +14,7 @@ use super::error::StoreError;
 /// Makes a file's data and size durable, or terminates the process.
 pub(super) fn file(file: &File, path: &Path) {
     if let Err(err) = file.sync_all() {
-        end(path, &err);
+        exit(path, &err);
     }
 }
 
@@ -32,11 +32,11 @@ pub(super) fn directory(path: &Path) -> Result<(), StoreError> {
 pub(super) fn file_system(path: &Path) {
     let synced = File::open(path).and_then(|dir| Ok(rustix::fs::syncfs(&dir)?));
     if let Err(err) = synced {
-        end(path, &err);
+        exit(path, &err);
     }
 }
 
-fn end(path: &Path, err: &io::Error) -> ! {
+fn exit(path: &Path, err: &io::Error) -> ! {
     tracing::error!(
         path = %path.display(),
         cause = %err,

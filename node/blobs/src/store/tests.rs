@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use trow_raft_types::{Algorithm, Digest, Planted};
 
-use super::{Acknowledged, CHUNK, Held, HoldError, ReadError, Store, StoreError};
+use super::{Acknowledged, CHUNK, PersistError, PersistedBlob, ReadError, Store, StoreError};
 
 fn open(dir: &Path) -> Store {
     Store::open(dir, Planted::NONE).unwrap()
@@ -26,12 +26,12 @@ fn content(length: usize) -> Bytes {
     (0..length).map(|i| (i.wrapping_mul(2_654_435_761) >> 13) as u8).collect()
 }
 
-async fn put(store: &Store, bytes: &Bytes) -> Held {
+async fn put(store: &Store, bytes: &Bytes) -> PersistedBlob {
     let mut staged = store.stage(None).unwrap();
     for piece in bytes.chunks(10_000) {
         staged.write(bytes.slice_ref(piece)).await.unwrap();
     }
-    staged.hold(&Digest::sha256(bytes)).await.unwrap()
+    staged.persist(&Digest::sha256(bytes)).await.unwrap()
 }
 
 /// The bytes until the body ends or fails, and the error.
@@ -76,7 +76,7 @@ async fn a_held_blob_is_the_exact_file_and_is_read_back_in_any_range() {
         let held = put(&store, &bytes).await;
         assert_eq!((held.size, held.generation), (length as u64, store.generation()));
         assert_eq!(fs::read(path(dir.path(), &digest)).unwrap(), bytes);
-        assert_eq!(store.has(&digest), Some(length as u64));
+        assert_eq!(store.size_of(&digest), Some(length as u64));
         assert!(store.verified_at(&digest).is_some());
         let end = length as u64;
         for range in [0..end, 0..1, 1..end, end / 2..end, end..end, end - end.min(3)..end, 7..u64::MAX] {
@@ -98,14 +98,14 @@ async fn content_with_another_digest_is_refused_and_leaves_nothing() {
     let claimed = Digest::sha256(b"what was promised");
     let mut staged = store.stage(None).unwrap();
     staged.write(Bytes::from_static(b"what came")).await.unwrap();
-    match staged.hold(&claimed).await {
-        Err(HoldError::DigestMismatch { claimed: said, computed }) => {
+    match staged.persist(&claimed).await {
+        Err(PersistError::DigestMismatch { claimed: said, computed }) => {
             assert_eq!((said, computed), (claimed, Digest::sha256(b"what came")));
         }
         other => panic!("{other:?}"),
     }
-    assert_eq!(store.has(&claimed), None);
-    assert!(matches!(read(&store, &claimed, None).await.1, Some(ReadError::NotHere)));
+    assert_eq!(store.size_of(&claimed), None);
+    assert!(matches!(read(&store, &claimed, None).await.1, Some(ReadError::NotFound)));
     drop(store);
     open(dir.path());
     assert_eq!(fs::read_dir(dir.path().join("staging")).unwrap().count(), 0);
@@ -119,11 +119,11 @@ async fn sha512_is_verified_with_and_without_a_hint() {
         let digest = Digest::of(Algorithm::Sha512, text.as_bytes());
         let mut staged = store.stage(hint).unwrap();
         staged.write(Bytes::from(text)).await.unwrap();
-        staged.hold(&digest).await.unwrap();
+        staged.persist(&digest).await.unwrap();
         assert_eq!(read(&store, &digest, None).await.0, text.as_bytes());
         let mut staged = store.stage(hint).unwrap();
         staged.write(Bytes::from_static(b"other")).await.unwrap();
-        assert!(matches!(staged.hold(&digest).await, Err(HoldError::DigestMismatch { .. })));
+        assert!(matches!(staged.persist(&digest).await, Err(PersistError::DigestMismatch { .. })));
     }
 }
 
@@ -152,7 +152,7 @@ async fn a_cancelled_write_appended_all_or_nothing() {
     assert_eq!(staged.len(), expected.len() as u64);
     let part = staged.read(100_000, 200_000).await.unwrap();
     assert_eq!(part, expected[100_000..300_000]);
-    staged.hold(&Digest::sha256(&expected)).await.unwrap();
+    staged.persist(&Digest::sha256(&expected)).await.unwrap();
 }
 
 #[tokio::test]
@@ -180,7 +180,7 @@ async fn a_damaged_chunk_is_never_yielded_and_the_file_is_quarantined() {
     for (name, damage) in cases {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path());
-        let mut damaged = store.damaged();
+        let mut damaged = store.repair_hints();
         put(&store, &bytes).await;
         damage(&path(dir.path(), &digest));
         // A range without the bad chunk can still be read if the length is right.
@@ -190,8 +190,8 @@ async fn a_damaged_chunk_is_never_yielded_and_the_file_is_quarantined() {
         }
         let (got, err) = read(&store, &digest, None).await;
         assert!(got.len() <= 2 * CHUNK && got == bytes[..got.len()], "{name}: wrong bytes yielded");
-        assert!(matches!(err, Some(ReadError::Damaged { .. } | ReadError::NotHere)), "{name}: {err:?}");
-        assert_eq!(store.has(&digest), None, "{name}: still there");
+        assert!(matches!(err, Some(ReadError::Corrupt { .. } | ReadError::NotFound)), "{name}: {err:?}");
+        assert_eq!(store.size_of(&digest), None, "{name}: still there");
         assert_eq!(damaged.try_recv().unwrap(), digest);
         assert_eq!(store.disk().blobs, 0);
         assert!(store.confirm(&digest).await.unwrap().is_none());
@@ -222,8 +222,8 @@ async fn a_missing_or_broken_sidecar_means_hashing_again_not_quarantine() {
     // Without a sidecar the digest is checked before anything is read.
     fs::remove_file(&file).unwrap();
     fs::write(path(dir.path(), &digest), b"something else").unwrap();
-    assert!(matches!(read(&store, &digest, None).await.1, Some(ReadError::NotHere)));
-    assert_eq!(store.has(&digest), None);
+    assert!(matches!(read(&store, &digest, None).await.1, Some(ReadError::NotFound)));
+    assert_eq!(store.size_of(&digest), None);
 }
 
 #[tokio::test]
@@ -270,18 +270,18 @@ async fn whoever_decides_to_unlink_sees_every_acknowledgement() {
             assert_eq!(unlink.await.unwrap(), gone);
         }
     };
-    seen(Acknowledged { now: true, before: false }, false).await;
+    seen(Acknowledged { current: true, previous: false }, false).await;
     let next = store.reserve_generation(store.generation()).await.unwrap();
     store.ledger().adopt(next);
-    seen(Acknowledged { now: false, before: true }, false).await;
+    seen(Acknowledged { current: false, previous: true }, false).await;
     assert_eq!(store.confirm(&digest).await.unwrap().unwrap().generation, next);
-    seen(Acknowledged { now: true, before: true }, false).await;
+    seen(Acknowledged { current: true, previous: true }, false).await;
     for _ in 0..2 {
         let next = store.reserve_generation(store.generation()).await.unwrap();
         store.ledger().adopt(next);
     }
     seen(Acknowledged::default(), true).await;
-    assert_eq!(store.has(&digest), None);
+    assert_eq!(store.size_of(&digest), None);
     assert_eq!(store.disk().blobs, 0);
 }
 

@@ -67,7 +67,12 @@ impl Unreadable {
 }
 
 /// Records a failed access to a blob's file if the disk caused it, and returns the error.
-pub(super) fn failed(inner: &Inner, digest: &Digest, doing: &'static str, err: io::Error) -> StoreError {
+pub(super) fn record_error(
+    inner: &Inner,
+    digest: &Digest,
+    doing: &'static str,
+    err: io::Error,
+) -> StoreError {
     // Ext4 and XFS report corrupt metadata as EUCLEAN or EBADMSG.
     if matches!(Errno::from_io_error(&err), Some(Errno::IO | Errno::UCLEAN | Errno::BADMSG)) {
         inner.unreadable.errors.fetch_add(1, Ordering::Relaxed);
@@ -80,7 +85,7 @@ pub(super) fn failed(inner: &Inner, digest: &Digest, doing: &'static str, err: i
 }
 
 /// Records that a retry failed, and asks repair for a replacement.
-pub(super) fn persists(inner: &Inner, digest: &Digest) {
+pub(super) fn mark_persistent(inner: &Inner, digest: &Digest) {
     let mut blobs = inner.unreadable.blobs();
     let is_new =
         blobs.get_mut(digest).is_some_and(|failure| !std::mem::replace(&mut failure.is_persistent, true));
@@ -92,7 +97,7 @@ pub(super) fn persists(inner: &Inner, digest: &Digest) {
 }
 
 /// Records that the file was read completely, or no longer exists.
-pub(super) fn resolved(inner: &Inner, digest: &Digest) {
+pub(super) fn mark_resolved(inner: &Inner, digest: &Digest) {
     if inner.unreadable.remove(digest) {
         inner.notify_repair(digest);
     }

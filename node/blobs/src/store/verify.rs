@@ -22,7 +22,9 @@ pub(super) async fn verify<F: Future<Output = ()>>(
     digest: Digest,
     pace: impl Fn(usize) -> F,
 ) -> Result<Option<bool>, StoreError> {
-    let Some(mut reading) = blocking(move || Reading::open(inner, digest)).await? else { return Ok(None) };
+    let Some(mut reading) = blocking(move || Verification::open(inner, digest)).await? else {
+        return Ok(None);
+    };
     loop {
         let read;
         (read, reading) = blocking(move || (reading.next_chunk(), reading)).await;
@@ -34,7 +36,7 @@ pub(super) async fn verify<F: Future<Output = ()>>(
 }
 
 /// A verification that has read its file up to `offset`.
-struct Reading {
+struct Verification {
     inner: Arc<Inner>,
     digest: Digest,
     file: File,
@@ -44,13 +46,13 @@ struct Reading {
     sums: ChecksumBuilder,
 }
 
-impl Reading {
-    fn open(inner: Arc<Inner>, digest: Digest) -> Result<Option<Reading>, StoreError> {
+impl Verification {
+    fn open(inner: Arc<Inner>, digest: Digest) -> Result<Option<Verification>, StoreError> {
         let Some((file, metadata)) = open_file(&inner, &digest)? else { return Ok(None) };
         // The page cache would hide the data on disk.
         let _ = fadvise(&file, 0, None, Advice::DontNeed);
         let (hasher, sums) = (Hasher::new(digest.algorithm()), ChecksumBuilder::default());
-        Ok(Some(Reading { inner, digest, file, inode: metadata.ino(), offset: 0, hasher, sums }))
+        Ok(Some(Verification { inner, digest, file, inode: metadata.ino(), offset: 0, hasher, sums }))
     }
 
     /// Returns the chunk's length, which is 0 at the end of the file.
@@ -70,7 +72,7 @@ impl Reading {
         let (inner, digest) = (&self.inner, &self.digest);
         let computed = self.hasher.finish();
         let why = match error {
-            Some(err) => return Err(unreadable::failed(inner, digest, "read", err)),
+            Some(err) => return Err(unreadable::record_error(inner, digest, "read", err)),
             None if computed != *digest => "digest mismatch",
             None => {
                 let sums = self.sums.finish();
@@ -81,7 +83,7 @@ impl Reading {
                     }
                     inner.index.set_verified(digest);
                 }
-                unreadable::resolved(inner, digest);
+                unreadable::mark_resolved(inner, digest);
                 return Ok(true);
             }
         };

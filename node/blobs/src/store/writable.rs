@@ -8,7 +8,7 @@ use trow_api_admin::text::with_causes;
 use super::{Store, StoreError};
 
 /// This many consecutive failures are not transient.
-const FAILURES: u32 = 3;
+const PERSISTENT_AFTER: u32 = 3;
 
 /// The number of failed writes since a blob was last stored, and the latest error.
 #[derive(Default)]
@@ -30,7 +30,7 @@ impl WriteFailures {
     /// The latest error, if writes keep failing.
     pub fn persistent(&self) -> Option<String> {
         let failures = self.lock();
-        (failures.0 >= FAILURES).then(|| failures.1.clone())
+        (failures.0 >= PERSISTENT_AFTER).then(|| failures.1.clone())
     }
 
     fn lock(&self) -> MutexGuard<'_, (u32, String)> {

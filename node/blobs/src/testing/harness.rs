@@ -23,10 +23,10 @@ use trow_raft_types::{
 use super::net::{Net, peers};
 use crate::peers::PeerBlobs;
 use crate::store::Store;
-use crate::{AgreedState, ClusterBlobs, Limits};
+use crate::{ClusterBlobs, ClusterState, UploadLimits};
 
-pub const LIMITS: Limits =
-    Limits { expiry: Duration::from_secs(3600), max_sessions: 100, max_bytes: 1 << 30 };
+pub const LIMITS: UploadLimits =
+    UploadLimits { expiry: Duration::from_secs(3600), max_sessions: 100, max_bytes: 1 << 30 };
 
 /// The most that any single step of a test may take.
 pub const BOUND: Duration = Duration::from_secs(30);
@@ -118,9 +118,9 @@ impl Ledger {
     }
 }
 
-pub fn agreed_state(ledger: &Arc<Ledger>) -> AgreedState {
+pub fn agreed_state(ledger: &Arc<Ledger>) -> ClusterState {
     let (local, confirmed, proposed) = (ledger.clone(), ledger.clone(), ledger.clone());
-    AgreedState {
+    ClusterState {
         me: NodeId(1),
         view: Arc::new(move || Ok(local.view())),
         confirmed: Arc::new(move || {
@@ -143,18 +143,18 @@ impl Nodes {
         Nodes::with_limits(count, LIMITS).await
     }
 
-    pub async fn with_limits(count: u64, limits: Limits) -> Nodes {
+    pub async fn with_limits(count: u64, limits: UploadLimits) -> Nodes {
         Nodes::with(count, limits, Planted::NONE).await
     }
 
-    pub async fn with(count: u64, limits: Limits, planted: Planted) -> Nodes {
+    pub async fn with(count: u64, limits: UploadLimits, planted: Planted) -> Nodes {
         Nodes::serving(count, limits, planted, |_, _, _, _| Router::new()).await
     }
 
     /// Nodes that answer their peers more than what is asked about blobs and uploads.
     pub async fn serving(
         count: u64,
-        limits: Limits,
+        limits: UploadLimits,
         planted: Planted,
         mut more: impl FnMut(NodeId, &Node, &Arc<Ledger>, PeerBlobs) -> Router,
     ) -> Nodes {
@@ -223,7 +223,11 @@ impl Nodes {
 
     /// The nodes whose stores have the blob.
     pub fn holders(&self, digest: &Digest) -> Vec<u64> {
-        self.nodes.iter().filter(|(_, node)| node.store.has(digest).is_some()).map(|(id, _)| id.0).collect()
+        self.nodes
+            .iter()
+            .filter(|(_, node)| node.store.size_of(digest).is_some())
+            .map(|(id, _)| id.0)
+            .collect()
     }
 
     /// The node's data directory.
@@ -237,7 +241,7 @@ impl Nodes {
     }
 
     /// One that sees the state in its own way.
-    pub fn stranger_with(&self, node: u64, agreed: AgreedState) -> ClusterBlobs {
+    pub fn stranger_with(&self, node: u64, agreed: ClusterState) -> ClusterBlobs {
         let dir = self.dir(node);
         std::fs::create_dir(&dir).unwrap();
         let store = Store::open(&dir, Planted::NONE).unwrap();
@@ -254,7 +258,7 @@ impl Nodes {
     /// The nodes where the session of `token` is: home, then mirrors.
     pub fn where_is(&self, token: &UploadToken) -> Vec<u64> {
         let ticket = self.blobs(1).inner.uploads.issuer.read_token(&repo(), token).unwrap();
-        std::iter::once(ticket.home).chain(ticket.mirrors).map(|node| node.0).collect()
+        std::iter::once(ticket.coordinator).chain(ticket.replicas).map(|node| node.0).collect()
     }
 
     /// Uploads through `node` in one piece.
@@ -275,7 +279,7 @@ impl Nodes {
         for node in on {
             let mut staged = self.store(*node).stage(None).unwrap();
             staged.write(bytes.clone()).await.unwrap();
-            evidence.push(staged.hold(&digest).await.unwrap().evidence(NodeId(*node)));
+            evidence.push(staged.persist(&digest).await.unwrap().evidence(NodeId(*node)));
         }
         let command = Command::CommitBlob { repo: repo(), digest, size: bytes.len() as u64, evidence };
         assert_eq!(self.ledger.propose(command).outcome, Outcome::Done);

@@ -17,7 +17,7 @@ use tower::ServiceExt as _;
 use trow_raft_consensus::PeerId;
 use trow_raft_types::NodeId;
 
-use crate::peers::{Call, PeerBlobs};
+use crate::peers::{PeerBlobs, Transport};
 
 /// Who can be reached, and what went over the wire.
 pub struct Net {
@@ -180,7 +180,7 @@ impl Net {
 /// The peers of `me` over the network.
 pub fn peers(net: &Arc<Net>, me: NodeId) -> PeerBlobs {
     let (calls, heard) = (net.clone(), net.clone());
-    let call: Call = Arc::new(move |to, request| calls.clone().call(me, to, request).boxed());
+    let call: Transport = Arc::new(move |to, request| calls.clone().call(me, to, request).boxed());
     let silence = move |node| {
         let faults = heard.faults.borrow();
         let lost = faults.down.contains(&node) || faults.hung.contains(&node);

@@ -20,9 +20,9 @@ use trow_raft_types::{
     Outcome, PartitionId, Planted, Rejection, RepoName,
 };
 
-use crate::AgreedState;
-use crate::other_nodes::OtherNodes;
-use crate::store::{Held, Store};
+use crate::ClusterState;
+use crate::peer_ops::PeerOps;
+use crate::store::{PersistedBlob, Store};
 
 /// The nodes and their log.
 pub struct Sim {
@@ -89,7 +89,7 @@ impl Sim {
             sim.commit(Command::ChangeMember { member });
             sim.commit(Command::SetMemberState { node: node.id, state: MemberState::Active });
         }
-        sim.own(owners);
+        sim.assign_partitions(owners);
         sim
     }
 
@@ -108,7 +108,7 @@ impl Sim {
     }
 
     /// Assigns every partition to `owners`.
-    pub fn own(&self, owners: &[u64]) {
+    pub fn assign_partitions(&self, owners: &[u64]) {
         let owners: Vec<NodeId> = owners.iter().copied().map(NodeId).collect();
         // Use node 1's metadata, because tests never pause that node when they move partitions.
         let base = self.view(1).partitions_base().unwrap();
@@ -143,7 +143,7 @@ impl Sim {
     }
 
     /// Sets whether the node applies the log.
-    pub fn follow(&self, number: u64, follows: bool) {
+    pub fn set_following(&self, number: u64, follows: bool) {
         let log: MutexGuard<'_, Vec<Envelope>> = self.log.lock().unwrap();
         self.node(number).follows.store(follows, Ordering::Relaxed);
         if follows {
@@ -152,7 +152,7 @@ impl Sim {
     }
 
     /// Sets whether other nodes can reach the node.
-    pub fn reach(&self, number: u64, reachable: bool) {
+    pub fn set_reachable(&self, number: u64, reachable: bool) {
         self.node(number).reachable.store(reachable, Ordering::Relaxed);
     }
 
@@ -166,7 +166,7 @@ impl Sim {
     }
 
     /// Returns the node's metadata handle.
-    pub fn agreed(&self, number: u64) -> AgreedState {
+    pub fn cluster_state(&self, number: u64) -> ClusterState {
         let node = self.node(number);
         let (sim, id) = (self.me.clone(), node.id);
         let view = move || sim.upgrade().unwrap().node(id.0).state.view();
@@ -184,7 +184,7 @@ impl Sim {
             let view = sim.upgrade().unwrap().view(id.0);
             async move { Ok(view) }.boxed()
         };
-        AgreedState {
+        ClusterState {
             me: node.id,
             view: Arc::new(view),
             confirmed: Arc::new(confirmed),
@@ -196,7 +196,7 @@ impl Sim {
     }
 
     /// Returns peer operations backed by the stores of all nodes.
-    pub fn others(&self) -> OtherNodes {
+    pub fn peer_ops(&self) -> PeerOps {
         let sim = self.me.clone();
         let fetch = move |node: NodeId, digest| {
             let store = sim.upgrade().unwrap().reachable(node);
@@ -227,11 +227,11 @@ impl Sim {
         };
         let sim = self.me.clone();
         let silence = move |node| sim.upgrade()?.reachable(node).ok().map(|_| Duration::ZERO);
-        OtherNodes {
+        PeerOps {
             fetch: Arc::new(fetch),
             confirm: Arc::new(confirm),
             verify: Arc::new(verify),
-            silence: Arc::new(silence),
+            since_contact: Arc::new(silence),
         }
     }
 
@@ -242,10 +242,10 @@ impl Sim {
     }
 
     /// Persists `bytes` on the node.
-    pub async fn hold(&self, number: u64, bytes: &Bytes) -> Held {
+    pub async fn persist(&self, number: u64, bytes: &Bytes) -> PersistedBlob {
         let mut staged = self.store(number).stage(None).unwrap();
         staged.write(bytes.clone()).await.unwrap();
-        staged.hold(&Digest::sha256(bytes)).await.unwrap()
+        staged.persist(&Digest::sha256(bytes)).await.unwrap()
     }
 
     /// Commits a blob with evidence from `holders`, each given with a generation.
@@ -266,7 +266,7 @@ impl Sim {
         for _ in 0..5 {
             let mut evidence = Vec::new();
             for node in holders {
-                evidence.push((*node, self.hold(*node, bytes).await.generation));
+                evidence.push((*node, self.persist(*node, bytes).await.generation));
             }
             match self.commit_blob(bytes, &evidence) {
                 Some(Outcome::Done) => return,
@@ -285,8 +285,8 @@ impl Sim {
     }
 
     /// Returns the nodes that have the blob's file.
-    pub fn holders(&self, digest: &Digest) -> BTreeSet<u64> {
-        let has = |node: &&SimNode| node.store.lock().unwrap().has(digest).is_some();
+    pub fn replicas(&self, digest: &Digest) -> BTreeSet<u64> {
+        let has = |node: &&SimNode| node.store.lock().unwrap().size_of(digest).is_some();
         self.nodes.iter().filter(has).map(|node| node.id.0).collect()
     }
 }

@@ -6,7 +6,7 @@ use futures::{StreamExt as _, stream};
 use trow_api_oci::Blobs as _;
 use trow_raft_types::Digest;
 
-use super::super::Limits;
+use super::super::UploadLimits;
 use crate::testing::harness::*;
 
 const SIZE: usize = 400_000;
@@ -22,7 +22,7 @@ async fn until(mut holds: impl AsyncFnMut() -> bool) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_push_displaces_a_cut_off_upload_on_every_replica_but_not_a_paused_one() {
-    let nodes = Nodes::with_limits(2, Limits { max_bytes: 5 * SIZE as u64 / 2, ..LIMITS }).await;
+    let nodes = Nodes::with_limits(2, UploadLimits { max_bytes: 5 * SIZE as u64 / 2, ..LIMITS }).await;
     let (blobs, bytes) = (nodes.blobs(1), content(1, SIZE));
     let paused = blobs.start(&repo(), None).await.unwrap();
     let (paused, _) = blobs.append(&repo(), &paused, None, body(&bytes)).await.unwrap();
@@ -53,7 +53,7 @@ async fn a_full_disk_drops_an_upload_whose_request_was_dropped() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upload_that_was_told_to_retry_is_kept_unless_it_can_never_fit() {
-    let nodes = Nodes::with_limits(1, Limits { max_bytes: SIZE as u64, ..LIMITS }).await;
+    let nodes = Nodes::with_limits(1, UploadLimits { max_bytes: SIZE as u64, ..LIMITS }).await;
     let blobs = nodes.blobs(1);
     let upload = async |size| {
         let token = blobs.start(&repo(), None).await.unwrap();

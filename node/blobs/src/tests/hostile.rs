@@ -121,7 +121,7 @@ async fn wrong_bytes_with_right_checksums_are_not_kept() {
     let digest = nodes.place(&bytes, &[2, 3]).await;
     nodes.net.lies(2);
     nodes.net.lies(3);
-    let refused = soon(nodes.blobs(1).inner.local.hold(&digest, &[id(2), id(3)])).await;
+    let refused = soon(nodes.blobs(1).inner.local.ensure_replica(&digest, &[id(2), id(3)])).await;
     assert!(refused.is_err(), "{refused:?}");
     assert_eq!(nodes.holders(&digest), [2, 3], "what is not the blob was kept");
     let store = nodes.dir(1);

@@ -8,11 +8,11 @@ use futures::FutureExt as _;
 use trow_api_oci::Blobs as _;
 use trow_raft_types::{Applied, Command, Digest, MemberState, NodeId, Outcome, Rejection};
 
-use super::super::AgreedState;
+use super::super::ClusterState;
 use super::uploads::gated;
 use crate::testing::harness::*;
-use crate::uploads::mirror::client;
-use crate::uploads::request::Upload;
+use crate::uploads::replica::client;
+use crate::uploads::request::UploadRef;
 
 const MIB: usize = 1 << 20;
 const LIMIT: Duration = Duration::from_secs(10);
@@ -26,7 +26,7 @@ async fn a_home_that_leaves_hands_its_upload_on() {
     let token = nodes.blobs(1).start(&repo(), None).await.unwrap();
     let (token, _) = nodes.blobs(1).append(&repo(), &token, None, body(&head)).await.unwrap();
     let mirror = nodes.where_is(&token)[1];
-    soon(nodes.blobs(1).leave(LIMIT)).await;
+    soon(nodes.blobs(1).hand_off_uploads(LIMIT)).await;
     // Through the very node that leaves: it still answers, and asks the mirror.
     let (token, length) = soon(nodes.blobs(1).append(&repo(), &token, None, body(&tail))).await.unwrap();
     assert_eq!((length, nodes.where_is(&token)[0]), (bytes.len() as u64, mirror));
@@ -47,9 +47,9 @@ async fn a_mirror_that_forgot_the_upload_has_every_byte_before_its_home_leaves()
     let issuer = &nodes.blobs(1).inner.uploads.issuer;
     let ticket = issuer.read_token(&repo(), &token).unwrap();
     let ticket = issuer.seal(&repo(), &ticket);
-    let upload = Upload { repo: &repo(), ticket: &ticket };
+    let upload = UploadRef { repo: &repo(), ticket: &ticket };
     client::discard(&nodes.blobs(1).inner.local.peers, NodeId(mirror), upload).await.unwrap();
-    soon(nodes.blobs(1).leave(LIMIT)).await;
+    soon(nodes.blobs(1).hand_off_uploads(LIMIT)).await;
     nodes.net.down(1);
     soon(nodes.blobs(5 - mirror).finish(&repo(), &token, &digest, None, empty(), "test")).await.unwrap();
     assert!(nodes.is_linked(&digest));
@@ -64,7 +64,7 @@ async fn an_upload_whose_mirror_is_gone_is_served_to_the_end_by_a_home_that_leav
     let (token, _) = nodes.blobs(1).append(&repo(), &token, None, body(&bytes)).await.unwrap();
     let mirror = nodes.where_is(&token)[1];
     nodes.net.down(mirror);
-    soon(nodes.blobs(1).leave(LIMIT)).await;
+    soon(nodes.blobs(1).hand_off_uploads(LIMIT)).await;
     soon(nodes.blobs(1).finish(&repo(), &token, &digest, None, empty(), "test")).await.unwrap();
     assert!(nodes.is_linked(&digest));
 }
@@ -85,7 +85,7 @@ async fn a_body_in_progress_is_taken_to_its_end_before_the_upload_is_handed_on()
     };
     soon(staged).await;
     let blobs = nodes.blobs(1).clone();
-    let leave = tokio::spawn(async move { blobs.leave(LIMIT).await });
+    let leave = tokio::spawn(async move { blobs.hand_off_uploads(LIMIT).await });
     // Longer than a request waits before it breaks into another one's body.
     tokio::time::sleep(Duration::from_millis(2500)).await;
     assert!(!patch.is_finished() && !leave.is_finished());
@@ -101,7 +101,7 @@ async fn a_body_in_progress_is_taken_to_its_end_before_the_upload_is_handed_on()
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_begins_at_a_node_that_leaves_unless_it_is_alone() {
     let nodes = Nodes::new(3).await;
-    soon(nodes.blobs(1).leave(LIMIT)).await;
+    soon(nodes.blobs(1).hand_off_uploads(LIMIT)).await;
     let token = soon(nodes.blobs(1).start(&repo(), None)).await.unwrap();
     assert_ne!(nodes.where_is(&token)[0], 1);
     nodes.net.down(2);
@@ -111,7 +111,7 @@ async fn nothing_begins_at_a_node_that_leaves_unless_it_is_alone() {
     let alone = Nodes::new(1).await;
     let bytes = content(44, MIB);
     let token = alone.blobs(1).start(&repo(), None).await.unwrap();
-    soon(alone.blobs(1).leave(LIMIT)).await;
+    soon(alone.blobs(1).hand_off_uploads(LIMIT)).await;
     let (token, _) = alone.blobs(1).append(&repo(), &token, None, body(&bytes)).await.unwrap();
     let digest = Digest::sha256(&bytes);
     alone.blobs(1).finish(&repo(), &token, &digest, None, empty(), "test").await.unwrap();
@@ -160,10 +160,10 @@ async fn holders_that_the_state_wanted_before_members_left_are_not_waited_for() 
         let outcome = Outcome::Rejected(Rejection::StaleEvidence { needed: 2 });
         async move { Ok(Applied { index, outcome }) }.boxed()
     };
-    let blobs = nodes.stranger_with(9, AgreedState { propose: Arc::new(refusing), ..calm });
+    let blobs = nodes.stranger_with(9, ClusterState { propose: Arc::new(refusing), ..calm });
     let bytes = content(47, 1000);
     let digest = Digest::sha256(&bytes);
     let token = blobs.start(&repo(), None).await.unwrap();
     soon(blobs.finish(&repo(), &token, &digest, None, body(&bytes), "test")).await.unwrap();
-    assert!(nodes.is_linked(&digest) && nodes.store(1).has(&digest).is_some());
+    assert!(nodes.is_linked(&digest) && nodes.store(1).size_of(&digest).is_some());
 }

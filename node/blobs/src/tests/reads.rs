@@ -129,7 +129,7 @@ async fn a_small_blob_is_fetched_once_and_then_given_from_memory() {
     nodes.net.down(3);
     assert_eq!(pull(&nodes, 1, &bytes).await.0, bytes);
     assert_eq!(part().await, &bytes[50..60]);
-    assert_eq!(nodes.nodes[&id(1)].store.has(&digest), None, "not on disk");
+    assert_eq!(nodes.nodes[&id(1)].store.size_of(&digest), None, "not on disk");
     let other = soon(nodes.blobs(1).open(&digest, 19_999, 0..19_999)).await;
     assert!(matches!(other, Err(ReadBlobError::NotHere)), "of another size");
 }
@@ -165,7 +165,7 @@ async fn a_failed_pull_reports_the_missing_file_to_repair() {
     let digest = nodes.place(&content(90, 1000), &[2, 3]).await;
     let reports = [2, 3].map(|node| {
         std::fs::remove_file(nodes.file(node, &digest)).unwrap();
-        nodes.store(node).damaged()
+        nodes.store(node).repair_hints()
     });
     assert!(nodes.blobs(1).open(&digest, 1000, 0..1000).await.is_err());
     assert_eq!(reports.map(|mut reported| reported.try_recv().ok()), [Some(digest); 2]);

@@ -10,8 +10,8 @@ use trow_raft_types::{Digest, Outcome, Planted};
 
 use crate::testing::harness::*;
 use crate::testing::net::peers;
-use crate::uploads::mirror::client;
-use crate::uploads::request::Upload;
+use crate::uploads::replica::client;
+use crate::uploads::request::UploadRef;
 
 const MIB: usize = 1 << 20;
 
@@ -189,7 +189,7 @@ async fn the_last_request_is_answered_though_nobody_remembers_the_upload() {
     let digest = begun.digest();
     soon(nodes.blobs(*other).finish(&repo(), token, &digest, None, begun.rest(), "test")).await.unwrap();
     // As after a restart.
-    let upload = Upload { repo: &repo(), ticket: token.state() };
+    let upload = UploadRef { repo: &repo(), ticket: token.state() };
     client::discard(&peers(&nodes.net, id(1)), id(*mirror), upload).await.unwrap();
     nodes.net.down(1);
     let again = soon(nodes.blobs(*other).finish(&repo(), token, &digest, None, empty(), "test")).await;

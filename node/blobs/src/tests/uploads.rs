@@ -7,7 +7,7 @@ use futures::{StreamExt as _, stream};
 use trow_api_oci::{Blobs as _, ByteStream, UploadError};
 use trow_raft_types::{Command, Digest, MemberState, Outcome};
 
-use super::super::Limits;
+use super::super::UploadLimits;
 use crate::testing::harness::*;
 
 const MIB: usize = 1 << 20;
@@ -189,7 +189,7 @@ async fn wrong_content_ends_the_session() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cancelled_upload_frees_its_bytes_everywhere() {
-    let limits = Limits { max_bytes: MIB as u64 + 10, ..LIMITS };
+    let limits = UploadLimits { max_bytes: MIB as u64 + 10, ..LIMITS };
     let nodes = Nodes::with_limits(2, limits).await;
     let bytes = content(19, MIB);
     for _ in 0..3 {
@@ -343,7 +343,7 @@ async fn a_last_request_that_is_dropped_may_come_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mirrors_without_room_are_told_as_such() {
-    let nodes = Nodes::with_limits(3, Limits { max_sessions: 2, ..LIMITS }).await;
+    let nodes = Nodes::with_limits(3, UploadLimits { max_sessions: 2, ..LIMITS }).await;
     // Two sessions at home on each of the others leave no room there, though there is here.
     let mut open = vec![];
     for node in [2, 3, 2, 3] {

@@ -3,7 +3,7 @@
 use trow_api_oci::{Blobs as _, UploadError};
 use trow_raft_types::Digest;
 
-use super::super::Limits;
+use super::super::UploadLimits;
 use crate::testing::harness::*;
 
 const MIB: usize = 1 << 20;
@@ -44,7 +44,7 @@ async fn a_source_that_dies_in_mid_body_is_followed_by_the_next() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refusal_in_mid_body_is_heard() {
-    let limits = Limits { max_bytes: 2 * MIB as u64, ..LIMITS };
+    let limits = UploadLimits { max_bytes: 2 * MIB as u64, ..LIMITS };
     let nodes = Nodes::with_limits(3, limits).await;
     nodes.listen().await;
     let bytes = content(32, 30 * MIB);

@@ -10,7 +10,7 @@ use trow_api_oci::ByteStream;
 use crate::peers::wire::Fault;
 
 /// The idle timeout of a client's body.
-pub const IDLE: Duration = Duration::from_secs(60);
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the next bytes of a body, or `None` at the end. For `interrupts`, see
 /// [`Session::interrupts`](super::sessions::Session::interrupts).
@@ -40,5 +40,5 @@ pub async fn next(
 
 /// Reads and discards the rest of a body. A client that is still sending does not read the response.
 pub async fn drain(mut body: ByteStream) {
-    while let Ok(Some(Ok(_))) = tokio::time::timeout(IDLE, body.next()).await {}
+    while let Ok(Some(Ok(_))) = tokio::time::timeout(IDLE_TIMEOUT, body.next()).await {}
 }

@@ -4,9 +4,9 @@
 //! takes over reports the upload's length. If it lacks part of the body, the client is told to retry, and never
 //! that its content was wrong.
 
+mod coordinator_client;
 mod counted;
 mod find;
-mod home_client;
 
 use tracing::debug;
 use trow_api_oci::{ByteStream, UploadError};
@@ -14,53 +14,54 @@ use trow_raft_types::{Algorithm, Digest, RepoName};
 
 use super::body::drain;
 use super::ticket::Ticket;
-use crate::AgreedState;
+use crate::ClusterState;
 use crate::candidates::{self, Members};
 use crate::fault::{peer_fault, upload_error};
 use crate::peers::PeerError;
-use crate::peers::wire::{Claimed, Fault, Finished};
+use crate::peers::wire::{Fault, StoredBlob, UploadStatus};
+pub use coordinator_client::CoordinatorClient;
+use coordinator_client::UploadLocation;
 use counted::{BodyCount, counted};
-use find::{find, find_without_home};
-pub use home_client::HomeClient;
-use home_client::Place;
+use find::{find, find_successor};
 
 /// Forwards client requests to upload coordinators.
 pub struct Forwarder {
-    agreed: AgreedState,
-    homes: HomeClient,
+    state: ClusterState,
+    coordinators: CoordinatorClient,
 }
 
 impl Forwarder {
     /// Creates a forwarder that reaches coordinators through `homes`.
-    pub fn new(agreed: AgreedState, homes: HomeClient) -> Forwarder {
-        Forwarder { agreed, homes }
+    pub fn new(agreed: ClusterState, homes: CoordinatorClient) -> Forwarder {
+        Forwarder { state: agreed, coordinators: homes }
     }
 
     /// Starts an upload. This node coordinates it, unless it is joining or leaving and its replica would not count.
     /// If this node is shutting down or its disk is slow, another node is preferred.
-    pub async fn begin(&self, repo: &RepoName, hint: Option<Algorithm>) -> Result<Claimed, Fault> {
-        let view = (self.agreed.view)().map_err(Fault::unavailable)?;
-        let members = Members::of(&view).map_err(Fault::unavailable)?;
+    pub async fn begin(&self, repo: &RepoName, hint: Option<Algorithm>) -> Result<UploadStatus, Fault> {
+        let view = (self.state.view)().map_err(Fault::unavailable)?;
+        let members = Members::from_view(&view).map_err(Fault::unavailable)?;
         drop(view);
-        let me = self.homes.me;
+        let me = self.coordinators.me;
         let counts = members.counted.contains(&me);
-        let disks = self.homes.peers.disks();
-        if counts && !self.homes.hand_over.is_leaving() {
+        let disks = self.coordinators.peers.disks();
+        if counts && !self.coordinators.failover.is_shutting_down() {
             tokio::select! {
                 biased;
                 () = disks.until_slow(me) => {}
-                begun = self.homes.begin(me, repo, hint) => return begun.map_err(peer_fault),
+                begun = self.coordinators.begin(me, repo, hint) => return begun.map_err(peer_fault),
             }
         }
-        let (silence, is_slow) = (|node| self.homes.peers.silence(node), |node| disks.is_behind(node));
+        let (silence, is_slow) =
+            (|node| self.coordinators.peers.since_contact(node), |node| disks.is_behind(node));
         let mut last = Fault::unavailable(
             "this node is joining or draining, and cannot reach a node that accepts uploads",
         );
-        let mut homes = candidates::to_hold(&[me], &[], &members, &silence, &is_slow, rand::random());
+        let mut homes = candidates::write_order(&[me], &[], &members, &silence, &is_slow, rand::random());
         // The coordinator's zone does not matter, because it picks a replica in a second zone.
-        candidates::slow_last(&mut homes, &silence, &is_slow);
+        candidates::move_slow_last(&mut homes, &silence, &is_slow);
         for home in homes {
-            match self.homes.begin(home, repo, hint).await {
+            match self.coordinators.begin(home, repo, hint).await {
                 Ok(claimed) => return Ok(claimed),
                 Err(error) => {
                     debug!(%home, %error, "failed to start upload on peer");
@@ -68,7 +69,7 @@ impl Forwarder {
                 }
             }
         }
-        if counts { self.homes.begin(me, repo, hint).await.map_err(peer_fault) } else { Err(last) }
+        if counts { self.coordinators.begin(me, repo, hint).await.map_err(peer_fault) } else { Err(last) }
     }
 
     /// Appends a chunk. Without `at`, it starts at the length last reported to the client.
@@ -78,26 +79,26 @@ impl Forwarder {
         ticket: &Ticket,
         at: Option<u64>,
         body: ByteStream,
-    ) -> Result<Claimed, UploadError> {
-        let place = find(&self.homes, repo, ticket, false).await.map_err(upload_error)?;
-        if place.claimed.closed {
+    ) -> Result<UploadStatus, UploadError> {
+        let place = find(&self.coordinators, repo, ticket, false).await.map_err(upload_error)?;
+        if place.status.closed {
             return Err(UploadError::Unknown);
         }
         let begin = at.unwrap_or(ticket.length);
-        if begin != place.claimed.length {
+        if begin != place.status.length {
             return Err(self.out_of_order(repo, &place).await);
         }
         let (body, count) = counted(body);
-        let error = match self.homes.append(repo, &place, begin, body).await {
+        let error = match self.coordinators.append(repo, &place, begin, body).await {
             Ok(claimed) => return Ok(claimed),
             Err(PeerError::Fault(Fault::OutOfOrder { .. })) => {
                 return Err(self.out_of_order(repo, &place).await);
             }
             Err(error) => error,
         };
-        let place = self.after_home_failed(repo, &place, begin, &count, error, false).await?;
+        let place = self.fail_over(repo, &place, begin, &count, error, false).await?;
         // The new coordinator's data counts only once its replicas have it too.
-        self.homes.progress(repo, &place).await.map_err(|error| upload_error(peer_fault(error)))
+        self.coordinators.progress(repo, &place).await.map_err(|error| upload_error(peer_fault(error)))
     }
 
     /// Appends the rest, and has the coordinator and its replicas persist the blob. The caller commits it.
@@ -108,8 +109,8 @@ impl Forwarder {
         digest: &Digest,
         at: Option<u64>,
         body: ByteStream,
-    ) -> Result<Finished, UploadError> {
-        let place = match find(&self.homes, repo, ticket, true).await {
+    ) -> Result<StoredBlob, UploadError> {
+        let place = match find(&self.coordinators, repo, ticket, true).await {
             Ok(place) => place,
             Err(fault) => {
                 // The body may be the whole blob, and many clients read no response until they have sent it.
@@ -120,47 +121,47 @@ impl Forwarder {
         let begin = at.unwrap_or(ticket.length);
         // The body may start before the coordinator's end only at the offset last reported to the client. That
         // is a retry.
-        let in_order = begin == place.claimed.length || begin == ticket.length;
-        if !place.claimed.closed && (!in_order || begin > place.claimed.length) {
+        let in_order = begin == place.status.length || begin == ticket.length;
+        if !place.status.closed && (!in_order || begin > place.status.length) {
             return Err(self.out_of_order(repo, &place).await);
         }
         let (body, count) = counted(body);
-        let error = match self.homes.finish(repo, &place, digest, begin, body).await {
+        let error = match self.coordinators.finish(repo, &place, digest, begin, body).await {
             Ok(finished) => return Ok(finished),
             Err(PeerError::Fault(Fault::OutOfOrder { .. })) => {
                 return Err(self.out_of_order(repo, &place).await);
             }
             Err(error) => error,
         };
-        let place = self.after_home_failed(repo, &place, begin, &count, error, true).await?;
-        let (end, nothing) = (place.claimed.length, Box::pin(futures::stream::empty()));
-        let again = self.homes.finish(repo, &place, digest, end, nothing).await;
+        let place = self.fail_over(repo, &place, begin, &count, error, true).await?;
+        let (end, nothing) = (place.status.length, Box::pin(futures::stream::empty()));
+        let again = self.coordinators.finish(repo, &place, digest, end, nothing).await;
         again.map_err(|error| upload_error(peer_fault(error)))
     }
 
     /// Returns the progress of the coordinator and its replicas.
-    pub async fn progress(&self, repo: &RepoName, ticket: &Ticket) -> Result<Claimed, Fault> {
+    pub async fn progress(&self, repo: &RepoName, ticket: &Ticket) -> Result<UploadStatus, Fault> {
         let place = self.find_open(repo, ticket).await?;
-        self.homes.progress(repo, &place).await.map_err(peer_fault)
+        self.coordinators.progress(repo, &place).await.map_err(peer_fault)
     }
 
     /// Cancels the upload.
     pub async fn cancel(&self, repo: &RepoName, ticket: &Ticket) -> Result<(), Fault> {
         let place = self.find_open(repo, ticket).await?;
-        self.homes.cancel(repo, &place).await.map_err(peer_fault)
+        self.coordinators.cancel(repo, &place).await.map_err(peer_fault)
     }
 
-    async fn find_open(&self, repo: &RepoName, ticket: &Ticket) -> Result<Place, Fault> {
-        let place = find(&self.homes, repo, ticket, false).await?;
-        if place.claimed.closed { Err(Fault::Unknown) } else { Ok(place) }
+    async fn find_open(&self, repo: &RepoName, ticket: &Ticket) -> Result<UploadLocation, Fault> {
+        let place = find(&self.coordinators, repo, ticket, false).await?;
+        if place.status.closed { Err(Fault::Unknown) } else { Ok(place) }
     }
 
     /// Builds the error that tells the client where to resume. The client may discard everything before that
     /// offset, so it covers only data that the coordinator and all its replicas have.
-    async fn out_of_order(&self, repo: &RepoName, place: &Place) -> UploadError {
-        let progress = self.homes.progress(repo, place).await;
+    async fn out_of_order(&self, repo: &RepoName, place: &UploadLocation) -> UploadError {
+        let progress = self.coordinators.progress(repo, place).await;
         let progress = progress.map_err(|error| upload_error(peer_fault(error)));
-        match progress.and_then(|claimed| self.homes.issuer.token(repo, &claimed)) {
+        match progress.and_then(|claimed| self.coordinators.issuer.token(repo, &claimed)) {
             Ok((token, have)) => UploadError::OutOfOrder { have, token: Some(token) },
             Err(error) => error,
         }
@@ -168,16 +169,16 @@ impl Forwarder {
 
     /// Handles a request that the coordinator failed with `error`. Returns the new coordinator if the whole body
     /// had been sent and the new coordinator has all of it.
-    async fn after_home_failed(
+    async fn fail_over(
         &self,
         repo: &RepoName,
-        place: &Place,
+        place: &UploadLocation,
         begin: u64,
         count: &BodyCount,
         error: PeerError,
         closing: bool,
-    ) -> Result<Place, UploadError> {
-        let ticket = self.homes.issuer.read_claimed(repo, &place.claimed).map_err(upload_error)?;
+    ) -> Result<UploadLocation, UploadError> {
+        let ticket = self.coordinators.issuer.read_status(repo, &place.status).map_err(upload_error)?;
         if let Some(broke) = count.take_error() {
             return Err(UploadError::ClientGone(broke));
         }
@@ -195,12 +196,12 @@ impl Forwarder {
         }
         let end = begin + count.bytes();
         let fault = peer_fault(error);
-        let place = find_without_home(&self.homes, repo, &ticket, closing, fault).await;
+        let place = find_successor(&self.coordinators, repo, &ticket, closing, fault).await;
         let place = place.map_err(upload_error)?;
-        if place.claimed.length >= end || (closing && place.claimed.closed) {
+        if place.status.length >= end || (closing && place.status.closed) {
             return Ok(place);
         }
-        let have = place.claimed.length;
+        let have = place.status.length;
         Err(UploadError::Unavailable(format!(
             "the upload coordinator failed, and its successor has {have} of {end} bytes: try again"
         )))

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use trow_api_oci::UploadToken;
 use trow_raft_types::RepoName;
 
-use super::ticket::{MAC_LEN, Seal, UploadId, decode, encode};
+use super::ticket::{MAC_LEN, TicketSealer, UploadId, decode, encode};
 
 fn repo(name: &str) -> RepoName {
     name.parse().expect("a name")
@@ -14,7 +14,7 @@ fn repo(name: &str) -> RepoName {
 /// Checks that no text from a client, which lacks the key, opens as a ticket.
 pub(crate) fn text(bytes: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(bytes) else { return false };
-    assert!(Seal::new(b"secret").open(&repo("a"), text, 0).is_err(), "{text:?} opens");
+    assert!(TicketSealer::new(b"secret").open(&repo("a"), text, 0).is_err(), "{text:?} opens");
     let id = text.parse::<UploadId>();
     if let Ok(id) = id {
         assert_eq!(id.to_string(), text);
@@ -35,7 +35,7 @@ pub(crate) fn text(bytes: &[u8]) -> bool {
 pub(crate) fn payload(bytes: &[u8]) -> bool {
     let Some(ticket) = decode(bytes) else { return false };
     assert_eq!(encode(&ticket), bytes);
-    let seal = Seal::new(b"secret");
+    let seal = TicketSealer::new(b"secret");
     let text = seal.seal(&repo("a/b"), &ticket);
     assert!(UploadToken::new(ticket.id.to_string(), text.as_str()).is_some(), "{text} does not travel");
     let at = |now| seal.open(&repo("a/b"), &text, now);
@@ -45,7 +45,7 @@ pub(crate) fn payload(bytes: &[u8]) -> bool {
         assert_eq!(opened, ticket);
     }
     assert!(seal.open(&repo("a"), &text, 0).is_err());
-    assert!(Seal::new(b"other").open(&repo("a/b"), &text, 0).is_err());
+    assert!(TicketSealer::new(b"other").open(&repo("a/b"), &text, 0).is_err());
     let mut sealed = URL_SAFE_NO_PAD.decode(&text).expect("our own text");
     assert_eq!(sealed.len(), bytes.len() + MAC_LEN);
     // Flip one bit, at a position derived from the input.

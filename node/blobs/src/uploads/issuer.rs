@@ -6,16 +6,16 @@ use trow_api_oci::{UploadError, UploadToken};
 use trow_raft_types::RepoName;
 
 use super::sessions::Session;
-use super::ticket::{InvalidTicket, Seal, Ticket, now};
+use super::ticket::{InvalidTicket, Ticket, TicketSealer, now};
 use crate::fault::upload_error;
-use crate::peers::wire::{Claimed, Fault};
+use crate::peers::wire::{Fault, UploadStatus};
 
 const INVALID: &str = "the upload coordinator issued a ticket that is not valid on this node; check that their clocks are synchronized";
 
 /// Issues and opens sealed tickets.
 #[derive(Clone)]
 pub struct TicketIssuer {
-    seal: Seal,
+    seal: TicketSealer,
     /// The lifetime of an upload and its ticket after the last acknowledgement.
     lifetime: Duration,
 }
@@ -23,7 +23,7 @@ pub struct TicketIssuer {
 impl TicketIssuer {
     /// Creates an issuer. `secret` is the upload key, which all nodes of the cluster derive.
     pub fn new(secret: &[u8], lifetime: Duration) -> TicketIssuer {
-        TicketIssuer { seal: Seal::new(secret), lifetime }
+        TicketIssuer { seal: TicketSealer::new(secret), lifetime }
     }
 
     /// Returns the expiry time of an upload that is acknowledged now, in seconds since the Unix epoch.
@@ -37,8 +37,8 @@ impl TicketIssuer {
         let ticket = Ticket {
             id: session.id,
             term: status.term,
-            home: status.home,
-            mirrors: status.mirrors,
+            coordinator: status.coordinator,
+            replicas: status.replicas,
             length: status.length,
             expiry: self.expiry(),
             hint: session.hint,
@@ -47,9 +47,9 @@ impl TicketIssuer {
     }
 
     /// Returns the session's status for other nodes, with a new ticket.
-    pub fn claimed(&self, session: &Session) -> Claimed {
+    pub fn status(&self, session: &Session) -> UploadStatus {
         let status = session.status();
-        Claimed { ticket: self.issue(session), length: status.length, closed: status.closed }
+        UploadStatus { ticket: self.issue(session), length: status.length, closed: status.closed }
     }
 
     /// Seals an existing ticket, to forward it.
@@ -79,7 +79,7 @@ impl TicketIssuer {
     /// # Errors
     /// [`Fault::Unavailable`] if it is invalid on this node, for example because the clock skew between the nodes
     /// exceeds an upload's lifetime.
-    pub fn read_claimed(&self, repo: &RepoName, claimed: &Claimed) -> Result<Ticket, Fault> {
+    pub fn read_status(&self, repo: &RepoName, claimed: &UploadStatus) -> Result<Ticket, Fault> {
         self.open(repo, &claimed.ticket).map_err(|_| Fault::unavailable(INVALID))
     }
 
@@ -87,8 +87,8 @@ impl TicketIssuer {
     ///
     /// # Errors
     /// See [`TicketIssuer::read_status`].
-    pub fn token(&self, repo: &RepoName, claimed: &Claimed) -> Result<(UploadToken, u64), UploadError> {
-        let ticket = self.read_claimed(repo, claimed).map_err(upload_error)?;
+    pub fn token(&self, repo: &RepoName, claimed: &UploadStatus) -> Result<(UploadToken, u64), UploadError> {
+        let ticket = self.read_status(repo, claimed).map_err(upload_error)?;
         let token = UploadToken::new(ticket.id.to_string(), claimed.ticket.clone());
         let token = token.ok_or_else(|| UploadError::Unavailable(INVALID.to_owned()))?;
         Ok((token, claimed.length))

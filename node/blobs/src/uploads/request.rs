@@ -7,14 +7,14 @@ use crate::peers::wire::{self, UploadQuery};
 
 /// Identifies the upload in a request.
 #[derive(Clone, Copy)]
-pub struct Upload<'a> {
+pub struct UploadRef<'a> {
     /// The upload's repository.
     pub repo: &'a RepoName,
     /// The sealed ticket.
     pub ticket: &'a str,
 }
 
-impl Upload<'_> {
+impl UploadRef<'_> {
     /// Starts a request about this upload.
     pub fn request(self, method: Method, path: &str, query: &UploadQuery) -> http::request::Builder {
         let query = query.encode();

@@ -14,8 +14,8 @@ use trow_raft_types::RepoName;
 
 use super::Uploads;
 use super::ticket::Ticket;
-use crate::peers::answer::{JsonReply, repo_of};
-use crate::peers::wire::{self, Claimed, Fault, Finished, Length, UploadQuery};
+use crate::peers::handler::{JsonReply, repo_from_headers};
+use crate::peers::wire::{self, Fault, ReplicaLength, StoredBlob, UploadQuery, UploadStatus};
 
 /// Returns the routes, which must be served only to peers.
 pub fn router(uploads: Arc<Uploads>) -> Router {
@@ -23,9 +23,9 @@ pub fn router(uploads: Arc<Uploads>) -> Router {
         .route("/upload", post(begin).get(progress).patch(append).delete(cancel))
         .route("/upload/claim", post(claim))
         .route("/upload/hold", post(finish))
-        .route("/mirror", post(mirror_open).patch(mirror_append).delete(mirror_discard))
-        .route("/mirror/hold", post(mirror_hold))
-        .route("/mirror/cut-off", post(mirror_cut_off))
+        .route("/mirror", post(replica_open).patch(replica_append).delete(replica_discard))
+        .route("/mirror/hold", post(replica_persist))
+        .route("/mirror/cut-off", post(replica_interrupted))
         .with_state(uploads)
 }
 
@@ -33,23 +33,23 @@ async fn begin(
     State(uploads): State<Arc<Uploads>>,
     Query(query): Query<UploadQuery>,
     headers: HeaderMap,
-) -> JsonReply<Claimed> {
-    let repo = repo_of(&headers)?;
-    Ok(Json(uploads.home.begin(&repo, query.hint.map(Into::into)).await?))
+) -> JsonReply<UploadStatus> {
+    let repo = repo_from_headers(&headers)?;
+    Ok(Json(uploads.coordinator.begin(&repo, query.hint.map(Into::into)).await?))
 }
 
 async fn claim(
     State(uploads): State<Arc<Uploads>>,
     Query(query): Query<UploadQuery>,
     headers: HeaderMap,
-) -> JsonReply<Claimed> {
-    let (repo, ticket) = upload_of(&uploads, &headers)?;
-    Ok(Json(uploads.hand_over.claim(&repo, &ticket, query.takeover, query.closing).await?))
+) -> JsonReply<UploadStatus> {
+    let (repo, ticket) = upload_from_headers(&uploads, &headers)?;
+    Ok(Json(uploads.failover.claim(&repo, &ticket, query.takeover, query.closing).await?))
 }
 
-async fn progress(State(uploads): State<Arc<Uploads>>, headers: HeaderMap) -> JsonReply<Claimed> {
-    let (repo, ticket) = upload_of(&uploads, &headers)?;
-    Ok(Json(uploads.home.progress(&repo, &ticket).await?))
+async fn progress(State(uploads): State<Arc<Uploads>>, headers: HeaderMap) -> JsonReply<UploadStatus> {
+    let (repo, ticket) = upload_from_headers(&uploads, &headers)?;
+    Ok(Json(uploads.coordinator.progress(&repo, &ticket).await?))
 }
 
 async fn append(
@@ -57,9 +57,9 @@ async fn append(
     Query(query): Query<UploadQuery>,
     headers: HeaderMap,
     body: Body,
-) -> JsonReply<Claimed> {
-    let (repo, ticket) = upload_of(&uploads, &headers)?;
-    Ok(Json(uploads.home.append(&repo, &ticket, query.at, drain_on_drop(body)).await?))
+) -> JsonReply<UploadStatus> {
+    let (repo, ticket) = upload_from_headers(&uploads, &headers)?;
+    Ok(Json(uploads.coordinator.append(&repo, &ticket, query.at, drain_on_drop(body)).await?))
 }
 
 async fn finish(
@@ -67,68 +67,68 @@ async fn finish(
     Query(query): Query<UploadQuery>,
     headers: HeaderMap,
     body: Body,
-) -> JsonReply<Finished> {
-    let (repo, ticket) = upload_of(&uploads, &headers)?;
+) -> JsonReply<StoredBlob> {
+    let (repo, ticket) = upload_from_headers(&uploads, &headers)?;
     let digest = query.digest.ok_or(Fault::Unknown)?;
-    Ok(Json(uploads.home.finish(&repo, &ticket, &digest, query.at, drain_on_drop(body)).await?))
+    Ok(Json(uploads.coordinator.finish(&repo, &ticket, &digest, query.at, drain_on_drop(body)).await?))
 }
 
 async fn cancel(State(uploads): State<Arc<Uploads>>, headers: HeaderMap) -> JsonReply<()> {
-    let (repo, ticket) = upload_of(&uploads, &headers)?;
-    Ok(Json(uploads.home.cancel(&repo, &ticket).await?))
+    let (repo, ticket) = upload_from_headers(&uploads, &headers)?;
+    Ok(Json(uploads.coordinator.cancel(&repo, &ticket).await?))
 }
 
-async fn mirror_open(
+async fn replica_open(
     State(uploads): State<Arc<Uploads>>,
     Query(query): Query<UploadQuery>,
     headers: HeaderMap,
-) -> JsonReply<Length> {
-    let (repo, ticket) = upload_of(&uploads, &headers)?;
-    Ok(Json(uploads.mirror.open(&repo, &ticket, query.reset).await?))
+) -> JsonReply<ReplicaLength> {
+    let (repo, ticket) = upload_from_headers(&uploads, &headers)?;
+    Ok(Json(uploads.replica.open(&repo, &ticket, query.reset).await?))
 }
 
-async fn mirror_append(
+async fn replica_append(
     State(uploads): State<Arc<Uploads>>,
     Query(query): Query<UploadQuery>,
     headers: HeaderMap,
     body: Body,
-) -> JsonReply<Length> {
-    let (repo, ticket) = upload_of(&uploads, &headers)?;
+) -> JsonReply<ReplicaLength> {
+    let (repo, ticket) = upload_from_headers(&uploads, &headers)?;
     let at = query.at.ok_or(Fault::Unknown)?;
-    Ok(Json(uploads.mirror.append(&repo, &ticket, at, drain_on_drop(body)).await?))
+    Ok(Json(uploads.replica.append(&repo, &ticket, at, drain_on_drop(body)).await?))
 }
 
-async fn mirror_hold(
+async fn replica_persist(
     State(uploads): State<Arc<Uploads>>,
     Query(query): Query<UploadQuery>,
     headers: HeaderMap,
     body: Body,
-) -> JsonReply<Finished> {
-    let (repo, ticket) = upload_of(&uploads, &headers)?;
+) -> JsonReply<StoredBlob> {
+    let (repo, ticket) = upload_from_headers(&uploads, &headers)?;
     let (digest, length) = query.digest.zip(query.length).ok_or(Fault::Unknown)?;
     if let Some(at) = query.at {
-        uploads.mirror.append(&repo, &ticket, at, drain_on_drop(body)).await?;
+        uploads.replica.append(&repo, &ticket, at, drain_on_drop(body)).await?;
     }
-    Ok(Json(uploads.mirror.hold(&repo, &ticket, &digest, length).await?))
+    Ok(Json(uploads.replica.persist(&repo, &ticket, &digest, length).await?))
 }
 
-async fn mirror_cut_off(
+async fn replica_interrupted(
     State(uploads): State<Arc<Uploads>>,
     Query(query): Query<UploadQuery>,
     headers: HeaderMap,
 ) -> JsonReply<()> {
-    let (repo, ticket) = upload_of(&uploads, &headers)?;
-    Ok(Json(uploads.mirror.cut_off(&repo, &ticket, query.length.ok_or(Fault::Unknown)?).await?))
+    let (repo, ticket) = upload_from_headers(&uploads, &headers)?;
+    Ok(Json(uploads.replica.mark_interrupted(&repo, &ticket, query.length.ok_or(Fault::Unknown)?).await?))
 }
 
-async fn mirror_discard(State(uploads): State<Arc<Uploads>>, headers: HeaderMap) -> JsonReply<()> {
-    let (repo, ticket) = upload_of(&uploads, &headers)?;
-    Ok(Json(uploads.mirror.discard(&repo, &ticket).await?))
+async fn replica_discard(State(uploads): State<Arc<Uploads>>, headers: HeaderMap) -> JsonReply<()> {
+    let (repo, ticket) = upload_from_headers(&uploads, &headers)?;
+    Ok(Json(uploads.replica.discard(&repo, &ticket).await?))
 }
 
 /// Parses the repository and verifies the ticket in a request's headers.
-fn upload_of(uploads: &Uploads, headers: &HeaderMap) -> Result<(RepoName, Ticket), Fault> {
-    let repo = repo_of(headers)?;
+fn upload_from_headers(uploads: &Uploads, headers: &HeaderMap) -> Result<(RepoName, Ticket), Fault> {
+    let repo = repo_from_headers(headers)?;
     let text = headers.get(wire::TICKET).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let ticket = uploads.issuer.open(&repo, text).map_err(|_| Fault::Unknown)?;
     Ok((repo, ticket))

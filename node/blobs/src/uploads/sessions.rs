@@ -23,8 +23,8 @@ use crate::fault::store_fault;
 use crate::peers::wire::Fault;
 use crate::store::Store;
 use limits::Usage;
-pub use limits::{Limits, Reservation};
-pub use session::{Content, Session, SessionStatus, State};
+pub use limits::{Reservation, UploadLimits};
+pub use session::{Content, Session, SessionState, SessionStatus};
 
 /// The number of closed sessions that are kept, evicted oldest first. A retried final request of an evicted
 /// session is answered from the metadata.
@@ -46,16 +46,16 @@ struct Table {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UploadStats {
     /// The number of open sessions that this node coordinates.
-    pub home: u64,
+    pub coordinated: u64,
     /// The number of open sessions for which it is a replica.
-    pub mirror: u64,
+    pub replicated: u64,
     /// Bytes staged for both.
     pub bytes: u64,
 }
 
 impl Sessions {
     /// Creates an empty table.
-    pub fn new(limits: Limits) -> Sessions {
+    pub fn new(limits: UploadLimits) -> Sessions {
         Sessions { usage: Usage::new(limits), table: Mutex::default() }
     }
 
@@ -83,7 +83,7 @@ impl Sessions {
     ///
     /// # Errors
     /// [`Fault::TooMany`] if the limit is exceeded. If the file fails, the content becomes [`Content::Gone`].
-    pub async fn write(&self, state: &mut State, bytes: Bytes) -> Result<(), Fault> {
+    pub async fn write(&self, state: &mut SessionState, bytes: Bytes) -> Result<(), Fault> {
         let Content::Open { staged, reservation } = &mut state.content else { return Err(Fault::Unknown) };
         let size = bytes.len() as u64;
         reservation.charge(size).or_else(|_| {
@@ -106,7 +106,7 @@ impl Sessions {
     ///
     /// # Errors
     /// [`Fault::Stale`].
-    pub fn insert_mirror(&self, session: Arc<Session>) -> Result<(), Fault> {
+    pub fn insert_replica(&self, session: Arc<Session>) -> Result<(), Fault> {
         let mut table = lock(&self.table);
         let there = table.sessions.get(&session.id).map(|there| there.status().term);
         if let Some(term) = there.filter(|term| *term > session.status().term) {
@@ -126,7 +126,7 @@ impl Sessions {
     }
 
     /// Returns whether this exact session is still in the table. It may have expired or been replaced.
-    pub fn has(&self, session: &Arc<Session>) -> bool {
+    pub fn contains(&self, session: &Arc<Session>) -> bool {
         lock(&self.table).sessions.get(&session.id).is_some_and(|there| Arc::ptr_eq(there, session))
     }
 
@@ -139,11 +139,11 @@ impl Sessions {
     }
 
     /// Returns the open sessions that the node `me` coordinates.
-    pub fn open_at(&self, me: NodeId) -> Vec<Arc<Session>> {
+    pub fn coordinated_by(&self, me: NodeId) -> Vec<Arc<Session>> {
         let table = lock(&self.table);
         let open = |session: &&Arc<Session>| {
             let status = session.status();
-            status.home == me && !status.closed && !status.ended && !status.handed_over
+            status.coordinator == me && !status.closed && !status.ended && !status.handed_over
         };
         table.sessions.values().filter(open).cloned().collect()
     }
@@ -154,8 +154,8 @@ impl Sessions {
         for session in lock(&self.table).sessions.values() {
             match session.status() {
                 SessionStatus { closed: true, .. } | SessionStatus { ended: true, .. } => {}
-                SessionStatus { home, .. } if home == me => stats.home += 1,
-                _ => stats.mirror += 1,
+                SessionStatus { coordinator: home, .. } if home == me => stats.coordinated += 1,
+                _ => stats.replicated += 1,
             }
         }
         stats
@@ -165,7 +165,7 @@ impl Sessions {
     pub fn drop_if_gone<T>(
         &self,
         session: &Session,
-        state: &mut State,
+        state: &mut SessionState,
         result: Result<T, Fault>,
     ) -> Result<T, Fault> {
         if let Err(Fault::Stale { term }) = &result {
@@ -179,14 +179,14 @@ impl Sessions {
     }
 
     /// Ends a session without a blob. It is kept as ended, so that no node takes it over.
-    pub fn end(&self, session: &Session, state: &mut State) {
+    pub fn end(&self, session: &Session, state: &mut SessionState) {
         state.content = Content::Gone;
         session.update(|status| status.ended = true);
-        self.note_closed(session.id);
+        self.record_closed(session.id);
     }
 
     /// Records that a session was closed or ended, and evicts the oldest ones beyond [`CLOSED_MAX`].
-    pub fn note_closed(&self, id: UploadId) {
+    pub fn record_closed(&self, id: UploadId) {
         let mut table = lock(&self.table);
         table.closed.push_back(id);
         while table.closed.len() > CLOSED_MAX

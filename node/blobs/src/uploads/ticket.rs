@@ -12,9 +12,9 @@ use sha2::Sha256;
 use trow_raft_types::{Algorithm, NodeId, RepoName};
 
 /// The payload version. A ticket of another version is rejected.
-const FORM: u8 = 1;
+const VERSION: u8 = 1;
 /// More replicas than any write quorum needs. A ticket with a longer list is invalid.
-const MIRRORS_MAX: usize = 16;
+const REPLICAS_MAX: usize = 16;
 pub(super) const MAC_LEN: usize = 32;
 
 /// The id of an upload session.
@@ -53,9 +53,9 @@ pub struct Ticket {
     /// The term, incremented by each takeover. Replicas reject a coordinator with a lower term.
     pub term: u64,
     /// The node that receives the client's data.
-    pub home: NodeId,
+    pub coordinator: NodeId,
     /// The nodes that must have written every byte before it is acknowledged.
-    pub mirrors: Vec<NodeId>,
+    pub replicas: Vec<NodeId>,
     /// Bytes acknowledged with this ticket.
     pub length: u64,
     /// The session's expiry time, in seconds since the Unix epoch.
@@ -71,16 +71,16 @@ pub struct InvalidTicket;
 
 /// Seals and opens tickets with a key that all nodes of the cluster derive.
 #[derive(Clone)]
-pub struct Seal {
+pub struct TicketSealer {
     keyed: Hmac<Sha256>,
 }
 
-impl Seal {
+impl TicketSealer {
     /// Creates a sealer. The key is derived from `secret`, the cluster's upload secret, and used only for tickets.
-    pub fn new(secret: &[u8]) -> Seal {
+    pub fn new(secret: &[u8]) -> TicketSealer {
         let mut derive = keyed(secret);
         derive.update(b"trow upload ticket 1");
-        Seal { keyed: keyed(&derive.finalize().into_bytes()) }
+        TicketSealer { keyed: keyed(&derive.finalize().into_bytes()) }
     }
 
     /// Seals a ticket as URL-safe text.
@@ -126,10 +126,10 @@ fn keyed(key: &[u8]) -> Hmac<Sha256> {
 }
 
 pub(super) fn encode(ticket: &Ticket) -> Vec<u8> {
-    let mut out = vec![FORM];
+    let mut out = vec![VERSION];
     out.extend_from_slice(&ticket.id.0.to_be_bytes());
     out.extend_from_slice(&ticket.term.to_be_bytes());
-    out.extend_from_slice(&ticket.home.0.to_be_bytes());
+    out.extend_from_slice(&ticket.coordinator.0.to_be_bytes());
     out.extend_from_slice(&ticket.length.to_be_bytes());
     out.extend_from_slice(&ticket.expiry.to_be_bytes());
     out.push(match ticket.hint {
@@ -137,7 +137,7 @@ pub(super) fn encode(ticket: &Ticket) -> Vec<u8> {
         Some(Algorithm::Sha256) => 1,
         Some(Algorithm::Sha512) => 2,
     });
-    for mirror in ticket.mirrors.iter().take(MIRRORS_MAX) {
+    for mirror in ticket.replicas.iter().take(REPLICAS_MAX) {
         out.extend_from_slice(&mirror.0.to_be_bytes());
     }
     out
@@ -162,11 +162,11 @@ pub(super) fn decode(payload: &[u8]) -> Option<Ticket> {
         mirrors.push(NodeId(u64::from_be_bytes(*mirror)));
         rest = more;
     }
-    (*form == FORM && rest.is_empty() && mirrors.len() <= MIRRORS_MAX).then_some(Ticket {
+    (*form == VERSION && rest.is_empty() && mirrors.len() <= REPLICAS_MAX).then_some(Ticket {
         id: UploadId(u128::from_be_bytes(*id)),
         term: u64::from_be_bytes(*term),
-        home: NodeId(u64::from_be_bytes(*home)),
-        mirrors,
+        coordinator: NodeId(u64::from_be_bytes(*home)),
+        replicas: mirrors,
         length: u64::from_be_bytes(*length),
         expiry: u64::from_be_bytes(*expiry),
         hint,

@@ -7,9 +7,9 @@
 mod fetcher;
 mod fill;
 mod fills;
-mod keep_copy;
 mod read;
-mod second_copy;
+mod replica;
+mod replication;
 mod stats;
 #[cfg(test)]
 mod tests;
@@ -27,7 +27,7 @@ use trow_api_oci::http::task;
 use trow_api_oci::upstreams::{PullError, PulledBlob};
 use trow_api_spec::UpstreamName;
 use trow_blobs::peers::PeerBlobs;
-use trow_blobs::{AgreedState, ClusterBlobs};
+use trow_blobs::{ClusterBlobs, ClusterState};
 use trow_raft_types::{Digest, Evidence, NodeId, RepoName};
 
 use super::errors;
@@ -39,13 +39,13 @@ use crate::upstream::Registries;
 use fetcher::BlobFetcher;
 use fill::sources::Sources;
 use fills::Fills;
-use keep_copy::CopyKeeper;
-use stats::{BlobMetrics, ReadCounts, ReadFrom};
+use replica::ReplicaWriter;
+use stats::{BlobMetrics, ReadCounts, ReadSource};
 use upstream::Upstream;
 
 /// The time that a mount waits for a write quorum to store the blob. After that, the client is asked to push
 /// it, while replication continues.
-const HOLD: Duration = Duration::from_secs(20);
+const MOUNT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Looks up a blob's size in the known manifests of a repository. `None` if none of them lists the blob.
 pub type ListedSize =
@@ -53,7 +53,7 @@ pub type ListedSize =
 
 /// The service for upstream blobs.
 pub struct UpstreamBlobs {
-    agreed: AgreedState,
+    agreed: ClusterState,
     cluster_blobs: ClusterBlobs,
     listed: ListedSize,
     registries: Registries,
@@ -63,7 +63,7 @@ pub struct UpstreamBlobs {
     /// Used when this node is the fetcher.
     pub(super) fetcher: BlobFetcher,
     /// Stores replicas at the request of other nodes.
-    pub(super) copies: CopyKeeper,
+    pub(super) replicas: ReplicaWriter,
     /// In-flight upstream requests for blob sizes.
     sizes: SingleFlight<(RepoName, Digest), Result<u64, PullError>>,
 }
@@ -73,7 +73,7 @@ pub struct Parts {
     /// This node's ID.
     pub me: NodeId,
     /// The cluster's metadata.
-    pub agreed: AgreedState,
+    pub agreed: ClusterState,
     /// The cluster's durable blobs.
     pub cluster_blobs: ClusterBlobs,
     /// The lookup for blob sizes in cached manifests.
@@ -96,7 +96,7 @@ impl UpstreamBlobs {
         let sources = Sources { ring: ring.clone(), peers: peers.clone(), upstream: upstream.clone() };
         let fills = Fills::new(me, local.clone(), sources);
         let fetcher = BlobFetcher { me, local: local.clone(), fills, upstream, reads: ReadCounts::default() };
-        let copies = CopyKeeper::new(me, local.clone(), peers.clone(), registries.clone());
+        let copies = ReplicaWriter::new(me, local.clone(), peers.clone(), registries.clone());
         UpstreamBlobs {
             agreed,
             cluster_blobs,
@@ -106,7 +106,7 @@ impl UpstreamBlobs {
             peers,
             local,
             fetcher,
-            copies,
+            replicas: copies,
             sizes: SingleFlight::default(),
         }
     }
@@ -159,10 +159,10 @@ impl UpstreamBlobs {
         let range = range.ok_or(PullError::Range { size })?;
         let content = |body| PulledBlob { size, range: range.clone(), body };
         if self.is_durable(digest, size)
-            && self.local.origins.may_give(name, digest)
+            && self.local.origins.may_serve(name, digest)
             && let Ok(body) = self.cluster_blobs.open(digest, size, range.clone()).await
         {
-            self.fetcher.reads.count(ReadFrom::Durable);
+            self.fetcher.reads.count(ReadSource::Durable);
             return Ok(content(body));
         }
         let request = BlobRequest { name: name.clone(), digest: *digest, size, range: range.clone() };
@@ -172,15 +172,15 @@ impl UpstreamBlobs {
 
     /// Stores a cached blob durably on a write quorum, if it may be served under `name`. Returns its size and
     /// the members' evidence. `None` if it is not cached, or too few members have stored it.
-    pub async fn hold(&self, name: &UpstreamName, digest: &Digest) -> Option<(u64, Vec<Evidence>)> {
+    pub async fn make_durable(&self, name: &UpstreamName, digest: &Digest) -> Option<(u64, Vec<Evidence>)> {
         check_allowed(&self.registries, name).ok()?;
         (self.listed)(name.clone(), *digest).await.ok()??;
         if !self.is_cached(name, digest).await {
             return None;
         }
         let (blobs, digest) = (self.cluster_blobs.clone(), *digest);
-        let held = task::spawn(async move { blobs.hold_cached(&digest).await });
-        let held = tokio::time::timeout(HOLD, held).await.ok()?.ok()??;
+        let held = task::spawn(async move { blobs.promote_cached(&digest).await });
+        let held = tokio::time::timeout(MOUNT_TIMEOUT, held).await.ok()?.ok()??;
         Some((held.size, held.evidence))
     }
 
@@ -189,11 +189,11 @@ impl UpstreamBlobs {
         if self.local.size(name, digest).is_some() {
             return true;
         }
-        let (others, for_user) = (self.ring.others(), self.registries.needs_user(name));
-        let look = |node| self.peers.look_cached(node, name.as_stored(), digest, for_user);
+        let (others, for_user) = (self.ring.others(), self.registries.is_private(name));
+        let look = |node| self.peers.stat_cached(node, name.as_stored(), digest, for_user);
         let mut answers: FuturesUnordered<_> = others.into_iter().map(look).collect();
         while let Some(answer) = answers.next().await {
-            if answer.is_ok_and(|there| there.is_some_and(|there| !there.is_arriving)) {
+            if answer.is_ok_and(|there| there.is_some_and(|there| !there.is_downloading)) {
                 return true;
             }
         }

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use trow_api_oci::upstreams::PullError;
 use trow_blobs::peers::PeerError;
-use trow_blobs::peers::wire::{Fault, UpstreamSaid};
+use trow_blobs::peers::wire::{Fault, UpstreamFailure};
 use trow_raft_state::StateError;
 
 use crate::upstream::UpstreamError;
 
 /// The `Retry-After` for a failure between nodes.
-const SOON: Duration = Duration::from_secs(2);
+const PEER_RETRY_AFTER: Duration = Duration::from_secs(2);
 
 /// Converts an upstream's error to the error for the client.
 pub fn from_upstream(error: UpstreamError) -> PullError {
@@ -34,12 +34,12 @@ pub fn from_state(error: StateError) -> PullError {
 /// Converts an error to its representation between nodes.
 pub fn to_peer(error: PullError) -> Fault {
     let said = match &error {
-        PullError::NotFound => UpstreamSaid::NotFound,
-        PullError::Offline => UpstreamSaid::Offline,
-        PullError::Denied(_) => UpstreamSaid::Denied,
-        PullError::Unavailable { .. } => UpstreamSaid::Unavailable,
-        PullError::Bad(_) => UpstreamSaid::Bad,
-        PullError::LoginNeeded => UpstreamSaid::LoginNeeded,
+        PullError::NotFound => UpstreamFailure::NotFound,
+        PullError::Offline => UpstreamFailure::Offline,
+        PullError::Denied(_) => UpstreamFailure::Denied,
+        PullError::Unavailable { .. } => UpstreamFailure::Unavailable,
+        PullError::Bad(_) => UpstreamFailure::Bad,
+        PullError::LoginNeeded => UpstreamFailure::LoginNeeded,
         PullError::Range { size } => return Fault::OutOfOrder { have: *size },
         PullError::Failed => return Fault::unavailable("internal error; see the node's log"),
     };
@@ -55,19 +55,21 @@ pub fn to_peer(error: PullError) -> Fault {
 pub fn from_peer(error: PeerError) -> PullError {
     match error {
         PeerError::Fault(Fault::Upstream { said, why, retry }) => match said {
-            UpstreamSaid::NotFound => PullError::NotFound,
-            UpstreamSaid::Offline => PullError::Offline,
-            UpstreamSaid::Denied => PullError::Denied(why),
-            UpstreamSaid::Unavailable => PullError::Unavailable { why, retry: Duration::from_millis(retry) },
-            UpstreamSaid::Bad => PullError::Bad(why),
-            UpstreamSaid::LoginNeeded => PullError::LoginNeeded,
+            UpstreamFailure::NotFound => PullError::NotFound,
+            UpstreamFailure::Offline => PullError::Offline,
+            UpstreamFailure::Denied => PullError::Denied(why),
+            UpstreamFailure::Unavailable => {
+                PullError::Unavailable { why, retry: Duration::from_millis(retry) }
+            }
+            UpstreamFailure::Bad => PullError::Bad(why),
+            UpstreamFailure::LoginNeeded => PullError::LoginNeeded,
         },
         PeerError::Fault(Fault::OutOfOrder { have }) => PullError::Range { size: have },
         error => {
             tracing::debug!(%error, "cache request to peer failed");
             PullError::Unavailable {
                 why: "the node that fetches from this upstream is unreachable".into(),
-                retry: SOON,
+                retry: PEER_RETRY_AFTER,
             }
         }
     }

@@ -7,20 +7,20 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use hashring::HashRing;
-use trow_blobs::AgreedState;
-use trow_blobs::candidates::HEALTHY;
+use trow_blobs::ClusterState;
+use trow_blobs::candidates::HEALTHY_WITHIN;
 use trow_raft_consensus::SinceContact;
 use trow_raft_types::{MemberState, NodeId};
 
 /// Points on the ring for each member. More points spread the keys more evenly.
-const PLACES: u16 = 256;
+const POINTS_PER_MEMBER: u16 = 256;
 
 /// The hash ring that maps keys to fetchers. Cheap to clone.
 #[derive(Clone)]
 pub struct FetcherRing {
     me: NodeId,
-    agreed: AgreedState,
-    silence: SinceContact,
+    agreed: ClusterState,
+    since_contact: SinceContact,
     /// Rebuilt only when the set of healthy members changes.
     ring: Arc<Mutex<Arc<Ring>>>,
 }
@@ -35,7 +35,9 @@ struct Ring {
 impl Ring {
     fn over(members: Vec<NodeId>) -> Ring {
         let mut places = HashRing::new();
-        places.batch_add(members.iter().flat_map(|node| (0..PLACES).map(|at| (node.0, at))).collect());
+        places.batch_add(
+            members.iter().flat_map(|node| (0..POINTS_PER_MEMBER).map(|at| (node.0, at))).collect(),
+        );
         Ring { members, places }
     }
 
@@ -46,8 +48,8 @@ impl Ring {
 
 impl FetcherRing {
     /// Creates the ring as seen by node `me`. `silence` returns the time since the last contact with a member.
-    pub fn new(me: NodeId, agreed: AgreedState, silence: SinceContact) -> FetcherRing {
-        FetcherRing { me, agreed, silence, ring: Arc::default() }
+    pub fn new(me: NodeId, agreed: ClusterState, silence: SinceContact) -> FetcherRing {
+        FetcherRing { me, agreed, since_contact: silence, ring: Arc::default() }
     }
 
     /// Returns the fetcher of `key` among the healthy members not in `without`, or this node if none remains.
@@ -82,7 +84,8 @@ impl FetcherRing {
                 return vec![self.me];
             }
         };
-        let heard = |node| node == self.me || (self.silence)(node).is_some_and(|quiet| quiet < HEALTHY);
+        let heard =
+            |node| node == self.me || (self.since_contact)(node).is_some_and(|quiet| quiet < HEALTHY_WITHIN);
         let active = members.iter().filter(|member| member.state == MemberState::Active);
         let mut healthy: Vec<NodeId> = active.map(|member| member.id).filter(|id| heard(*id)).collect();
         healthy.sort_unstable();

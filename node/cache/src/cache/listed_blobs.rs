@@ -36,7 +36,7 @@ impl ListedBlobs {
             return Ok(Some(size));
         }
         // Query all nodes concurrently, and use the first match.
-        let (others, for_user) = (self.ring.others(), self.registries.needs_user(name));
+        let (others, for_user) = (self.ring.others(), self.registries.is_private(name));
         let mut answers: FuturesUnordered<_> =
             others.into_iter().map(|node| self.peers.size_if_listed(node, repo, blob, for_user)).collect();
         while let Some(answer) = answers.next().await {

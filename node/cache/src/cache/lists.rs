@@ -13,17 +13,17 @@ use std::time::Instant;
 use tracing::debug;
 use trow_api_oci::upstreams::{PullError, UpstreamList};
 use trow_api_spec::UpstreamName;
-use trow_blobs::peers::wire::{AskList, Fault, List, ListAnswer};
+use trow_blobs::peers::wire::{Fault, List, ListRequest, ListResponse};
 use trow_blobs::peers::{PeerBlobs, PeerError};
 use trow_raft_types::{Digest, RepoName};
 
+use super::credential_sync::check_peer_access;
 use super::errors;
 use super::fetcher_ring::FetcherRing;
 use super::local_manifests::LocalManifests;
-use super::logins::may_tell;
 use super::manifests::Manifests;
 use super::refresh::freshness::RepoRules;
-use super::refresh::{RETRY, WAIT};
+use super::refresh::{CLIENT_TIMEOUT, RETRY};
 use super::single_flight::SingleFlight;
 use crate::upstream::Registries;
 use fetcher::ListFetcher;
@@ -35,7 +35,7 @@ pub struct Lists {
     peers: PeerBlobs,
     /// Used when this node is the fetcher.
     fetcher: Arc<ListFetcher>,
-    under_way: SingleFlight<(RepoName, List), Result<UpstreamList, PullError>>,
+    in_flight: SingleFlight<(RepoName, List), Result<UpstreamList, PullError>>,
 }
 
 impl Lists {
@@ -48,7 +48,7 @@ impl Lists {
         manifests: Arc<Manifests>,
     ) -> Lists {
         let fetcher = Arc::new(ListFetcher { registries: registries.clone(), local, manifests });
-        Lists { registries, ring, peers, fetcher, under_way: SingleFlight::default() }
+        Lists { registries, ring, peers, fetcher, in_flight: SingleFlight::default() }
     }
 
     /// Returns the upstream's tag list, or the cached tags if the upstream request fails.
@@ -101,15 +101,15 @@ impl Lists {
             return self.fetcher.list(name, &list).await;
         }
         let (begun, mut failed) = (Instant::now(), Vec::new());
-        let for_user = self.registries.needs_user(name);
-        let question = AskList { repo: name.as_stored().clone(), list, for_user };
+        let for_user = self.registries.is_private(name);
+        let question = ListRequest { repo: name.as_stored().clone(), list, for_user };
         while let Some(node) = self.ring.other_fetcher(name.as_stored().as_str(), &failed) {
-            let left = WAIT.saturating_sub(begun.elapsed());
+            let left = CLIENT_TIMEOUT.saturating_sub(begun.elapsed());
             if left.is_zero() {
                 break;
             }
             match self.peers.list(node, left, &question).await {
-                Ok((ListAnswer { next, filtered, stale, .. }, json)) => {
+                Ok((ListResponse { next, filtered, stale, .. }, json)) => {
                     return Ok(UpstreamList { json, next, filtered, stale });
                 }
                 Err(error @ PeerError::Fault(Fault::Upstream { .. })) => {
@@ -121,27 +121,27 @@ impl Lists {
                 }
             }
         }
-        self.list_here(name, question.list).await
+        self.list_locally(name, question.list).await
     }
 
     /// Joins the running request to the upstream, or starts one.
-    async fn list_here(&self, name: &UpstreamName, list: List) -> Result<UpstreamList, PullError> {
+    async fn list_locally(&self, name: &UpstreamName, list: List) -> Result<UpstreamList, PullError> {
         let (fetcher, key) = (Arc::clone(&self.fetcher), (name.as_stored().clone(), list.clone()));
         let of = name.clone();
-        let flight = self.under_way.join(key, move || async move { fetcher.list(&of, &list).await });
-        flight.within(WAIT).await.unwrap_or_else(|| {
+        let flight = self.in_flight.join(key, move || async move { fetcher.list(&of, &list).await });
+        flight.within(CLIENT_TIMEOUT).await.unwrap_or_else(|| {
             let why = format!("upstream {}: the listing is not available yet", name.host());
             Err(PullError::Unavailable { why, retry: RETRY })
         })
     }
 
     /// Serves a peer that considers this node the fetcher. The request is never forwarded.
-    pub async fn for_peer(&self, question: AskList) -> Result<Vec<u8>, Fault> {
-        let AskList { repo, list, for_user } = question;
+    pub async fn serve_peer(&self, question: ListRequest) -> Result<Vec<u8>, Fault> {
+        let ListRequest { repo, list, for_user } = question;
         let name = UpstreamName::from_stored(&repo).ok_or(Fault::Unknown)?;
-        may_tell(&self.registries, &name, for_user)?;
-        let relayed = self.list_here(&name, list).await.map_err(errors::to_peer)?;
+        check_peer_access(&self.registries, &name, for_user)?;
+        let relayed = self.list_locally(&name, list).await.map_err(errors::to_peer)?;
         let UpstreamList { json, next, filtered, stale } = relayed;
-        Ok(ListAnswer { size: json.len() as u64, next, filtered, stale }.write(&json))
+        Ok(ListResponse { size: json.len() as u64, next, filtered, stale }.write(&json))
     }
 }

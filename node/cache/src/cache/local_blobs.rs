@@ -40,8 +40,8 @@ impl LocalBlobs {
     /// Returns the blob's size if its file is present, readable, and may be served under `name`.
     pub fn size(&self, name: &UpstreamName, digest: &Digest) -> Option<u64> {
         self.store
-            .has(digest)
-            .filter(|_| !self.store.unreadable().contains(digest) && self.origins.may_give(name, digest))
+            .size_of(digest)
+            .filter(|_| !self.store.unreadable().contains(digest) && self.origins.may_serve(name, digest))
     }
 
     /// Opens the blob from memory or disk, if this node has it and may serve it under the requested name.
@@ -51,7 +51,7 @@ impl LocalBlobs {
         if *size == 0 && Digest::of(digest.algorithm(), b"") == *digest {
             return Ok(Some(Box::pin(stream::empty())));
         }
-        if !self.origins.may_give(name, digest) {
+        if !self.origins.may_serve(name, digest) {
             return Ok(None);
         }
         if let Some(body) = read::from_memory(&self.store, digest, *size, range) {
@@ -62,7 +62,7 @@ impl LocalBlobs {
         }
         match read::from_disk(&self.store, digest, *size, range.clone()).await {
             Ok(body) => Ok(Some(body)),
-            Err(ReadError::NotHere | ReadError::Damaged { .. }) => Ok(None),
+            Err(ReadError::NotFound | ReadError::Corrupt { .. }) => Ok(None),
             // The blob will be fetched again.
             Err(ReadError::Store(_)) if self.store.unreadable().contains(digest) => Ok(None),
             Err(ReadError::Store(error)) => {
@@ -74,12 +74,12 @@ impl LocalBlobs {
 
     /// Caches in memory a small blob that another node sent. `origin` is the repository that node fetched it
     /// from.
-    pub fn keep_small(&self, request: &BlobRequest, origin: Option<RepoName>, blob: bytes::Bytes) {
+    pub fn cache_small(&self, request: &BlobRequest, origin: Option<RepoName>, blob: bytes::Bytes) {
         let BlobRequest { name, digest, .. } = request;
         // Without an origin, use the requested repository: the other node served the blob under that name.
         let origin = origin.unwrap_or_else(|| name.as_stored().clone());
-        if let Some(origin) = self.origins.better(digest, Some(origin)) {
-            self.origins.heard_of(digest, origin);
+        if let Some(origin) = self.origins.preferred(digest, Some(origin)) {
+            self.origins.record_reported(digest, origin);
         }
         self.store.small().put(digest, blob);
     }

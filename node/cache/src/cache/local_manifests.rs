@@ -8,20 +8,20 @@ use bytes::Bytes;
 use trow_api_oci::upstreams::{PullError, PulledManifest};
 use trow_api_spec::UpstreamName;
 use trow_api_spec::manifest::parse;
-use trow_blobs::AgreedState;
+use trow_blobs::ClusterState;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, RepoName, Tag};
 
 use super::errors;
-use recent::{Recent, UpstreamManifest};
+use recent::{RecentManifests, UpstreamManifest};
 
 /// The size limit of the in-memory manifest cache, in bytes.
 const RECENT_BYTES: usize = 64 << 20;
 
 /// The cached manifests available on this node.
 pub struct LocalManifests {
-    agreed: AgreedState,
-    recent: Recent,
+    agreed: ClusterState,
+    recent: RecentManifests,
 }
 
 /// A cached manifest available on this node.
@@ -47,7 +47,7 @@ pub struct RecordedTag {
 
 impl LocalManifest {
     /// Converts to the response for a request by digest, omitting the body if `head` is set.
-    pub fn into_answer(self, head: bool) -> PulledManifest {
+    pub fn into_response(self, head: bool) -> PulledManifest {
         PulledManifest {
             digest: self.digest,
             media_type: self.media_type,
@@ -61,12 +61,12 @@ impl LocalManifest {
 
 impl LocalManifests {
     /// Creates an instance with an empty in-memory cache.
-    pub fn new(agreed: AgreedState) -> LocalManifests {
-        LocalManifests { agreed, recent: Recent::new(RECENT_BYTES) }
+    pub fn new(agreed: ClusterState) -> LocalManifests {
+        LocalManifests { agreed, recent: RecentManifests::new(RECENT_BYTES) }
     }
 
     /// Clears the in-memory cache.
-    pub fn forget_recent(&self) {
+    pub fn clear_recent(&self) {
         self.recent.clear();
     }
 
@@ -86,7 +86,7 @@ impl LocalManifests {
         let recorded = recorded(&state, repo, digest).map_err(errors::from_state)?;
         if recorded.is_some() {
             // Drop the in-memory copy, so that a purge from the metadata store takes effect.
-            self.recent.forget(repo, digest);
+            self.recent.remove(repo, digest);
             return Ok(recorded);
         }
         let Some(manifest) = self.recent.get(repo, digest) else { return Ok(None) };
@@ -101,7 +101,7 @@ impl LocalManifests {
     }
 
     /// Keeps a manifest of the repository in memory until it is recorded.
-    pub fn keep(&self, repo: &RepoName, manifest: UpstreamManifest) {
+    pub fn insert(&self, repo: &RepoName, manifest: UpstreamManifest) {
         self.recent.put(repo, manifest);
     }
 
@@ -109,7 +109,7 @@ impl LocalManifests {
     pub fn to_record(&self, name: &UpstreamName, digest: &Digest) -> Option<UpstreamManifest> {
         self.recent.get(name.as_stored(), digest).or_else(|| {
             let here = self.get(name.as_stored(), digest).ok()??;
-            Some(UpstreamManifest::read(name, here.digest, &here.media_type, here.bytes))
+            Some(UpstreamManifest::parse(name, here.digest, &here.media_type, here.bytes))
         })
     }
 

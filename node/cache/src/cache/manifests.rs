@@ -19,23 +19,23 @@ use prometheus_client::registry::Registry;
 use tracing::debug;
 use trow_api_oci::upstreams::{PullError, PulledManifest};
 use trow_api_spec::UpstreamName;
-use trow_blobs::AgreedState;
-use trow_blobs::peers::wire::{AskManifest, Fault, ManifestAnswer};
+use trow_blobs::ClusterState;
+use trow_blobs::peers::wire::{Fault, ManifestRequest, ManifestResponse};
 use trow_blobs::peers::{PeerBlobs, PeerError};
 use trow_raft_types::{Digest, Reference, RepoName};
 
+use super::credential_sync::check_peer_access;
 use super::errors;
 use super::fetcher_ring::FetcherRing;
 use super::local_manifests::LocalManifests;
 use super::local_manifests::recent::UpstreamManifest;
-use super::logins::may_tell;
-use super::meter::Meter;
+use super::metrics::ManifestMetrics;
 use super::refresh::download::ManifestDownloads;
 use super::refresh::freshness::check_allowed;
-use super::refresh::last_answers::{self, Clock, LastAnswers};
 use super::refresh::record::Recorder;
+use super::refresh::response_cache::{self, Clock, ResponseCache};
 use super::refresh::tag::TagRefresh;
-use super::refresh::{RETRY, WAIT};
+use super::refresh::{CLIENT_TIMEOUT, RETRY};
 use crate::expiry::UsageRecorder;
 use crate::upstream::Registries;
 use fetcher::ManifestFetcher;
@@ -50,7 +50,7 @@ pub struct Manifests {
     /// Used when this node is the fetcher.
     fetcher: ManifestFetcher,
     usage: UsageRecorder,
-    meter: Meter,
+    meter: ManifestMetrics,
 }
 
 /// The dependencies of [`Manifests`].
@@ -62,7 +62,7 @@ pub struct Parts {
     /// The client for other nodes.
     pub peers: PeerBlobs,
     /// The cluster's metadata.
-    pub agreed: AgreedState,
+    pub agreed: ClusterState,
     /// This node's cached manifests.
     pub local: Arc<LocalManifests>,
     /// The time source.
@@ -73,8 +73,8 @@ impl Manifests {
     /// Creates the service. Must be called within a Tokio runtime.
     pub fn new(parts: Parts) -> Manifests {
         let Parts { registries, ring, peers, agreed, local, clock } = parts;
-        let meter = Meter::default();
-        let answers = Arc::new(LastAnswers::new(last_answers::LIMIT, clock));
+        let meter = ManifestMetrics::default();
+        let answers = Arc::new(ResponseCache::new(response_cache::LIMIT, clock));
         let recorder = Recorder::new(agreed.clone(), local.clone(), answers.clone(), meter.clone());
         let recorder = Arc::new(recorder);
         let downloads =
@@ -89,8 +89,14 @@ impl Manifests {
             meter.clone(),
         ));
         let (registry, here) = (registries.clone(), local.clone());
-        let fetcher =
-            ManifestFetcher { registries: registry, local: here, answers, recorder, downloads, tags };
+        let fetcher = ManifestFetcher {
+            registries: registry,
+            local: here,
+            responses: answers,
+            recorder,
+            downloads,
+            tags,
+        };
         Manifests { registries, ring, peers, local, fetcher, usage: UsageRecorder::new(agreed), meter }
     }
 
@@ -118,9 +124,9 @@ impl Manifests {
             Some(here) => Ok(here),
             None => self.through_fetcher(name, reference, head).await,
         };
-        self.meter.answered(&pulled);
+        self.meter.count_response(&pulled);
         if let Ok(pulled) = &pulled {
-            self.usage.note(name.as_stored(), &pulled.digest);
+            self.usage.record(name.as_stored(), &pulled.digest);
         }
         pulled
     }
@@ -134,14 +140,15 @@ impl Manifests {
     ) -> Result<PulledManifest, PullError> {
         let (begun, mut failed) = (Instant::now(), Vec::new());
         while let Some(node) = self.ring.other_fetcher(name.as_stored().as_str(), &failed) {
-            let left = WAIT.saturating_sub(begun.elapsed());
+            let left = CLIENT_TIMEOUT.saturating_sub(begun.elapsed());
             if left.is_zero() {
                 let why = format!("upstream {}: the node that fetches from it is unreachable", name.host());
                 return Err(PullError::Unavailable { why, retry: RETRY });
             }
-            let have = self.has_already(name.as_stored(), reference, head)?;
-            let (repo, for_user) = (name.as_stored().clone(), self.registries.needs_user(name));
-            let question = AskManifest { repo, reference: reference.clone().into(), head, have, for_user };
+            let have = self.cached_digest(name.as_stored(), reference, head)?;
+            let (repo, for_user) = (name.as_stored().clone(), self.registries.is_private(name));
+            let question =
+                ManifestRequest { repo, reference: reference.clone().into(), head, have, for_user };
             match self.peers.manifest(node, left, &question).await {
                 Ok((told, bytes)) => {
                     if let Some(pulled) = self.accept(name, told, bytes, head)? {
@@ -161,7 +168,7 @@ impl Manifests {
     }
 
     /// Returns the digest of the tag's locally cached manifest, whose body the fetcher need not send again.
-    fn has_already(
+    fn cached_digest(
         &self,
         repo: &RepoName,
         reference: &Reference,
@@ -180,18 +187,18 @@ impl Manifests {
     fn accept(
         &self,
         name: &UpstreamName,
-        told: ManifestAnswer,
+        told: ManifestResponse,
         bytes: Bytes,
         head: bool,
     ) -> Result<Option<PulledManifest>, PullError> {
-        let ManifestAnswer { digest, mut media_type, size, index, stale, follows } = told;
+        let ManifestResponse { digest, mut media_type, size, index, stale, follows } = told;
         let bytes = match (head, follows) {
             (true, _) => None,
             (false, true) => {
                 // Cache it, because the client requests its blobs next and it may not be recorded yet.
-                let manifest = UpstreamManifest::read(name, digest, &media_type, bytes.clone());
+                let manifest = UpstreamManifest::parse(name, digest, &media_type, bytes.clone());
                 media_type.clone_from(&manifest.media_type);
-                self.local.keep(name.as_stored(), manifest);
+                self.local.insert(name.as_stored(), manifest);
                 Some(bytes)
             }
             (false, false) => match self.local.get(name.as_stored(), &digest)? {
@@ -203,14 +210,14 @@ impl Manifests {
     }
 
     /// Serves a peer that considers this node the fetcher. The request is never forwarded.
-    pub async fn for_peer(&self, question: AskManifest) -> Result<Vec<u8>, Fault> {
-        let AskManifest { repo, reference, head, have, for_user } = question;
+    pub async fn serve_peer(&self, question: ManifestRequest) -> Result<Vec<u8>, Fault> {
+        let ManifestRequest { repo, reference, head, have, for_user } = question;
         let name = UpstreamName::from_stored(&repo).ok_or(Fault::Unknown)?;
-        may_tell(&self.registries, &name, for_user)?;
+        check_peer_access(&self.registries, &name, for_user)?;
         let pulled = self.fetcher.manifest(&name, &reference.into(), head).await.map_err(errors::to_peer)?;
         let PulledManifest { digest, media_type, size, bytes, index, stale } = pulled;
         let bytes = bytes.filter(|_| have != Some(digest));
-        let told = ManifestAnswer { digest, media_type, size, index, stale, follows: bytes.is_some() };
+        let told = ManifestResponse { digest, media_type, size, index, stale, follows: bytes.is_some() };
         Ok(told.write(&bytes.unwrap_or_default()))
     }
 }

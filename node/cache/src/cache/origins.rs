@@ -26,7 +26,7 @@ use trow_raft_types::{Digest, RepoName};
 use crate::upstream::Registries;
 
 /// The maximum number of entries in each in-memory origin table.
-const HEARD_MAX: usize = 16 << 10;
+const ENTRIES_MAX: usize = 16 << 10;
 
 /// The origins of this node's blobs. Clones share the same state.
 #[derive(Clone)]
@@ -36,34 +36,34 @@ pub(super) struct Origins {
     /// None only in tests that run without consensus.
     rules: Option<CurrentRules>,
     /// Repositories other than the origin whose upstream has sent a blob. A lost entry only causes a refetch.
-    also_from: Arc<Mutex<HashSet<(Digest, RepoName)>>>,
+    extra_origins: Arc<Mutex<HashSet<(Digest, RepoName)>>>,
     /// The origins of small blobs from other nodes, which are only in memory. An entry may outlive its blob.
-    heard: Arc<Mutex<HashMap<Digest, RepoName>>>,
+    reported: Arc<Mutex<HashMap<Digest, RepoName>>>,
 }
 
 impl Origins {
     /// Creates the tracker for the blobs in `store`.
     pub(super) fn new(store: Store, registries: Registries, rules: Option<CurrentRules>) -> Origins {
-        Origins { store, registries, rules, also_from: Arc::default(), heard: Arc::default() }
+        Origins { store, registries, rules, extra_origins: Arc::default(), reported: Arc::default() }
     }
 
     /// Returns whether the local replica may be served under `name`. The caller must have checked that the
     /// repository has the blob.
-    pub(super) fn may_give(&self, name: &UpstreamName, digest: &Digest) -> bool {
-        let needs_user = self.registries.needs_user(name);
+    pub(super) fn may_serve(&self, name: &UpstreamName, digest: &Digest) -> bool {
+        let needs_user = self.registries.is_private(name);
         let by_document =
             self.rules.as_ref().filter(|rules| !rules.get().is_ok_and(|rules| rules.revision().is_none()));
         // The origin is irrelevant in this case, so avoid reading it from disk.
         if needs_user && by_document.is_none() {
             return true;
         }
-        let origin = self.of(digest);
+        let origin = self.get(digest);
         // A blob without an origin that is not a cache entry was pushed, possibly to a since deleted repository.
         let is_for_everybody =
             self.is_public(origin.as_ref()) && (origin.is_some() || self.store.cached().contains(digest));
         let rules_allow = |rules: &CurrentRules| {
             rules.may_share(name.as_stored(), origin.as_ref(), digest).unwrap_or(false)
-                || self.also_from().contains(&(*digest, name.as_stored().clone()))
+                || self.extra_origins().contains(&(*digest, name.as_stored().clone()))
         };
         (is_for_everybody || needs_user) && by_document.is_none_or(rules_allow)
     }
@@ -76,10 +76,10 @@ impl Origins {
     }
 
     /// Records that the whole blob was received for `repo`, from its upstream or from a node allowed to serve it.
-    pub(super) fn came_for(&self, digest: &Digest, repo: &RepoName) {
-        let Some(before) = self.of(digest).filter(|before| before != repo) else { return };
-        let mut also_from = self.also_from();
-        if also_from.len() >= HEARD_MAX {
+    pub(super) fn record_fetch(&self, digest: &Digest, repo: &RepoName) {
+        let Some(before) = self.get(digest).filter(|before| before != repo) else { return };
+        let mut also_from = self.extra_origins();
+        if also_from.len() >= ENTRIES_MAX {
             also_from.clear();
         }
         // Either of the two may be the origin from now on.
@@ -87,19 +87,19 @@ impl Origins {
     }
 
     /// Returns the origin of the local replica, if known.
-    pub(super) fn of(&self, digest: &Digest) -> Option<RepoName> {
-        self.store.cached().origin(digest).or_else(|| self.heard().get(digest).cloned())
+    pub(super) fn get(&self, digest: &Digest) -> Option<RepoName> {
+        self.store.cached().origin(digest).or_else(|| self.reported().get(digest).cloned())
     }
 
     /// Returns the origin to store for data fetched from `new`. An existing public origin takes precedence.
-    pub(super) fn better(&self, digest: &Digest, new: Option<RepoName>) -> Option<RepoName> {
-        self.of(digest).filter(|old| self.is_public(Some(old))).or(new)
+    pub(super) fn preferred(&self, digest: &Digest, new: Option<RepoName>) -> Option<RepoName> {
+        self.get(digest).filter(|old| self.is_public(Some(old))).or(new)
     }
 
     /// Remembers the origin reported by a node that sent the whole blob.
-    pub(super) fn heard_of(&self, digest: &Digest, origin: RepoName) {
-        let mut heard = self.heard();
-        if heard.len() >= HEARD_MAX && !heard.contains_key(digest) {
+    pub(super) fn record_reported(&self, digest: &Digest, origin: RepoName) {
+        let mut heard = self.reported();
+        if heard.len() >= ENTRIES_MAX && !heard.contains_key(digest) {
             // Other nodes will report these origins again.
             heard.clear();
         }
@@ -107,23 +107,23 @@ impl Origins {
     }
 
     /// Returns whether the origin is known to be private.
-    pub(super) fn needs_user(&self, origin: Option<&RepoName>) -> bool {
-        origin.and_then(UpstreamName::from_stored).is_some_and(|name| self.registries.needs_user(&name))
+    pub(super) fn is_private(&self, origin: Option<&RepoName>) -> bool {
+        origin.and_then(UpstreamName::from_stored).is_some_and(|name| self.registries.is_private(&name))
     }
 
     /// Returns whether blobs of this origin may be served to anyone.
     fn is_public(&self, origin: Option<&RepoName>) -> bool {
         match origin.and_then(UpstreamName::from_stored) {
-            Some(name) => !self.registries.needs_user(&name),
-            None => !self.registries.had_logins(),
+            Some(name) => !self.registries.is_private(&name),
+            None => !self.registries.had_credentials(),
         }
     }
 
-    fn also_from(&self) -> MutexGuard<'_, HashSet<(Digest, RepoName)>> {
-        self.also_from.lock().unwrap_or_else(PoisonError::into_inner)
+    fn extra_origins(&self) -> MutexGuard<'_, HashSet<(Digest, RepoName)>> {
+        self.extra_origins.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn heard(&self) -> MutexGuard<'_, HashMap<Digest, RepoName>> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    fn reported(&self) -> MutexGuard<'_, HashMap<Digest, RepoName>> {
+        self.reported.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -6,14 +6,14 @@
 
 pub mod download;
 pub mod freshness;
-pub mod last_answers;
 pub mod record;
+pub mod response_cache;
 pub mod tag;
 
 use std::time::Duration;
 
 /// How long a client waits for an upstream when nothing is cached: clients give up after 30 s without a
 /// reply.
-pub const WAIT: Duration = Duration::from_secs(25);
+pub const CLIENT_TIMEOUT: Duration = Duration::from_secs(25);
 /// The `Retry-After` for a client whose wait timed out.
 pub const RETRY: Duration = Duration::from_secs(5);

@@ -8,10 +8,10 @@ pub mod manifests;
 
 use axum::extract::DefaultBodyLimit;
 use axum::{Router, middleware};
-use trow_blobs::peers::answer::only_peers;
+use trow_blobs::peers::handler::require_peer;
 use trow_blobs::peers::wire;
 
 /// Adds the middleware for the HTTP/1.1 side of the peer listener to `routes`.
 pub fn router(routes: Router) -> Router {
-    routes.layer(DefaultBodyLimit::max(wire::REQUEST_MAX)).layer(middleware::from_fn(only_peers))
+    routes.layer(DefaultBodyLimit::max(wire::REQUEST_MAX)).layer(middleware::from_fn(require_peer))
 }

@@ -3,22 +3,26 @@
 use std::collections::HashSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use trow_blobs::AgreedState;
+use trow_blobs::ClusterState;
 use trow_blobs::store::{CachedBlob, Store};
 
 use super::EvictError;
-use super::recovery::unlisted;
+use super::recovery::unreferenced;
 
 /// The minimum time since an orphan's last read. A pull may fetch a blob before its manifest is recorded.
-pub(super) const AGE: Duration = Duration::from_secs(3600);
+pub(super) const MIN_AGE: Duration = Duration::from_secs(3600);
 
 /// Returns the blobs that no cached manifest references and that were not read within `age`. Blocks.
-pub(super) fn find(store: &Store, state: &AgreedState, age: Duration) -> Result<Vec<CachedBlob>, EvictError> {
+pub(super) fn find(
+    store: &Store,
+    state: &ClusterState,
+    age: Duration,
+) -> Result<Vec<CachedBlob>, EvictError> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let before = now.saturating_sub(age).as_millis() as u64;
     let old = store.cached().oldest(usize::MAX, |blob| blob.accessed < before);
     let digests: HashSet<_> = old.iter().map(|blob| blob.digest).collect();
-    let orphans = if digests.is_empty() { digests } else { unlisted(state, digests)? };
+    let orphans = if digests.is_empty() { digests } else { unreferenced(state, digests)? };
     // The blob may have been read in the meantime.
     let is_still_old = |blob: &CachedBlob| store.cached().accessed(&blob.digest) == Some(blob.accessed);
     Ok(old.into_iter().filter(|blob| orphans.contains(&blob.digest) && is_still_old(blob)).collect())

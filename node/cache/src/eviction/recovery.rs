@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trow_blobs::AgreedState;
+use trow_blobs::ClusterState;
 use trow_blobs::store::{Store, blocking};
 use trow_raft_consensus::Touched;
 use trow_raft_state::{StateError, View};
@@ -18,11 +18,11 @@ use super::EvictError;
 /// The number of rows read per view. The metadata store cannot reuse old pages while a view exists.
 const PAGE: usize = 256;
 /// The interval at which to check whether this node has become a member.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Completes the list of cached blobs as soon as this node has its cluster's metadata. Until then, removal
 /// skips blobs that the metadata does not list.
-pub(super) async fn complete_list(store: &Store, state: &AgreedState) {
+pub(super) async fn complete_list(store: &Store, state: &ClusterState) {
     store.indexed().await;
     loop {
         let member = (state.view)().and_then(|view| view.member(state.me));
@@ -37,19 +37,21 @@ pub(super) async fn complete_list(store: &Store, state: &AgreedState) {
                 Err(err) => tracing::debug!(cause = %err, "retrying scan for cached blobs"),
             }
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// If the list may be incomplete, adds the non-durable blobs that a cached manifest references.
 /// Returns the number added.
-fn recover(store: &Store, state: &AgreedState) -> Result<u64, EvictError> {
+fn recover(store: &Store, state: &ClusterState) -> Result<u64, EvictError> {
     let mut found = 0;
     join_cluster(store, state)?;
     if !store.cached().is_complete() {
         let mut failed = None;
-        each_listed(state, |view, digest| {
-            if store.has(digest).is_none() || store.unknown().contains(digest) || view.blob(digest)?.is_some()
+        for_each_referenced(state, |view, digest| {
+            if store.size_of(digest).is_none()
+                || store.unknown().contains(digest)
+                || view.blob(digest)?.is_some()
             {
                 return Ok(ControlFlow::Continue(()));
             }
@@ -76,16 +78,16 @@ fn recover(store: &Store, state: &AgreedState) -> Result<u64, EvictError> {
 ///
 /// Any other file may be the last replica of a blob pushed to the previous cluster, so it becomes an unknown
 /// file.
-fn join_cluster(store: &Store, state: &AgreedState) -> Result<(), EvictError> {
+fn join_cluster(store: &Store, state: &ClusterState) -> Result<(), EvictError> {
     let previous = store.unknown().cluster();
     let Some(cluster) = (state.view)()?.cluster()?.filter(|cluster| Some(*cluster) != previous) else {
         return Ok(());
     };
     let marked = if store.was_empty() { HashSet::new() } else { store.cached().all().into_iter().collect() };
-    let (unlisted, view, mut files) = (unlisted(state, marked)?, (state.view)()?, Vec::new());
+    let (unlisted, view, mut files) = (unreferenced(state, marked)?, (state.view)()?, Vec::new());
     for digest in unlisted {
         if view.blob(&digest)?.is_none() {
-            files.extend(store.has(&digest).map(|size| (digest, size)));
+            files.extend(store.size_of(&digest).map(|size| (digest, size)));
         }
     }
     store.unknown().join(cluster, &files);
@@ -99,7 +101,7 @@ fn join_cluster(store: &Store, state: &AgreedState) -> Result<(), EvictError> {
 
 /// Removes from the list the blobs that became durable since `position` in the metadata's change feed.
 /// Returns the next position.
-pub(super) async fn follow_changes(store: &Store, state: &AgreedState, position: u64) -> u64 {
+pub(super) async fn follow_changes(store: &Store, state: &ClusterState, position: u64) -> u64 {
     let (touched, seen) = state.changes.since(position);
     if touched.is_empty() || store.cached().totals().blobs == 0 {
         return seen;
@@ -127,7 +129,7 @@ pub(super) async fn follow_changes(store: &Store, state: &AgreedState, position:
 }
 
 /// Removes from the list the `digests` that the metadata lists as durable.
-fn remove_durable(store: &Store, state: &AgreedState, digests: &[Digest]) -> Result<(), EvictError> {
+fn remove_durable(store: &Store, state: &ClusterState, digests: &[Digest]) -> Result<(), EvictError> {
     for digests in digests.chunks(PAGE) {
         let view = (state.view)()?;
         for digest in digests {
@@ -140,11 +142,11 @@ fn remove_durable(store: &Store, state: &AgreedState, digests: &[Digest]) -> Res
 }
 
 /// Returns the `digests` that no cached manifest references.
-pub(super) fn unlisted(
-    state: &AgreedState,
+pub(super) fn unreferenced(
+    state: &ClusterState,
     mut digests: HashSet<Digest>,
 ) -> Result<HashSet<Digest>, StateError> {
-    each_listed(state, |_, digest| {
+    for_each_referenced(state, |_, digest| {
         digests.remove(digest);
         Ok(if digests.is_empty() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     })?;
@@ -152,8 +154,8 @@ pub(super) fn unlisted(
 }
 
 /// Calls `each` for every blob that a cached manifest references, once per reference.
-fn each_listed(
-    state: &AgreedState,
+fn for_each_referenced(
+    state: &ClusterState,
     mut each: impl FnMut(&View, &Digest) -> Result<ControlFlow<()>, StateError>,
 ) -> Result<(), StateError> {
     let mut after = None;

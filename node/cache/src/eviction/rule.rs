@@ -8,7 +8,7 @@ use trow_raft_types::Digest;
 
 /// The eviction decision for a blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum Decision {
     /// The blob is evicted.
     Evict,
     /// The blob is kept because it is not a cache entry.
@@ -26,22 +26,22 @@ pub(super) enum Fate {
 ///
 /// A blob acknowledged in the previous generation is also kept, because the node that received that evidence
 /// may be about to request it again.
-pub(super) fn verdict(
+pub(super) fn decide(
     view: &View,
     digest: &Digest,
     acknowledged: Acknowledged,
     cached: bool,
     pinned: &HashSet<Digest>,
-) -> Result<Fate, StateError> {
+) -> Result<Decision, StateError> {
     Ok(if !cached {
-        Fate::NotCached
-    } else if acknowledged.now || acknowledged.before {
-        Fate::Acknowledged
+        Decision::NotCached
+    } else if acknowledged.current || acknowledged.previous {
+        Decision::Acknowledged
     } else if view.blob(digest)?.is_some() {
-        Fate::Durable
+        Decision::Durable
     } else if pinned.contains(digest) {
-        Fate::Pinned
+        Decision::Pinned
     } else {
-        Fate::Evict
+        Decision::Evict
     })
 }

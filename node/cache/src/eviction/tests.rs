@@ -41,8 +41,9 @@ impl Node {
         let (store, taken) = (sim.store(1), others.clone());
         let files = store.clone();
         let disk = move || (TOTAL, TOTAL.saturating_sub(files.disk().blobs + taken.load(Ordering::Relaxed)));
-        let removal = Removal::new(store.clone(), sim.agreed(1), sim.others(), Duration::ZERO, Planted::NONE);
-        let evictor = Evictor::with_disk(store, sim.agreed(1), MARKS, Arc::new(disk));
+        let removal =
+            Removal::new(store.clone(), sim.cluster_state(1), sim.peer_ops(), Duration::ZERO, Planted::NONE);
+        let evictor = Evictor::with_disk(store, sim.cluster_state(1), MARKS, Arc::new(disk));
         Node { sim, others, evictor, removal }
     }
 
@@ -98,7 +99,7 @@ impl Node {
     }
 
     fn here(&self, digests: &[Digest]) -> Vec<bool> {
-        digests.iter().map(|digest| self.store().has(digest).is_some()).collect()
+        digests.iter().map(|digest| self.store().size_of(digest).is_some()).collect()
     }
 }
 
@@ -124,20 +125,20 @@ async fn the_least_recently_used_go_until_the_low_mark() {
     for number in 0..8 {
         files.push(node.keep(number).await);
     }
-    assert!(node.evictor.room_for(0).await.is_some(), "at the high mark");
+    assert!(node.evictor.reserve(0).await.is_some(), "at the high mark");
     assert_eq!(node.here(&files), [true; 8], "nothing goes at the high mark");
     files.push(node.keep(8).await);
     for used in [0, 3] {
         node.store().cached().touch(&files[used]);
         tick().await;
     }
-    assert!(node.evictor.room_for(0).await.is_some());
+    assert!(node.evictor.reserve(0).await.is_some());
     let left = [true, false, false, true, false, false, false, true, true];
     assert_eq!(node.here(&files), left, "the two that were used, and the two newest");
     assert_eq!(node.store().cached().totals().bytes, 4 * FILE);
     assert_eq!(node.store().disk().blobs, 4 * FILE);
     let mut registry = prometheus_client::registry::Registry::default();
-    node.evictor.meter().register(&mut registry);
+    node.evictor.metrics().register(&mut registry);
     let mut page = String::new();
     prometheus_client::encoding::text::encode(&mut page, &registry).unwrap();
     assert!(page.contains("trow_cache_evicted_blobs_total 5\n"), "{page}");
@@ -185,7 +186,7 @@ async fn what_is_durable_or_acknowledged_stays() {
     assert_eq!(node.here(&[durable, held, free]), [true, true, false]);
     // The store was fenced, so the evidence is void; but the blob is here if somebody asks for new evidence.
     assert_ne!(evidence.generation, node.store().generation());
-    node.evictor.inner.unlinker.fence.raise().await.unwrap();
+    node.evictor.inner.unlinker.fence.advance().await.unwrap();
     node.evictor.inner.unlinker.evict(u64::MAX).await.unwrap();
     assert_eq!(node.here(&[durable, held]), [true, false], "two fences later nobody counts on it");
 }
@@ -198,10 +199,10 @@ async fn nothing_goes_before_this_process_has_fenced_the_store() {
     let before = node.store().confirm(&cached).await.unwrap().unwrap();
     let node = node.again();
     assert!(node.store().cached().contains(&cached) && !node.store().ledger().is_fenced());
-    node.sim.follow(1, false);
+    node.sim.set_following(1, false);
     assert!(matches!(node.evictor.inner.unlinker.evict(u64::MAX).await, Err(EvictError::Fence(_))));
     assert_eq!(node.here(&[cached]), [true]);
-    node.sim.follow(1, true);
+    node.sim.set_following(1, true);
     assert_eq!(node.evictor.inner.unlinker.evict(u64::MAX).await.unwrap().blobs, 1);
     assert!(node.store().ledger().is_fenced());
     let refused = node.sim.commit_blob(&content(1), &[(1, before.generation)]);
@@ -211,29 +212,29 @@ async fn nothing_goes_before_this_process_has_fenced_the_store() {
 #[tokio::test]
 async fn a_disk_full_of_other_things_is_left_alone_and_nothing_is_kept_on_it() {
     let node = Node::new();
-    let durable = node.sim.hold(1, &content(1)).await;
+    let durable = node.sim.persist(1, &content(1)).await;
     assert_eq!(node.sim.commit_blob(&content(1), &[(1, durable.generation)]), Some(Outcome::Done));
     node.others.store(TOTAL / 2, Ordering::Relaxed);
     let refused = node.store().stage_cached(None, Some(FILE)).await.err();
     assert!(matches!(refused, Some(StoreError::NoSpace)), "{refused:?}");
-    assert!(node.evictor.room_for(0).await.is_none());
+    assert!(node.evictor.reserve(0).await.is_none());
     // There is still room for pushes.
-    node.sim.hold(1, &content(2)).await;
+    node.sim.persist(1, &content(2)).await;
 
     // All cached blobs are evicted once. Then it does not try again for a while.
     let cached = node.keep(3).await;
-    assert!(node.evictor.room_for(0).await.is_none());
+    assert!(node.evictor.reserve(0).await.is_none());
     assert_eq!(node.here(&[cached]), [true], "it would make no room for another");
-    node.evictor.make_room(0).await.unwrap();
+    node.evictor.free_space(0).await.unwrap();
     assert_eq!(node.here(&[cached]), [false]);
-    assert!(node.evictor.is_stuck());
+    assert!(node.evictor.is_backing_off());
     let looks = Arc::new(AtomicU64::new(0));
     let (store, counted) = (node.store(), looks.clone());
     let full = move || {
         counted.fetch_add(1, Ordering::Relaxed);
         (TOTAL, 0)
     };
-    let evictor = Evictor::with_disk(store, node.sim.agreed(1), MARKS, Arc::new(full));
+    let evictor = Evictor::with_disk(store, node.sim.cluster_state(1), MARKS, Arc::new(full));
     node.keep(4).await;
     let running = tokio::spawn(evictor.run());
     tokio::time::sleep(Duration::from_millis(2500)).await;
@@ -270,7 +271,7 @@ async fn a_file_is_begun_only_where_it_fits() {
     third.write(bytes.clone()).await.unwrap();
     third.cache(&Digest::sha256(&bytes)).await.unwrap();
     drop((second, fourth));
-    assert_eq!(node.evictor.inner.room.reserved(), 0, "all room was given back");
+    assert_eq!(node.evictor.inner.space.reserved(), 0, "all room was given back");
 }
 
 #[tokio::test]
@@ -278,7 +279,7 @@ async fn what_the_index_forgot_is_known_again_and_garbage_goes() {
     let node = Node::new();
     let (listed, unlisted) = (node.keep(1).await, node.keep(2).await);
     let garbage = content(3);
-    node.sim.hold(1, &garbage).await;
+    node.sim.persist(1, &garbage).await;
     let (durable, garbage) = (node.keep(4).await, Digest::sha256(&garbage));
     node.record("app", &[listed, durable], &[]);
     node.sim.push(&content(4), &[1]).await;
@@ -295,7 +296,7 @@ async fn what_the_index_forgot_is_known_again_and_garbage_goes() {
     };
     remove().await;
     assert_eq!(node.here(&files), [true; 4], "nobody can say yet what of it is cached");
-    recovery::complete_list(&node.store(), &node.sim.agreed(1)).await;
+    recovery::complete_list(&node.store(), &node.sim.cluster_state(1)).await;
     assert!(node.store().cached().is_complete());
     let cached: Vec<bool> = files.iter().map(|digest| node.store().cached().contains(digest)).collect();
     assert_eq!(cached, [true, false, false, false]);
@@ -326,15 +327,15 @@ async fn what_no_manifest_lists_goes_after_a_while() {
 async fn a_cached_blob_that_becomes_durable_is_cached_no_more() {
     let node = Node::new();
     let (pushed, other) = (node.keep(1).await, node.keep(2).await);
-    let position = node.sim.agreed(1).changes.position();
+    let position = node.sim.cluster_state(1).changes.position();
     node.sim.push(&content(1), &[1]).await;
-    recovery::follow_changes(&node.store(), &node.sim.agreed(1), position).await;
+    recovery::follow_changes(&node.store(), &node.sim.cluster_state(1), position).await;
     assert!(!node.store().cached().contains(&pushed) && node.store().cached().contains(&other));
     assert_eq!(node.store().cached().totals().bytes, FILE);
     // Also while the node is down.
     node.sim.push(&content(2), &[1]).await;
     let node = node.again();
-    recovery::complete_list(&node.store(), &node.sim.agreed(1)).await;
+    recovery::complete_list(&node.store(), &node.sim.cluster_state(1)).await;
     assert!(!node.store().cached().contains(&other));
     assert_eq!(node.here(&[pushed, other]), [true, true]);
 }
@@ -347,7 +348,7 @@ async fn a_cache_mark_from_another_cluster_counts_only_if_a_cached_manifest_name
     node.store().unknown().join(ClusterId(2), &[]);
     let node = node.again();
     assert_eq!(node.evictor.inner.unlinker.evict(u64::MAX).await.unwrap().blobs, 0);
-    recovery::complete_list(&node.store(), &node.sim.agreed(1)).await;
+    recovery::complete_list(&node.store(), &node.sim.cluster_state(1)).await;
     node.evictor.inner.unlinker.evict(u64::MAX).await.unwrap();
     assert_eq!(node.here(&files), [false, true]);
     assert_eq!(node.store().count_unknown().0.bytes, FILE);

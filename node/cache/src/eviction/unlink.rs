@@ -3,13 +3,13 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use trow_blobs::AgreedState;
+use trow_blobs::ClusterState;
 use trow_blobs::removal::Fence;
 use trow_blobs::store::{CachedBlob, Store, blocking};
 use trow_raft_types::Digest;
 
-use super::rule::{self, Fate};
-use super::{EvictError, Evicted, Meter};
+use super::rule::{self, Decision};
+use super::{EvictError, Evicted, EvictionMetrics};
 
 /// The number of candidates selected at a time.
 const BATCH: usize = 512;
@@ -17,9 +17,9 @@ const BATCH: usize = 512;
 /// Unlinks cached blobs of one store.
 pub(super) struct Unlinker {
     pub(super) store: Store,
-    pub(super) state: AgreedState,
+    pub(super) state: ClusterState,
     pub(super) fence: Fence,
-    pub(super) meter: Meter,
+    pub(super) meter: EvictionMetrics,
 }
 
 impl Unlinker {
@@ -34,13 +34,13 @@ impl Unlinker {
             if batch.is_empty() {
                 break;
             }
-            self.evict_these(&batch, goal, &mut evicted, &mut stay).await?;
+            self.evict_batch(&batch, goal, &mut evicted, &mut stay).await?;
         }
         Ok(evicted)
     }
 
     /// Evicts the eligible blobs in `batch` until `goal` bytes are freed. Ineligible blobs are added to `stay`.
-    pub(super) async fn evict_these(
+    pub(super) async fn evict_batch(
         &self,
         batch: &[CachedBlob],
         goal: u64,
@@ -49,24 +49,24 @@ impl Unlinker {
     ) -> Result<(), EvictError> {
         // The ledger lacks what earlier processes acknowledged. Only a fence invalidates that evidence.
         if !self.store.ledger().is_fenced() {
-            self.fence.raise().await?;
+            self.fence.advance().await?;
         }
         let state = self.state.clone();
         // Reread for each batch, because pins change and tags move.
-        let pinned = Arc::new(blocking(move || trow_blobs::pins::pinned(&(state.view)()?)).await?);
+        let pinned = Arc::new(blocking(move || trow_blobs::pins::pinned_blobs(&(state.view)()?)).await?);
         for blob in batch {
             if evicted.bytes >= goal {
                 break;
             }
             match self.evict_one(blob, &pinned).await? {
-                Fate::Evict => {
+                Decision::Evict => {
                     tracing::debug!(digest = %blob.digest, size = blob.size, "evicted");
-                    self.meter.evicted(blob.size);
+                    self.meter.record_eviction(blob.size);
                     evicted.blobs += 1;
                     evicted.bytes += blob.size;
                 }
                 verdict => {
-                    evicted.acknowledged += u64::from(verdict == Fate::Acknowledged);
+                    evicted.acknowledged += u64::from(verdict == Decision::Acknowledged);
                     stay.insert(blob.digest);
                 }
             }
@@ -75,24 +75,28 @@ impl Unlinker {
     }
 
     /// Unlinks a blob if it is eligible for eviction.
-    async fn evict_one(&self, blob: &CachedBlob, pinned: &Arc<HashSet<Digest>>) -> Result<Fate, EvictError> {
+    async fn evict_one(
+        &self,
+        blob: &CachedBlob,
+        pinned: &Arc<HashSet<Digest>>,
+    ) -> Result<Decision, EvictError> {
         let (digest, pinned) = (blob.digest, Arc::clone(pinned));
         let (state, store) = (self.state.clone(), self.store.clone());
         let (said, verdict) = std::sync::mpsc::channel();
         let deleted = self.store.delete(&digest, move |blob| {
             let cached = store.cached().contains(&digest);
             let view = (state.view)().ok()?;
-            let decided = rule::verdict(&view, &digest, blob.acknowledged(), cached, &pinned);
-            let proof = blob.cache_entry(&view).filter(|_| matches!(decided, Ok(Fate::Evict)));
+            let decided = rule::decide(&view, &digest, blob.acknowledged(), cached, &pinned);
+            let proof = blob.cache_entry(&view).filter(|_| matches!(decided, Ok(Decision::Evict)));
             let _ = said.send(decided);
             proof
         });
         let unlinked = deleted.await?.blob.is_some();
         match verdict.try_recv() {
             // The file was already deleted, or is kept as an unknown file.
-            Ok(Ok(Fate::Evict)) if !unlinked => Ok(Fate::NotCached),
+            Ok(Ok(Decision::Evict)) if !unlinked => Ok(Decision::NotCached),
             Ok(decided) => Ok(decided?),
-            Err(_) => Ok(Fate::NotCached),
+            Err(_) => Ok(Decision::NotCached),
         }
     }
 }

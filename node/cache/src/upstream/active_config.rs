@@ -16,7 +16,7 @@ use super::dns::AddressGuard;
 use super::error::UpstreamError;
 use super::files::Files;
 use super::registry::Registry;
-use super::settings::{HostSettings, Rules, UpstreamSettings};
+use super::settings::{EffectiveSettings, HostSettings, UpstreamSettings};
 use super::shared::Shared;
 use super::transport::Transport;
 
@@ -41,51 +41,52 @@ struct ClientKey {
 
 impl ActiveConfig {
     pub(super) fn new(settings: UpstreamSettings, files: Files, shared: Arc<Shared>) -> ActiveConfig {
-        shared.meter.configured(settings.hosts.keys().cloned());
+        shared.meter.set_configured_hosts(settings.hosts.keys().cloned());
         let prefixes = settings.prefixes.iter();
         // The configuration has been validated, so every prefix parses.
         let prefixes = prefixes.filter_map(|(prefix, host)| Some((prefix.parse().ok()?, host.clone())));
         shared.prefixes.replace(prefixes.collect());
         let (registries, clients) = (Mutex::default(), Mutex::default());
         let config = ActiveConfig { settings, files, shared, registries, clients };
-        config.shared.logins.add(config.logins().into_iter());
+        config.shared.credential_history.add(config.credential_patterns().into_iter());
         config
     }
 
     /// Returns the registries and registry paths that have credentials.
-    fn logins(&self) -> Vec<String> {
+    fn credential_patterns(&self) -> Vec<String> {
         let files = self.settings.auth_files().filter_map(|path| self.files.credentials(path).ok());
         let mut logins: Vec<String> = files.flat_map(|file| file.patterns().collect::<Vec<_>>()).collect();
         let hosts = self.settings.hosts.keys();
-        logins.extend(hosts.filter(|host| self.credentials(host).asks_store()).map(ToString::to_string));
+        logins.extend(hosts.filter(|host| self.credentials(host).uses_store()).map(ToString::to_string));
         logins
     }
 
     /// Returns the effective settings for a repository.
-    pub(super) fn rules(&self, name: &UpstreamName) -> Rules {
-        let host = self.settings.of(name.host());
-        Rules {
+    pub(super) fn rules(&self, name: &UpstreamName) -> EffectiveSettings {
+        let host = self.settings.for_host(name.host());
+        EffectiveSettings {
             allowed: self.settings.allows(name),
             offline: self.settings.offline,
             freshness: host.freshness,
             follow_deletes: host.follow_deletes,
-            needs_user: self.needs_user(name),
+            is_private: self.is_private(name),
         }
     }
 
     /// Returns whether the repository is private: it is or was fetched with credentials that are not `public`.
-    pub(super) fn needs_user(&self, name: &UpstreamName) -> bool {
+    pub(super) fn is_private(&self, name: &UpstreamName) -> bool {
         let has_login = || match self.credentials(name.host()).find(name) {
             Ok(login) => login.is_some(),
             // While the file is unreadable, assume that it has credentials for the repository.
             Err(_) => true,
         };
-        !self.settings.of(name.host()).public && (has_login() || self.shared.logins.covers(name))
+        !self.settings.for_host(name.host()).public
+            && (has_login() || self.shared.credential_history.covers(name))
     }
 
     /// Returns whether any upstream has, had or may have had credentials.
-    pub(super) fn had_logins(&self) -> bool {
-        self.settings.auth_files().next().is_some() || self.shared.logins.has_any()
+    pub(super) fn had_credentials(&self) -> bool {
+        self.settings.auth_files().next().is_some() || self.shared.credential_history.has_any()
     }
 
     /// Returns the registry for a repository, if the settings allow requests to it.
@@ -110,11 +111,11 @@ impl ActiveConfig {
     }
 
     fn new_registry(&self, host: &Host) -> Result<Registry, UpstreamError> {
-        let settings = self.settings.of(host).clone();
+        let settings = self.settings.for_host(host).clone();
         let endpoint = settings.endpoint_of(host);
         let endpoint = endpoint.ok_or_else(|| UpstreamError::bad(host, "its endpoint is not a URL"))?;
         let clients = self.clients(&settings);
-        let budget = self.shared.budget(host, &settings);
+        let budget = self.shared.limiter(host, &settings);
         let transport =
             Transport { host: host.clone(), endpoint, settings, clients, meter: self.shared.meter.clone() };
         Ok(Registry::new(
@@ -127,10 +128,10 @@ impl ActiveConfig {
     }
 
     fn credentials(&self, host: &Host) -> HostCredentials {
-        let path = &self.settings.of(host).auth_file;
+        let path = &self.settings.for_host(host).auth_file;
         HostCredentials {
             file: path.as_ref().map_or_else(|| Ok(Arc::default()), |path| self.files.credentials(path)),
-            is_own: *path != self.settings.everybody.auth_file,
+            is_host_specific: *path != self.settings.defaults.auth_file,
         }
     }
 

@@ -9,7 +9,7 @@ use trow_api_spec::UpstreamName;
 use trow_raft_types::Digest;
 
 use super::error::UpstreamError;
-use super::meter::RequestKind;
+use super::metrics::RequestKind;
 use super::registry::{Registry, RegistryRequest, needs_get};
 
 /// A streamed blob. Neither its content nor its length is verified.
@@ -66,7 +66,7 @@ pub(super) async fn size(
         drop(answer);
         None
     } else {
-        let size = registry.check(answer)?.response.headers().get(CONTENT_LENGTH).cloned();
+        let size = registry.error_for_status(answer)?.response.headers().get(CONTENT_LENGTH).cloned();
         size.and_then(|size| size.to_str().ok()?.parse().ok())
     };
     match size {

@@ -15,11 +15,11 @@ pub(super) enum BodyError {
     /// The body exceeds the size limit.
     TooLong,
     /// The transfer was interrupted or timed out.
-    Broken,
+    Interrupted,
 }
 
 /// Reads the whole body, provided that it has at most `max` bytes and ends within `limit`.
-pub(super) async fn whole(response: Response, max: usize, limit: Duration) -> Result<Bytes, BodyError> {
+pub(super) async fn read_all(response: Response, max: usize, limit: Duration) -> Result<Bytes, BodyError> {
     if response.content_length().is_some_and(|length| length > max as u64) {
         return Err(BodyError::TooLong);
     }
@@ -28,7 +28,7 @@ pub(super) async fn whole(response: Response, max: usize, limit: Duration) -> Re
     // One timeout covers the whole body. Otherwise many tiny chunks could take forever.
     let all = async {
         while let Some(piece) = stream.next().await {
-            let piece = piece.map_err(|_| BodyError::Broken)?;
+            let piece = piece.map_err(|_| BodyError::Interrupted)?;
             if bytes.len() + piece.len() > max {
                 return Err(BodyError::TooLong);
             }
@@ -36,7 +36,7 @@ pub(super) async fn whole(response: Response, max: usize, limit: Duration) -> Re
         }
         Ok(bytes.freeze())
     };
-    timeout(limit, all).await.unwrap_or(Err(BodyError::Broken))
+    timeout(limit, all).await.unwrap_or(Err(BodyError::Interrupted))
 }
 
 /// Streams the body, failing if no data arrives for `limit`. `permit` is dropped with the stream.
@@ -46,13 +46,13 @@ pub(super) fn stream(response: Response, limit: Duration, permit: impl Send + 's
         let (mut stream, permit) = state?;
         match timeout(limit, stream.next()).await {
             Ok(Some(Ok(piece))) => Some((Ok(piece), Some((stream, permit)))),
-            Ok(Some(Err(_))) => Some((Err(broken("upstream transfer interrupted")), None)),
+            Ok(Some(Err(_))) => Some((Err(interrupted("upstream transfer interrupted")), None)),
             Ok(None) => None,
-            Err(_) => Some((Err(broken("upstream transfer stalled")), None)),
+            Err(_) => Some((Err(interrupted("upstream transfer stalled")), None)),
         }
     }))
 }
 
-fn broken(why: &str) -> io::Error {
+fn interrupted(why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionAborted, why)
 }

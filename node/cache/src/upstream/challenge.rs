@@ -25,7 +25,7 @@ pub(super) enum Challenge {
 }
 
 /// Returns a response's challenge, preferring Bearer over Basic.
-pub(super) fn of(headers: &HeaderMap) -> Option<Challenge> {
+pub(super) fn from_headers(headers: &HeaderMap) -> Option<Challenge> {
     let values = headers.get_all(WWW_AUTHENTICATE).iter().filter_map(|value| value.to_str().ok());
     let found: Vec<Challenge> = values.filter_map(parse).flatten().collect();
     let bearer = found.iter().find(|challenge| matches!(challenge, Challenge::Bearer { .. }));
@@ -37,7 +37,7 @@ pub(super) fn parse(text: &str) -> Option<Vec<Challenge>> {
     if text.len() > LENGTH_MAX {
         return None;
     }
-    let mut rest = Rest(text);
+    let mut rest = Parser(text);
     let mut found = Vec::new();
     rest.commas();
     while !rest.0.is_empty() {
@@ -60,9 +60,9 @@ pub(super) fn parse(text: &str) -> Option<Vec<Challenge>> {
 }
 
 /// The part of the header that is not parsed yet.
-struct Rest<'a>(&'a str);
+struct Parser<'a>(&'a str);
 
-impl<'a> Rest<'a> {
+impl<'a> Parser<'a> {
     fn spaces(&mut self) -> bool {
         let trimmed = self.0.trim_start_matches([' ', '\t']);
         let any = trimmed.len() < self.0.len();
@@ -208,9 +208,9 @@ mod tests {
         let mut headers = HeaderMap::new();
         headers.append(WWW_AUTHENTICATE, "Basic realm=x".parse().unwrap());
         headers.append(WWW_AUTHENTICATE, "Bearer realm=".parse().unwrap());
-        assert_eq!(of(&headers), Some(Challenge::Basic));
+        assert_eq!(from_headers(&headers), Some(Challenge::Basic));
         headers.append(WWW_AUTHENTICATE, "Bearer realm=y".parse().unwrap());
-        assert_eq!(of(&headers), Some(bearer("y", None, None)));
-        assert_eq!(of(&HeaderMap::new()), None);
+        assert_eq!(from_headers(&headers), Some(bearer("y", None, None)));
+        assert_eq!(from_headers(&HeaderMap::new()), None);
     }
 }

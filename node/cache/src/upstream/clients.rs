@@ -52,8 +52,8 @@ impl Clients {
     }
 
     /// Returns the client for `url`, and whether it uses a proxy.
-    pub(super) fn of(&self, url: &Url) -> Result<(Client, bool), ClientError> {
-        let proxy = self.proxies.of(url);
+    pub(super) fn for_url(&self, url: &Url) -> Result<(Client, bool), ClientError> {
+        let proxy = self.proxies.for_url(url);
         let key = proxy.as_ref().map(|proxy| proxy.address());
         let mut built = self.built.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(client) = built.get(&key) {
@@ -95,7 +95,7 @@ impl Clients {
         if self.certificates.is_empty() {
             return Ok(None);
         }
-        let mut tls = server_certificate::trusting_also(self.certificates.clone())?;
+        let mut tls = server_certificate::with_extra_roots(self.certificates.clone())?;
         tls.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Some(tls))
     }

@@ -14,15 +14,15 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 use tokio::time::{Instant, timeout};
 
-use super::credentials::Login;
+use super::credentials::Credential;
 
 /// The time limit for a helper.
-const LIMIT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// The size limit for a helper's output, in bytes.
 const OUTPUT_MAX: u64 = 64 << 10;
 /// How long a helper's result is cached, and how long a failure is.
-const CACHED: Duration = Duration::from_secs(300);
-const CACHED_FAILURE: Duration = Duration::from_secs(10);
+const CACHE_TTL: Duration = Duration::from_secs(300);
+const FAILURE_TTL: Duration = Duration::from_secs(10);
 /// The message that helpers print when they have no credentials for a server.
 const NOT_FOUND: &str = "credentials not found";
 /// The user name that marks a refresh token.
@@ -34,14 +34,14 @@ pub(super) struct CredentialHelpers {
     /// The directory that contains the helpers, or `None` to search `PATH`.
     dir: Option<PathBuf>,
     /// The cached results, by helper and server.
-    answers: Mutex<HashMap<(String, String), Arc<Slot>>>,
+    results: Mutex<HashMap<(String, String), Arc<Slot>>>,
 }
 
 /// The cached result for one server, locked while the helper runs.
 type Slot = tokio::sync::Mutex<Option<HelperOutput>>;
 
 struct HelperOutput {
-    login: Result<Option<Login>, String>,
+    login: Result<Option<Credential>, String>,
     until: Instant,
 }
 
@@ -69,28 +69,28 @@ impl CredentialHelpers {
     ///
     /// # Errors
     /// Returns the reason for a failure, without the helper's output.
-    pub(super) async fn get(&self, helper: &str, server: &str) -> Result<Option<Login>, String> {
+    pub(super) async fn get(&self, helper: &str, server: &str) -> Result<Option<Credential>, String> {
         let key = (helper.to_owned(), server.to_owned());
         let slot =
-            self.answers.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_default().clone();
+            self.results.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_default().clone();
         let mut answer = slot.lock().await;
         if let Some(answer) = answer.as_ref().filter(|answer| answer.until > Instant::now()) {
             return answer.login.clone();
         }
-        let login = timeout(LIMIT, ask(self.program(helper), server))
+        let login = timeout(TIMEOUT, run_helper(self.program(helper), server))
             .await
-            .unwrap_or_else(|_| Err(format!("timed out after {} s", LIMIT.as_secs())));
+            .unwrap_or_else(|_| Err(format!("timed out after {} s", TIMEOUT.as_secs())));
         let login = login.map_err(|why| format!("credential helper docker-credential-{helper} {why}"));
         if let Err(why) = &login {
             tracing::warn!(helper, server, cause = why, "failed to get upstream credentials");
         }
-        let until = Instant::now() + if login.is_ok() { CACHED } else { CACHED_FAILURE };
+        let until = Instant::now() + if login.is_ok() { CACHE_TTL } else { FAILURE_TTL };
         *answer = Some(HelperOutput { login: login.clone(), until });
         login
     }
 }
 
-async fn ask(program: PathBuf, server: &str) -> Result<Option<Login>, String> {
+async fn run_helper(program: PathBuf, server: &str) -> Result<Option<Credential>, String> {
     let mut child = Command::new(program)
         .arg("get")
         .stdin(Stdio::piped())
@@ -121,7 +121,7 @@ async fn ask(program: PathBuf, server: &str) -> Result<Option<Login>, String> {
     let Output { user, secret } =
         serde_json::from_slice(&output).map_err(|_| "printed no credentials".to_owned())?;
     Ok(Some(match user.as_str() {
-        TOKEN_USER => Login::Identity(secret),
-        _ => Login::Password { user, password: secret },
+        TOKEN_USER => Credential::Identity(secret),
+        _ => Credential::Password { user, password: secret },
     }))
 }

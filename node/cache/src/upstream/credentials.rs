@@ -26,7 +26,7 @@ const DOCKER_SERVER: &str = "https://index.docker.io/v1/";
 
 /// A credential for authenticating to a registry.
 #[derive(Clone, PartialEq, Eq)]
-pub enum Login {
+pub enum Credential {
     /// A user and a password, or a token that is used as one.
     Password {
         /// The user's name.
@@ -38,20 +38,20 @@ pub enum Login {
     Identity(String),
 }
 
-impl fmt::Debug for Login {
+impl fmt::Debug for Credential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Login::Password { .. } => "Password",
-            Login::Identity(_) => "Identity",
+            Credential::Password { .. } => "Password",
+            Credential::Identity(_) => "Identity",
         })
     }
 }
 
 /// The source of a credential.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Source {
+pub enum CredentialSource {
     /// The credential is in the file.
-    File(Login),
+    File(Credential),
     /// The credential comes from `docker-credential-<helper>`.
     Helper {
         /// The suffix of the helper's program name.
@@ -74,7 +74,7 @@ pub struct Credentials {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Entry {
     pattern: RegistryPattern,
-    source: Source,
+    source: CredentialSource,
 }
 
 /// The credentials configured for one registry.
@@ -83,7 +83,7 @@ pub(super) struct HostCredentials {
     /// The parsed file, or an error that has already been logged.
     pub(super) file: Result<Arc<Credentials>, String>,
     /// Whether the file is configured for this registry only.
-    pub(super) is_own: bool,
+    pub(super) is_host_specific: bool,
 }
 
 #[derive(Deserialize)]
@@ -132,7 +132,7 @@ impl Credentials {
         let (mut entries, mut invalid) = (Vec::new(), Vec::new());
         let store = store.filter(|store| !store.is_empty());
         let store = store.filter(|store| {
-            let is_valid = is_program(store);
+            let is_valid = is_valid_helper_name(store);
             if !is_valid {
                 invalid.push(format!("credsStore: {store:?} is not a valid credential helper name"));
             }
@@ -145,7 +145,7 @@ impl Credentials {
             }
         }
         for (key, helper) in helpers.into_iter().flatten() {
-            let helper = helper.as_str().filter(|helper| is_program(helper)).map(str::to_owned);
+            let helper = helper.as_str().filter(|helper| is_valid_helper_name(helper)).map(str::to_owned);
             let pattern = RegistryPattern::parse(&key).filter(|pattern| !pattern.has_wildcard());
             let (Some(pattern), Some(helper)) = (pattern, helper) else {
                 let why = "the key is not a registry, or the value is not a valid credential helper name";
@@ -154,7 +154,7 @@ impl Credentials {
             };
             // A helper for this exact key wins over the entry in `auths`.
             entries.retain(|entry| entry.pattern != pattern);
-            entries.push(Entry { pattern, source: Source::Helper { helper, server: key } });
+            entries.push(Entry { pattern, source: CredentialSource::Helper { helper, server: key } });
         }
         entries.sort_by_cached_key(|entry| entry.pattern.precedence());
         Ok(Credentials { entries, store, invalid })
@@ -177,39 +177,39 @@ impl Credentials {
 
     /// Returns the source of a repository's credential. `ask_store` enables `credsStore` for registries that the
     /// file does not list.
-    pub(super) fn find(&self, name: &UpstreamName, ask_store: bool) -> Option<Source> {
+    pub(super) fn find(&self, name: &UpstreamName, ask_store: bool) -> Option<CredentialSource> {
         let entry = self.entries.iter().find(|entry| entry.pattern.covers(name));
         entry.map(|entry| entry.source.clone()).or_else(|| {
             let helper = self.store.clone().filter(|_| ask_store)?;
             let host = name.host();
             let server = if host.is_docker() { DOCKER_SERVER.to_owned() } else { host.to_string() };
-            Some(Source::Helper { helper, server })
+            Some(CredentialSource::Helper { helper, server })
         })
     }
 }
 
 impl HostCredentials {
     /// Returns the source of a repository's credential, if it has one.
-    pub(super) fn find(&self, name: &UpstreamName) -> Result<Option<Source>, &str> {
+    pub(super) fn find(&self, name: &UpstreamName) -> Result<Option<CredentialSource>, &str> {
         match &self.file {
-            Ok(file) => Ok(file.find(name, self.is_own)),
+            Ok(file) => Ok(file.find(name, self.is_host_specific)),
             Err(why) => Err(why.as_str()),
         }
     }
 
     /// Returns whether a `credsStore` helper may have credentials for any repository in the registry.
-    pub(super) fn asks_store(&self) -> bool {
-        self.is_own && self.file.as_ref().is_ok_and(|file| file.has_store())
+    pub(super) fn uses_store(&self) -> bool {
+        self.is_host_specific && self.file.as_ref().is_ok_and(|file| file.has_store())
     }
 }
 
 impl Auth {
-    fn login(self) -> Result<Option<Login>, &'static str> {
+    fn login(self) -> Result<Option<Credential>, &'static str> {
         if !self.identitytoken.is_empty() {
-            return Ok(Some(Login::Identity(self.identitytoken)));
+            return Ok(Some(Credential::Identity(self.identitytoken)));
         }
         if !self.username.is_empty() {
-            return Ok(Some(Login::Password { user: self.username, password: self.password }));
+            return Ok(Some(Credential::Password { user: self.username, password: self.password }));
         }
         if self.auth.is_empty() {
             return Ok(None);
@@ -221,7 +221,7 @@ impl Auth {
         let (user, password) = pair.split_once(':').ok_or("auth is not base64-encoded user:password")?;
         // Docker pads passwords with zero bytes.
         let password = password.trim_end_matches('\0');
-        Ok(Some(Login::Password { user: user.to_owned(), password: password.to_owned() }))
+        Ok(Some(Credential::Password { user: user.to_owned(), password: password.to_owned() }))
     }
 }
 
@@ -232,12 +232,12 @@ fn entry(key: &str, auth: Value, store: Option<&String>) -> Result<Option<Entry>
         serde_json::from_value(auth).map_err(|_| "not in the format that docker login writes")?;
     let login = auth.unwrap_or_default().login()?;
     // Docker leaves an empty entry for a credential that is in its store.
-    let stored = || Some(Source::Helper { helper: store?.clone(), server: key.to_owned() });
-    Ok(login.map(Source::File).or_else(stored).map(|source| Entry { pattern, source }))
+    let stored = || Some(CredentialSource::Helper { helper: store?.clone(), server: key.to_owned() });
+    Ok(login.map(CredentialSource::File).or_else(stored).map(|source| Entry { pattern, source }))
 }
 
 /// Returns whether `helper` is safe as the suffix of a program name, and is not a path.
-fn is_program(helper: &str) -> bool {
+fn is_valid_helper_name(helper: &str) -> bool {
     let plain = |b: u8| b.is_ascii_alphanumeric() || b"._-".contains(&b);
     !helper.is_empty() && helper.bytes().all(plain)
 }

@@ -28,9 +28,9 @@ pub trait Lookup: Send + Sync + 'static {
 }
 
 /// The resolver of the operating system.
-pub struct System;
+pub struct SystemResolver;
 
-impl Lookup for System {
+impl Lookup for SystemResolver {
     fn lookup(&self, name: String) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> {
         Box::pin(async move {
             let busy = || io::Error::new(io::ErrorKind::TimedOut, "too many concurrent DNS lookups");
@@ -65,7 +65,7 @@ impl std::error::Error for ForbiddenAddress {}
 
 /// The reason why a URL may not be requested through a proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NotByProxy {
+pub(super) enum ProxyCheckError {
     /// The URL resolves to a forbidden address.
     Forbidden(ForbiddenAddress),
     /// The name does not resolve locally, so the proxy's destination cannot be checked.
@@ -98,16 +98,16 @@ impl AddressGuard {
     }
 
     /// Checks a URL that a proxy will resolve and connect to, using every address that it resolves to locally.
-    pub(super) async fn check_for_proxy(&self, url: &Url) -> Result<(), NotByProxy> {
-        self.check_url(url).map_err(NotByProxy::Forbidden)?;
+    pub(super) async fn check_for_proxy(&self, url: &Url) -> Result<(), ProxyCheckError> {
+        self.check_url(url).map_err(ProxyCheckError::Forbidden)?;
         let Some(url::Host::Domain(name)) = url.host() else { return Ok(()) };
         match self.lookup.lookup(name.to_owned()).await {
             Ok(addresses) if !addresses.is_empty() => {
                 let worst = addresses.into_iter().map(AddressClass::of).max();
-                self.check(worst.unwrap_or(AddressClass::Forbidden)).map_err(NotByProxy::Forbidden)
+                self.check(worst.unwrap_or(AddressClass::Forbidden)).map_err(ProxyCheckError::Forbidden)
             }
             _ if self.allow_private => Ok(()),
-            _ => Err(NotByProxy::Unresolved),
+            _ => Err(ProxyCheckError::Unresolved),
         }
     }
 }

@@ -40,7 +40,7 @@ impl UpstreamError {
     }
 
     /// Returns the error for a denied pull. Many registries also deny pulls from nonexistent repositories.
-    pub(super) fn refused(host: &Host) -> UpstreamError {
+    pub(super) fn denied(host: &Host) -> UpstreamError {
         UpstreamError::Denied(format!(
             "upstream {host}: access denied: the repository does not exist or requires other credentials (auth_file)"
         ))

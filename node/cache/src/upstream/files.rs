@@ -38,13 +38,13 @@ impl Files {
                 );
             }
             files.contents.insert(path.to_owned(), content);
-            files.credentials.insert(path.to_owned(), or_before(parsed, before.credentials.get(path)));
+            files.credentials.insert(path.to_owned(), or_previous(parsed, before.credentials.get(path)));
         }
         for path in settings.ca_files() {
             let content = read(path);
             let parsed = trusted_certificates::parse(path, &content);
             files.contents.insert(path.to_owned(), content);
-            files.certificates.insert(path.to_owned(), or_before(parsed, before.certificates.get(path)));
+            files.certificates.insert(path.to_owned(), or_previous(parsed, before.certificates.get(path)));
         }
         files
     }
@@ -60,7 +60,7 @@ impl Files {
     }
 }
 
-fn or_before<T: Clone>(parsed: Result<T, String>, before: Option<&Result<T, String>>) -> Result<T, String> {
+fn or_previous<T: Clone>(parsed: Result<T, String>, before: Option<&Result<T, String>>) -> Result<T, String> {
     let Err(why) = parsed else { return parsed };
     match before {
         Some(Ok(before)) => {

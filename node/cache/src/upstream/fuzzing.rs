@@ -6,7 +6,7 @@ use super::challenge::{Challenge, parse};
 /// challenge.
 pub(crate) fn challenge(text: &str) -> bool {
     let Some(found) = parse(text) else { return false };
-    let written = found.iter().map(written).collect::<Vec<_>>().join(", ");
+    let written = found.iter().map(format_challenge).collect::<Vec<_>>().join(", ");
     // Escaping lengthens the text, which may now exceed the limit.
     if let Some(again) = parse(&written) {
         assert_eq!(again, found, "{written}");
@@ -16,7 +16,7 @@ pub(crate) fn challenge(text: &str) -> bool {
     !found.is_empty()
 }
 
-fn written(challenge: &Challenge) -> String {
+fn format_challenge(challenge: &Challenge) -> String {
     let Challenge::Bearer { realm, service, scope } = challenge else { return "Basic".to_owned() };
     let optional = [("service", service), ("scope", scope)];
     let given = optional.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));

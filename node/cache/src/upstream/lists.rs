@@ -13,9 +13,9 @@ use http::{HeaderMap, HeaderValue, Method};
 use trow_api_spec::UpstreamName;
 
 use super::error::UpstreamError;
-use super::meter::RequestKind;
+use super::metrics::RequestKind;
 use super::pages::Page;
-use super::registry::{Answer, Registry, RegistryRequest};
+use super::registry::{Registry, RegistryRequest, RegistryResponse};
 
 /// The largest page that is read, in bytes.
 const PAGE_BYTES_MAX: usize = 4 << 20;
@@ -38,7 +38,7 @@ pub struct ListPage {
 }
 
 /// A request for one list.
-struct List<'a> {
+struct ListRequest<'a> {
     registry: &'a Registry,
     name: &'a UpstreamName,
     kind: RequestKind,
@@ -48,9 +48,9 @@ struct List<'a> {
     path: String,
 }
 
-impl List<'_> {
+impl ListRequest<'_> {
     /// Requests a page and returns the response regardless of its status.
-    async fn ask(&self, page: &Page) -> Result<Answer, UpstreamError> {
+    async fn send(&self, page: &Page) -> Result<RegistryResponse, UpstreamError> {
         let request = RegistryRequest {
             method: Method::GET,
             kind: self.kind,
@@ -63,7 +63,7 @@ impl List<'_> {
     }
 
     /// Reads the headers and body of a response.
-    async fn read(&self, mut answer: Answer) -> Result<(HeaderMap, Bytes), UpstreamError> {
+    async fn read(&self, mut answer: RegistryResponse) -> Result<(HeaderMap, Bytes), UpstreamError> {
         let headers = std::mem::take(answer.response.headers_mut());
         Ok((headers, self.registry.read(answer, PAGE_BYTES_MAX).await?))
     }

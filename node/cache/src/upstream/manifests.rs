@@ -8,7 +8,7 @@ use trow_api_spec::manifest::kind;
 use trow_raft_types::{Digest, Reference};
 
 use super::error::UpstreamError;
-use super::meter::RequestKind;
+use super::metrics::RequestKind;
 use super::registry::{Registry, RegistryRequest, needs_get};
 
 /// The largest manifest, in bytes.
@@ -64,12 +64,12 @@ pub(super) async fn describe(
         drop(answer);
         return fetch(registry, name, reference).await.map(ManifestInfo::from);
     }
-    let response = registry.check(answer)?.response;
+    let response = registry.error_for_status(answer)?.response;
     let headers = response.headers();
     let size = headers.get(CONTENT_LENGTH).and_then(|size| size.to_str().ok()?.parse::<u64>().ok());
-    let named = named_digest(registry, headers)?;
+    let named = header_digest(registry, headers)?;
     let digest = match reference {
-        Reference::Digest(digest) => Some(same_digest(registry, digest, named)?),
+        Reference::Digest(digest) => Some(check_digest(registry, digest, named)?),
         Reference::Tag(_) => named,
     };
     match (digest, media_type(headers), size.filter(|size| *size > 0)) {
@@ -89,11 +89,11 @@ pub(super) async fn fetch(
     reference: &Reference,
 ) -> Result<Manifest, UpstreamError> {
     let answer = registry.get(request(Method::GET, name, reference)).await?;
-    let named = named_digest(registry, answer.response.headers())?;
+    let named = header_digest(registry, answer.response.headers())?;
     let media_type = media_type(answer.response.headers());
     let bytes = registry.read(answer, BYTES_MAX).await?;
     let digest = match (reference, named) {
-        (Reference::Digest(digest), named) => same_digest(registry, digest, named)?,
+        (Reference::Digest(digest), named) => check_digest(registry, digest, named)?,
         (Reference::Tag(_), Some(named)) => named,
         (Reference::Tag(_), None) => Digest::sha256(&bytes),
     };
@@ -117,14 +117,14 @@ fn request<'a>(method: Method, name: &'a UpstreamName, reference: &Reference) ->
 }
 
 /// Returns the digest in the response headers. A digest with an unknown algorithm is ignored.
-fn named_digest(registry: &Registry, headers: &HeaderMap) -> Result<Option<Digest>, UpstreamError> {
+fn header_digest(registry: &Registry, headers: &HeaderMap) -> Result<Option<Digest>, UpstreamError> {
     let Some(value) = headers.get(DIGEST) else { return Ok(None) };
     let text = value.to_str().map_err(|_| registry.bad("sent an invalid Docker-Content-Digest"))?;
     Ok(text.parse().ok())
 }
 
 /// Returns the requested digest, or fails if the upstream reported a different one of the same algorithm.
-fn same_digest(registry: &Registry, asked: &Digest, named: Option<Digest>) -> Result<Digest, UpstreamError> {
+fn check_digest(registry: &Registry, asked: &Digest, named: Option<Digest>) -> Result<Digest, UpstreamError> {
     match named {
         Some(named) if named.algorithm() == asked.algorithm() && named != *asked => {
             Err(registry.bad(format_args!("returned {named} instead of {asked}")))

@@ -22,7 +22,7 @@ pub(super) struct Page {
 
 /// A client's position in a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Start<'a> {
+pub(super) struct Cursor<'a> {
     /// The entry to continue after.
     pub(super) after: Option<&'a str>,
     /// The query of the page to continue on.
@@ -34,11 +34,11 @@ pub fn last_entry(last: &str) -> Option<&str> {
     last.split('?').next().filter(|entry| !entry.is_empty())
 }
 
-impl<'a> Start<'a> {
+impl<'a> Cursor<'a> {
     /// Parses a client's `last` parameter.
-    pub(super) fn of(last: Option<&'a str>) -> Start<'a> {
+    pub(super) fn parse(last: Option<&'a str>) -> Cursor<'a> {
         let page = last.and_then(|last| last.split_once('?')).map(|(_, page)| page);
-        Start { after: last.and_then(last_entry), page }
+        Cursor { after: last.and_then(last_entry), page }
     }
 
     /// Returns the first page to request. `more` is added to the query unless the query is opaque.
@@ -76,7 +76,7 @@ impl Page {
     }
 
     /// Returns the cursor for a client to continue after `last`, which is on this page or immediately before it.
-    pub(super) fn client_last(&self, last: Option<&str>) -> Option<String> {
+    pub(super) fn cursor_after(&self, last: Option<&str>) -> Option<String> {
         if self.is_opaque {
             return Some(format!("{}?{}", last.unwrap_or_default(), self.query));
         }
@@ -127,7 +127,7 @@ mod tests {
             headers.append(LINK, link.parse().unwrap());
         }
         let page = Page::next(&headers, last)?;
-        Some((page.query.clone(), page.client_last(last)))
+        Some((page.query.clone(), page.cursor_after(last)))
     }
 
     #[test]
@@ -177,7 +177,7 @@ mod tests {
             (Some("?page=3"), None, "page=3", true),
             (Some("b?page=3&ns=other.example"), Some("b"), "page=3", true),
         ] {
-            let from = Start::of(last);
+            let from = Cursor::parse(last);
             assert_eq!(
                 (from.after, from.page(&[("n", "2")])),
                 (after, Page { query: query.into(), is_opaque })

@@ -11,7 +11,7 @@ pub struct Proxies(Option<Arc<Matcher>>);
 
 impl Proxies {
     /// Reads the proxy configuration from the environment.
-    pub fn of_process() -> Proxies {
+    pub fn from_env() -> Proxies {
         Proxies(Some(Arc::new(Matcher::from_env())))
     }
 
@@ -28,7 +28,7 @@ impl Proxies {
     }
 
     /// Returns the proxy for `url`, if any.
-    pub(super) fn of(&self, url: &Url) -> Option<Proxy> {
+    pub(super) fn for_url(&self, url: &Url) -> Option<Proxy> {
         self.0.as_ref()?.intercept(&url.as_str().parse().ok()?).map(Proxy)
     }
 }

@@ -11,17 +11,17 @@ use http::header::ACCEPT_ENCODING;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use reqwest::{Response, Url};
 use tokio::time::timeout;
-use trow_api_admin::types::cache::TroubleKind;
+use trow_api_admin::types::cache::HostFailureKind;
 use trow_api_spec::UpstreamName;
 
 use super::body::{self, BodyError};
-use super::budget::{Budget, Permit, RequestClass};
 use super::challenge::{self, Challenge};
 use super::credential_helper::CredentialHelpers;
-use super::credentials::{HostCredentials, Login, Source};
+use super::credentials::{Credential, CredentialSource, HostCredentials};
 use super::error::{RETRY, UpstreamError};
 use super::limit_headers::retry_after;
-use super::meter::{InFlight, RequestKind};
+use super::metrics::{InFlight, RequestKind};
+use super::rate_limit::{Permit, RateLimiter, RequestClass};
 use super::tokens::Tokens;
 use super::transport::{Request, Transport};
 use super::via::ViaName;
@@ -43,7 +43,7 @@ pub(super) struct RegistryRequest<'a> {
 }
 
 /// A response whose body has not been read yet.
-pub(super) struct Answer {
+pub(super) struct RegistryResponse {
     pub(super) response: Response,
     /// The guards that must be held while the body is read.
     pub(super) permit: (Permit, InFlight),
@@ -52,7 +52,7 @@ pub(super) struct Answer {
 /// One upstream registry.
 pub(super) struct Registry {
     transport: Arc<Transport>,
-    budget: Arc<Budget>,
+    limiter: Arc<RateLimiter>,
     credentials: HostCredentials,
     helpers: Arc<CredentialHelpers>,
     tokens: Tokens,
@@ -62,47 +62,57 @@ pub(super) struct Registry {
 impl Registry {
     pub(super) fn new(
         transport: Transport,
-        budget: Arc<Budget>,
+        budget: Arc<RateLimiter>,
         credentials: HostCredentials,
         helpers: Arc<CredentialHelpers>,
         via: Arc<ArcSwapOption<ViaName>>,
     ) -> Registry {
         let transport = Arc::new(transport);
-        Registry { tokens: Tokens::new(transport.clone()), transport, budget, credentials, helpers, via }
+        Registry {
+            tokens: Tokens::new(transport.clone()),
+            transport,
+            limiter: budget,
+            credentials,
+            helpers,
+            via,
+        }
     }
 
     /// Fails while the upstream's rate limit for manifests is reached.
-    pub(super) fn may_fetch(&self) -> Result<(), UpstreamError> {
-        let exhausted = self.budget.check_pause(RequestClass::Manifest);
+    pub(super) fn check_rate_limit(&self) -> Result<(), UpstreamError> {
+        let exhausted = self.limiter.check_backoff(RequestClass::Manifest);
         exhausted.map_err(|exhausted| self.unavailable(exhausted.why, exhausted.retry))
     }
 
     /// Sends a request and returns the response if its status is successful.
-    pub(super) async fn get(&self, request: RegistryRequest<'_>) -> Result<Answer, UpstreamError> {
+    pub(super) async fn get(&self, request: RegistryRequest<'_>) -> Result<RegistryResponse, UpstreamError> {
         let answer = self.exchange(request).await?;
-        self.check(answer)
+        self.error_for_status(answer)
     }
 
     /// Sends a request and returns the response regardless of its status.
-    pub(super) async fn exchange(&self, request: RegistryRequest<'_>) -> Result<Answer, UpstreamError> {
+    pub(super) async fn exchange(
+        &self,
+        request: RegistryRequest<'_>,
+    ) -> Result<RegistryResponse, UpstreamError> {
         let class = match (request.kind, &request.method) {
             (RequestKind::Blob, &Method::HEAD) => RequestClass::BlobHead,
             (RequestKind::Blob, _) => RequestClass::Blob,
             (RequestKind::Manifest, &Method::GET) => RequestClass::Manifest,
             _ => RequestClass::Small,
         };
-        let permit = self.budget.acquire(class).await;
+        let permit = self.limiter.acquire(class).await;
         let permit = permit.map_err(|exhausted| self.unavailable(exhausted.why, exhausted.retry))?;
         let permit = (permit, self.transport.meter.in_flight(&self.transport.host));
         let sent = timeout(self.transport.settings.timeout * 2, self.send_authorized(&request, class)).await;
         let sent = sent.unwrap_or_else(|_| Err(self.unavailable("timed out", RETRY)));
-        self.note_contact(&request, &sent);
-        Ok(Answer { response: sent?, permit })
+        self.record_outcome(&request, &sent);
+        Ok(RegistryResponse { response: sent?, permit })
     }
 
     /// Records the outcome in the statistics. A missing or restricted repository is not a registry failure.
-    fn note_contact(&self, request: &RegistryRequest<'_>, sent: &Result<Response, UpstreamError>) {
-        let (host, tally) = (&self.transport.host, &self.transport.meter.tally);
+    fn record_outcome(&self, request: &RegistryRequest<'_>, sent: &Result<Response, UpstreamError>) {
+        let (host, tally) = (&self.transport.host, &self.transport.meter.stats);
         let failure = match sent {
             // The GET that follows determines the outcome.
             Ok(response) if request.method == Method::HEAD && needs_get(response) => return,
@@ -111,12 +121,12 @@ impl Registry {
         };
         let has_login = || self.credentials.find(request.name).is_ok_and(|source| source.is_some());
         let trouble = match failure {
-            Some(UpstreamError::Unavailable { why, .. }) => Some((TroubleKind::Unavailable, why)),
-            Some(UpstreamError::Denied(why)) if has_login() => Some((TroubleKind::Refused, why)),
-            Some(UpstreamError::Bad(why)) if sent.is_err() => Some((TroubleKind::Unavailable, why)),
+            Some(UpstreamError::Unavailable { why, .. }) => Some((HostFailureKind::Unavailable, why)),
+            Some(UpstreamError::Denied(why)) if has_login() => Some((HostFailureKind::Refused, why)),
+            Some(UpstreamError::Bad(why)) if sent.is_err() => Some((HostFailureKind::Unavailable, why)),
             _ => None,
         };
-        tally.asked(host, trouble, sent.as_ref().ok().map(Response::headers));
+        tally.record_request(host, trouble, sent.as_ref().ok().map(Response::headers));
     }
 
     /// Sends a request, and retries with a new `Authorization` header if the registry responds with a challenge.
@@ -125,7 +135,7 @@ impl Registry {
         request: &RegistryRequest<'_>,
         class: RequestClass,
     ) -> Result<Response, UpstreamError> {
-        let login = self.login(request.name).await?;
+        let login = self.credential(request.name).await?;
         let header = self.tokens.header(request.name, login.as_ref()).await?;
         let mut url = self.transport.endpoint.clone();
         let base = url.path().trim_end_matches('/');
@@ -134,9 +144,11 @@ impl Registry {
         let mut response = self.send(request, class, url.clone(), header.clone()).await?;
         let is_refused =
             response.status() == StatusCode::UNAUTHORIZED && !self.transport.is_redirected(&response);
-        if let Some(challenge) = challenge::of(response.headers()).filter(|_| is_refused)
-            && let Some(header) =
-                self.tokens.answer(request.name, login.as_ref(), &challenge, header.as_ref()).await?
+        if let Some(challenge) = challenge::from_headers(response.headers()).filter(|_| is_refused)
+            && let Some(header) = self
+                .tokens
+                .header_for_challenge(request.name, login.as_ref(), &challenge, header.as_ref())
+                .await?
         {
             response = self.send(request, class, url, Some(header)).await?;
         }
@@ -155,7 +167,7 @@ impl Registry {
         for _ in 0..REDIRECTED_TOKENS_MAX {
             let is_refused =
                 response.status() == StatusCode::UNAUTHORIZED && self.transport.is_redirected(&response);
-            let challenge = challenge::of(response.headers()).filter(|_| is_refused);
+            let challenge = challenge::from_headers(response.headers()).filter(|_| is_refused);
             let Some(challenge @ Challenge::Bearer { .. }) = challenge else { break };
             let url = response.url().clone();
             let token = self.tokens.for_redirected(request.name, &url, &challenge, refused.as_ref()).await?;
@@ -183,20 +195,20 @@ impl Registry {
         }
         let http = Request { method: request.method.clone(), url, headers, authorization, form: None };
         let response = self.transport.follow(request.kind, http).await?;
-        self.budget.note_answer(class, response.status(), response.headers());
-        self.transport.meter.show_limits(&self.transport.host, response.headers());
+        self.limiter.record_response(class, response.status(), response.headers());
+        self.transport.meter.record_limits(&self.transport.host, response.headers());
         Ok(response)
     }
 
-    async fn login(&self, name: &UpstreamName) -> Result<Option<Login>, UpstreamError> {
+    async fn credential(&self, name: &UpstreamName) -> Result<Option<Credential>, UpstreamError> {
         let source = self
             .credentials
             .find(name)
             .map_err(|_| self.unavailable("failed to load the credentials; see the node's log", RETRY))?;
         match source {
             None => Ok(None),
-            Some(Source::File(login)) => Ok(Some(login)),
-            Some(Source::Helper { helper, server }) => {
+            Some(CredentialSource::File(login)) => Ok(Some(login)),
+            Some(CredentialSource::Helper { helper, server }) => {
                 let login = self.helpers.get(&helper, &server).await;
                 login.map_err(|why| self.unavailable(why, RETRY))
             }
@@ -204,7 +216,10 @@ impl Registry {
     }
 
     /// Returns a successful response unchanged, and converts any other status to an error.
-    pub(super) fn check(&self, answer: Answer) -> Result<Answer, UpstreamError> {
+    pub(super) fn error_for_status(
+        &self,
+        answer: RegistryResponse,
+    ) -> Result<RegistryResponse, UpstreamError> {
         self.status_error(&answer.response).map_or(Ok(answer), Err)
     }
 
@@ -213,7 +228,7 @@ impl Registry {
         Some(match response.status().as_u16() {
             200 | 206 => return None,
             404 => UpstreamError::NotFound,
-            401 | 403 => UpstreamError::refused(&self.transport.host),
+            401 | 403 => UpstreamError::denied(&self.transport.host),
             429 => self.unavailable("rate limit exceeded (429)", retry()),
             508 => self.bad("request loop detected (508): the upstream points back to this cluster"),
             code @ (408 | 500..) => self.unavailable(format_args!("returned {code}"), retry()),
@@ -222,21 +237,21 @@ impl Registry {
     }
 
     /// Reads the whole body of a response, up to a limit of `max` bytes.
-    pub(super) async fn read(&self, answer: Answer, max: usize) -> Result<Bytes, UpstreamError> {
-        let Answer { response, permit: _permit } = answer;
-        let read = body::whole(response, max, self.transport.settings.timeout).await;
-        let (host, tally) = (&self.transport.host, &self.transport.meter.tally);
-        read.inspect(|bytes| tally.fetched(host, bytes.len() as u64)).map_err(|error| match error {
+    pub(super) async fn read(&self, answer: RegistryResponse, max: usize) -> Result<Bytes, UpstreamError> {
+        let RegistryResponse { response, permit: _permit } = answer;
+        let read = body::read_all(response, max, self.transport.settings.timeout).await;
+        let (host, tally) = (&self.transport.host, &self.transport.meter.stats);
+        read.inspect(|bytes| tally.record_fetched(host, bytes.len() as u64)).map_err(|error| match error {
             BodyError::TooLong => self.bad(format_args!("returned more than {} MiB", max >> 20)),
-            BodyError::Broken => self.unavailable("the response was interrupted or timed out", RETRY),
+            BodyError::Interrupted => self.unavailable("the response was interrupted or timed out", RETRY),
         })
     }
 
     /// Streams the body of a response.
-    pub(super) fn stream(&self, answer: Answer) -> trow_api_oci::ByteStream {
+    pub(super) fn stream(&self, answer: RegistryResponse) -> trow_api_oci::ByteStream {
         let (host, meter) = (self.transport.host.clone(), self.transport.meter.clone());
         let body = body::stream(answer.response, self.transport.settings.timeout, answer.permit);
-        Box::pin(body.inspect_ok(move |piece| meter.tally.fetched(&host, piece.len() as u64)))
+        Box::pin(body.inspect_ok(move |piece| meter.stats.record_fetched(&host, piece.len() as u64)))
     }
 
     pub(super) fn bad(&self, why: impl std::fmt::Display) -> UpstreamError {
@@ -259,7 +274,7 @@ impl Registry {
 pub(super) fn needs_get(response: &Response) -> bool {
     match response.status().as_u16() {
         200 | 206 | 404 | 408 | 429 | 503 | 508 => false,
-        401 => challenge::of(response.headers()).is_none(),
+        401 => challenge::from_headers(response.headers()).is_none(),
         _ => true,
     }
 }

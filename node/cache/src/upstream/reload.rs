@@ -18,7 +18,7 @@ use super::settings::UpstreamSettings;
 use super::shared::Shared;
 
 /// The interval at which the files are polled.
-const EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// File contents by path.
 type Contents = BTreeMap<PathBuf, Content>;
@@ -32,7 +32,7 @@ pub(super) struct Reloader<F> {
     /// Reads the settings from the configuration, returning `None` if it is invalid.
     pub(super) read_settings: F,
     /// Whether the configuration file has changed but was invalid.
-    pub(super) is_behind: bool,
+    pub(super) is_config_invalid: bool,
 }
 
 impl<F: FnMut() -> Option<UpstreamSettings>> Reloader<F> {
@@ -44,7 +44,7 @@ impl<F: FnMut() -> Option<UpstreamSettings>> Reloader<F> {
         loop {
             tokio::select! {
                 () = closing.cancelled() => return,
-                () = tokio::time::sleep(EVERY) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
             let settings = self.active.load().settings.clone();
             let file = self.file.clone();
@@ -65,9 +65,9 @@ impl<F: FnMut() -> Option<UpstreamSettings>> Reloader<F> {
         let mut settings = active.settings.clone();
         let file = self.file.as_ref();
         // An invalid configuration may have become valid, since it depends on the other files too.
-        if self.is_behind || file.is_some_and(|file| before.get(file) != now.get(file)) {
+        if self.is_config_invalid || file.is_some_and(|file| before.get(file) != now.get(file)) {
             let changed = (self.read_settings)();
-            self.is_behind = changed.is_none();
+            self.is_config_invalid = changed.is_none();
             settings = changed.unwrap_or(settings);
         }
         let is_same =

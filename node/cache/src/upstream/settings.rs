@@ -17,9 +17,9 @@ pub struct UpstreamSettings {
     /// Whether upstream requests are disabled.
     pub offline: bool,
     /// The allow and deny lists, matched against `<host>/<repository>`.
-    pub repositories: Repositories,
+    pub repositories: RepositoryFilter,
     /// The settings for hosts without their own section.
-    pub everybody: HostSettings,
+    pub defaults: HostSettings,
     /// The settings of hosts with their own section.
     pub hosts: BTreeMap<Host, HostSettings>,
     /// The repository name prefixes that map to hosts.
@@ -28,7 +28,7 @@ pub struct UpstreamSettings {
 
 /// Allow and deny lists for repositories.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Repositories {
+pub struct RepositoryFilter {
     /// One of these must match.
     pub allow: Vec<Pattern>,
     /// None of these may match.
@@ -53,7 +53,7 @@ pub struct HostSettings {
     /// Whether anonymous clients may pull content fetched with the credentials.
     pub public: bool,
     /// The allow and deny lists for this host's repositories.
-    pub repositories: Repositories,
+    pub repositories: RepositoryFilter,
     /// How long a tag is served without revalidation.
     pub freshness: Duration,
     /// Whether a tag deleted upstream is also deleted from the cache.
@@ -68,7 +68,7 @@ pub struct HostSettings {
 
 /// The effective settings for one repository.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rules {
+pub struct EffectiveSettings {
     /// Whether the repository is allowed, or the reason why not.
     pub allowed: Result<(), String>,
     /// Whether upstream requests are disabled.
@@ -78,12 +78,12 @@ pub struct Rules {
     /// Whether a tag deleted upstream is also deleted from the cache.
     pub follow_deletes: bool,
     /// Whether the repository is private: fetched with credentials that are not `public`.
-    pub needs_user: bool,
+    pub is_private: bool,
 }
 
-impl Default for Repositories {
+impl Default for RepositoryFilter {
     fn default() -> Self {
-        Repositories { allow: vec![Pattern::anything()], deny: Vec::new() }
+        RepositoryFilter { allow: vec![Pattern::anything()], deny: Vec::new() }
     }
 }
 
@@ -97,7 +97,7 @@ impl Default for HostSettings {
             auth_file: None,
             realms: Vec::new(),
             public: false,
-            repositories: Repositories::default(),
+            repositories: RepositoryFilter::default(),
             freshness: Duration::from_secs(300),
             follow_deletes: false,
             rate: 0,
@@ -109,14 +109,14 @@ impl Default for HostSettings {
 
 impl UpstreamSettings {
     /// Returns the settings for `host`.
-    pub fn of(&self, host: &Host) -> &HostSettings {
-        self.hosts.get(host).unwrap_or(&self.everybody)
+    pub fn for_host(&self, host: &Host) -> &HostSettings {
+        self.hosts.get(host).unwrap_or(&self.defaults)
     }
 
     /// Returns the credential files, possibly with duplicates.
     pub(super) fn auth_files(&self) -> impl Iterator<Item = &Path> {
         let own = self.hosts.values().filter_map(|host| host.auth_file.as_deref());
-        self.everybody.auth_file.as_deref().into_iter().chain(own)
+        self.defaults.auth_file.as_deref().into_iter().chain(own)
     }
 
     /// Returns the certificate files, possibly with duplicates.
@@ -140,7 +140,7 @@ impl UpstreamSettings {
     }
 }
 
-impl Repositories {
+impl RepositoryFilter {
     fn allows(&self, repository: &str, section: &str) -> Result<(), String> {
         if self.deny.iter().any(|pattern| pattern.matches(repository)) {
             return Err(format!("pulling {repository} through this registry is denied ({section}.deny)"));
@@ -178,11 +178,13 @@ mod tests {
 
     #[test]
     fn deny_wins_and_both_levels_must_allow() {
-        let own =
-            Repositories { allow: patterns(&["library/*", "acme/**"]), deny: patterns(&["library/old-*"]) };
+        let own = RepositoryFilter {
+            allow: patterns(&["library/*", "acme/**"]),
+            deny: patterns(&["library/old-*"]),
+        };
         let docker = HostSettings { repositories: own, ..HostSettings::default() };
         let settings = UpstreamSettings {
-            repositories: Repositories {
+            repositories: RepositoryFilter {
                 allow: patterns(&["docker.io/**", "ghcr.io/acme/*"]),
                 deny: patterns(&["**/secret"]),
             },

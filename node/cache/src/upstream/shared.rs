@@ -6,35 +6,35 @@ use std::sync::{Arc, Mutex, PoisonError};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use trow_api_spec::{Host, Prefixes};
 
-use super::budget::Budget;
 use super::credential_helper::CredentialHelpers;
+use super::credential_history::CredentialHistory;
 use super::dns::Lookup;
-use super::login_history::LoginHistory;
-use super::meter::Meter;
+use super::metrics::UpstreamMetrics;
 use super::proxies::Proxies;
+use super::rate_limit::RateLimiter;
 use super::settings::HostSettings;
 use super::via::ViaName;
 
 /// The number of rate limiters above which unused ones are dropped. Clients can request any host.
-const BUDGETS_MAX: usize = 1024;
+const LIMITERS_MAX: usize = 1024;
 
 pub(super) struct Shared {
     pub(super) lookup: Arc<dyn Lookup>,
     pub(super) proxies: Proxies,
     /// Empty until the node knows its cluster.
     pub(super) via: Arc<ArcSwapOption<ViaName>>,
-    pub(super) meter: Arc<Meter>,
+    pub(super) meter: Arc<UpstreamMetrics>,
     pub(super) helpers: ArcSwap<CredentialHelpers>,
     pub(super) prefixes: Prefixes,
-    pub(super) logins: LoginHistory,
-    budgets: Mutex<HashMap<Host, SizedBudget>>,
+    pub(super) credential_history: CredentialHistory,
+    limiters: Mutex<HashMap<Host, LimiterEntry>>,
 }
 
 /// A rate limiter with the settings that it was created for.
-struct SizedBudget {
+struct LimiterEntry {
     rate: u64,
     concurrency: u64,
-    budget: Arc<Budget>,
+    budget: Arc<RateLimiter>,
 }
 
 impl Shared {
@@ -46,27 +46,27 @@ impl Shared {
             meter: Arc::default(),
             helpers: ArcSwap::default(),
             prefixes: Prefixes::default(),
-            logins: LoginHistory::default(),
-            budgets: Mutex::default(),
+            credential_history: CredentialHistory::default(),
+            limiters: Mutex::default(),
         }
     }
 
     /// Returns the rate limiter for `host`. If its settings have changed, it is replaced by one that preserves
     /// any backoff requested by the upstream.
-    pub(super) fn budget(&self, host: &Host, settings: &HostSettings) -> Arc<Budget> {
+    pub(super) fn limiter(&self, host: &Host, settings: &HostSettings) -> Arc<RateLimiter> {
         let HostSettings { rate, concurrency, .. } = *settings;
-        let mut budgets = self.budgets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut budgets = self.limiters.lock().unwrap_or_else(PoisonError::into_inner);
         let old = budgets.get(host);
         if let Some(old) = old.filter(|old| (old.rate, old.concurrency) == (rate, concurrency)) {
             return old.budget.clone();
         }
-        let budget =
-            old.map_or_else(|| Budget::new(rate, concurrency), |old| old.budget.resized(rate, concurrency));
+        let budget = old
+            .map_or_else(|| RateLimiter::new(rate, concurrency), |old| old.budget.resized(rate, concurrency));
         let budget = Arc::new(budget);
-        if budgets.len() >= BUDGETS_MAX {
+        if budgets.len() >= LIMITERS_MAX {
             budgets.retain(|_, sized| Arc::strong_count(&sized.budget) > 1);
         }
-        budgets.insert(host.clone(), SizedBudget { rate, concurrency, budget: budget.clone() });
+        budgets.insert(host.clone(), LimiterEntry { rate, concurrency, budget: budget.clone() });
         budget
     }
 }

@@ -14,10 +14,10 @@ use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::body;
-use super::credentials::Login;
+use super::credentials::Credential;
 use super::error::{RETRY, UpstreamError};
 use super::limit_headers::retry_after;
-use super::meter::RequestKind;
+use super::metrics::RequestKind;
 use super::transport::{Request, Transport, host_port};
 
 /// Registries whose token service is known to be on another host: the registry's host, and the service's.
@@ -27,11 +27,11 @@ const KNOWN_SERVICES: [(&str, &str); 3] = [
     ("registry.digitalocean.com", "api.digitalocean.com"),
 ];
 /// The token lifetime if the service does not report one, as defined by the token specification.
-const VALID: Duration = Duration::from_secs(60);
+const DEFAULT_LIFETIME: Duration = Duration::from_secs(60);
 /// The upper limit on a reported token lifetime.
-const VALID_MAX: Duration = Duration::from_secs(3600);
+const LIFETIME_MAX: Duration = Duration::from_secs(3600);
 /// The size limit for a token service's response, in bytes.
-const ANSWER_MAX: usize = 256 << 10;
+const RESPONSE_MAX: usize = 256 << 10;
 
 /// A token, as the value of `Authorization`.
 pub(super) struct Token {
@@ -52,7 +52,7 @@ pub(super) async fn get(
     realm: &str,
     service: Option<&str>,
     repository: &str,
-    login: Option<&Login>,
+    login: Option<&Credential>,
 ) -> Result<Token, UpstreamError> {
     let (host, limit) = (&transport.host, transport.settings.timeout);
     let realm = check_realm(transport, realm, login.is_some())?;
@@ -64,7 +64,7 @@ pub(super) async fn get(
     if !status.is_success() {
         let retry = retry_after(response.headers()).unwrap_or(RETRY);
         return Err(match status.as_u16() {
-            403 if login.is_none() => UpstreamError::refused(host),
+            403 if login.is_none() => UpstreamError::denied(host),
             401 | 403 => {
                 let why = format!("token service {at} rejected the request: check the credentials");
                 UpstreamError::unavailable(host, why, RETRY)
@@ -75,7 +75,7 @@ pub(super) async fn get(
             }
         });
     }
-    let bytes = body::whole(response, ANSWER_MAX, limit).await.map_err(|_| {
+    let bytes = body::read_all(response, RESPONSE_MAX, limit).await.map_err(|_| {
         UpstreamError::unavailable(
             host,
             format_args!("failed to read the response of token service {at}"),
@@ -88,7 +88,7 @@ pub(super) async fn get(
     let token = token.ok_or_else(no_token)?;
     let mut header = HeaderValue::try_from(format!("Bearer {token}")).map_err(|_| no_token())?;
     header.set_sensitive(true);
-    let valid = answer.expires_in.map_or(VALID, Duration::from_secs).min(VALID_MAX);
+    let valid = answer.expires_in.map_or(DEFAULT_LIFETIME, Duration::from_secs).min(LIFETIME_MAX);
     // Renew slightly early, because a request that arrives after the token has expired is rejected.
     Ok(Token { header, until: asked + valid.mul_f64(0.9) })
 }
@@ -102,7 +102,7 @@ fn check_realm(transport: &Transport, realm: &str, has_login: bool) -> Result<Ur
     if !is_allowed || !url.has_host() || !url.username().is_empty() || url.password().is_some() {
         return Err(bad());
     }
-    if has_login && !may_have_login(transport, &url) {
+    if has_login && !is_trusted_realm(transport, &url) {
         return Err(UpstreamError::bad(
             host,
             format_args!(
@@ -117,7 +117,7 @@ fn check_realm(transport: &Transport, realm: &str, has_login: bool) -> Result<Ur
 }
 
 /// Returns whether the registry's credentials may be sent to this token service.
-fn may_have_login(transport: &Transport, realm: &Url) -> bool {
+fn is_trusted_realm(transport: &Transport, realm: &Url) -> bool {
     let (endpoint, at) = (&transport.endpoint, host_port(realm));
     let is_known = KNOWN_SERVICES.iter().any(|(registry, service)| {
         endpoint.scheme() == "https" && host_port(endpoint) == *registry && at == *service
@@ -127,14 +127,14 @@ fn may_have_login(transport: &Transport, realm: &Url) -> bool {
     realm.origin() == endpoint.origin() || (realm.scheme() == "https" && is_known) || (is_secure && is_named)
 }
 
-fn request(realm: &Url, service: Option<&str>, scope: &str, login: Option<&Login>) -> Request {
+fn request(realm: &Url, service: Option<&str>, scope: &str, login: Option<&Credential>) -> Request {
     let mut url = realm.clone();
     let mut parameters = vec![("scope", scope)];
     parameters.extend(service.map(|service| ("service", service)));
     let (mut method, mut form) = (Method::GET, None);
     match login {
         // Exchange the refresh token as defined by OAuth 2.
-        Some(Login::Identity(token)) => {
+        Some(Credential::Identity(token)) => {
             parameters.extend([
                 ("grant_type", "refresh_token"),
                 ("client_id", "trow"),
@@ -152,8 +152,8 @@ fn request(realm: &Url, service: Option<&str>, scope: &str, login: Option<&Login
 }
 
 /// Returns the `Authorization` header for a user name and password, or `None` for a refresh token.
-pub(super) fn basic(login: &Login) -> Option<HeaderValue> {
-    let Login::Password { user, password } = login else { return None };
+pub(super) fn basic(login: &Credential) -> Option<HeaderValue> {
+    let Credential::Password { user, password } = login else { return None };
     let text = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
     let mut header = HeaderValue::try_from(text).ok()?;
     header.set_sensitive(true);

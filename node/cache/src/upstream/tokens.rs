@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use trow_api_spec::UpstreamName;
 
 use super::challenge::Challenge;
-use super::credentials::Login;
+use super::credentials::Credential;
 use super::error::UpstreamError;
 use super::token_service::{self, Token, basic};
 use super::transport::{Transport, host_port};
@@ -35,14 +35,14 @@ pub(super) struct Tokens {
 type Slot = tokio::sync::Mutex<Option<Token>>;
 
 /// The parameters of a token lookup.
-struct Wanted<'a> {
+struct TokenRequest<'a> {
     /// The cache key.
     key: &'a str,
     /// The repository's name at the registry that requires the token.
     repository: &'a str,
     challenge: &'a Challenge,
     /// A token that was rejected and must not be reused.
-    refused: Option<&'a HeaderValue>,
+    rejected: Option<&'a HeaderValue>,
 }
 
 impl Tokens {
@@ -54,7 +54,7 @@ impl Tokens {
     pub(super) async fn header(
         &self,
         name: &UpstreamName,
-        login: Option<&Login>,
+        login: Option<&Credential>,
     ) -> Result<Option<HeaderValue>, UpstreamError> {
         match self.last_challenge() {
             None => Ok(None),
@@ -64,10 +64,10 @@ impl Tokens {
     }
 
     /// Returns the header that satisfies a challenge, or `None` if there is none other than `refused`.
-    pub(super) async fn answer(
+    pub(super) async fn header_for_challenge(
         &self,
         name: &UpstreamName,
-        login: Option<&Login>,
+        login: Option<&Credential>,
         challenge: &Challenge,
         refused: Option<&HeaderValue>,
     ) -> Result<Option<HeaderValue>, UpstreamError> {
@@ -95,7 +95,7 @@ impl Tokens {
         let repository = scope_repository(challenge).or_else(|| url_repository(url));
         let repository = repository.unwrap_or(name.repo().as_str());
         let key = format!("{} {repository}", host_port(url));
-        self.get(Wanted { key: &key, repository, challenge, refused }, None).await
+        self.get(TokenRequest { key: &key, repository, challenge, rejected: refused }, None).await
     }
 
     fn last_challenge(&self) -> Option<Challenge> {
@@ -106,7 +106,7 @@ impl Tokens {
     async fn token_for(
         &self,
         name: &UpstreamName,
-        login: Option<&Login>,
+        login: Option<&Credential>,
         challenge: &Challenge,
         refused: Option<&HeaderValue>,
     ) -> Result<HeaderValue, UpstreamError> {
@@ -114,13 +114,17 @@ impl Tokens {
         // The registry may know the repository by a longer name. But the challenge may also be an earlier one, for
         // another repository.
         let repository = scope_repository(challenge).filter(|theirs| theirs.ends_with(key)).unwrap_or(key);
-        self.get(Wanted { key, repository, challenge, refused }, login).await
+        self.get(TokenRequest { key, repository, challenge, rejected: refused }, login).await
     }
 
-    async fn get(&self, wanted: Wanted<'_>, login: Option<&Login>) -> Result<HeaderValue, UpstreamError> {
+    async fn get(
+        &self,
+        wanted: TokenRequest<'_>,
+        login: Option<&Credential>,
+    ) -> Result<HeaderValue, UpstreamError> {
         let slot = self.slot(wanted.key);
         let mut token = slot.lock().await;
-        let is_good = |token: &&Token| token.until > Instant::now() && Some(&token.header) != wanted.refused;
+        let is_good = |token: &&Token| token.until > Instant::now() && Some(&token.header) != wanted.rejected;
         if let Some(token) = token.as_ref().filter(is_good) {
             return Ok(token.header.clone());
         }

@@ -13,9 +13,9 @@ use tokio::time::timeout;
 use trow_api_spec::Host;
 
 use super::clients::Clients;
-use super::dns::{ForbiddenAddress, NotByProxy};
+use super::dns::{ForbiddenAddress, ProxyCheckError};
 use super::error::{RETRY, UpstreamError};
-use super::meter::{Meter, RequestKind};
+use super::metrics::{RequestKind, UpstreamMetrics};
 use super::settings::HostSettings;
 
 /// The maximum number of redirects to follow.
@@ -27,7 +27,7 @@ pub(super) struct Transport {
     pub(super) endpoint: Url,
     pub(super) settings: HostSettings,
     pub(super) clients: Arc<Clients>,
-    pub(super) meter: Arc<Meter>,
+    pub(super) meter: Arc<UpstreamMetrics>,
 }
 
 /// An outgoing HTTP request.
@@ -103,14 +103,14 @@ impl Transport {
         let forbidden = |why: ForbiddenAddress| self.bad(format_args!("{at} {why}"));
         let unreachable = |why: &str| self.unavailable(format_args!("{at} {why}"));
         self.clients.guard.check_url(url).map_err(forbidden)?;
-        let (client, is_proxied) = self.clients.of(url).map_err(|error| {
+        let (client, is_proxied) = self.clients.for_url(url).map_err(|error| {
             tracing::warn!(host = %self.host, cause = %error, "failed to create HTTP client for upstream");
             self.unavailable("failed to create an HTTP client; see the node's log")
         })?;
         if is_proxied {
             self.clients.guard.check_for_proxy(url).await.map_err(|why| match why {
-                NotByProxy::Forbidden(why) => forbidden(why),
-                NotByProxy::Unresolved => self.bad(format_args!(
+                ProxyCheckError::Forbidden(why) => forbidden(why),
+                ProxyCheckError::Unresolved => self.bad(format_args!(
                     "{at} can only be resolved by the proxy, which requires allow_private = true"
                 )),
             })?;

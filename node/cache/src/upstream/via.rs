@@ -17,7 +17,7 @@ pub struct ViaName {
 
 impl ViaName {
     /// Derives the name from `cluster`, which can be any text unique to this cluster. The name does not reveal it.
-    pub fn of(cluster: &str) -> ViaName {
+    pub fn derive(cluster: &str) -> ViaName {
         let digest = Digest::sha256(format!("trow via {cluster}").as_bytes()).hex();
         let name = format!("trow-{}", &digest[..16]);
         let header =
@@ -43,7 +43,7 @@ mod tests {
 
     #[test]
     fn a_cluster_knows_its_own_requests_behind_proxies_too() {
-        let (own, other) = (ViaName::of("1"), ViaName::of("2"));
+        let (own, other) = (ViaName::derive("1"), ViaName::derive("2"));
         let mut headers = HeaderMap::new();
         assert!(!own.is_in(&headers));
         own.add_to(&mut headers);

@@ -12,7 +12,7 @@ pub enum Platforms {
     /// All platforms in an index.
     All,
     /// Only the listed platforms.
-    These(Vec<Platform>),
+    Only(Vec<Platform>),
 }
 
 /// An entry of an index.
@@ -23,10 +23,10 @@ pub(super) struct Child {
 
 impl Platforms {
     /// Returns the `children` that match these platforms. A child without a platform always matches.
-    pub(super) fn choose(&self, children: &[Child]) -> Vec<Digest> {
+    pub(super) fn select(&self, children: &[Child]) -> Vec<Digest> {
         let wanted = |child: &&Child| match (self, &child.platform) {
             (Platforms::All, _) | (_, None) => true,
-            (Platforms::These(platforms), Some(platform)) => {
+            (Platforms::Only(platforms), Some(platform)) => {
                 platforms.iter().any(|wanted| wanted.matches(platform))
             }
         };
@@ -38,7 +38,7 @@ impl fmt::Display for Platforms {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Platforms::All => f.write_str("any platform"),
-            Platforms::These(platforms) => {
+            Platforms::Only(platforms) => {
                 let names: Vec<String> = platforms.iter().map(ToString::to_string).collect();
                 f.write_str(&names.join(" or "))
             }

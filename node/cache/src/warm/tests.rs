@@ -151,18 +151,18 @@ impl Upstreams for FakeUpstreams {
 }
 
 /// The last event for each image.
-async fn warmed(fake: FakeUpstreams, images: &[&str], wanted: Platforms) -> BTreeMap<String, Event> {
+async fn warmed(fake: FakeUpstreams, images: &[&str], wanted: Platforms) -> BTreeMap<String, WarmEvent> {
     let images = images.iter().map(|image| image.parse().unwrap()).collect();
-    let said: Vec<Event> = Warmer::new(Arc::new(fake)).warm(images, wanted).collect().await;
+    let said: Vec<WarmEvent> = Warmer::new(Arc::new(fake)).warm(images, wanted).collect().await;
     let last = said.into_iter().filter_map(|event| match &event {
-        Event::Done { image, .. } | Event::Failed { image, .. } => Some((image.clone(), event)),
+        WarmEvent::Done { image, .. } | WarmEvent::Failed { image, .. } => Some((image.clone(), event)),
         _ => None,
     });
     last.collect()
 }
 
 fn platforms(text: &[&str]) -> Platforms {
-    Platforms::These(text.iter().map(|text| text.parse().unwrap()).collect())
+    Platforms::Only(text.iter().map(|text| text.parse().unwrap()).collect())
 }
 
 fn for_platform(os: &str, architecture: &str, variant: Option<&str>) -> serde_json::Value {
@@ -176,7 +176,7 @@ async fn an_image_that_fails_stops_no_other() {
     fake.image(Some("bad"), &["broken", "three"]);
     let read = fake.read.clone();
     let said = warmed(fake, &["app:good", "app:bad", "app:none"], Platforms::All).await;
-    let done = Event::Done {
+    let done = WarmEvent::Done {
         stale: None,
         image: "docker.io/library/app:good".to_owned(),
         digest: good.to_string(),
@@ -185,7 +185,7 @@ async fn an_image_that_fails_stops_no_other() {
     };
     assert_eq!(said["docker.io/library/app:good"], done);
     let error = |image: &str| match &said[image] {
-        Event::Failed { error, .. } => error.clone(),
+        WarmEvent::Failed { error, .. } => error.clone(),
         other => panic!("{other:?}"),
     };
     assert!(error("docker.io/library/app:bad").ends_with("interrupted: it broke"));
@@ -200,7 +200,7 @@ async fn an_image_that_may_be_old_is_said_to_be() {
     fake.image(Some("old"), &["one"]);
     let said = warmed(fake, &["app:old"], Platforms::All).await;
     match &said["docker.io/library/app:old"] {
-        Event::Done { stale, .. } => assert_eq!(stale.as_deref(), Some("upstream docker.io: 500")),
+        WarmEvent::Done { stale, .. } => assert_eq!(stale.as_deref(), Some("upstream docker.io: 500")),
         other => panic!("{other:?}"),
     }
 }
@@ -225,7 +225,7 @@ async fn of_an_index_what_is_asked_for_is_pulled() {
         fake.index("multi", &images);
         let read = fake.read.clone();
         let said = warmed(fake, &["app:multi"], wanted).await;
-        assert!(matches!(said["docker.io/library/app:multi"], Event::Done { .. }), "{said:?}");
+        assert!(matches!(said["docker.io/library/app:multi"], WarmEvent::Done { .. }), "{said:?}");
         let read = read.lock().unwrap();
         for layer in ["amd64", "v6", "v7", "any", "windows"] {
             assert_eq!(read.contains(&Digest::sha256(layer.as_bytes())), layers.contains(&layer), "{layer}");
@@ -248,11 +248,11 @@ async fn no_more_than_a_bounded_number_of_blobs_is_under_way() {
     }
     let (read, most) = (fake.read.clone(), fake.most.clone());
     let said = warmed(fake, &["app:a", "app:b", "app:c"], Platforms::All).await;
-    assert!(said.values().all(|event| matches!(event, Event::Done { .. })), "{said:?}");
+    assert!(said.values().all(|event| matches!(event, WarmEvent::Done { .. })), "{said:?}");
     assert_eq!(read.lock().unwrap().len(), 63);
     let (now, most) = *most.lock().unwrap();
     assert_eq!(now, 0);
-    assert!((2..=BLOBS).contains(&most), "{most}");
+    assert!((2..=BLOB_CONCURRENCY).contains(&most), "{most}");
 }
 
 #[test]

@@ -15,7 +15,7 @@ use crate::failure::Failure;
 use crate::image_layout::{Blob, Layout, LayoutWriter, PartialBlob};
 use crate::spinner::spinner;
 use crate::transfer::report::Amount;
-use crate::transfer::{concurrently, download_file, in_background, progress};
+use crate::transfer::{concurrently, download_file, progress, run_blocking};
 
 /// The source and destination of a backup.
 pub(super) struct Copier<'a> {
@@ -43,7 +43,7 @@ pub(super) struct Copied {
 }
 
 impl Copier<'_> {
-    pub(super) async fn everything(&self) -> Result<Copied, Failure> {
+    pub(super) async fn copy_all(&self) -> Result<Copied, Failure> {
         let at_work = spinner("metadata and manifests".to_owned());
         let metadata = with_retries(async || self.metadata().await).await;
         if let Err(Failure::DiskFull(_)) = metadata {
@@ -52,10 +52,10 @@ impl Copier<'_> {
         let metadata = metadata?;
         self.listed.borrow_mut().insert(metadata.digest);
         let layout = self.layout.clone();
-        let contents = in_background(move || Contents::read(&layout, metadata, |_, _| Ok(()))).await?;
+        let contents = run_blocking(move || Contents::read(&layout, metadata, |_, _| Ok(()))).await?;
         self.list(metadata, &contents);
         let (layout, writer, verify) = (self.layout.clone(), self.writer.clone(), self.verify);
-        let (contents, lost, to_copy) = in_background(move || {
+        let (contents, lost, to_copy) = run_blocking(move || {
             let is_there = |file| !verify && layout.has(file);
             let add = |file, bytes: &[u8]| if is_there(file) { Ok(()) } else { writer.add(file, bytes) };
             // A second pass, so that the files are listed even if writing a manifest fills the disk.
@@ -75,7 +75,7 @@ impl Copier<'_> {
     /// Returns the additional free space that the files in `needed` require, in bytes.
     pub(super) async fn missing_space(&self) -> u64 {
         let (writer, needed) = (self.writer.clone(), self.needed.borrow().clone());
-        in_background(move || writer.missing_space(&needed)).await
+        run_blocking(move || writer.missing_space(&needed)).await
     }
 
     fn list(&self, metadata: Blob, contents: &Contents) {
@@ -106,7 +106,7 @@ impl Copier<'_> {
         self.client
             .download(DownloadMetadata { id: self.hold.to_owned() }, |piece| Ok(file.append(piece)?))
             .await?;
-        Ok(in_background(move || file.finish()).await?)
+        Ok(run_blocking(move || file.finish()).await?)
     }
 
     async fn blob(&self, blob: Blob, mut on_progress: impl FnMut(u64)) -> Result<Option<u64>, Failure> {

@@ -7,7 +7,7 @@ use serde::Serialize;
 use tokio::time::sleep;
 use trow_api_admin::endpoints::backup::{ListBackupHolds, ReleaseBackupHold, RenewBackupHold};
 use trow_api_admin::text::human_duration;
-use trow_api_admin::types::backup::{HoldDocument, HoldsDocument};
+use trow_api_admin::types::backup::{BackupHold, BackupHoldList};
 use trow_raft_types::BackupId;
 
 use crate::client::{Client, ClientError};
@@ -15,7 +15,7 @@ use crate::common::Common;
 use crate::failure::Failure;
 
 /// The interval at which the hold is renewed. It expires after ten minutes.
-const RENEW: Duration = Duration::from_secs(30);
+const RENEW_INTERVAL: Duration = Duration::from_secs(30);
 
 /// `trow gc release-hold`.
 #[derive(Debug, Args)]
@@ -32,13 +32,13 @@ pub struct ReleaseHold {
 
 #[derive(Serialize)]
 struct Released {
-    holds: Vec<HoldDocument>,
+    holds: Vec<BackupHold>,
     dry_run: bool,
 }
 
 impl ReleaseHold {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        let HoldsDocument { mut holds } = self.common.call(ListBackupHolds {})?;
+        let BackupHoldList { mut holds } = self.common.call(ListBackupHolds {})?;
         if let Some(wanted) = self.backup {
             holds.retain(|hold| hold.id == wanted);
             if holds.is_empty() {
@@ -52,7 +52,7 @@ impl ReleaseHold {
             self.common.call(ReleaseBackupHold { id: hold.id.to_string() })?;
         }
         self.common.print(&Released { holds, dry_run: self.dry_run }, |Released { holds, dry_run }| {
-            let line = |HoldDocument { id, expires_in_ms }: &HoldDocument| match dry_run {
+            let line = |BackupHold { id, expires_in_ms }: &BackupHold| match dry_run {
                 true => format!(
                     "The hold of backup {id} expires in {}, unless it is renewed.",
                     human_duration(*expires_in_ms)
@@ -70,7 +70,7 @@ impl ReleaseHold {
 /// Renews the hold periodically, and returns once it has ended.
 pub(super) async fn renew(client: &Client, hold: &str) {
     loop {
-        sleep(RENEW).await;
+        sleep(RENEW_INTERVAL).await;
         if let Ok(false) = try_renew(client, hold).await {
             return;
         }
@@ -80,7 +80,7 @@ pub(super) async fn renew(client: &Client, hold: &str) {
 /// Renews the hold of the backup `id`. Returns `false` if the hold has ended.
 pub(super) async fn try_renew(client: &Client, id: &str) -> Result<bool, ClientError> {
     match client.call(RenewBackupHold { id: id.to_owned() }).await {
-        Err(ClientError::Refused(_)) => Ok(false),
+        Err(ClientError::Rejected(_)) => Ok(false),
         response => response.map(|()| true),
     }
 }

@@ -6,7 +6,7 @@ use trow_api_spec::image::attachment::Subject;
 use trow_raft_state::backup::{Item, Reader};
 use trow_raft_types::{BackupId, ClusterId, Digest, PushOrder, RepoName, Tag};
 
-use super::{Description, FORMAT};
+use super::{BackupDescription, FORMAT};
 use crate::image_layout::{Blob, Entry, Layout, LayoutError};
 
 /// The contents of one backup. Cached upstream images are excluded, because their blobs are never backed up.
@@ -68,7 +68,7 @@ impl Contents {
     ) -> Result<Contents, LayoutError> {
         let (mut contents, mut reader) = (Contents::default(), Reader::default());
         let (mut rows, mut manifests) = (Ok(()), Ok(()));
-        layout.check(metadata, |piece| {
+        layout.verify(metadata, |piece| {
             if rows.is_ok() {
                 rows = reader.push(piece, |item| match item {
                     Item::Body { digest, bytes }
@@ -141,7 +141,7 @@ impl Contents {
     /// Looks for the lost blobs in `layout`, and verifies those that it finds.
     pub fn find_lost(&self, layout: &Layout) -> LostBlobs {
         let (found, absent): (Vec<Blob>, _) =
-            self.lost_blobs().partition(|blob| layout.check(*blob, |_| ()).is_ok());
+            self.lost_blobs().partition(|blob| layout.verify(*blob, |_| ()).is_ok());
         let missing = absent.iter().map(|blob| blob.digest).filter(|digest| self.lost[digest].is_used);
         LostBlobs { found, missing: missing.collect() }
     }
@@ -157,7 +157,7 @@ impl Contents {
             let manifest = self.manifests.get(&(repo.clone(), digest))?;
             let subject = tag.map_or_else(|| manifest.subject.clone(), |tag| Subject::of_tag(tag, &digest));
             let file = Blob { digest, size: *self.manifest_sizes.get(&digest)? };
-            let entry = Entry::of(repo, tag, &manifest.media_type, file)
+            let entry = Entry::from_descriptor(repo, tag, &manifest.media_type, file)
                 .with_order(order.unwrap_or(manifest.order).for_copy(self.cluster))
                 .with_own_subject(
                     subject.is_some_and(|subject| self.deleted.contains(&(repo.clone(), subject))),
@@ -176,9 +176,15 @@ impl Contents {
     }
 
     /// Builds the description of a backup with these contents.
-    pub fn describe(&self, id: BackupId, began_at: String, metadata: Blob, lost: &LostBlobs) -> Description {
+    pub fn describe(
+        &self,
+        id: BackupId,
+        began_at: String,
+        metadata: Blob,
+        lost: &LostBlobs,
+    ) -> BackupDescription {
         let blobs = || self.blobs.iter().chain(&lost.found);
-        Description {
+        BackupDescription {
             format: FORMAT,
             id,
             began_at,

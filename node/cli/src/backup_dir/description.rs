@@ -16,7 +16,7 @@ pub const FORMAT: u32 = 1;
 /// `documents`. The other
 /// fields are informational.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Description {
+pub struct BackupDescription {
     /// See [`FORMAT`].
     pub format: u32,
     /// The backup's random ID.
@@ -51,8 +51,8 @@ pub struct Description {
     pub documents: BTreeMap<String, String>,
 }
 
-impl Description {
-    pub(super) fn read(path: &Path) -> Result<Description, LayoutError> {
+impl BackupDescription {
+    pub(super) fn read(path: &Path) -> Result<BackupDescription, LayoutError> {
         let found: serde_json::Value = read_json(path)?;
         if let Some(format) = found["format"].as_u64().filter(|format| *format > FORMAT.into()) {
             let why =
@@ -64,6 +64,6 @@ impl Description {
 
     pub(super) fn write(&self, dir: &Path, name: &str) -> Result<(), LayoutError> {
         let write = || atomic_file::write(dir, name, &serde_json::to_vec_pretty(self)?);
-        write().map_err(LayoutError::disk(&dir.join(name)))
+        write().map_err(LayoutError::io(&dir.join(name)))
     }
 }

@@ -19,14 +19,14 @@ use trow_api_admin::types::backup::ClusterHistory;
 use trow_raft_disk::atomic_file;
 use trow_raft_types::{ClusterId, Digest};
 
-use super::{Backups, Contents, DESCRIPTIONS, Description};
+use super::{BackupDescription, BackupDir, Contents, DESCRIPTIONS};
 use crate::image_layout::{LayoutError, LayoutWriter, read_json};
 
 /// The file of running grace periods, next to the descriptions. If it is lost, every grace period restarts.
 const PENDING: &str = "pending-deletion.json";
 
 /// The parameters for pruning.
-pub struct Pruning {
+pub struct PruneOptions {
     /// The number of most recent backups to keep.
     pub keep: usize,
     /// The history of the cluster being backed up. Earlier versions do not report it, in which case nothing is
@@ -42,7 +42,7 @@ pub struct Pruning {
 
 /// The result of pruning.
 #[derive(Debug, Default, Serialize)]
-pub struct Pruned {
+pub struct PruneResult {
     /// The backups that were deleted.
     pub removed: Vec<String>,
     /// The backups that are kept for the grace period, although they are not among the newest.
@@ -51,13 +51,17 @@ pub struct Pruned {
     pub unknown_files: u64,
 }
 
-impl Backups {
+impl BackupDir {
     /// Deletes all but the newest `keep` backups, and the files that no remaining backup needs.
     ///
     /// # Errors
     /// Fails on an I/O error, or if one of the newest backups is unreadable. In that case nothing is deleted,
     /// because the files that it needs are unknown.
-    pub fn prune(&self, _only_writer: &LayoutWriter, pruning: Pruning) -> Result<Pruned, LayoutError> {
+    pub fn prune(
+        &self,
+        _only_writer: &LayoutWriter,
+        pruning: PruneOptions,
+    ) -> Result<PruneResult, LayoutError> {
         let (names, layout, descriptions) = (self.names()?, self.layout(), self.dir.join(DESCRIPTIONS));
         let (old, newest) = names.split_at(names.len().saturating_sub(pruning.keep));
         let (mut needed, mut deleted_by_cluster) = (HashSet::<Digest>::new(), HashSet::<Digest>::new());
@@ -74,11 +78,11 @@ impl Backups {
         }
 
         let mut grace = Grace::load(&descriptions, pruning.history.as_ref());
-        let (mut pruned, mut retains_unreadable) = (Pruned::default(), false);
+        let (mut pruned, mut retains_unreadable) = (PruneResult::default(), false);
         for name in old.iter().rev() {
             let (description, files) = self.read_files(name).ok().unzip();
-            let is_continued = |backup| is_continued(name, backup, &later, pruning.history.as_ref());
-            if description.as_ref().is_some_and(is_continued) || grace.is_over(name) {
+            let is_continued = |backup| is_superseded(name, backup, &later, pruning.history.as_ref());
+            if description.as_ref().is_some_and(is_continued) || grace.has_expired(name) {
                 deleted_by_cluster.extend(files.unwrap_or_default());
                 pruned.removed.insert(0, name.clone());
             } else {
@@ -95,22 +99,22 @@ impl Backups {
 
         let mut unneeded = layout.digests()?;
         unneeded.retain(|digest| !needed.contains(digest));
-        let (deletable, unknown): (Vec<Digest>, _) = unneeded
-            .into_iter()
-            .partition(|digest| deleted_by_cluster.contains(digest) || grace.is_over(&digest.to_string()));
+        let (deletable, unknown): (Vec<Digest>, _) = unneeded.into_iter().partition(|digest| {
+            deleted_by_cluster.contains(digest) || grace.has_expired(&digest.to_string())
+        });
         let space = |digest: &Digest| {
             layout.path(digest).metadata().map_or(0, |file| file.len().max(file.blocks() * 512))
         };
         if !pruned.removed.is_empty() && deletable.iter().map(space).sum::<u64>() < pruning.must_free {
-            return self.prune(_only_writer, Pruning { keep: usize::MAX, ..pruning });
+            return self.prune(_only_writer, PruneOptions { keep: usize::MAX, ..pruning });
         }
         pruned.unknown_files = unknown.len() as u64;
         for name in &pruned.removed {
             atomic_file::remove(&descriptions, &format!("{name}.json"))
-                .map_err(LayoutError::disk(&descriptions))?;
+                .map_err(LayoutError::io(&descriptions))?;
         }
         for path in deletable.iter().map(|digest| layout.path(digest)) {
-            fs::remove_file(&path).map_err(LayoutError::disk(&path))?;
+            fs::remove_file(&path).map_err(LayoutError::io(&path))?;
         }
         // If this fails, as on a full disk, the grace periods restart with the next run.
         if grace.save(&descriptions).is_err() {
@@ -120,7 +124,7 @@ impl Backups {
     }
 
     /// Returns a backup's description, and every file that restoring it would use if present.
-    fn read_files(&self, name: &str) -> Result<(Description, Vec<Digest>), LayoutError> {
+    fn read_files(&self, name: &str) -> Result<(BackupDescription, Vec<Digest>), LayoutError> {
         let description = self.read(name)?.description;
         let contents = Contents::read(&self.layout(), description.metadata, |_, _| Ok(()))?;
         let files = contents.files().chain(contents.lost_blobs()).chain([description.metadata]);
@@ -129,10 +133,10 @@ impl Backups {
 }
 
 /// Returns whether one of the `later` backups, or the cluster itself, has every log entry that `backup` has.
-fn is_continued(
+fn is_superseded(
     name: &String,
-    backup: &Description,
-    later: &[Description],
+    backup: &BackupDescription,
+    later: &[BackupDescription],
     history: Option<&ClusterHistory>,
 ) -> bool {
     let replaced = history.into_iter().flat_map(|history| history.replaced.iter().copied());
@@ -166,7 +170,7 @@ impl<'h> Grace<'h> {
     }
 
     /// Returns whether the grace period of `item` has expired. Starts it now if no earlier run has.
-    fn is_over(&mut self, item: &str) -> bool {
+    fn has_expired(&mut self, item: &str) -> bool {
         let Some(ClusterHistory { time_ms, grace_ms, .. }) = self.history else { return false };
         let since = self.earlier.get(item).copied();
         let is_over = since.is_some_and(|since| time_ms.saturating_sub(since) > *grace_ms);

@@ -5,14 +5,14 @@
 
 use trow_raft_types::command::DATA_SAFETY_LEVEL;
 
-use super::{Backups, Contents, Description};
+use super::{BackupDescription, BackupDir, Contents};
 
-impl Backups {
+impl BackupDir {
     /// Returns the `earlier` backups, oldest first, that have changes which the cluster of `new` has lost.
     pub(super) fn rolled_back(
         &self,
         earlier: &[String],
-        new: &Description,
+        new: &BackupDescription,
         contents: &Contents,
     ) -> Vec<String> {
         let mut found = Vec::new();
@@ -31,7 +31,7 @@ impl Backups {
     }
 
     /// Returns whether the cluster, as of `now`, lacks the record of this backup's success or of an earlier one's.
-    fn is_forgotten(&self, backup: &Description, now: &Contents) -> bool {
+    fn is_forgotten(&self, backup: &BackupDescription, now: &Contents) -> bool {
         let Ok(then) = Contents::read(&self.layout(), backup.metadata, |_, _| Ok(())) else { return false };
         let was_recorded = backup.level >= DATA_SAFETY_LEVEL && backup.lost_blobs.is_empty();
         now.previous_backup_at < then.previous_backup_at

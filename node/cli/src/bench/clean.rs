@@ -9,7 +9,7 @@ use super::target::Target;
 use super::work::Work;
 
 /// The time limit for cleanup.
-const TIME: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Deletes `paths`, and returns a message that describes anything left over.
 ///
@@ -30,7 +30,7 @@ async fn delete(target: &Target, clients: usize, what: &str, paths: Vec<String>)
         clients,
         numbers: numbers.clone(),
         limit,
-        time: TIME,
+        time: TIMEOUT,
         retries: 0,
     };
     let (work, numbers) = (Arc::new(Work::Delete { paths }), Arc::new(AtomicU64::new(0)));

@@ -23,11 +23,11 @@ use super::error::BenchError;
 pub(super) const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 
 /// The default request timeout.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the timeout for transferring `bytes`: the default plus one second per MiB.
-pub(super) fn patience(bytes: u64) -> Duration {
-    PATIENCE + Duration::from_secs(bytes >> 20)
+pub(super) fn transfer_timeout(bytes: u64) -> Duration {
+    TIMEOUT + Duration::from_secs(bytes >> 20)
 }
 
 /// The reason that a request received no response.
@@ -52,13 +52,13 @@ pub(super) struct Call<'a> {
     /// The body, in up to two chunks.
     pub(super) body: [Bytes; 2],
     /// The timeout for the request and its response.
-    pub(super) patience: Duration,
+    pub(super) timeout: Duration,
 }
 
 impl<'a> Call<'a> {
     /// Creates a request without a body.
     pub(super) fn new(method: Method, path: &'a str) -> Self {
-        Call { method, path, content_type: None, body: Default::default(), patience: PATIENCE }
+        Call { method, path, content_type: None, body: Default::default(), timeout: TIMEOUT }
     }
 }
 
@@ -85,9 +85,9 @@ impl Connection {
         address: &Address,
         authorization: Option<&HeaderValue>,
     ) -> Result<Connection, ConnectionError> {
-        let connect = tokio::time::timeout(PATIENCE, TcpStream::connect(address.authority()));
+        let connect = tokio::time::timeout(TIMEOUT, TcpStream::connect(address.authority()));
         let stream =
-            connect.await.map_err(|_| ConnectionError::Slow(PATIENCE))?.map_err(ConnectionError::Connect)?;
+            connect.await.map_err(|_| ConnectionError::Slow(TIMEOUT))?.map_err(ConnectionError::Connect)?;
         stream.set_nodelay(true).map_err(ConnectionError::Connect)?;
         let shake = http1::handshake(TokioIo::new(stream));
         let (sender, driver) = shake.await.map_err(ConnectionError::Http)?;
@@ -120,7 +120,7 @@ impl Connection {
         call: Call<'_>,
         look: &mut (dyn FnMut(&[u8]) + Send),
     ) -> Result<Reply, ConnectionError> {
-        let patience = call.patience;
+        let patience = call.timeout;
         let request = self.request(call)?;
         let sender = &mut self.sender;
         let exchange = async {

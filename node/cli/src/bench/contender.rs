@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use super::address::Address;
-use super::connection::patience;
+use super::connection::transfer_timeout;
 use super::error::BenchError;
 use super::load::{Load, Round};
 use super::metrics::Counters;
@@ -17,7 +17,7 @@ use super::work::Work;
 const POLL: Duration = Duration::from_millis(50);
 
 /// Trow's default replication factor.
-const COPIES: usize = 3;
+const REPLICAS: usize = 3;
 
 /// A registry under test.
 #[derive(Debug)]
@@ -34,16 +34,16 @@ pub struct Contender {
 
 /// The measurements of one round on one registry.
 #[derive(Debug, Default)]
-pub(super) struct Turn {
+pub(super) struct RoundResult {
     pub(super) round: Round,
     /// The number of operations started.
-    pub(super) begun: u64,
+    pub(super) started: u64,
     /// The CPU time of the registry's processes until replication finished, and their memory at that point.
     pub(super) usage: Option<Usage>,
     /// The CPU time of this process.
     pub(super) client_cpu_seconds: Option<f64>,
     /// The time from the last response until replication finished.
-    pub(super) last_copy: Option<Duration>,
+    pub(super) replication_lag: Option<Duration>,
     /// The counters of its nodes, before and after.
     pub(super) counters: Vec<(Counters, Counters)>,
     /// The results that could not be measured, with reasons.
@@ -56,7 +56,7 @@ impl Contender {
         self.target.check().await?;
         let begin = Instant::now();
         while Counters::read(&self.ops).await?.iter().any(|node| node.counting)
-            && begin.elapsed() < patience(0)
+            && begin.elapsed() < transfer_timeout(0)
         {
             tokio::time::sleep(POLL).await;
         }
@@ -64,17 +64,17 @@ impl Contender {
     }
 
     /// Runs round `number` of a case.
-    pub(super) async fn turn(
+    pub(super) async fn run_round(
         &self,
         work: &Arc<Work>,
         clients: usize,
         time: Duration,
         number: usize,
-    ) -> Result<Turn, BenchError> {
+    ) -> Result<RoundResult, BenchError> {
         let numbers = Arc::new(AtomicU64::new(0));
         let load = Load {
             // Rotate the nodes, or a single client would reach the leader either always or never.
-            target: self.target.beginning_at(number),
+            target: self.target.rotated(number),
             work: work.clone(),
             clients,
             numbers: numbers.clone(),
@@ -82,23 +82,23 @@ impl Contender {
             time,
             retries: 0,
         };
-        let mut turn = Turn::default();
+        let mut turn = RoundResult::default();
         let own_cpu = || Usage::of(&[std::process::id()]).ok().map(|usage| usage.cpu_seconds);
         let before = Counters::read(&self.ops).await?;
         let (used, own) = (Usage::of(&self.processes), own_cpu());
         turn.round = load.run().await;
         turn.client_cpu_seconds = own_cpu().zip(own).map(|(after, before)| after - before);
-        turn.begun = numbers.load(Ordering::Relaxed).min(work.limit());
+        turn.started = numbers.load(Ordering::Relaxed).min(work.limit());
         let mut complete = true;
         if work.stored_length().is_some() && self.target.nodes() > self.ops.len().max(1) {
             // Replication continues after the response, and cannot be observed on all nodes.
             complete = self.processes.is_empty();
         } else if let Some(length) = work.stored_length().filter(|_| !self.ops.is_empty()) {
-            turn.last_copy = self.wait_for_copies(&before, length, turn.round.operations()).await?;
-            complete = turn.last_copy.is_some();
+            turn.replication_lag = self.wait_for_replicas(&before, length, turn.round.operations()).await?;
+            complete = turn.replication_lag.is_some();
         }
         if !complete {
-            turn.unknown.push(self.copies_missing());
+            turn.unknown.push(self.replication_timeout_message());
         }
         match used.and_then(|before| Ok((before, Usage::of(&self.processes)?))) {
             Ok((before, after)) if complete && !self.processes.is_empty() => {
@@ -116,7 +116,7 @@ impl Contender {
     /// Waits until the nodes have stored all replicas of `count` blobs of `length` bytes since `before`.
     ///
     /// Returns the time taken, or `None` if replication stopped making progress.
-    pub(super) async fn wait_for_copies(
+    pub(super) async fn wait_for_replicas(
         &self,
         before: &[Counters],
         length: u64,
@@ -126,10 +126,10 @@ impl Contender {
             return Ok(None);
         }
         let held = |nodes: &[Counters]| nodes.iter().map(|node| node.blob_bytes).sum::<f64>();
-        let wanted = held(before) + (length * count) as f64 * COPIES.min(self.ops.len()) as f64;
+        let wanted = held(before) + (length * count) as f64 * REPLICAS.min(self.ops.len()) as f64;
         let begin = Instant::now();
         let (mut most, mut grown_at) = (0.0, begin);
-        while grown_at.elapsed() < patience(length) {
+        while grown_at.elapsed() < transfer_timeout(length) {
             let now = held(&Counters::read(&self.ops).await?);
             if now >= wanted {
                 return Ok(Some(begin.elapsed()));
@@ -144,7 +144,7 @@ impl Contender {
     }
 
     /// Returns the message for when [`Contender::wait_for_replicas`] gives up.
-    pub(super) fn copies_missing(&self) -> String {
+    pub(super) fn replication_timeout_message(&self) -> String {
         format!(
             "replication in {} did not finish, so the cost of pushes is unknown; pass the ops listener of every \
              node, or none if the replication factor is below 3",

@@ -5,7 +5,7 @@ use http::{Method, StatusCode};
 use rand::{RngCore as _, SeedableRng as _};
 use trow_raft_types::Digest;
 
-use super::connection::{Call, Connection, MANIFEST_TYPE, Reply, patience};
+use super::connection::{Call, Connection, MANIFEST_TYPE, Reply, transfer_timeout};
 
 const OCTETS: &str = "application/octet-stream";
 
@@ -48,7 +48,7 @@ impl Blob {
         let put = Call {
             content_type: Some(OCTETS),
             body: [self.head.clone(), self.tail.clone()],
-            patience: patience(self.length()),
+            timeout: transfer_timeout(self.length()),
             ..Call::new(Method::PUT, &path)
         };
         let done = connection.send(put).await.map_err(|error| error.to_string())?;
@@ -58,7 +58,7 @@ impl Blob {
     /// Pulls the blob and verifies its content.
     pub(super) async fn check(&self, connection: &mut Connection, repository: &str) -> Result<(), String> {
         let path = self.path(repository);
-        let get = Call { patience: patience(self.length()), ..Call::new(Method::GET, &path) };
+        let get = Call { timeout: transfer_timeout(self.length()), ..Call::new(Method::GET, &path) };
         let (mut expected, mut same) = (self.head.clone().chain(self.tail.clone()), true);
         let mut compare = |piece: &[u8]| {
             same =

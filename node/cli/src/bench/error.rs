@@ -52,7 +52,7 @@ impl BenchError {
 impl From<BenchError> for Failure {
     fn from(error: BenchError) -> Self {
         match error {
-            BenchError::NoServer { .. } => Failure::Unanswered(error.to_string()),
+            BenchError::NoServer { .. } => Failure::Unavailable(error.to_string()),
             BenchError::Disk { .. } => Failure::Usage(error.to_string()),
             BenchError::Prepare { .. } | BenchError::NotFilled { .. } => Failure::Failed(error.to_string()),
         }

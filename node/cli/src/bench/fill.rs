@@ -9,24 +9,24 @@ use indicatif::ProgressBar;
 
 use super::address::Address;
 use super::connection::Call;
+use super::dataset::Dataset;
 use super::error::BenchError;
-use super::figures::Figures;
-use super::filled::Filled;
 use super::load::{Load, Round};
 use super::metrics::Counters;
 use super::report::FillReport;
+use super::stats::Stats;
 use super::target::Target;
 use super::work::Work;
 
 /// Enough retries to outlast a leader election, which takes a few seconds.
 const RETRIES: u32 = 25;
 /// The time limit of a fill.
-const TIME: Duration = Duration::from_secs(24 * 3600);
+const TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// The number of manifests that a resumed fill pushes again. It must exceed the number of clients of the
 /// interrupted fill, since each may have skipped one.
 const MARGIN: u64 = 2048;
 /// The progress bar's update interval.
-const SHOWN: Duration = Duration::from_millis(200);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A fill, in which concurrent clients push the manifests in numerical order.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub struct Fill {
     /// The ops listeners whose counters are read before and after.
     pub ops: Vec<Address>,
     /// The manifests.
-    pub filled: Filled,
+    pub dataset: Dataset,
     /// The number of concurrent clients.
     pub clients: usize,
     /// Whether to skip the manifests that an interrupted fill pushed.
@@ -59,12 +59,12 @@ impl Fill {
         bar.set_message("manifests");
 
         let numbers = Arc::new(AtomicU64::new(from));
-        let mut load = self.load(Work::Fill(self.filled.clone()), self.filled.manifests());
+        let mut load = self.load(Work::Fill(self.dataset.clone()), self.dataset.manifests());
         load.numbers = numbers.clone();
         let shown = async {
             loop {
-                tokio::time::sleep(SHOWN).await;
-                bar.set_position(numbers.load(Ordering::Relaxed).min(self.filled.manifests()));
+                tokio::time::sleep(PROGRESS_INTERVAL).await;
+                bar.set_position(numbers.load(Ordering::Relaxed).min(self.dataset.manifests()));
             }
         };
         let round = tokio::select! {
@@ -83,14 +83,14 @@ impl Fill {
         });
         FillReport {
             servers: self.target.urls(),
-            prefix: self.filled.prefix().to_owned(),
+            prefix: self.dataset.prefix().to_owned(),
             manifests: from + round.operations(),
-            repositories: self.filled.repositories(),
+            repositories: self.dataset.repositories(),
             from,
             seconds: round.elapsed.as_secs_f64(),
             nodes: nodes.collect(),
             first_error: round.first_error.clone(),
-            figures: Figures::of(&[&round]),
+            figures: Stats::of(&[&round]),
         }
     }
 
@@ -101,7 +101,7 @@ impl Fill {
             clients: self.clients,
             numbers: Arc::default(),
             limit,
-            time: TIME,
+            time: TIMEOUT,
             retries: RETRIES,
         }
     }
@@ -113,10 +113,10 @@ impl Fill {
             move |why: String| BenchError::Prepare { url, what, why }
         };
         let mut connection = self.target.connect_first().await?;
-        for blob in self.filled.blobs() {
-            blob.push(&mut connection, &self.filled.repository(0)).await.map_err(failed("push a blob"))?;
+        for blob in self.dataset.blobs() {
+            blob.push(&mut connection, &self.dataset.repository(0)).await.map_err(failed("push a blob"))?;
         }
-        let load = self.load(Work::Mount(self.filled.clone()), self.filled.repositories());
+        let load = self.load(Work::Mount(self.dataset.clone()), self.dataset.repositories());
         let mounted = load.run().await;
         mounted.first_error.map_or(Ok(()), |why| Err(failed("mount a blob")(why)))
     }
@@ -124,10 +124,10 @@ impl Fill {
     /// Finds the first missing manifest by binary search, and returns its number minus [`MARGIN`].
     async fn first_missing(&self) -> Result<u64, BenchError> {
         let mut connection = self.target.connect_first().await?;
-        let (mut there, mut missing) = (0, self.filled.manifests());
+        let (mut there, mut missing) = (0, self.dataset.manifests());
         while there < missing {
             let middle = there + (missing - there) / 2;
-            let path = self.filled.path_by_tag(middle);
+            let path = self.dataset.path_by_tag(middle);
             let wrong =
                 |why| BenchError::Prepare { url: self.target.url(), what: "look for a manifest", why };
             let reply = connection.send(Call::new(Method::HEAD, &path)).await;
@@ -137,6 +137,6 @@ impl Fill {
                 status => return Err(wrong(status.to_string())),
             }
         }
-        if there == self.filled.manifests() { Ok(there) } else { Ok(there.saturating_sub(MARGIN)) }
+        if there == self.dataset.manifests() { Ok(there) } else { Ok(there.saturating_sub(MARGIN)) }
     }
 }

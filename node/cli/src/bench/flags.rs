@@ -8,7 +8,7 @@ use trow_raft_types::RepoName;
 
 use super::address::Address;
 use super::contender::Contender;
-use super::filled::Filled;
+use super::dataset::Dataset;
 use super::named::{self, Named};
 use super::plan::Plan;
 use super::target::Target;
@@ -44,7 +44,7 @@ pub struct Registry {
 #[derive(Debug, Args)]
 pub struct Rounds {
     /// Name of the registry in the report
-    #[arg(long, default_value = "trow", value_parser = named::checked)]
+    #[arg(long, default_value = "trow", value_parser = named::parse_name)]
     name: String,
     /// Registry to compare with, plain HTTP, with comma-separated nodes (repeatable)
     #[arg(long, value_name = "[NAME=]URL", value_parser = named::addresses)]
@@ -88,8 +88,8 @@ impl Registry {
 }
 
 impl Manifests {
-    pub(super) fn filled(&self) -> Filled {
-        Filled::new(self.prefix.clone(), self.manifests, self.repositories)
+    pub(super) fn dataset(&self) -> Dataset {
+        Dataset::new(self.prefix.clone(), self.manifests, self.repositories)
     }
 }
 

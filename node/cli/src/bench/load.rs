@@ -13,9 +13,9 @@ use super::target::Target;
 use super::work::Work;
 
 /// A client stops after this many errors.
-const TOO_MANY: u64 = 20;
+const ERRORS_MAX: u64 = 20;
 /// The delay before a retry.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// A workload for concurrent clients.
 #[derive(Clone)]
@@ -92,7 +92,7 @@ impl Load {
         let mut connection = self.target.connect(client).await.map_err(|error| error.to_string());
         ready.wait().await;
         let begin = Instant::now();
-        while begin.elapsed() < self.time && round.errors < TOO_MANY {
+        while begin.elapsed() < self.time && round.errors < ERRORS_MAX {
             let number = self.numbers.fetch_add(1, Ordering::Relaxed);
             if number >= self.limit {
                 break;
@@ -115,7 +115,7 @@ impl Load {
                     break;
                 }
                 left -= 1;
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
         round.elapsed = begin.elapsed();

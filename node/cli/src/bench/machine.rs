@@ -11,7 +11,7 @@ use serde::Serialize;
 use trow_raft_types::Digest;
 
 use super::error::BenchError;
-use super::figures::{GB, median};
+use super::stats::{GB, median};
 
 /// The number of samples per measurement, unless that takes longer than [`TIME`].
 const SAMPLES: usize = 200;
@@ -64,7 +64,7 @@ pub(super) fn flush(dir: &Path) -> Result<(), BenchError> {
 
 fn hashed_bytes_per_second() -> f64 {
     let bytes = vec![7; 256 << 10];
-    let times = times(&mut || {
+    let times = sample(&mut || {
         black_box(Digest::sha256(black_box(&bytes)));
         Ok(())
     });
@@ -74,7 +74,7 @@ fn hashed_bytes_per_second() -> f64 {
 
 fn durable_write_seconds(dir: &Path) -> io::Result<f64> {
     let mut file = tempfile::NamedTempFile::new_in(dir)?;
-    let times = times(&mut || file.write_all(&[7; 4096]).and_then(|()| file.as_file().sync_data()))?;
+    let times = sample(&mut || file.write_all(&[7; 4096]).and_then(|()| file.as_file().sync_data()))?;
     Ok(median(times))
 }
 
@@ -86,7 +86,7 @@ fn durable_files(dir: &Path, writers: usize) -> io::Result<Vec<Vec<f64>>> {
             (staging.path().join(format!("{writer}.new")), staging.path().join(writer.to_string()));
         fs::create_dir(&own)?;
         let mut made = 0;
-        times(&mut || {
+        sample(&mut || {
             made += 1;
             let mut file = File::create_new(&staged)?;
             file.write_all(&[7; 4096])?;
@@ -102,7 +102,7 @@ fn durable_files(dir: &Path, writers: usize) -> io::Result<Vec<Vec<f64>>> {
 }
 
 /// Calls `step` repeatedly and returns the duration of each call in seconds.
-fn times(step: &mut dyn FnMut() -> io::Result<()>) -> io::Result<Vec<f64>> {
+fn sample(step: &mut dyn FnMut() -> io::Result<()>) -> io::Result<Vec<f64>> {
     let (begin, mut times) = (Instant::now(), Vec::new());
     while times.is_empty() || (times.len() < SAMPLES && begin.elapsed() < TIME) {
         let at = Instant::now();

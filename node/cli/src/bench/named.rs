@@ -16,7 +16,7 @@ pub struct Named<T> {
 /// Parses `NAME=URL,URL`. The name defaults to the first host and port.
 pub(super) fn addresses(text: &str) -> Result<Named<Address>, String> {
     let (name, urls) = match text.split_once('=') {
-        Some((name, urls)) if !name.contains('/') => (Some(checked(name)?), urls),
+        Some((name, urls)) if !name.contains('/') => (Some(parse_name(name)?), urls),
         _ => (None, text),
     };
     let values: Result<Vec<Address>, _> = urls.split(',').map(Address::from_str).collect();
@@ -30,11 +30,11 @@ pub(super) fn processes(text: &str) -> Result<Named<u32>, String> {
     let wrong = || "expected a registry's name and process ids, such as trow=101,102,103".to_owned();
     let (name, ids) = text.split_once('=').ok_or_else(wrong)?;
     let values: Result<_, _> = ids.split(',').map(|id| id.parse().map(NonZeroU32::get)).collect();
-    Ok(Named { name: checked(name)?, values: values.map_err(|_| wrong())? })
+    Ok(Named { name: parse_name(name)?, values: values.map_err(|_| wrong())? })
 }
 
 /// Validates a registry name.
-pub(super) fn checked(name: &str) -> Result<String, String> {
+pub(super) fn parse_name(name: &str) -> Result<String, String> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.:[]".contains(c);
     if (1..=64).contains(&name.len()) && name.chars().all(allowed) {
         Ok(name.to_owned())

@@ -9,7 +9,7 @@ use super::content::{self, Blob};
 use super::error::BenchError;
 use super::series::Series;
 use super::target::Target;
-use super::work::{MOST_PUSHES, Work};
+use super::work::{PUSHES_MAX, Work};
 
 /// The tag of the manifest that is read.
 const TAG: &str = "read";
@@ -36,17 +36,17 @@ pub(super) struct Objects {
     big_series: Series,
     pulls_big: bool,
     /// The lowest number that no blob or tag has used yet.
-    unused: u64,
+    next_number: u64,
 }
 
 /// Returns an upper bound on the bytes that these cases push to a registry.
-pub(super) fn most_bytes(cases: &[Case], rounds: u64, big: u64) -> u64 {
+pub(super) fn max_bytes(cases: &[Case], rounds: u64, big: u64) -> u64 {
     let of_case = |case: &Case| match case {
         Case::PullBigBlob => big,
         Case::PushBigBlob => rounds * big,
-        Case::PutManifest | Case::PutManifestOneClient => rounds * MOST_PUSHES * MANIFEST,
+        Case::PutManifest | Case::PutManifestOneClient => rounds * PUSHES_MAX * MANIFEST,
         Case::PushBlob4KiB | Case::PushBlob4KiBEightClients | Case::PushBlob4KiBOneClient => {
-            rounds * MOST_PUSHES * SMALL as u64
+            rounds * PUSHES_MAX * SMALL as u64
         }
         _ => 0,
     };
@@ -70,7 +70,7 @@ impl Objects {
             small_series: Series::new(SMALL, seed ^ 3),
             big_series: Series::new(big, seed ^ 4),
             pulls_big: cases.contains(&Case::PullBigBlob),
-            unused: PULLED + 1,
+            next_number: PULLED + 1,
         }
     }
 
@@ -110,7 +110,7 @@ impl Objects {
     /// Verifies that every node serves the blob's content.
     pub(super) async fn check_blob(&self, blob: &Blob, target: &Target) -> Result<(), BenchError> {
         for node in 0..target.nodes() {
-            let node = target.beginning_at(node);
+            let node = target.rotated(node);
             let mut connection = node.connect_first().await?;
             blob.check(&mut connection, &self.repository).await.map_err(failed(&node, "read a blob"))?;
         }
@@ -119,8 +119,8 @@ impl Objects {
 
     /// Returns the workload for one round of `case`. Everything that it pushes is new.
     pub(super) fn work(&mut self, case: Case) -> Work {
-        let first = self.unused;
-        self.unused += MOST_PUSHES;
+        let first = self.next_number;
+        self.next_number += PUSHES_MAX;
         let repository = self.repository.clone();
         let manifest = |method: Method, reference: &str| Work::Read {
             method,
@@ -150,7 +150,7 @@ impl Objects {
             Case::PutManifest => put(repository),
             Case::PutManifestOneClient => put(self.second_repository.clone().unwrap_or(repository)),
             Case::PushBlob4KiB | Case::PushBlob4KiBEightClients | Case::PushBlob4KiBOneClient => {
-                Work::Push { repository, blobs: self.small_series.batch(first, MOST_PUSHES) }
+                Work::Push { repository, blobs: self.small_series.batch(first, PUSHES_MAX) }
             }
         }
     }

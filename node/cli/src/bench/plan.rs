@@ -10,12 +10,12 @@ use std::time::Duration;
 use indicatif::ProgressBar;
 
 use super::address::Address;
-use super::contender::{Contender, Turn};
+use super::contender::{Contender, RoundResult};
 use super::error::BenchError;
-use super::figures::Figures;
 use super::machine;
 use super::metrics::{Counters, NodeCost};
 use super::report::{PeerRow, Registry, Report, Row};
+use super::stats::Stats;
 use super::work::Work;
 
 /// The settings shared by all benchmarks.
@@ -74,22 +74,22 @@ impl Plan {
     }
 
     /// Runs all rounds of one case.
-    pub(super) async fn row(
+    pub(super) async fn run_case(
         &self,
         task: Task<'_>,
         results: &mut Results,
         bar: &ProgressBar,
     ) -> Result<(), BenchError> {
         bar.set_message(task.case.clone());
-        let mut turns: Vec<Vec<Turn>> = self.contenders().map(|_| Vec::new()).collect();
+        let mut turns: Vec<Vec<RoundResult>> = self.contenders().map(|_| Vec::new()).collect();
         for number in 0..self.rounds as usize {
             let work = Arc::new((task.work)());
             for (index, contender) in self.contenders().enumerate() {
                 if work.writes() {
                     self.flush()?;
                 }
-                let turn = contender.turn(&work, task.clients, self.round, number).await?;
-                results.pushed[index].extend((0..turn.begun).map_while(|number| work.pushed_path(number)));
+                let turn = contender.run_round(&work, task.clients, self.round, number).await?;
+                results.pushed[index].extend((0..turn.started).map_while(|number| work.pushed_path(number)));
                 results.add(&task.case, contender, &turn);
                 turns[index].push(turn);
                 bar.inc(1);
@@ -104,10 +104,10 @@ impl Plan {
         self.disk.as_deref().map_or(Ok(()), machine::flush)
     }
 
-    fn summary(&self, task: &Task<'_>, own: &[Turn], others: &[Vec<Turn>]) -> Row {
-        let server = Figures::of_turns(own, task.bytes);
-        let peer_row = |(peer, turns): (&Contender, &Vec<Turn>)| {
-            let figures = Figures::of_turns(turns, task.bytes);
+    fn summary(&self, task: &Task<'_>, own: &[RoundResult], others: &[Vec<RoundResult>]) -> Row {
+        let server = Stats::with_resources(own, task.bytes);
+        let peer_row = |(peer, turns): (&Contender, &Vec<RoundResult>)| {
+            let figures = Stats::with_resources(turns, task.bytes);
             let nodes = node_costs(peer, turns, figures.operations);
             PeerRow::new(peer.name.clone(), (&server, own), (figures, turns), nodes)
         };
@@ -150,7 +150,7 @@ impl Plan {
 }
 
 impl Results {
-    fn add(&mut self, case: &str, contender: &Contender, turn: &Turn) {
+    fn add(&mut self, case: &str, contender: &Contender, turn: &RoundResult) {
         self.errors += turn.round.errors;
         if let Some(why) = &turn.round.first_error {
             self.first_error.get_or_insert_with(|| format!("{case}: {why}, at {}", contender.name));
@@ -159,7 +159,7 @@ impl Results {
     }
 }
 
-fn node_costs(contender: &Contender, turns: &[Turn], operations: u64) -> Vec<NodeCost> {
+fn node_costs(contender: &Contender, turns: &[RoundResult], operations: u64) -> Vec<NodeCost> {
     let cost = |(node, ops): (usize, &Address)| {
         let mut sum = Counters::default();
         for (before, after) in turns.iter().map(|turn| &turn.counters[node]) {

@@ -2,10 +2,10 @@
 
 use serde::Serialize;
 
-use super::contender::Turn;
-use super::figures::{Figures, Ratio, rounds};
+use super::contender::RoundResult;
 use super::machine::Machine;
 use super::metrics::NodeCost;
+use super::stats::{Ratio, Stats, rounds};
 
 /// The result of `trow bench run` and `trow bench read`.
 #[derive(Debug, Serialize)]
@@ -48,9 +48,9 @@ pub struct Row {
     /// The size of the big blob, for cases that use it.
     pub bytes: Option<u64>,
     /// The registry's statistics.
-    pub server: Figures,
+    pub server: Stats,
     /// The first peer's statistics.
-    pub peer: Option<Figures>,
+    pub peer: Option<Stats>,
     /// The registry's throughput divided by the first peer's.
     pub ratio: Option<Ratio>,
     /// The results of each peer.
@@ -67,7 +67,7 @@ pub struct PeerRow {
     /// The peer's name.
     pub name: String,
     /// The peer's statistics.
-    pub figures: Figures,
+    pub figures: Stats,
     /// The registry's throughput divided by the peer's.
     pub ratio: Option<Ratio>,
     /// The ratio of median latencies. Lower is better.
@@ -105,7 +105,7 @@ pub struct FillReport {
     /// The duration in seconds.
     pub seconds: f64,
     /// The statistics of the manifest pushes.
-    pub figures: Figures,
+    pub figures: Stats,
     /// The first error.
     pub first_error: Option<String>,
     /// The cost for each node whose ops listener was given.
@@ -116,8 +116,8 @@ impl PeerRow {
     /// Compares the registry's results with a peer's.
     pub(super) fn new(
         name: String,
-        (server, server_turns): (&Figures, &[Turn]),
-        (figures, turns): (Figures, &[Turn]),
+        (server, server_turns): (&Stats, &[RoundResult]),
+        (figures, turns): (Stats, &[RoundResult]),
         nodes: Vec<NodeCost>,
     ) -> PeerRow {
         let quotient = |own: f64, other: f64| (own > 0.0 && other > 0.0).then(|| own / other);

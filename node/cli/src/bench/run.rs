@@ -8,8 +8,8 @@ use super::case::Case;
 use super::clean::clean;
 use super::connection::Call;
 use super::content;
+use super::dataset::Dataset;
 use super::error::BenchError;
-use super::filled::Filled;
 use super::machine::Machine;
 use super::metrics::Counters;
 use super::objects::{self, Objects};
@@ -37,13 +37,13 @@ pub struct Reads {
     /// The registries and the rounds.
     pub plan: Plan,
     /// The manifests to read.
-    pub filled: Filled,
+    pub dataset: Dataset,
 }
 
 impl Run {
     /// Returns an upper bound on the bytes pushed to each registry.
-    pub fn most_bytes(&self) -> u64 {
-        objects::most_bytes(&self.cases, self.plan.rounds.into(), self.big as u64)
+    pub fn max_bytes(&self) -> u64 {
+        objects::max_bytes(&self.cases, self.plan.rounds.into(), self.big as u64)
     }
 
     /// Runs the benchmark, then deletes the pushed data, even after a failure.
@@ -83,8 +83,8 @@ impl Run {
             if let Some(blob) = objects.to_pull() {
                 let before = Counters::read(&contender.ops).await?;
                 objects.push_blob(&blob, &contender.target, pushed).await?;
-                if contender.wait_for_copies(&before, blob.length(), 1).await?.is_none() {
-                    results.unknown.insert(contender.copies_missing());
+                if contender.wait_for_replicas(&before, blob.length(), 1).await?.is_none() {
+                    results.unknown.insert(contender.replication_timeout_message());
                 }
                 objects.check_blob(&blob, &contender.target).await?;
             }
@@ -97,7 +97,7 @@ impl Run {
                 bytes: case.is_big().then_some(self.big as u64),
                 work: &mut || objects.work(*case),
             };
-            plan.row(task, results, bar).await?;
+            plan.run_case(task, results, bar).await?;
         }
         Ok(())
     }
@@ -109,9 +109,9 @@ impl Reads {
     /// # Errors
     /// Fails if the benchmark cannot run, or the first or last manifest is missing.
     pub async fn run(&self, bar: &ProgressBar) -> Result<Report, BenchError> {
-        let (plan, filled) = (&self.plan, &self.filled);
+        let (plan, filled) = (&self.plan, &self.dataset);
         let works = [
-            ("any-manifest-by-tag", Work::AnyByTag as fn(Filled, u64) -> Work),
+            ("any-manifest-by-tag", Work::AnyByTag as fn(Dataset, u64) -> Work),
             ("any-manifest-by-digest", Work::AnyByDigest),
             ("any-page-of-tags", Work::AnyPage),
         ];
@@ -123,14 +123,14 @@ impl Reads {
             // Each round reads different manifests, so that later rounds do not hit a cache.
             let work = &mut || work(filled.clone(), rand::random());
             let task = Task { case: case.to_owned(), clients: plan.clients, bytes: None, work };
-            plan.row(task, &mut results, bar).await?;
+            plan.run_case(task, &mut results, bar).await?;
         }
         Ok(plan.report(filled.prefix().to_owned(), results))
     }
 }
 
 /// Fails unless the first and last manifests exist.
-async fn check_filled(target: &Target, filled: &Filled) -> Result<(), BenchError> {
+async fn check_filled(target: &Target, filled: &Dataset) -> Result<(), BenchError> {
     let mut connection = target.connect_first().await?;
     for i in [0, filled.manifests().saturating_sub(1)] {
         let path = filled.path_by_tag(i);

@@ -43,7 +43,7 @@ impl Target {
     }
 
     /// Returns the target with its nodes rotated so that `node`, modulo their number, comes first.
-    pub(super) fn beginning_at(&self, node: usize) -> Target {
+    pub(super) fn rotated(&self, node: usize) -> Target {
         let mut target = self.clone();
         target.addresses.rotate_left(node % self.nodes().max(1));
         target

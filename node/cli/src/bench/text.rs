@@ -1,11 +1,11 @@
 //! Text output of the benchmark reports.
 
-use trow_api_admin::text::{counted, human_bytes};
+use trow_api_admin::text::{human_bytes, pluralize};
 
-use super::figures::{Figures, seconds_per_gb};
 use super::machine::{Machine, WRITERS};
 use super::metrics::NodeCost;
 use super::report::{FillReport, PeerRow, Report, Row};
+use super::stats::{Stats, seconds_per_gb};
 use crate::table::Table;
 
 /// Formats a table with a line per case and registry, followed by a legend.
@@ -38,7 +38,7 @@ pub(super) fn of_report(report: &Report) -> String {
             table.row(line(row, &peer.name, &peer.figures, &peer.nodes, Some(peer)));
         }
     }
-    let rounds = counted(report.rounds.into(), "round");
+    let rounds = pluralize(report.rounds.into(), "round");
     let mut lines = vec![format!("{table}\n\n{rounds} of {} s each", report.round_seconds)];
     if report.registries.len() > 1 {
         lines.push(format!(
@@ -55,7 +55,7 @@ pub(super) fn of_report(report: &Report) -> String {
 fn line(
     row: &Row,
     name: &str,
-    figures: &Figures,
+    figures: &Stats,
     nodes: &[NodeCost],
     against: Option<&PeerRow>,
 ) -> [String; 15] {

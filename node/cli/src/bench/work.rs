@@ -6,15 +6,15 @@
 use http::{Method, StatusCode};
 use trow_raft_types::Digest;
 
-use super::connection::{Call, Connection, patience};
+use super::connection::{Call, Connection, transfer_timeout};
 use super::content::{self, Blob, expect_status};
-use super::filled::Filled;
+use super::dataset::Dataset;
 use super::series::Batch;
 
 /// The page size for listing tags.
 pub(super) const PAGE: u64 = 100;
 /// The maximum number of pushes per round, which bounds the disk space of a run.
-pub(super) const MOST_PUSHES: u64 = 50_000;
+pub(super) const PUSHES_MAX: u64 = 50_000;
 
 /// A kind of operation.
 #[derive(Debug)]
@@ -28,22 +28,22 @@ pub(super) enum Work {
     /// Deletes each of these paths once.
     Delete { paths: Vec<String> },
     /// Puts the manifest of a fill with the operation's number.
-    Fill(Filled),
+    Fill(Dataset),
     /// Mounts the config and the layer of a fill from the first repository into the one with the operation's number.
-    Mount(Filled),
+    Mount(Dataset),
     /// Reads a random manifest of a fill by its tag. The number is the seed, here and below.
-    AnyByTag(Filled, u64),
+    AnyByTag(Dataset, u64),
     /// Reads a random manifest of a fill by its digest.
-    AnyByDigest(Filled, u64),
+    AnyByDigest(Dataset, u64),
     /// Reads a random page of the tags of a random repository of a fill.
-    AnyPage(Filled, u64),
+    AnyPage(Dataset, u64),
 }
 
 impl Work {
     /// Returns the maximum number of operations per round.
     pub(super) fn limit(&self) -> u64 {
         match self {
-            Work::Put { .. } => MOST_PUSHES,
+            Work::Put { .. } => PUSHES_MAX,
             Work::Push { blobs, .. } => blobs.count(),
             _ => u64::MAX,
         }
@@ -123,9 +123,9 @@ impl Work {
 }
 
 /// Returns the path of a page of tags near manifest `i`. The page is full if the repository has enough tags.
-fn page(filled: &Filled, i: u64) -> String {
+fn page(filled: &Dataset, i: u64) -> String {
     let repository = filled.repository(i);
-    let latest = filled.tags_beside(i).saturating_sub(PAGE + 1) * filled.repositories();
+    let latest = filled.tag_count(i).saturating_sub(PAGE + 1) * filled.repositories();
     let last = filled.tag(i.min(latest));
     format!("/v2/{repository}/tags/list?n={PAGE}&last={last}")
 }
@@ -141,7 +141,7 @@ async fn get(
     path: &str,
     length: Option<u64>,
 ) -> Result<(), String> {
-    let call = Call { patience: patience(length.unwrap_or(0)), ..Call::new(method, path) };
+    let call = Call { timeout: transfer_timeout(length.unwrap_or(0)), ..Call::new(method, path) };
     let reply = connection.send(call).await.map_err(|error| error.to_string())?;
     expect_status(&reply, StatusCode::OK)?;
     match length {
@@ -173,11 +173,11 @@ mod tests {
 
     #[test]
     fn a_page_is_full_where_there_are_tags_enough() {
-        let filled = Filled::new("a".parse().unwrap(), 1000, 2);
+        let filled = Dataset::new("a".parse().unwrap(), 1000, 2);
         for i in 0..1000 {
             let path = page(&filled, i);
             let last: u64 = path.rsplit_once("last=t").unwrap().1.parse().unwrap();
-            assert!(last + PAGE < filled.tags_beside(i), "{path}");
+            assert!(last + PAGE < filled.tag_count(i), "{path}");
         }
     }
 }

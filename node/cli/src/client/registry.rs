@@ -20,7 +20,7 @@ use super::{Client, STREAM_MAX, Server};
 use crate::failure::Failure;
 
 /// The delays between attempts, in seconds.
-const PAUSES: [u64; 3] = [1, 2, 4];
+const RETRY_DELAYS: [u64; 3] = [1, 2, 4];
 
 /// The flags that say which registry to call, and as whom.
 #[derive(Debug, Args)]
@@ -60,8 +60,8 @@ impl Login {
         let registry =
             Registry { client: self.server.client()?, user_and_password: self.user.clone().zip(password) };
         // 401 is not an error here, since a registry that allows anonymous pulls also returns it.
-        match registry.in_time(registry.request(Method::GET, "").send()).await?.status() {
-            StatusCode::NOT_FOUND => Err(registry.client.refusal(StatusCode::NOT_FOUND, b"").into()),
+        match registry.with_timeout(registry.request(Method::GET, "").send()).await?.status() {
+            StatusCode::NOT_FOUND => Err(registry.client.response_error(StatusCode::NOT_FOUND, b"").into()),
             _ => Ok(registry),
         }
     }
@@ -69,9 +69,9 @@ impl Login {
 
 /// Runs `attempt`, and retries it a few times while the server or its quorum is unavailable.
 pub async fn with_retries<T>(mut attempt: impl AsyncFnMut() -> Result<T, Failure>) -> Result<T, Failure> {
-    for seconds in PAUSES {
+    for seconds in RETRY_DELAYS {
         match attempt().await {
-            Err(Failure::Unanswered(_)) => sleep(Duration::from_secs(seconds)).await,
+            Err(Failure::Unavailable(_)) => sleep(Duration::from_secs(seconds)).await,
             done => return done,
         }
     }
@@ -85,32 +85,32 @@ impl Registry {
         let request = self.client.http.request(method, url).timeout(STREAM_MAX);
         match (&self.user_and_password, &self.client.token) {
             (Some((user, password)), _) => request.basic_auth(user, Some(password)),
-            (None, Some(token)) => token.sign(request),
+            (None, Some(token)) => token.authenticate(request),
             (None, None) => request,
         }
     }
 
-    async fn in_time<T>(&self, step: impl Future<Output = reqwest::Result<T>>) -> Result<T, Failure> {
-        Ok(self.client.in_time(step).await?)
+    async fn with_timeout<T>(&self, step: impl Future<Output = reqwest::Result<T>>) -> Result<T, Failure> {
+        Ok(self.client.with_timeout(step).await?)
     }
 
     /// Sends a request that must succeed.
     async fn send(&self, request: RequestBuilder) -> Result<Response, Failure> {
-        self.successful(self.in_time(request.send()).await?).await
+        self.check_status(self.with_timeout(request.send()).await?).await
     }
 
     /// Sends a request, and returns `None` for 404.
     async fn find(&self, request: RequestBuilder) -> Result<Option<Response>, Failure> {
-        match self.in_time(request.send()).await? {
+        match self.with_timeout(request.send()).await? {
             reply if reply.status() == StatusCode::NOT_FOUND => Ok(None),
-            reply => self.successful(reply).await.map(Some),
+            reply => self.check_status(reply).await.map(Some),
         }
     }
 
-    async fn successful(&self, mut reply: Response) -> Result<Response, Failure> {
+    async fn check_status(&self, mut reply: Response) -> Result<Response, Failure> {
         if header(&reply, "warning").is_some_and(|warning| warning.contains("no quorum")) {
             let why = "the cluster has no quorum, so its tags may be out of date: see `trow cluster status`";
-            return Err(Failure::Unanswered(why.to_owned()));
+            return Err(Failure::Unavailable(why.to_owned()));
         }
         let status = reply.status();
         if status.is_success() {
@@ -128,7 +128,7 @@ impl Registry {
                 Failure::Denied(format!("{what}: permission denied; see `trow access explain`"))
             }
             403 => Failure::Denied(what),
-            502..=504 => Failure::Unanswered(what),
+            502..=504 => Failure::Unavailable(what),
             _ => Failure::Failed(what),
         })
     }
@@ -137,17 +137,17 @@ impl Registry {
     ///
     /// # Errors
     /// Fails if the connection breaks or times out.
-    pub async fn next_piece(&self, reply: &mut Response) -> Result<Option<Bytes>, Failure> {
-        self.in_time(reply.chunk()).await
+    pub async fn next_chunk(&self, reply: &mut Response) -> Result<Option<Bytes>, Failure> {
+        self.with_timeout(reply.chunk()).await
     }
 
     /// Reads a whole manifest, page or error. A page may be slightly larger than the largest manifest.
     async fn body(&self, reply: &mut Response) -> Result<Bytes, Failure> {
         let mut body = BytesMut::new();
-        while let Some(piece) = self.next_piece(reply).await? {
+        while let Some(piece) = self.next_chunk(reply).await? {
             body.extend_from_slice(&piece);
             if body.len() > 2 * MANIFEST_MAX {
-                return Err(unusable(reply, "the response is too large"));
+                return Err(invalid_response(reply, "the response is too large"));
             }
         }
         Ok(body.freeze())
@@ -163,6 +163,6 @@ fn below_v2(address: &str) -> Option<&str> {
     Some(address.split_once("/v2/")?.1)
 }
 
-fn unusable(reply: &Response, why: impl std::fmt::Display) -> Failure {
+fn invalid_response(reply: &Response, why: impl std::fmt::Display) -> Failure {
     Failure::Failed(format!("invalid response from the server for {}: {why}", reply.url().path()))
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use trow_api_admin::endpoints::cluster::{CheckHealth, GetStatus, HealthCondition};
-use trow_api_admin::types::status::{HealthDocument, StatusDocument};
+use trow_api_admin::types::status::{ClusterStatus, HealthResponse};
 
 use crate::client::{Client, ClientError};
 use crate::failure::Failure;
@@ -42,24 +42,24 @@ pub(super) async fn until(
     client: &Client,
     condition: Condition,
     timeout: Duration,
-) -> Result<(HealthDocument, Option<Failure>), Failure> {
+) -> Result<(HealthResponse, Option<Failure>), Failure> {
     let end = Instant::now() + timeout;
     let bar = spinner(format!("waiting for {}", condition.as_str()));
     // Later requests cover only the writes before the first. Otherwise new pushes would keep the condition unmet.
     let mut since: Option<u64> = None;
-    let unmet = |why: &str| HealthDocument {
+    let unmet = |why: &str| HealthResponse {
         condition: condition.as_str().into(),
         met: false,
         why: why.into(),
         since: None,
     };
-    let mut last: Option<(HealthDocument, Failure)> = None;
+    let mut last: Option<(HealthResponse, Failure)> = None;
     let mut status = std::pin::pin!(async {
         tokio::time::sleep(SLOW).await;
         client.call(GetStatus::default()).await.ok()
     });
     // `None` until the status request completes.
-    let mut known: Option<Option<StatusDocument>> = None;
+    let mut known: Option<Option<ClusterStatus>> = None;
     loop {
         let left = end.saturating_duration_since(Instant::now());
         let ask = client.call(CheckHealth { condition: condition.into(), since });
@@ -78,14 +78,14 @@ pub(super) async fn until(
                 last = Some((health, Failure::Failed(why)));
             }
             // The address may lead to several nodes, and an older version does not support `since`.
-            Ok(Err(ClientError::Refused(_))) if since.take().is_some() => continue,
-            Ok(Err(ClientError::Refused(why))) => return Err(Failure::Failed(why)),
+            Ok(Err(ClientError::Rejected(_))) if since.take().is_some() => continue,
+            Ok(Err(ClientError::Rejected(why))) => return Err(Failure::Failed(why)),
             Ok(Err(ClientError::NoQuorum(why))) => {
                 last = Some((unmet(&why), Failure::Failed(format!("timed out: {why}"))));
             }
             Ok(Err(no_server)) => {
                 let why = no_server.to_string();
-                last = Some((unmet(&why), Failure::Unanswered(why)));
+                last = Some((unmet(&why), Failure::Unavailable(why)));
             }
             // On timeout, the last response stands.
             Err(_) => {}
@@ -121,10 +121,10 @@ pub(super) async fn until_left(client: &Client, node: &str, timeout: Duration) -
         match client.call(GetStatus::default()).await {
             Ok(status) if !status.stale && !status.has_member(node) => return Ok(()),
             Ok(status) => {
-                why = obstacle(&status);
+                why = drain_blocker(&status);
                 bar.set_message(format!("{node} is draining{why}"));
             }
-            Err(ClientError::Refused(why)) => return Err(Failure::Failed(why)),
+            Err(ClientError::Rejected(why)) => return Err(Failure::Failed(why)),
             Err(error) => why = format!(": {error}"),
         }
         tokio::time::sleep(POLL).await;
@@ -133,7 +133,7 @@ pub(super) async fn until_left(client: &Client, node: &str, timeout: Duration) -
 }
 
 /// Returns a message suffix that says what the drain is waiting for, according to the status.
-fn obstacle(status: &StatusDocument) -> String {
+fn drain_blocker(status: &ClusterStatus) -> String {
     let down: Vec<&str> = status
         .members
         .iter()

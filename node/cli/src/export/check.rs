@@ -9,10 +9,10 @@ use crate::client::registry::Registry;
 use crate::failure::Failure;
 use crate::image_layout::{Blob, BlobList};
 use crate::transfer::contents::{Contents, Repositories};
-use crate::transfer::{concurrently, progress, refuse};
+use crate::transfer::{concurrently, fail_on_problems, progress};
 
 /// Checks that there is something to export, and that the registry has every blob that `dir` needs.
-pub async fn can_be_finished(
+pub async fn preflight(
     registry: &Registry,
     found: &Repositories,
     without: &BlobList,
@@ -31,12 +31,12 @@ pub async fn can_be_finished(
     }
     let needed = progress::of_count("checking blobs", needed.len()).wrap_iter(needed.into_iter());
     let problems = concurrently(needed, async |(blob, repo)| {
-        Ok((!registry.has_blob(repo, blob).await?).then(|| lacks(repo, &found[repo], blob)))
+        Ok((!registry.has_blob(repo, blob).await?).then(|| missing_blob_message(repo, &found[repo], blob)))
     });
-    refuse(problems.await?.into_iter().flatten().collect())
+    fail_on_problems(problems.await?.into_iter().flatten().collect())
 }
 
-fn lacks(repo: &RepoName, contents: &Contents, blob: Blob) -> String {
+fn missing_blob_message(repo: &RepoName, contents: &Contents, blob: Blob) -> String {
     let image = contents.manifests.iter().find(|(_, manifest)| manifest.blobs.contains(&blob));
     let image = image.map_or_else(String::new, |(digest, _)| {
         let tag = contents.tags.iter().find(|(_, tagged)| *tagged == digest);

@@ -34,7 +34,7 @@ pub async fn repositories(registry: &Registry, selection: &Selection) -> Result<
     for one in registry.detached_attachments().await? {
         if !one.shared {
             by_repo.entry(one.repository.clone()).or_default().insert(one.reference());
-        } else if !selection.names(&one.repository) {
+        } else if !selection.includes(&one.repository) {
             continue;
         }
         detached.entry(one.subject.clone()).or_default().push(one);
@@ -42,7 +42,7 @@ pub async fn repositories(registry: &Registry, selection: &Selection) -> Result<
     let mut found: BTreeMap<RepoName, Discovery> = BTreeMap::new();
     while let Some((repo, mut references)) = wanted.pop_first() {
         if !found.contains_key(&repo) {
-            let is_whole = selection.has_whole(&repo);
+            let is_whole = selection.includes_all_tags(&repo);
             // Listing the tags of an upstream registry may be slow, or impossible while it is unreachable.
             let tags = if is_whole || !repo.is_cached() { registry.tags(&repo).await? } else { Vec::new() };
             let mut discovery = Discovery::default();

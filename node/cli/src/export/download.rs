@@ -28,7 +28,7 @@ impl Download<'_> {
         let mut fetch_rest = async |partial: &mut PartialBlob| {
             let mut reply = self.registry.blob(repo, blob.digest, partial.written()).await?;
             while partial.needs_more()
-                && let Some(piece) = self.registry.next_piece(&mut reply).await?
+                && let Some(piece) = self.registry.next_chunk(&mut reply).await?
             {
                 partial.append(&piece)?;
                 on_progress(partial.written());

@@ -8,7 +8,7 @@ use trow_raft_types::{Digest, Reference, RepoName};
 use super::selection::Selection;
 use crate::client::registry::Registry;
 use crate::failure::Failure;
-use crate::image_layout::{Entry, Layout, Name};
+use crate::image_layout::{Entry, EntryName, Layout};
 use crate::transfer::concurrently;
 use crate::transfer::contents::Repositories;
 
@@ -16,7 +16,7 @@ use crate::transfer::contents::Repositories;
 pub async fn still_valid(
     registry: &Registry,
     files: &Layout,
-    earlier: &[(Name, Entry)],
+    earlier: &[(EntryName, Entry)],
     selection: &Selection,
     found: &Repositories,
 ) -> Result<Vec<Entry>, Failure> {
@@ -25,7 +25,7 @@ pub async fn still_valid(
         .flat_map(|(repo, contents)| contents.manifests.keys().map(move |digest| (repo, Subject::of(digest))))
         .collect();
     // The export has searched for all attachments in the same repository as an exported manifest.
-    let is_superseded = |(name, entry): &(Name, Entry)| {
+    let is_superseded = |(name, entry): &(EntryName, Entry)| {
         let repo = name.repo.as_ref().filter(|repo| found.contains_key(*repo));
         is_replaced(name, entry, selection, found)
             || repo.is_some_and(|repo| {
@@ -53,7 +53,7 @@ pub async fn still_valid(
         .iter()
         .flat_map(|(repo, contents)| contents.blobs.iter().map(move |blob| (Some(repo), blob.digest)))
         .collect();
-    let updated = |(name, entry): &(Name, Entry)| {
+    let updated = |(name, entry): &(EntryName, Entry)| {
         let is_absent = |layer: &Digest| !stored.contains(&(name.repo.as_ref(), *layer));
         entry.clone().with_absent_layers(entry.absent_layers().into_iter().filter(is_absent))
     };
@@ -65,7 +65,7 @@ pub async fn still_valid(
 /// also exported the attachments of other copies.
 async fn is_still_detached(
     registry: &Registry,
-    (name, entry): &(Name, Entry),
+    (name, entry): &(EntryName, Entry),
     subject: Digest,
 ) -> Result<bool, Failure> {
     let Some(repo) = &name.repo else { return Ok(true) };
@@ -77,12 +77,12 @@ async fn is_still_detached(
 
 /// Returns whether this export replaces an earlier entry. Exporting a whole repository replaces all its tags,
 /// so that deleted tags are dropped.
-fn is_replaced(name: &Name, entry: &Entry, selection: &Selection, found: &Repositories) -> bool {
+fn is_replaced(name: &EntryName, entry: &Entry, selection: &Selection, found: &Repositories) -> bool {
     let Some((repo, contents)) = name.repo.as_ref().and_then(|repo| found.get_key_value(repo)) else {
         return false;
     };
     match &name.tag {
-        Some(tag) => selection.has_whole(repo) || contents.tags.contains_key(tag),
+        Some(tag) => selection.includes_all_tags(repo) || contents.tags.contains_key(tag),
         None => contents.manifests.contains_key(&entry.file().digest),
     }
 }

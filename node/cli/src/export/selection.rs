@@ -45,7 +45,7 @@ pub enum Selection {
 
 impl Selection {
     /// Returns whether `repo`, or anything in it, is selected.
-    pub fn names(&self, repo: &RepoName) -> bool {
+    pub fn includes(&self, repo: &RepoName) -> bool {
         match self {
             Selection::All => true,
             Selection::Named(names) => names.iter().any(|name| name.repo == *repo),
@@ -53,7 +53,7 @@ impl Selection {
     }
 
     /// Returns whether all tags of `repo` are selected.
-    pub fn has_whole(&self, repo: &RepoName) -> bool {
+    pub fn includes_all_tags(&self, repo: &RepoName) -> bool {
         match self {
             Selection::All => true,
             Selection::Named(names) => {

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use trow_api_admin::endpoints::storage::{DeleteUnknownFiles, ListGcFiles};
-use trow_api_admin::text::{counted, human_bytes, human_duration};
+use trow_api_admin::text::{human_bytes, human_duration, pluralize};
 use trow_api_admin::types::file_count::FileCount;
 use trow_api_admin::types::gc::{DeletedFiles, FilesReport, MemberFiles};
 
@@ -72,7 +72,7 @@ pub(super) fn total(nodes: &[MemberFiles], count: impl Fn(&FilesReport) -> FileC
 
 /// Formats a count, such as `3 unknown files (1.2 MiB)`.
 pub(super) fn describe(count: FileCount, kind: &str) -> String {
-    format!("{} ({})", counted(count.files, &format!("{kind} file")), human_bytes(count.bytes))
+    format!("{} ({})", pluralize(count.files, &format!("{kind} file")), human_bytes(count.bytes))
 }
 
 /// Formats the files that `--now` deleted.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use trow_api_spec::image::attachment::Subject;
 use trow_raft_types::{RepoName, Tag};
 
-use super::{Entry, Layout, Name};
+use super::{Entry, EntryName, Layout};
 
 impl Layout {
     /// Returns an entry's subject, based on its tag or, if it has none, the `subject` in its manifest.
@@ -20,9 +20,9 @@ impl Layout {
 
     /// Returns the positions of the `entries` that are stored apart from their subject, as with `COSIGN_REPOSITORY`,
     /// grouped by subject. An attachment whose own repository has the subject belongs to that copy, and is excluded.
-    pub fn detached_attachments(&self, entries: &[(Name, Entry)]) -> BTreeMap<Subject, Vec<usize>> {
+    pub fn detached_attachments(&self, entries: &[(EntryName, Entry)]) -> BTreeMap<Subject, Vec<usize>> {
         let mut by_repo: BTreeMap<&RepoName, Vec<_>> = BTreeMap::new();
-        for (at, (Name { repo, tag }, entry)) in entries.iter().enumerate() {
+        for (at, (EntryName { repo, tag }, entry)) in entries.iter().enumerate() {
             if let Some(repo) = repo.as_ref().filter(|repo| !repo.is_cached()) {
                 by_repo.entry(repo).or_default().push((at, tag.as_ref(), entry));
             }

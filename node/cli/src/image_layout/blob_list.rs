@@ -36,7 +36,7 @@ impl BlobList {
         }
         let mut list = BlobList::default();
         for (line, number) in lines.zip(2..) {
-            let line = line.map_err(LayoutError::disk(path))?;
+            let line = line.map_err(LayoutError::io(path))?;
             if !line.is_empty() {
                 let (digest, repo) = parse_line(&line).ok_or_else(|| wrong(number, "REPOSITORY@DIGEST"))?;
                 list.0.insert(digest, repo);
@@ -57,7 +57,7 @@ impl BlobList {
         let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let mut text = format!("{HEADING}\n");
         text.extend(self.0.iter().map(|(digest, repo)| format!("{repo}@{digest}\n")));
-        atomic_file::write(dir, name, text.as_bytes()).map_err(LayoutError::disk(path))
+        atomic_file::write(dir, name, text.as_bytes()).map_err(LayoutError::io(path))
     }
 }
 

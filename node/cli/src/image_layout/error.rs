@@ -27,19 +27,19 @@ pub enum LayoutError {
     Missing(PathBuf),
     /// A file does not match its name or descriptor.
     #[error("{0} is corrupt, {1}: copy or write it again")]
-    Damaged(PathBuf, String),
+    Corrupt(PathBuf, String),
     /// A file has an invalid format.
     #[error("{0} is not valid: {1}")]
     Invalid(PathBuf, String),
     /// An I/O operation failed.
     #[error("{0}: {1}; check the path, its permissions and the disk")]
-    Disk(PathBuf, io::Error),
+    Io(PathBuf, io::Error),
 }
 
 impl LayoutError {
     /// Returns a function that wraps an I/O error for `path`.
-    pub fn disk(path: &Path) -> impl Fn(io::Error) -> Self {
-        move |error| LayoutError::Disk(path.to_owned(), error)
+    pub fn io(path: &Path) -> impl Fn(io::Error) -> Self {
+        move |error| LayoutError::Io(path.to_owned(), error)
     }
 
     /// Returns the error for a file with an invalid format.

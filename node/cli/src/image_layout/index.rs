@@ -31,7 +31,7 @@ pub(super) struct Index {
 }
 
 /// Serializes an index with these entries.
-pub(super) fn text(entries: &[Entry]) -> String {
+pub(super) fn to_json(entries: &[Entry]) -> String {
     json!({ "schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": entries }).to_string()
 }
 
@@ -52,7 +52,7 @@ pub struct Entry {
 
 /// An entry's repository and tag, where present.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Name {
+pub struct EntryName {
     /// The repository, without a host.
     pub repo: Option<RepoName>,
     /// The tag.
@@ -62,11 +62,16 @@ pub struct Name {
 impl Entry {
     /// Creates the entry for a manifest in `repo`.
     pub fn new(repo: &RepoName, tag: Option<&Tag>, manifest: &Manifest) -> Self {
-        Entry::of(repo, tag, &manifest.media_type, manifest.file)
+        Entry::from_descriptor(repo, tag, &manifest.media_type, manifest.file)
     }
 
     /// Like [`Self::new`], for a manifest that has not been read.
-    pub fn of(repo: &RepoName, tag: Option<&Tag>, media_type: &str, Blob { digest, size }: Blob) -> Self {
+    pub fn from_descriptor(
+        repo: &RepoName,
+        tag: Option<&Tag>,
+        media_type: &str,
+        Blob { digest, size }: Blob,
+    ) -> Self {
         let mut annotations = BTreeMap::from([(REPOSITORY.to_owned(), repo.to_string())]);
         annotations.extend(tag.map(|tag| (REF_NAME.to_owned(), format!("{repo}:{tag}"))));
         Entry { media_type: media_type.to_owned(), digest, size, annotations, other_fields: Map::new() }
@@ -119,11 +124,11 @@ impl Entry {
     ///
     /// # Errors
     /// Fails if either is not a valid name.
-    pub fn name(&self) -> Result<Name, String> {
+    pub fn name(&self) -> Result<EntryName, String> {
         let annotation = |key| self.annotations.get(key).map(String::as_str).filter(|text| !text.is_empty());
         let (repo, tag) = annotation(IMAGE_NAME).or(annotation(REF_NAME)).map(split).unwrap_or_default();
         let repo = annotation(REPOSITORY).or(repo);
-        Ok(Name {
+        Ok(EntryName {
             repo: repo.map(|text| text.parse().map_err(|why| format!("{text:?}: {why}"))).transpose()?,
             tag: tag.map(|text| text.parse().map_err(|why| format!("{text:?}: {why}"))).transpose()?,
         })

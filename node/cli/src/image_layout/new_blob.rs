@@ -22,7 +22,7 @@ impl NewBlob {
         let path = layout.dir.join(UNFINISHED).join("new");
         // Remove rather than truncate, because the path could be a link.
         let _ = fs::remove_file(&path);
-        let file = File::create_new(&path).map_err(LayoutError::disk(&path))?;
+        let file = File::create_new(&path).map_err(LayoutError::io(&path))?;
         Ok(NewBlob { layout, path, file, hasher: Hasher::new(Algorithm::Sha256), size: 0 })
     }
 
@@ -31,7 +31,7 @@ impl NewBlob {
     /// # Errors
     /// Fails on an I/O error.
     pub fn append(&mut self, bytes: &[u8]) -> Result<(), LayoutError> {
-        self.file.write_all(bytes).map_err(LayoutError::disk(&self.path))?;
+        self.file.write_all(bytes).map_err(LayoutError::io(&self.path))?;
         self.hasher.update(bytes);
         self.size += bytes.len() as u64;
         Ok(())
@@ -43,7 +43,7 @@ impl NewBlob {
     /// Fails on an I/O error.
     pub fn finish(self) -> Result<Blob, LayoutError> {
         let blob = Blob { digest: self.hasher.finish(), size: self.size };
-        super::partial_blob::put_in_place(&self.file, &self.path, &self.layout.path(&blob.digest))?;
+        super::partial_blob::persist(&self.file, &self.path, &self.layout.path(&blob.digest))?;
         Ok(blob)
     }
 }

@@ -26,9 +26,9 @@ impl PartialBlob {
             return Err(LayoutError::invalid(&path, "it must be a regular file; remove it"));
         }
         let file = File::options().read(true).append(true).create(true).open(&path);
-        let file = file.map_err(LayoutError::disk(&path))?;
+        let file = file.map_err(LayoutError::io(&path))?;
         let (mut hasher, mut written) = (Hasher::new(blob.digest.algorithm()), 0);
-        hash(&file, &mut hasher, |piece| written += piece.len() as u64).map_err(LayoutError::disk(&path))?;
+        hash(&file, &mut hasher, |piece| written += piece.len() as u64).map_err(LayoutError::io(&path))?;
         Ok(PartialBlob { blob, path, target, file, hasher, written })
     }
 
@@ -47,7 +47,7 @@ impl PartialBlob {
     /// # Errors
     /// Fails on an I/O error.
     pub fn append(&mut self, bytes: &[u8]) -> Result<(), LayoutError> {
-        self.file.write_all(bytes).map_err(LayoutError::disk(&self.path))?;
+        self.file.write_all(bytes).map_err(LayoutError::io(&self.path))?;
         self.hasher.update(bytes);
         self.written += bytes.len() as u64;
         Ok(())
@@ -59,20 +59,20 @@ impl PartialBlob {
     /// [`LayoutError::Corrupt`] if the data does not match, in which case it is discarded. Also fails on
     /// an I/O error.
     pub fn finish(self) -> Result<(), LayoutError> {
-        let disk = LayoutError::disk(&self.path);
+        let disk = LayoutError::io(&self.path);
         let found = Blob { digest: self.hasher.finish(), size: self.written };
         if found != self.blob {
             fs::remove_file(&self.path).map_err(&disk)?;
             let why = format!("received {} bytes with digest {}", found.size, found.digest);
-            return Err(LayoutError::Damaged(self.target, why));
+            return Err(LayoutError::Corrupt(self.target, why));
         }
-        put_in_place(&self.file, &self.path, &self.target)
+        persist(&self.file, &self.path, &self.target)
     }
 }
 
 /// Syncs the complete `file` at `path`, then renames it to `target`.
-pub(super) fn put_in_place(file: &File, path: &Path, target: &Path) -> Result<(), LayoutError> {
-    let disk = LayoutError::disk(path);
+pub(super) fn persist(file: &File, path: &Path, target: &Path) -> Result<(), LayoutError> {
+    let disk = LayoutError::io(path);
     file.sync_all().map_err(&disk)?;
     target.parent().map_or(Ok(()), fs::create_dir_all).map_err(&disk)?;
     fs::rename(path, target).map_err(&disk)

@@ -11,11 +11,11 @@ use trow_raft_types::{Algorithm, Digest, Hasher};
 
 use super::index::Index;
 use super::{
-    Blob, BlobList, Entry, INDEX, LEFT_OUT, LayoutError, MARKER, Manifest, Name, UNFINISHED, VERSION,
+    Blob, BlobList, Entry, EntryName, INDEX, LayoutError, MARKER, Manifest, OMITTED, UNFINISHED, VERSION,
 };
 
 /// The read buffer size in bytes.
-const PIECE: usize = 256 << 10;
+const BUFFER_SIZE: usize = 256 << 10;
 
 /// A layout on disk.
 #[derive(Clone, Debug)]
@@ -58,8 +58,8 @@ impl Layout {
             if !dir.is_dir() {
                 continue;
             }
-            for file in dir.read_dir().map_err(LayoutError::disk(&dir))? {
-                let name = file.map_err(LayoutError::disk(&dir))?.file_name();
+            for file in dir.read_dir().map_err(LayoutError::io(&dir))? {
+                let name = file.map_err(LayoutError::io(&dir))?.file_name();
                 digests.extend(format!("{algorithm}:{}", name.display()).parse::<Digest>());
             }
         }
@@ -87,7 +87,7 @@ impl Layout {
     ///
     /// # Errors
     /// Fails if the index is missing or invalid.
-    pub fn entries(&self) -> Result<Vec<(Name, Entry)>, LayoutError> {
+    pub fn entries(&self) -> Result<Vec<(EntryName, Entry)>, LayoutError> {
         let path = self.dir.join(INDEX);
         let named = |entry: Entry| Ok((entry.name().map_err(|why| LayoutError::invalid(&path, why))?, entry));
         read_json::<Index>(&path)?.manifests.into_iter().flatten().map(named).collect()
@@ -97,8 +97,8 @@ impl Layout {
     ///
     /// # Errors
     /// Fails if the list is invalid.
-    pub fn left_out(&self) -> Result<BlobList, LayoutError> {
-        match BlobList::read(&self.dir.join(LEFT_OUT)) {
+    pub fn omitted(&self) -> Result<BlobList, LayoutError> {
+        match BlobList::read(&self.dir.join(OMITTED)) {
             Err(LayoutError::Missing(_)) => Ok(BlobList::default()),
             read => read,
         }
@@ -113,17 +113,17 @@ impl Layout {
     ///
     /// # Errors
     /// Fails if the file is missing, or has the wrong size or digest.
-    pub fn check(&self, blob: Blob, on_piece: impl FnMut(&[u8])) -> Result<(), LayoutError> {
+    pub fn verify(&self, blob: Blob, on_piece: impl FnMut(&[u8])) -> Result<(), LayoutError> {
         let path = self.path(&blob.digest);
         let (file, size) = open_file(&path)?;
         if size != blob.size {
-            return Err(LayoutError::Damaged(path, format!("it has {size} bytes instead of {}", blob.size)));
+            return Err(LayoutError::Corrupt(path, format!("it has {size} bytes instead of {}", blob.size)));
         }
         let mut hasher = Hasher::new(blob.digest.algorithm());
-        hash(file.take(size), &mut hasher, on_piece).map_err(LayoutError::disk(&path))?;
+        hash(file.take(size), &mut hasher, on_piece).map_err(LayoutError::io(&path))?;
         match hasher.finish() {
             found if found == blob.digest => Ok(()),
-            found => Err(LayoutError::Damaged(path, format!("its digest is {found}"))),
+            found => Err(LayoutError::Corrupt(path, format!("its digest is {found}"))),
         }
     }
 
@@ -138,7 +138,7 @@ impl Layout {
             return Err(LayoutError::invalid(&self.path(&file.digest), why));
         }
         let mut bytes = Vec::new();
-        self.check(file, |piece| bytes.extend_from_slice(piece))?;
+        self.verify(file, |piece| bytes.extend_from_slice(piece))?;
         Ok(bytes.into())
     }
 
@@ -154,7 +154,7 @@ impl Layout {
 
 /// Passes the rest of `file` to `hasher` and `on_piece`.
 pub(super) fn hash(file: impl Read, hasher: &mut Hasher, mut on_piece: impl FnMut(&[u8])) -> io::Result<()> {
-    let mut file = BufReader::with_capacity(PIECE, file);
+    let mut file = BufReader::with_capacity(BUFFER_SIZE, file);
     while !file.fill_buf()?.is_empty() {
         hasher.update(file.buffer());
         on_piece(file.buffer());
@@ -167,12 +167,12 @@ pub(super) fn hash(file: impl Read, hasher: &mut Hasher, mut on_piece: impl FnMu
 pub(super) fn open_file(path: &Path) -> Result<(File, u64), LayoutError> {
     let found = path.metadata().map_err(|error| match error.kind() {
         ErrorKind::NotFound | ErrorKind::NotADirectory => LayoutError::Missing(path.to_owned()),
-        _ => LayoutError::Disk(path.to_owned(), error),
+        _ => LayoutError::Io(path.to_owned(), error),
     })?;
     if !found.is_file() {
         return Err(LayoutError::invalid(path, "it must be a regular file"));
     }
-    Ok((File::open(path).map_err(LayoutError::disk(path))?, found.len()))
+    Ok((File::open(path).map_err(LayoutError::io(path))?, found.len()))
 }
 
 /// Reads a JSON file.

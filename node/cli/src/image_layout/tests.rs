@@ -41,7 +41,7 @@ fn a_layout_is_read_only_after_a_writer_has_finished_it() {
     partial.append(b"er").unwrap();
     partial.finish().unwrap();
     writer.finish(&[], BlobList::default()).unwrap();
-    Layout::open(dir.path()).unwrap().check(blob(b"layer"), |_| ()).unwrap();
+    Layout::open(dir.path()).unwrap().verify(blob(b"layer"), |_| ()).unwrap();
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn wrong_bytes_get_no_name_and_are_not_kept() {
     let writer = LayoutWriter::open(dir.path()).unwrap();
     let mut partial = writer.begin(blob(b"right")).unwrap().unwrap();
     partial.append(b"wrong").unwrap();
-    assert!(matches!(partial.finish(), Err(LayoutError::Damaged(..))));
+    assert!(matches!(partial.finish(), Err(LayoutError::Corrupt(..))));
     assert!(!writer.has_file(blob(b"right")));
     let right = add(&writer, b"right");
     assert!(writer.begin(right).unwrap().is_none());
@@ -71,7 +71,7 @@ fn a_repository_that_looks_like_a_host_keeps_its_name() {
     let bytes = br#"{"schemaVersion":2,"manifests":[]}"#;
     let manifest = Manifest::parse(blob(bytes).digest, None, bytes.to_vec().into()).unwrap();
     let (repo, tag) = ("example.com/app".parse().unwrap(), "v1".parse().ok());
-    assert_eq!(Entry::new(&repo, tag.as_ref(), &manifest).name(), Ok(Name { repo: Some(repo), tag }));
+    assert_eq!(Entry::new(&repo, tag.as_ref(), &manifest).name(), Ok(EntryName { repo: Some(repo), tag }));
 }
 
 #[test]

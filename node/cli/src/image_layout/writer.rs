@@ -8,7 +8,7 @@ use serde_json::json;
 use trow_raft_disk::atomic_file;
 
 use super::{
-    Blob, BlobList, Entry, INDEX, LEFT_OUT, Layout, LayoutError, MARKER, Name, NewBlob, PartialBlob,
+    Blob, BlobList, Entry, EntryName, INDEX, Layout, LayoutError, MARKER, NewBlob, OMITTED, PartialBlob,
     UNFINISHED, VERSION, index,
 };
 
@@ -17,8 +17,8 @@ use super::{
 pub struct LayoutWriter {
     layout: Layout,
     locked_dir: File,
-    earlier_entries: Vec<(Name, Entry)>,
-    earlier_left_out: BlobList,
+    earlier_entries: Vec<(EntryName, Entry)>,
+    earlier_omitted: BlobList,
 }
 
 impl LayoutWriter {
@@ -39,7 +39,7 @@ impl LayoutWriter {
     }
 
     fn begin_in(dir: &Path, keeps_index: bool) -> Result<Self, LayoutError> {
-        let disk = LayoutError::disk(dir);
+        let disk = LayoutError::io(dir);
         fs::create_dir_all(dir).map_err(&disk)?;
         let locked_dir = File::open(dir).map_err(&disk)?;
         // Other errors mean that the file system does not support locks, in which case writing proceeds anyway.
@@ -54,7 +54,7 @@ impl LayoutWriter {
         }
         let earlier_entries =
             if keeps_index && dir.join(INDEX).exists() { layout.entries()? } else { Vec::new() };
-        let earlier_left_out = layout.left_out()?;
+        let earlier_left_out = layout.omitted()?;
         fs::create_dir_all(dir.join(UNFINISHED)).map_err(&disk)?;
         fs::create_dir_all(dir.join("blobs")).map_err(&disk)?;
         // Do not rewrite the marker, so that a layout on a full disk can be opened to free space.
@@ -62,7 +62,7 @@ impl LayoutWriter {
             let marker = json!({ "imageLayoutVersion": VERSION }).to_string();
             atomic_file::write(dir, MARKER, marker.as_bytes()).map_err(&disk)?;
         }
-        Ok(LayoutWriter { layout, locked_dir, earlier_entries, earlier_left_out })
+        Ok(LayoutWriter { layout, locked_dir, earlier_entries, earlier_omitted: earlier_left_out })
     }
 
     /// Returns whether a file exists for `blob`, without verifying it.
@@ -75,9 +75,9 @@ impl LayoutWriter {
     /// # Errors
     /// Fails on an I/O error.
     pub fn begin(&self, blob: Blob) -> Result<Option<PartialBlob>, LayoutError> {
-        match self.layout.check(blob, |_| ()) {
+        match self.layout.verify(blob, |_| ()) {
             Ok(()) => Ok(None),
-            Err(LayoutError::Missing(target) | LayoutError::Damaged(target, _)) => {
+            Err(LayoutError::Missing(target) | LayoutError::Corrupt(target, _)) => {
                 let path = self.layout.dir.join(UNFINISHED).join(blob.digest.hex());
                 PartialBlob::open(blob, path, target).map(Some)
             }
@@ -111,7 +111,7 @@ impl LayoutWriter {
     /// Fails if they cannot be listed.
     pub fn discard_partial_blobs(&self) -> Result<(), LayoutError> {
         let dir = self.layout.dir.join(UNFINISHED);
-        for file in fs::read_dir(&dir).map_err(LayoutError::disk(&dir))?.flatten() {
+        for file in fs::read_dir(&dir).map_err(LayoutError::io(&dir))?.flatten() {
             // A blob that has just been completed no longer exists here.
             let _ = fs::remove_file(file.path());
         }
@@ -138,11 +138,11 @@ impl LayoutWriter {
     pub fn sync(&self) -> Result<(), LayoutError> {
         let synced =
             sync_with_children(&self.layout.dir.join("blobs")).and_then(|()| self.locked_dir.sync_all());
-        synced.map_err(LayoutError::disk(&self.layout.dir))
+        synced.map_err(LayoutError::io(&self.layout.dir))
     }
 
     /// Returns the entries that the layout had when it was opened.
-    pub fn earlier_entries(&self) -> &[(Name, Entry)] {
+    pub fn earlier_entries(&self) -> &[(EntryName, Entry)] {
         &self.earlier_entries
     }
 
@@ -152,16 +152,16 @@ impl LayoutWriter {
     /// Fails on an I/O error.
     pub fn finish(&self, entries: &[Entry], left_out: BlobList) -> Result<(), LayoutError> {
         let dir = &self.layout.dir;
-        let disk = LayoutError::disk(dir);
+        let disk = LayoutError::io(dir);
         self.sync()?;
-        let left_out = self.earlier_left_out.0.clone().into_iter().chain(left_out.0);
+        let left_out = self.earlier_omitted.0.clone().into_iter().chain(left_out.0);
         let left_out = BlobList(left_out.filter(|(digest, _)| !self.layout.path(digest).exists()).collect());
         if left_out.0.is_empty() {
-            atomic_file::remove(dir, LEFT_OUT).map_err(&disk)?;
+            atomic_file::remove(dir, OMITTED).map_err(&disk)?;
         } else {
-            left_out.write(&dir.join(LEFT_OUT))?;
+            left_out.write(&dir.join(OMITTED))?;
         }
-        atomic_file::write(dir, INDEX, index::text(entries).as_bytes()).map_err(&disk)?;
+        atomic_file::write(dir, INDEX, index::to_json(entries).as_bytes()).map_err(&disk)?;
         fs::remove_dir_all(dir.join(UNFINISHED)).map_err(&disk)?;
         self.locked_dir.sync_all().map_err(&disk)
     }

@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::image_layout::{Blob, Layout, LayoutError};
 use crate::output::note;
 use crate::transfer::contents::Repositories;
-use crate::transfer::{concurrently, in_background, progress, refuse};
+use crate::transfer::{concurrently, fail_on_problems, progress, run_blocking};
 
 /// Removes the repositories that `--only` does not select and that the login may not push to.
 pub async fn skip_denied_attachments(
@@ -36,7 +36,7 @@ pub async fn skip_denied_attachments(
 /// Checks that every blob is intact in the layout, or already in the registry. Reports all bad blobs, so that
 /// one more transfer across the air gap is enough.
 pub async fn blobs(registry: &Registry, layout: &Layout, plan: &Repositories) -> Result<(), Failure> {
-    let left_out = layout.left_out()?.0;
+    let left_out = layout.omitted()?.0;
     let mut needed: BTreeMap<Blob, Vec<&RepoName>> = BTreeMap::new();
     for (repo, contents) in plan {
         for blob in &contents.blobs {
@@ -47,7 +47,7 @@ pub async fn blobs(registry: &Registry, layout: &Layout, plan: &Repositories) ->
     let problems = concurrently(needed, async |(blob, repos)| {
         let (layout, reading) = (layout.clone(), bar.clone());
         let checked =
-            in_background(move || layout.check(blob, |piece| reading.inc(piece.len() as u64))).await;
+            run_blocking(move || layout.verify(blob, |piece| reading.inc(piece.len() as u64))).await;
         let Err(missing @ LayoutError::Missing(_)) = checked else {
             return Ok(checked.err().map(|error| error.to_string()));
         };
@@ -68,5 +68,5 @@ pub async fn blobs(registry: &Registry, layout: &Layout, plan: &Repositories) ->
             None => missing.to_string(),
         }))
     });
-    refuse(problems.await?.into_iter().flatten().collect())
+    fail_on_problems(problems.await?.into_iter().flatten().collect())
 }

@@ -10,7 +10,7 @@ use trow_api_spec::image::attachment::Subject;
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 use crate::failure::Failure;
-use crate::image_layout::{Entry, Layout, Name};
+use crate::image_layout::{Entry, EntryName, Layout};
 use crate::output::note;
 use crate::transfer::contents::{Contents, Repositories};
 
@@ -38,10 +38,10 @@ impl Naming {
 /// Reads the layout and returns the contents to push.
 pub fn read(layout: &Layout, naming: &Naming) -> Result<Repositories, Failure> {
     let (mut plan, mut unplaced, mut unselected) = (Repositories::new(), Vec::new(), Vec::new());
-    for (Name { repo, tag }, entry) in layout.entries()? {
+    for (EntryName { repo, tag }, entry) in layout.entries()? {
         match repo {
             Some(repo) if !naming.only.is_empty() && !naming.only.contains(&repo) => {
-                unselected.push((Name { repo: Some(repo), tag }, entry))
+                unselected.push((EntryName { repo: Some(repo), tag }, entry))
             }
             Some(repo) => add(layout, plan.entry(repo).or_default(), tag, &entry)?,
             None => unplaced.push((tag, entry)),
@@ -126,14 +126,14 @@ fn add(layout: &Layout, contents: &mut Contents, tag: Option<Tag>, entry: &Entry
 fn add_detached_attachments(
     layout: &Layout,
     plan: &mut Repositories,
-    unselected: &[(Name, Entry)],
+    unselected: &[(EntryName, Entry)],
 ) -> Result<(), Failure> {
     let mut detached = layout.detached_attachments(unselected);
     let mut unvisited: Vec<Digest> =
         plan.values().flat_map(|contents| contents.manifests.keys()).copied().collect();
     while let Some(digest) = unvisited.pop() {
         for at in detached.remove(&Subject::of(&digest)).unwrap_or_default() {
-            let (Name { repo: Some(repo), tag }, entry) = &unselected[at] else { continue };
+            let (EntryName { repo: Some(repo), tag }, entry) = &unselected[at] else { continue };
             add(layout, plan.entry(repo.clone()).or_default(), tag.clone(), entry)?;
             unvisited.push(entry.file().digest);
         }
@@ -143,7 +143,7 @@ fn add_detached_attachments(
 
 /// Adds the foreign layers that the exporter had. [`add`] has removed those that their repository lacked.
 fn add_foreign_layers(layout: &Layout, plan: &mut Repositories) -> Result<(), Failure> {
-    let left_out = layout.left_out()?.0;
+    let left_out = layout.omitted()?.0;
     let is_carried = |digest: &Digest| layout.path(digest).exists() || left_out.contains_key(digest);
     for Contents { manifests, blobs, .. } in plan.values_mut() {
         let layers = manifests.values().flat_map(|manifest| &manifest.foreign_layers);

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use serde::Serialize;
-use trow_api_admin::text::counted;
+use trow_api_admin::text::pluralize;
 use trow_api_spec::image::attachment::Subject;
 use trow_raft_types::{Digest, Reference, RepoName, SourceOrder, Tag};
 
@@ -36,17 +36,13 @@ impl fmt::Display for Summary {
                 writeln!(f, "Moved {repository}:{tag}, which was {previous}.")?;
             }
         }
-        let tags = counted(self.tags_set.len() as u64, "tag");
+        let tags = pluralize(self.tags_set.len() as u64, "tag");
         write!(f, "The import is complete. Copied {}, set {tags}.", self.copied)
     }
 }
 
 /// Pushes a checked plan.
-pub async fn everything(
-    registry: &Registry,
-    layout: &Layout,
-    plan: &Repositories,
-) -> Result<Summary, Failure> {
+pub async fn push_all(registry: &Registry, layout: &Layout, plan: &Repositories) -> Result<Summary, Failure> {
     let pushes =
         plan.iter().map(|(repo, contents)| Push { registry, layout, repo, contents, batch: batch(contents) });
     let mut summary = Summary::default();

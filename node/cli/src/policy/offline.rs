@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use clap::Args;
-use trow_api_admin::types::policy::{DecisionDocument, ExplainDocument};
+use trow_api_admin::types::policy::{ExplainResponse, ImageDecision};
 use trow_api_admission::{AssumedFacts, OfflineEvaluator};
 use trow_api_policy::image_policy::{Labels, Policy as Rules};
 use trow_api_spec::{Host, Prefixes};
@@ -62,7 +62,7 @@ impl OfflineFlags {
         namespace: String,
         labels: Option<Labels>,
         local: &dyn LocalNode,
-    ) -> Result<ExplainDocument, Failure> {
+    ) -> Result<ExplainResponse, Failure> {
         let assumed = self.assumed(&policy)?;
         let (mut hostnames, prefixes) = match &self.config {
             Some(file) => local.registry_names(file).map_err(Failure::Usage)?,
@@ -77,11 +77,11 @@ impl OfflineFlags {
         let labels = labels.unwrap_or_default();
         let decided = images.iter().map(|image| {
             let (decision, unchecked) = offline.decide(image, &namespace, &labels);
-            DecisionDocument::new(image, &decision, unchecked)
+            ImageDecision::new(image, &decision, unchecked)
         });
         let decisions = decided.collect();
         let labels = offline.needs_labels(&namespace).then_some(labels);
-        Ok(ExplainDocument { namespace, labels, decisions, ..ExplainDocument::default() })
+        Ok(ExplainResponse { namespace, labels, decisions, ..ExplainResponse::default() })
     }
 
     fn assumed(&self, policy: &Rules) -> Result<Option<AssumedFacts>, Failure> {

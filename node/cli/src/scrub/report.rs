@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::Serialize;
-use trow_api_admin::text::{counted, human_bytes};
-use trow_api_admin::types::scrub::{Damage, Outcome, Pass, StateReport, Verdict};
+use trow_api_admin::text::{human_bytes, pluralize};
+use trow_api_admin::types::scrub::{CorruptBlob, MetadataCondition, RepairOutcome, ScrubPass, StateReport};
 
 use crate::table::Table;
 
@@ -23,7 +23,7 @@ pub(super) struct MemberReport {
     /// Whether the member runs a version without scrub support.
     pub too_old: bool,
     /// The member's last reported progress. `None` if it did not start a pass.
-    pub pass: Option<Pass>,
+    pub pass: Option<ScrubPass>,
 }
 
 impl Report {
@@ -32,10 +32,10 @@ impl Report {
         let mut problems: Vec<String> = members.iter().flat_map(problems).collect();
         let damage = members.iter().flat_map(|member| &member.pass).flat_map(|pass| &pass.damage);
         let named: BTreeSet<_> =
-            damage.filter(|one| one.outcome == Outcome::Lost).map(|one| one.digest).collect();
+            damage.filter(|one| one.outcome == RepairOutcome::Lost).map(|one| one.digest).collect();
         let before = lost.saturating_sub(named.len() as u64);
         if before > 0 {
-            let (blobs, were) = (counted(before, "blob"), if before == 1 { "was" } else { "were" });
+            let (blobs, were) = (pluralize(before, "blob"), if before == 1 { "was" } else { "were" });
             problems.push(format!("{blobs} {were} lost before this pass: see `trow cluster status`"));
         }
         Report { problems, members }
@@ -61,11 +61,11 @@ fn problems(MemberReport { name, too_old, pass, .. }: &MemberReport) -> Vec<Stri
     let unnamed = pass.damaged.saturating_sub(pass.damage.len() as u64);
     for (blobs, what) in [
         (
-            count(pass, Outcome::Lost),
+            count(pass, RepairOutcome::Lost),
             "with no intact replica: see `trow cluster status` for how to repair them",
         ),
         (
-            count(pass, Outcome::Waiting),
+            count(pass, RepairOutcome::Waiting),
             "still waiting for repair from another node: see `trow cluster status`",
         ),
         (
@@ -74,11 +74,11 @@ fn problems(MemberReport { name, too_old, pass, .. }: &MemberReport) -> Vec<Stri
         ),
     ] {
         if blobs > 0 {
-            problems.push(format!("{name} found {} {what}", counted(blobs, "corrupt blob")));
+            problems.push(format!("{name} found {} {what}", pluralize(blobs, "corrupt blob")));
         }
     }
     if let Some(error) = &pass.error {
-        let files = counted(pass.unchecked, "file");
+        let files = pluralize(pass.unchecked, "file");
         let rest =
             if pass.aborted { " and aborted the scrub, so its remaining files are unchecked" } else { "" };
         problems.push(format!(
@@ -88,18 +88,18 @@ fn problems(MemberReport { name, too_old, pass, .. }: &MemberReport) -> Vec<Stri
     problems
 }
 
-fn count(pass: &Pass, outcome: Outcome) -> u64 {
+fn count(pass: &ScrubPass, outcome: RepairOutcome) -> u64 {
     pass.damage.iter().filter(|damage| damage.outcome == outcome).count() as u64
 }
 
 fn metadata(StateReport { verdict, why, .. }: &StateReport) -> String {
     match verdict {
-        Verdict::Sound => "intact".to_owned(),
-        Verdict::NotCompared => format!("not compared: {why}"),
-        Verdict::Replaced => format!("replaced: {why}"),
-        Verdict::Differs => "DIFFERS".to_owned(),
-        Verdict::DiffersAgain => "DIFFERS AGAIN".to_owned(),
-        Verdict::NoMajority => "NO MAJORITY".to_owned(),
+        MetadataCondition::Sound => "intact".to_owned(),
+        MetadataCondition::NotCompared => format!("not compared: {why}"),
+        MetadataCondition::Replaced => format!("replaced: {why}"),
+        MetadataCondition::Differs => "DIFFERS".to_owned(),
+        MetadataCondition::DiffersAgain => "DIFFERS AGAIN".to_owned(),
+        MetadataCondition::NoMajority => "NO MAJORITY".to_owned(),
     }
 }
 
@@ -107,27 +107,27 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut table = Table::new(["NAME", "BLOBS", "READ", "CORRUPT", "REPAIRED", "METADATA"]);
         for MemberReport { name, pass, .. } in &self.members {
-            let cell = |text: fn(&Pass) -> String| pass.as_ref().map_or_else(|| "-".to_owned(), text);
+            let cell = |text: fn(&ScrubPass) -> String| pass.as_ref().map_or_else(|| "-".to_owned(), text);
             table.row([
                 name.clone(),
                 cell(|pass| pass.blobs.to_string()),
                 cell(|pass| human_bytes(pass.bytes)),
                 cell(|pass| pass.damaged.to_string()),
-                cell(|pass| count(pass, Outcome::Healed).to_string()),
+                cell(|pass| count(pass, RepairOutcome::Healed).to_string()),
                 cell(|pass| pass.state.as_ref().map_or_else(|| "-".to_owned(), metadata)),
             ]);
         }
         write!(f, "{table}")?;
         for MemberReport { name, pass, .. } in &self.members {
             if let Some(pass) = pass.as_ref().filter(|pass| pass.read_errors > 0) {
-                write!(f, "\n{name}: {}; check its disk", counted(pass.read_errors, "read error"))?;
+                write!(f, "\n{name}: {}; check its disk", pluralize(pass.read_errors, "read error"))?;
             }
-            for Damage { digest, outcome } in pass.iter().flat_map(|pass| &pass.damage) {
+            for CorruptBlob { digest, outcome } in pass.iter().flat_map(|pass| &pass.damage) {
                 let outcome = match outcome {
-                    Outcome::Healed => "repaired from another node",
-                    Outcome::NotNeeded => "quarantined, not needed on this node",
-                    Outcome::Waiting => "quarantined, NOT REPAIRED yet",
-                    Outcome::Lost => "LOST",
+                    RepairOutcome::Healed => "repaired from another node",
+                    RepairOutcome::NotNeeded => "quarantined, not needed on this node",
+                    RepairOutcome::Waiting => "quarantined, NOT REPAIRED yet",
+                    RepairOutcome::Lost => "LOST",
                 };
                 write!(f, "\n{name}: {digest} {outcome}")?;
             }
@@ -142,17 +142,18 @@ mod tests {
 
     use super::*;
 
-    fn of(pass: Option<Pass>) -> Report {
+    fn of(pass: Option<ScrubPass>) -> Report {
         Report::of(vec![MemberReport { id: String::new(), name: "n1".into(), too_old: false, pass }], 0)
     }
 
     #[test]
     fn damage_is_listed_and_is_a_problem_only_while_it_remains() {
-        use Outcome::{Healed, Lost, NotNeeded, Waiting};
+        use RepairOutcome::{Healed, Lost, NotNeeded, Waiting};
         let digest = Digest::sha256(b"");
         for (outcome, problems) in [(Healed, 0), (NotNeeded, 0), (Waiting, 1), (Lost, 1)] {
-            let damage = vec![Damage { digest, outcome }];
-            let report = of(Some(Pass { ended_at_ms: Some(1), damaged: 1, damage, ..Pass::default() }));
+            let damage = vec![CorruptBlob { digest, outcome }];
+            let report =
+                of(Some(ScrubPass { ended_at_ms: Some(1), damaged: 1, damage, ..ScrubPass::default() }));
             assert_eq!(report.problems.len(), problems, "{outcome:?}");
             assert!(report.to_string().contains(&format!("n1: {digest}")));
         }
@@ -160,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_member_that_did_not_come_to_its_end_is_a_problem() {
-        for pass in [None, Some(Pass::default())] {
+        for pass in [None, Some(ScrubPass::default())] {
             assert!(of(pass).problems[0].starts_with("n1 was not checked: it is unreachable"));
         }
     }

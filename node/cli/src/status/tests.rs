@@ -1,14 +1,14 @@
 //! The status texts of clusters in all states.
 
 use trow_api_admin::types::status::{
-    BlobsDocument, DiskDocument, Lag, LevelRiseDocument, MemberDocument, MissingDocument, PartitionsDocument,
-    StatefulSetDocument, StatusDocument,
+    BlobSummary, ClusterStatus, DiskStatus, Lag, MemberStatus, MissingReplicas, PartitionSummary,
+    PendingFeatureLevel, StatefulSetInfo,
 };
 
 use super::report;
 
-fn member(name: &str) -> MemberDocument {
-    MemberDocument {
+fn member(name: &str) -> MemberStatus {
+    MemberStatus {
         id: "00000000000000a1".into(),
         name: name.into(),
         zone: String::new(),
@@ -22,8 +22,8 @@ fn member(name: &str) -> MemberDocument {
         last_seen_ms: Some(0),
         silent_ms: None,
         repair_in_ms: None,
-        missing: Some(MissingDocument { blobs: 0, bytes: 0, done_in_ms: None }),
-        disk: Some(DiskDocument { total: 100 << 30, free: 50 << 30, blobs: 1 << 30, ..Default::default() }),
+        missing: Some(MissingReplicas { blobs: 0, bytes: 0, done_in_ms: None }),
+        disk: Some(DiskStatus { total: 100 << 30, free: 50 << 30, blobs: 1 << 30, ..Default::default() }),
         uploads: None,
         scrub: None,
         not_ready: None,
@@ -32,14 +32,14 @@ fn member(name: &str) -> MemberDocument {
     }
 }
 
-fn down(name: &str, silent: u64, repair: Option<u64>) -> MemberDocument {
+fn down(name: &str, silent: u64, repair: Option<u64>) -> MemberStatus {
     let gone =
-        MemberDocument { state: "down".into(), applied: None, disk: None, missing: None, ..member(name) };
-    MemberDocument { last_seen_ms: Some(silent), repair_in_ms: repair, ..gone }
+        MemberStatus { state: "down".into(), applied: None, disk: None, missing: None, ..member(name) };
+    MemberStatus { last_seen_ms: Some(silent), repair_in_ms: repair, ..gone }
 }
 
-fn status(members: Vec<MemberDocument>) -> StatusDocument {
-    StatusDocument {
+fn status(members: Vec<MemberStatus>) -> ClusterStatus {
+    ClusterStatus {
         cluster_id: Some("00000000000000c1".into()),
         quorum: true,
         stale: false,
@@ -51,8 +51,8 @@ fn status(members: Vec<MemberDocument>) -> StatusDocument {
         state_hash: "0".into(),
         state_hash_at: 80,
         members,
-        partitions: PartitionsDocument { total: 1024, ready: 1024, moving: 0 },
-        blobs: BlobsDocument {
+        partitions: PartitionSummary { total: 1024, ready: 1024, moving: 0 },
+        blobs: BlobSummary {
             durable: 9,
             bytes: 1,
             under_replicated: 0,
@@ -74,14 +74,14 @@ fn status(members: Vec<MemberDocument>) -> StatusDocument {
 #[test]
 fn what_the_feature_level_waits_for_is_shown_with_what_to_do() {
     let mut upgrading = status(["n1", "n2", "n3"].map(member).to_vec());
-    let level = |status: &StatusDocument| {
+    let level = |status: &ClusterStatus| {
         let report = report(status);
         let lines = report.lines().filter_map(|line| line.strip_prefix("level       "));
         lines.map(str::to_owned).collect::<Vec<_>>()
     };
     assert_eq!(level(&upgrading), [""; 0]);
     upgrading.members.iter_mut().for_each(|member| member.max_level = 2);
-    upgrading.level_rise = Some(LevelRiseDocument { level: 2, in_ms: 86_340_000 });
+    upgrading.level_rise = Some(PendingFeatureLevel { level: 2, in_ms: 86_340_000 });
     let rises = "the feature level rises to 2 in 23 h 59 min, and rollback is possible until then; `trow cluster \
         upgrade --finish` raises it now";
     assert_eq!(level(&upgrading), [rises]);
@@ -99,32 +99,32 @@ fn what_the_feature_level_waits_for_is_shown_with_what_to_do() {
 fn the_policy_in_force_is_named() {
     let alone = status(vec![member("n1")]);
     assert!(report(&alone).ends_with("\npolicy      no policy is set: every image is allowed"));
-    let set = StatusDocument { policy_revision: Some(12), ..alone };
+    let set = ClusterStatus { policy_revision: Some(12), ..alone };
     assert!(report(&set).ends_with("\npolicy      revision 12"));
 }
 
 /// The verdict, without the headline above and the tables below it.
-fn verdict(status: &StatusDocument) -> String {
+fn verdict(status: &ClusterStatus) -> String {
     report(status).split("\n\n").next().unwrap().split_once('\n').unwrap().1.to_owned()
 }
 
 #[test]
 fn the_first_line_says_the_worst_and_what_to_do_about_it() {
     let says =
-        |status: &StatusDocument, headline: &str| assert_eq!(report(status).lines().next(), Some(headline));
+        |status: &ClusterStatus, headline: &str| assert_eq!(report(status).lines().next(), Some(headline));
     says(&status(vec![member("n1")]), "Each image is on only one disk: add 2 nodes.");
     says(&status(["n1", "n2"].map(member).to_vec()), "Each image is on only 2 disks: add 1 node.");
     let mut status = status(["n1", "n2", "n3"].map(member).to_vec());
     says(&status, "The cluster is healthy: 3 nodes are up, and every image has 3 replicas.");
-    status.members.push(MemberDocument { state: "joining".into(), ..member("n4") });
+    status.members.push(MemberStatus { state: "joining".into(), ..member("n4") });
     says(&status, "n4 is joining. No action is needed.");
     status.members[3].state = "draining".into();
     status.partitions.moving = 7;
     says(&status, "n4 is draining: keep it running until it has left.");
     status.members.pop();
-    status.members[2].missing = Some(MissingDocument { blobs: 4, bytes: 9, done_in_ms: None });
+    status.members[2].missing = Some(MissingReplicas { blobs: 4, bytes: 9, done_in_ms: None });
     says(&status, "n3 is rebuilding its replicas. No action is needed.");
-    status.members[1].disk = Some(DiskDocument { total: 400 << 30, free: 31 << 30, ..Default::default() });
+    status.members[1].disk = Some(DiskStatus { total: 400 << 30, free: 31 << 30, ..Default::default() });
     says(&status, "n2 has 31.0 GiB of disk space left.");
     status.members[2] = down("n3", 5000, None);
     says(&status, "n3 is unreachable: restart it.");
@@ -152,7 +152,7 @@ fn rebalancing_does_not_hide_that_there_are_too_few_nodes() {
 fn a_healthy_cluster_takes_one_line() {
     let healthy = status(["n1", "n2", "n3"].map(member).to_vec());
     assert_eq!(verdict(&healthy), "healthy: 3 nodes are up, all blobs are fully replicated");
-    let alone = StatusDocument { rf: 1, ..status(vec![member("n1")]) };
+    let alone = ClusterStatus { rf: 1, ..status(vec![member("n1")]) };
     assert_eq!(verdict(&alone), "healthy: 1 node is up, all blobs are fully replicated");
 }
 
@@ -227,7 +227,7 @@ fn what_is_not_counted_yet_is_called_unknown() {
 fn what_a_member_lacks_is_shown_with_the_time_that_it_takes() {
     let mut repairing = status(["n1", "n2", "n3"].map(member).to_vec());
     repairing.blobs.under_replicated = 120;
-    let missing = MissingDocument { blobs: 120, bytes: 3 << 30, done_in_ms: Some(130_000) };
+    let missing = MissingReplicas { blobs: 120, bytes: 3 << 30, done_in_ms: Some(130_000) };
     repairing.members[2].missing = Some(missing);
     let shown = report(&repairing);
     assert!(shown.contains("  120 (3.0 GiB), about 2 min 10 s  "), "{shown}");
@@ -254,7 +254,7 @@ fn the_worst_comes_first_and_everything_is_named() {
     bad.blobs.away = 1;
     assert!(verdict(&bad).starts_with("repairing: 1 blob is waiting to be rebalanced\n  to do: nothing"));
     bad.members[1].disk =
-        Some(DiskDocument { total: 100 << 30, free: 3 << 30, blobs: 90 << 30, ..Default::default() });
+        Some(DiskStatus { total: 100 << 30, free: 3 << 30, blobs: 90 << 30, ..Default::default() });
     assert!(verdict(&bad).starts_with("DEGRADED: 1 blob is"), "{}", verdict(&bad));
     assert!(verdict(&bad).contains("n2 has 3.0 GiB of disk space left"), "{}", verdict(&bad));
     bad.blobs.lost = 2;
@@ -275,13 +275,9 @@ fn the_worst_comes_first_and_everything_is_named() {
 fn in_kubernetes_the_advice_is_what_one_types_there() {
     let pods = |count: u32| (0..count).map(|at| member(&format!("trow-{at}"))).collect::<Vec<_>>();
     let set = |replicas| {
-        Some(StatefulSetDocument {
-            namespace: "images".into(),
-            name: "trow".into(),
-            replicas: Some(replicas),
-        })
+        Some(StatefulSetInfo { namespace: "images".into(), name: "trow".into(), replicas: Some(replicas) })
     };
-    let mut one = StatusDocument { stateful_set: set(1), ..status(pods(1)) };
+    let mut one = ClusterStatus { stateful_set: set(1), ..status(pods(1)) };
     assert_eq!(
         verdict(&one),
         "too few nodes: each blob is on 1 node, but replication.factor is 3\n  to do: run `kubectl -n images scale \
@@ -291,7 +287,7 @@ fn in_kubernetes_the_advice_is_what_one_types_there() {
     one.stateful_set = set(3);
     assert!(verdict(&one).contains("check why the other Pods have not joined: `kubectl -n images get pods`"));
 
-    let mut lost = StatusDocument { stateful_set: set(3), ..status(pods(3)) };
+    let mut lost = ClusterStatus { stateful_set: set(3), ..status(pods(3)) };
     lost.members[2] = down("trow-2", 40_000, Some(60_000));
     let text = verdict(&lost);
     assert!(
@@ -313,7 +309,7 @@ fn in_kubernetes_the_advice_is_what_one_types_there() {
     lost.stateful_set = set(1);
     let text = verdict(&lost);
     assert!(text.contains("`kubectl -n images scale statefulset/trow --replicas=3`"), "{text}");
-    lost.members[0].disk = Some(DiskDocument { total: 100, free: 1, blobs: 90, ..Default::default() });
+    lost.members[0].disk = Some(DiskStatus { total: 100, free: 1, blobs: 90, ..Default::default() });
     lost.cluster_id = None;
     for status in [&one, &lost] {
         for wrong in ["--join", "cluster remove", "start trow", "start the"] {
@@ -325,9 +321,9 @@ fn in_kubernetes_the_advice_is_what_one_types_there() {
 #[test]
 fn a_voter_that_is_stalled_or_not_ready_or_reports_a_problem_degrades_the_cluster() {
     let with = |n3| verdict(&status(vec![member("n1"), member("n2"), n3]));
-    let stalled = with(MemberDocument { applied: Some(88), lag: Some(Lag::Stalled), ..member("n3") });
+    let stalled = with(MemberStatus { applied: Some(88), lag: Some(Lag::Stalled), ..member("n3") });
     assert!(stalled.starts_with("DEGRADED: n3 is not applying log entries, and is 2 behind"), "{stalled}");
-    let unready = with(MemberDocument { not_ready: Some("stopping".into()), ..member("n3") });
+    let unready = with(MemberStatus { not_ready: Some("stopping".into()), ..member("n3") });
     assert!(unready.starts_with("DEGRADED: n3 is not ready: stopping"), "{unready}");
     let problem = trow_api_admin::types::node::NodeProblem {
         kind: "k".into(),
@@ -335,7 +331,7 @@ fn a_voter_that_is_stalled_or_not_ready_or_reports_a_problem_degrades_the_cluste
         remedy: "run".into(),
     };
     assert_eq!(
-        with(MemberDocument { problems: vec![problem], ..member("n3") }),
+        with(MemberStatus { problems: vec![problem], ..member("n3") }),
         "DEGRADED: n3 is on fire\n  to do: run"
     );
 }
@@ -344,6 +340,6 @@ fn a_voter_that_is_stalled_or_not_ready_or_reports_a_problem_degrades_the_cluste
 fn advice_to_give_up_a_node_warns_if_it_may_have_the_last_replica() {
     let three = status(vec![member("n1"), member("n2"), down("n3", 60_000, None)]);
     assert!(!verdict(&three).contains("last replica"));
-    let advice = verdict(&StatusDocument { rf: 1, ..three });
+    let advice = verdict(&ClusterStatus { rf: 1, ..three });
     assert!(advice.contains("keep the disk of n3, which may have the last replica"), "{advice}");
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use serde::Serialize;
-use trow_api_admin::text::{counted, human_bytes};
+use trow_api_admin::text::{human_bytes, pluralize};
 use trow_raft_types::RepoName;
 
 use super::contents::Repositories;
@@ -37,7 +37,7 @@ impl FromIterator<u64> for Amount {
 
 impl fmt::Display for Amount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({})", counted(self.blobs, "blob"), human_bytes(self.bytes))
+        write!(f, "{} ({})", pluralize(self.blobs, "blob"), human_bytes(self.bytes))
     }
 }
 

@@ -23,12 +23,12 @@ pub struct Commitment {
     pub set: Vec<Member>,
     /// The cluster that admitted this node.
     #[serde(default)]
-    pub joined: Option<Joined>,
+    pub joined: Option<JoinedCluster>,
 }
 
 /// A cluster that admitted this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Joined {
+pub struct JoinedCluster {
     /// The cluster ID.
     pub cluster: ClusterId,
     /// Its members at that time.
@@ -50,7 +50,7 @@ pub enum CommitmentError {
     },
     /// The file is corrupt. It cannot be ignored, because other nodes rely on the commitment.
     #[error("{} is corrupt ({why}); restore it from a copy; otherwise keep the data directory and see docs/operations/lost-quorum.md#a-node-cannot-start", path.display())]
-    Damaged {
+    Corrupt {
         /// The file.
         path: PathBuf,
         /// The parse error.
@@ -73,7 +73,7 @@ impl Commitment {
             Err(source) => return Err(CommitmentError::Io { doing: "read", path, source }),
         };
         let found: Commitment = serde_json::from_slice(&text)
-            .map_err(|error| CommitmentError::Damaged { path, why: error.to_string() })?;
+            .map_err(|error| CommitmentError::Corrupt { path, why: error.to_string() })?;
         Ok(if found.node == node { found } else { Commitment { node, ..Commitment::default() } })
     }
 
@@ -95,7 +95,7 @@ impl Commitment {
     }
 
     /// Returns the IDs of the initial members, if this node has committed to being one.
-    pub fn founders(&self) -> Option<NodeSet> {
+    pub fn initial_members(&self) -> Option<NodeSet> {
         (!self.set.is_empty()).then(|| self.set.iter().map(|member| member.id).collect())
     }
 }
@@ -107,14 +107,14 @@ mod tests {
     #[test]
     fn commitment_survives_a_restart_and_ends_with_its_key() {
         let dir = tempfile::tempdir().unwrap();
-        let joined = Some(Joined { cluster: ClusterId(3), members: Vec::new() });
+        let joined = Some(JoinedCluster { cluster: ClusterId(3), members: Vec::new() });
         let commitment = Commitment { node: NodeId(1), set: Vec::new(), joined };
         commitment.save(dir.path()).unwrap();
         assert_eq!(Commitment::load(dir.path(), NodeId(1)).unwrap(), commitment);
         assert_eq!(Commitment::load(dir.path(), NodeId(2)).unwrap().joined, None);
         fs::write(dir.path().join(FILE), "{").unwrap();
-        assert!(matches!(Commitment::load(dir.path(), NodeId(1)), Err(CommitmentError::Damaged { .. })));
+        assert!(matches!(Commitment::load(dir.path(), NodeId(1)), Err(CommitmentError::Corrupt { .. })));
         Commitment::remove(dir.path()).unwrap();
-        assert_eq!(Commitment::load(dir.path(), NodeId(1)).unwrap().founders(), None);
+        assert_eq!(Commitment::load(dir.path(), NodeId(1)).unwrap().initial_members(), None);
     }
 }

@@ -17,7 +17,7 @@ use std::fmt;
 
 use trow_raft_types::{ClusterId, NodeId, Planted, Variant};
 
-use crate::peers::HelloAnswer;
+use crate::peers::HelloResponse;
 
 /// A set of node IDs.
 pub type NodeSet = BTreeSet<NodeId>;
@@ -99,7 +99,7 @@ pub enum WaitReason {
 }
 
 /// Decides the next step from one round of responses, at most one per peer.
-pub fn decide(own: &OwnState, answers: &[HelloAnswer]) -> Decision {
+pub fn decide(own: &OwnState, answers: &[HelloResponse]) -> Decision {
     if let Some(decision) = by_existing_cluster(own, answers) {
         return decision;
     }
@@ -118,7 +118,7 @@ pub fn decide(own: &OwnState, answers: &[HelloAnswer]) -> Decision {
 }
 
 /// Returns the decision if a peer belongs to a cluster. An existing cluster always takes precedence.
-fn by_existing_cluster(own: &OwnState, answers: &[HelloAnswer]) -> Option<Decision> {
+fn by_existing_cluster(own: &OwnState, answers: &[HelloResponse]) -> Option<Decision> {
     let members = || answers.iter().filter_map(|answer| Some((answer.cluster?, answer)));
     let (cluster, first) = members().next()?;
     if let Some((other, _)) = members().find(|(other, _)| *other != cluster) {
@@ -128,7 +128,7 @@ fn by_existing_cluster(own: &OwnState, answers: &[HelloAnswer]) -> Option<Decisi
         return Some(Decision::Removed { by: answer.node.id });
     }
     // The initial members are voters from the first log entry, even before their member rows are written.
-    let counts_me = |answer: &HelloAnswer| {
+    let counts_me = |answer: &HelloResponse| {
         let same_founders = own.committed.is_some() && answer.bootstrap.committed == own.committed;
         same_founders || answer.members.iter().any(|member| member.id == own.id)
     };
@@ -142,7 +142,7 @@ fn by_existing_cluster(own: &OwnState, answers: &[HelloAnswer]) -> Option<Decisi
     Some(Decision::Join { cluster, through: first.node.id })
 }
 
-fn committed(own: &OwnState, founders: &NodeSet, answers: &[HelloAnswer]) -> Decision {
+fn committed(own: &OwnState, founders: &NodeSet, answers: &[HelloResponse]) -> Decision {
     let has_committed = |id: &NodeId| {
         let answer = answers.iter().find(|answer| answer.node.id == *id);
         answer.is_some_and(|answer| answer.bootstrap.committed.as_ref() == Some(founders))
@@ -155,11 +155,11 @@ fn committed(own: &OwnState, founders: &NodeSet, answers: &[HelloAnswer]) -> Dec
     wait(Some(founders.clone()), WaitReason::Commitment(missing))
 }
 
-fn uncommitted(own: &OwnState, expect: usize, answers: &[HelloAnswer]) -> Decision {
+fn uncommitted(own: &OwnState, expect: usize, answers: &[HelloResponse]) -> Decision {
     if answers.iter().any(|answer| answer.bootstrap.ever_member) {
         return wait(None, WaitReason::OthersFirst);
     }
-    let fresh: Vec<&HelloAnswer> =
+    let fresh: Vec<&HelloResponse> =
         answers.iter().filter(|answer| answer.bootstrap.expect == Some(expect)).collect();
     let commitments = || answers.iter().filter_map(|answer| answer.bootstrap.committed.as_ref());
     let candidate: NodeSet = match commitments().next() {

@@ -64,7 +64,7 @@ impl Node {
         };
         let peers = Peers::new(settings).unwrap();
         let mut raft = Settings::single_node(peers.id(), dir.join("raft"));
-        (raft.connect, raft.since_contact) = (peers.connect(), peers.silence_fn());
+        (raft.connect, raft.since_contact) = (peers.connect(), peers.since_contact_fn());
         let metadata = open(raft).await;
         let of = metadata.clone();
         poll::start(
@@ -88,12 +88,12 @@ impl Node {
     async fn belong(&self, expect: Option<usize>) -> Result<ClusterId, BootstrapError> {
         let (data_dir, newcomer) = (self.dir.clone(), self.newcomer());
         let overseer = None;
-        let settings = Bootstrap {
+        let settings = BootstrapSettings {
             data_dir,
             expect,
-            overseer,
+            guard: overseer,
             rf: 3,
-            newcomer,
+            join_marker: newcomer,
             has_orphaned_blobs: false,
             preferred: None,
             planted: Planted::NONE,
@@ -104,8 +104,8 @@ impl Node {
     }
 
     /// As it is on disk.
-    fn newcomer(&self) -> Newcomer {
-        Newcomer::load(&self.dir, self.peers.id()).unwrap()
+    fn newcomer(&self) -> JoinMarker {
+        JoinMarker::load(&self.dir, self.peers.id()).unwrap()
     }
 
     async fn stop(self) -> PathBuf {
@@ -161,7 +161,7 @@ async fn three_nodes_found_one_cluster_and_a_fourth_joins() {
     let id = a.unwrap();
     assert_eq!((b.unwrap(), c.unwrap()), (id, id));
     assert_eq!(nodes[3].belong(None).await.unwrap(), id);
-    let newcomers: Vec<bool> = nodes.iter().map(|node| node.newcomer().waits().is_some()).collect();
+    let newcomers: Vec<bool> = nodes.iter().map(|node| node.newcomer().wait_reason().is_some()).collect();
     assert_eq!(newcomers, [false, false, false, true], "founders have nothing to wait for");
     eventually("all four see all four", || {
         nodes.iter().all(|node| node.metadata.local().members().is_ok_and(|members| members.len() == 4))
@@ -169,8 +169,9 @@ async fn three_nodes_found_one_cluster_and_a_fourth_joins() {
     .await;
     let ids: Vec<NodeId> = nodes.iter().map(|node| node.peers.id()).collect();
     eventually("everybody hears everybody", || {
-        let hears =
-            |node: &Node, id: NodeId| node.peers.silence(id).is_some_and(|s| s < Duration::from_secs(2));
+        let hears = |node: &Node, id: NodeId| {
+            node.peers.since_contact(id).is_some_and(|s| s < Duration::from_secs(2))
+        };
         nodes.iter().all(|node| ids.iter().all(|id| *id == node.peers.id() || hears(node, *id)))
     })
     .await;
@@ -186,7 +187,7 @@ async fn three_nodes_found_one_cluster_and_a_fourth_joins() {
     // It listens somewhere else now, and is found there.
     eventually("the moved node is heard", || {
         let moved = nodes[3].peers.id();
-        nodes[0].peers.silence(moved).is_some_and(|silence| silence < Duration::from_secs(1))
+        nodes[0].peers.since_contact(moved).is_some_and(|silence| silence < Duration::from_secs(1))
     })
     .await;
     for node in nodes {
@@ -211,7 +212,7 @@ async fn a_newcomer_that_got_the_state_but_was_refused_asks_again() {
     eventually("the second has the state", || second.metadata.local().cluster().unwrap().is_some()).await;
 
     let member = newcomer.peers.me();
-    newcomer.newcomer().begin().unwrap();
+    newcomer.newcomer().set().unwrap();
     newcomer.peers.expect_members(&first.metadata.local().members().unwrap());
     for node in [first, second] {
         node.peers.expect_members(std::slice::from_ref(member));

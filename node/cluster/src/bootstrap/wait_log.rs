@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::peers::discovery::HelloFailure;
 
 /// The interval at which an unchanged reason is logged again.
-const REPEAT: Duration = Duration::from_secs(10);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The last reason logged, and its time.
 #[derive(Default)]
@@ -22,13 +22,13 @@ impl WaitLog {
     }
 
     /// Logs a reason that requires an operator.
-    pub(super) fn needs_help(&mut self, why: &str, failures: &[HelloFailure]) {
+    pub(super) fn needs_operator(&mut self, why: &str, failures: &[HelloFailure]) {
         self.log(why, failures, true);
     }
 
     fn log(&mut self, why: &str, failures: &[HelloFailure], needs_help: bool) {
         let is_new = self.last.as_ref().is_none_or(|(text, _)| text != why);
-        if !is_new && self.last.as_ref().is_some_and(|(_, at)| at.elapsed() < REPEAT) {
+        if !is_new && self.last.as_ref().is_some_and(|(_, at)| at.elapsed() < REPEAT_INTERVAL) {
             return;
         }
         let unanswered: Vec<&str> = failures.iter().map(|failure| failure.why.as_str()).collect();

@@ -50,8 +50,8 @@ impl ClusterFiles {
         Ok(ClusterFiles(BTreeMap::from([
             (CA_CERT, cert.pem()),
             (CA_KEY, key.serialize_pem()),
-            (JOIN_SECRET, format!("{}\n", random()?)),
-            (ADMIN_TOKEN, format!("{}\n", random()?)),
+            (JOIN_SECRET, format!("{}\n", random_secret()?)),
+            (ADMIN_TOKEN, format!("{}\n", random_secret()?)),
         ])))
     }
 
@@ -81,7 +81,7 @@ impl ClusterFiles {
     }
 
     /// Returns the admin token of `other`, if it is the only difference.
-    pub fn new_token<'o>(&self, other: &'o ClusterFiles) -> Option<&'o str> {
+    pub fn changed_admin_token<'o>(&self, other: &'o ClusterFiles) -> Option<&'o str> {
         let are_equal = Self::KEYS.into_iter().all(|name| self.0[name] == other.0[name]);
         (are_equal && self != other).then(|| other.0[ADMIN_TOKEN].as_str())
     }
@@ -95,7 +95,7 @@ impl ClusterFiles {
     ///
     /// # Errors
     /// A file is invalid.
-    pub fn check(&self, path: &Path) -> Result<ClusterDir, ClusterDirError> {
+    pub fn validate(&self, path: &Path) -> Result<ClusterDir, ClusterDirError> {
         let invalid = |name: &str, why: String| ClusterDirError::Invalid { path: path.join(name), why };
         let ca_cert = CertificateDer::from_pem_slice(self.0[CA_CERT].as_bytes())
             .map_err(|error| invalid(CA_CERT, format!("no PEM certificate: {error}")))?;
@@ -112,7 +112,7 @@ impl ClusterFiles {
         let secret = |name: &str| {
             let text = self.0[name].trim().to_owned();
             if text.len() < SECRET_MIN {
-                return Err(ClusterDirError::Short { path: path.join(name) });
+                return Err(ClusterDirError::SecretTooShort { path: path.join(name) });
             }
             Ok(text)
         };
@@ -121,7 +121,7 @@ impl ClusterFiles {
     }
 }
 
-fn random() -> Result<String, ClusterDirError> {
+fn random_secret() -> Result<String, ClusterDirError> {
     let mut bytes = [0; 32];
     rand::rngs::OsRng.try_fill_bytes(&mut bytes).map_err(|error| ClusterDirError::Io {
         doing: "generate random bytes for",

@@ -17,17 +17,17 @@ use trow_api_admin::text::with_causes;
 use trow_raft_types::NodeId;
 
 use super::counted_stream::{CountedStream, Socket, socket};
-use super::greeting::{EXPORTER, Greeting, GreetingError, Session};
+use super::handshake::{EXPORTER, Handshake, HandshakeError, Session};
 use super::local::LocalNode;
 use super::tls;
 use super::traffic::Kind;
 use crate::identity::dns_name;
 
 /// The combined timeout for TCP, TLS and the peer handshake with one address.
-const DIAL: Duration = Duration::from_secs(2);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The keep-alive interval and timeout of a gRPC connection.
-const PING: Duration = Duration::from_secs(2);
-const PONG: Duration = Duration::from_secs(3);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Flow control windows, in bytes. They fit a whole batch of log entries.
 pub(super) const STREAM_WINDOW: u32 = 4 << 20;
 pub(super) const CONNECTION_WINDOW: u32 = 8 << 20;
@@ -40,7 +40,7 @@ pub enum DialError {
     NoAddress(NodeId),
     /// This node is shutting down.
     #[error("this node is shutting down")]
-    Closing,
+    ShuttingDown,
     /// The TCP connection failed.
     #[error("connect to {address}: {source}")]
     Connect {
@@ -68,15 +68,15 @@ pub enum DialError {
     },
     /// The peer handshake failed.
     #[error("handshake with {address}: {source}")]
-    Greeting {
+    Handshake {
         /// The dialled address.
         address: String,
         /// The underlying error.
-        source: GreetingError,
+        source: HandshakeError,
     },
     /// The connection attempt timed out.
     #[error("{0} is unreachable")]
-    Slow(String),
+    Timeout(String),
     /// The request received no response.
     #[error("request to {node}: {why}")]
     Request {
@@ -96,10 +96,14 @@ pub(super) struct PeerConnection {
 }
 
 /// Connects to `node`, trying each of its addresses in order.
-pub(super) async fn node(local: &LocalNode, node: NodeId, kind: Kind) -> Result<PeerConnection, DialError> {
+pub(super) async fn connect_node(
+    local: &LocalNode,
+    node: NodeId,
+    kind: Kind,
+) -> Result<PeerConnection, DialError> {
     let mut last = DialError::NoAddress(node);
     for address in local.table.addresses(node) {
-        match address_as(local, &address, Some(node), kind).await {
+        match connect_address(local, &address, Some(node), kind).await {
             Ok(connection) => return Ok(connection),
             Err(error) => last = error,
         }
@@ -109,38 +113,41 @@ pub(super) async fn node(local: &LocalNode, node: NodeId, kind: Kind) -> Result<
 }
 
 /// Connects to `address`. If `node` is given, any other node is rejected.
-pub(super) async fn address_as(
+pub(super) async fn connect_address(
     local: &LocalNode,
     address: &str,
     node: Option<NodeId>,
     kind: Kind,
 ) -> Result<PeerConnection, DialError> {
-    open_in_time(local, address, node, Greeting { kind, cluster: local.cluster() }).await
+    open_with_timeout(local, address, node, Handshake { kind, cluster: local.cluster() }).await
 }
 
 /// Connects to `address` without naming a cluster, so that a node of any cluster accepts control requests.
-pub(super) async fn any_cluster(local: &LocalNode, address: &str) -> Result<PeerConnection, DialError> {
-    open_in_time(local, address, None, Greeting { kind: Kind::Control, cluster: None }).await
+pub(super) async fn connect_any_cluster(
+    local: &LocalNode,
+    address: &str,
+) -> Result<PeerConnection, DialError> {
+    open_with_timeout(local, address, None, Handshake { kind: Kind::Control, cluster: None }).await
 }
 
-async fn open_in_time(
+async fn open_with_timeout(
     local: &LocalNode,
     address: &str,
     node: Option<NodeId>,
-    greeting: Greeting,
+    greeting: Handshake,
 ) -> Result<PeerConnection, DialError> {
     if local.closing.is_cancelled() {
-        return Err(DialError::Closing);
+        return Err(DialError::ShuttingDown);
     }
-    let connection = tokio::time::timeout(DIAL, open(local, address, node, greeting)).await;
-    connection.unwrap_or_else(|_| Err(DialError::Slow(address.to_owned())))
+    let connection = tokio::time::timeout(DIAL_TIMEOUT, open(local, address, node, greeting)).await;
+    connection.unwrap_or_else(|_| Err(DialError::Timeout(address.to_owned())))
 }
 
 async fn open(
     local: &LocalNode,
     address: &str,
     node: Option<NodeId>,
-    greeting: Greeting,
+    greeting: Handshake,
 ) -> Result<PeerConnection, DialError> {
     let at = || address.to_owned();
     let tcp = TcpStream::connect(address).await;
@@ -149,7 +156,7 @@ async fn open(
     let name = tls::server_name(node).ok_or_else(|| tls_error(std::io::Error::other("no server name")))?;
     let connector = TlsConnector::from(Arc::clone(&local.tls.client));
     let mut stream = connector.connect(name, socket(tcp)).await.map_err(|error| {
-        if tls::is_of_another_ca(&error) {
+        if tls::is_foreign_ca(&error) {
             return DialError::OtherDirectory { address: at() };
         }
         tls_error(error)
@@ -165,10 +172,10 @@ async fn open(
     let session =
         Session { cluster_dir: &local.cluster_dir, dialler: local.me.id, listener: found, exported };
     let greeted = session.dial(&mut stream, greeting).await;
-    if let Err(GreetingError::Replaced(replacement)) = greeted {
-        local.learn(replacement);
+    if let Err(HandshakeError::Replaced(replacement)) = greeted {
+        local.set_replaced(replacement);
     }
-    greeted.map_err(|source| DialError::Greeting { address: at(), source })?;
+    greeted.map_err(|source| DialError::Handshake { address: at(), source })?;
     Ok(PeerConnection {
         node: found,
         stream: CountedStream::new(stream, greeting.kind, local.traffic.clone()),
@@ -179,7 +186,7 @@ async fn open(
 pub(super) async fn resolve(join: &[String]) -> Vec<SocketAddr> {
     let mut found = Vec::new();
     for entry in join {
-        match tokio::time::timeout(DIAL, tokio::net::lookup_host(entry)).await {
+        match tokio::time::timeout(DIAL_TIMEOUT, tokio::net::lookup_host(entry)).await {
             Ok(Ok(addresses)) => found.extend(addresses),
             Ok(Err(error)) => {
                 tracing::debug!(address = %entry, cause = %error, "failed to resolve join address")
@@ -202,7 +209,7 @@ pub(super) async fn channel_over(connection: PeerConnection) -> Result<Channel, 
     let node = connection.node;
     let mut stream = Some(TokioIo::new(connection.stream));
     let connector = tower::service_fn(move |_: Uri| {
-        let stream = stream.take().ok_or(DialError::Closing);
+        let stream = stream.take().ok_or(DialError::ShuttingDown);
         async move { stream }
     });
     let channel = endpoint(node).connect_with_connector(connector).await;
@@ -214,8 +221,8 @@ fn endpoint(node: NodeId) -> Endpoint {
     Endpoint::from(uri.unwrap_or_default())
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
-        .http2_keep_alive_interval(PING)
-        .keep_alive_timeout(PONG)
+        .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
+        .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .keep_alive_while_idle(true)
 }
 
@@ -239,8 +246,8 @@ impl tower::Service<Uri> for Dialer {
         let (local, kind) = (Arc::clone(&self.local), self.kind);
         Box::pin(async move {
             let id = uri.host().and_then(|host| host.strip_suffix(".node.trow"));
-            let id: NodeId = id.and_then(|id| id.parse().ok()).ok_or(DialError::Closing)?;
-            Ok(TokioIo::new(node(&local, id, kind).await?.stream))
+            let id: NodeId = id.and_then(|id| id.parse().ok()).ok_or(DialError::ShuttingDown)?;
+            Ok(TokioIo::new(connect_node(&local, id, kind).await?.stream))
         })
     }
 }

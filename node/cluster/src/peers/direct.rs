@@ -7,8 +7,8 @@
 //! The calling and the serving task use the socket themselves, whereas a gRPC call passes through half a dozen
 //! tasks. `pool` is the client side and `server` the server side.
 
-mod answer;
 mod pool;
+mod server;
 
 use std::io;
 
@@ -17,13 +17,13 @@ use prost::Message;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use trow_raft_types::limits::RPC_MAX;
 
-pub(super) use answer::{is_direct, serve};
 pub(super) use pool::Pools;
+pub(super) use server::{is_direct, serve};
 
 /// The preface of a direct connection. Its first byte differs from that of the HTTP/2 preface.
 pub(super) const PREFACE: &[u8; 8] = b"direct/1";
 
-async fn say(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+async fn write_and_flush(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
     stream.write_all(bytes).await?;
     stream.flush().await
 }
@@ -39,20 +39,20 @@ async fn expect_preface(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<()>
 }
 
 async fn send(stream: &mut (impl AsyncWrite + Unpin), message: impl Message) -> io::Result<()> {
-    let length = checked(message.encoded_len())?;
+    let length = check_length(message.encoded_len())?;
     let mut frame = Vec::with_capacity(size_of::<u32>() + length);
     frame.put_u32(length as u32);
     message.encode(&mut frame)?;
-    say(stream, &frame).await
+    write_and_flush(stream, &frame).await
 }
 
 async fn receive<M: Message + Default>(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<M> {
-    let mut bytes = BytesMut::zeroed(checked(stream.read_u32().await? as usize)?);
+    let mut bytes = BytesMut::zeroed(check_length(stream.read_u32().await? as usize)?);
     stream.read_exact(&mut bytes).await?;
     Ok(M::decode(bytes.freeze())?)
 }
 
-fn checked(length: usize) -> io::Result<usize> {
+fn check_length(length: usize) -> io::Result<usize> {
     if length > RPC_MAX {
         return Err(io::Error::other(format!("a message of {length} bytes exceeds the limit of {RPC_MAX}")));
     }

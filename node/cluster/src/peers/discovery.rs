@@ -10,12 +10,12 @@ use trow_raft_consensus::metadata::DiscoverPeers;
 use trow_raft_types::{ClusterId, Member, NodeId};
 
 use super::dial::{self, DialError};
-use super::hello::HelloAnswer;
+use super::hello::HelloResponse;
 use super::traffic::Kind;
 use super::{Peers, control};
 
 /// The timeout of a hello request, including the connection attempt.
-const HELLO: Duration = Duration::from_secs(4);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The reason why a hello request to an address failed.
 #[derive(Clone, Debug)]
@@ -34,17 +34,17 @@ impl From<String> for HelloFailure {
 
 /// Sends a hello request to all join addresses concurrently. Returns one response per peer, and the failures
 /// of the remaining addresses.
-pub async fn hello_all(peers: &Peers) -> (Vec<HelloAnswer>, Vec<HelloFailure>) {
+pub async fn hello_all(peers: &Peers) -> (Vec<HelloResponse>, Vec<HelloFailure>) {
     let addresses = dial::resolve(&peers.0.join).await;
     let results = join_all(addresses.into_iter().map(|address| async move {
         let address = address.to_string();
-        let answer = timeout(HELLO, hello_at(peers, &address)).await;
+        let answer = timeout(HELLO_TIMEOUT, hello_at(peers, &address)).await;
         answer
             .unwrap_or_else(|_| Err(HelloFailure::from("timed out".to_owned())))
             .map_err(|failure| HelloFailure { why: format!("{address}: {}", failure.why), ..failure })
     }))
     .await;
-    let (mut answers, mut failures): (Vec<HelloAnswer>, Vec<HelloFailure>) = (Vec::new(), Vec::new());
+    let (mut answers, mut failures): (Vec<HelloResponse>, Vec<HelloFailure>) = (Vec::new(), Vec::new());
     for result in results {
         match result {
             Ok(Some(answer)) if answers.iter().all(|other| other.node.id != answer.node.id) => {
@@ -58,9 +58,9 @@ pub async fn hello_all(peers: &Peers) -> (Vec<HelloAnswer>, Vec<HelloFailure>) {
 }
 
 /// Sends a hello request to `address`. Returns `None` if the address is this node's.
-async fn hello_at(peers: &Peers, address: &str) -> Result<Option<HelloAnswer>, HelloFailure> {
+async fn hello_at(peers: &Peers, address: &str) -> Result<Option<HelloResponse>, HelloFailure> {
     let local = &peers.0.local;
-    let connection = dial::address_as(local, address, None, Kind::Control).await;
+    let connection = dial::connect_address(local, address, None, Kind::Control).await;
     let connection = connection.map_err(|error| HelloFailure {
         why: error.to_string(),
         other_directory: matches!(error, DialError::OtherDirectory { .. }),
@@ -77,7 +77,7 @@ async fn hello_at(peers: &Peers, address: &str) -> Result<Option<HelloAnswer>, H
 
 /// Finds the other running nodes of this cluster. Tries the join addresses, the members, the `named` nodes and
 /// the nodes that have connected, and then, transitively, the members that they report.
-pub async fn reachable(peers: &Peers, named: &[Member]) -> Vec<HelloAnswer> {
+pub async fn reachable(peers: &Peers, named: &[Member]) -> Vec<HelloResponse> {
     let table = &peers.0.local.table;
     let mut next: BTreeSet<String> =
         dial::resolve(&peers.0.join).await.iter().map(ToString::to_string).collect();
@@ -85,7 +85,8 @@ pub async fn reachable(peers: &Peers, named: &[Member]) -> Vec<HelloAnswer> {
     next.extend(named.iter().map(|member| table.address_of(member)));
     let (mut tried, mut found) = (BTreeSet::new(), BTreeMap::new());
     while !next.is_empty() {
-        let results = join_all(next.iter().map(|address| timeout(HELLO, hello_at(peers, address)))).await;
+        let results =
+            join_all(next.iter().map(|address| timeout(HELLO_TIMEOUT, hello_at(peers, address)))).await;
         tried.append(&mut next);
         // A node of another cluster fails the handshake. A node without a cluster may be a member without metadata.
         let answers = results.into_iter().filter_map(|result| result.ok()?.ok()?);
@@ -102,7 +103,7 @@ pub async fn reachable(peers: &Peers, named: &[Member]) -> Vec<HelloAnswer> {
 
 /// Returns a callback that discovers members before the metadata store is open, at their persisted addresses
 /// and at the join addresses.
-pub fn find(peers: &Peers) -> DiscoverPeers {
+pub fn discover_fn(peers: &Peers) -> DiscoverPeers {
     let peers = peers.clone();
     Arc::new(move |known| {
         let peers = peers.clone();

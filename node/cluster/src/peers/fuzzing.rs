@@ -6,7 +6,7 @@ use prost::Message as _;
 use trow_raft_consensus::proto::control as pb;
 use trow_raft_types::{ClusterId, NodeId};
 
-use super::greeting::{Greeting, GreetingError, Session};
+use super::handshake::{Handshake, HandshakeError, Session};
 use super::wire;
 use crate::directory::{self, ClusterDir};
 
@@ -28,21 +28,21 @@ pub(crate) fn greeting(bytes: &[u8]) -> bool {
     let session = session();
     let cluster = line.split(' ').nth(2).unwrap_or_default();
     let proven = line.replace("PROOF", &session.proof("dialler", cluster));
-    let result = session.judge(&proven, Some(OURS));
+    let result = session.verify_request(&proven, Some(OURS));
     if !line.contains("PROOF") {
         assert!(result.is_err(), "{line:?} is taken without a proof");
     }
     match result {
-        Ok(Greeting { kind, cluster }) => {
+        Ok(Handshake { kind, cluster }) => {
             assert!(cluster.is_none_or(|cluster| cluster == OURS));
             let named = cluster.map_or_else(|| "-".to_owned(), |cluster| cluster.to_string());
             assert_eq!(line, format!("trow/1 {} {named} PROOF", kind.as_str()));
             // The proof is invalid for a listener with another ID.
             let elsewhere = Session { listener: NodeId(3), ..session };
-            assert!(matches!(elsewhere.judge(&proven, None), Err(GreetingError::Secret)));
+            assert!(matches!(elsewhere.verify_request(&proven, None), Err(HandshakeError::SecretMismatch)));
             true
         }
-        Err(GreetingError::OtherCluster { theirs, ours }) => {
+        Err(HandshakeError::OtherCluster { theirs, ours }) => {
             assert!(theirs != ours && ours == OURS);
             false
         }
@@ -54,32 +54,32 @@ pub(crate) fn greeting(bytes: &[u8]) -> bool {
 pub(crate) fn control(bytes: &[u8]) -> bool {
     let mut read = false;
     if let Ok(node) = pb::Node::decode(bytes) {
-        let member = wire::node_from(node);
+        let member = wire::decode_node(node);
         assert!(member.weight > 0);
-        assert_eq!(wire::node_from(wire::node_to(&member)), member);
+        assert_eq!(wire::decode_node(wire::encode_node(&member)), member);
         read = true;
     }
     if let Ok(reply) = pb::HelloReply::decode(bytes) {
         let claimed = reply.node.as_ref().map(|node| NodeId(node.id));
-        assert!(wire::answer_from(reply.clone(), NodeId(claimed.map_or(0, |id| !id.0))).is_none());
-        if let Some(answer) = claimed.and_then(|id| wire::answer_from(reply, id)) {
+        assert!(wire::decode_hello(reply.clone(), NodeId(claimed.map_or(0, |id| !id.0))).is_none());
+        if let Some(answer) = claimed.and_then(|id| wire::decode_hello(reply, id)) {
             let again = pb::HelloReply {
-                node: Some(wire::node_to(&answer.node)),
-                bootstrap: Some(wire::bootstrap_to(&answer.bootstrap)),
+                node: Some(wire::encode_node(&answer.node)),
+                bootstrap: Some(wire::encode_bootstrap(&answer.bootstrap)),
                 cluster: answer.cluster.map(|cluster| cluster.0),
                 removed: answer.removed,
-                members: answer.members.iter().map(wire::node_to).collect(),
+                members: answer.members.iter().map(wire::encode_node).collect(),
                 origin: None,
             };
-            assert_eq!(wire::answer_from(again, answer.node.id).as_ref(), Some(&answer));
+            assert_eq!(wire::decode_hello(again, answer.node.id).as_ref(), Some(&answer));
             read = true;
         }
     }
     if let Ok(reply) = pb::StatusReply::decode(bytes) {
-        let status = wire::status_from(reply);
-        let again = wire::status_to(status.clone(), false).encode_to_vec();
+        let status = wire::decode_status(reply);
+        let again = wire::encode_status(status.clone(), false).encode_to_vec();
         let again = pb::StatusReply::decode(again.as_slice()).expect("our own message");
-        assert_eq!(wire::status_from(again), status);
+        assert_eq!(wire::decode_status(again), status);
         read = true;
     }
     read

@@ -19,7 +19,7 @@ pub struct BootstrapState {
 
 /// The response to a hello request. Only `node.id` is authenticated; the rest is self-reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HelloAnswer {
+pub struct HelloResponse {
     /// The responding node.
     pub node: Member,
     /// Its bootstrap progress.

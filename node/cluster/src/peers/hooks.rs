@@ -38,7 +38,7 @@ pub(super) struct Hooks {
 
 impl Hooks {
     /// Creates hooks backed by `metadata`.
-    pub(super) fn of(metadata: Metadata, status: StatusFn) -> Hooks {
+    pub(super) fn new(metadata: Metadata, status: StatusFn) -> Hooks {
         let (state, origin, join) = (metadata.clone(), metadata.clone(), metadata);
         Hooks {
             membership: Arc::new(move |peer| {

@@ -18,14 +18,14 @@ use crate::identity::dns_name;
 
 /// How many idle connections are kept to each peer, and for how long.
 const IDLE_PER_PEER: usize = 32;
-const IDLE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) type Client = legacy::Client<Dialer, Body>;
 
 pub(super) fn client(local: &Arc<LocalNode>) -> Client {
     legacy::Client::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
-        .pool_idle_timeout(IDLE)
+        .pool_idle_timeout(IDLE_TIMEOUT)
         .pool_max_idle_per_host(IDLE_PER_PEER)
         .build(Dialer { local: Arc::clone(local), kind: Kind::Blob })
 }

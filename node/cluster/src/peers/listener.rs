@@ -34,19 +34,19 @@ use trow_raft_types::NodeId;
 
 use super::counted_stream::{CountedStream, Socket, socket};
 use super::dial::{CONNECTION_WINDOW, STREAM_WINDOW};
-use super::greeting::{EXPORTER, Greeting, GreetingError, Session};
+use super::handshake::{EXPORTER, Handshake, HandshakeError, Session};
 use super::hooks::Hooks;
 use super::local::LocalNode;
-use super::refusals::Refusals;
+use super::rejection_log::RejectionLog;
 use super::traffic::Kind;
-use super::{Peers, control, direct, gate, request_context, tls};
+use super::{Peers, authorization, control, direct, request_context, tls};
 
 /// The timeout of the TLS handshake.
-const HANDSHAKE: Duration = Duration::from_secs(5);
+const TLS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of concurrent unauthenticated connections. Others wait in the kernel's accept queue.
-const UNPROVEN_MAX: usize = 256;
+const MAX_UNAUTHENTICATED: usize = 256;
 /// How long open connections may continue after the listener has closed. They may be carrying an upload.
-const DRAIN: Duration = Duration::from_secs(8);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The services on the peer port in addition to the control service.
 pub struct PeerRoutes {
@@ -60,17 +60,17 @@ pub struct PeerRoutes {
 
 /// The reason why a connection was rejected.
 #[derive(Debug, thiserror::Error)]
-enum Refused {
+enum AcceptError {
     #[error("connection closed")]
-    Gone,
+    Closed,
     #[error("the peer expected a different node at this address")]
     Misdirected,
     #[error("TLS: {0}")]
     Tls(String),
     #[error("TLS handshake timed out")]
-    Slow,
+    TlsTimeout,
     #[error("handshake: {0}")]
-    Greeting(#[from] GreetingError),
+    Handshake(#[from] HandshakeError),
 }
 
 /// The Raft and control services.
@@ -83,8 +83,8 @@ struct Services {
 pub async fn serve(listener: TcpListener, peers: Peers, routes: PeerRoutes, closing: CancellationToken) {
     let grpc = routes.raft.add_service(control::service(peers.clone())).prepare().into_axum_router();
     let (services, blobs) = (Arc::new(Services { grpc, direct: routes.direct }), routes.blobs);
-    let unproven = Arc::new(Semaphore::new(UNPROVEN_MAX));
-    let (tracker, refusals) = (TaskTracker::new(), Arc::new(Refusals::default()));
+    let unproven = Arc::new(Semaphore::new(MAX_UNAUTHENTICATED));
+    let (tracker, refusals) = (TaskTracker::new(), Arc::new(RejectionLog::default()));
     loop {
         let accepted = tokio::select! {
             () = closing.cancelled() => break,
@@ -95,7 +95,7 @@ pub async fn serve(listener: TcpListener, peers: Peers, routes: PeerRoutes, clos
             (Arc::clone(&peers.0.local), Arc::clone(&services), blobs.clone(), closing.clone());
         let (refusals, hooks) = (Arc::clone(&refusals), peers.0.hooks.load_full());
         tracker.spawn(async move {
-            let proven = prove(&local, hooks, tcp).await;
+            let proven = authenticate(&local, hooks, tcp).await;
             drop(permit);
             match proven {
                 Ok((stream, node, greeting)) => {
@@ -104,26 +104,26 @@ pub async fn serve(listener: TcpListener, peers: Peers, routes: PeerRoutes, clos
                     caller.serve(stream, &services, blobs, closing).await;
                 }
                 // Either a port check, or a node that has stopped in the meantime.
-                Err(Refused::Gone) => tracing::debug!(%from, "peer connection closed before the handshake"),
-                Err(error @ Refused::Greeting(GreetingError::Replaced(_))) => {
-                    if refusals.is_new(from.ip(), &error.to_string()) {
+                Err(AcceptError::Closed) => tracing::debug!(%from, "peer connection closed before the handshake"),
+                Err(error @ AcceptError::Handshake(HandshakeError::Replaced(_))) => {
+                    if refusals.should_log(from.ip(), &error.to_string()) {
                         tracing::info!(%from, "notified peer that its cluster was replaced");
                     }
                 }
-                Err(error @ Refused::Greeting(GreetingError::OtherCluster { .. })) => {
+                Err(error @ AcceptError::Handshake(HandshakeError::OtherCluster { .. })) => {
                     let why = error.to_string();
-                    if refusals.is_new(from.ip(), &why) {
+                    if refusals.should_log(from.ip(), &why) {
                         tracing::warn!(%from, cause = why, "rejected a connection from a node of another cluster");
                     }
                 }
-                Err(error @ Refused::Misdirected) => {
-                    if refusals.is_new(from.ip(), &error.to_string()) {
+                Err(error @ AcceptError::Misdirected) => {
+                    if refusals.should_log(from.ip(), &error.to_string()) {
                         tracing::info!(%from, "peer expected a different node at this address");
                     }
                 }
                 Err(error) => {
                     let why = error.to_string();
-                    if refusals.is_new(from.ip(), &why) {
+                    if refusals.should_log(from.ip(), &why) {
                         tracing::warn!(%from, cause = why, "rejected peer connection");
                     }
                 }
@@ -132,7 +132,7 @@ pub async fn serve(listener: TcpListener, peers: Peers, routes: PeerRoutes, clos
     }
     drop(listener);
     tracker.close();
-    let _ = tokio::time::timeout(DRAIN, tracker.wait()).await;
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, tracker.wait()).await;
 }
 
 async fn accept(
@@ -152,25 +152,26 @@ async fn accept(
 }
 
 /// Performs the TLS and peer handshakes, which authenticate the peer's node ID.
-async fn prove(
+async fn authenticate(
     local: &LocalNode,
     hooks: Option<Arc<Hooks>>,
     tcp: TcpStream,
-) -> Result<(TlsStream<Socket>, NodeId, Greeting), Refused> {
+) -> Result<(TlsStream<Socket>, NodeId, Handshake), AcceptError> {
     let acceptor = TlsAcceptor::from(Arc::clone(&local.tls.server));
-    let stream =
-        tokio::time::timeout(HANDSHAKE, acceptor.accept(socket(tcp))).await.map_err(|_| Refused::Slow)?;
+    let stream = tokio::time::timeout(TLS_TIMEOUT, acceptor.accept(socket(tcp)))
+        .await
+        .map_err(|_| AcceptError::TlsTimeout)?;
     let mut stream = stream.map_err(|error| match error.kind() {
-        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => Refused::Gone,
-        _ if tls::is_for_another_node(&error) => Refused::Misdirected,
-        _ => Refused::Tls(with_causes(&error)),
+        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => AcceptError::Closed,
+        _ if tls::is_for_another_node(&error) => AcceptError::Misdirected,
+        _ => AcceptError::Tls(with_causes(&error)),
     })?;
     let session = stream.get_ref().1;
     let leaf = session.peer_certificates().and_then(<[_]>::first);
-    let leaf = leaf.ok_or_else(|| Refused::Tls("no certificate".to_owned()))?;
-    let node = tls::node_of(leaf).map_err(|error| Refused::Tls(error.to_string()))?;
+    let leaf = leaf.ok_or_else(|| AcceptError::Tls("no certificate".to_owned()))?;
+    let node = tls::node_of(leaf).map_err(|error| AcceptError::Tls(error.to_string()))?;
     let exported = session.export_keying_material([0; 32], EXPORTER, None);
-    let exported = exported.map_err(|error| Refused::Tls(error.to_string()))?;
+    let exported = exported.map_err(|error| AcceptError::Tls(error.to_string()))?;
     let session = Session { cluster_dir: &local.cluster_dir, dialler: node, listener: local.me.id, exported };
     let role_after = |cluster| {
         let origin = local.origin_for(hooks.as_deref()?, node)?;
@@ -185,9 +186,9 @@ async fn prove(
 struct Caller {
     local: Arc<LocalNode>,
     node: NodeId,
-    greeting: Greeting,
+    greeting: Handshake,
     from: SocketAddr,
-    refusals: Arc<Refusals>,
+    refusals: Arc<RejectionLog>,
 }
 
 impl Caller {
@@ -202,7 +203,7 @@ impl Caller {
         if let Some(raft) = services.direct.as_ref().filter(|_| kind == Kind::Raft)
             && closing.run_until_cancelled(direct::is_direct(&mut stream)).await == Some(true)
         {
-            let answer = |path, headers, call| self.answer_directly(raft, path, headers, call);
+            let answer = |path, headers, call| self.handle_direct(raft, path, headers, call);
             if let Err(error) = direct::serve(stream, closing, answer).await {
                 tracing::debug!(%node, cause = %error, "direct connection ended");
             }
@@ -210,7 +211,7 @@ impl Caller {
         }
         let io = TokioIo::new(stream);
         let router = if kind == Kind::Blob { blobs } else { services.grpc.clone() };
-        let service = service_fn(move |request| self.clone().answer(router.clone(), request));
+        let service = service_fn(move |request| self.clone().handle(router.clone(), request));
         let result = if kind == Kind::Blob {
             let connection = http1::Builder::new().timer(TokioTimer::new()).serve_connection(io, service);
             let mut connection = std::pin::pin!(connection);
@@ -243,12 +244,12 @@ impl Caller {
         }
     }
 
-    async fn answer(
+    async fn handle(
         self,
         router: Router,
         mut request: Request<Incoming>,
     ) -> Result<Response<Body>, Infallible> {
-        if let Err(why) = self.admit(request.uri().path()) {
+        if let Err(why) = self.authorize(request.uri().path()) {
             let mut refusal = match self.greeting.kind {
                 Kind::Blob => Response::new(Body::from(why)),
                 _ => return Ok(Status::permission_denied(why).into_http()),
@@ -262,23 +263,23 @@ impl Caller {
         traced(span, router.oneshot(request.map(Body::new))).await
     }
 
-    async fn answer_directly(
+    async fn handle_direct(
         &self,
         raft: &Service,
         path: &str,
         headers: HeaderMap,
         call: Call,
     ) -> Result<Reply, Status> {
-        self.admit(path).map_err(Status::permission_denied)?;
+        self.authorize(path).map_err(Status::permission_denied)?;
         let span = request_context::span(&headers, self.node, self.greeting.kind, path);
         traced(span, raft.handle_direct(PeerId(self.node), call)).await
     }
 
     /// Checks that the caller may request `path`. The error is the message to return to it.
-    fn admit(&self, path: &str) -> Result<(), String> {
-        gate::admit(&self.local, self.node, self.greeting, path).map_err(|denied| {
+    fn authorize(&self, path: &str) -> Result<(), String> {
+        authorization::authorize(&self.local, self.node, self.greeting, path).map_err(|denied| {
             let why = format!("{} rejected {}: {denied}", self.local.me.id, self.node);
-            if self.refusals.is_new(self.from.ip(), &why) {
+            if self.refusals.should_log(self.from.ip(), &why) {
                 // A joining node may send requests before this node knows it, and a node that left may return.
                 tracing::info!(node = %self.node, from = %self.from, cause = %denied, "rejected request from a node that has not joined yet");
             }

@@ -9,7 +9,7 @@ use trow_raft_types::{ClusterId, Member, NodeId};
 
 use super::hooks::Hooks;
 use super::sightings::Sightings;
-use super::table::Table;
+use super::table::PeerTable;
 use super::tls::Tls;
 use super::traffic::Traffic;
 use crate::directory::ClusterDir;
@@ -29,7 +29,7 @@ pub(super) struct LocalNode {
     /// Nodes of other clusters that have the same origin.
     pub(super) sightings: Sightings,
     /// The other nodes.
-    pub(super) table: Table,
+    pub(super) table: PeerTable,
     pub(super) traffic: Traffic,
     /// Cancelled on shutdown. No connection is opened afterwards.
     pub(super) closing: CancellationToken,
@@ -47,7 +47,7 @@ impl LocalNode {
     }
 
     /// Records the replacement of this node's cluster. Only the first call has an effect.
-    pub(super) fn learn(&self, replacement: Replacement) {
+    pub(super) fn set_replaced(&self, replacement: Replacement) {
         self.replaced.send_if_modified(|known| known.is_none() && known.replace(replacement).is_none());
     }
 }

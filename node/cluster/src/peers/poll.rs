@@ -17,17 +17,17 @@ use super::traffic::Kind;
 use super::{Peers, control, discovery};
 
 /// The interval and timeout of status polls.
-const POLL: Duration = Duration::from_millis(500);
-const ANSWER: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The minimum interval between two reads of the membership.
-const FOLLOW: Duration = Duration::from_millis(50);
+const MEMBERSHIP_INTERVAL: Duration = Duration::from_millis(50);
 /// The time without contact after which a member is searched for at the join addresses, and the interval
 /// between searches.
-const MISSING: Duration = Duration::from_secs(2);
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(2);
 
 /// Starts serving control requests from `metadata` and `status`, and polling the members. Call it only once.
 pub fn start(peers: &Peers, metadata: &Metadata, status: StatusFn) {
-    peers.0.hooks.store(Some(Arc::new(Hooks::of(metadata.clone(), status))));
+    peers.0.hooks.store(Some(Arc::new(Hooks::new(metadata.clone(), status))));
     tokio::spawn(follow_state(peers.clone(), metadata.clone()));
     tokio::spawn(poll(peers.clone()));
 }
@@ -52,13 +52,13 @@ async fn follow_state(peers: Peers, metadata: Metadata) {
             () = inner.local.closing.cancelled() => return,
             changed = applied.changed() => if changed.is_err() { return },
         }
-        tokio::time::sleep(FOLLOW).await;
+        tokio::time::sleep(MEMBERSHIP_INTERVAL).await;
     }
 }
 
 /// Polls each member's status until shutdown.
 async fn poll(peers: Peers) {
-    let mut tick = interval(POLL);
+    let mut tick = interval(POLL_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let (mut asking, mut busy) = (JoinSet::new(), BTreeSet::new());
     let mut silent = BTreeSet::new();
@@ -69,18 +69,18 @@ async fn poll(peers: Peers) {
             Some(Ok(node)) = asking.join_next() => { busy.remove(&node); }
             Some(_) = search.join_next() => {}
             _ = tick.tick() => {
-                log_silence(&peers, &mut silent);
+                log_reachability(&peers, &mut silent);
                 peers.0.direct.close_idle();
                 for member in peers.0.local.table.members() {
                     if busy.insert(member.id) {
                         let peers = peers.clone();
                         asking.spawn(async move {
-                            let _ = ask(&peers, member.id, false, ANSWER).await;
+                            let _ = request_status(&peers, member.id, false, POLL_TIMEOUT).await;
                             member.id
                         });
                     }
                 }
-                if search.is_empty() && searched.elapsed() > MISSING && is_anyone_missing(&peers) {
+                if search.is_empty() && searched.elapsed() > UNREACHABLE_AFTER && needs_rediscovery(&peers) {
                     searched = tokio::time::Instant::now();
                     let peers = peers.clone();
                     search.spawn(async move { discovery::hello_all(&peers).await });
@@ -91,10 +91,10 @@ async fn poll(peers: Peers) {
 }
 
 /// Logs once when a member becomes unreachable, and once when it is reachable again.
-fn log_silence(peers: &Peers, silent: &mut BTreeSet<NodeId>) {
+fn log_reachability(peers: &Peers, silent: &mut BTreeSet<NodeId>) {
     for member in peers.0.local.table.members() {
-        let Some(silence) = member.silence else { continue };
-        let is_silent = silence > MISSING;
+        let Some(silence) = member.since_contact else { continue };
+        let is_silent = silence > UNREACHABLE_AFTER;
         if is_silent && silent.insert(member.id) {
             tracing::warn!(node = %member.id, name = member.name, "peer is unreachable");
         } else if !is_silent && silent.remove(&member.id) {
@@ -103,20 +103,20 @@ fn log_silence(peers: &Peers, silent: &mut BTreeSet<NodeId>) {
     }
 }
 
-fn is_anyone_missing(peers: &Peers) -> bool {
+fn needs_rediscovery(peers: &Peers) -> bool {
     let table = &peers.0.local.table;
-    let is_silent = |silence: Option<Duration>| silence.is_none_or(|silence| silence > MISSING);
+    let is_silent = |silence: Option<Duration>| silence.is_none_or(|silence| silence > UNREACHABLE_AFTER);
     let mut members = table.members().into_iter();
     !peers.0.join.is_empty()
-        && members.any(|member| is_silent(member.silence) && !table.has_fixed_address(member.id))
+        && members.any(|member| is_silent(member.since_contact) && !table.has_fixed_address(member.id))
 }
 
-async fn ask(peers: &Peers, node: NodeId, audit: bool, limit: Duration) -> Option<PeerStatus> {
+async fn request_status(peers: &Peers, node: NodeId, audit: bool, limit: Duration) -> Option<PeerStatus> {
     let channel = peers.channel(node, Kind::Control).ok()?;
     let table = &peers.0.local.table;
     match timeout(limit, control::status(peers.me(), channel, audit)).await {
         Ok(Ok(Some(status))) => {
-            table.heard(node);
+            table.record_contact(node);
             table.set_status(node, Some(status.clone()));
             Some(status)
         }
@@ -140,8 +140,8 @@ async fn ask(peers: &Peers, node: NodeId, audit: bool, limit: Duration) -> Optio
 /// member is also asked for its plain status as a fallback.
 pub async fn status_all(peers: &Peers, audit: bool, limit: Duration) -> Vec<(NodeId, Option<PeerStatus>)> {
     let answers = peers.0.local.table.members().into_iter().map(|member| async move {
-        let full = async { if audit { ask(peers, member.id, true, limit).await } else { None } };
-        let (full, short) = tokio::join!(full, ask(peers, member.id, false, limit));
+        let full = async { if audit { request_status(peers, member.id, true, limit).await } else { None } };
+        let (full, short) = tokio::join!(full, request_status(peers, member.id, false, limit));
         (member.id, full.or(short))
     });
     join_all(answers).await

@@ -9,9 +9,9 @@ use trow_raft_types::{ClusterId, Member, NodeId};
 use crate::origin::Relation;
 
 /// How long the sighting of a rival or successor node lasts after the node becomes unreachable.
-const RUNNING: Duration = Duration::from_secs(30);
+const SIGHTING_TTL: Duration = Duration::from_secs(30);
 /// The same for a node unknown to a recovery. It exits when found, and may have the only copy of some changes.
-const STOPPED: Duration = Duration::from_secs(3600);
+const PREDECESSOR_TTL: Duration = Duration::from_secs(3600);
 /// The maximum number of tracked nodes.
 const SIGHTINGS_MAX: usize = 256;
 
@@ -36,7 +36,8 @@ impl Sightings {
     fn current(&self) -> MutexGuard<'_, BTreeMap<NodeId, Sighting>> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|_, seen| {
-            seen.at.elapsed() < if seen.relation == Relation::Predecessor { STOPPED } else { RUNNING }
+            seen.at.elapsed()
+                < if seen.relation == Relation::Predecessor { PREDECESSOR_TTL } else { SIGHTING_TTL }
         });
         all
     }

@@ -69,7 +69,7 @@ pub struct PeerCounts {
     /// The total size of the missing blobs, in bytes.
     pub missing_bytes: u64,
     /// The number of surplus replicas of durable blobs.
-    pub strays: u64,
+    pub surplus: u64,
     /// The log index at which the oldest of these differences arose, or an earlier one.
     pub oldest: Option<u64>,
     /// The estimated time until no blob is missing, in milliseconds, if known.
@@ -106,7 +106,7 @@ pub struct PeerAudit {
     /// The number of durable blobs that the node should store but does not.
     pub missing: u64,
     /// The number of surplus replicas of durable blobs.
-    pub strays: u64,
+    pub surplus: u64,
     /// The number of stored blobs.
     pub count: u64,
     /// The total size of the stored blobs, in bytes.

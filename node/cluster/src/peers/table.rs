@@ -11,7 +11,7 @@ use trow_raft_types::{Member, NodeId};
 use super::status::PeerStatus;
 
 /// Above this many entries only members are added.
-const STRANGERS_MAX: usize = 256;
+const NON_MEMBERS_MAX: usize = 256;
 
 /// A member and the time since the last contact with it.
 #[derive(Clone, Debug)]
@@ -19,7 +19,7 @@ pub(super) struct KnownMember {
     pub(super) name: String,
     pub(super) id: NodeId,
     /// `None` if this process has had no contact with it.
-    pub(super) silence: Option<Duration>,
+    pub(super) since_contact: Option<Duration>,
 }
 
 #[derive(Default)]
@@ -36,16 +36,16 @@ struct Entry {
     status: Option<PeerStatus>,
 }
 
-pub(super) struct Table {
+pub(super) struct PeerTable {
     me: NodeId,
     /// Address overrides from the configuration, by node name.
     dial: BTreeMap<String, String>,
     entries: Mutex<BTreeMap<NodeId, Entry>>,
 }
 
-impl Table {
-    pub(super) fn new(me: NodeId, dial: BTreeMap<String, String>) -> Table {
-        Table { me, dial, entries: Mutex::default() }
+impl PeerTable {
+    pub(super) fn new(me: NodeId, dial: BTreeMap<String, String>) -> PeerTable {
+        PeerTable { me, dial, entries: Mutex::default() }
     }
 
     // No method panics half way through a change, so the content is usable even if the lock is poisoned.
@@ -95,7 +95,7 @@ impl Table {
     /// Records the address that `node` advertised or was discovered at.
     pub(super) fn set_address(&self, node: &Member, address: &str) {
         let mut entries = self.lock();
-        if node.id == self.me || (!entries.contains_key(&node.id) && entries.len() >= STRANGERS_MAX) {
+        if node.id == self.me || (!entries.contains_key(&node.id) && entries.len() >= NON_MEMBERS_MAX) {
             return;
         }
         let entry = entries.entry(node.id).or_default();
@@ -106,7 +106,7 @@ impl Table {
     }
 
     /// Records a contact with the node.
-    pub(super) fn heard(&self, id: NodeId) {
+    pub(super) fn record_contact(&self, id: NodeId) {
         if let Some(entry) = self.lock().get_mut(&id) {
             entry.last_heard = Some(Instant::now());
         }
@@ -164,7 +164,7 @@ impl Table {
         self.lock().iter().filter(|(_, entry)| !entry.removed).map(|(id, _)| *id).collect()
     }
 
-    pub(super) fn silence(&self, id: NodeId) -> Option<Duration> {
+    pub(super) fn since_contact(&self, id: NodeId) -> Option<Duration> {
         self.lock().get(&id)?.last_heard.map(|at| at.elapsed())
     }
 
@@ -174,7 +174,7 @@ impl Table {
         let known = |(id, entry): (&NodeId, &Entry)| KnownMember {
             id: *id,
             name: entry.name.clone(),
-            silence: entry.last_heard.map(|at| at.elapsed()),
+            since_contact: entry.last_heard.map(|at| at.elapsed()),
         };
         members.map(known).collect()
     }

@@ -15,8 +15,8 @@ use tokio::net::TcpListener;
 use trow_raft_consensus::PeerId;
 use trow_raft_types::{Generation, MemberState};
 
-use super::dial::{DialError, address_as};
-use super::greeting::GreetingError;
+use super::dial::{DialError, connect_address};
+use super::handshake::HandshakeError;
 use super::hooks::Membership;
 use super::listener::{PeerRoutes, serve};
 use super::poll::status_all;
@@ -130,7 +130,8 @@ impl Node {
     /// Dials `other` at its address, as that very node.
     async fn dial(&self, other: &Node) -> Result<NodeId, DialError> {
         let connection =
-            address_as(&self.peers.0.local, &other.member.peer, Some(other.member.id), Kind::Control).await;
+            connect_address(&self.peers.0.local, &other.member.peer, Some(other.member.id), Kind::Control)
+                .await;
         connection.map(|connection| connection.node)
     }
 
@@ -156,7 +157,7 @@ async fn who_looks_for_a_node_that_was_replaced_is_told_from_one_of_another_clus
     {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let dial = address_as(&caller.peers.0.local, &address, Some(looks_for), Kind::Control);
+        let dial = connect_address(&caller.peers.0.local, &address, Some(looks_for), Kind::Control);
         let accept = async {
             let (tcp, _) = listener.accept().await.unwrap();
             let acceptor = tokio_rustls::TlsAcceptor::from(Arc::clone(&b.peers.0.local.tls.server));
@@ -176,7 +177,7 @@ async fn members_reach_each_other_and_are_who_they_say() {
     b.knows(&a);
     assert_eq!(a.dial(&b).await.unwrap(), b.member.id);
     assert_eq!(a.get(&b, "/who").await.unwrap(), (StatusCode::OK, a.member.id.to_string()));
-    assert!(b.peers.silence(a.member.id).is_some_and(|silence| silence < Duration::from_secs(5)));
+    assert!(b.peers.since_contact(a.member.id).is_some_and(|silence| silence < Duration::from_secs(5)));
     let body = Request::post("/echo").body(Body::from(vec![7; 3 << 20])).unwrap();
     let reply = a.peers.http(b.member.id).call(body).await.unwrap();
     assert_eq!(axum::body::to_bytes(reply.into_body(), 4 << 20).await.unwrap().len(), 3 << 20);
@@ -201,7 +202,7 @@ async fn a_leaf_that_names_another_node_gets_nothing() {
     let world = World::new();
     let a = world.node("a", None).await;
     let (id, dir) = (a.member.id, Arc::clone(&world.cluster));
-    let liar = world.node_of("liar", None, &dir, |key| Some(key.mint_false(&dir, id, false))).await;
+    let liar = world.node_of("liar", None, &dir, |key| Some(key.issue_invalid(&dir, id, false))).await;
     assert!(liar.dial(&a).await.is_err());
     assert!(matches!(a.dial(&liar).await, Err(DialError::Tls { .. })));
 }
@@ -210,7 +211,7 @@ async fn a_leaf_that_names_another_node_gets_nothing() {
 async fn an_expired_leaf_gets_nothing() {
     let world = World::new();
     let (a, dir) = (world.node("a", None).await, Arc::clone(&world.cluster));
-    let old = world.node_of("old", None, &dir, |key| Some(key.mint_false(&dir, key.id(), true))).await;
+    let old = world.node_of("old", None, &dir, |key| Some(key.issue_invalid(&dir, key.id(), true))).await;
     assert!(old.dial(&a).await.is_err());
     assert!(matches!(a.dial(&old).await, Err(DialError::Tls { .. })));
 }
@@ -228,8 +229,8 @@ async fn a_stale_join_secret_gets_nothing() {
     let a = world.node("a", None).await;
     let late = world.node_of("late", None, &stale, |_| None).await;
     let refused = late.dial(&a).await;
-    assert!(matches!(refused, Err(DialError::Greeting { source: GreetingError::Refused(_), .. })));
-    assert!(matches!(a.dial(&late).await, Err(DialError::Greeting { .. })));
+    assert!(matches!(refused, Err(DialError::Handshake { source: HandshakeError::Rejected(_), .. })));
+    assert!(matches!(a.dial(&late).await, Err(DialError::Handshake { .. })));
 }
 
 #[tokio::test]
@@ -250,7 +251,8 @@ async fn who_is_no_member_may_say_hello_and_nothing_else() {
     stranger.knows(&a);
     assert_eq!(stranger.get(&a, "/who").await.unwrap().0, StatusCode::FORBIDDEN);
     assert_eq!(status_all(&stranger.peers, true, Duration::from_secs(5)).await, [(a.member.id, None)]);
-    let connection = address_as(&stranger.peers.0.local, &a.member.peer, None, Kind::Control).await.unwrap();
+    let connection =
+        connect_address(&stranger.peers.0.local, &a.member.peer, None, Kind::Control).await.unwrap();
     let (node, channel) = (connection.node, dial::channel_over(connection).await.unwrap());
     let answer = control::hello(stranger.peers.me(), channel, node).await.unwrap();
     assert_eq!((answer.node.id, answer.cluster), (a.member.id, Some(ONE)));
@@ -294,8 +296,8 @@ async fn a_peer_that_accepts_and_says_nothing_is_given_up() {
     let hole = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let begun = Instant::now();
     let address = hole.local_addr().unwrap().to_string();
-    let dialled = address_as(&a.peers.0.local, &address, None, Kind::Raft).await;
-    assert!(matches!(dialled, Err(DialError::Slow(_))));
+    let dialled = connect_address(&a.peers.0.local, &address, None, Kind::Raft).await;
+    assert!(matches!(dialled, Err(DialError::Timeout(_))));
     assert!(begun.elapsed() < Duration::from_secs(4));
 }
 

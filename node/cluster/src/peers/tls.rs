@@ -27,7 +27,7 @@ use crate::identity::{Identity, IdentityError, LEAF_VALIDITY, Leaf, dns_name};
 /// The only application protocol on the peer port. The peer handshake selects what follows.
 const ALPN: &[u8] = b"trow-peer/1";
 /// The server name used when the node at an address is unknown. No certificate contains it.
-const ANYONE: &str = "any.node.trow";
+const ANY_NODE: &str = "any.node.trow";
 /// The interval between checks for certificate renewal.
 const RENEWAL_CHECK: Duration = Duration::from_secs(3600);
 
@@ -47,7 +47,7 @@ pub enum TlsError {
 
 /// The reason why a certificate signed by the CA does not identify the expected node.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum WrongNode {
+pub(super) enum NodeCertError {
     #[error("failed to parse the certificate")]
     Unreadable,
     #[error("the certificate must name exactly one node")]
@@ -58,8 +58,8 @@ pub(super) enum WrongNode {
     OtherNode { expected: String, actual: NodeId },
 }
 
-impl From<WrongNode> for Error {
-    fn from(error: WrongNode) -> Error {
+impl From<NodeCertError> for Error {
+    fn from(error: NodeCertError) -> Error {
         Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(error))))
     }
 }
@@ -77,7 +77,7 @@ impl Tls {
         cluster: Arc<ClusterDir>,
         closing: CancellationToken,
     ) -> Result<Tls, TlsError> {
-        let leaf = Arc::new(CurrentLeaf(ArcSwap::from(certified(identity.mint(&cluster)?)?)));
+        let leaf = Arc::new(CurrentLeaf(ArcSwap::from(certified(identity.issue_certificate(&cluster)?)?)));
         let tls = Tls::presenting(&cluster, Arc::clone(&leaf))?;
         tokio::spawn(async move {
             tokio::select! {
@@ -99,7 +99,8 @@ impl Tls {
         let mut roots = RootCertStore::empty();
         roots.add(cluster.ca_cert().clone())?;
         // Only nodes may dial this one.
-        let callers = ClientVerifier::new(ClientCas::of(roots.clone())?, |cert| Ok(node_of(cert).map(drop)?));
+        let callers =
+            ClientVerifier::new(ClientCas::new(roots.clone())?, |cert| Ok(node_of(cert).map(drop)?));
         let roots = Arc::new(roots);
         let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&rustls::version::TLS13])?
@@ -130,12 +131,12 @@ impl Tls {
 
 /// Returns the TLS server name of `node`, or the name that accepts any node.
 pub(super) fn server_name(node: Option<NodeId>) -> Option<ServerName<'static>> {
-    ServerName::try_from(node.map_or_else(|| ANYONE.to_owned(), dns_name)).ok()
+    ServerName::try_from(node.map_or_else(|| ANY_NODE.to_owned(), dns_name)).ok()
 }
 
 /// Returns whether a handshake failed because another CA signed the peer's certificate. The CAs of all
 /// clusters have the same name, so this usually appears as a bad signature.
-pub(super) fn is_of_another_ca(error: &std::io::Error) -> bool {
+pub(super) fn is_foreign_ca(error: &std::io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>());
     let other = |why: &CertificateError| {
         matches!(why, CertificateError::BadSignature | CertificateError::UnknownIssuer)
@@ -150,16 +151,18 @@ pub(super) fn is_for_another_node(error: &std::io::Error) -> bool {
 }
 
 /// Returns the node that `cert` identifies. The caller must have verified the CA's signature.
-pub(super) fn node_of(cert: &CertificateDer<'_>) -> Result<NodeId, WrongNode> {
-    let (_, cert) = x509_parser::parse_x509_certificate(cert).map_err(|_| WrongNode::Unreadable)?;
+pub(super) fn node_of(cert: &CertificateDer<'_>) -> Result<NodeId, NodeCertError> {
+    let (_, cert) = x509_parser::parse_x509_certificate(cert).map_err(|_| NodeCertError::Unreadable)?;
     let actual = NodeId::from_public_key(cert.public_key().raw);
-    let names =
-        cert.subject_alternative_name().map_err(|_| WrongNode::Unreadable)?.ok_or(WrongNode::NoNode)?;
+    let names = cert
+        .subject_alternative_name()
+        .map_err(|_| NodeCertError::Unreadable)?
+        .ok_or(NodeCertError::NoNode)?;
     let [x509_parser::extensions::GeneralName::DNSName(named)] = names.value.general_names[..] else {
-        return Err(WrongNode::NoNode);
+        return Err(NodeCertError::NoNode);
     };
     if named != dns_name(actual) {
-        return Err(WrongNode::OtherKey { named: named.to_owned(), actual });
+        return Err(NodeCertError::OtherKey { named: named.to_owned(), actual });
     }
     Ok(actual)
 }
@@ -173,7 +176,7 @@ async fn renew(identity: &Identity, cluster: &ClusterDir, leaf: &CurrentLeaf) {
         if time::OffsetDateTime::now_utc() - made < LEAF_VALIDITY * 2 / 3 {
             continue;
         }
-        match identity.mint(cluster).map_err(TlsError::from).and_then(certified) {
+        match identity.issue_certificate(cluster).map_err(TlsError::from).and_then(certified) {
             Ok(fresh) => {
                 leaf.0.store(fresh);
                 made = time::OffsetDateTime::now_utc();
@@ -240,8 +243,8 @@ impl ServerCertVerifier for PeerVerifier {
         )?;
         let actual = node_of(cert)?;
         let expected = server_name.to_str();
-        if expected != ANYONE && expected != dns_name(actual) {
-            return Err(WrongNode::OtherNode { expected: expected.into_owned(), actual }.into());
+        if expected != ANY_NODE && expected != dns_name(actual) {
+            return Err(NodeCertError::OtherNode { expected: expected.into_owned(), actual }.into());
         }
         Ok(ServerCertVerified::assertion())
     }

@@ -6,11 +6,11 @@ use trow_api_admin::types::node::{NodeProblem, PeerInodes, PeerScrub, PeerSpeed}
 use trow_raft_consensus::proto::control as pb;
 use trow_raft_types::{ClusterId, Generation, Member, MemberState, NodeId};
 
-use super::hello::{BootstrapState, HelloAnswer};
+use super::hello::{BootstrapState, HelloResponse};
 use super::status::{PeerAudit, PeerCounts, PeerDisk, PeerHealth, PeerStatus, PeerUploads};
 use crate::origin::{Origin, Role};
 
-pub(super) fn node_to(node: &Member) -> pb::Node {
+pub(super) fn encode_node(node: &Member) -> pb::Node {
     pb::Node {
         id: node.id.0,
         name: node.name.clone(),
@@ -24,7 +24,7 @@ pub(super) fn node_to(node: &Member) -> pb::Node {
 }
 
 /// Decodes a node. A self-advertised node is always `Joining`; only the cluster can assign another state.
-pub(super) fn node_from(node: pb::Node) -> Member {
+pub(super) fn decode_node(node: pb::Node) -> Member {
     Member {
         id: NodeId(node.id),
         name: node.name,
@@ -38,45 +38,45 @@ pub(super) fn node_from(node: pb::Node) -> Member {
     }
 }
 
-fn set_to(set: &BTreeSet<NodeId>) -> pb::NodeSet {
+fn encode_set(set: &BTreeSet<NodeId>) -> pb::NodeSet {
     pb::NodeSet { ids: set.iter().map(|id| id.0).collect() }
 }
 
-fn set_from(set: pb::NodeSet) -> BTreeSet<NodeId> {
+fn decode_set(set: pb::NodeSet) -> BTreeSet<NodeId> {
     set.ids.into_iter().map(NodeId).collect()
 }
 
-pub(super) fn bootstrap_to(state: &BootstrapState) -> pb::Bootstrap {
+pub(super) fn encode_bootstrap(state: &BootstrapState) -> pb::Bootstrap {
     pb::Bootstrap {
         expect: state.expect.map_or(0, |expect| u32::try_from(expect).unwrap_or(u32::MAX)),
         ever_member: state.ever_member,
-        proposal: state.proposal.as_ref().map(set_to),
-        bound: state.committed.as_ref().map(set_to),
+        proposal: state.proposal.as_ref().map(encode_set),
+        bound: state.committed.as_ref().map(encode_set),
     }
 }
 
-fn bootstrap_from(bootstrap: pb::Bootstrap) -> BootstrapState {
+fn decode_bootstrap(bootstrap: pb::Bootstrap) -> BootstrapState {
     BootstrapState {
         expect: (bootstrap.expect > 0).then_some(bootstrap.expect as usize),
         ever_member: bootstrap.ever_member,
-        proposal: bootstrap.proposal.map(set_from),
-        committed: bootstrap.bound.map(set_from),
+        proposal: bootstrap.proposal.map(decode_set),
+        committed: bootstrap.bound.map(decode_set),
     }
 }
 
 /// Decodes a hello response. Returns `None` if it does not claim the authenticated `id`.
-pub(super) fn answer_from(reply: pb::HelloReply, id: NodeId) -> Option<HelloAnswer> {
-    let node = node_from(reply.node?);
-    (node.id == id).then(|| HelloAnswer {
+pub(super) fn decode_hello(reply: pb::HelloReply, id: NodeId) -> Option<HelloResponse> {
+    let node = decode_node(reply.node?);
+    (node.id == id).then(|| HelloResponse {
         node,
-        bootstrap: reply.bootstrap.map(bootstrap_from).unwrap_or_default(),
+        bootstrap: reply.bootstrap.map(decode_bootstrap).unwrap_or_default(),
         cluster: reply.cluster.map(ClusterId),
         removed: reply.removed,
-        members: reply.members.into_iter().map(node_from).collect(),
+        members: reply.members.into_iter().map(decode_node).collect(),
     })
 }
 
-pub(super) fn origin_to(origin: &Origin) -> pb::Origin {
+pub(super) fn encode_origin(origin: &Origin) -> pb::Origin {
     let role = match origin.role {
         Some(Role::Member) => pb::origin::Role::Member,
         Some(Role::Lost) => pb::origin::Role::Lost,
@@ -93,7 +93,7 @@ pub(super) fn origin_to(origin: &Origin) -> pb::Origin {
     }
 }
 
-pub(super) fn origin_from(origin: pb::Origin) -> Origin {
+pub(super) fn decode_origin(origin: pb::Origin) -> Origin {
     Origin {
         role: match origin.role() {
             pb::origin::Role::Member => Some(Role::Member),
@@ -109,29 +109,29 @@ pub(super) fn origin_from(origin: pb::Origin) -> Origin {
     }
 }
 
-fn disk_to(PeerDisk { total, free, blobs, inodes, speed }: PeerDisk) -> pb::Disk {
+fn encode_disk(PeerDisk { total, free, blobs, inodes, speed }: PeerDisk) -> pb::Disk {
     let inodes = inodes.map(|PeerInodes { total, free }| pb::Inodes { total, free });
     let speed = speed.map(|PeerSpeed { write_us, behind, slow }| pb::Speed { write_us, behind, slow });
     pb::Disk { total, free, blobs, inodes, speed }
 }
 
-fn disk_from(pb::Disk { total, free, blobs, inodes, speed }: pb::Disk) -> PeerDisk {
+fn decode_disk(pb::Disk { total, free, blobs, inodes, speed }: pb::Disk) -> PeerDisk {
     let inodes = inodes.map(|pb::Inodes { total, free }| PeerInodes { total, free });
     let speed = speed.map(|pb::Speed { write_us, behind, slow }| PeerSpeed { write_us, behind, slow });
     PeerDisk { total, free, blobs, inodes, speed }
 }
 
-fn health_to(PeerHealth { not_ready, problems }: PeerHealth) -> pb::Health {
+fn encode_health(PeerHealth { not_ready, problems }: PeerHealth) -> pb::Health {
     let problem = |NodeProblem { kind, text, remedy }| pb::Problem { kind, text, remedy };
     pb::Health { not_ready, problems: problems.into_iter().map(problem).collect() }
 }
 
-fn health_from(pb::Health { not_ready, problems }: pb::Health) -> PeerHealth {
+fn decode_health(pb::Health { not_ready, problems }: pb::Health) -> PeerHealth {
     let problem = |pb::Problem { kind, text, remedy }| NodeProblem { kind, text, remedy };
     PeerHealth { not_ready, problems: problems.into_iter().map(problem).collect() }
 }
 
-pub(super) fn status_to(status: PeerStatus, removed: bool) -> pb::StatusReply {
+pub(super) fn encode_status(status: PeerStatus, removed: bool) -> pb::StatusReply {
     pb::StatusReply {
         name: status.name,
         zone: status.zone,
@@ -145,17 +145,17 @@ pub(super) fn status_to(status: PeerStatus, removed: bool) -> pb::StatusReply {
         state_hash_at: status.state_hash_at,
         version: status.version,
         max_level: status.max_level,
-        disk: Some(disk_to(status.disk)),
+        disk: Some(encode_disk(status.disk)),
         audit: status.audit.map(|audit| pb::Audit {
             missing: audit.missing,
-            strays: audit.strays,
+            strays: audit.surplus,
             count: audit.count,
             bytes: audit.bytes,
             cached: audit.cached,
             cached_least: audit.cached_least,
         }),
         removed,
-        health: status.health.map(health_to),
+        health: status.health.map(encode_health),
         uploads: status.uploads.map(|up| pb::Uploads { sessions: up.sessions, bytes: up.bytes }),
         scrub: status.scrub.map(|scrub| pb::Scrub {
             ended_at_ms: scrub.ended_at_ms,
@@ -168,14 +168,14 @@ pub(super) fn status_to(status: PeerStatus, removed: bool) -> pb::StatusReply {
             uncounted: counts.uncounted,
             missing: counts.missing,
             missing_bytes: counts.missing_bytes,
-            strays: counts.strays,
+            strays: counts.surplus,
             oldest: counts.oldest,
             done_in_ms: counts.done_in_ms,
         }),
     }
 }
 
-pub(super) fn status_from(reply: pb::StatusReply) -> PeerStatus {
+pub(super) fn decode_status(reply: pb::StatusReply) -> PeerStatus {
     PeerStatus {
         name: reply.name,
         zone: reply.zone,
@@ -189,8 +189,8 @@ pub(super) fn status_from(reply: pb::StatusReply) -> PeerStatus {
         state_hash_at: reply.state_hash_at,
         version: reply.version,
         max_level: reply.max_level,
-        disk: disk_from(reply.disk.unwrap_or_default()),
-        health: reply.health.map(health_from),
+        disk: decode_disk(reply.disk.unwrap_or_default()),
+        health: reply.health.map(decode_health),
         uploads: reply.uploads.map(|up| PeerUploads { sessions: up.sessions, bytes: up.bytes }),
         scrub: reply.scrub.map(|scrub| PeerScrub {
             ended_at_ms: scrub.ended_at_ms,
@@ -203,13 +203,13 @@ pub(super) fn status_from(reply: pb::StatusReply) -> PeerStatus {
             uncounted: counts.uncounted,
             missing: counts.missing,
             missing_bytes: counts.missing_bytes,
-            strays: counts.strays,
+            surplus: counts.strays,
             oldest: counts.oldest,
             done_in_ms: counts.done_in_ms,
         }),
         audit: reply.audit.map(|audit| PeerAudit {
             missing: audit.missing,
-            strays: audit.strays,
+            surplus: audit.strays,
             count: audit.count,
             bytes: audit.bytes,
             cached: audit.cached,

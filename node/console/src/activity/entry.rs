@@ -1,13 +1,13 @@
 //! Renders an audit record as a table row.
 
 use maud::{Markup, html};
-use trow_api_admin::audit::line::{Data, Line, PREFIX, kind};
+use trow_api_admin::audit::record::{AuditRecord, PREFIX, RecordData, kind};
 
 use crate::markup::{self, State};
 
-pub(super) fn row(line: &Line<'_>) -> Markup {
-    let Data { who, from, node, count, .. } = &line.data;
-    let (did, what) = (did(line), what(line));
+pub(super) fn row(line: &AuditRecord<'_>) -> Markup {
+    let RecordData { who, from, node, count, .. } = &line.data;
+    let (did, what) = (action_cell(line), target_cell(line));
     let times = html! { @if let Some(count) = count { (markup::number(*count)) "× more" } };
     html! {
         tr {
@@ -24,7 +24,7 @@ pub(super) fn row(line: &Line<'_>) -> Markup {
     }
 }
 
-fn did(line: &Line<'_>) -> Markup {
+fn action_cell(line: &AuditRecord<'_>) -> Markup {
     let words = match (&*line.kind, &*line.data.action, &*line.data.outcome) {
         (kind::LOGIN_FAILED, ..) => return markup::state(State::Warn, "login failed"),
         (kind::DENIED, ..) => return markup::state(State::Bad, "access denied"),
@@ -52,8 +52,8 @@ fn did(line: &Line<'_>) -> Markup {
     html! { (words) }
 }
 
-fn what(line: &Line<'_>) -> Markup {
-    let Data { repository, tag, digest, image, reason, revision, action, .. } = &line.data;
+fn target_cell(line: &AuditRecord<'_>) -> Markup {
+    let RecordData { repository, tag, digest, image, reason, revision, action, .. } = &line.data;
     html! {
         @match &*line.kind {
             kind::ADMISSION_DENIED if !image.is_empty() => { bdi { (image) } " " span.soft { "for " bdi { (line.subject) } } },

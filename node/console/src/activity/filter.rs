@@ -3,12 +3,12 @@
 use maud::{Markup, html};
 use trow_api_admin::endpoints::audit::QueryAudit;
 
-use crate::{Visit, markup};
+use crate::{PageRequest, markup};
 
 /// An option of the action filter: its query value, its label and its event types.
-type What = (&'static str, &'static str, &'static [&'static str]);
+type ActionOption = (&'static str, &'static str, &'static [&'static str]);
 
-const WHAT: [What; 8] = [
+const ACTION_OPTIONS: [ActionOption; 8] = [
     ("", "all except pulls", &["image.pushed", "image.deleted", "*.changed", "login.*", "*.denied"]),
     ("pulls", "pulls", &["image.pulled"]),
     ("pushes", "pushes", &["image.pushed"]),
@@ -24,18 +24,21 @@ const SINCE: [(&str, &str); 3] = [("24h", "24 hours"), ("7d", "7 days"), ("90d",
 pub(super) struct Filter<'a> {
     who: &'a str,
     repo: &'a str,
-    what: What,
+    what: ActionOption,
     since: &'static str,
 }
 
 impl<'a> Filter<'a> {
     /// Reads the filter from the request. An unknown option falls back to the first one.
-    pub(super) fn of(visit: &'a Visit) -> Filter<'a> {
+    pub(super) fn of(visit: &'a PageRequest) -> Filter<'a> {
         let field = |name| visit.field(name).unwrap_or_default().trim();
         Filter {
             who: field("who"),
             repo: field("repo"),
-            what: WHAT.into_iter().find(|(value, ..)| *value == field("what")).unwrap_or(WHAT[0]),
+            what: ACTION_OPTIONS
+                .into_iter()
+                .find(|(value, ..)| *value == field("what"))
+                .unwrap_or(ACTION_OPTIONS[0]),
             since: SINCE.into_iter().find(|(value, _)| *value == field("since")).unwrap_or(SINCE[0]).0,
         }
     }
@@ -66,13 +69,13 @@ impl<'a> Filter<'a> {
         format!("trow audit{}", flags.collect::<String>())
     }
 
-    pub(super) fn form(&self, visit: &Visit) -> Markup {
+    pub(super) fn form(&self, visit: &PageRequest) -> Markup {
         html! {
             form.row action=(visit.link("activity/", &[])) {
                 label { "User " input name="who" value=(self.who) size="16" spellcheck="false" autocapitalize="off"; }
                 label.wide { "Repository " input name="repo" value=(self.repo) placeholder="shop/**" spellcheck="false" autocapitalize="off"; }
                 label { "Action " select name="what" {
-                    @for (value, words, _) in WHAT { option value=(value) selected[value == self.what.0] { (words) } }
+                    @for (value, words, _) in ACTION_OPTIONS { option value=(value) selected[value == self.what.0] { (words) } }
                 } }
                 label { "Time range " select name="since" {
                     @for (value, words) in SINCE { option value=(value) selected[value == self.since] { (words) } }

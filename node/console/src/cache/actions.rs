@@ -3,28 +3,28 @@
 use maud::{Markup, html};
 use trow_api_admin::client::Call;
 use trow_api_admin::endpoints::cache::{PinImage, PurgeCache, UnpinImage, WarmCache};
-use trow_api_admin::types::warm::{self as event, Event};
+use trow_api_admin::types::warm::{self as event, WarmEvent};
 use trow_api_policy::access::ClusterPermission;
 
 use crate::markup::{self, State};
-use crate::{Failure, Page, Reply, Visit};
+use crate::{Failure, Page, PageRequest, Reply};
 
 const PLATFORMS: [&str; 3] = ["linux/amd64", "linux/arm64", ALL];
 const ALL: &str = "all";
 
-pub(super) fn may_change(visit: &Visit) -> bool {
+pub(super) fn may_change(visit: &PageRequest) -> bool {
     visit.is_logged_in() && visit.may_cluster(ClusterPermission::Admin)
 }
 
-pub(super) async fn answer(visit: &Visit, action: &str) -> Result<Reply, Failure> {
+pub(super) async fn handle(visit: &PageRequest, action: &str) -> Result<Reply, Failure> {
     visit.require(ClusterPermission::Admin)?;
     let list = visit.link_here(&[("do", ""), ("image", "")]);
     match (action, visit.is_post(), visit.field("image").map(str::trim)) {
         ("pin", true, Some(image)) => drop(visit.call(PinImage { image: image.to_owned() }).await?),
         ("unpin", true, Some(image)) => drop(visit.call(UnpinImage { image: image.to_owned() }).await?),
         ("forget", true, Some(image)) => drop(visit.call(purge(image)).await?),
-        ("forget", false, Some(image)) => return Ok(before_forgetting(visit, image, &list).into()),
-        ("fetch", true, Some(image)) => return Ok(fetching(visit, image, list).into()),
+        ("forget", false, Some(image)) => return Ok(confirm_purge(visit, image, &list).into()),
+        ("fetch", true, Some(image)) => return Ok(prefetch_page(visit, image, list).into()),
         (_, true, _) => {
             return Err(Failure::bad_request("the form has no image or no action"));
         }
@@ -33,7 +33,7 @@ pub(super) async fn answer(visit: &Visit, action: &str) -> Result<Reply, Failure
     Ok(Reply::SeeOther(list))
 }
 
-fn before_forgetting(visit: &Visit, image: &str, list: &str) -> Page {
+fn confirm_purge(visit: &PageRequest, image: &str, list: &str) -> Page {
     let buttons =
         html! { p.acts { (visit.change_button("Purge", "danger")) a.button href=(list) { "Cancel" } } };
     let main = html! {
@@ -55,7 +55,7 @@ fn purge(image: &str) -> PurgeCache {
     PurgeCache { image: Some(image.to_owned()), ..PurgeCache::default() }
 }
 
-pub(super) fn fetch_form(visit: &Visit) -> Markup {
+pub(super) fn fetch_form(visit: &PageRequest) -> Markup {
     let fields = html! {
         label.wide {
             "Prefetch an image "
@@ -68,9 +68,9 @@ pub(super) fn fetch_form(visit: &Visit) -> Markup {
 }
 
 /// Returns a streamed page that starts immediately and completes when the prefetch does.
-fn fetching(visit: &Visit, image: &str, list: String) -> Page {
+fn prefetch_page(visit: &PageRequest, image: &str, list: String) -> Page {
     let platform = visit.field("platform").unwrap_or(PLATFORMS[0]);
-    let request = event::Request {
+    let request = event::WarmRequest {
         images: vec![image.to_owned()],
         platforms: Vec::from_iter((platform != ALL).then(|| platform.to_owned())),
         all_platforms: platform == ALL,
@@ -86,21 +86,21 @@ fn fetching(visit: &Visit, image: &str, list: String) -> Page {
         html! { div #result { (result) } p.acts { a.button href=(list) { "Back to the cache" } } }
     };
     let page = Page::new("Fetch an image", main).command(format!("trow warm {}", markup::shell_word(image)));
-    page.json(&WarmCache {}).later(result)
+    page.json(&WarmCache {}).defer(result)
 }
 
-async fn fetch(visit: &Visit, asked: &event::Request) -> Markup {
+async fn fetch(visit: &PageRequest, asked: &event::WarmRequest) -> Markup {
     let lines = match visit.call_raw(Call::json(WarmCache {}, asked)).await {
         Ok(lines) => lines,
         Err(error) => return markup::remark(State::Bad, &error.message),
     };
     let last = lines.split(|byte| *byte == b'\n').rev().find_map(|line| serde_json::from_slice(line).ok());
     match last {
-        Some(Event::Done { bytes, stale, .. }) => html! {
+        Some(WarmEvent::Done { bytes, stale, .. }) => html! {
             p { (markup::state(State::Up, html! { "Image cached: " (markup::size(bytes)) "." })) }
             @if let Some(why) = stale { (markup::remark(State::Warn, &format!("The image may be stale: {why}"))) }
         },
-        Some(Event::Failed { error, .. }) => {
+        Some(WarmEvent::Failed { error, .. }) => {
             markup::remark(State::Bad, &format!("Failed to fetch the image: {error}"))
         }
         _ => markup::remark(State::Bad, "The fetch was interrupted. Try again to resume it."),

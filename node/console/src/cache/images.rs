@@ -1,13 +1,13 @@
 //! The table of cached images.
 
 use maud::{Markup, html};
-use trow_api_admin::types::cache::{CacheDocument, CachedDocument};
+use trow_api_admin::types::cache::{CachedImage, CachedImageList};
 
 use super::actions::may_change;
-use crate::{Visit, markup};
+use crate::{PageRequest, markup};
 
 /// Renders the table. `total` is the number of images on all pages.
-pub(super) fn table(visit: &Visit, cached: &CacheDocument, total: u64) -> Markup {
+pub(super) fn table(visit: &PageRequest, cached: &CachedImageList, total: u64) -> Markup {
     let host = visit.field("host");
     if cached.images.is_empty() && host.is_none() && visit.field("after").is_none() {
         return html! {};
@@ -35,7 +35,7 @@ pub(super) fn table(visit: &Visit, cached: &CacheDocument, total: u64) -> Markup
     }
 }
 
-fn row(visit: &Visit, image: &CachedDocument, pins: &[String]) -> Markup {
+fn row(visit: &PageRequest, image: &CachedImage, pins: &[String]) -> Markup {
     let asked = markup::time(markup::now_ms().saturating_sub(image.unused_ms));
     let nodes: Vec<&str> = image.nodes.iter().filter_map(|held| held.node.as_deref()).collect();
     html! {
@@ -57,13 +57,13 @@ fn row(visit: &Visit, image: &CachedDocument, pins: &[String]) -> Markup {
             }
             td.wide-only { @if nodes.is_empty() { span.soft { "manifest only" } } @else { (nodes.join(", ")) } }
             td.wide-only { (asked) }
-            td.n { (keeping(visit, image, pins)) }
+            td.n { (row_actions(visit, image, pins)) }
         }
     }
 }
 
 /// Renders the pin state and the pin, unpin and purge actions.
-fn keeping(visit: &Visit, image: &CachedDocument, pins: &[String]) -> Markup {
+fn row_actions(visit: &PageRequest, image: &CachedImage, pins: &[String]) -> Markup {
     let by_tag = image.tags.iter().map(|tag| format!("{}:{tag}", image.repository));
     let names: Vec<String> = by_tag.chain([format!("{}@{}", image.repository, image.digest)]).collect();
     let link = |action, name: &str| visit.link_here(&[("do", action), ("image", name)]);

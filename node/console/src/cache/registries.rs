@@ -1,16 +1,16 @@
 //! The cache statistics and status of each upstream registry.
 
 use maud::{Markup, html};
-use trow_api_admin::types::cache::{RegistriesDocument, RegistryDocument, TroubleKind};
+use trow_api_admin::types::cache::{HostFailureKind, UpstreamList, UpstreamSummary};
 
-use crate::Visit;
+use crate::PageRequest;
 use crate::markup::{self, State};
 
 /// The maximum number of outages shown.
 const OUTAGES: usize = 3;
 
 /// Renders the headline, and the latest outages during which the cache served pulls.
-pub(super) fn summary(all: &RegistriesDocument) -> Markup {
+pub(super) fn summary(all: &UpstreamList) -> Markup {
     let fetched = all.registries.iter().map(|registry| registry.fetched_bytes).sum();
     let given = all.registries.iter().map(|registry| registry.given_bytes).sum();
     let outages =
@@ -30,7 +30,7 @@ pub(super) fn summary(all: &RegistriesDocument) -> Markup {
 }
 
 /// Renders advice for failing registries that have cached images. The others may be mistyped names.
-pub(super) fn to_do(all: &RegistriesDocument) -> Markup {
+pub(super) fn recommended_actions(all: &UpstreamList) -> Markup {
     let used = all.registries.iter().filter(|registry| registry.images > 0);
     let troubled: Vec<_> =
         used.filter_map(|registry| Some((&registry.host, registry.error.as_ref()?))).collect();
@@ -39,11 +39,11 @@ pub(super) fn to_do(all: &RegistriesDocument) -> Markup {
             h2 { "Recommended actions" }
             ol.todo { @for (host, trouble) in troubled {
                 li.wrap {
-                    (host) " " (trouble_words(trouble.kind)) " since " (markup::time_of(&trouble.since)) ". "
+                    (host) " " (failure_label(trouble.kind)) " since " (markup::time_of(&trouble.since)) ". "
                     "Cached images are still served. "
                     @match trouble.kind {
-                        TroubleKind::Refused => { "If the repository exists, update the credentials in the " code { "auth_file" } " for this upstream. The file is reloaded automatically." },
-                        TroubleKind::Unavailable => { "If the upstream is up, check the network connection from " (trouble.node) "." },
+                        HostFailureKind::Refused => { "If the repository exists, update the credentials in the " code { "auth_file" } " for this upstream. The file is reloaded automatically." },
+                        HostFailureKind::Unavailable => { "If the upstream is up, check the network connection from " (trouble.node) "." },
                     }
                     br; span.soft { (trouble.why) }
                 }
@@ -52,14 +52,14 @@ pub(super) fn to_do(all: &RegistriesDocument) -> Markup {
     }
 }
 
-fn trouble_words(kind: TroubleKind) -> &'static str {
+fn failure_label(kind: HostFailureKind) -> &'static str {
     match kind {
-        TroubleKind::Refused => "has rejected the credentials",
-        TroubleKind::Unavailable => "has been unavailable",
+        HostFailureKind::Refused => "has rejected the credentials",
+        HostFailureKind::Unavailable => "has been unavailable",
     }
 }
 
-pub(super) fn table(visit: &Visit, all: &RegistriesDocument) -> Markup {
+pub(super) fn table(visit: &PageRequest, all: &UpstreamList) -> Markup {
     html! {
         @if !all.registries.is_empty() {
             h2 { "Upstream registries " small { "totals for all nodes" } }
@@ -69,7 +69,7 @@ pub(super) fn table(visit: &Visit, all: &RegistriesDocument) -> Markup {
                     th.n scope="col" { "Fetched" } th.n scope="col" { "Served" } th.wide-only scope="col" { "Status" }
                 } }
                 tbody { @for registry in &all.registries {
-                    @let now = now(registry);
+                    @let now = status(registry);
                     tr {
                         th scope="row" {
                             a.name href=(visit.link("cache/", &[("host", &registry.host)])) { (registry.host) }
@@ -86,10 +86,10 @@ pub(super) fn table(visit: &Visit, all: &RegistriesDocument) -> Markup {
 }
 
 /// Renders the status of the latest upstream response.
-fn now(registry: &RegistryDocument) -> Markup {
+fn status(registry: &UpstreamSummary) -> Markup {
     match (&registry.error, &registry.limit, &registry.asked_at) {
         (Some(trouble), ..) => html! {
-            (markup::state(State::Warn, html! { (trouble_words(trouble.kind)) " since " (markup::time_of(&trouble.since)) }))
+            (markup::state(State::Warn, html! { (failure_label(trouble.kind)) " since " (markup::time_of(&trouble.since)) }))
             // Registries with cached images are explained under "Recommended actions".
             @if registry.images == 0 { br; span.soft.wrap { (trouble.why) } }
         },

@@ -2,29 +2,30 @@
 
 use maud::{Markup, html};
 use trow_api_admin::text::human_duration;
-use trow_api_admin::types::cluster::{COPYING, HAS, MISSING, PlacementDocument};
-use trow_api_admin::types::status::{MemberDocument, StatusDocument};
+use trow_api_admin::types::cluster::{COPYING, MISSING, PartitionPlacement, STORED};
+use trow_api_admin::types::status::{ClusterStatus, MemberStatus};
 
-use super::picture::{self, count};
+use super::charts::{self, count};
 use crate::markup::{self, State};
 
 /// With more nodes than this, partitions are drawn as a bar instead of blocks.
 const BLOCKS_UP_TO: usize = 12;
 
-pub(super) fn all(status: &StatusDocument, placement: &PlacementDocument) -> Markup {
+pub(super) fn all(status: &ClusterStatus, placement: &PartitionPlacement) -> Markup {
     let has_blocks = status.members.len() <= BLOCKS_UP_TO;
-    let state_of = |member: &MemberDocument| {
+    let state_of = |member: &MemberStatus| {
         placement.nodes.iter().find(|node| node.id == member.id).map_or("", |node| node.state.as_str())
     };
     html! {
         h2 { "Nodes " @if has_blocks { small { "each block is one of " (placement.total) " partitions" } } }
         @for member in &status.members { (row(status, member, state_of(member), has_blocks)) }
-        (picture::key(placement, status.asked_at.as_deref().unwrap_or_default()))
+        (charts::legend(placement, status.asked_at.as_deref().unwrap_or_default()))
     }
 }
 
-fn row(status: &StatusDocument, member: &MemberDocument, state: &str, has_blocks: bool) -> Markup {
-    let (has, own) = (count(state, HAS), count(state, HAS) + count(state, COPYING) + count(state, MISSING));
+fn row(status: &ClusterStatus, member: &MemberStatus, state: &str, has_blocks: bool) -> Markup {
+    let (has, own) =
+        (count(state, STORED), count(state, STORED) + count(state, COPYING) + count(state, MISSING));
     let label = format!("{} has {has} of its {own} partitions", member.name);
     let leads = status.quorum && status.leader.as_ref() == Some(&member.name);
     let to_come = member.missing.filter(|missing| missing.blobs > 0);
@@ -38,7 +39,7 @@ fn row(status: &StatusDocument, member: &MemberDocument, state: &str, has_blocks
                 }
                 p { (condition(status, member, has < own || to_come.is_some())) }
             }
-            @if has_blocks { (picture::blocks(state, &label)) } @else { (picture::bar(state, &label)) }
+            @if has_blocks { (charts::blocks(state, &label)) } @else { (charts::bar(state, &label)) }
             div.room {
                 @if member.is_down() {
                     p { (own) " partitions unreachable" }
@@ -63,7 +64,7 @@ fn row(status: &StatusDocument, member: &MemberDocument, state: &str, has_blocks
 }
 
 /// Renders a node's state as an icon and a label.
-pub(super) fn condition(status: &StatusDocument, member: &MemberDocument, is_copying: bool) -> Markup {
+pub(super) fn condition(status: &ClusterStatus, member: &MemberStatus, is_copying: bool) -> Markup {
     if member.is_down() {
         let silent = member.last_seen_ms.map(|ms| format!("unreachable for {}", human_duration(ms)));
         return markup::state(State::Bad, silent.as_deref().unwrap_or("unreachable"));

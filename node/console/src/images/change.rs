@@ -8,103 +8,103 @@ use http::request::Builder;
 use http::{Request, Response, StatusCode, header};
 use maud::{Markup, html};
 use trow_api_admin::endpoints::browse::GetImage;
-use trow_api_admin::types::browse::DetailDocument;
+use trow_api_admin::types::browse::ImageDetails;
 use trow_api_policy::access::ClusterPermission;
 use trow_raft_types::{Digest, Reference};
 
-use super::{ImageName, called, pullers, pushed, repo_link, short, trail};
+use super::{ImageName, breadcrumbs, display_name, pullers, pushed, repo_link, short};
 use crate::markup::{self, counted, number};
-use crate::{Failure, Page, Reply, Visit};
+use crate::{Failure, Page, PageRequest, Reply};
 
 #[derive(Clone, Copy)]
 enum Change {
     DeleteTag,
     DeleteImage,
-    PointBack(Digest),
+    RollBack(Digest),
 }
 
 /// The content of a confirmation page.
-struct Question {
+struct Confirmation {
     headline: String,
-    follows: Markup,
+    consequences: Markup,
     button: String,
 }
 
-pub(super) async fn answer(visit: &Visit, name: &ImageName, action: &str) -> Result<Reply, Failure> {
+pub(super) async fn handle(visit: &PageRequest, name: &ImageName, action: &str) -> Result<Reply, Failure> {
     let change = match (action, &name.reference, visit.parsed("to")?) {
         ("delete-tag", Reference::Tag(_), _) => Change::DeleteTag,
         ("delete-image", Reference::Digest(_), _) => Change::DeleteImage,
-        ("point-back", Reference::Tag(_), Some(to)) => Change::PointBack(to),
+        ("point-back", Reference::Tag(_), Some(to)) => Change::RollBack(to),
         _ => return Err(Failure::no_such_page()),
     };
     if !visit.is_logged_in() {
-        return Err(Failure::LogIn);
+        return Err(Failure::LoginRequired);
     }
     if visit.is_post() {
-        carry_out(visit, name, change).await
+        execute(visit, name, change).await
     } else {
-        ask(visit, name, change).await.map(Reply::from)
+        confirmation_page(visit, name, change).await.map(Reply::from)
     }
 }
 
-async fn ask(visit: &Visit, name: &ImageName, change: Change) -> Result<Page, Failure> {
+async fn confirmation_page(visit: &PageRequest, name: &ImageName, change: Change) -> Result<Page, Failure> {
     let pulled = async {
         let is_wanted = visit.may_cluster(ClusterPermission::Audit) && !visit.is_poll();
-        if is_wanted { Some(pullers::ask(visit, name).await) } else { None }
+        if is_wanted { Some(pullers::fetch(visit, name).await) } else { None }
     };
 
     let (detail, pulled) = tokio::join!(visit.call(GetImage { name: name.target() }), pulled);
     let detail = detail?;
     let (is_allowed, question) = match change {
-        Change::DeleteTag => (detail.may.delete_tag, before_deleting_tag(name, &detail)),
-        Change::DeleteImage => (detail.may.delete_image, before_deleting_image(visit, name, &detail)),
-        Change::PointBack(to) => (detail.may.move_tag, before_pointing_back(visit, name, &detail, to)?),
+        Change::DeleteTag => (detail.may.delete_tag, confirm_delete_tag(name, &detail)),
+        Change::DeleteImage => (detail.may.delete_image, confirm_delete_image(visit, name, &detail)),
+        Change::RollBack(to) => (detail.may.move_tag, confirm_rollback(visit, name, &detail, to)?),
     };
     if !is_allowed {
-        let why = detail.may.why_not.filter(|_| !matches!(change, Change::PointBack(_)));
+        let why = detail.may.why_not.filter(|_| !matches!(change, Change::RollBack(_)));
         let why = why.unwrap_or_else(|| {
             format!(
                 "{} does not have permission to do this to {}",
-                visit.rights().caller().name(),
+                visit.permissions().caller().name(),
                 name.full()
             )
         });
         return Err(Failure::Other(StatusCode::FORBIDDEN, why));
     }
     let (class, back) =
-        if matches!(change, Change::PointBack(_)) { ("main", "Cancel") } else { ("danger", "Cancel") };
+        if matches!(change, Change::RollBack(_)) { ("main", "Cancel") } else { ("danger", "Cancel") };
     let fields = html! {
         input type="hidden" name="seen" value=(detail.image.digest);
-        input type="hidden" name="tags" value=(mark_of_tags(&detail));
+        input type="hidden" name="tags" value=(tags_fingerprint(&detail));
         (visit.change_button(&question.button, class))
         a.button href=(name.link(visit, &[])) { (back) }
     };
     let main = html! {
-        (trail(visit, Some(&name.repo)))
+        (breadcrumbs(visit, Some(&name.repo)))
         h1 { (question.headline) }
-        (question.follows)
+        (question.consequences)
         (immutable_warning(visit, name, &detail, change))
         @if let Some(pulled) = &pulled { (pullers::sentence(pulled, !matches!(change, Change::DeleteImage))) }
-        (markup::newer(&format!("{} {}", detail.image.digest, detail.image.tag_count)))
+        (markup::update_notice(&format!("{} {}", detail.image.digest, detail.image.tag_count)))
         (visit.form(&visit.link_here(&[]), "acts", fields))
     };
     Ok(super::page(question.headline, main).stale(detail.stale))
 }
 
 /// Returns a hash that changes when the image's tags do.
-fn mark_of_tags(detail: &DetailDocument) -> String {
+fn tags_fingerprint(detail: &ImageDetails) -> String {
     Digest::sha256(format!("{} {:?}", detail.image.tag_count, detail.image.tags).as_bytes()).hex()
 }
 
 /// Warns about an immutable tag. Only an administrator can reach this page for one.
-fn immutable_warning(visit: &Visit, name: &ImageName, detail: &DetailDocument, change: Change) -> Markup {
+fn immutable_warning(visit: &PageRequest, name: &ImageName, detail: &ImageDetails, change: Change) -> Markup {
     let of_indexes = detail.listed_by.iter().flat_map(|parent| &parent.tags);
     let touched: Vec<_> = match (change, &name.reference) {
         (Change::DeleteImage, _) => detail.image.tags.iter().chain(of_indexes).collect(),
         (_, Reference::Tag(tag)) => vec![tag],
         _ => Vec::new(),
     };
-    let immutable = visit.rights().rules().immutable_tags(&name.repo);
+    let immutable = visit.permissions().rules().immutable_tags(&name.repo);
     html! {
         @if let Some(tag) = touched.into_iter().find(|tag| immutable.contains(tag)) {
             @let words = format!("{tag} is immutable. If you delete it, it can be pushed again with different content.");
@@ -114,7 +114,7 @@ fn immutable_warning(visit: &Visit, name: &ImageName, detail: &DetailDocument, c
 }
 
 /// Returns the image's tags other than the one in `name`, and their number.
-fn other_tags(name: &ImageName, detail: &DetailDocument) -> (String, u64) {
+fn other_tags(name: &ImageName, detail: &ImageDetails) -> (String, u64) {
     let others = detail.image.tags.iter().filter(|tag| name.reference != Reference::Tag((*tag).clone()));
     let mut others: Vec<String> = others.take(10).map(ToString::to_string).collect();
     let count = detail.image.tag_count.saturating_sub(u64::from(matches!(name.reference, Reference::Tag(_))));
@@ -125,7 +125,7 @@ fn other_tags(name: &ImageName, detail: &DetailDocument) -> (String, u64) {
 }
 
 /// Describes what happens to the image when it loses the tag.
-fn what_stays(name: &ImageName, detail: &DetailDocument) -> String {
+fn effect_on_image(name: &ImageName, detail: &ImageDetails) -> String {
     match other_tags(name, detail) {
         (_, 0) => "becomes untagged and can still be pulled by digest".to_owned(),
         (tag, 1) => format!("keeps its tag {tag}"),
@@ -133,16 +133,16 @@ fn what_stays(name: &ImageName, detail: &DetailDocument) -> String {
     }
 }
 
-fn before_deleting_tag(name: &ImageName, detail: &DetailDocument) -> Question {
+fn confirm_delete_tag(name: &ImageName, detail: &ImageDetails) -> Confirmation {
     let tag = &name.reference;
-    Question {
+    Confirmation {
         headline: format!("Delete the tag {tag} of {}?", name.repo),
-        follows: html! { p.lede { "The image " (what_stays(name, detail)) ". Pulls of " (tag) " will fail." } },
+        consequences: html! { p.lede { "The image " (effect_on_image(name, detail)) ". Pulls of " (tag) " will fail." } },
         button: format!("Delete the tag {tag}"),
     }
 }
 
-fn before_deleting_image(visit: &Visit, name: &ImageName, detail: &DetailDocument) -> Question {
+fn confirm_delete_image(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Confirmation {
     let (image, (tags, count)) = (&detail.image, other_tags(name, detail));
     let is_index = image.platforms.iter().any(|platform| platform.digest != image.digest);
     let follows = html! {
@@ -168,19 +168,19 @@ fn before_deleting_image(visit: &Visit, name: &ImageName, detail: &DetailDocumen
     };
     let with_tags =
         if count > 0 { format!(" with its {}", counted(count, "tag", "tags")) } else { String::new() };
-    Question {
+    Confirmation {
         headline: format!("Delete the image {} of {}?", short(&image.digest), name.repo),
-        follows,
+        consequences: follows,
         button: format!("Delete the image{with_tags}"),
     }
 }
 
-fn before_pointing_back(
-    visit: &Visit,
+fn confirm_rollback(
+    visit: &PageRequest,
     name: &ImageName,
-    detail: &DetailDocument,
+    detail: &ImageDetails,
     to: Digest,
-) -> Result<Question, Failure> {
+) -> Result<Confirmation, Failure> {
     let tag = &name.reference;
     let Some(place) = detail.moves.iter().find(|one| one.exists && one.place.digest == to) else {
         return Err(Failure::not_found(format!(
@@ -188,20 +188,20 @@ fn before_pointing_back(
             name.full()
         )));
     };
-    Ok(Question {
-        headline: format!("Roll back {tag} of {} to {}?", name.repo, called(&place.place)),
-        follows: html! {
+    Ok(Confirmation {
+        headline: format!("Roll back {tag} of {} to {}?", name.repo, display_name(&place.place)),
+        consequences: html! {
             p.lede {
                 "Pulls of " (tag) " will return " (name.other(visit, &place.place)) ", which was tagged at "
                 (pushed(place.at.as_deref(), &place.by)) ". "
-                "The current image " (what_stays(name, detail)) "."
+                "The current image " (effect_on_image(name, detail)) "."
             }
         },
         button: format!("Roll back {tag}"),
     })
 }
 
-async fn carry_out(visit: &Visit, name: &ImageName, change: Change) -> Result<Reply, Failure> {
+async fn execute(visit: &PageRequest, name: &ImageName, change: Change) -> Result<Reply, Failure> {
     let seen: Digest =
         visit.parsed("seen")?.ok_or_else(|| Failure::bad_request("The form has no `seen` field"))?;
     let path = |reference: &dyn std::fmt::Display| format!("/v2/{}/manifests/{reference}", name.repo);
@@ -211,14 +211,14 @@ async fn carry_out(visit: &Visit, name: &ImageName, change: Change) -> Result<Re
         Change::DeleteTag => send(visit, name, if_unmoved(delete), nothing).await?,
         Change::DeleteImage => {
             // `/v2` has no precondition for this, so a tag added right after this check is still deleted.
-            let now: DetailDocument = visit.call(GetImage { name: name.target() }).await?;
-            if visit.field("tags") != Some(mark_of_tags(&now).as_str()) {
+            let now: ImageDetails = visit.call(GetImage { name: name.target() }).await?;
+            if visit.field("tags") != Some(tags_fingerprint(&now).as_str()) {
                 let why = "The image's tags were changed by someone else. Reload and try again";
                 return Err(Failure::Other(StatusCode::CONFLICT, why.to_owned()));
             }
             send(visit, name, delete, nothing).await?
         }
-        Change::PointBack(to) => {
+        Change::RollBack(to) => {
             let (head, manifest) = send(visit, name, Request::get(path(&to)), nothing).await?.into_parts();
             // Push by digest, since a push by tag would recompute it with SHA-256.
             let mut put = if_unmoved(Request::put(format!("{}?tag={}", path(&to), name.reference)));
@@ -234,7 +234,7 @@ async fn carry_out(visit: &Visit, name: &ImageName, change: Change) -> Result<Re
         Reference::Digest(digest) => format!("The image {} of {} was deleted.", short(digest), name.repo),
     };
     let main = html! {
-        (trail(visit, Some(&name.repo)))
+        (breadcrumbs(visit, Some(&name.repo)))
         h1 { (headline) }
         p.lede { "An administrator can restore it within the " code { "gc.grace" } " period:" }
         (markup::copy("", &format!("trow undelete {}", name.full())))
@@ -247,7 +247,7 @@ async fn carry_out(visit: &Visit, name: &ImageName, change: Change) -> Result<Re
 }
 
 async fn send(
-    visit: &Visit,
+    visit: &PageRequest,
     name: &ImageName,
     request: Builder,
     body: Bytes,

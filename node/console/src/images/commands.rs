@@ -6,10 +6,10 @@ use trow_api_policy::access::Verb;
 use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::ImageName;
-use crate::{Visit, markup};
+use crate::{PageRequest, markup};
 
 /// Renders the pull commands for an image or artifact of this `kind`.
-pub(super) fn pull(visit: &Visit, name: &ImageName, digest: &Digest, kind: &str) -> Markup {
+pub(super) fn pull(visit: &PageRequest, name: &ImageName, digest: &Digest, kind: &str) -> Markup {
     let (host, full) = (visit.host(), format!("{}/{}", visit.host(), name.full()));
     let plain = |flag: &'static str| if visit.is_plain_http() { flag } else { "" };
     let chart_version = match &name.reference {
@@ -34,8 +34,8 @@ pub(super) fn pull(visit: &Visit, name: &ImageName, digest: &Digest, kind: &str)
 }
 
 /// Renders the commands for a first push. Returns `None` if the user has no obvious repository to push to.
-pub(super) fn first_push(visit: &Visit) -> Option<Markup> {
-    let rights = visit.rights();
+pub(super) fn first_push(visit: &PageRequest) -> Option<Markup> {
+    let rights = visit.permissions();
     let mut places = rights
         .pull_prefixes()
         .into_iter()
@@ -51,7 +51,7 @@ pub(super) fn first_push(visit: &Visit) -> Option<Markup> {
     })
 }
 
-fn docker_needs_tls(visit: &Visit) -> Markup {
+fn docker_needs_tls(visit: &PageRequest) -> Markup {
     let is_loopback = ["localhost:", "127.", "[::1]"].iter().any(|start| visit.host().starts_with(start));
     html! {
         @if visit.is_plain_http() && !is_loopback {

@@ -5,17 +5,17 @@ mod states;
 
 use maud::{Markup, html};
 use trow_api_admin::endpoints::browse::GetImage;
-use trow_api_admin::types::browse::{DetailDocument, IMAGE};
+use trow_api_admin::types::browse::{IMAGE, ImageDetails};
 use trow_api_policy::access::ClusterPermission;
 use trow_raft_types::Reference;
 
-use super::{ImageName, artifact, commands, pullers, pushed, trail};
+use super::{ImageName, artifact_label, breadcrumbs, commands, pullers, pushed};
 use crate::markup::{self, counted, number};
-use crate::{Failure, Page, Visit};
+use crate::{Failure, Page, PageRequest};
 
-pub(super) async fn page(visit: &Visit, name: &ImageName) -> Result<Page, Failure> {
+pub(super) async fn page(visit: &PageRequest, name: &ImageName) -> Result<Page, Failure> {
     let request = GetImage { name: name.target() };
-    let (detail, may_run) = tokio::join!(visit.call(request.clone()), states::may_run(visit, name));
+    let (detail, may_run) = tokio::join!(visit.call(request.clone()), states::policy_decision(visit, name));
     let detail = detail?;
     let main = main(visit, name, &detail, may_run.filter(|_| detail.image.kind == IMAGE));
     let page =
@@ -24,22 +24,22 @@ pub(super) async fn page(visit: &Visit, name: &ImageName) -> Result<Page, Failur
         return Ok(page);
     }
     let (visit, name) = (visit.clone(), name.with(Reference::Digest(detail.image.digest)));
-    Ok(page.later(async move { pullers::section(&pullers::ask(&visit, &name).await) }))
+    Ok(page.defer(async move { pullers::section(&pullers::fetch(&visit, &name).await) }))
 }
 
-fn main(visit: &Visit, name: &ImageName, detail: &DetailDocument, may_run: Option<Markup>) -> Markup {
+fn main(visit: &PageRequest, name: &ImageName, detail: &ImageDetails, may_run: Option<Markup>) -> Markup {
     let image = &detail.image;
     html! {
-        (trail(visit, Some(&name.repo)))
+        (breadcrumbs(visit, Some(&name.repo)))
         h1 { (markup::repo_name(name.repo.as_str())) (name.short_suffix()) }
         p.lede { (summary(visit, name, detail)) }
-        (markup::newer(&image.digest.hex()))
-        p.states { (states::signed(detail)) @if let Some(may_run) = may_run { (may_run) } (states::copies(detail)) }
+        (markup::update_notice(&image.digest.hex()))
+        p.states { (states::signed(detail)) @if let Some(may_run) = may_run { (may_run) } (states::replication(detail)) }
         h2 { "Pull commands" }
         (commands::pull(visit, name, &image.digest, &image.kind))
         (parts::platforms_and_layers(visit, name, detail))
         @if !detail.attached.is_empty() || !detail.moves.is_empty() {
-            div.two { (attached(visit, name, detail)) (moves(visit, name, detail)) }
+            div.two { (attached(visit, name, detail)) (tag_history(visit, name, detail)) }
         }
         @if !detail.annotations.is_empty() {
             h2 { "Annotations" }
@@ -51,13 +51,13 @@ fn main(visit: &Visit, name: &ImageName, detail: &DetailDocument, may_run: Optio
     }
 }
 
-fn summary(visit: &Visit, name: &ImageName, detail: &DetailDocument) -> Markup {
+fn summary(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Markup {
     let image = &detail.image;
     let others: Vec<_> =
         image.tags.iter().filter(|tag| name.reference != Reference::Tag((*tag).clone())).collect();
     let more = image.tag_count.saturating_sub(image.tags.len() as u64);
     html! {
-        @if image.kind != IMAGE { (artifact(&image.kind)) ", " code { (image.kind) } ". " }
+        @if image.kind != IMAGE { (artifact_label(&image.kind)) ", " code { (image.kind) } ". " }
         @if !others.is_empty() {
             @if matches!(name.reference, Reference::Tag(_)) { "Also tagged " } @else { "Tagged " }
             @for (at, tag) in others.iter().enumerate() {
@@ -79,7 +79,7 @@ fn summary(visit: &Visit, name: &ImageName, detail: &DetailDocument) -> Markup {
     }
 }
 
-fn attached(visit: &Visit, name: &ImageName, detail: &DetailDocument) -> Markup {
+fn attached(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Markup {
     html! {
         @if !detail.attached.is_empty() {
             section {
@@ -88,7 +88,7 @@ fn attached(visit: &Visit, name: &ImageName, detail: &DetailDocument) -> Markup 
                     @let when = pushed(one.at.as_deref(), &one.by);
                     tr {
                         th scope="row" {
-                            a href=(name.with(Reference::Digest(one.digest)).link(visit, &[])) title=(one.kind) { (artifact(&one.kind)) }
+                            a href=(name.with(Reference::Digest(one.digest)).link(visit, &[])) title=(one.kind) { (artifact_label(&one.kind)) }
                             span.small { (when) }
                         }
                         td.wide-only { (when) }
@@ -100,7 +100,7 @@ fn attached(visit: &Visit, name: &ImageName, detail: &DetailDocument) -> Markup 
     }
 }
 
-fn moves(visit: &Visit, name: &ImageName, detail: &DetailDocument) -> Markup {
+fn tag_history(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Markup {
     let may_move = visit.is_logged_in() && detail.may.move_tag;
     html! {
         @if !detail.moves.is_empty() {
@@ -111,7 +111,7 @@ fn moves(visit: &Visit, name: &ImageName, detail: &DetailDocument) -> Markup {
                         td { (pushed(one.at.as_deref(), &one.by)) }
                         td {
                             @if one.exists { (name.other(visit, &one.place)) }
-                            @else { span.mono.soft { (super::called(&one.place)) } span.soft { ", deleted" } }
+                            @else { span.mono.soft { (super::display_name(&one.place)) } span.soft { ", deleted" } }
                         }
                         @if may_move {
                             td.n {
@@ -128,7 +128,7 @@ fn moves(visit: &Visit, name: &ImageName, detail: &DetailDocument) -> Markup {
     }
 }
 
-fn actions(visit: &Visit, name: &ImageName, detail: &DetailDocument) -> Markup {
+fn actions(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Markup {
     let (may, image) = (&detail.may, &detail.image);
     html! {
         @if may.delete_tag || may.delete_image {

@@ -2,19 +2,19 @@
 
 use maud::{Markup, html};
 use trow_api_admin::endpoints::browse::GetImagePulls;
-use trow_api_admin::types::browse::PullersDocument;
+use trow_api_admin::types::browse::ImagePulls;
 
 use super::ImageName;
-use crate::Visit;
+use crate::PageRequest;
 use crate::markup::{self, State, counted, number};
 
 /// The maximum number of users named in the summary sentence.
-const NAMED: usize = 3;
+const NAMES_MAX: usize = 3;
 
 /// The API response, or an error message.
-pub(super) type Pullers = Result<PullersDocument, String>;
+pub(super) type Pullers = Result<ImagePulls, String>;
 
-pub(super) async fn ask(visit: &Visit, name: &ImageName) -> Pullers {
+pub(super) async fn fetch(visit: &PageRequest, name: &ImageName) -> Pullers {
     match visit.call(GetImagePulls { name: name.target() }).await {
         Ok(pulls) if pulls.hours == 0 => Err("the audit log query timed out".to_owned()),
         answer => answer.map_err(|error| error.message),
@@ -44,8 +44,8 @@ pub(super) fn sentence(pullers: &Pullers, of_tag: bool) -> Markup {
                     "No pulls of this image were recorded " (period(pulls)) "."
                 } @else {
                     "The image was pulled " (times(pulls.count)) " " (period(pulls)) ", "
-                    @if pulls.pullers.len() > NAMED { "most often " }
-                    "by " (markup::list(&pulls.pullers.iter().take(NAMED).map(|one| &one.who).collect::<Vec<_>>())) "."
+                    @if pulls.pullers.len() > NAMES_MAX { "most often " }
+                    "by " (markup::list(&pulls.pullers.iter().take(NAMES_MAX).map(|one| &one.who).collect::<Vec<_>>())) "."
                     @if of_tag { " Any of these pulls may have used this tag, because Docker and Kubernetes resolve \
                         a tag and then pull by digest." }
                 }
@@ -59,7 +59,7 @@ fn times(count: u64) -> String {
     if count == 1 { "once".to_owned() } else { format!("{} times", number(count)) }
 }
 
-fn period(pulls: &PullersDocument) -> String {
+fn period(pulls: &ImagePulls) -> String {
     match pulls.hours {
         1 => "in the last hour".to_owned(),
         hours @ ..=48 => format!("in the last {hours} hours"),
@@ -67,7 +67,7 @@ fn period(pulls: &PullersDocument) -> String {
     }
 }
 
-fn table(pulls: &PullersDocument) -> Markup {
+fn table(pulls: &ImagePulls) -> Markup {
     html! {
         table {
             thead { tr {

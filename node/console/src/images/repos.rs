@@ -2,17 +2,17 @@
 
 use maud::{Markup, html};
 use trow_api_admin::endpoints::browse::ListRepositories;
-use trow_api_admin::types::browse::{RepoDocument, ReposDocument};
+use trow_api_admin::types::browse::{RepositoryList, RepositorySummary};
 use trow_api_policy::access::{ClusterPermission, Verb};
 use trow_raft_types::Digest;
 
 use super::{commands, pushed, repo_link};
 use crate::markup::{self, State, counted, number};
-use crate::{Failure, Page, Visit};
+use crate::{Failure, Page, PageRequest};
 
 const WEEK_MS: u64 = 7 * 24 * 3_600_000;
 
-pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
+pub(super) async fn page(visit: &PageRequest) -> Result<Page, Failure> {
     let after = visit.field("after").map(str::to_owned);
     let request = ListRepositories { order: visit.choice("order")?, after, ..ListRepositories::default() };
     let repos = visit.call(request.clone()).await?;
@@ -20,11 +20,12 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     Ok(super::page("Images", main).json(&request).stale(repos.stale))
 }
 
-fn empty(visit: &Visit) -> Markup {
-    let sees_all = visit.may_cluster(ClusterPermission::View) || visit.rights().rules().revision().is_none();
+fn empty(visit: &PageRequest) -> Markup {
+    let sees_all =
+        visit.may_cluster(ClusterPermission::View) || visit.permissions().rules().revision().is_none();
     html! {
         h1 { @if sees_all { "There are no images yet." } @else { "There are no images that you can pull." } }
-        (markup::newer("none"))
+        (markup::update_notice("none"))
         @if let Some(commands) = commands::first_push(visit) {
             p.lede { "Push your first image:" }
             div.lead { (commands) }
@@ -36,7 +37,7 @@ fn empty(visit: &Visit) -> Markup {
     }
 }
 
-fn list(visit: &Visit, repos: &ReposDocument) -> Markup {
+fn list(visit: &PageRequest, repos: &RepositoryList) -> Markup {
     let rows = repos.repos.iter().map(|repo| (&repo.name, repo.newest.as_ref().map(|it| (&it.tag, &it.at))));
     let mark = Digest::sha256(format!("{:?}", rows.collect::<Vec<_>>()).as_bytes()).hex();
     html! {
@@ -46,12 +47,12 @@ fn list(visit: &Visit, repos: &ReposDocument) -> Markup {
             "."
         }
         p.lede {
-            (rights(visit, repos))
+            (permissions_summary(visit, repos))
             @if visit.may_cluster(ClusterPermission::View) {
                 " Upstream images are listed in the " a href=(visit.link("cache/", &[])) { "cache" } "."
             }
         }
-        (markup::newer(&mark))
+        (markup::update_notice(&mark))
         h2.off { "Repositories" }
         table.first {
             thead { tr {
@@ -69,14 +70,14 @@ fn list(visit: &Visit, repos: &ReposDocument) -> Markup {
     }
 }
 
-fn rights(visit: &Visit, repos: &ReposDocument) -> Markup {
+fn permissions_summary(visit: &PageRequest, repos: &RepositoryList) -> Markup {
     let pushed = repos.repos.iter().filter(|repo| repo.may.contains(&Verb::Create)).count();
     let is_all = repos.repos.len() as u64 == repos.total;
     let which = if is_all { "them" } else { "those on this page" };
     html! {
         @if !visit.is_logged_in() {
             "Anyone can pull " @if repos.total == 1 { "it." } @else { "these." }
-            @if visit.rights().rules().revision().is_some() { " Log in to see any private repositories." }
+            @if visit.permissions().rules().revision().is_some() { " Log in to see any private repositories." }
         } @else if pushed == 0 {
             "You cannot push to any of " (which) "."
         } @else if pushed == repos.repos.len() {
@@ -88,7 +89,7 @@ fn rights(visit: &Visit, repos: &ReposDocument) -> Markup {
 }
 
 /// Renders the header of a sortable column.
-fn column(visit: &Visit, label: &str, order: &str, class: &str) -> Markup {
+fn column(visit: &PageRequest, label: &str, order: &str, class: &str) -> Markup {
     let is_current = visit.field("order").unwrap_or("pushed") == order;
     let (direction, arrow) = if order == "name" { ("ascending", " ↑") } else { ("descending", " ↓") };
     html! {
@@ -98,7 +99,7 @@ fn column(visit: &Visit, label: &str, order: &str, class: &str) -> Markup {
     }
 }
 
-fn row(visit: &Visit, repo: &RepoDocument) -> Markup {
+fn row(visit: &PageRequest, repo: &RepositorySummary) -> Markup {
     let when = repo.newest.as_ref().map(|newest| pushed(newest.at.as_deref(), &newest.by));
     html! {
         tr {
@@ -121,7 +122,7 @@ fn row(visit: &Visit, repo: &RepoDocument) -> Markup {
     }
 }
 
-fn notes(repos: &ReposDocument) -> Markup {
+fn notes(repos: &RepositoryList) -> Markup {
     html! {
         p.soft {
             @if let (Some(shared), Some(at)) = (repos.shared_bytes, &repos.counted_at) {
@@ -141,7 +142,7 @@ fn notes(repos: &ReposDocument) -> Markup {
 }
 
 /// Returns the time since which pull counts are complete, if that is less than a week ago.
-pub(super) fn recent_start(repos: &ReposDocument) -> Option<&str> {
+pub(super) fn recent_start(repos: &RepositoryList) -> Option<&str> {
     let since = repos.pulls_since.as_deref()?;
     let ago = humantime::parse_rfc3339(since).ok()?.elapsed().unwrap_or_default();
     (ago.as_millis() < u128::from(WEEK_MS)).then_some(since)

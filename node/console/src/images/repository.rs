@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 use trow_api_admin::endpoints::browse::{ListImages, ListRepositories, sees_untagged};
-use trow_api_admin::types::browse::{IMAGE, ImageDocument, ImagesDocument, PlatformDocument};
+use trow_api_admin::types::browse::{IMAGE, ImageList, ImageSummary, PlatformImage};
 use trow_api_admin::types::target::Target;
 use trow_raft_types::{Reference, RepoName};
 
-use super::{ImageName, artifact, pushed, repos, short, trail};
+use super::{ImageName, artifact_label, breadcrumbs, pushed, repos, short};
 use crate::markup::{self, State, counted, number};
-use crate::{Failure, Page, Visit};
+use crate::{Failure, Page, PageRequest};
 
 /// The maximum number of platform columns, and of tags per row.
 const COLUMNS_MAX: usize = 3;
@@ -25,7 +25,7 @@ struct Columns<'i> {
     has_signers: bool,
 }
 
-pub(super) async fn page(visit: &Visit, repo: &RepoName) -> Result<Page, Failure> {
+pub(super) async fn page(visit: &PageRequest, repo: &RepoName) -> Result<Page, Failure> {
     let text = visit.field("tag").unwrap_or_default().trim();
     let pattern = if text.is_empty() || text.contains('*') { text.to_owned() } else { format!("*{text}*") };
     let request = ListImages {
@@ -37,18 +37,18 @@ pub(super) async fn page(visit: &Visit, repo: &RepoName) -> Result<Page, Failure
         after: visit.field("after").map(str::to_owned),
     };
     // A poll needs only the totals.
-    let images: ImagesDocument =
+    let images: ImageList =
         visit.call(ListImages { n: visit.is_poll().then_some(1), ..request.clone() }).await?;
     let page = super::page(repo.as_str(), main(visit, repo, &images)).json(&request).stale(images.stale);
-    Ok(page.later(figures(visit.clone(), repo.clone())))
+    Ok(page.defer(statistics(visit.clone(), repo.clone())))
 }
 
-fn main(visit: &Visit, repo: &RepoName, images: &ImagesDocument) -> Markup {
+fn main(visit: &PageRequest, repo: &RepoName, images: &ImageList) -> Markup {
     let (is_untagged, filter) = (visit.field("untagged") == Some("true"), visit.field("tag"));
     let here = |query: &[(&str, &str)]| visit.link(&format!("images/{repo}"), query);
     let by_name = visit.field("order") == Some("name");
     html! {
-        (trail(visit, None))
+        (breadcrumbs(visit, None))
         h1 { (markup::repo_name(repo.as_str())) }
         p.lede #totals data-live {
             @if is_untagged {
@@ -83,17 +83,17 @@ fn main(visit: &Visit, repo: &RepoName, images: &ImagesDocument) -> Markup {
         @if !images.images.is_empty() {
             h2 { "Images " small { @if is_untagged { "untagged" } @else { "grouped by digest" } } }
         }
-        (markup::newer_counted(images.total, &format!("{:?}", images.newest), "image", "images"))
+        (markup::counted_update_notice(images.total, &format!("{:?}", images.newest), "image", "images"))
         @if !images.images.is_empty() { (table(visit, repo, &images.images)) }
         (markup::pager(visit, images.images.len(), Some(images.total), images.next.as_deref(), if by_name { "Next" } else { "Older" }))
         p.acts {
             @if is_untagged { a href=(here(&[])) { "Tagged images" } }
-            @else if sees_untagged(visit.rights(), repo) { a href=(here(&[("untagged", "true")])) { "Untagged images" } }
+            @else if sees_untagged(visit.permissions(), repo) { a href=(here(&[("untagged", "true")])) { "Untagged images" } }
         }
     }
 }
 
-fn table(visit: &Visit, repo: &RepoName, images: &[ImageDocument]) -> Markup {
+fn table(visit: &PageRequest, repo: &RepoName, images: &[ImageSummary]) -> Markup {
     let columns = Columns::of(images);
     html! {
         table.tagged {
@@ -113,7 +113,7 @@ fn table(visit: &Visit, repo: &RepoName, images: &[ImageDocument]) -> Markup {
     }
 }
 
-fn row(visit: &Visit, repo: &RepoName, image: &ImageDocument, columns: &Columns<'_>) -> Markup {
+fn row(visit: &PageRequest, repo: &RepoName, image: &ImageSummary, columns: &Columns<'_>) -> Markup {
     let link = |reference| ImageName { repo: repo.clone(), reference }.link(visit, &[]);
     let (when, by_digest) =
         (pushed(image.pushed_at.as_deref(), &image.by), link(Reference::Digest(image.digest)));
@@ -126,7 +126,7 @@ fn row(visit: &Visit, repo: &RepoName, image: &ImageDocument, columns: &Columns<
                     @if more > 0 { a href=(by_digest) { "and " (number(more)) " more" } }
                     @if image.tags.is_empty() { a.mono.name href=(by_digest) { (short(&image.digest)) } }
                 }
-                @if image.kind != IMAGE { span.soft { (artifact(&image.kind)) } }
+                @if image.kind != IMAGE { span.soft { (artifact_label(&image.kind)) } }
                 span.small { (when) }
             }
             @if columns.platforms.is_empty() { td.n { (size(image.platforms.first())) } }
@@ -148,7 +148,7 @@ fn row(visit: &Visit, repo: &RepoName, image: &ImageDocument, columns: &Columns<
     }
 }
 
-fn size(platform: Option<&PlatformDocument>) -> Markup {
+fn size(platform: Option<&PlatformImage>) -> Markup {
     html! {
         @match platform.map(|platform| platform.bytes) {
             Some(Some(bytes)) => { (markup::size(bytes)) }
@@ -164,7 +164,7 @@ fn label(platform: &str) -> String {
 }
 
 impl<'i> Columns<'i> {
-    fn of(images: &'i [ImageDocument]) -> Columns<'i> {
+    fn of(images: &'i [ImageSummary]) -> Columns<'i> {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         for platform in
             images.iter().flat_map(|image| &image.platforms).filter_map(|it| it.platform.as_deref())
@@ -181,14 +181,14 @@ impl<'i> Columns<'i> {
     }
 
     /// Renders the platforms that have no column of their own.
-    fn others(&self, image: &ImageDocument) -> Markup {
-        let has_column = |at: usize, one: &PlatformDocument| {
+    fn others(&self, image: &ImageSummary) -> Markup {
+        let has_column = |at: usize, one: &PlatformImage| {
             (self.platforms.is_empty() && at == 0)
                 || one.platform.as_deref().is_some_and(|name| self.platforms.contains(&name))
         };
         let others =
             image.platforms.iter().enumerate().filter(|(at, one)| !has_column(*at, one)).map(|(_, one)| one);
-        let others: Vec<&PlatformDocument> = others.collect();
+        let others: Vec<&PlatformImage> = others.collect();
         let count = image.platform_count.saturating_sub((image.platforms.len() - others.len()) as u64);
         html! {
             @match others.as_slice() {
@@ -201,7 +201,7 @@ impl<'i> Columns<'i> {
 }
 
 /// Renders the size and pull count, which are slow because they wait for a count and for other nodes.
-async fn figures(visit: Visit, repo: RepoName) -> Markup {
+async fn statistics(visit: PageRequest, repo: RepoName) -> Markup {
     let request = ListRepositories { pattern: Some(repo.to_string()), ..ListRepositories::default() };
     let Ok(found) = visit.call(request).await else {
         return html! {};

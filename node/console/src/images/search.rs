@@ -2,23 +2,23 @@
 
 use maud::{Markup, html};
 use trow_api_admin::endpoints::browse::Search;
-use trow_api_admin::types::browse::{DigestKind, FoundDigest, SearchDocument};
+use trow_api_admin::types::browse::{DigestKind, DigestMatch, SearchResults};
 
-use super::{repo_link, short, trail};
+use super::{breadcrumbs, repo_link, short};
 use crate::markup::{self, counted};
-use crate::{Failure, Page, Visit};
+use crate::{Failure, Page, PageRequest};
 
-pub(super) async fn page(visit: &Visit, text: &str) -> Result<Page, Failure> {
+pub(super) async fn page(visit: &PageRequest, text: &str) -> Result<Page, Failure> {
     let (request, title) = (Search { q: text.to_owned() }, format!("Search: {text}"));
     // Nothing on this page is live, and a search may read all tags.
     if visit.is_poll() {
         return Ok(Page::unchanged(&title, visit));
     }
-    let found: SearchDocument = visit.call(request.clone()).await?;
+    let found: SearchResults = visit.call(request.clone()).await?;
     Ok(super::page(title, main(visit, text, &found)).json(&request).stale(found.stale))
 }
 
-fn main(visit: &Visit, text: &str, found: &SearchDocument) -> Markup {
+fn main(visit: &PageRequest, text: &str, found: &SearchResults) -> Markup {
     let counts = [
         (found.repos.len(), "repository", "repositories"),
         (found.tags.len(), "tag", "tags"),
@@ -30,7 +30,7 @@ fn main(visit: &Visit, text: &str, found: &SearchDocument) -> Markup {
         .map(|(count, one, many)| counted(*count as u64, one, many));
     let counts: Vec<String> = counts.collect();
     html! {
-        (trail(visit, None))
+        (breadcrumbs(visit, None))
         h1 {
             @if counts.is_empty() { "No results" } @else { (markup::list(&counts)) }
             " for “" (text) "”."
@@ -53,11 +53,11 @@ fn main(visit: &Visit, text: &str, found: &SearchDocument) -> Markup {
             h2 { "Tags" }
             table { tbody { @for image in &found.tags { tr { th.wrap scope="row" { (image_link(visit, image)) } } } } }
         }
-        @for digest in &found.digests { (places(visit, digest)) }
+        @for digest in &found.digests { (digest_section(visit, digest)) }
     }
 }
 
-fn places(visit: &Visit, found: &FoundDigest) -> Markup {
+fn digest_section(visit: &PageRequest, found: &DigestMatch) -> Markup {
     let (what, remark) = match found.kind {
         DigestKind::Manifest => ("Digest", ""),
         DigestKind::ImageId => ("Image ID", ""),
@@ -78,7 +78,7 @@ fn places(visit: &Visit, found: &FoundDigest) -> Markup {
     }
 }
 
-fn image_link(visit: &Visit, image: &str) -> Markup {
+fn image_link(visit: &PageRequest, image: &str) -> Markup {
     let short =
         image.split_once('@').map(|(repo, digest)| format!("{repo}@{}", markup::short_digest(digest)));
     html! { a.name href=(visit.link(&format!("images/{image}"), &[])) { (markup::repo_name(short.as_deref().unwrap_or(image))) } }

@@ -4,12 +4,12 @@ use std::collections::{BTreeSet, HashMap};
 
 use maud::{Markup, html};
 use serde::Deserialize as _;
-use trow_api_admin::audit::line::{Data, Line};
+use trow_api_admin::audit::record::{AuditRecord, RecordData};
 use trow_api_admin::endpoints::audit::QueryAudit;
-use trow_api_admin::types::audit::{EventsDocument, GapDocument};
+use trow_api_admin::types::audit::{AuditEventList, AuditGap};
 
-use super::answer::fault;
-use crate::{ApiError, Visit, activity, markup};
+use super::check::denial_summary;
+use crate::{ApiError, PageRequest, activity, markup};
 
 /// The maximum number of rows.
 const ROWS: usize = 50;
@@ -19,7 +19,7 @@ pub(super) struct Denials {
     rows: Vec<Row>,
     /// Whether the audit log may have more denials than were read.
     has_more: bool,
-    gaps: Vec<GapDocument>,
+    gaps: Vec<AuditGap>,
 }
 
 struct Row {
@@ -35,19 +35,19 @@ struct Denial {
     image: String,
     why: String,
     /// The reason that the denial was not enforced, if it was not.
-    harmless: Option<&'static str>,
+    not_enforced: Option<&'static str>,
 }
 
 impl Denial {
-    fn of(line: &Line<'_>) -> Denial {
-        let Data { namespace, object, image, denial, why, reason, outcome, action, .. } = &line.data;
+    fn of(line: &AuditRecord<'_>) -> Denial {
+        let RecordData { namespace, object, image, denial, why, reason, outcome, action, .. } = &line.data;
         Denial {
             namespace: namespace.to_string(),
             // Records from an earlier version have only the subject and the reason.
             object: if object.is_empty() { &line.subject } else { object }.to_string(),
             image: image.to_string(),
-            why: if why.is_empty() { reason.to_string() } else { fault(*denial, why).to_owned() },
-            harmless: match (&**action, &**outcome) {
+            why: if why.is_empty() { reason.to_string() } else { denial_summary(*denial, why).to_owned() },
+            not_enforced: match (&**action, &**outcome) {
                 ("dry-run", _) => Some("dry run"),
                 (_, "warned") => Some("admitted with a warning"),
                 (_, "audited") => Some("admitted and audited"),
@@ -58,14 +58,14 @@ impl Denial {
 }
 
 impl Denials {
-    pub(super) async fn read(visit: &Visit) -> Result<Denials, ApiError> {
+    pub(super) async fn read(visit: &PageRequest) -> Result<Denials, ApiError> {
         let query = QueryAudit::of_types(&["admission.denied"]).newest(1000);
         Ok(Denials::of(visit.call(query).await?))
     }
 
-    fn of(found: EventsDocument) -> Denials {
+    fn of(found: AuditEventList) -> Denials {
         let (mut rows, mut places) = (Vec::<Row>::new(), HashMap::new());
-        for line in found.events.iter().filter_map(|event| Line::deserialize(event).ok()) {
+        for line in found.events.iter().filter_map(|event| AuditRecord::deserialize(event).ok()) {
             let denial = Denial::of(&line);
             let at = *places.entry(denial.clone()).or_insert(rows.len());
             if at == rows.len() {
@@ -77,7 +77,7 @@ impl Denials {
     }
 
     pub(super) fn headline(&self) -> String {
-        let stopped = self.rows.iter().map(|row| &row.denial).filter(|denial| denial.harmless.is_none());
+        let stopped = self.rows.iter().map(|row| &row.denial).filter(|denial| denial.not_enforced.is_none());
         let workloads: BTreeSet<_> = stopped.map(|denial| (&denial.namespace, &denial.object)).collect();
         let counted = markup::counted(workloads.len() as u64, "workload was", "workloads were");
         match (workloads.is_empty(), self.has_more || !self.gaps.is_empty()) {
@@ -90,7 +90,7 @@ impl Denials {
         }
     }
 
-    pub(super) fn table(&self, visit: &Visit) -> Markup {
+    pub(super) fn table(&self, visit: &PageRequest) -> Markup {
         html! {
             @if !self.rows.is_empty() {
                 h2 { "Denials " small { "identical denials are grouped" } }
@@ -111,8 +111,8 @@ impl Denials {
 }
 
 impl Row {
-    fn markup(&self, visit: &Visit) -> Markup {
-        let Denial { namespace, object, image, why, harmless } = &self.denial;
+    fn markup(&self, visit: &PageRequest) -> Markup {
+        let Denial { namespace, object, image, why, not_enforced: harmless } = &self.denial;
         let why = html! { (why) @if let Some(harmless) = harmless { " " span.soft { "(" (harmless) ")" } } };
         html! {
             tr {

@@ -4,17 +4,17 @@ use http::StatusCode;
 use maud::{Markup, html};
 use trow_api_admin::client::Call;
 use trow_api_admin::endpoints::policy::{ExplainImages, GetImagePolicy, SetImagePolicy};
-use trow_api_admin::types::policy::{ExplainRequest, PolicyDocument, PolicySetDocument};
+use trow_api_admin::types::policy::{ExplainRequest, PolicyResponse, SetPolicyResponse};
 use trow_api_policy::access::ClusterPermission;
 
 use super::effects::Effects;
 use super::{explain, text};
 use crate::markup::{self, State};
-use crate::{ApiError, Failure, Page, Reply, Visit};
+use crate::{ApiError, Failure, Page, PageRequest, Reply};
 
 const TITLE: &str = "Edit policy";
 /// The initial draft if no policy is set. It blocks nothing.
-const FIRST: &str = "version: 1\nmode: warn\ndefault: deny\nallow:\n  - image: registry.k8s.io/**\n";
+const TEMPLATE: &str = "version: 1\nmode: warn\ndefault: deny\nallow:\n  - image: registry.k8s.io/**\n";
 
 /// The contents of the form.
 struct Draft<'a> {
@@ -23,14 +23,14 @@ struct Draft<'a> {
     base: u64,
 }
 
-pub(super) async fn answer(visit: &Visit) -> Result<Reply, Failure> {
+pub(super) async fn handle(visit: &PageRequest) -> Result<Reply, Failure> {
     visit.require(ClusterPermission::View)?;
     if visit.is_poll() {
         return Ok(Page::unchanged(TITLE, visit).into());
     }
     if !visit.is_post() {
-        let current: PolicyDocument = visit.call(GetImagePolicy {}).await?;
-        let draft = Draft { text: current.document.as_deref().unwrap_or(FIRST), base: revision(&current) };
+        let current: PolicyResponse = visit.call(GetImagePolicy {}).await?;
+        let draft = Draft { text: current.document.as_deref().unwrap_or(TEMPLATE), base: revision(&current) };
         let top = html! {
             h1 { "Preview a change before you apply it." }
             p.lede { "The preview evaluates the images that the admission webhook reviewed in the last 7 days." }
@@ -41,15 +41,15 @@ pub(super) async fn answer(visit: &Visit) -> Result<Reply, Failure> {
     let draft = Draft { text: visit.field("document").unwrap_or_default(), base };
     match visit.field("do") {
         Some("set") => set(visit, draft).await,
-        _ => Ok(try_out(visit, &draft).await?.into()),
+        _ => Ok(preview(visit, &draft).await?.into()),
     }
 }
 
-fn revision(policy: &PolicyDocument) -> u64 {
+fn revision(policy: &PolicyResponse) -> u64 {
     policy.revision.unwrap_or_default()
 }
 
-async fn try_out(visit: &Visit, draft: &Draft<'_>) -> Result<Page, Failure> {
+async fn preview(visit: &PageRequest, draft: &Draft<'_>) -> Result<Page, Failure> {
     let request =
         ExplainRequest { document: Some(draft.text.to_owned()), seen: true, ..ExplainRequest::default() };
     let (current, tried) = tokio::join!(visit.call(GetImagePolicy {}), explain(visit, &request));
@@ -57,7 +57,7 @@ async fn try_out(visit: &Visit, draft: &Draft<'_>) -> Result<Page, Failure> {
     let tried = match tried {
         Ok(tried) => tried,
         Err(error) => {
-            let top = refusal("The preview failed.", &error);
+            let top = error_section("The preview failed.", &error);
             return Ok(page(visit, &current, draft, &top).status(error.status));
         }
     };
@@ -66,14 +66,14 @@ async fn try_out(visit: &Visit, draft: &Draft<'_>) -> Result<Page, Failure> {
     Ok(page(visit, &current, draft, &top))
 }
 
-async fn set(visit: &Visit, draft: Draft<'_>) -> Result<Reply, Failure> {
+async fn set(visit: &PageRequest, draft: Draft<'_>) -> Result<Reply, Failure> {
     let request = Call::yaml(SetImagePolicy { revision: Some(draft.base) }, draft.text.to_owned());
     let error = match visit.call(request).await {
         Ok(set) if set.warnings.is_empty() => return Ok(Reply::SeeOther(visit.link("policy/", &[]))),
         Ok(set) => return Ok(set_with_warnings(visit, &set).into()),
         Err(error) => error,
     };
-    let current: PolicyDocument = visit.call(GetImagePolicy {}).await?;
+    let current: PolicyResponse = visit.call(GetImagePolicy {}).await?;
     if error.status == StatusCode::CONFLICT && revision(&current) != draft.base {
         let top = html! {
             h1 { "The policy was changed by someone else." }
@@ -92,10 +92,10 @@ async fn set(visit: &Visit, draft: Draft<'_>) -> Result<Reply, Failure> {
     } else {
         "The policy was not applied."
     };
-    Ok(page(visit, &current, &draft, &refusal(headline, &error)).status(error.status).into())
+    Ok(page(visit, &current, &draft, &error_section(headline, &error)).status(error.status).into())
 }
 
-fn set_with_warnings(visit: &Visit, set: &PolicySetDocument) -> Page {
+fn set_with_warnings(visit: &PageRequest, set: &SetPolicyResponse) -> Page {
     let main = html! {
         h1 { "Revision " (set.revision) " was applied, with " (markup::counted(set.warnings.len() as u64, "warning", "warnings")) "." }
         (text::warnings(&set.warnings))
@@ -104,7 +104,7 @@ fn set_with_warnings(visit: &Visit, set: &PolicySetDocument) -> Page {
     Page::new(TITLE, main)
 }
 
-fn refusal(headline: &str, error: &ApiError) -> Markup {
+fn error_section(headline: &str, error: &ApiError) -> Markup {
     let messages: Vec<&str> = error.errors.iter().map(|error| error.message.as_str()).collect();
     html! {
         h1 { (headline) }
@@ -113,7 +113,7 @@ fn refusal(headline: &str, error: &ApiError) -> Markup {
     }
 }
 
-fn page(visit: &Visit, current: &PolicyDocument, draft: &Draft<'_>, top: &Markup) -> Page {
+fn page(visit: &PageRequest, current: &PolicyResponse, draft: &Draft<'_>, top: &Markup) -> Page {
     let main = html! {
         p.trail { a href=(visit.link("policy/", &[])) { "Policy" } }
         (top)
@@ -127,7 +127,7 @@ fn page(visit: &Visit, current: &PolicyDocument, draft: &Draft<'_>, top: &Markup
     Page::new(TITLE, main).command(command).json(&ExplainImages {}).stale(current.stale)
 }
 
-fn fields(visit: &Visit, draft: &Draft<'_>) -> Markup {
+fn fields(visit: &PageRequest, draft: &Draft<'_>) -> Markup {
     let set = match draft.base {
         0 => "Apply".to_owned(),
         base => format!("Apply, replacing revision {base}"),

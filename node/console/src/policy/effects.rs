@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
-use trow_api_admin::types::policy::{DecisionDocument, ExplainDocument};
+use trow_api_admin::types::policy::{ExplainResponse, ImageDecision};
 
-use super::answer::fault;
+use super::check::denial_summary;
 use crate::markup::{self, State};
 
 /// The maximum number of rows per table.
@@ -13,7 +13,7 @@ const ROWS: usize = 200;
 
 /// The admission outcome for a Pod.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum Outcome {
     Allowed,
     /// Denied by a rule, but admitted because of the mode.
     Tolerated,
@@ -34,32 +34,32 @@ type Images<'a> = BTreeMap<(&'a str, &'a str), Vec<&'a str>>;
 
 /// The images whose outcome changes.
 pub(super) struct Effects<'a> {
-    tried: &'a ExplainDocument,
+    tried: &'a ExplainResponse,
     changed: BTreeMap<Effect, Images<'a>>,
 }
 
-impl Fate {
-    fn of(verdict: &str, mode: &str) -> Fate {
+impl Outcome {
+    fn of(verdict: &str, mode: &str) -> Outcome {
         match (verdict, mode) {
-            ("allow", _) => Fate::Allowed,
-            (_, "enforce") => Fate::Stopped,
-            _ => Fate::Tolerated,
+            ("allow", _) => Outcome::Allowed,
+            (_, "enforce") => Outcome::Stopped,
+            _ => Outcome::Tolerated,
         }
     }
 }
 
 impl Effect {
     /// Returns the effect and its reason, or `None` if the outcome is unchanged.
-    fn of(decision: &DecisionDocument) -> Option<(Effect, &str)> {
+    fn of(decision: &ImageDecision) -> Option<(Effect, &str)> {
         let before = decision.before.as_ref()?;
-        let why = fault(decision.denial, &decision.why);
-        match Fate::of(&decision.verdict, &decision.mode) {
+        let why = denial_summary(decision.denial, &decision.why);
+        match Outcome::of(&decision.verdict, &decision.mode) {
             _ if decision.uncertain => Some((Effect::Unknown, &decision.why)),
             _ if before.uncertain => Some((Effect::Unknown, &before.why)),
-            fate if fate == Fate::of(&before.verdict, &before.mode) => None,
-            Fate::Stopped => Some((Effect::Stopped, why)),
-            Fate::Tolerated => Some((Effect::Tolerated, why)),
-            Fate::Allowed => Some((Effect::Allowed, &decision.rule)),
+            fate if fate == Outcome::of(&before.verdict, &before.mode) => None,
+            Outcome::Stopped => Some((Effect::Stopped, why)),
+            Outcome::Tolerated => Some((Effect::Tolerated, why)),
+            Outcome::Allowed => Some((Effect::Allowed, &decision.rule)),
         }
     }
 
@@ -75,7 +75,7 @@ impl Effect {
 }
 
 impl<'a> Effects<'a> {
-    pub(super) fn of(tried: &'a ExplainDocument) -> Effects<'a> {
+    pub(super) fn of(tried: &'a ExplainResponse) -> Effects<'a> {
         let mut changed: BTreeMap<Effect, Images<'a>> = BTreeMap::new();
         for decision in &tried.decisions {
             if let Some((effect, why)) = Effect::of(decision) {
@@ -119,7 +119,7 @@ impl<'a> Effects<'a> {
                 @if let Some(since) = &seen.since { " since " (markup::time_of(since)) }
                 ". Older Pods may use other images. The policy has not been applied yet."
             }
-            (markup::silent(&seen.silent, "reviewed images"))
+            (markup::unreported_warning(&seen.silent, "reviewed images"))
             @if seen.truncated { (markup::remark(State::Warn, "There were too many images, so some are omitted.")) }
             @for (effect, images) in &self.changed { (table(*effect, images)) }
         }

@@ -4,9 +4,9 @@ use maud::{Markup, html};
 use serde_json::Value;
 use similar::ChangeTag;
 use trow_api_admin::diff;
-use trow_api_admin::types::policy::{ExplainDocument, PolicyDocument};
+use trow_api_admin::types::policy::{ExplainResponse, PolicyResponse};
 
-use crate::Visit;
+use crate::PageRequest;
 use crate::markup::{self, State};
 
 /// The number of context lines around a change.
@@ -14,9 +14,9 @@ const CONTEXT: usize = 2;
 
 /// Renders the policy with the deciding lines highlighted. `last_set` is the audit record of its latest change.
 pub(super) fn section(
-    visit: &Visit,
-    policy: &PolicyDocument,
-    explained: Option<&ExplainDocument>,
+    visit: &PageRequest,
+    policy: &PolicyResponse,
+    explained: Option<&ExplainResponse>,
     last_set: Option<&Value>,
 ) -> Markup {
     // The policy may have changed between the two requests.

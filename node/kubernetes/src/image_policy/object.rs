@@ -38,12 +38,12 @@ impl k8s_openapi::Metadata for ImagePolicy {
 }
 
 /// Converts a `spec` to a policy in YAML.
-pub(super) fn document(spec: &Value) -> Result<String, String> {
+pub(super) fn to_yaml(spec: &Value) -> Result<String, String> {
     serde_saphyr::to_string(spec).map_err(|error| error.to_string())
 }
 
 /// Returns whether a policy in YAML is equivalent to a `spec`, regardless of formatting.
-pub(super) fn says(document: &[u8], spec: &Value) -> bool {
+pub(super) fn matches_spec(document: &[u8], spec: &Value) -> bool {
     serde_saphyr::from_slice::<Value>(document).is_ok_and(|said| said == *spec)
 }
 
@@ -69,16 +69,16 @@ mod tests {
             "namespaces": [{ "match": ["dev-*"], "mode": "warn", "allow": [] }],
             "version": 1,
         });
-        let text = document(&spec).unwrap();
-        assert!(says(text.as_bytes(), &spec), "{text}");
+        let text = to_yaml(&spec).unwrap();
+        assert!(matches_spec(text.as_bytes(), &spec), "{text}");
         Policy::parse(&text).unwrap();
         assert!(
             text.contains("\n- image: ghcr.io/acme/app:1.*\n") || text.contains("\n  - image: "),
             "{text}"
         );
         let otherwise = serde_json::to_string(&spec).unwrap();
-        assert!(says(otherwise.as_bytes(), &spec));
-        assert!(!says(b"version: 1\ndefault: deny\n", &spec));
-        assert!(!says(b"[", &spec));
+        assert!(matches_spec(otherwise.as_bytes(), &spec));
+        assert!(!matches_spec(b"version: 1\ndefault: deny\n", &spec));
+        assert!(!matches_spec(b"[", &spec));
     }
 }

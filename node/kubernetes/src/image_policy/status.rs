@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 /// The maximum number of errors or warnings listed.
-const NAMED_MAX: usize = 10;
+const LISTED_MAX: usize = 10;
 
 /// The outcome of reconciling an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,10 +15,10 @@ pub(super) enum Outcome {
         warnings: Vec<String>,
     },
     /// The policy is invalid for this cluster.
-    Refused {
+    Rejected {
         why: Vec<String>,
         /// The revision that remains in effect.
-        stays: Option<u64>,
+        current: Option<u64>,
     },
 }
 
@@ -53,7 +53,7 @@ pub(super) fn status(
                 Err(why) => condition("InForce", false, "WebhookMissing", why),
             },
         ),
-        Outcome::Refused { why, stays } => {
+        Outcome::Rejected { why, current: stays } => {
             let instead = match stays {
                 Some(revision) => format!("revision {revision} remains in effect"),
                 None => "no policy is set: every image is allowed".to_owned(),
@@ -71,9 +71,9 @@ pub(super) fn differs(before: &Value, status: &Value) -> bool {
 }
 
 fn listed(all: &[String]) -> String {
-    let mut named = all.iter().take(NAMED_MAX).cloned().collect::<Vec<_>>().join("; ");
-    if all.len() > NAMED_MAX {
-        named.push_str(&format!("; and {} more", all.len() - NAMED_MAX));
+    let mut named = all.iter().take(LISTED_MAX).cloned().collect::<Vec<_>>().join("; ");
+    if all.len() > LISTED_MAX {
+        named.push_str(&format!("; and {} more", all.len() - LISTED_MAX));
     }
     named
 }
@@ -95,7 +95,7 @@ mod tests {
         let again = status(&good, Ok(()), 1, &first, "11:00");
         assert!(!differs(&first, &again), "{again}");
 
-        let bad = Outcome::Refused { why: vec!["spec.mode: wrong".to_owned(); 12], stays: Some(7) };
+        let bad = Outcome::Rejected { why: vec!["spec.mode: wrong".to_owned(); 12], current: Some(7) };
         let second = status(&bad, Ok(()), 2, &first, "12:00");
         assert_eq!(second["revision"], Value::Null, "so that it is taken away");
         let accepted = of(&second, "Accepted");

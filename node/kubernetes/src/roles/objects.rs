@@ -109,7 +109,7 @@ impl Objects {
             role.grants.iter().filter_map(move |grant| {
                 let repos = grant.repos(key.0.as_deref())?;
                 Some(RoleRule {
-                    binding: shown(key),
+                    binding: display_name(key),
                     accounts: binding.accounts.clone(),
                     can: grant.can.clone(),
                     repos,
@@ -119,8 +119,8 @@ impl Objects {
     }
 
     /// Returns the bindings that exceed the size limit.
-    pub(super) fn without_room(&self) -> impl Iterator<Item = String> {
-        self.bound().filter(|(.., has_room)| !has_room).map(|(key, ..)| shown(key))
+    pub(super) fn over_limit(&self) -> impl Iterator<Item = String> {
+        self.bound().filter(|(.., has_room)| !has_room).map(|(key, ..)| display_name(key))
     }
 
     /// Returns each binding with its role, and whether it fits. The size is estimated rather than measured, because
@@ -141,7 +141,7 @@ impl Objects {
     }
 }
 
-fn shown((namespace, name): &Key) -> String {
+fn display_name((namespace, name): &Key) -> String {
     match namespace {
         Some(namespace) => format!("RoleBinding {namespace}/{name}"),
         None => format!("ClusterRoleBinding {name}"),

@@ -142,12 +142,12 @@ fn beyond_the_limit_rights_still_go_and_new_bindings_push_out_no_others() {
     for place in ["x/b", "y/b"] {
         bind(&mut objects, place, ("ClusterRole", "r"), accounts(&["one", "two"]));
     }
-    let full = fit::document(&objects, fit::EMPTY, usize::MAX).unwrap().document;
+    let full = fit::encode(&objects, fit::EMPTY, usize::MAX).unwrap().document;
     let next = |objects: &Objects, before: &[u8]| {
-        let fitted = fit::document(objects, before, full.len()).unwrap();
-        (String::from_utf8(fitted.document).unwrap(), Vec::from_iter(fitted.left_out))
+        let fitted = fit::encode(objects, before, full.len()).unwrap();
+        (String::from_utf8(fitted.document).unwrap(), Vec::from_iter(fitted.omitted))
     };
-    assert_eq!(fit::document(&objects, fit::EMPTY, full.len() - 1).unwrap().left_out.len(), 1);
+    assert_eq!(fit::encode(&objects, fit::EMPTY, full.len() - 1).unwrap().omitted.len(), 1);
 
     bind(&mut objects, "a/b", ("ClusterRole", "r"), accounts(&["new"]));
     let (document, left_out) = next(&objects, &full);
@@ -177,7 +177,7 @@ fn the_limit_has_room_for_five_thousand_bindings() {
             json!([{ "kind": "ServiceAccount", "name": "default" }]),
         );
     }
-    assert!(fit::document(&objects, fit::EMPTY, super::POLICY_MAX).unwrap().left_out.is_empty());
+    assert!(fit::encode(&objects, fit::EMPTY, super::POLICY_MAX).unwrap().omitted.is_empty());
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn one_namespace_takes_neither_the_room_nor_the_time_of_the_others() {
         bind(&mut objects, &format!("a/wide-{at}"), ("ClusterRole", "r"), many.clone());
     }
     bind(&mut objects, "b/b", ("ClusterRole", "r"), accounts(&["web"]));
-    let fitted = fit::document(&objects, fit::EMPTY, super::POLICY_MAX).unwrap();
+    let fitted = fit::encode(&objects, fit::EMPTY, super::POLICY_MAX).unwrap();
     assert!(String::from_utf8(fitted.document).unwrap().contains("RoleBinding b/b"));
-    assert!(fitted.left_out.len() >= 39 && fitted.left_out.iter().all(|it| it.starts_with("RoleBinding a/")));
+    assert!(fitted.omitted.len() >= 39 && fitted.omitted.iter().all(|it| it.starts_with("RoleBinding a/")));
 }

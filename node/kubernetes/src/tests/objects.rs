@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::json;
-use trow_cluster::bootstrap::{Denied, Overseer as _};
+use trow_cluster::bootstrap::{BootstrapGuard as _, Denied};
 use trow_cluster::directory::{self, ClusterFiles};
 use trow_raft_types::NodeId;
 
@@ -16,18 +16,18 @@ const BUDGET: &str = "/apis/policy/v1/namespaces/apps/poddisruptionbudgets/trow"
 async fn nodes_that_start_together_get_the_same_keys_and_only_the_first_ones_make_them() {
     let api = FakeApi::start().await;
     let nodes: Vec<_> = (0..4).map(|ordinal| ClusterSecret(Kubernetes::of_fake(&api, ordinal))).collect();
-    assert!(nodes[0].read_or_make_files().await.is_err(), "nobody knows what the StatefulSet wants");
+    assert!(nodes[0].read_or_create_files().await.is_err(), "nobody knows what the StatefulSet wants");
     api.scale(0, 4);
-    let why = nodes[3].read_or_make_files().await.err().unwrap();
+    let why = nodes[3].read_or_create_files().await.err().unwrap();
     assert!(why.starts_with("Secret apps/trow-cluster does not exist yet"), "{why}");
     let (a, b, c) = tokio::join!(
-        nodes[0].read_or_make_files(),
-        nodes[1].read_or_make_files(),
-        nodes[2].read_or_make_files()
+        nodes[0].read_or_create_files(),
+        nodes[1].read_or_create_files(),
+        nodes[2].read_or_create_files()
     );
     let files = a.unwrap();
     assert!(files == b.unwrap() && files == c.unwrap());
-    assert!(files == nodes[3].read_or_make_files().await.unwrap());
+    assert!(files == nodes[3].read_or_create_files().await.unwrap());
     assert_eq!(api.changes(SECRET).len(), 1);
 }
 
@@ -56,12 +56,12 @@ async fn a_node_without_keys_lives_and_says_what_it_waits_for() {
         );
         api.refuse_all(None);
     };
-    let (made, ()) = tokio::join!(provide_cluster_dir(&node, &path, port), asked);
+    let (made, ()) = tokio::join!(ensure_cluster_dir(&node, &path, port), asked);
     made.unwrap();
     let files = ClusterFiles::read(&path).unwrap();
     // Later starts need no API.
     api.hang_up(true);
-    provide_cluster_dir(&node, &path, port).await.unwrap();
+    ensure_cluster_dir(&node, &path, port).await.unwrap();
     assert!(files == ClusterFiles::read(&path).unwrap());
 }
 
@@ -71,25 +71,25 @@ async fn a_node_that_starts_takes_the_token_that_people_put_into_the_secret() {
     api.scale(0, 1);
     let (node, dir) = (ClusterSecret(Kubernetes::of_fake(&api, 0)), tempfile::tempdir().unwrap());
     let path = dir.path().join("cluster");
-    let made = node.read_or_make_files().await.unwrap();
+    let made = node.read_or_create_files().await.unwrap();
     directory::write_new(&path, &made).unwrap();
-    node.take_token(&path).await;
+    node.sync_admin_token(&path).await;
     assert!(ClusterFiles::read(&path).unwrap() == made, "nothing changed");
 
     let other = ClusterFiles::generate().unwrap();
     let mut secret = api.object(SECRET).unwrap();
     secret["data"]["admin.token"] = BASE64_STANDARD.encode("a new token of enough letters").into();
     api.put(SECRET, secret);
-    node.take_token(&path).await;
+    node.sync_admin_token(&path).await;
     let token = directory::open(&path).unwrap().admin_token().to_owned();
     assert_eq!(token, "a new token of enough letters");
 
     // Keys of another cluster change nothing, and neither does an API that does not answer.
     std::fs::remove_dir_all(&path).unwrap();
     directory::write_new(&path, &other).unwrap();
-    node.take_token(&path).await;
+    node.sync_admin_token(&path).await;
     api.hang_up(true);
-    node.take_token(&path).await;
+    node.sync_admin_token(&path).await;
     assert!(ClusterFiles::read(&path).unwrap() == other);
 }
 
@@ -97,51 +97,56 @@ async fn a_node_that_starts_takes_the_token_that_people_put_into_the_secret() {
 async fn a_cluster_is_born_once() {
     let api = FakeApi::start().await;
     api.scale(0, 3);
-    let nodes: Vec<_> = (0..3).map(|ordinal| Founding(Kubernetes::of_fake(&api, ordinal))).collect();
-    let files = ClusterSecret(nodes[0].0.clone()).read_or_make_files().await.unwrap();
+    let nodes: Vec<_> = (0..3).map(|ordinal| SecretGuard(Kubernetes::of_fake(&api, ordinal))).collect();
+    let files = ClusterSecret(nodes[0].0.clone()).read_or_create_files().await.unwrap();
     let (first, second) = ([1, 2, 3].map(NodeId).into(), [4, 5, 6].map(NodeId).into());
     for node in &nodes {
-        assert_eq!(node.may_found(&first).await, Ok(()));
+        assert_eq!(node.may_bootstrap(&first).await, Ok(()));
     }
     let (a, b, c) = tokio::join!(nodes[0].record(&first), nodes[1].record(&first), nodes[2].record(&first));
     assert_eq!((a, b, c), (Ok(()), Ok(()), Ok(())));
     assert_eq!(nodes[0].record(&first).await, Ok(()), "after a restart in between");
-    assert!(files == ClusterSecret(nodes[1].0.clone()).read_or_make_files().await.unwrap(), "the keys stay");
+    assert!(
+        files == ClusterSecret(nodes[1].0.clone()).read_or_create_files().await.unwrap(),
+        "the keys stay"
+    );
     // All volumes are lost: the same Pods are new nodes.
-    let Err(Denied::ForGood(why)) = nodes[0].may_found(&second).await else { panic!("a second cluster") };
+    let Err(Denied::NeedsOperator(why)) = nodes[0].may_bootstrap(&second).await else {
+        panic!("a second cluster")
+    };
     assert!(
         why.contains("kubectl -n apps patch secret trow-cluster") && why.contains("/data/birth"),
         "{why}"
     );
-    assert!(matches!(nodes[0].record(&second).await, Err(Denied::ForGood(_))));
-    assert_eq!(nodes[0].held_up(), Some(why));
+    assert!(matches!(nodes[0].record(&second).await, Err(Denied::NeedsOperator(_))));
+    assert_eq!(nodes[0].blocker(), Some(why));
     let mut secret = api.object(SECRET).unwrap();
     secret["data"].as_object_mut().unwrap().remove("birth");
     api.put(SECRET, secret);
     assert_eq!(nodes[0].record(&second).await, Ok(()));
-    assert_eq!(nodes[0].held_up(), None);
+    assert_eq!(nodes[0].blocker(), None);
     api.refuse_all(Some(503));
-    assert!(matches!(nodes[0].record(&first).await, Err(Denied::ForNow(_))));
+    assert!(matches!(nodes[0].record(&first).await, Err(Denied::Pending(_))));
 }
 
 #[tokio::test]
 async fn a_node_that_is_told_to_stop_leaves_only_if_it_is_certain() {
     let api = FakeApi::start().await;
     let node = Kubernetes::of_fake(&api, 3);
-    assert!(!is_scaled_away(&node).await, "the StatefulSet is gone");
+    assert!(!is_scaled_down(&node).await, "the StatefulSet is gone");
     api.scale(0, 3);
-    assert!(is_scaled_away(&node).await);
+    assert!(is_scaled_down(&node).await);
     api.scale(0, 0);
-    assert!(!is_scaled_away(&node).await, "all stop");
+    assert!(!is_scaled_down(&node).await, "all stop");
     api.scale(1, 3);
-    assert!(!is_scaled_away(&node).await);
+    assert!(!is_scaled_down(&node).await);
     api.scale(0, 3);
     for status in [401, 403, 500] {
         api.refuse_all(Some(status));
-        assert!(!is_scaled_away(&node).await, "{status}");
+        assert!(!is_scaled_down(&node).await, "{status}");
     }
     api.refuse_all(None);
-    tell(&node, "Leaving", "trow-3 is moving its blobs to other nodes").await;
+    emit_event(&node, "Leaving", "trow-3 is moving its blobs to other nodes").await;
     let (_, _, event) = api.changes("/apis/events.k8s.io/v1/namespaces/apps/events").remove(0);
     assert_eq!((&event["regarding"]["name"], &event["reason"]), (&json!("trow"), &json!("Leaving")));
 }
@@ -149,7 +154,7 @@ async fn a_node_that_is_told_to_stop_leaves_only_if_it_is_certain() {
 #[tokio::test]
 async fn the_budget_is_written_when_it_differs_and_never_made() {
     let api = FakeApi::start().await;
-    let node = Budget(Kubernetes::of_fake(&api, 0));
+    let node = DisruptionBudget(Kubernetes::of_fake(&api, 0));
     node.allow_evictions(1).await.unwrap();
     assert_eq!(api.object(BUDGET), None);
     api.put(BUDGET, json!({ "metadata": { "name": "trow" }, "spec": { "selector": {} } }));

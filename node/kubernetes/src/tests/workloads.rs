@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use trow_api_policy::retention::plan::{Clock, plan};
 use trow_api_policy::retention::{RetentionPolicy, running};
 use trow_api_spec::manifest::parse::parse;
-use trow_blobs::gc::running::{ListWorkloads, update};
-use trow_blobs::gc::steps::Steps;
+use trow_blobs::gc::in_use::{ListWorkloads, update};
+use trow_blobs::gc::steps::StepRunner;
 use trow_raft_types::{Command, Digest, Outcome, RepoName};
 
 use super::namespaces::{eventually, metadata};
@@ -69,7 +69,7 @@ async fn a_pod_protects_its_tag_and_every_index_with_its_platform_manifest() {
     run_pod(&api, "build-2", &builds[0]);
 
     let watch = Arc::new(WorkloadWatch::new(Kubernetes::of_fake(&api, 0)));
-    let (watched, steps) = (watch.clone(), Steps::by_system(&metadata));
+    let (watched, steps) = (watch.clone(), StepRunner::for_system(&metadata));
     let list: ListWorkloads = Arc::new(move || watched.list());
     tokio::select! {
         () = watch.run(&metadata) => unreachable!("it never returns"),

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use trow_api_spec::ImageName;
-use trow_blobs::gc::running::ImageUse;
+use trow_blobs::gc::in_use::ImageUse;
 
 /// The JSON pointers to the Pod `spec` in the watched kinds.
 const SPECS: [&str; 4] =
@@ -14,7 +14,7 @@ const CONTAINERS: [(&str, &str); 3] = [
     ("ephemeralContainers", "ephemeralContainerStatuses"),
 ];
 
-pub(super) fn of(object: &Value) -> Vec<ImageUse> {
+pub(super) fn extract(object: &Value) -> Vec<ImageUse> {
     let mut images = Vec::new();
     for spec in SPECS.iter().filter_map(|at| object.pointer(at)) {
         for (containers, states) in CONTAINERS {
@@ -25,10 +25,14 @@ pub(super) fn of(object: &Value) -> Vec<ImageUse> {
                     state.and_then(|state| state["imageID"].as_str()?.rsplit_once('@')?.1.parse().ok());
                 // Also count the image reference. The ID may be another index with the same config, even from
                 // another registry, and a restart may pull the tag again.
-                images.extend(runs.map(ImageUse::Digest).into_iter().chain(named(&container["image"])));
+                images.extend(
+                    runs.map(ImageUse::Digest).into_iter().chain(parse_reference(&container["image"])),
+                );
             }
         }
-        images.extend(items(&spec["volumes"]).filter_map(|volume| named(&volume["image"]["reference"])));
+        images.extend(
+            items(&spec["volumes"]).filter_map(|volume| parse_reference(&volume["image"]["reference"])),
+        );
     }
     images
 }
@@ -37,7 +41,7 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-fn named(image: &Value) -> Option<ImageUse> {
+fn parse_reference(image: &Value) -> Option<ImageUse> {
     let image: ImageName = image.as_str()?.parse().ok()?;
     image.digest.map(ImageUse::Digest).or_else(|| Some(ImageUse::Tag(image.path, image.tag?)))
 }
@@ -64,12 +68,12 @@ mod tests {
         });
         let rest = [tag("init", "latest"), tag("model", "2")];
         assert_eq!(
-            of(&json!({ "spec": spec, "status": status })),
+            extract(&json!({ "spec": spec, "status": status })),
             [&[ImageUse::Digest(digest), tag("shop/web", "1")][..], &rest].concat()
         );
         let set = json!({ "spec": { "template": { "spec": spec } } });
         for object in [json!({ "data": set }), json!({ "spec": { "jobTemplate": set } }), set] {
-            assert_eq!(of(&object), [&[tag("shop/web", "1")][..], &rest].concat());
+            assert_eq!(extract(&object), [&[tag("shop/web", "1")][..], &rest].concat());
         }
     }
 }

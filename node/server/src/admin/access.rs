@@ -7,8 +7,8 @@ use std::sync::Arc;
 use axum::body::Body;
 use futures::future::join_all;
 use trow_api_admin::endpoints::access::SetAccessPolicy;
-use trow_api_admin::types::access::{AccessAnswer, AccessQuestion, LogIdDocument};
-use trow_api_admin::types::policy::{PolicyDocument, PolicySetDocument};
+use trow_api_admin::types::access::{AccessExplainRequest, AccessExplainResponse, RevocationResponse};
+use trow_api_admin::types::policy::{PolicyResponse, SetPolicyResponse};
 use trow_api_oci::Auth;
 use trow_api_policy::access::check::{Accounts, Validator};
 use trow_api_policy::access::oidc::{ProviderProblem, TokenRejection};
@@ -20,19 +20,21 @@ use trow_raft_types::command::ACCESS_LEVEL;
 use trow_raft_types::{Command, Outcome, Rejection};
 
 use super::error::AdminError;
-use super::metadata::{CONFIRM_FOR_CHANGE, accepted, change, changed, propagate_access, read_or_stale};
+use super::metadata::{
+    READ_BEFORE_WRITE_TIMEOUT, accepted, commit, commit_response, propagate_access, read_or_stale,
+};
 use super::request;
 use crate::admin::metadata::Committed;
 
 /// Returns the access policy or, if none is set, the default derived from the configuration.
-pub(super) async fn get(auth: &Auth, prefixes: &Prefixes) -> Result<PolicyDocument, AdminError> {
+pub(super) async fn get(auth: &Auth, prefixes: &Prefixes) -> Result<PolicyResponse, AdminError> {
     let (view, stale) = read_or_stale(&auth.parts().metadata).await;
     let (rules, accounts) = (&auth.parts().rules, auth.accounts()?);
     let Some(row) = view.access()? else {
-        return Ok(PolicyDocument {
+        return Ok(PolicyResponse {
             document: Some(rules.default_text()),
             stale,
-            ..PolicyDocument::default()
+            ..PolicyResponse::default()
         });
     };
     let (text, limits) = (String::from_utf8_lossy(&row.document).into_owned(), rules.limits());
@@ -40,7 +42,7 @@ pub(super) async fn get(auth: &Auth, prefixes: &Prefixes) -> Result<PolicyDocume
     let get = move || {
         let document = AccessPolicy::parse(&text).map_err(AdminError::Policy)?;
         let warnings = Validator::new(&document, &accounts).warnings(limits, &prefixes);
-        Ok(PolicyDocument { revision: Some(row.revision), document: Some(text), warnings, stale })
+        Ok(PolicyResponse { revision: Some(row.revision), document: Some(text), warnings, stale })
     };
     blocking(get).await
 }
@@ -51,13 +53,13 @@ pub(super) async fn set(
     caller: &Caller,
     query: SetAccessPolicy,
     body: Body,
-) -> Result<Committed<PolicySetDocument>, AdminError> {
+) -> Result<Committed<SetPolicyResponse>, AdminError> {
     let (metadata, limits) = (&auth.parts().metadata, auth.parts().rules.limits());
     let text = request::text(body, "an access policy", LENGTH_MAX).await?;
     metadata.check_level(ACCESS_LEVEL)?;
     let (document, text) = blocking(move || (AccessPolicy::parse(&text), text)).await;
     let document = document.map_err(AdminError::Policy)?;
-    let current = metadata.read(CONFIRM_FOR_CHANGE).await?.access()?;
+    let current = metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?.access()?;
     let accounts = auth.accounts()?;
     let check = Validator::new(&document, &accounts);
     let (mut mistakes, mut warnings) = (check.errors(), check.warnings(limits, prefixes));
@@ -87,7 +89,7 @@ pub(super) async fn set(
     warnings.extend(propagate_access(metadata, applied.index).await);
     tracing::info!(revision = applied.index, warnings = warnings.len(), "access policy updated");
     let (revision, log_id) = (applied.index, applied.index);
-    Ok(changed(PolicySetDocument { revision, converted: false, warnings, log_id }, &applied))
+    Ok(commit_response(SetPolicyResponse { revision, converted: false, warnings, log_id }, &applied))
 }
 
 /// Rejects a policy without administrators if the `current` policy has any.
@@ -109,17 +111,17 @@ fn check_lockout(current: &str, accounts: &Accounts, caller: &Caller, force: boo
 pub(super) async fn explain(
     auth: &Auth,
     prefixes: &Prefixes,
-    question: AccessQuestion,
-) -> Result<AccessAnswer, AdminError> {
+    question: AccessExplainRequest,
+) -> Result<AccessExplainResponse, AdminError> {
     let repo = explain::repository(&question.repository, prefixes).map_err(AdminError::BadRequest)?;
     let (_, stale) = read_or_stale(&auth.parts().metadata).await;
     let (rules, accounts) = (auth.parts().rules.get()?, auth.accounts()?);
-    let mut answer = AccessAnswer {
+    let mut answer = AccessExplainResponse {
         repository: repo.to_string(),
         revision: rules.revision(),
         immutable: rules.immutable_tags(&repo).0,
         stale,
-        ..AccessAnswer::default()
+        ..AccessExplainResponse::default()
     };
     match (question.who, question.token) {
         (None, None) => {
@@ -144,10 +146,13 @@ pub(super) async fn explain(
     Ok(answer)
 }
 
-pub(super) async fn log_out(auth: &Auth, caller: &Caller) -> Result<Committed<LogIdDocument>, AdminError> {
+pub(super) async fn log_out(
+    auth: &Auth,
+    caller: &Caller,
+) -> Result<Committed<RevocationResponse>, AdminError> {
     let metadata = &auth.parts().metadata;
-    let applied = change(metadata, caller.name(), Command::LogOut).await?;
+    let applied = commit(metadata, caller.name(), Command::LogOut).await?;
     let warnings = Vec::from_iter(propagate_access(metadata, applied.index).await);
     tracing::info!(index = applied.index, "revoked all sessions and tokens");
-    Ok(changed(LogIdDocument { log_id: applied.index, warnings }, &applied))
+    Ok(commit_response(RevocationResponse { log_id: applied.index, warnings }, &applied))
 }

@@ -16,29 +16,29 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use trow_api_admin::audit::filter::{Filter, any_types, since};
+use trow_api_admin::audit::filter::{Filter, parse_since, parse_types};
 use trow_api_admin::endpoints::audit::CountBy;
 use trow_api_admin::types::audit::AuditResult;
 use trow_api_oci::Auth;
 use trow_api_policy::access::ClusterPermission;
-use trow_audit::nodes::Trails;
+use trow_audit::peers::AuditClient;
 use trow_audit::query::Query;
 
 use super::error::AdminError;
 use scan::Scan;
 
 /// The default for `since`.
-const SINCE: &str = "24h";
+const DEFAULT_SINCE: &str = "24h";
 /// The interval at which members are polled in follow mode.
-const FOLLOW_EVERY: Duration = Duration::from_millis(500);
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
 /// The idle time after which an empty line is sent, so that clients and proxies do not time out.
-const QUIET: Duration = Duration::from_secs(15);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The handler for audit log queries.
 #[derive(Clone)]
 pub struct AuditQueries {
     /// The members' audit logs.
-    pub trails: Trails,
+    pub logs: AuditClient,
     /// Ends responses in follow mode, which would otherwise block shutdown.
     pub closing: CancellationToken,
     /// `audit.pulls`.
@@ -50,19 +50,19 @@ impl AuditQueries {
         let (filter, shape) = parse(head.uri.query().unwrap_or_default()).map_err(AdminError::BadRequest)?;
         let json = |result: AuditResult| Json(result).into_response();
         Ok(match shape {
-            Shape::Lines { follow } => self.lines(auth, head, filter, follow),
-            Shape::Counts(by) => {
-                json(AuditResult::Counts(Box::pin(counts::count(Scan::new(&self.trails), filter, by)).await?))
+            ResponseFormat::Lines { follow } => self.lines(auth, head, filter, follow),
+            ResponseFormat::Counts(by) => {
+                json(AuditResult::Counts(Box::pin(counts::count(Scan::new(&self.logs), filter, by)).await?))
             }
-            Shape::Newest(page) => {
-                json(AuditResult::Page(Box::pin(newest::page(Scan::new(&self.trails), filter, page)).await?))
+            ResponseFormat::Newest(page) => {
+                json(AuditResult::Page(Box::pin(newest::page(Scan::new(&self.logs), filter, page)).await?))
             }
         })
     }
 
     fn lines(&self, auth: &Auth, head: &Parts, filter: Filter, follow: bool) -> Response {
         let (pieces, body) = mpsc::channel(1);
-        let query = Query::new(self.trails.clone(), filter);
+        let query = Query::new(self.logs.clone(), filter);
         let follower = follow.then(|| (auth.clone(), head.clone(), self.closing.clone()));
         tokio::spawn(async move {
             tokio::select! {
@@ -90,7 +90,7 @@ async fn send(
         while has_more {
             let mut piece = Vec::new();
             has_more = query.step(&mut piece).await;
-            if piece.is_empty() && sent_at.elapsed() >= QUIET {
+            if piece.is_empty() && sent_at.elapsed() >= KEEP_ALIVE_INTERVAL {
                 piece.push(b'\n');
             }
             if !piece.is_empty() {
@@ -99,7 +99,7 @@ async fn send(
             }
         }
         let Some((auth, head, closing)) = &follower else { return Ok(()) };
-        let is_closing = tokio::time::timeout(FOLLOW_EVERY, closing.cancelled()).await.is_ok();
+        let is_closing = tokio::time::timeout(FOLLOW_INTERVAL, closing.cancelled()).await.is_ok();
         // Authorize again, so that a revocation also applies to open connections.
         if is_closing || auth.require(ClusterPermission::Audit, head, &auth.client(head)).await.is_err() {
             return Ok(());
@@ -109,22 +109,23 @@ async fn send(
 
 /// The requested response format.
 #[derive(Debug, PartialEq)]
-enum Shape {
+enum ResponseFormat {
     Lines { follow: bool },
     Counts(CountBy),
     Newest(newest::Page),
 }
 
-fn parse(query: &str) -> Result<(Filter, Shape), String> {
+fn parse(query: &str) -> Result<(Filter, ResponseFormat), String> {
     let (mut count_by, mut is_newest, mut n, mut after) = (None, false, None, None);
-    let (mut filter, mut follow) = (Filter { since: since(SINCE)?, ..Filter::default() }, false);
+    let (mut filter, mut follow) =
+        (Filter { since: parse_since(DEFAULT_SINCE)?, ..Filter::default() }, false);
     for (key, value) in url::form_urlencoded::parse(query.as_bytes()) {
         let wrong = |why: &dyn std::fmt::Display| format!("{key}: {why}");
         match &*key {
-            "since" => filter.since = since(&value).map_err(|why| wrong(&why))?,
+            "since" => filter.since = parse_since(&value).map_err(|why| wrong(&why))?,
             "who" => filter.who = Some(value.into_owned()),
             "repo" => filter.repo = Some(value.into_owned().try_into().map_err(|why| wrong(&why))?),
-            "type" => filter.types.extend(any_types(&value).map_err(|why| wrong(&why))?),
+            "type" => filter.types.extend(parse_types(&value).map_err(|why| wrong(&why))?),
             "follow" => follow = value.parse().map_err(|_| wrong(&"expected true or false"))?,
             "count_by" => count_by = Some(value.parse().map_err(|why| wrong(&why))?),
             "order" if value == "newest" => is_newest = true,
@@ -144,9 +145,9 @@ fn parse(query: &str) -> Result<(Filter, Shape), String> {
         (_, false, _) if n.is_some() || after.is_some() => {
             return Err("n and after require order=newest".to_owned());
         }
-        (None, false, follow) => Shape::Lines { follow },
-        (Some(by), false, false) => Shape::Counts(by),
-        (None, true, false) => Shape::Newest(newest::Page::new(n, after)),
+        (None, false, follow) => ResponseFormat::Lines { follow },
+        (Some(by), false, false) => ResponseFormat::Counts(by),
+        (None, true, false) => ResponseFormat::Newest(newest::Page::new(n, after)),
         _ => return Err("expected only one of follow, count_by and order".to_owned()),
     };
     Ok((filter, shape))
@@ -154,7 +155,7 @@ fn parse(query: &str) -> Result<(Filter, Shape), String> {
 
 #[cfg(test)]
 mod tests {
-    use trow_api_admin::audit::line::kind;
+    use trow_api_admin::audit::record::kind;
 
     use super::*;
 
@@ -162,7 +163,7 @@ mod tests {
     fn a_query_is_read_or_refused_with_what_is_wrong() {
         let (filter, shape) =
             parse("since=1970-01-02&type=login.*&type=io.trow.login.done&follow=true").unwrap();
-        assert_eq!((filter.since, shape), (86_400_000, Shape::Lines { follow: true }));
+        assert_eq!((filter.since, shape), (86_400_000, ResponseFormat::Lines { follow: true }));
         assert_eq!(filter.types, [kind::LOGGED_IN, kind::LOGIN_FAILED]);
         assert_eq!(parse("since=99999999999y").unwrap().0.since, 0);
         for (query, why) in [

@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
-use trow_api_admin::types::backup::{BackupDocument, ClusterHistory, HoldDocument, HoldsDocument};
+use trow_api_admin::types::backup::{BackupHold, BackupHoldList, BeginBackupResponse, ClusterHistory};
 use trow_api_oci::Blobs as _;
 use trow_blobs::ClusterBlobs;
 use trow_raft_consensus::Metadata;
@@ -21,18 +21,18 @@ use trow_raft_types::command::{BACKUP_LEVEL, DATA_SAFETY_LEVEL};
 use trow_raft_types::{BackupId, Command, Digest, Outcome, Rejection};
 
 use super::error::AdminError;
-use super::metadata::{CONFIRM_FOR_CHANGE, change};
+use super::metadata::{READ_BEFORE_WRITE_TIMEOUT, commit};
 
 /// The interval at which a metadata stream checks its hold while the client is not reading.
-const LOOK: Duration = Duration::from_millis(200);
-const PIECE: usize = 256 << 10;
+const HOLD_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+const CHUNK_SIZE: usize = 256 << 10;
 
 pub(super) async fn begin(
     metadata: &Metadata,
     actor: &str,
     grace: Duration,
-) -> Result<BackupDocument, AdminError> {
-    let (id, view) = (BackupId(rand::random()), metadata.read(CONFIRM_FOR_CHANGE).await?);
+) -> Result<BeginBackupResponse, AdminError> {
+    let (id, view) = (BackupId(rand::random()), metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?);
     let (replaced, restored, time_ms) = (view.replaced()?, view.restored()?, view.time()?);
     let earlier = replaced.iter().map(|(cluster, _)| *cluster).chain(restored.map(|(cluster, _)| cluster));
     let clusters = view.cluster()?.into_iter().chain(earlier).collect();
@@ -47,13 +47,13 @@ pub(super) async fn begin(
     drop(view);
     change_hold(metadata, actor, Command::HoldForBackup { backup: id, renew: false }).await?;
     tracing::info!(backup = %id, "backup started");
-    Ok(BackupDocument { id, clusters, history, lost_blobs })
+    Ok(BeginBackupResponse { id, clusters, history, lost_blobs })
 }
 
-pub(super) async fn list_holds(metadata: &Metadata) -> Result<HoldsDocument, AdminError> {
-    let holds = metadata.read(CONFIRM_FOR_CHANGE).await?.backup_holds()?;
-    let hold = |(id, left): (BackupId, Duration)| HoldDocument { id, expires_in_ms: left.as_millis() as u64 };
-    Ok(HoldsDocument { holds: holds.into_iter().map(hold).collect() })
+pub(super) async fn list_holds(metadata: &Metadata) -> Result<BackupHoldList, AdminError> {
+    let holds = metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?.backup_holds()?;
+    let hold = |(id, left): (BackupId, Duration)| BackupHold { id, expires_in_ms: left.as_millis() as u64 };
+    Ok(BackupHoldList { holds: holds.into_iter().map(hold).collect() })
 }
 
 /// Records that a backup is complete and durable. Does nothing below the required feature level.
@@ -63,7 +63,7 @@ pub(super) async fn record_success(
     backup: BackupId,
 ) -> Result<(), AdminError> {
     if metadata.check_level(DATA_SAFETY_LEVEL).is_ok() {
-        change(metadata, actor, Command::RecordBackup).await?;
+        commit(metadata, actor, Command::RecordBackup).await?;
     }
     tracing::info!(%backup, "backup succeeded");
     Ok(())
@@ -85,37 +85,37 @@ async fn change_hold(metadata: &Metadata, actor: &str, command: Command) -> Resu
     }
     match metadata.propose(actor, command).await?.outcome {
         Outcome::Done => Ok(()),
-        Outcome::Rejected(Rejection::NotFound) => Err(hold_is_gone()),
+        Outcome::Rejected(Rejection::NotFound) => Err(hold_not_found()),
         Outcome::Rejected(refusal) => {
             Err(AdminError::Conflict(format!("failed to update the backup hold: {refusal}")))
         }
     }
 }
 
-fn hold_is_gone() -> AdminError {
+fn hold_not_found() -> AdminError {
     AdminError::NotFound(
         "the backup has no hold: it expired after ten minutes, was released, or was ended by a purge"
             .to_owned(),
     )
 }
 
-fn holds(metadata: &Metadata, backup: BackupId) -> bool {
+fn has_hold(metadata: &Metadata, backup: BackupId) -> bool {
     metadata.check_level(BACKUP_LEVEL).is_err()
         || metadata.local().backups().is_ok_and(|all| all.contains(&backup))
 }
 
 /// Streams the metadata, including all acknowledged writes. The body is aborted if the hold ends.
-pub(super) async fn rows(metadata: &Metadata, id: BackupId) -> Result<Body, AdminError> {
-    let view = metadata.read_for_backup(CONFIRM_FOR_CHANGE).await?;
-    if !holds(metadata, id) {
-        return Err(hold_is_gone());
+pub(super) async fn stream_metadata(metadata: &Metadata, id: BackupId) -> Result<Body, AdminError> {
+    let view = metadata.read_for_backup(READ_BEFORE_WRITE_TIMEOUT).await?;
+    if !has_hold(metadata, id) {
+        return Err(hold_not_found());
     }
     let (pieces, body) = mpsc::channel(2);
     let sender =
-        Sender { pieces: pieces.clone(), metadata: metadata.clone(), id, runtime: Handle::current() };
+        BodyWriter { pieces: pieces.clone(), metadata: metadata.clone(), id, runtime: Handle::current() };
     tokio::spawn(async move {
         let write = move || {
-            let mut to = BufWriter::with_capacity(PIECE, sender);
+            let mut to = BufWriter::with_capacity(CHUNK_SIZE, sender);
             backup::write(&view, &mut to).map_err(io::Error::other).and_then(|()| to.flush())
         };
         if let Err(error) = trow_blobs::store::blocking(write).await {
@@ -127,23 +127,25 @@ pub(super) async fn rows(metadata: &Metadata, id: BackupId) -> Result<Body, Admi
 }
 
 /// Forwards bytes from a blocking thread to a response body.
-struct Sender {
+struct BodyWriter {
     pieces: mpsc::Sender<io::Result<Bytes>>,
     metadata: Metadata,
     id: BackupId,
     runtime: Handle,
 }
 
-impl Write for Sender {
+impl Write for BodyWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        while holds(&self.metadata, self.id) {
-            if let Ok(room) = self.runtime.block_on(async { timeout(LOOK, self.pieces.reserve()).await }) {
+        while has_hold(&self.metadata, self.id) {
+            if let Ok(room) =
+                self.runtime.block_on(async { timeout(HOLD_CHECK_INTERVAL, self.pieces.reserve()).await })
+            {
                 room.map_err(|_| io::Error::other("the client disconnected"))?
                     .send(Ok(Bytes::copy_from_slice(bytes)));
                 return Ok(bytes.len());
             }
         }
-        Err(io::Error::other(hold_is_gone().to_string()))
+        Err(io::Error::other(hold_not_found().to_string()))
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -152,7 +154,7 @@ impl Write for Sender {
 }
 
 /// Streams a blob, whether or not a repository still links it.
-pub(super) async fn bytes(
+pub(super) async fn stream_blob(
     metadata: &Metadata,
     blobs: &ClusterBlobs,
     digest: Digest,
@@ -160,7 +162,7 @@ pub(super) async fn bytes(
 ) -> Result<Body, AdminError> {
     let row = match metadata.local().blob(&digest)? {
         Some(row) => Some(row),
-        None => metadata.read(CONFIRM_FOR_CHANGE).await?.blob(&digest)?,
+        None => metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?.blob(&digest)?,
     };
     let size = row
         .filter(|row| !row.lost)

@@ -2,33 +2,33 @@
 
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use trow_api_admin::types::status::{BlobDocument, HolderDocument};
+use trow_api_admin::types::status::{BlobLocation, BlobReplica};
 use trow_blobs::ClusterBlobs;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{Digest, NodeId};
 
 use super::error::AdminError;
-use super::metadata::CONFIRM;
+use super::metadata::READ_TIMEOUT;
 
 pub(super) async fn locate(
     metadata: &Metadata,
     blobs: &ClusterBlobs,
     digest: &str,
-) -> Result<BlobDocument, AdminError> {
+) -> Result<BlobLocation, AdminError> {
     let digest: Digest = digest
         .parse()
         .map_err(|error| AdminError::BadRequest(format!("{digest:?} is not a digest: {error}")))?;
-    let mut view = metadata.digest_view(CONFIRM).await?;
+    let mut view = metadata.digest_view(READ_TIMEOUT).await?;
     if view.blob(&digest)?.is_none() {
         // A quorum must confirm that the blob is unknown.
-        view = metadata.read(CONFIRM).await?;
+        view = metadata.read(READ_TIMEOUT).await?;
     }
     let row = view.blob(&digest)?.ok_or_else(|| AdminError::NotFound(format!("blob {digest} not found")))?;
     let (holders, silent) = blobs.locate(&digest).await?;
     let members = view.members()?;
     let name = |id: NodeId| members.iter().find(|member| member.id == id).map(|member| member.name.clone());
     let partition = view.partition(digest.partition())?;
-    Ok(BlobDocument {
+    Ok(BlobLocation {
         digest: digest.to_string(),
         size: row.size,
         durable: !row.lost,
@@ -38,7 +38,7 @@ pub(super) async fn locate(
         away: row.away.iter().map(|node| name(*node)).collect(),
         holders: holders
             .iter()
-            .map(|holder| HolderDocument {
+            .map(|holder| BlobReplica {
                 node: name(holder.node),
                 verified_at: holder.verified_at.and_then(rfc3339),
             })

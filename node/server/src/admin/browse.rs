@@ -7,9 +7,9 @@
 mod count;
 mod image;
 mod images;
-mod kept;
 mod layers;
 mod listing;
+mod listing_cache;
 mod manifests;
 mod natural;
 mod platforms;
@@ -25,7 +25,7 @@ use std::time::Duration;
 use axum::response::{IntoResponse as _, Response};
 use tokio::sync::Semaphore;
 use trow_api_admin::endpoints::browse::{GetImage, ListImages, ListRepositories, Search, sees_untagged};
-use trow_api_admin::types::browse::{DetailDocument, ImagesDocument, ReposDocument, SearchDocument};
+use trow_api_admin::types::browse::{ImageDetails, ImageList, RepositoryList, SearchResults};
 use trow_api_policy::access::{ClusterPermission, Permissions, Verb};
 use trow_blobs::store::blocking;
 use trow_raft_consensus::Metadata;
@@ -33,7 +33,7 @@ use trow_raft_state::{StateError, View};
 use trow_raft_types::RepoName;
 
 use super::error::AdminError;
-use super::metadata::CONFIRM;
+use super::metadata::READ_TIMEOUT;
 use super::request::Request;
 pub use sizes::Sizes;
 
@@ -43,11 +43,11 @@ const PAGE_MAX: usize = 500;
 /// The maximum length of a search string or pattern, in bytes.
 const TEXT_MAX: usize = 1024;
 /// Requests stop waiting for a leader once there has been none for this long.
-const PATIENCE: Duration = Duration::from_millis(500);
+const LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum number of concurrent reader threads. Anonymous callers can browse, and must not starve pulls.
 const READERS: usize = 2;
 /// The maximum number of concurrent anonymous requests. Other callers never queue behind more than these.
-const STRANGERS: usize = 4;
+const ANONYMOUS_REQUESTS_MAX: usize = 4;
 
 /// The caches and limits shared by browse requests. Cheap to clone.
 #[derive(Clone)]
@@ -56,21 +56,21 @@ pub struct Browse {
     /// `registry.delete`.
     may_delete: bool,
     readers: Arc<Semaphore>,
-    strangers: Arc<Semaphore>,
-    listings: kept::KeptListings,
+    anonymous_requests: Arc<Semaphore>,
+    listings: listing_cache::ListingCache,
     counter: count::Counter,
-    pulls: pulls::SharedPulls,
+    pulls: pulls::PullCountCache,
 }
 
 /// A caller that browses repositories.
 #[derive(Clone)]
 struct Viewer {
-    rights: Permissions,
+    permissions: Permissions,
     sees_all: bool,
 }
 
 /// The reason that a browse request failed.
-enum Refused {
+enum BrowseError {
     /// The repository is hidden from the caller. `None` if all repositories are.
     Hidden(Option<RepoName>),
     /// The caller may pull from the repository, but not list its untagged images.
@@ -82,8 +82,9 @@ impl Browse {
     /// Creates the shared state. `may_delete` is `registry.delete`.
     pub fn new(metadata: Metadata, may_delete: bool) -> Browse {
         let (listings, counter, pulls) = Default::default();
-        let [readers, strangers] = [READERS, STRANGERS].map(|count| Arc::new(Semaphore::new(count)));
-        Browse { metadata, may_delete, readers, strangers, listings, counter, pulls }
+        let [readers, strangers] =
+            [READERS, ANONYMOUS_REQUESTS_MAX].map(|count| Arc::new(Semaphore::new(count)));
+        Browse { metadata, may_delete, readers, anonymous_requests: strangers, listings, counter, pulls }
     }
 
     /// Returns the sizes of all repositories, or `None` during the first count. `again` forces a recount even if
@@ -95,7 +96,7 @@ impl Browse {
 
     /// Waits until this node has applied all acknowledged writes. Returns true if no quorum confirmed that.
     async fn is_stale(&self) -> bool {
-        self.metadata.confirm_if_quorum(CONFIRM, PATIENCE).await.is_err()
+        self.metadata.confirm_if_quorum(READ_TIMEOUT, LEADER_TIMEOUT).await.is_err()
     }
 
     /// Runs `read` on the local metadata in a blocking thread.
@@ -115,25 +116,25 @@ impl Browse {
 
 impl Viewer {
     fn new(rights: Permissions) -> Viewer {
-        Viewer { sees_all: rights.decide_cluster(ClusterPermission::View).is_some(), rights }
+        Viewer { sees_all: rights.decide_cluster(ClusterPermission::View).is_some(), permissions: rights }
     }
 
     fn sees(&self, repo: &RepoName) -> bool {
-        !repo.is_cached() && (self.sees_all || self.rights.may(Verb::Pull, repo))
+        !repo.is_cached() && (self.sees_all || self.permissions.may(Verb::Pull, repo))
     }
 
     fn sees_untagged(&self, repo: &RepoName) -> bool {
-        sees_untagged(&self.rights, repo)
+        sees_untagged(&self.permissions, repo)
     }
 
-    fn check(&self, repo: &RepoName) -> Result<(), Refused> {
-        if self.sees(repo) { Ok(()) } else { Err(Refused::Hidden(Some(repo.clone()))) }
+    fn check(&self, repo: &RepoName) -> Result<(), BrowseError> {
+        if self.sees(repo) { Ok(()) } else { Err(BrowseError::Hidden(Some(repo.clone()))) }
     }
 
     /// Returns the repositories visible to the caller, in byte order.
     fn repos(&self, view: &View) -> Result<Vec<RepoName>, StateError> {
         let mut found = Vec::new();
-        for prefix in if self.sees_all { vec![String::new()] } else { self.rights.pull_prefixes() } {
+        for prefix in if self.sees_all { vec![String::new()] } else { self.permissions.pull_prefixes() } {
             let mut last: Option<RepoName> = None;
             while let Some(repo) = view.next_repo(&prefix, last.as_ref().map(RepoName::as_str))? {
                 found.extend(self.sees(&repo).then(|| repo.clone()));
@@ -144,30 +145,32 @@ impl Viewer {
     }
 }
 
-impl<E: Into<AdminError>> From<E> for Refused {
-    fn from(error: E) -> Refused {
-        Refused::Failed(error.into())
+impl<E: Into<AdminError>> From<E> for BrowseError {
+    fn from(error: E) -> BrowseError {
+        BrowseError::Failed(error.into())
     }
 }
 
-pub(super) async fn list_repositories(request: Request<ListRepositories>) -> Result<ReposDocument, Response> {
+pub(super) async fn list_repositories(
+    request: Request<ListRepositories>,
+) -> Result<RepositoryList, Response> {
     let viewer = Viewer::new(request.permissions.clone());
     serve(&request, &viewer, async { Ok(repos::list(&request.admin, &viewer, request.parameters()?).await?) })
         .await
 }
 
-pub(super) async fn list_images(request: Request<ListImages>) -> Result<ImagesDocument, Response> {
+pub(super) async fn list_images(request: Request<ListImages>) -> Result<ImageList, Response> {
     let viewer = Viewer::new(request.permissions.clone());
     serve(&request, &viewer, async { images::list(&request.admin, &viewer, request.parameters()?).await })
         .await
 }
 
-pub(super) async fn get_image(request: Request<GetImage>) -> Result<DetailDocument, Response> {
+pub(super) async fn get_image(request: Request<GetImage>) -> Result<ImageDetails, Response> {
     let viewer = Viewer::new(request.permissions.clone());
     serve(&request, &viewer, async { image::get(&request.admin, &viewer, request.parameters()?).await }).await
 }
 
-pub(super) async fn search(request: Request<Search>) -> Result<SearchDocument, Response> {
+pub(super) async fn search(request: Request<Search>) -> Result<SearchResults, Response> {
     let (browse, viewer) = (&request.admin.browse, Viewer::new(request.permissions.clone()));
     serve(&request, &viewer, async { Ok(search::search(browse, &viewer, request.parameters()?).await?) })
         .await
@@ -177,24 +180,24 @@ pub(super) async fn search(request: Request<Search>) -> Result<SearchDocument, R
 async fn serve<E, T>(
     request: &Request<E>,
     viewer: &Viewer,
-    handler: impl Future<Output = Result<T, Refused>>,
+    handler: impl Future<Output = Result<T, BrowseError>>,
 ) -> Result<T, Response> {
     let Request { admin, permissions, head, .. } = request;
     let result = if permissions.is_authenticated() {
         handler.await
     } else if viewer.sees_all || permissions.may_below(Verb::Pull, "") {
-        let _permit = admin.browse.strangers.acquire().await;
+        let _permit = admin.browse.anonymous_requests.acquire().await;
         handler.await
     } else {
-        Err(Refused::Hidden(None))
+        Err(BrowseError::Hidden(None))
     };
     result.map_err(|error| {
         let why = match error {
-            Refused::Failed(error) => return error.into_response(),
-            Refused::Untagged(repo) => {
+            BrowseError::Failed(error) => return error.into_response(),
+            BrowseError::Untagged(repo) => {
                 format!("listing the untagged images of {repo} requires push or delete permission")
             }
-            Refused::Hidden(repo) => {
+            BrowseError::Hidden(repo) => {
                 let (who, what) = (request.actor(), repo.as_ref().map_or("any repository", RepoName::as_str));
                 format!("{who} may not pull from {what}: this requires a rule with `can: [pull]`")
             }
@@ -222,7 +225,7 @@ fn unknown_cursor() -> AdminError {
 }
 
 /// Returns the first `n` items in `order`, and whether there are more. Avoids sorting the rest.
-fn first_of<T>(mut all: Vec<T>, n: usize, order: &dyn Fn(&T, &T) -> std::cmp::Ordering) -> (Vec<T>, bool) {
+fn top_n<T>(mut all: Vec<T>, n: usize, order: &dyn Fn(&T, &T) -> std::cmp::Ordering) -> (Vec<T>, bool) {
     let has_more = all.len() > n;
     if has_more {
         all.select_nth_unstable_by(n, order);

@@ -9,13 +9,13 @@ mod purge;
 mod recent;
 mod registries;
 
-use trow_api_admin::types::cache::PinDocument;
+use trow_api_admin::types::cache::PinResponse;
 use trow_api_spec::UpstreamImage;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::Command;
 
 use super::error::AdminError;
-use super::metadata::{CONFIRM_FOR_CHANGE, SPREAD, change, changed};
+use super::metadata::{PROPAGATION_TIMEOUT, READ_BEFORE_WRITE_TIMEOUT, commit, commit_response};
 use crate::admin::metadata::Committed;
 pub(super) use list::list;
 use names::image;
@@ -27,7 +27,7 @@ pub(super) async fn pin(
     metadata: &Metadata,
     actor: &str,
     name: &str,
-) -> Result<Committed<PinDocument>, AdminError> {
+) -> Result<Committed<PinResponse>, AdminError> {
     let image = image(name)?;
     set_pin(metadata, actor, &image, true).await
 }
@@ -37,9 +37,9 @@ pub(super) async fn unpin(
     metadata: &Metadata,
     actor: &str,
     name: &str,
-) -> Result<Committed<PinDocument>, AdminError> {
+) -> Result<Committed<PinResponse>, AdminError> {
     let image = image(name)?;
-    let view = metadata.read(CONFIRM_FOR_CHANGE).await?;
+    let view = metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?;
     if !view.is_pinned(image.name.as_stored(), &image.reference)? {
         return Err(AdminError::NotFound(format!("{image} is not pinned: see `trow cache list`")));
     }
@@ -52,12 +52,12 @@ async fn set_pin(
     actor: &str,
     image: &UpstreamImage,
     pinned: bool,
-) -> Result<Committed<PinDocument>, AdminError> {
+) -> Result<Committed<PinResponse>, AdminError> {
     let pin = vec![(image.name.as_stored().clone(), image.reference.clone())];
     let (add, remove) = if pinned { (pin, Vec::new()) } else { (Vec::new(), pin) };
-    let applied = change(metadata, actor, Command::SetPins { add, remove }).await?;
-    metadata.wait_applied_everywhere(applied.index, SPREAD).await;
+    let applied = commit(metadata, actor, Command::SetPins { add, remove }).await?;
+    metadata.wait_applied_everywhere(applied.index, PROPAGATION_TIMEOUT).await;
     tracing::info!(%image, pinned, index = applied.index, "cache pins updated");
-    let document = PinDocument { image: image.to_string(), pinned, log_id: applied.index };
-    Ok(changed(document, &applied))
+    let document = PinResponse { image: image.to_string(), pinned, log_id: applied.index };
+    Ok(commit_response(document, &applied))
 }

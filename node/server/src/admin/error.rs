@@ -6,7 +6,7 @@ use http::StatusCode;
 use trow_api_admin::types::errors::{ErrorResponse, NO_QUORUM};
 use trow_api_policy::image_policy::Invalid;
 use trow_api_spec::{Error, Problem};
-use trow_blobs::gc::steps::ReclaimError;
+use trow_blobs::gc::steps::GcError;
 use trow_raft_consensus::{ProposeError, Unconfirmed};
 use trow_raft_types::Rejection;
 
@@ -20,7 +20,7 @@ pub enum AdminError {
     NoSuchPath,
     /// The path does not support the method.
     #[error("method not allowed for this path")]
-    Method,
+    MethodNotAllowed,
     /// The request is invalid.
     #[error("{0}")]
     BadRequest(String),
@@ -77,14 +77,14 @@ impl From<Rejection> for AdminError {
     }
 }
 
-impl From<ReclaimError> for AdminError {
-    fn from(error: ReclaimError) -> Self {
+impl From<GcError> for AdminError {
+    fn from(error: GcError) -> Self {
         match error {
-            ReclaimError::Unconfirmed(why) => why.into(),
-            ReclaimError::State(error) => error.into(),
-            ReclaimError::Propose(error) => error.into(),
-            ReclaimError::Paused(_) => AdminError::Conflict(error.to_string()),
-            ReclaimError::Refused(why) => AdminError::Conflict(format!(
+            GcError::Unconfirmed(why) => why.into(),
+            GcError::State(error) => error.into(),
+            GcError::Propose(error) => error.into(),
+            GcError::Paused(_) => AdminError::Conflict(error.to_string()),
+            GcError::Rejected(why) => AdminError::Conflict(format!(
                 "conflict with a concurrent change ({why}): check the current state and try again"
             )),
         }
@@ -104,7 +104,7 @@ impl IntoResponse for AdminError {
     fn into_response(self) -> Response {
         let (status, code) = match &self {
             AdminError::NoSuchPath | AdminError::NotFound(_) => (StatusCode::NOT_FOUND, "NOT_FOUND"),
-            AdminError::Method => (StatusCode::METHOD_NOT_ALLOWED, "UNSUPPORTED"),
+            AdminError::MethodNotAllowed => (StatusCode::METHOD_NOT_ALLOWED, "UNSUPPORTED"),
             AdminError::BadRequest(_) => (StatusCode::BAD_REQUEST, "INVALID"),
             AdminError::Denied(_) => (StatusCode::FORBIDDEN, "DENIED"),
             AdminError::Conflict(_) => (StatusCode::CONFLICT, "CONFLICT"),

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use tokio::time::{Duration, Instant, sleep};
-use trow_api_admin::types::status::HealthDocument;
+use trow_api_admin::types::status::HealthResponse;
 use trow_cluster::peers::PeerStatus;
 use trow_raft_consensus::Metadata;
 use trow_raft_consensus::metadata::View;
@@ -18,9 +18,9 @@ use trow_raft_state::{StateError, placement};
 use trow_raft_types::{Member, MemberState, NodeId};
 
 use super::error::AdminError;
-use super::metadata::{CONFIRM, SPREAD};
+use super::metadata::{PROPAGATION_TIMEOUT, READ_TIMEOUT};
 use super::status::is_settled;
-use super::survey::{ASK, MemberReport, Question, Survey};
+use super::survey::{MemberReport, SURVEY_TIMEOUT, Survey, SurveyKind};
 
 /// How long to wait for in-flight replicas before reporting failure.
 const WAIT: Duration = Duration::from_secs(1);
@@ -40,16 +40,16 @@ struct HealthQuery {
 struct Problem {
     why: String,
     /// Whether the problem is likely to resolve shortly, as with in-flight replicas.
-    is_brief: bool,
+    is_transient: bool,
 }
 
 impl Problem {
-    fn lasting(why: impl Into<String>) -> Problem {
-        Problem { why: why.into(), is_brief: false }
+    fn persistent(why: impl Into<String>) -> Problem {
+        Problem { why: why.into(), is_transient: false }
     }
 
-    fn brief(why: String) -> Problem {
-        Problem { why, is_brief: true }
+    fn transient(why: String) -> Problem {
+        Problem { why, is_transient: true }
     }
 }
 
@@ -58,26 +58,26 @@ pub(super) async fn get(
     metadata: &Metadata,
     survey: &Survey,
     query: &str,
-) -> Result<HealthDocument, AdminError> {
+) -> Result<HealthResponse, AdminError> {
     let HealthQuery { settled, since } = parse(query).ok_or_else(|| {
         AdminError::BadRequest(format!("expected for=healthy or for=settled, not {query:?}"))
     })?;
-    let index = metadata.read(CONFIRM).await?.applied()?;
+    let index = metadata.read(READ_TIMEOUT).await?.applied()?;
     let since = since.map_or(index, |since| since.min(index));
     // A member that lags only slightly is healthy, so let it catch up.
-    metadata.wait_applied_everywhere(index, SPREAD).await;
-    let question = if settled { Question::Counts } else { Question::Alive };
+    metadata.wait_applied_everywhere(index, PROPAGATION_TIMEOUT).await;
+    let question = if settled { SurveyKind::Counts } else { SurveyKind::Alive };
     let end = Instant::now() + WAIT;
     let problem = loop {
-        let answers = survey(question, ASK).await;
+        let answers = survey(question, SURVEY_TIMEOUT).await;
         // Check the latest metadata, in which no partition may be about to move.
         let problem = problem(&metadata.local(), &metadata.voters(), settled, index, since, &answers)?;
         match problem {
-            Some(Problem { is_brief: true, .. }) if Instant::now() < end => sleep(POLL).await,
+            Some(Problem { is_transient: true, .. }) if Instant::now() < end => sleep(POLL).await,
             problem => break problem,
         }
     };
-    Ok(HealthDocument {
+    Ok(HealthResponse {
         condition: if settled { "settled" } else { "healthy" }.to_owned(),
         met: problem.is_none(),
         why: problem.map_or_else(String::new, |problem| problem.why),
@@ -106,7 +106,7 @@ fn problem(
     answers: &[MemberReport],
 ) -> Result<Option<Problem>, StateError> {
     match unhealthy(view, voters, index, answers)? {
-        Some(why) => Ok(Some(Problem::lasting(why))),
+        Some(why) => Ok(Some(Problem::persistent(why))),
         None if settled => unsettled(view, index, since, answers),
         None => Ok(None),
     }
@@ -167,43 +167,43 @@ fn unsettled(
     let planned = placement::plan(&members, &partitions, view.rf()?, &live).len();
     if planned > 0 {
         let what = counted(planned as u64, "partition is about to move", "partitions are about to move");
-        return Ok(Some(Problem::lasting(what)));
+        return Ok(Some(Problem::persistent(what)));
     }
     if members.iter().any(|member| member.state == MemberState::Draining) {
-        return Ok(Some(Problem::lasting("a node is draining")));
+        return Ok(Some(Problem::persistent("a node is draining")));
     }
     let moving = partitions.iter().filter(|partition| !is_settled(partition)).count();
     if moving > 0 {
         let what = counted(moving as u64, "partition is moving", "partitions are moving");
-        return Ok(Some(Problem::lasting(what)));
+        return Ok(Some(Problem::persistent(what)));
     }
     let mut all_count = true;
     for member in &members {
         let Some(report) = report(member, answers) else { continue };
         all_count &= report.counts.is_some();
-        if let Some(problem) = copies(&member.name, report, index, since) {
+        if let Some(problem) = check_replicas(&member.name, report, index, since) {
             return Ok(Some(problem));
         }
     }
     // Replica counts include blobs that are not on their owners, but members of earlier versions report none.
     let away = if all_count { 0 } else { view.away_count()? };
-    Ok((away > 0).then(|| Problem::brief(counted(away, "blob is misplaced", "blobs are misplaced"))))
+    Ok((away > 0).then(|| Problem::transient(counted(away, "blob is misplaced", "blobs are misplaced"))))
 }
 
 /// Checks a member's replicas of the blobs acknowledged up to `since`.
-fn copies(name: &str, report: &PeerStatus, index: u64, since: u64) -> Option<Problem> {
+fn check_replicas(name: &str, report: &PeerStatus, index: u64, since: u64) -> Option<Problem> {
     let (missing, strays) = match (&report.counts, &report.audit) {
         (Some(counts), _) if counts.uncounted > 0 => {
-            return Some(Problem::lasting(format!("{name} has not checked all of its blobs yet")));
+            return Some(Problem::persistent(format!("{name} has not checked all of its blobs yet")));
         }
         (Some(counts), _) if counts.index < index => {
-            return Some(Problem::brief(format!("{name} is counting its blobs")));
+            return Some(Problem::transient(format!("{name} is counting its blobs")));
         }
         (Some(counts), _) if counts.oldest.is_none_or(|oldest| oldest > since) => return None,
-        (Some(counts), _) => (counts.missing, counts.strays),
+        (Some(counts), _) => (counts.missing, counts.surplus),
         // A member of an earlier version.
-        (None, Some(audit)) => (audit.missing, audit.strays),
-        (None, None) => return Some(Problem::lasting(format!("{name} has not reported its replicas"))),
+        (None, Some(audit)) => (audit.missing, audit.surplus),
+        (None, None) => return Some(Problem::persistent(format!("{name} has not reported its replicas"))),
     };
     let lacking = counted(missing, "replica is missing", "replicas are missing");
     let astray = counted(strays, "replica is misplaced", "replicas are misplaced");
@@ -213,7 +213,7 @@ fn copies(name: &str, report: &PeerStatus, index: u64, since: u64) -> Option<Pro
         (_, 0) => lacking,
         _ => format!("{lacking} and {astray}"),
     };
-    Some(Problem::brief(format!("{problem} on {name}")))
+    Some(Problem::transient(format!("{problem} on {name}")))
 }
 
 fn counted(count: u64, one: &str, many: &str) -> String {
@@ -233,25 +233,25 @@ mod tests {
     #[test]
     fn settled_is_about_what_was_there_and_not_about_what_comes() {
         let report = |oldest| of(PeerCounts { index: 50, missing: 3, oldest, ..PeerCounts::default() });
-        let settled = |report: &PeerStatus, since| copies("n2", report, 50, since).is_none();
+        let settled = |report: &PeerStatus, since| check_replicas("n2", report, 50, since).is_none();
         assert!(!settled(&report(Some(40)), 40));
         assert!(settled(&report(Some(41)), 40), "it was pushed later");
         assert!(settled(&report(None), 40));
-        let missing = copies("n2", &report(Some(7)), 50, 40);
-        assert_eq!(missing, Some(Problem::brief("3 replicas are missing on n2".to_owned())));
+        let missing = check_replicas("n2", &report(Some(7)), 50, 40);
+        assert_eq!(missing, Some(Problem::transient("3 replicas are missing on n2".to_owned())));
         // What is not counted yet is not taken for settled.
         let behind = of(PeerCounts { index: 49, ..PeerCounts::default() });
         assert!(!settled(&behind, 40));
         let begun = of(PeerCounts { index: 50, uncounted: 1, ..PeerCounts::default() });
-        assert!(copies("n2", &begun, 50, 40).is_some_and(|problem| !problem.is_brief));
+        assert!(check_replicas("n2", &begun, 50, 40).is_some_and(|problem| !problem.is_transient));
     }
 
     #[test]
     fn a_member_of_an_earlier_version_counts_by_what_it_says() {
-        let says = |audit| copies("n2", &PeerStatus { audit, ..PeerStatus::default() }, 50, 40);
+        let says = |audit| check_replicas("n2", &PeerStatus { audit, ..PeerStatus::default() }, 50, 40);
         assert!(says(None).is_some());
         assert_eq!(says(Some(PeerAudit::default())), None);
-        let strays = says(Some(PeerAudit { strays: 1, ..PeerAudit::default() }));
+        let strays = says(Some(PeerAudit { surplus: 1, ..PeerAudit::default() }));
         assert_eq!(strays.unwrap().why, "1 replica is misplaced on n2");
     }
 

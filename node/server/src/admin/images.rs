@@ -8,32 +8,32 @@ pub(super) mod retention;
 mod target;
 pub(super) mod undelete;
 
-use trow_api_admin::types::gc::Untagged;
+use trow_api_admin::types::gc::UntaggedUsage;
 use trow_api_oci::registry::cached_count::CachedCount;
-use trow_blobs::gc::{Meter, Settings, untagged};
-use trow_blobs::removal::peers::AskMembers;
+use trow_blobs::gc::{GcMetrics, Settings, untagged};
+use trow_blobs::removal::peers::CollectReports;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::command::RECLAIM_LEVEL;
 
 use super::error::AdminError;
-use super::metadata::SPREAD;
+use super::metadata::PROPAGATION_TIMEOUT;
 pub(super) use delete::first_immutable;
-pub(super) use target::unknown;
+pub(super) use target::not_found;
 
 /// The handler for the routes under `gc`, `images` and `retention`. Cheap to clone.
 #[derive(Clone)]
 pub struct Images {
     metadata: Metadata,
     pub(super) settings: Settings,
-    pub(super) meter: Meter,
-    pub(super) untagged: CachedCount<Untagged>,
-    pub(super) files: AskMembers,
+    pub(super) metrics: GcMetrics,
+    pub(super) untagged: CachedCount<UntaggedUsage>,
+    pub(super) files: CollectReports,
 }
 
 impl Images {
     /// Creates the handler with this node's settings.
-    pub fn new(metadata: Metadata, settings: Settings, meter: Meter, files: AskMembers) -> Images {
-        Images { metadata, settings, meter, files, untagged: CachedCount::new(untagged::count) }
+    pub fn new(metadata: Metadata, settings: Settings, meter: GcMetrics, files: CollectReports) -> Images {
+        Images { metadata, settings, metrics: meter, files, untagged: CachedCount::new(untagged::count) }
     }
 
     /// Returns this node's `gc.grace`.
@@ -42,8 +42,8 @@ impl Images {
     }
 
     /// Returns the data referenced by untagged manifests, or `None` while it is being counted.
-    pub(super) async fn untagged(&self) -> Option<Untagged> {
-        self.untagged.get(&self.metadata, SPREAD).await
+    pub(super) async fn untagged(&self) -> Option<UntaggedUsage> {
+        self.untagged.get(&self.metadata, PROPAGATION_TIMEOUT).await
     }
 
     /// Runs a change if the feature level allows it, and waits until every reachable node has applied it.
@@ -54,7 +54,7 @@ impl Images {
         self.metadata.check_level(RECLAIM_LEVEL)?;
         let response = change.await?;
         let applied = *self.metadata.applied().borrow();
-        self.metadata.wait_applied_everywhere(applied, SPREAD).await;
+        self.metadata.wait_applied_everywhere(applied, PROPAGATION_TIMEOUT).await;
         Ok(response)
     }
 
@@ -63,7 +63,7 @@ impl Images {
         &self,
         delete: impl Future<Output = Result<T, AdminError>>,
     ) -> Result<T, AdminError> {
-        if !self.settings.may_delete {
+        if !self.settings.deletion_enabled {
             return Err(AdminError::Conflict("deletion is disabled: registry.delete = false".to_owned()));
         }
         self.change(delete).await

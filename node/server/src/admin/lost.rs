@@ -1,6 +1,6 @@
 //! `GET lost`: the blobs with no replica on any member, and the images that reference them.
 
-use trow_api_admin::types::recovery::{LostBlob, LostDocument};
+use trow_api_admin::types::recovery::{LostBlob, LostBlobList};
 use trow_blobs::store::blocking;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
@@ -10,11 +10,11 @@ use super::error::AdminError;
 use super::metadata::read_or_stale;
 use crate::recovery::missing::images_using;
 
-pub(super) async fn get(metadata: &Metadata) -> Result<LostDocument, AdminError> {
+pub(super) async fn get(metadata: &Metadata) -> Result<LostBlobList, AdminError> {
     let (view, stale) = read_or_stale(metadata).await;
     let blobs = blocking(move || lost_blobs(&view)).await?;
     let images = blobs.iter().flat_map(|blob| blob.images.iter().cloned()).collect();
-    Ok(LostDocument { stale, images, blobs })
+    Ok(LostBlobList { stale, images, blobs })
 }
 
 fn lost_blobs(view: &View) -> Result<Vec<LostBlob>, StateError> {

@@ -1,14 +1,14 @@
 //! `members/<node>`: drains and removes members.
 
-use trow_api_admin::health::MAY_BE_GONE;
+use trow_api_admin::health::POSSIBLY_LOST_AFTER;
 use trow_api_admin::types::status::MemberChange;
-use trow_cluster::drain::nobody_takes_over;
+use trow_cluster::drain::drain_blocker;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{Command, Member, MemberState, NodeId};
 
 use super::error::AdminError;
-use super::metadata::{CONFIRM_FOR_CHANGE, SPREAD, change, changed};
-use super::survey::{ASK, Question, Survey};
+use super::metadata::{PROPAGATION_TIMEOUT, READ_BEFORE_WRITE_TIMEOUT, commit, commit_response};
+use super::survey::{SURVEY_TIMEOUT, Survey, SurveyKind};
 use crate::admin::metadata::Committed;
 
 /// Drains a member: its partitions are reassigned, then it leaves the cluster.
@@ -18,7 +18,7 @@ pub(super) async fn drain(
     node: &str,
 ) -> Result<Committed<MemberChange>, AdminError> {
     let member = find(metadata, node).await?;
-    if let Some(why) = nobody_takes_over(&member, &metadata.local().members()?) {
+    if let Some(why) = drain_blocker(&member, &metadata.local().members()?) {
         return Err(AdminError::Conflict(why));
     }
     let command = Command::SetMemberState { node: member.id, state: MemberState::Draining };
@@ -47,8 +47,8 @@ async fn check_quorum_without(
     if !voters.contains(&member.id) {
         return Ok(());
     }
-    let answers = survey(Question::Alive, ASK).await;
-    let answered = |voter: &NodeId| answers.iter().any(|a| a.node == *voter && a.known().is_some());
+    let answers = survey(SurveyKind::Alive, SURVEY_TIMEOUT).await;
+    let answered = |voter: &NodeId| answers.iter().any(|a| a.node == *voter && a.latest_status().is_some());
     let stay: Vec<NodeId> = voters.into_iter().filter(|voter| *voter != member.id).collect();
     if stay.is_empty() {
         return Err(AdminError::Conflict(format!("{} is the only voter and cannot be removed", member.name)));
@@ -67,7 +67,9 @@ async fn check_quorum_without(
     let gone = |member: &Member| {
         let silent = answers.iter().find(|answer| answer.node == member.id);
         stay.contains(&member.id)
-            && silent.is_some_and(|answer| answer.known().is_none() && answer.quiet_for >= MAY_BE_GONE)
+            && silent.is_some_and(|answer| {
+                answer.latest_status().is_none() && answer.unreachable_for >= POSSIBLY_LOST_AFTER
+            })
     };
     let members = metadata.local().members()?;
     let gone: Vec<&str> =
@@ -89,16 +91,16 @@ async fn change_member(
     member: &Member,
     command: Command,
 ) -> Result<Committed<MemberChange>, AdminError> {
-    let applied = change(metadata, actor, command).await?;
-    metadata.wait_applied_everywhere(applied.index, SPREAD).await;
+    let applied = commit(metadata, actor, command).await?;
+    metadata.wait_applied_everywhere(applied.index, PROPAGATION_TIMEOUT).await;
     tracing::info!(member = %member.id, name = member.name, index = applied.index, "membership changed");
     let body = MemberChange { node: member.name.clone(), node_id: member.id, log_id: applied.index };
-    Ok(changed(body, &applied))
+    Ok(commit_response(body, &applied))
 }
 
 /// Returns the member with this name or ID.
 async fn find(metadata: &Metadata, node: &str) -> Result<Member, AdminError> {
-    let view = metadata.read(CONFIRM_FOR_CHANGE).await?;
+    let view = metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?;
     let members = view.members()?;
     let id = node.parse::<NodeId>().ok();
     // A name that looks like an ID also matches, unless another member has that ID.
@@ -132,7 +134,7 @@ mod tests {
         use MemberState::{Active, Draining, Joining, Retired};
         let refused = |states: &[MemberState]| {
             let members: Vec<Member> = (1..).zip(states).map(|(id, state)| member(id, *state)).collect();
-            nobody_takes_over(&members[0], &members)
+            drain_blocker(&members[0], &members)
         };
         let alone =
             "n1 is the only member: add a node first, or stop it if the registry is not needed any more";

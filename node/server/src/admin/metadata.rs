@@ -10,22 +10,22 @@ use trow_raft_types::{Applied, Command, Outcome};
 use super::error::AdminError;
 
 /// How long a read waits for a quorum.
-pub(super) const CONFIRM: Duration = Duration::from_secs(2);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the read before a write waits for a quorum. This matches other writes.
-pub(super) const CONFIRM_FOR_CHANGE: Duration = Duration::from_secs(5);
+pub(super) const READ_BEFORE_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a write waits for every reachable member to apply it.
-pub(super) const SPREAD: Duration = Duration::from_secs(1);
+pub(super) const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns a view of the metadata, and whether it is stale because no quorum confirmed it.
 pub(super) async fn read_or_stale(metadata: &Metadata) -> (View, bool) {
-    match metadata.read(CONFIRM).await {
+    match metadata.read(READ_TIMEOUT).await {
         Ok(view) => (view, false),
         Err(_) => (metadata.local(), true),
     }
 }
 
 /// Commits a command on behalf of `actor`.
-pub(super) async fn change(
+pub(super) async fn commit(
     metadata: &Metadata,
     actor: &str,
     command: Command,
@@ -35,7 +35,7 @@ pub(super) async fn change(
 
 /// Waits for the members to apply an access change. Returns a warning that names any that did not.
 pub(super) async fn propagate_access(metadata: &Metadata, index: u64) -> Option<String> {
-    let missed = metadata.wait_applied_everywhere(index, SPREAD).await;
+    let missed = metadata.wait_applied_everywhere(index, PROPAGATION_TIMEOUT).await;
     let names: Vec<String> = missed.into_iter().map(|id| member_name(metadata, id)).collect();
     (!names.is_empty()).then(|| {
         format!(
@@ -61,6 +61,6 @@ pub(super) struct Committed<T> {
 }
 
 /// Returns the response to the change `applied`.
-pub(super) fn changed<T>(body: T, applied: &Applied) -> Committed<T> {
+pub(super) fn commit_response<T>(body: T, applied: &Applied) -> Committed<T> {
     Committed { body, index: applied.index }
 }

@@ -1,37 +1,40 @@
 //! `GET partitions`: partition placement according to the local metadata. No peers are queried.
 
 use trow_api_admin::types::cluster::{
-    COPYING, HAS, MISSING, NOT_ITS_OWN, NodePartitionsDocument, PlacementDocument,
+    COPYING, MISSING, NOT_ASSIGNED, NodePartitions, PartitionPlacement, STORED,
 };
 use trow_blobs::store::blocking;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{Member, Partition};
 
 use super::error::AdminError;
-use super::survey::IsHeard;
+use super::survey::IsReachable;
 
-pub(super) async fn get(metadata: &Metadata, is_heard: &IsHeard) -> Result<PlacementDocument, AdminError> {
+pub(super) async fn get(
+    metadata: &Metadata,
+    is_heard: &IsReachable,
+) -> Result<PartitionPlacement, AdminError> {
     let (view, stale, is_heard) = (metadata.local(), !metadata.leadership().quorum, is_heard.clone());
     let read = move || {
         let (mut members, partitions) = (view.members()?, view.partitions()?);
         members.sort_by(|a, b| a.name.cmp(&b.name));
         let nodes = members.iter().map(|member| of_member(member, is_heard(member.id), &partitions));
-        Ok(PlacementDocument { total: partitions.len(), rf: view.rf()?, nodes: nodes.collect(), stale })
+        Ok(PartitionPlacement { total: partitions.len(), rf: view.rf()?, nodes: nodes.collect(), stale })
     };
     blocking(read).await
 }
 
-fn of_member(member: &Member, answers: bool, partitions: &[Partition]) -> NodePartitionsDocument {
+fn of_member(member: &Member, answers: bool, partitions: &[Partition]) -> NodePartitions {
     let letter = |partition: &Partition| {
         let owner = partition.owners.iter().find(|owner| owner.node == member.id);
         char::from(match owner {
-            None if answers && partition.sources.contains(&member.id) => HAS,
-            None => NOT_ITS_OWN,
+            None if answers && partition.sources.contains(&member.id) => STORED,
+            None => NOT_ASSIGNED,
             Some(_) if !answers => MISSING,
-            Some(owner) if owner.ready => HAS,
+            Some(owner) if owner.ready => STORED,
             Some(_) => COPYING,
         })
     };
     let state = partitions.iter().map(letter).collect();
-    NodePartitionsDocument { node: member.name.clone(), id: member.id.to_string(), state }
+    NodePartitions { node: member.name.clone(), id: member.id.to_string(), state }
 }

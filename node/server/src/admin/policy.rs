@@ -10,7 +10,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use futures::future::BoxFuture;
 use trow_api_admin::types::errors::NO_QUORUM;
-use trow_api_admin::types::policy::{PolicyDocument, PolicySetDocument};
+use trow_api_admin::types::policy::{PolicyResponse, SetPolicyResponse};
 use trow_api_admission::Explainer;
 use trow_api_policy::image_policy::{self, Invalid, LENGTH_MAX, Policy};
 use trow_kubernetes::Origin;
@@ -18,26 +18,26 @@ use trow_raft_consensus::{Metadata, ProposeError};
 use trow_raft_types::{Applied, Command, Outcome, Rejection};
 
 use super::error::AdminError;
-use super::metadata::{SPREAD, accepted, changed, read_or_stale};
+use super::metadata::{PROPAGATION_TIMEOUT, accepted, commit_response, read_or_stale};
 use super::request;
 use crate::admin::metadata::Committed;
 pub(super) use explain::explain;
 
 /// Determines the source of the image policy.
-pub type AskOrigin = Arc<dyn Fn() -> BoxFuture<'static, Origin> + Send + Sync>;
+pub type GetPolicySource = Arc<dyn Fn() -> BoxFuture<'static, Origin> + Send + Sync>;
 
 /// Returns the current policy.
-pub(super) async fn get(metadata: &Metadata, explainer: &Explainer) -> Result<PolicyDocument, AdminError> {
+pub(super) async fn get(metadata: &Metadata, explainer: &Explainer) -> Result<PolicyResponse, AdminError> {
     let (view, stale) = read_or_stale(metadata).await;
     let Some(row) = view.policy()? else {
-        return Ok(PolicyDocument { stale, ..PolicyDocument::default() });
+        return Ok(PolicyResponse { stale, ..PolicyResponse::default() });
     };
     let text = String::from_utf8_lossy(&row.document).into_owned();
     let warnings = match Policy::parse(&text) {
         Ok(policy) => explainer.warnings(&policy)?,
         Err(invalid) => unreadable(invalid),
     };
-    Ok(PolicyDocument { revision: Some(row.revision), document: Some(text), warnings, stale })
+    Ok(PolicyResponse { revision: Some(row.revision), document: Some(text), warnings, stale })
 }
 
 /// Replaces the policy, if it still has the revision that the query names.
@@ -45,22 +45,22 @@ pub(super) async fn set(
     metadata: &Metadata,
     actor: &str,
     explainer: &Explainer,
-    origin: &AskOrigin,
+    origin: &GetPolicySource,
     base: Option<u64>,
     body: Body,
-) -> Result<Committed<PolicySetDocument>, AdminError> {
+) -> Result<Committed<SetPolicyResponse>, AdminError> {
     let text = request::text(body, "a policy", LENGTH_MAX).await?;
-    let doubt = may_be_set_here(origin().await)?;
+    let doubt = check_source(origin().await)?;
     let converted = image_policy::convert(&text).map_err(AdminError::Policy)?;
     let (document, converted) = match converted {
         Some(document) => (document, true),
         None => (text, false),
     };
     let policy = Policy::parse(&document).map_err(AdminError::Policy)?;
-    let (applied, mut warnings) = change(metadata, explainer, actor, base, document, &policy).await?;
+    let (applied, mut warnings) = commit_policy(metadata, explainer, actor, base, document, &policy).await?;
     warnings.extend(doubt);
     let log_id = applied.index;
-    Ok(changed(PolicySetDocument { revision: log_id, converted, warnings, log_id }, &applied))
+    Ok(commit_response(SetPolicyResponse { revision: log_id, converted, warnings, log_id }, &applied))
 }
 
 /// Sets `document`, parsed as `policy`, on behalf of `actor` if the current revision is `base`. Waits for all
@@ -68,7 +68,7 @@ pub(super) async fn set(
 ///
 /// # Errors
 /// Fails if the policy was not set, or the outcome is unknown.
-pub async fn change(
+pub async fn commit_policy(
     metadata: &Metadata,
     explainer: &Explainer,
     actor: &str,
@@ -80,20 +80,20 @@ pub async fn change(
     // Compute warnings first, so that an error means that the policy was not set.
     let warnings = explainer.warnings(policy)?;
     let command = Command::SetPolicy { base, document: document.into() };
-    let applied = metadata.propose(actor, command).await.map_err(not_set)?;
+    let applied = metadata.propose(actor, command).await.map_err(propose_error)?;
     if let (Some(base), Outcome::Rejected(Rejection::RevisionDiffers { current })) = (base, &applied.outcome)
     {
-        return Err(AdminError::Conflict(other_revision(base, *current)));
+        return Err(AdminError::Conflict(revision_conflict_message(base, *current)));
     }
     let applied = accepted(applied)?;
-    metadata.wait_applied_everywhere(applied.index, SPREAD).await;
+    metadata.wait_applied_everywhere(applied.index, PROPAGATION_TIMEOUT).await;
     tracing::info!(revision = applied.index, by = actor, warnings = warnings.len(), "image policy updated");
     Ok((applied, warnings))
 }
 
 /// Rejects the change if a Kubernetes object manages the policy. Only warns if that is unknown, because an
 /// unreachable API server must not prevent relaxing the policy.
-fn may_be_set_here(origin: Origin) -> Result<Option<String>, AdminError> {
+fn check_source(origin: Origin) -> Result<Option<String>, AdminError> {
     match origin {
         Origin::Commands => Ok(None),
         Origin::Object { object, edit } => Err(AdminError::Conflict(format!(
@@ -118,7 +118,7 @@ pub fn check_level(metadata: &Metadata, policy: &Policy) -> Result<(), AdminErro
 }
 
 /// Maps a failed or indeterminate proposal to an error.
-fn not_set(error: ProposeError) -> AdminError {
+fn propose_error(error: ProposeError) -> AdminError {
     let unavailable = AdminError::Unavailable;
     match error {
         ProposeError::NoLeader => {
@@ -137,7 +137,7 @@ fn unreadable(invalid: Vec<Invalid>) -> Vec<String> {
     invalid.iter().map(|invalid| format!("this version cannot parse it: {invalid}")).collect()
 }
 
-fn other_revision(base: u64, current: u64) -> String {
+fn revision_conflict_message(base: u64, current: u64) -> String {
     match (base, current) {
         (_, 0) => format!("expected revision {base}, but no policy is set: use revision 0"),
         (0, _) => format!("a policy already exists with revision {current}: review it and use that revision"),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trow_api_admin::types::access::{
-    LogIdDocument, RobotDocument, RobotRequest, RobotSecretDocument, RobotsDocument,
+    RevocationResponse, RobotAccount, RobotList, RobotRequest, RobotSecretResponse,
 };
 use trow_api_oci::Auth;
 use trow_api_oci::auth::robot::{new_secret, now};
@@ -14,7 +14,9 @@ use trow_raft_types::{Command, Outcome, Rejection, Robot, RobotSecret};
 
 use super::blob::rfc3339;
 use super::error::AdminError;
-use super::metadata::{CONFIRM_FOR_CHANGE, accepted, changed, propagate_access, read_or_stale};
+use super::metadata::{
+    READ_BEFORE_WRITE_TIMEOUT, accepted, commit_response, propagate_access, read_or_stale,
+};
 use crate::admin::metadata::Committed;
 
 /// The default time for which the previous secret remains valid after a rotation.
@@ -38,9 +40,9 @@ impl FromStr for RobotName {
     }
 }
 
-pub(super) async fn list(auth: &Auth) -> Result<RobotsDocument, AdminError> {
+pub(super) async fn list(auth: &Auth) -> Result<RobotList, AdminError> {
     let (view, stale) = read_or_stale(&auth.parts().metadata).await;
-    Ok(RobotsDocument {
+    Ok(RobotList {
         robots: view.robots()?.iter().map(|(name, row)| document(name, &row.robot)).collect(),
         stale,
     })
@@ -51,7 +53,7 @@ pub(super) async fn create(
     actor: &str,
     RobotName(name): RobotName,
     asked: RobotRequest,
-) -> Result<Committed<RobotSecretDocument>, AdminError> {
+) -> Result<Committed<RobotSecretResponse>, AdminError> {
     let expires = asked.expires.ok_or_else(|| {
         AdminError::BadRequest("expires is missing: specify a duration such as 90d, or never".to_owned())
     })?;
@@ -60,7 +62,7 @@ pub(super) async fn create(
             "{ROBOT_PREFIX}{name} is a user in auth.htpasswd: choose another name"
         )));
     }
-    let (life, (secret, hash)) = (life(&expires)?, new_secret());
+    let (life, (secret, hash)) = (parse_lifetime(&expires)?, new_secret());
     let robot = Robot {
         groups: groups(asked.groups.unwrap_or_default())?,
         secret: RobotSecret { hash, expires_at: life.map(|life| now() + life) },
@@ -77,12 +79,17 @@ pub(super) async fn rotate(
     actor: &str,
     RobotName(name): RobotName,
     asked: RobotRequest,
-) -> Result<Committed<RobotSecretDocument>, AdminError> {
+) -> Result<Committed<RobotSecretResponse>, AdminError> {
     let overlap = asked.overlap.as_deref().map(|text| milliseconds("overlap", text)).transpose()?;
-    let row =
-        auth.parts().metadata.read(CONFIRM_FOR_CHANGE).await?.robot(&name)?.ok_or_else(|| unknown(&name))?;
+    let row = auth
+        .parts()
+        .metadata
+        .read(READ_BEFORE_WRITE_TIMEOUT)
+        .await?
+        .robot(&name)?
+        .ok_or_else(|| unknown(&name))?;
     let (old, (secret, hash)) = (row.robot, new_secret());
-    let life = asked.expires.as_deref().map_or(Ok(old.secret_lifetime), life)?;
+    let life = asked.expires.as_deref().map_or(Ok(old.secret_lifetime), parse_lifetime)?;
     let until = (now() + overlap.unwrap_or(OVERLAP.as_millis() as u64))
         .min(old.secret.expires_at.unwrap_or(u64::MAX));
     let robot = Robot {
@@ -103,7 +110,7 @@ async fn put(
     (name, base): (String, u64),
     robot: Robot,
     secret: String,
-) -> Result<Committed<RobotSecretDocument>, AdminError> {
+) -> Result<Committed<RobotSecretResponse>, AdminError> {
     let (metadata, shown) = (&auth.parts().metadata, document(&name, &robot));
     let applied = metadata.propose(actor, Command::PutRobot { name: name.clone(), base, robot }).await?;
     if let Outcome::Rejected(Rejection::RevisionDiffers { .. }) = applied.outcome {
@@ -124,14 +131,17 @@ async fn put(
         shown.name
     );
     let warnings = (!is_named).then_some(warning).into_iter().chain(missed).collect();
-    Ok(changed(RobotSecretDocument { robot: shown, secret, warnings, log_id: applied.index }, &applied))
+    Ok(commit_response(
+        RobotSecretResponse { robot: shown, secret, warnings, log_id: applied.index },
+        &applied,
+    ))
 }
 
 pub(super) async fn delete(
     auth: &Auth,
     actor: &str,
     RobotName(name): RobotName,
-) -> Result<Committed<LogIdDocument>, AdminError> {
+) -> Result<Committed<RevocationResponse>, AdminError> {
     let metadata = &auth.parts().metadata;
     let applied = metadata.propose(actor, Command::RemoveRobot { name: name.clone() }).await?;
     if applied.outcome == Outcome::Rejected(Rejection::NotFound) {
@@ -140,11 +150,11 @@ pub(super) async fn delete(
     let applied = accepted(applied)?;
     let warnings = Vec::from_iter(propagate_access(metadata, applied.index).await);
     tracing::info!(robot = name, index = applied.index, "deleted robot account");
-    Ok(changed(LogIdDocument { log_id: applied.index, warnings }, &applied))
+    Ok(commit_response(RevocationResponse { log_id: applied.index, warnings }, &applied))
 }
 
-fn document(name: &str, robot: &Robot) -> RobotDocument {
-    RobotDocument {
+fn document(name: &str, robot: &Robot) -> RobotAccount {
+    RobotAccount {
         name: format!("{ROBOT_PREFIX}{name}"),
         groups: robot.groups.clone(),
         expires_at: robot.secret.expires_at.and_then(rfc3339),
@@ -163,7 +173,7 @@ fn unknown(name: &str) -> AdminError {
     AdminError::NotFound(format!("{ROBOT_PREFIX}{name} not found: see `trow robot list`"))
 }
 
-fn life(text: &str) -> Result<Option<u64>, AdminError> {
+fn parse_lifetime(text: &str) -> Result<Option<u64>, AdminError> {
     match (text != "never").then(|| milliseconds("expires", text)).transpose()? {
         Some(0) => Err(AdminError::BadRequest("expires: expected more than 0s, or never".to_owned())),
         life => Ok(life),

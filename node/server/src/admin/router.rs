@@ -77,7 +77,8 @@ impl Routes {
     pub(super) fn into_router(self, admin: Admin) -> Router {
         let mut router = Router::new();
         for (path, route) in self.paths {
-            let route = route.fallback(|admin, request| reject(admin, request, || AdminError::Method));
+            let route =
+                route.fallback(|admin, request| reject(admin, request, || AdminError::MethodNotAllowed));
             router = router.route(&format!("{BASE_PATH}{path}"), route);
         }
         for path in [BASE_PATH.trim_end_matches('/'), BASE_PATH, &format!("{BASE_PATH}{{*path}}")] {

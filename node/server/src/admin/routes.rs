@@ -14,7 +14,7 @@ use trow_api_admin::endpoints::cluster::*;
 use trow_api_admin::endpoints::images::*;
 use trow_api_admin::endpoints::policy::*;
 use trow_api_admin::endpoints::storage::*;
-use trow_blobs::gc::steps::Steps;
+use trow_blobs::gc::steps::StepRunner;
 
 use super::error::AdminError;
 use super::images::{delete, gc, history, purge, retention, undelete};
@@ -48,14 +48,16 @@ fn ok<T>(response: T) -> Result<T, AdminError> {
     Ok(response)
 }
 
-fn steps<E>(request: &Request<E>) -> Steps {
-    Steps::of_request(&request.admin.metadata, request.actor())
+fn steps<E>(request: &Request<E>) -> StepRunner {
+    StepRunner::for_request(&request.admin.metadata, request.actor())
 }
 
 fn cluster(routes: &mut Routes) {
     routes.tag("Cluster");
     routes.add(async |r: Request<GetStatus>| status::get(&r.admin, r.parameters()?).await);
-    routes.add(async |r: Request<GetPartitions>| partitions::get(&r.admin.metadata, &r.admin.is_heard).await);
+    routes.add(async |r: Request<GetPartitions>| {
+        partitions::get(&r.admin.metadata, &r.admin.is_reachable).await
+    });
     routes.add(async |r: Request<CheckHealth>| {
         health::get(&r.admin.metadata, &r.admin.survey, r.query()).await
     });
@@ -142,7 +144,7 @@ fn images(routes: &mut Routes) {
     routes.add(async |r: Request<PurgeImages>| {
         r.admin.images.deletion(purge::purge(&steps(&r), r.permissions.rules(), r.parameters()?)).await
     });
-    routes.add(async |r: Request<ListPendingPurges>| ok(steps(&r).read(purge::holders).await?));
+    routes.add(async |r: Request<ListPendingPurges>| ok(steps(&r).read(purge::pending_members).await?));
     routes.add(async |r: Request<GetTagHistory>| history::history(&steps(&r), r.parameters()?).await);
     routes.add(async |r: Request<RestoreTag>| {
         r.admin.images.change(history::restore(&steps(&r), r.permissions.rules(), r.parameters()?)).await
@@ -152,7 +154,7 @@ fn images(routes: &mut Routes) {
 fn pull_through_cache(routes: &mut Routes) {
     routes.tag("Pull-through cache");
     routes.add(async |r: Request<ListCachedImages>| {
-        cache::list(&r.admin.metadata, &r.admin.holds, r.parameters()?).await
+        cache::list(&r.admin.metadata, &r.admin.locate_blobs, r.parameters()?).await
     });
     routes.add(async |r: Request<ListUpstreams>| cache::registries(&r.admin.observer).await);
     routes.add(async |r: Request<PurgeCache>| {
@@ -178,7 +180,7 @@ fn storage(routes: &mut Routes) {
     routes.add(async |r: Request<CountUntagged>| ok(r.admin.images.untagged().await));
     routes.add(async |r: Request<RunGc>| {
         let images = &r.admin.images;
-        images.change(gc::run(&steps(&r), images.settings, &images.meter, r.parameters()?)).await
+        images.change(gc::run(&steps(&r), images.settings, &images.metrics, r.parameters()?)).await
     });
     routes.add(async |r: Request<ListGcFiles>| gc::files(&steps(&r), &r.admin.images.files).await);
     routes.add(async |r: Request<DeleteUnknownFiles>| {
@@ -202,16 +204,17 @@ fn backups(routes: &mut Routes) {
         backup::end(&r.admin.metadata, r.actor(), parsed(&r.parameters()?.id)?).await
     });
     routes.add(async |r: Request<DownloadMetadata>| {
-        backup::rows(&r.admin.metadata, parsed(&r.parameters()?.id)?).await
+        backup::stream_metadata(&r.admin.metadata, parsed(&r.parameters()?.id)?).await
     });
     routes.add(async |r: Request<DownloadBlob>| {
         let DownloadBlob { digest, from } = r.parameters()?;
-        backup::bytes(&r.admin.metadata, &r.admin.blobs, parsed(&digest)?, from).await
+        backup::stream_blob(&r.admin.metadata, &r.admin.blobs, parsed(&digest)?, from).await
     });
     routes.add(async |r: Request<RecordBackup>| {
         backup::record_success(&r.admin.metadata, r.actor(), parsed(&r.parameters()?.id)?).await
     });
-    routes.add(async |r: Request<GetRestore>| ok(r.admin.restore.look(parsed(&r.parameters()?.id)?).await?));
+    routes
+        .add(async |r: Request<GetRestore>| ok(r.admin.restore.status(parsed(&r.parameters()?.id)?).await?));
     routes.add(async |r: Request<BeginRestore>| {
         ok(r.admin.restore.begin(parsed(&r.parameters()?.id)?).await?)
     });
@@ -220,6 +223,6 @@ fn backups(routes: &mut Routes) {
         ok(r.admin.restore.finish(parsed(&id)?, may_lack, r.body()).await?)
     });
     routes.add(async |r: Request<CancelRestore>| ok(r.admin.restore.cancel().await?));
-    routes.add(async |r: Request<AllowBootstrap>| ok(r.admin.restore.allow_founding().await?));
+    routes.add(async |r: Request<AllowBootstrap>| ok(r.admin.restore.allow_bootstrap().await?));
     routes.add(async |r: Request<Recover>| ok(r.admin.survivors.recover(r.json().await?).await?));
 }

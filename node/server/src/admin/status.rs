@@ -8,10 +8,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 use tokio::sync::Mutex;
 use trow_api_admin::endpoints::cluster::GetStatus;
-use trow_api_admin::health::Verdict;
+use trow_api_admin::health::Diagnosis;
 use trow_api_admin::types::status::{
-    BlobsDocument, DiskDocument, Lag, LevelRiseDocument, MemberDocument, MissingDocument, PartitionsDocument,
-    StatefulSetDocument, StatusDocument, UploadsDocument,
+    BlobSummary, ClusterStatus, DiskStatus, Lag, MemberStatus, MissingReplicas, OpenUploads,
+    PartitionSummary, PendingFeatureLevel, StatefulSetInfo,
 };
 use trow_raft_consensus::Leadership;
 use trow_raft_consensus::metadata::View;
@@ -23,36 +23,37 @@ use super::Admin;
 use super::blob::rfc3339;
 use super::distinct::distinct;
 use super::error::AdminError;
-use super::metadata::CONFIRM;
-use super::survey::{ASK, BlobsIn, MemberReport, Question};
+use super::metadata::READ_TIMEOUT;
+use super::survey::{CountBlobs, MemberReport, SURVEY_TIMEOUT, SurveyKind};
 
 /// The time for which a shared status is cached.
-const SHARED: Duration = Duration::from_secs(2);
+const CACHE_TTL: Duration = Duration::from_secs(2);
 
 /// The shared status and the time when it was completed. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct LastStatus(Arc<Mutex<Option<(Instant, StatusDocument)>>>);
+pub struct StatusCache(Arc<Mutex<Option<(Instant, ClusterStatus)>>>);
 
 /// Returns the status. Shared requests query the members at most once per [`CACHE_TTL`].
-pub(super) async fn get(admin: &Admin, query: GetStatus) -> Result<StatusDocument, AdminError> {
+pub(super) async fn get(admin: &Admin, query: GetStatus) -> Result<ClusterStatus, AdminError> {
     if !query.shared {
-        return ask(admin).await;
+        return collect(admin).await;
     }
     // Concurrent requests wait on the lock and reuse this result.
-    let mut last = admin.last_status.0.lock().await;
-    if let Some((_, status)) = last.as_ref().filter(|(made, _)| made.elapsed() < SHARED) {
+    let mut last = admin.status_cache.0.lock().await;
+    if let Some((_, status)) = last.as_ref().filter(|(made, _)| made.elapsed() < CACHE_TTL) {
         return Ok(status.clone());
     }
-    let status = ask(admin).await?;
+    let status = collect(admin).await?;
     *last = Some((Instant::now(), status.clone()));
     Ok(status)
 }
 
 /// Queries all members and combines their reports with the metadata.
-async fn ask(admin: &Admin) -> Result<StatusDocument, AdminError> {
-    let Admin { metadata, survey, blobs_in, stateful_set, .. } = admin;
+async fn collect(admin: &Admin) -> Result<ClusterStatus, AdminError> {
+    let Admin { metadata, survey, count_blobs: blobs_in, stateful_set, .. } = admin;
     let asked_at = SystemTime::now();
-    let (confirmed, answers) = tokio::join!(metadata.read(CONFIRM), survey(Question::Counts, ASK));
+    let (confirmed, answers) =
+        tokio::join!(metadata.read(READ_TIMEOUT), survey(SurveyKind::Counts, SURVEY_TIMEOUT));
     // A slow read alone does not mean that the quorum is lost.
     let quorum = confirmed.is_ok() || metadata.leadership().quorum;
     let confirmed_index = confirmed.as_ref().ok().map(View::applied).transpose()?;
@@ -64,7 +65,7 @@ async fn ask(admin: &Admin) -> Result<StatusDocument, AdminError> {
         view,
         leadership: metadata.leadership(),
         voters: metadata.voters().into_iter().collect(),
-        answers: answers.into_iter().map(|answer| (answer.node, answer)).collect(),
+        reports: answers.into_iter().map(|answer| (answer.node, answer)).collect(),
         me: metadata.id(),
         grace: metadata.repair_grace(),
         blobs_in: blobs_in.clone(),
@@ -90,17 +91,17 @@ struct ClusterView {
     view: View,
     leadership: Leadership,
     voters: BTreeSet<NodeId>,
-    answers: BTreeMap<NodeId, MemberReport>,
+    reports: BTreeMap<NodeId, MemberReport>,
     lagging: BTreeMap<NodeId, Lag>,
     me: NodeId,
     grace: Duration,
-    blobs_in: BlobsIn,
-    stateful_set: Option<StatefulSetDocument>,
+    blobs_in: CountBlobs,
+    stateful_set: Option<StatefulSetInfo>,
     asked_at: SystemTime,
 }
 
 impl ClusterView {
-    fn document(&self) -> Result<StatusDocument, StateError> {
+    fn document(&self) -> Result<ClusterStatus, StateError> {
         let view = &self.view;
         let mut members = view.members()?;
         members.sort_by(|a, b| a.name.cmp(&b.name));
@@ -111,7 +112,7 @@ impl ClusterView {
             |id: NodeId| members.iter().find(|member| member.id == id).map(|member| member.name.clone());
         let (durable, bytes) = view.blob_totals()?;
         let (under_replicated, counted) = self.under_replicated(&members, &partitions)?;
-        let mut status = StatusDocument {
+        let mut status = ClusterStatus {
             cluster_id: view.cluster()?.map(|id| id.to_string()),
             quorum: self.quorum,
             stale: !self.quorum,
@@ -123,22 +124,22 @@ impl ClusterView {
             state_hash: format!("{state_hash:016x}"),
             state_hash_at,
             members: members.iter().map(|member| self.member(member)).collect(),
-            partitions: PartitionsDocument {
+            partitions: PartitionSummary {
                 total: partitions.len() as u64,
                 ready,
                 moving: partitions.len() as u64 - ready,
             },
-            blobs: BlobsDocument {
+            blobs: BlobSummary {
                 durable,
                 bytes,
                 under_replicated: under_replicated.min(durable),
                 counted,
                 away: view.away_count()?,
                 lost: view.lost_count()?,
-                cached: distinct(self.answers.values().map(MemberReport::cached)),
+                cached: distinct(self.reports.values().map(MemberReport::cached)),
             },
             policy_revision: view.policy_revision()?,
-            level_rise: LevelRise::next(view)?.map(|rise| LevelRiseDocument {
+            level_rise: LevelRise::next(view)?.map(|rise| PendingFeatureLevel {
                 level: rise.level,
                 in_ms: rise.remaining.as_millis() as u64,
             }),
@@ -148,20 +149,20 @@ impl ClusterView {
             asked_at: Some(humantime::format_rfc3339_millis(self.asked_at).to_string()),
             verdict: None,
         };
-        let spare = self.spare(write_quorum(status.rf, members.len()), &partitions);
-        status.verdict = Some(Verdict::of(&status).document(&status, spare));
+        let spare = self.fault_tolerance(write_quorum(status.rf, members.len()), &partitions);
+        status.verdict = Some(Diagnosis::of(&status).document(&status, spare));
         Ok(status)
     }
 
     /// Returns whether a member is reachable.
     fn is_live(&self, node: NodeId) -> bool {
-        node == self.me || self.answers.get(&node).is_some_and(|answer| answer.known().is_some())
+        node == self.me || self.reports.get(&node).is_some_and(|answer| answer.latest_status().is_some())
     }
 
     /// Returns how many arbitrary further node failures would leave a quorum and a replica of every blob. Each
     /// blob is on at least `durable` nodes.
-    fn spare(&self, durable: usize, partitions: &[Partition]) -> u64 {
-        let lacks_nothing = |node: NodeId| self.answers.get(&node).and_then(MemberReport::missing) == Some(0);
+    fn fault_tolerance(&self, durable: usize, partitions: &[Partition]) -> u64 {
+        let lacks_nothing = |node: NodeId| self.reports.get(&node).and_then(MemberReport::missing) == Some(0);
         let copies = |partition: &Partition| {
             let owners = partition.owners.iter();
             let whole = owners.clone().filter(|owner| owner.ready && lacks_nothing(owner.node)).count();
@@ -177,9 +178,9 @@ impl ClusterView {
         if self.quorum { by_copies.min(by_votes) as u64 } else { 0 }
     }
 
-    fn member(&self, member: &Member) -> MemberDocument {
-        let answer = self.answers.get(&member.id);
-        let report = answer.and_then(MemberReport::known);
+    fn member(&self, member: &Member) -> MemberStatus {
+        let answer = self.reports.get(&member.id);
+        let report = answer.and_then(MemberReport::latest_status);
         let up = report.is_some() || member.id == self.me;
         let state = match member.state {
             MemberState::Draining => "draining",
@@ -192,9 +193,9 @@ impl ClusterView {
             (!known.is_empty()).then(|| known.clone())
         };
         let health = report.and_then(|report| report.health.clone()).unwrap_or_default();
-        let silent_for = answer.and_then(|answer| answer.silent_for);
+        let silent_for = answer.and_then(|answer| answer.since_last_contact);
         let last_seen_ms = if up { Some(0) } else { silent_for.map(|silent| silent.as_millis() as u64) };
-        MemberDocument {
+        MemberStatus {
             id: member.id.to_string(),
             name: member.name.clone(),
             zone: member.zone.clone(),
@@ -204,7 +205,7 @@ impl ClusterView {
             peer: address(report.map(|report| &report.peer), &member.peer),
             applied: report.map(|report| report.applied),
             last_seen_ms,
-            silent_ms: answer.filter(|_| !up).map(|answer| answer.quiet_for.as_millis() as u64),
+            silent_ms: answer.filter(|_| !up).map(|answer| answer.unreachable_for.as_millis() as u64),
             repair_in_ms: match member.state {
                 _ if up => None,
                 MemberState::Retired => Some(0),
@@ -213,7 +214,7 @@ impl ClusterView {
                 }
                 MemberState::Joining | MemberState::Draining => None,
             },
-            disk: report.map(|report| DiskDocument {
+            disk: report.map(|report| DiskStatus {
                 total: report.disk.total,
                 free: report.disk.free,
                 blobs: report.disk.blobs,
@@ -227,7 +228,7 @@ impl ClusterView {
             lag: self.lagging.get(&member.id).copied(),
             problems: health.problems,
             missing: report.and_then(|report| report.counts).filter(|counts| counts.uncounted == 0).map(
-                |counts| MissingDocument {
+                |counts| MissingReplicas {
                     blobs: counts.missing,
                     bytes: counts.missing_bytes,
                     done_in_ms: counts.done_in_ms,
@@ -235,7 +236,7 @@ impl ClusterView {
             ),
             uploads: report
                 .and_then(|report| report.uploads)
-                .map(|uploads| UploadsDocument { sessions: uploads.sessions, bytes: uploads.bytes }),
+                .map(|uploads| OpenUploads { sessions: uploads.sessions, bytes: uploads.bytes }),
         }
     }
 
@@ -253,7 +254,7 @@ impl ClusterView {
             count += blobs.unwrap_or_default();
             is_complete &= blobs.is_some();
         };
-        let answers = self.answers.values().filter(|answer| self.is_live(answer.node));
+        let answers = self.reports.values().filter(|answer| self.is_live(answer.node));
         answers.for_each(|answer| add(answer.missing()));
         let goal =
             (self.view.rf()? as usize).min(members.iter().filter(|member| member.state.has_joined()).count());

@@ -8,10 +8,10 @@ use trow_cluster::peers::{PeerAudit, PeerStatus};
 use trow_raft_types::{Digest, NodeId, PartitionId};
 
 /// The timeout for member responses.
-pub(super) const ASK: Duration = Duration::from_secs(1);
+pub(super) const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The data that a survey requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Question {
+pub enum SurveyKind {
     /// Liveness only.
     Alive,
     /// Liveness, missing and misplaced replicas, and cached blobs.
@@ -19,16 +19,16 @@ pub enum Question {
 }
 
 /// Queries every member, including this node, with the given timeout.
-pub type Survey = Arc<dyn Fn(Question, Duration) -> BoxFuture<'static, Vec<MemberReport>> + Send + Sync>;
+pub type Survey = Arc<dyn Fn(SurveyKind, Duration) -> BoxFuture<'static, Vec<MemberReport>> + Send + Sync>;
 
 /// Returns whether a member responded recently, without contacting it.
-pub type IsHeard = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
+pub type IsReachable = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 
 /// Returns the number of durable blobs in a partition, or `None` until they are counted.
-pub type BlobsIn = Arc<dyn Fn(PartitionId) -> Option<u64> + Send + Sync>;
+pub type CountBlobs = Arc<dyn Fn(PartitionId) -> Option<u64> + Send + Sync>;
 
 /// Queries which of these blobs each member stores, in order. Omits members that time out.
-pub type Holds = Arc<dyn Fn(Vec<Digest>) -> BoxFuture<'static, Vec<(NodeId, Vec<bool>)>> + Send + Sync>;
+pub type LocateBlobs = Arc<dyn Fn(Vec<Digest>) -> BoxFuture<'static, Vec<(NodeId, Vec<bool>)>> + Send + Sync>;
 
 /// The response of one member, which may be this node.
 #[derive(Clone, Debug)]
@@ -40,20 +40,20 @@ pub struct MemberReport {
     /// The member's previous status, if its response is merely late.
     pub late: Option<PeerStatus>,
     /// The time since the last contact. `None` if the member was never seen.
-    pub silent_for: Option<Duration>,
+    pub since_last_contact: Option<Duration>,
     /// A lower bound on the time without contact. For a member never seen, the time since this node started.
-    pub quiet_for: Duration,
+    pub unreachable_for: Duration,
 }
 
 impl MemberReport {
     /// Returns the current or a recent status, or `None` if the member is down.
-    pub fn known(&self) -> Option<&PeerStatus> {
+    pub fn latest_status(&self) -> Option<&PeerStatus> {
         self.report.as_ref().or(self.late.as_ref())
     }
 
     /// Returns the number of missing replicas, or `None` if the member is down or still counting.
     pub fn missing(&self) -> Option<u64> {
-        let known = self.known()?;
+        let known = self.latest_status()?;
         match &known.counts {
             Some(counts) => (counts.uncounted == 0).then_some(counts.missing),
             None => known.audit.as_ref().map(|audit| audit.missing),
@@ -66,6 +66,6 @@ impl MemberReport {
     }
 
     fn audit(&self) -> Option<&PeerAudit> {
-        self.known()?.audit.as_ref()
+        self.latest_status()?.audit.as_ref()
     }
 }

@@ -18,10 +18,10 @@ use http::{Request, StatusCode, header};
 use serde_json::Value;
 use tower::ServiceExt as _;
 use trow_api_oci::{AdminToken, Auth};
-use trow_audit::nodes::{NoAnswer, Roster, Trails};
+use trow_audit::peers::{AuditClient, AuditPeerError, QueryScope};
 use trow_blobs::peers::PeerBlobs;
 use trow_blobs::store::Store;
-use trow_blobs::{ClusterBlobs, Limits};
+use trow_blobs::{ClusterBlobs, UploadLimits};
 use trow_cache::warm::Warmer;
 use trow_kubernetes::Origin;
 use trow_raft_consensus::Metadata;
@@ -101,19 +101,19 @@ impl Node {
             Box::pin(async move { Err(format!("there is no {node}")) })
         };
         let peers = PeerBlobs::new(Arc::new(alone), Arc::new(|_| None));
-        let limits = Limits { expiry: BOUND, max_sessions: 1, max_bytes: 1 };
-        let founder = crate::recovery::Founder::new(metadata.clone(), data, |_| ());
-        let survivors = super::Survivors {
-            founder: founder.clone(),
+        let limits = UploadLimits { expiry: BOUND, max_sessions: 1, max_bytes: 1 };
+        let founder = crate::recovery::ClusterReplacer::new(metadata.clone(), data, |_| ());
+        let survivors = super::QuorumRecovery {
+            replacer: founder.clone(),
             peers: peers.clone(),
-            links: crate::recovery::Links::none(),
+            transport: crate::recovery::RecoveryTransport::none(),
             store: store.clone(),
             state_differs: Arc::new(|| false),
         };
         let agreed = (&metadata).into();
         let blobs =
             ClusterBlobs::new(ME, store.clone(), agreed, peers.clone(), b"secret", limits, Planted::NONE);
-        let observer = crate::stats::Observer {
+        let observer = crate::stats::StatsCollector {
             metadata: metadata.clone(),
             peers,
             store,
@@ -152,13 +152,16 @@ impl Node {
             policy_origin: Arc::new(move || Box::pin(std::future::ready(origin.lock().unwrap().clone()))),
             stateful_set: Arc::new(|| None),
             survivors,
-            restore: super::Restore { founder, allow_founding: Arc::new(|| Box::pin(async { Ok(()) })) },
+            restore: super::Restore {
+                replacer: founder,
+                allow_bootstrap: Arc::new(|| Box::pin(async { Ok(()) })),
+            },
             survey: Arc::new(|_, _| Box::pin(async { Vec::new() })),
-            is_heard: Arc::new(|_| true),
-            last_status: Default::default(),
-            blobs_in: Arc::new(|_| Some(0)),
+            is_reachable: Arc::new(|_| true),
+            status_cache: Default::default(),
+            count_blobs: Arc::new(|_| Some(0)),
             scrub: Arc::new(|_| Box::pin(async { Ok(Default::default()) })),
-            holds: Arc::new(move |digests| {
+            locate_blobs: Arc::new(move |digests| {
                 let held = answers.lock().unwrap().clone();
                 let answers = held
                     .into_iter()
@@ -168,7 +171,7 @@ impl Node {
             }),
             prefixes: Default::default(),
             audit: super::audit::AuditQueries {
-                trails: no_audit_logs(),
+                logs: no_audit_logs(),
                 closing: Default::default(),
                 records_pulls: true,
             },
@@ -215,10 +218,10 @@ impl Node {
     }
 }
 
-fn no_audit_logs() -> Trails {
-    let scope = Roster { members: Vec::new(), replaced: Vec::new(), cluster: Default::default() };
-    Trails {
-        roster: Arc::new(move || Ok(scope.clone())),
-        ask: Arc::new(|_, _| Box::pin(async { Err(NoAnswer::Silent) })),
+fn no_audit_logs() -> AuditClient {
+    let scope = QueryScope { members: Vec::new(), replaced: Vec::new(), cluster: Default::default() };
+    AuditClient {
+        scope: Arc::new(move || Ok(scope.clone())),
+        send: Arc::new(|_, _| Box::pin(async { Err(AuditPeerError::Unreachable) })),
     }
 }

@@ -2,31 +2,31 @@
 
 use std::time::Duration;
 
-use trow_api_admin::types::status::UpgradeDocument;
+use trow_api_admin::types::status::FinishUpgradeResponse;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::LevelRise;
 use trow_raft_types::{Member, Outcome, Rejection};
 
 use super::error::AdminError;
-use super::metadata::CONFIRM_FOR_CHANGE;
+use super::metadata::READ_BEFORE_WRITE_TIMEOUT;
 
 /// The timeout for the leader to raise the level. It checks four times per second.
-const RISE: Duration = Duration::from_secs(10);
+const RAISE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Asks the leader to raise the level to the highest that every member supports, and waits until it has.
-pub(super) async fn finish(metadata: &Metadata, actor: &str) -> Result<UpgradeDocument, AdminError> {
+pub(super) async fn finish(metadata: &Metadata, actor: &str) -> Result<FinishUpgradeResponse, AdminError> {
     loop {
-        let view = metadata.read(CONFIRM_FOR_CHANGE).await?;
+        let view = metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?;
         let Some((level, command)) = LevelRise::finish(&view)? else {
             let level = view.level()?;
             return match held_back(&view.members()?, level) {
                 Some(why) => Err(AdminError::Conflict(why)),
-                None => Ok(UpgradeDocument { level, raised: false }),
+                None => Ok(FinishUpgradeResponse { level, raised: false }),
             };
         };
         drop(view);
         match metadata.propose(actor, command).await?.outcome {
-            Outcome::Done => return risen(metadata, level).await,
+            Outcome::Done => return wait_for_level(metadata, level).await,
             // The leader wrote a concurrent update. Retry.
             Outcome::Rejected(Rejection::RevisionDiffers { .. }) => {}
             Outcome::Rejected(refusal) => return Err(refusal.into()),
@@ -34,7 +34,7 @@ pub(super) async fn finish(metadata: &Metadata, actor: &str) -> Result<UpgradeDo
     }
 }
 
-async fn risen(metadata: &Metadata, wanted: u32) -> Result<UpgradeDocument, AdminError> {
+async fn wait_for_level(metadata: &Metadata, wanted: u32) -> Result<FinishUpgradeResponse, AdminError> {
     let mut applied = metadata.applied();
     let risen = async {
         loop {
@@ -45,11 +45,11 @@ async fn risen(metadata: &Metadata, wanted: u32) -> Result<UpgradeDocument, Admi
             }
         }
     };
-    match tokio::time::timeout(RISE, risen).await {
+    match tokio::time::timeout(RAISE_TIMEOUT, risen).await {
         Ok(level) => {
             let level = level?;
             tracing::info!(level, "upgrade finalized, rollback is no longer possible");
-            Ok(UpgradeDocument { level, raised: true })
+            Ok(FinishUpgradeResponse { level, raised: true })
         }
         Err(_) => Err(AdminError::Unavailable(format!(
             "the feature level is not {wanted} yet, and rises once a leader is available: see `trow cluster status`"

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trow_api_admin::types::usage::{NodeUsageDocument, RepoUsageDocument, UsageDocument};
+use trow_api_admin::types::usage::{NodeUsage, RepositoryUsage, StorageUsage};
 use trow_api_oci::registry::cached_count::CachedCount;
 use trow_blobs::gc::Settings;
 use trow_blobs::store::{blocking, headroom};
@@ -12,12 +12,12 @@ use trow_raft_types::{Digest, RepoName};
 use super::Admin;
 use super::error::AdminError;
 use super::metadata::read_or_stale;
-use crate::stats::Disk;
+use crate::stats::DiskStats;
 
 /// The number of repositories listed.
 const REPOS: usize = 20;
 /// The timeout for a count.
-const COUNT: Duration = Duration::from_secs(1);
+const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
 const DAY: u64 = 24 * 3_600_000;
 /// The number of days over which growth is averaged.
 const GROWTH_DAYS: u64 = 30;
@@ -32,35 +32,35 @@ pub struct Usage {
 impl Usage {
     /// Creates the state with this node's settings.
     pub fn new(settings: Settings) -> Usage {
-        Usage { settings, grew_per_day: CachedCount::new(grew_per_day) }
+        Usage { settings, grew_per_day: CachedCount::new(daily_growth) }
     }
 }
 
 /// Queries the disk usage of all members. `again` forces a recount of the repositories.
-pub(super) async fn get(admin: &Admin, again: bool) -> Result<UsageDocument, AdminError> {
+pub(super) async fn get(admin: &Admin, again: bool) -> Result<StorageUsage, AdminError> {
     let Usage { settings, grew_per_day } = &admin.usage;
     let ((view, stale), disks, sizes, untagged, grew_per_day) = tokio::join!(
         read_or_stale(&admin.metadata),
-        admin.observer.ask_all::<Disk>(),
+        admin.observer.query_all::<DiskStats>(),
         admin.browse.sizes(again),
         admin.images.untagged(),
-        grew_per_day.get(&admin.metadata, COUNT),
+        grew_per_day.get(&admin.metadata, COUNT_TIMEOUT),
     );
     let (disks, grew_per_day, settings) = (disks?, grew_per_day.flatten(), *settings);
     let ((_, bytes), age) = (view.blob_totals()?, view.time()?);
     let unused = blocking(move || trow_blobs::gc::report::compute(&view, settings)).await?;
     let repos = sizes.as_ref().map_or(&[][..], |sizes| &sizes.repos);
     let (biggest, others) = repos.split_at(repos.len().min(REPOS));
-    let biggest = biggest.iter().map(|repo| RepoUsageDocument {
+    let biggest = biggest.iter().map(|repo| RepositoryUsage {
         name: repo.name.to_string(),
         bytes: repo.bytes,
         tags: repo.tags,
     });
-    let room = |(_, disk): &(String, Disk)| room_for_days(disk, bytes, grew_per_day?);
-    Ok(UsageDocument {
-        room_for_days: disks.told.iter().filter_map(room).min(),
-        nodes: disks.told.into_iter().map(|(node, disk)| node_usage(node, disk)).collect(),
-        silent: disks.silent,
+    let room = |(_, disk): &(String, DiskStats)| days_until_full(disk, bytes, grew_per_day?);
+    Ok(StorageUsage {
+        room_for_days: disks.members.iter().filter_map(room).min(),
+        nodes: disks.members.into_iter().map(|(node, disk)| node_usage(node, disk)).collect(),
+        silent: disks.unreachable,
         bytes,
         unreferenced_bytes: unused.due.bytes + unused.undo.bytes + unused.waiting.bytes,
         unreferenced_kept_ms: (!settings.interval.is_zero()).then_some(settings.grace.as_millis() as u64),
@@ -76,15 +76,15 @@ pub(super) async fn get(admin: &Admin, again: bool) -> Result<UsageDocument, Adm
     })
 }
 
-fn node_usage(node: String, disk: Disk) -> NodeUsageDocument {
-    let Disk { total, free, pushed, cached, uploads, unknown } = disk;
+fn node_usage(node: String, disk: DiskStats) -> NodeUsage {
+    let DiskStats { total, free, pushed, cached, uploads, unknown } = disk;
     let other = [free, pushed, cached, uploads].into_iter().fold(total, u64::saturating_sub);
-    NodeUsageDocument { node, total, free, pushed, cached, uploads, unknown, other }
+    NodeUsage { node, total, free, pushed, cached, uploads, unknown, other }
 }
 
 /// Estimates the days until a disk is full. A node's share of new data equals its share of all `bytes`.
 /// Cached blobs count as free space, because pushes evict them.
-fn room_for_days(disk: &Disk, bytes: u64, grew_per_day: u64) -> Option<u64> {
+fn days_until_full(disk: &DiskStats, bytes: u64, grew_per_day: u64) -> Option<u64> {
     let room = disk.free.saturating_add(disk.cached).saturating_sub(headroom(disk.total));
     let per_day =
         (u128::from(grew_per_day) * u128::from(disk.pushed.min(bytes))).checked_div(bytes.into())?;
@@ -93,7 +93,7 @@ fn room_for_days(disk: &Disk, bytes: u64, grew_per_day: u64) -> Option<u64> {
 
 /// Computes daily growth from link timestamps, since the metadata has no size history. Reads all links, and
 /// blocks.
-pub(super) fn grew_per_day(view: &View) -> Result<Option<u64>, StateError> {
+pub(super) fn daily_growth(view: &View) -> Result<Option<u64>, StateError> {
     let now = view.time()?;
     let span = now.min(GROWTH_DAYS * DAY);
     if span < DAY {
@@ -138,11 +138,16 @@ mod tests {
     #[test]
     fn a_node_fills_by_its_share_of_what_is_new() {
         let gib = 1 << 30;
-        let disk =
-            Disk { total: 400 * gib, free: 91 * gib, pushed: 100 * gib, cached: 10 * gib, ..Disk::default() };
-        assert_eq!(room_for_days(&disk, 100 * gib, 2 * gib), Some(50));
-        assert_eq!(room_for_days(&disk, 200 * gib, 2 * gib), Some(100));
-        assert_eq!(room_for_days(&disk, 100 * gib, 0), None);
-        assert_eq!(room_for_days(&disk, 0, gib), None);
+        let disk = DiskStats {
+            total: 400 * gib,
+            free: 91 * gib,
+            pushed: 100 * gib,
+            cached: 10 * gib,
+            ..DiskStats::default()
+        };
+        assert_eq!(days_until_full(&disk, 100 * gib, 2 * gib), Some(50));
+        assert_eq!(days_until_full(&disk, 200 * gib, 2 * gib), Some(100));
+        assert_eq!(days_until_full(&disk, 100 * gib, 0), None);
+        assert_eq!(days_until_full(&disk, 0, gib), None);
     }
 }

@@ -2,15 +2,15 @@
 
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use trow_api_admin::types::status::{WebhookCaDocument, WebhookCertificate};
+use trow_api_admin::types::status::{WebhookCaBundle, WebhookCertificate};
 use trow_raft_consensus::Metadata;
 
 use super::error::AdminError;
-use super::metadata::{CONFIRM, SPREAD, read_or_stale};
+use super::metadata::{PROPAGATION_TIMEOUT, READ_TIMEOUT, read_or_stale};
 use crate::webhook_tls::{Bundle, Trust, TrustError, WebhookCaError};
 
 /// Returns the CA bundle. Without a quorum, returns the last one known to this node.
-pub(super) async fn ca(metadata: &Metadata, trust: &Trust) -> Result<WebhookCaDocument, AdminError> {
+pub(super) async fn ca(metadata: &Metadata, trust: &Trust) -> Result<WebhookCaBundle, AdminError> {
     let (view, _stale) = read_or_stale(metadata).await;
     Ok(document(trust.bundle(&view)?))
 }
@@ -20,22 +20,22 @@ pub(super) async fn replace_ca(
     metadata: &Metadata,
     actor: &str,
     trust: &Trust,
-) -> Result<WebhookCaDocument, AdminError> {
+) -> Result<WebhookCaBundle, AdminError> {
     let index = trust.replace(actor).await?;
-    metadata.wait_applied_everywhere(index, SPREAD).await;
+    metadata.wait_applied_everywhere(index, PROPAGATION_TIMEOUT).await;
     tracing::warn!(index, "webhook CA replaced, caBundle must be updated");
-    let view = metadata.read(CONFIRM).await?;
+    let view = metadata.read(READ_TIMEOUT).await?;
     Ok(document(trust.bundle(&view)?))
 }
 
-fn document(bundle: Bundle) -> WebhookCaDocument {
+fn document(bundle: Bundle) -> WebhookCaBundle {
     let rfc3339 = |at: i64| OffsetDateTime::from_unix_timestamp(at).ok()?.format(&Rfc3339).ok();
     let certificates = bundle.certificates.into_iter().map(|(subject, from, to)| WebhookCertificate {
         subject,
         not_before: rfc3339(from),
         not_after: rfc3339(to),
     });
-    WebhookCaDocument {
+    WebhookCaBundle {
         source: if bundle.files { "files" } else { "own" }.to_owned(),
         certificates: certificates.collect(),
         pem: bundle.pem,

@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use trow_api_admin::audit::filter::{self, RepoFilter};
-use trow_api_admin::audit::line::kind;
+use trow_api_admin::audit::record::kind;
 use trow_audit::AuditSettings;
-use trow_audit::events::receiver::{ReceiverSettings, read_secret};
+use trow_audit::events::sink::{EventSinkSettings, read_secret};
 use trow_raft_types::limits::EVENT_SINKS_MAX;
 use trow_tls::trusted_certificates;
 
-use super::reader::{Reader, shown};
+use super::reader::{Reader, format_key};
 use super::value::ByteSize;
 
 /// Reads `[audit]`.
-pub(super) fn trail(r: &mut Reader) -> AuditSettings {
+pub(super) fn audit_log(r: &mut Reader) -> AuditSettings {
     let settings = AuditSettings {
         pulls: r.or("audit.pulls", true),
         addresses: r.or("audit.addresses", true),
@@ -31,54 +31,54 @@ pub(super) fn trail(r: &mut Reader) -> AuditSettings {
 }
 
 /// Reads the event sinks.
-pub(super) fn receivers(r: &mut Reader) -> Vec<ReceiverSettings> {
+pub(super) fn event_sinks(r: &mut Reader) -> Vec<EventSinkSettings> {
     let names = r.tables("events");
     if names.len() > EVENT_SINKS_MAX {
         r.problem("events", format!("at most {EVENT_SINKS_MAX} event sinks are supported"));
     }
-    names.into_iter().filter_map(|name| receiver(r, name)).collect()
+    names.into_iter().filter_map(|name| event_sink(r, name)).collect()
 }
 
 fn path(name: &str, key: &str) -> [String; 3] {
     ["events", name, key].map(str::to_owned)
 }
 
-fn receiver(r: &mut Reader, name: String) -> Option<ReceiverSettings> {
+fn event_sink(r: &mut Reader, name: String) -> Option<EventSinkSettings> {
     let at = |key| path(&name, key);
     if !trow_api_policy::access::is_valid_name(&name) {
         let why = "an event sink name must be at most 64 lower-case letters, digits, '.', '_' and '-'";
-        r.problem(shown(&at("")[..2]), why);
+        r.problem(format_key(&at("")[..2]), why);
     }
     // The URL may contain a secret, so it is not echoed in the error.
     let url = r.at::<String>(&at("url")).and_then(|text| text.parse().ok());
     if url.is_none() {
-        r.problem(shown(&at("url")), "expected the http:// or https:// URL to post events to");
+        r.problem(format_key(&at("url")), "expected the http:// or https:// URL to post events to");
     }
     let mut list = |key, default: &str| {
         let list: Vec<String> = r.at(&at(key)).unwrap_or_else(|| vec![default.to_owned()]);
         if list.is_empty() {
             r.problem(
-                shown(&at(key)),
+                format_key(&at(key)),
                 format!("is empty, so nothing would be sent: omit it to use {default:?}"),
             );
         }
         list
     };
     let (types, repos) = (list("types", "image.pushed"), list("repos", "**"));
-    let types = types.iter().map(|written| filter::types(written, &[kind::CHANGES, &[kind::GAP]]));
-    let types = types.collect::<Result<Vec<_>, _>>().map_err(|why| r.problem(shown(&at("types")), why));
+    let types = types.iter().map(|written| filter::expand_types(written, &[kind::CHANGES, &[kind::GAP]]));
+    let types = types.collect::<Result<Vec<_>, _>>().map_err(|why| r.problem(format_key(&at("types")), why));
     let repos = repos.into_iter().map(RepoFilter::try_from).collect::<Result<_, _>>();
-    let repos = repos.map_err(|why| r.problem(shown(&at("repos")), why.to_string()));
+    let repos = repos.map_err(|why| r.problem(format_key(&at("repos")), why.to_string()));
     let (secret_file, ca_file) = (r.at(&at("secret_file")), r.at(&at("ca_file")));
     let send_secret = r.at(&at("send_secret")).unwrap_or(false);
     let (types, repos) = (types.ok()?.concat(), repos.ok()?);
-    Some(ReceiverSettings { url: url?, types, repos, secret_file, send_secret, ca_file, name })
+    Some(EventSinkSettings { url: url?, types, repos, secret_file, send_secret, ca_file, name })
 }
 
 /// Validates the files that the event sinks refer to.
-pub(super) fn check(receivers: &[ReceiverSettings], r: &mut Reader) {
+pub(super) fn check(receivers: &[EventSinkSettings], r: &mut Reader) {
     for receiver in receivers {
-        let key = |key| shown(&path(&receiver.name, key));
+        let key = |key| format_key(&path(&receiver.name, key));
         match receiver.secret_file.as_deref().map(read_secret) {
             Some(Err(why)) => r.problem(key("secret_file"), why),
             None if receiver.send_secret => r.problem(key("secret_file"), "required with send_secret"),

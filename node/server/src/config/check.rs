@@ -24,7 +24,7 @@ const ZONE_MAX: usize = 253;
 const STOP_MIN: Duration = Duration::from_secs(15);
 
 /// Checks all constraints.
-pub(super) fn rules(config: &Config, r: &mut Reader) {
+pub(super) fn all(config: &Config, r: &mut Reader) {
     cluster(config, r);
     listeners(config, r);
     timers(config, r);
@@ -51,10 +51,10 @@ pub(super) fn rules(config: &Config, r: &mut Reader) {
 }
 
 fn tokens(auth: &Auth, r: &mut Reader) {
-    if auth.token_life.is_zero() {
+    if auth.token_ttl.is_zero() {
         r.problem("auth.token_ttl", "must be more than 0s, or tokens expire immediately");
     }
-    if auth.login_life.is_zero() {
+    if auth.session_ttl.is_zero() {
         r.problem("auth.session_ttl", "must be more than 0s, or sessions expire immediately");
     }
     if auth.realm.as_ref().is_some_and(|realm| !realm.path().ends_with("/v2/token")) {
@@ -109,7 +109,7 @@ fn cluster(config: &Config, r: &mut Reader) {
     }
     let alone = cluster.join.is_empty();
     // In Kubernetes the node gets the directory from a Secret.
-    let comes_later = !config.kubernetes.set.is_empty() && config.has_own_cluster_dir();
+    let comes_later = !config.kubernetes.statefulset.is_empty() && config.has_own_cluster_dir();
     if !alone && !comes_later && !cluster.dir.join("ca.crt").exists() {
         let why = format!(
             "{} is not a cluster directory, and joining requires one: copy it from another node, or create one for \
@@ -149,7 +149,7 @@ fn listeners(config: &Config, r: &mut Reader) {
 }
 
 fn timers(config: &Config, r: &mut Reader) {
-    if config.server.stop_within < STOP_MIN {
+    if config.server.shutdown_timeout < STOP_MIN {
         let why = "must be at least 15s: the last 10s of a shutdown are reserved for handing over leadership and uploads";
         r.problem("server.shutdown_timeout", why);
     }
@@ -197,28 +197,30 @@ fn files(config: &Config, r: &mut Reader) {
 
 fn kubernetes(config: &Config, r: &mut Reader) {
     let ours = &config.kubernetes;
-    if config.retention_running && ours.set.is_empty() {
+    if config.retention_running && ours.statefulset.is_empty() {
         r.problem(
             "retention.running",
             "requires kubernetes.statefulset: only nodes in Kubernetes can track images in use",
         );
     }
-    if ours.set.is_empty() {
+    if ours.statefulset.is_empty() {
         if ours.webhooks.is_some() {
             r.problem("kubernetes.webhooks", "requires kubernetes.statefulset");
         }
         return;
     }
     let label = |text: &str| is_host(text) && !text.contains(['.', '_']) && text == text.to_lowercase();
-    for (key, name) in [("kubernetes.statefulset", &ours.set), ("kubernetes.namespace", &ours.namespace)] {
+    for (key, name) in
+        [("kubernetes.statefulset", &ours.statefulset), ("kubernetes.namespace", &ours.namespace)]
+    {
         if !name.is_empty() && !label(name) {
             r.problem(key, format!("expected a name such as \"trow\", not {name:?}"));
         }
     }
-    if !ours.pod.is_empty() && ordinal(&ours.set, &ours.pod).is_none() {
+    if !ours.pod.is_empty() && ordinal(&ours.statefulset, &ours.pod).is_none() {
         let why = format!(
             "the Pods of the StatefulSet {0} are {0}-0, {0}-1 and so on, not {1:?}",
-            ours.set, ours.pod
+            ours.statefulset, ours.pod
         );
         r.problem("kubernetes.pod", why);
     }

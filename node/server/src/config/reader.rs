@@ -25,14 +25,14 @@ pub struct FlagValue {
 
 /// An error in the configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
+pub struct ConfigError {
     /// The setting, and where it was set.
     pub setting: String,
     /// A description of the error and how to fix it.
     pub why: String,
 }
 
-impl fmt::Display for Problem {
+impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.setting, self.why)
     }
@@ -61,10 +61,10 @@ pub(super) struct Reader {
     /// The file's tables, including empty ones.
     tables: BTreeSet<Vec<String>>,
     /// The settings that were looked up.
-    asked: BTreeSet<Vec<String>>,
+    requested: BTreeSet<Vec<String>>,
     /// The source of each requested setting that was set.
-    set: BTreeMap<String, String>,
-    problems: Vec<Problem>,
+    sources: BTreeMap<String, String>,
+    problems: Vec<ConfigError>,
 }
 
 impl Reader {
@@ -75,10 +75,10 @@ impl Reader {
         table: toml::Table,
     ) -> Self {
         let (mut file, mut tables) = (BTreeMap::new(), BTreeSet::new());
-        name_tables(&mut tables, &mut Vec::new(), &table);
+        collect_tables(&mut tables, &mut Vec::new(), &table);
         flatten(&mut file, &mut Vec::new(), table);
         let (asked, set) = (BTreeSet::new(), BTreeMap::new());
-        Reader { flags, env, file_name, file, tables, asked, set, problems: Vec::new() }
+        Reader { flags, env, file_name, file, tables, requested: asked, sources: set, problems: Vec::new() }
     }
 
     /// Returns the setting's value, or `None` if it is unset or invalid.
@@ -94,10 +94,10 @@ impl Reader {
 
     /// Like [`Reader::optional`], for a key whose parts may contain dots.
     pub(super) fn at<T: Setting>(&mut self, path: &[String]) -> Option<T> {
-        self.asked.insert(path.to_vec());
-        let key = shown(path);
+        self.requested.insert(path.to_vec());
+        let key = format_key(path);
         let (source, value) = self.find(path, &key)?;
-        self.set.insert(key, source.clone());
+        self.sources.insert(key, source.clone());
         match T::read(&value) {
             Ok(value) => Some(value),
             Err(why) => {
@@ -121,11 +121,11 @@ impl Reader {
         let in_env = |path: &[String]| {
             let name = variable(path);
             let text = self.env.get(&name).filter(|text| !text.is_empty())?;
-            Some((format!("{} ({name})", shown(path)), Value::String(text.clone())))
+            Some((format!("{} ({name})", format_key(path)), Value::String(text.clone())))
         };
         let in_file = |path: &[String]| {
             let value = self.file.get(path)?;
-            Some((format!("{} ({})", shown(path), self.file_name), value.clone()))
+            Some((format!("{} ({})", format_key(path), self.file_name), value.clone()))
         };
         paths().find_map(in_env).or_else(|| paths().find_map(in_file))
     }
@@ -133,7 +133,7 @@ impl Reader {
     /// Reads a table with user-defined keys. In an environment variable, it is an inline TOML table.
     pub(super) fn map<T: Setting>(&mut self, key: &str) -> BTreeMap<String, T> {
         let path: Vec<String> = key.split('.').map(str::to_owned).collect();
-        self.asked.insert(path.clone());
+        self.requested.insert(path.clone());
         let name = variable(&path);
         if let Some(text) = self.env.get(&name).filter(|text| !text.is_empty()) {
             match toml::from_str::<toml::Table>(&format!("value = {text}"))
@@ -168,28 +168,28 @@ impl Reader {
     /// Records an error for a setting, including where it was set.
     pub(super) fn problem(&mut self, setting: impl Into<String>, why: impl Into<String>) {
         let setting = setting.into();
-        let setting = self.set.get(&setting).cloned().unwrap_or(setting);
-        self.problems.push(Problem { setting, why: why.into() });
+        let setting = self.sources.get(&setting).cloned().unwrap_or(setting);
+        self.problems.push(ConfigError { setting, why: why.into() });
     }
 
     /// Returns the settings that were looked up.
     #[cfg(test)]
-    pub(super) fn asked(&self) -> impl Iterator<Item = String> + '_ {
-        self.asked.iter().map(|path| shown(path))
+    pub(super) fn requested(&self) -> impl Iterator<Item = String> + '_ {
+        self.requested.iter().map(|path| format_key(path))
     }
 
     /// Returns all errors, including unknown settings.
-    pub(super) fn finish(mut self) -> Vec<Problem> {
-        let former: Vec<_> = self.asked.iter().filter_map(|path| former_path(path)).collect();
-        self.asked.extend(former);
+    pub(super) fn finish(mut self) -> Vec<ConfigError> {
+        let former: Vec<_> = self.requested.iter().filter_map(|path| former_path(path)).collect();
+        self.requested.extend(former);
         let unknown: Vec<_> =
-            self.file.keys().filter(|path| !self.asked.contains(*path)).map(|p| shown(p)).collect();
+            self.file.keys().filter(|path| !self.requested.contains(*path)).map(|p| format_key(p)).collect();
         for key in unknown {
             self.problem(format!("{key} ({})", self.file_name), "unknown setting");
         }
-        let known: BTreeSet<String> = self.asked.iter().map(|path| variable(path)).collect();
+        let known: BTreeSet<String> = self.requested.iter().map(|path| variable(path)).collect();
         let sections: BTreeSet<String> = self
-            .asked
+            .requested
             .iter()
             .filter(|path| path.len() > 1)
             .map(|path| format!("TROW_{}_", path[0].to_uppercase()))
@@ -220,12 +220,12 @@ fn flatten(into: &mut BTreeMap<Vec<String>, Value>, at: &mut Vec<String>, table:
     }
 }
 
-fn name_tables(into: &mut BTreeSet<Vec<String>>, at: &mut Vec<String>, table: &toml::Table) {
+fn collect_tables(into: &mut BTreeSet<Vec<String>>, at: &mut Vec<String>, table: &toml::Table) {
     for (key, value) in table {
         if let Value::Table(inner) = value {
             at.push(key.clone());
             into.insert(at.clone());
-            name_tables(into, at, inner);
+            collect_tables(into, at, inner);
             at.pop();
         }
     }
@@ -238,7 +238,7 @@ fn variable(path: &[String]) -> String {
 }
 
 /// Formats a key as it is written in the file.
-pub(super) fn shown(path: &[String]) -> String {
+pub(super) fn format_key(path: &[String]) -> String {
     let part = |part: &String| if part.contains('.') { format!("{part:?}") } else { part.clone() };
     path.iter().map(part).collect::<Vec<_>>().join(".")
 }

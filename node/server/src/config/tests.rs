@@ -59,7 +59,7 @@ fn sample_and_reference_hold_every_setting() {
     let reference = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/configuration.md");
     let reference = std::fs::read_to_string(reference).unwrap();
     let keys = sample_keys();
-    for key in reader.asked() {
+    for key in reader.requested() {
         let below = format!("{key}.");
         let mut shown = keys.iter().filter(|k| **k == key || k.starts_with(&below)).peekable();
         assert!(shown.peek().is_some(), "docs/trow.toml does not have {key}");
@@ -224,7 +224,7 @@ fn how_clients_log_in_is_checked() {
                 [auth]\ntoken_life = \"10m\"\nrealm = \"https://registry.example.com/v2/token\"\n";
     let config = load(toml, &[], vec![]).unwrap();
     assert_eq!(config.server.trusted_proxies.len(), 2);
-    assert_eq!(config.auth.token_life, Duration::from_secs(600));
+    assert_eq!(config.auth.token_ttl, Duration::from_secs(600));
     let toml = "[server]\ntrusted_proxies = [\"10.0.0.0/8\", \"proxy.example\", \"10.0.0.0/99\"]\n\
                 [auth]\ntoken_life = \"0s\"\nrealm = \"https://registry.example.com\"\n";
     let problems = load(toml, &[], vec![]).unwrap_err().join("\n");
@@ -268,7 +268,7 @@ fn a_host_has_what_everybody_has_unless_it_says_otherwise() {
                 [prefixes]\nhub = \"docker.io\"\n";
     let env = [("TROW_UPSTREAM_CONCURRENCY", "7")];
     let config = load(toml, &env, vec![]).unwrap();
-    let of = |host: &str| config.upstream.of(&host.parse().unwrap()).clone();
+    let of = |host: &str| config.upstream.for_host(&host.parse().unwrap()).clone();
     let (docker, quay) = (of("docker.io"), of("quay.io"));
     assert_eq!((docker.freshness, quay.freshness), (Duration::from_secs(120), Duration::from_secs(60)));
     assert_eq!((docker.rate, docker.concurrency, quay.rate, quay.concurrency), (5, 7, 5, 7));

@@ -10,14 +10,14 @@ use reqwest::Url;
 use trow_api_oci::WithoutQuorum;
 use trow_api_oci::auth::Network;
 use trow_audit::AuditSettings;
-use trow_audit::events::receiver::ReceiverSettings;
+use trow_audit::events::sink::EventSinkSettings;
 use trow_blobs::scrub::ScrubSettings;
 use trow_cache::upstream::UpstreamSettings;
 
 use super::reader::Reader;
 use super::value::{ByteRate, ByteSize, Percent};
 use super::{audit, upstream};
-use crate::tls::files::{CertificateFiles, CertificateOf};
+use crate::tls::files::{CertificateFiles, TlsListener};
 
 /// All settings of a node.
 #[derive(Clone, Debug, PartialEq)]
@@ -59,7 +59,7 @@ pub struct Config {
     /// The audit log.
     pub audit: AuditSettings,
     /// The event sinks.
-    pub events: Vec<ReceiverSettings>,
+    pub events: Vec<EventSinkSettings>,
     /// The cache's disk usage watermarks.
     pub cache: CacheSettings,
     /// The Kubernetes cluster that this node runs in.
@@ -80,7 +80,7 @@ pub struct Server {
     /// The certificate; without it plain HTTP is served.
     pub tls: Option<CertificateFiles>,
     /// The time limit for a graceful shutdown.
-    pub stop_within: Duration,
+    pub shutdown_timeout: Duration,
     /// Whether the console is served.
     pub console: bool,
 }
@@ -126,7 +126,7 @@ pub struct Cluster {
     /// A recovered cluster that this node leaves its own for, if both have the same origin.
     pub join_recovered: Option<trow_raft_types::ClusterId>,
     /// The delay after the last node is upgraded before the feature level is raised.
-    pub level_delay: Duration,
+    pub rollback_window: Duration,
     /// Addresses to dial instead of the members' advertised ones, by node name.
     pub dial: BTreeMap<String, String>,
 }
@@ -176,9 +176,9 @@ pub struct Auth {
     /// Whether anonymous clients may push even if users are configured, or if other hosts can connect.
     pub anonymous_push: bool,
     /// The lifetime of a token issued in exchange for a password.
-    pub token_life: Duration,
+    pub token_ttl: Duration,
     /// The lifetime of a login with an OIDC token.
-    pub login_life: Duration,
+    pub session_ttl: Duration,
     /// The URL of the token endpoint, if it differs from the address that clients use.
     pub realm: Option<Url>,
 }
@@ -207,8 +207,8 @@ impl Config {
             listen: r.or("server.listen", loopback(5000)),
             hostnames: r.or("server.hostnames", Vec::new()),
             trusted_proxies: r.or("server.trusted_proxies", Vec::new()),
-            tls: tls(r, CertificateOf::Server),
-            stop_within: r.or("server.shutdown_timeout", Duration::from_secs(30)),
+            tls: tls(r, TlsListener::Server),
+            shutdown_timeout: r.or("server.shutdown_timeout", Duration::from_secs(30)),
             console: r.or("server.console", true),
         };
         let ops_listen = r.or("ops.listen", loopback(5002));
@@ -216,7 +216,7 @@ impl Config {
             listen: r.optional("webhook.listen"),
             hostnames: r.or("webhook.hostnames", Vec::new()),
             service: r.or("webhook.service", "trow.trow".to_owned()),
-            tls: tls(r, CertificateOf::Webhook),
+            tls: tls(r, TlsListener::Webhook),
             client_ca: r.optional("webhook.client_ca"),
             client_names: r.or("webhook.client_names", Vec::new()),
             max_staleness: r.or("webhook.max_staleness", 5 * MINUTE),
@@ -231,7 +231,7 @@ impl Config {
             bootstrap_expect: r.optional("cluster.bootstrap_expect"),
             bootstrap_with_blobs: r.or("cluster.bootstrap_with_blobs", false),
             join_recovered: r.optional("cluster.join_recovered"),
-            level_delay: r.or("cluster.rollback_window", Duration::ZERO),
+            rollback_window: r.or("cluster.rollback_window", Duration::ZERO),
             dial: r.map("cluster.dial"),
         };
         let raft = Raft {
@@ -251,12 +251,12 @@ impl Config {
             htpasswd: r.optional("auth.htpasswd"),
             anonymous_pull: r.or("auth.anonymous_pull", true),
             anonymous_push: r.or("auth.anonymous_push", false),
-            token_life: r.or("auth.token_ttl", HOUR),
-            login_life: r.or("auth.session_ttl", 12 * HOUR),
+            token_ttl: r.or("auth.token_ttl", HOUR),
+            session_ttl: r.or("auth.session_ttl", 12 * HOUR),
             realm: r.optional("auth.realm"),
         };
         let kubernetes = trow_kubernetes::Settings {
-            set: r.or("kubernetes.statefulset", String::new()),
+            statefulset: r.or("kubernetes.statefulset", String::new()),
             pod: r.or("kubernetes.pod", String::new()),
             namespace: r.or("kubernetes.namespace", String::new()),
             roles: r.or("kubernetes.roles", true),
@@ -286,8 +286,8 @@ impl Config {
                 delete: r.or("registry.delete", true),
             },
             auth,
-            audit: audit::trail(r),
-            events: audit::receivers(r),
+            audit: audit::audit_log(r),
+            events: audit::event_sinks(r),
             cache: CacheSettings {
                 high: r.or("cache.high_watermark", Percent(90)),
                 low: r.or("cache.low_watermark", Percent(80)),
@@ -299,11 +299,11 @@ impl Config {
 }
 
 /// Reads a listener's certificate and key. Setting only one of them is an error.
-fn tls(r: &mut Reader, of: CertificateOf) -> Option<CertificateFiles> {
+fn tls(r: &mut Reader, of: TlsListener) -> Option<CertificateFiles> {
     let (cert_setting, key_setting) = (of.cert_setting(), of.key_setting());
     let (cert, key) = (r.optional(cert_setting), r.optional(key_setting));
     match (cert, key) {
-        (Some(cert), Some(key)) => Some(CertificateFiles { of, cert, key }),
+        (Some(cert), Some(key)) => Some(CertificateFiles { listener: of, cert, key }),
         (None, None) => None,
         (Some(_), None) => {
             r.problem(key_setting, format!("required with {cert_setting}: set the private key"));

@@ -5,12 +5,12 @@
 use std::path::PathBuf;
 
 use trow_api_spec::Host;
-use trow_cache::upstream::{HostSettings, Repositories, UpstreamSettings, credentials};
+use trow_cache::upstream::{HostSettings, RepositoryFilter, UpstreamSettings, credentials};
 use trow_raft_types::RepoName;
 use trow_tls::trusted_certificates;
 
 use super::address::{is_host, is_host_port};
-use super::reader::{Reader, shown};
+use super::reader::{Reader, format_key};
 
 /// The first component of cached repository names, which no prefix may use.
 const ROOT: &str = trow_api_spec::upstream_name::ROOT;
@@ -20,17 +20,17 @@ const CONCURRENCY_MAX: u64 = 10_000;
 /// Reads every setting.
 pub(super) fn read(r: &mut Reader) -> UpstreamSettings {
     let default = UpstreamSettings::default();
-    let everybody = shared(r, &["upstream"], &default.everybody);
+    let everybody = shared(r, &["upstream"], &default.defaults);
     let mut settings = UpstreamSettings {
         offline: r.or("upstream.offline", default.offline),
         repositories: repositories(r, &["upstream"]),
-        everybody,
+        defaults: everybody,
         prefixes: r.map("prefixes"),
         ..default
     };
     for table in r.tables("upstream") {
-        let own = host(r, &table, &settings.everybody);
-        let key = shown(&["upstream".to_owned(), table.clone()]);
+        let own = host(r, &table, &settings.defaults);
+        let key = format_key(&["upstream".to_owned(), table.clone()]);
         match table.parse::<Host>() {
             Err(error) => r.problem(key, error.to_string()),
             Ok(host) => {
@@ -72,10 +72,10 @@ fn host(r: &mut Reader, host: &str, everybody: &HostSettings) -> HostSettings {
     }
 }
 
-fn repositories(r: &mut Reader, at: &[&str]) -> Repositories {
+fn repositories(r: &mut Reader, at: &[&str]) -> RepositoryFilter {
     let path = |key: &str| at.iter().chain(&[key]).map(|part| (*part).to_owned()).collect::<Vec<_>>();
-    let default = Repositories::default();
-    Repositories {
+    let default = RepositoryFilter::default();
+    RepositoryFilter {
         allow: r.at(&path("allow")).unwrap_or(default.allow),
         deny: r.at(&path("deny")).unwrap_or(default.deny),
     }
@@ -89,20 +89,20 @@ fn file(r: &mut Reader, path: &[String]) -> Option<Option<PathBuf>> {
 
 /// Validates these settings and the files that they refer to. `hostnames` are this registry's own names.
 pub(super) fn check(upstream: &UpstreamSettings, hostnames: &[String], r: &mut Reader) {
-    limits(r, &["upstream"], &upstream.everybody, None);
-    if let Some(Err(why)) = upstream.everybody.auth_file.as_deref().map(credentials::read) {
+    limits(r, &["upstream"], &upstream.defaults, None);
+    if let Some(Err(why)) = upstream.defaults.auth_file.as_deref().map(credentials::read) {
         r.problem("upstream.auth_file", why);
     }
     for (host, own) in &upstream.hosts {
-        let key = |key: &str| shown(&["upstream".to_owned(), host.to_string(), key.to_owned()]);
+        let key = |key: &str| format_key(&["upstream".to_owned(), host.to_string(), key.to_owned()]);
         if own.endpoint.as_ref().is_some_and(|url| url.scheme() == "http") && !own.insecure {
             r.problem(key("endpoint"), "uses plain HTTP: set insecure = true to allow this");
         }
-        limits(r, &["upstream", host.as_str()], own, Some(&upstream.everybody));
+        limits(r, &["upstream", host.as_str()], own, Some(&upstream.defaults));
         if let Some(Err(why)) = own.ca.as_deref().map(trusted_certificates::read) {
             r.problem(key("ca"), why);
         }
-        let own_file = own.auth_file.as_deref().filter(|_| own.auth_file != upstream.everybody.auth_file);
+        let own_file = own.auth_file.as_deref().filter(|_| own.auth_file != upstream.defaults.auth_file);
         if let Some(Err(why)) = own_file.map(credentials::read) {
             r.problem(key("auth_file"), why);
         }
@@ -119,7 +119,7 @@ pub(super) fn check(upstream: &UpstreamSettings, hostnames: &[String], r: &mut R
 /// Validates the prefixes that map to registries.
 pub(super) fn check_prefixes(upstream: &UpstreamSettings, hostnames: &[String], r: &mut Reader) {
     for (prefix, host) in &upstream.prefixes {
-        let key = shown(&["prefixes".to_owned(), prefix.clone()]);
+        let key = format_key(&["prefixes".to_owned(), prefix.clone()]);
         if hostnames.iter().any(|own| own.parse().is_ok_and(|own: Host| own == *host)) {
             r.problem(key.clone(), format!("{host} is this registry, according to server.hostnames"));
         }
@@ -133,7 +133,8 @@ pub(super) fn check_prefixes(upstream: &UpstreamSettings, hostnames: &[String], 
 
 /// Validates the limits in the table `at`. A value inherited from `[upstream]` is reported only there.
 fn limits(r: &mut Reader, at: &[&str], host: &HostSettings, everybody: Option<&HostSettings>) {
-    let key = |key: &str| shown(&at.iter().chain(&[key]).map(|part| (*part).to_owned()).collect::<Vec<_>>());
+    let key =
+        |key: &str| format_key(&at.iter().chain(&[key]).map(|part| (*part).to_owned()).collect::<Vec<_>>());
     let is_own =
         |same: fn(&HostSettings, &HostSettings) -> bool| everybody.is_none_or(|all| !same(host, all));
     if !(1..=CONCURRENCY_MAX).contains(&host.concurrency) && is_own(|a, b| a.concurrency == b.concurrency) {

@@ -213,18 +213,18 @@ impl Setting for Url {
 
 impl Setting for Vec<Pattern> {
     fn read(value: &Value) -> Result<Self, String> {
-        each(value)
+        parse_list(value)
     }
 }
 
 impl Setting for Vec<Network> {
     fn read(value: &Value) -> Result<Self, String> {
-        each(value)
+        parse_list(value)
     }
 }
 
 /// Parses each item of a list. The error lists all invalid items.
-fn each<T: FromStr<Err: Display>>(value: &Value) -> Result<Vec<T>, String> {
+fn parse_list<T: FromStr<Err: Display>>(value: &Value) -> Result<Vec<T>, String> {
     let texts: Vec<String> = Setting::read(value)?;
     let (mut items, mut wrong) = (Vec::new(), Vec::new());
     for text in &texts {

@@ -32,7 +32,7 @@ struct State {
     /// The number of requests whose response is not complete.
     in_flight: usize,
     /// The number of in-flight requests whose response has started.
-    answering: usize,
+    responding: usize,
     /// Cancelled requests minus responses started.
     cancelled: usize,
     /// Whether at least one complete request head was read.
@@ -43,7 +43,7 @@ struct State {
 
 /// The action to take on a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Due {
+pub(super) enum Action {
     Nothing,
     /// The connection is idle: close it gracefully.
     Finish,
@@ -57,7 +57,7 @@ impl Activity {
             position: Position::Between,
             head_since: None,
             in_flight: 0,
-            answering: 0,
+            responding: 0,
             cancelled: 0,
             served: false,
             progress: Instant::now(),
@@ -100,7 +100,7 @@ impl Activity {
         let mut state = self.lock();
         state.in_flight += 1;
         state.served = true;
-        RequestGuard { activity: self.clone(), answering: false }
+        RequestGuard { activity: self.clone(), responding: false }
     }
 
     /// Returns when the client has cancelled too many requests.
@@ -109,46 +109,54 @@ impl Activity {
     }
 
     /// Returns whether nothing was read or written for the stall timeout.
-    pub(super) fn stands_still(&self, limits: &Limits) -> bool {
-        Instant::now().saturating_duration_since(self.lock().progress) >= limits.stall
+    pub(super) fn is_stalled(&self, limits: &Limits) -> bool {
+        Instant::now().saturating_duration_since(self.lock().progress) >= limits.stall_timeout
     }
 
     /// Returns the action to take. During shutdown, `draining` holds its start time and the required idle time.
-    pub(super) fn due(&self, limits: &Limits, draining: Option<(Instant, std::time::Duration)>) -> Due {
+    pub(super) fn next_action(
+        &self,
+        limits: &Limits,
+        draining: Option<(Instant, std::time::Duration)>,
+    ) -> Action {
         let (now, state) = (Instant::now(), self.lock());
         let passed = |since: Instant, limit| now.saturating_duration_since(since) >= limit;
-        if state.answering > 0 {
-            return if passed(state.progress, limits.stall) { Due::Abort } else { Due::Nothing };
+        if state.responding > 0 {
+            return if passed(state.progress, limits.stall_timeout) {
+                Action::Abort
+            } else {
+                Action::Nothing
+            };
         }
         if state.in_flight > 0 {
             // A handler is running, or is waiting for the body, which has its own timeout.
-            return Due::Nothing;
+            return Action::Nothing;
         }
         if let Some(since) = state.head_since {
-            return if passed(since, limits.head_time) { Due::Abort } else { Due::Nothing };
+            return if passed(since, limits.head_timeout) { Action::Abort } else { Action::Nothing };
         }
         if let Some((since, quiet)) = draining {
             let over = passed(state.progress.max(since), quiet);
-            return if over { Due::Finish } else { Due::Nothing };
+            return if over { Action::Finish } else { Action::Nothing };
         }
-        let patience = if state.served { limits.idle } else { limits.head_time };
-        if passed(state.progress, patience) { Due::Finish } else { Due::Nothing }
+        let patience = if state.served { limits.idle_timeout } else { limits.head_timeout };
+        if passed(state.progress, patience) { Action::Finish } else { Action::Nothing }
     }
 }
 
 /// Counts a request as in flight until dropped.
 pub(super) struct RequestGuard {
     activity: Activity,
-    answering: bool,
+    responding: bool,
 }
 
 impl RequestGuard {
     /// Records that the response has started.
-    pub(super) fn answer(&mut self) {
-        if !self.answering {
-            self.answering = true;
+    pub(super) fn start_response(&mut self) {
+        if !self.responding {
+            self.responding = true;
             let mut state = self.activity.lock();
-            state.answering += 1;
+            state.responding += 1;
             state.cancelled = state.cancelled.saturating_sub(1);
             state.progress = Instant::now();
         }
@@ -159,9 +167,9 @@ impl Drop for RequestGuard {
     fn drop(&mut self) {
         let mut state = self.activity.lock();
         state.in_flight -= 1;
-        state.answering -= usize::from(self.answering);
+        state.responding -= usize::from(self.responding);
         state.progress = Instant::now();
-        if !self.answering {
+        if !self.responding {
             state.cancelled += 1;
             if state.cancelled > CANCELLED_MAX {
                 self.activity.0.flooded.notify_one();

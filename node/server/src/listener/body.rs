@@ -65,7 +65,7 @@ pub(super) struct GuardedBody {
 
 impl GuardedBody {
     pub(super) fn new(body: axum::body::Body, mut request: RequestGuard) -> Self {
-        request.answer();
+        request.start_response();
         GuardedBody { body, _request: request }
     }
 }

@@ -20,15 +20,15 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 
-use super::activity::{Activity, Due, RequestGuard};
+use super::activity::{Action, Activity, RequestGuard};
 use super::body::{GuardedBody, TimedBody};
 use super::limits::Limits;
-use super::refusal::Refusals;
+use super::rejection::HeadRejector;
 use super::stream::ClientStream;
 
 /// During shutdown, an idle connection is closed only after this long, since another request may already be
 /// in transit. A busy client is notified in its next response instead.
-const QUIET: Duration = Duration::from_millis(500);
+const DRAIN_IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The HTTP/1.1 read and write buffer size.
 const BUFFER: usize = 256 << 10;
 /// HTTP/2 limits: concurrent streams, receive windows and the send buffer.
@@ -55,25 +55,25 @@ impl Connection {
     {
         let Connection { router, from, limits, closing } = self;
         let activity = Activity::new();
-        let refusals = Refusals::new();
+        let refusals = HeadRejector::new();
         let stream = ClientStream::new(stream, limits.head_bytes, activity.clone(), refusals.clone());
         let io = TokioIo::new(stream);
-        let (requests, stall, ending) = (activity.clone(), limits.stall, Arc::new(closing.clone()));
+        let (requests, stall, ending) = (activity.clone(), limits.stall_timeout, Arc::new(closing.clone()));
         let service = service_fn(move |mut request| {
             refusals.mark(&mut request);
             let (version, ending) = (request.version(), Arc::clone(&ending));
-            let reply = answer(router.clone(), request, from, stall, requests.begin());
+            let reply = handle_request(router.clone(), request, from, stall, requests.begin());
             async move { reply.await.map(|reply| mark_last(reply, version, &ending)) }
         });
         let builder = builder(&limits);
         let mut connection = pin!(builder.serve_connection(io, service));
 
-        let short = limits.head_time.min(limits.idle).min(limits.stall) / 4;
+        let short = limits.head_timeout.min(limits.idle_timeout).min(limits.stall_timeout) / 4;
         let (mut draining, mut finishing) = (None, false);
         // Reuse one future across iterations, so that no notification is missed.
         let mut flooded = pin!(activity.flooded());
         loop {
-            let tick = if draining.is_some() { QUIET.min(short) / 5 } else { short };
+            let tick = if draining.is_some() { DRAIN_IDLE_TIMEOUT.min(short) / 5 } else { short };
             tokio::select! {
                 // A request that has arrived must be read before the connection counts as idle.
                 biased;
@@ -88,29 +88,29 @@ impl Connection {
                     return;
                 }
                 () = closing.cancelled(), if draining.is_none() => {
-                    draining = Some((Instant::now(), QUIET));
+                    draining = Some((Instant::now(), DRAIN_IDLE_TIMEOUT));
                 }
                 () = sleep(tick) => {}
             }
             // HTTP/2 can announce the close at any time. HTTP/1.1 can do so only in response headers, so the client
             // may send another request after a response that started earlier.
             let tell_now = draining.is_some() && activity.is_http2();
-            match activity.due(&limits, draining) {
-                Due::Abort => {
+            match activity.next_action(&limits, draining) {
+                Action::Abort => {
                     tracing::debug!(%from, "closed idle client connection");
                     return;
                 }
                 // Graceful shutdown has started, but the last response has stalled for too long.
-                Due::Finish if finishing && (draining.is_none() || activity.stands_still(&limits)) => return,
-                Due::Finish => {
+                Action::Finish if finishing && (draining.is_none() || activity.is_stalled(&limits)) => return,
+                Action::Finish => {
                     finishing = true;
                     connection.as_mut().graceful_shutdown();
                 }
-                Due::Nothing if tell_now && !finishing => {
+                Action::Nothing if tell_now && !finishing => {
                     finishing = true;
                     connection.as_mut().graceful_shutdown();
                 }
-                Due::Nothing => {}
+                Action::Nothing => {}
             }
         }
     }
@@ -152,7 +152,7 @@ fn mark_last(
     reply
 }
 
-async fn answer(
+async fn handle_request(
     router: Router,
     request: Request<Incoming>,
     from: SocketAddr,

@@ -107,7 +107,7 @@ impl Framing {
     }
 
     /// Consumes the next bytes. Must not be called again after an error.
-    pub(super) fn follow(&mut self, bytes: &[u8]) -> Result<(), BadHead> {
+    pub(super) fn feed(&mut self, bytes: &[u8]) -> Result<(), BadHead> {
         let mut at = 0;
         // The offset at which the current head starts in these bytes.
         let mut head_from = 0;
@@ -264,10 +264,10 @@ mod tests {
 
     fn check(bytes: &[u8], expected: Result<Position, usize>) {
         let mut whole = Framing::new(1 << 16);
-        let result = whole.follow(bytes).map(|()| whole.position()).map_err(|bad| bad.from);
+        let result = whole.feed(bytes).map(|()| whole.position()).map_err(|bad| bad.from);
         assert_eq!(result, expected, "{}", String::from_utf8_lossy(bytes));
         let mut slowly = Framing::new(1 << 16);
-        let result = bytes.chunks(1).try_for_each(|byte| slowly.follow(byte)).map(|()| slowly.position());
+        let result = bytes.chunks(1).try_for_each(|byte| slowly.feed(byte)).map(|()| slowly.position());
         assert_eq!(result.is_ok(), expected.is_ok());
         assert!(result.is_err() || result.ok() == expected.ok());
     }
@@ -355,8 +355,8 @@ mod tests {
         ) {
             let cut = cut.min(bytes.len());
             let (mut whole, mut pieces) = (Framing::new(64), Framing::new(64));
-            let one = whole.follow(&bytes).is_ok();
-            let two = pieces.follow(&bytes[..cut]).and_then(|()| pieces.follow(&bytes[cut..])).is_ok();
+            let one = whole.feed(&bytes).is_ok();
+            let two = pieces.feed(&bytes[..cut]).and_then(|()| pieces.feed(&bytes[cut..])).is_ok();
             prop_assert_eq!(one, two);
             prop_assert!(!one || whole.position() == pieces.position());
         }

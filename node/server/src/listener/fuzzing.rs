@@ -8,11 +8,11 @@ const HEAD_MAX: usize = 512;
 /// Asserts that input parses the same way whole and in chunks of `piece` bytes.
 pub(crate) fn heads(bytes: &[u8], piece: usize) -> bool {
     let (mut whole, mut pieces) = (Framing::new(HEAD_MAX), Framing::new(HEAD_MAX));
-    let one = whole.follow(bytes);
+    let one = whole.feed(bytes);
     let mut at = 0;
     let mut two = Ok(());
     for part in bytes.chunks(piece) {
-        two = pieces.follow(part);
+        two = pieces.feed(part);
         if two.is_err() {
             break;
         }
@@ -28,7 +28,7 @@ pub(crate) fn heads(bytes: &[u8], piece: usize) -> bool {
         (Err(one), Err(two)) => {
             assert_eq!((one.why, &one.head), (two.why, &two.head));
             assert!(one.from < bytes.len() && bytes[one.from..].starts_with(&one.head));
-            is_bad(&one);
+            assert_justified(&one);
             false
         }
         (one, two) => panic!("in one piece {one:?}, in pieces of {piece} {two:?}"),
@@ -36,7 +36,7 @@ pub(crate) fn heads(bytes: &[u8], piece: usize) -> bool {
 }
 
 /// Asserts that the reason for a rejection matches the head.
-fn is_bad(bad: &BadHead) {
+fn assert_justified(bad: &BadHead) {
     let head = bad.head.to_ascii_lowercase();
     let has = |name: &[u8]| head.windows(name.len()).any(|part| part == name);
     match bad.why {

@@ -8,29 +8,29 @@ pub struct Limits {
     /// The maximum size of a request head in bytes, at least 8 KiB. Larger heads receive 431.
     pub head_bytes: usize,
     /// The timeout for a request head, for the TLS handshake and for the first request.
-    pub head_time: Duration,
+    pub head_timeout: Duration,
     /// A connection without a request is closed after this long.
-    pub idle: Duration,
+    pub idle_timeout: Duration,
     /// A body that makes no progress is aborted after this long.
-    pub stall: Duration,
+    pub stall_timeout: Duration,
     /// The maximum number of concurrent connections. Further ones wait to be accepted.
     pub connections: usize,
     /// How long new clients are still accepted after shutdown starts, while load balancers and DNS update.
-    pub notice: Duration,
+    pub shutdown_delay: Duration,
     /// How long in-flight requests may continue after the listener has closed.
-    pub drain: Duration,
+    pub drain_timeout: Duration,
 }
 
 impl Default for Limits {
     fn default() -> Self {
         Limits {
             head_bytes: 64 << 10,
-            head_time: Duration::from_secs(10),
-            idle: Duration::from_secs(60),
-            stall: Duration::from_secs(60),
+            head_timeout: Duration::from_secs(10),
+            idle_timeout: Duration::from_secs(60),
+            stall_timeout: Duration::from_secs(60),
             connections: 10_000,
-            notice: Duration::from_millis(500),
-            drain: Duration::from_secs(20),
+            shutdown_delay: Duration::from_millis(500),
+            drain_timeout: Duration::from_secs(20),
         }
     }
 }

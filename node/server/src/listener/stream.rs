@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Re
 
 use super::activity::Activity;
 use super::framing::{Framing, Position};
-use super::refusal::Refusals;
+use super::rejection::HeadRejector;
 
 /// How long the socket is drained after the last response. Closing it while the client is still sending would
 /// reset the connection, and the client might lose the response.
@@ -25,27 +25,27 @@ pub(super) struct ClientStream<S: AsyncRead + AsyncWrite + Unpin + Send + 'stati
     stream: Option<S>,
     framing: Framing,
     activity: Activity,
-    refusals: Refusals,
+    rejector: HeadRejector,
     /// The buffered bytes of an incomplete head.
     head: Vec<u8>,
     /// Bytes to deliver before more is read, from `delivered` on.
     ready: Vec<u8>,
     delivered: usize,
-    refused: bool,
+    rejected: bool,
     ended: bool,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> ClientStream<S> {
-    pub(super) fn new(stream: S, head_max: usize, activity: Activity, refusals: Refusals) -> Self {
+    pub(super) fn new(stream: S, head_max: usize, activity: Activity, refusals: HeadRejector) -> Self {
         ClientStream {
             stream: Some(stream),
             framing: Framing::new(head_max),
             activity,
-            refusals,
+            rejector: refusals,
             head: Vec::new(),
             ready: Vec::new(),
             delivered: 0,
-            refused: false,
+            rejected: false,
             ended: false,
         }
     }
@@ -66,9 +66,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> ClientStream<S> {
     }
 
     /// Validates the bytes in `buf` after `before`, and leaves only those that may be delivered.
-    fn take_in(&mut self, buf: &mut ReadBuf<'_>, before: usize) {
+    fn process_read(&mut self, buf: &mut ReadBuf<'_>, before: usize) {
         let fresh = &buf.filled()[before..];
-        let followed = self.framing.follow(fresh);
+        let followed = self.framing.feed(fresh);
         self.activity.read(self.framing.position());
         let kept = self.head.len();
         let accepted = match &followed {
@@ -88,14 +88,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> ClientStream<S> {
         }
         if let Err(bad) = followed {
             tracing::debug!(why = ?bad.why, "rejected invalid request headers");
-            self.refused = true;
+            self.rejected = true;
             self.head = Vec::new();
-            self.ready.extend(self.refusals.replacement(&bad));
+            self.ready.extend(self.rejector.replacement(&bad));
         }
     }
 }
 
-fn gone() -> io::Error {
+fn not_connected() -> io::Error {
     io::Error::from(io::ErrorKind::NotConnected)
 }
 
@@ -111,11 +111,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> AsyncRead for ClientStr
             if buf.filled().len() > before || this.deliver(buf) {
                 return Poll::Ready(Ok(()));
             }
-            if this.refused {
+            if this.rejected {
                 // The response closes the connection. Returning EOF here would truncate it.
                 return Poll::Pending;
             }
-            let Some(stream) = &mut this.stream else { return Poll::Ready(Err(gone())) };
+            let Some(stream) = &mut this.stream else { return Poll::Ready(Err(not_connected())) };
             match Pin::new(stream).poll_read(cx, buf) {
                 Poll::Ready(Ok(())) => {}
                 other => return other,
@@ -124,7 +124,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> AsyncRead for ClientStr
                 this.ended = true;
                 return Poll::Ready(Ok(()));
             }
-            this.take_in(buf, before);
+            this.process_read(buf, before);
         }
     }
 }
@@ -132,7 +132,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> AsyncRead for ClientStr
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> AsyncWrite for ClientStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let this = &mut *self;
-        let Some(stream) = &mut this.stream else { return Poll::Ready(Err(gone())) };
+        let Some(stream) = &mut this.stream else { return Poll::Ready(Err(not_connected())) };
         let written = Pin::new(stream).poll_write(cx, buf);
         if written.is_ready() {
             this.activity.wrote();
@@ -146,7 +146,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> AsyncWrite for ClientSt
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = &mut *self;
-        let Some(stream) = &mut this.stream else { return Poll::Ready(Err(gone())) };
+        let Some(stream) = &mut this.stream else { return Poll::Ready(Err(not_connected())) };
         let written = Pin::new(stream).poll_write_vectored(cx, bufs);
         if written.is_ready() {
             this.activity.wrote();
@@ -159,18 +159,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> AsyncWrite for ClientSt
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.stream.as_mut().map_or(Poll::Ready(Err(gone())), |stream| Pin::new(stream).poll_flush(cx))
+        self.stream
+            .as_mut()
+            .map_or(Poll::Ready(Err(not_connected())), |stream| Pin::new(stream).poll_flush(cx))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.stream.as_mut().map_or(Poll::Ready(Err(gone())), |stream| Pin::new(stream).poll_shutdown(cx))
+        self.stream
+            .as_mut()
+            .map_or(Poll::Ready(Err(not_connected())), |stream| Pin::new(stream).poll_shutdown(cx))
     }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Drop for ClientStream<S> {
     fn drop(&mut self) {
         // The client may still be sending a body that was not read.
-        let sending = self.refused || matches!(self.framing.position(), Position::Body | Position::Head);
+        let sending = self.rejected || matches!(self.framing.position(), Position::Body | Position::Head);
         let Some(stream) = self.stream.take().filter(|_| sending && !self.ended) else { return };
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(tokio::time::timeout(LINGER, linger(stream)));

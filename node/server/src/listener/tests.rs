@@ -22,10 +22,10 @@ struct Server {
 
 fn quick() -> Limits {
     Limits {
-        head_time: Duration::from_millis(400),
-        idle: Duration::from_millis(800),
-        stall: Duration::from_millis(800),
-        drain: Duration::from_secs(5),
+        head_timeout: Duration::from_millis(400),
+        idle_timeout: Duration::from_millis(800),
+        stall_timeout: Duration::from_millis(800),
+        drain_timeout: Duration::from_secs(5),
         ..Limits::default()
     }
 }
@@ -161,7 +161,7 @@ async fn a_client_that_speaks_tls_to_a_plain_listener_is_told_at_once() {
     let began = Instant::now();
     let reply = server.ask(&hello).await;
     assert!(reply.starts_with("HTTP/1.1 400 ") && reply.contains("plain HTTP"), "{reply}");
-    assert!(began.elapsed() < Limits::default().head_time / 2, "{:?}", began.elapsed());
+    assert!(began.elapsed() < Limits::default().head_timeout / 2, "{:?}", began.elapsed());
 }
 
 #[tokio::test]
@@ -202,7 +202,7 @@ async fn slow_heads_and_silent_connections_are_closed_in_time() {
     // Nothing at all.
     let begun = Instant::now();
     assert_eq!(rest(&mut server.connect().await).await, "");
-    assert!(begun.elapsed() >= limits.head_time && begun.elapsed() < BOUND);
+    assert!(begun.elapsed() >= limits.head_timeout && begun.elapsed() < BOUND);
     // A head that trickles: each byte is progress, but the whole head has its time.
     let mut stream = server.connect().await;
     let begun = Instant::now();
@@ -218,7 +218,7 @@ async fn slow_heads_and_silent_connections_are_closed_in_time() {
     reply(&mut stream, "here").await;
     let begun = Instant::now();
     assert_eq!(rest(&mut stream).await, "");
-    assert!(begun.elapsed() >= limits.idle / 2);
+    assert!(begun.elapsed() >= limits.idle_timeout / 2);
 }
 
 #[tokio::test]
@@ -273,7 +273,7 @@ async fn half_open_connections_disturb_nobody() {
 #[tokio::test]
 async fn connections_beyond_the_cap_wait_until_slow_ones_are_closed() {
     let limits = Limits { connections: 20, ..quick() };
-    let head_time = limits.head_time;
+    let head_time = limits.head_timeout;
     let server = start(limits).await;
     let mut open = Vec::new();
     for _ in 0..20 {
@@ -370,7 +370,7 @@ async fn a_connection_whose_answer_had_begun_is_good_for_another_request() {
 
 #[tokio::test]
 async fn a_transfer_that_moves_is_finished_when_the_listener_closes() {
-    let server = start(Limits { drain: BOUND, ..quick() }).await;
+    let server = start(Limits { drain_timeout: BOUND, ..quick() }).await;
     let mut moving = server.connect().await;
     moving.write_all(b"GET /big HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;
@@ -382,14 +382,14 @@ async fn a_transfer_that_moves_is_finished_when_the_listener_closes() {
         read += count;
         tokio::time::sleep(Duration::from_millis(60)).await;
     }
-    assert!(began.elapsed() > quick().stall * 2, "{:?}", began.elapsed());
+    assert!(began.elapsed() > quick().stall_timeout * 2, "{:?}", began.elapsed());
     drop(moving);
     tokio::time::timeout(BOUND / 2, server.task).await.expect("it ends right after that").unwrap();
 }
 
 #[tokio::test]
 async fn a_transfer_that_stands_still_does_not_hold_the_shutdown() {
-    let server = start(Limits { drain: BOUND * 2, ..quick() }).await;
+    let server = start(Limits { drain_timeout: BOUND * 2, ..quick() }).await;
     let mut still = server.connect().await;
     still.write_all(b"GET /big HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;
@@ -399,7 +399,7 @@ async fn a_transfer_that_stands_still_does_not_hold_the_shutdown() {
 
 #[tokio::test]
 async fn requests_that_never_end_do_not_hold_the_shutdown() {
-    let server = start(Limits { drain: Duration::from_millis(500), ..Limits::default() }).await;
+    let server = start(Limits { drain_timeout: Duration::from_millis(500), ..Limits::default() }).await;
     let mut stream = server.connect().await;
     stream.write_all(b"PUT /echo HTTP/1.1\r\nhost: x\r\ncontent-length: 9\r\n\r\nabc").await.unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;

@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// States of a socket that is closed on this side, as in Linux' `tcp_states.h`: FIN_WAIT1, LAST_ACK and CLOSING.
 const CLOSED_HERE: [&str; 3] = ["04", "09", "0B"];
 
 /// Waits up to `limit` until `port` has no unsent bytes. Gives up after `stall` without progress.
-pub(super) async fn sent(port: u16, limit: Duration, stall: Duration) {
+pub(super) async fn wait_until_sent(port: u16, limit: Duration, stall: Duration) {
     let end = Instant::now() + limit;
     let (mut left, mut since) = (unsent(port), Instant::now());
     while left > 0 && Instant::now() < end && since.elapsed() < stall {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
         let now = unsent(port);
         if now != left {
             (left, since) = (now, Instant::now());
@@ -76,8 +76,8 @@ mod tests {
         drop(server);
 
         let long = Duration::from_secs(20);
-        let mut sent = Box::pin(sent(address.port(), long, long));
-        assert!(timeout(4 * LOOK, &mut sent).await.is_err(), "nobody has read anything");
+        let mut sent = Box::pin(wait_until_sent(address.port(), long, long));
+        assert!(timeout(4 * POLL_INTERVAL, &mut sent).await.is_err(), "nobody has read anything");
         let mut read = Vec::new();
         client.read_to_end(&mut read).await.unwrap();
         assert_eq!(read.len(), ANSWER);

@@ -16,11 +16,11 @@ use tracing_subscriber::fmt::MakeWriter;
 use trow_api_oci::http::ACCESS_LOG;
 
 /// The time for which access log lines are batched.
-const GATHER: Duration = Duration::from_millis(10);
+const BATCH_DELAY: Duration = Duration::from_millis(10);
 /// The maximum time that a caller waits for its line to be written.
-const PATIENCE: Duration = Duration::from_millis(500);
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 /// The largest write that is atomic on a pipe shared with other writers (`PIPE_BUF`).
-const ATOMIC: usize = 4096;
+const PIPE_BUF: usize = 4096;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Urgency {
@@ -32,7 +32,7 @@ enum Urgency {
 
 impl Urgency {
     /// Returns the queue size in bytes at which lines of this urgency are dropped.
-    fn room(self) -> usize {
+    fn queue_limit(self) -> usize {
         match self {
             Urgency::Request => 4 << 20,
             Urgency::Other => 5 << 20,
@@ -80,7 +80,7 @@ impl Queue {
     fn push(&self, line: &[u8], urgency: Urgency) {
         let mut state = self.state();
         let is_report = urgency != Urgency::Request && state.thread == Some(thread::current().id());
-        if state.lines.len() >= urgency.room() && !is_report {
+        if state.lines.len() >= urgency.queue_limit() && !is_report {
             state.dropped += 1;
             return;
         }
@@ -110,7 +110,7 @@ impl Queue {
         let round = state.taken + u64::from(!state.lines.is_empty());
         state.is_awaited = true;
         self.work.notify_one();
-        let waited = self.done.wait_timeout_while(state, PATIENCE, |state| state.written < round);
+        let waited = self.done.wait_timeout_while(state, FLUSH_TIMEOUT, |state| state.written < round);
         let (mut state, waited) = waited.unwrap_or_else(PoisonError::into_inner);
         if waited.timed_out() {
             (state.is_stalled, state.is_stuck) = (true, true);
@@ -122,7 +122,7 @@ impl Queue {
         loop {
             let state = self.work.wait_while(self.state(), |state| state.lines.is_empty());
             let state = state.unwrap_or_else(PoisonError::into_inner);
-            let gathered = self.work.wait_timeout_while(state, GATHER, |state| !state.is_awaited);
+            let gathered = self.work.wait_timeout_while(state, BATCH_DELAY, |state| !state.is_awaited);
             let (mut state, _) = gathered.unwrap_or_else(PoisonError::into_inner);
             std::mem::swap(&mut state.lines, &mut lines);
             (state.taken, state.is_awaited) = (state.taken + 1, false);
@@ -136,7 +136,7 @@ impl Queue {
             let mut state = self.state();
             (state.written, state.is_stuck) = (state.written + 1, false);
             // Callers do not wait for a slow reader either, until it has caught up.
-            state.is_stalled &= state.lines.len() > ATOMIC;
+            state.is_stalled &= state.lines.len() > PIPE_BUF;
             state.dropped += failed;
             let dropped = if failed == 0 { std::mem::take(&mut state.dropped) } else { 0 };
             drop(state);
@@ -157,7 +157,7 @@ impl Queue {
 fn write_whole_lines<'a>(out: &mut impl Write, mut lines: &'a [u8]) -> &'a [u8] {
     let is_end = |byte: &u8| *byte == b'\n';
     while !lines.is_empty() {
-        let end = lines[..lines.len().min(ATOMIC)]
+        let end = lines[..lines.len().min(PIPE_BUF)]
             .iter()
             .rposition(is_end)
             .or_else(|| lines.iter().position(is_end));
@@ -171,32 +171,32 @@ fn write_whole_lines<'a>(out: &mut impl Write, mut lines: &'a [u8]) -> &'a [u8] 
 }
 
 /// The `tracing` adapter for the queue.
-pub(super) struct Lines(pub(super) Arc<Queue>);
+pub(super) struct QueueMakeWriter(pub(super) Arc<Queue>);
 
 /// A writer that accepts one whole line per write.
-pub(super) struct Line<'a> {
+pub(super) struct QueueWriter<'a> {
     queue: &'a Queue,
     urgency: Urgency,
 }
 
-impl<'a> MakeWriter<'a> for Lines {
-    type Writer = Line<'a>;
+impl<'a> MakeWriter<'a> for QueueMakeWriter {
+    type Writer = QueueWriter<'a>;
 
-    fn make_writer(&'a self) -> Line<'a> {
-        Line { queue: &self.0, urgency: Urgency::Other }
+    fn make_writer(&'a self) -> QueueWriter<'a> {
+        QueueWriter { queue: &self.0, urgency: Urgency::Other }
     }
 
-    fn make_writer_for(&'a self, event: &Metadata<'_>) -> Line<'a> {
+    fn make_writer_for(&'a self, event: &Metadata<'_>) -> QueueWriter<'a> {
         let urgency = match (event.target(), *event.level()) {
             (ACCESS_LOG, _) => Urgency::Request,
             (_, Level::ERROR) => Urgency::Error,
             _ => Urgency::Other,
         };
-        Line { queue: &self.0, urgency }
+        QueueWriter { queue: &self.0, urgency }
     }
 }
 
-impl Write for Line<'_> {
+impl Write for QueueWriter<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.queue.push(line, self.urgency);
         Ok(line.len())
@@ -227,7 +227,7 @@ mod tests {
     fn a_log_that_nobody_reads_holds_nobody_up_and_every_line_is_written_or_counted() {
         let ((reader, writer), (report, reports)) = (io::pipe().unwrap(), mpsc::channel());
         let queue = Queue::start(writer, move |lines| report.send(lines).unwrap()).unwrap();
-        let (line, all) = ([&[b'x'; 999][..], b"\n"].concat(), 3 * Urgency::Request.room() / 1000);
+        let (line, all) = ([&[b'x'; 999][..], b"\n"].concat(), 3 * Urgency::Request.queue_limit() / 1000);
         (0..all).for_each(|_| queue.push(&line, Urgency::Request));
         (0..1000).for_each(|_| queue.push(b"other\n", Urgency::Other));
         queue.push(b"last\n", Urgency::Other);

@@ -47,7 +47,7 @@ impl Collector for ProcessMetrics {
             ("process_virtual_memory_bytes", "Virtual memory", kib(&status, "VmSize:")),
             ("process_threads", "Threads", field(&status, "Threads:")),
             ("process_open_fds", "Open file descriptors", open),
-            ("process_max_fds", "Maximum number of open file descriptors", most_files(&limits)),
+            ("process_max_fds", "Maximum number of open file descriptors", max_open_files(&limits)),
             ("process_start_time_seconds", "Unix time when the process started", Some(self.started)),
         ] {
             let Some(value) = value else { continue };
@@ -73,7 +73,7 @@ fn kib(status: &str, name: &str) -> Option<f64> {
     field(status, name).map(|kib| kib * 1024.0)
 }
 
-fn most_files(limits: &str) -> Option<f64> {
+fn max_open_files(limits: &str) -> Option<f64> {
     let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
     line.split_whitespace().next()?.parse().ok()
 }
@@ -90,8 +90,8 @@ mod tests {
         assert_eq!(kib(status, "VmRSS:"), Some(1024.0 * 1024.0));
         assert_eq!(field(status, "Threads:"), Some(9.0));
         let limits = "Limit  Soft Limit  Hard Limit  Units\nMax open files            1024  4096  files\n";
-        assert_eq!(most_files(limits), Some(1024.0));
-        assert_eq!(most_files("Max open files unlimited unlimited files"), None);
+        assert_eq!(max_open_files(limits), Some(1024.0));
+        assert_eq!(max_open_files("Max open files unlimited unlimited files"), None);
         assert_eq!((cpu_seconds(""), kib("", "VmRSS:")), (None, None));
     }
 }

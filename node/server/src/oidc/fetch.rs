@@ -18,19 +18,19 @@ use trow_tls::server_certificate;
 
 use super::key_set::KeySet;
 use super::now;
-use super::source::{self, Published, Source};
+use super::source::{self, KeySource, ProviderKeys};
 
 const DISCOVERY: &str = "/.well-known/openid-configuration";
 /// Used instead of the advertised `jwks_uri`, whose host may not be in the API server's certificate.
 const KUBERNETES_KEYS: &str = "/openid/v1/jwks";
 /// The timeout for both requests together. `trow access set` and tokens with a new key wait for them.
-const TIME_MAX: Duration = Duration::from_secs(5);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The response size limit. The largest key sets, which include certificates, are about 20 KiB.
 const LENGTH_MAX: usize = 512 << 10;
 const REDIRECTS_MAX: usize = 3;
 
 /// A function that reads a path from the Kubernetes API.
-pub type AskKubernetes =
+pub type KubernetesGet =
     Arc<dyn Fn(&'static str) -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
 
 /// A failure to fetch keys.
@@ -41,12 +41,12 @@ pub(super) enum FetchError {
     Unreachable(String),
     /// A server responded, but not as this provider.
     #[error("{0}")]
-    Wrong(String),
+    Invalid(String),
 }
 
 #[derive(Clone)]
 pub(super) struct Fetcher {
-    pub kubernetes: Option<AskKubernetes>,
+    pub kubernetes: Option<KubernetesGet>,
 }
 
 #[derive(Deserialize)]
@@ -56,19 +56,20 @@ struct Discovery {
 }
 
 impl Fetcher {
-    pub async fn fetch(&self, source: &Source) -> Result<Published, FetchError> {
+    pub async fn fetch(&self, source: &KeySource) -> Result<ProviderKeys, FetchError> {
         let fetch = async {
             match source {
-                Source::Kubernetes => self.of_kubernetes().await,
-                Source::Discovery { url, ca } => discover(url, ca.clone()).await,
+                KeySource::Kubernetes => self.fetch_from_kubernetes().await,
+                KeySource::Discovery { url, ca } => discover(url, ca.clone()).await,
             }
         };
-        let late =
-            |_| FetchError::Unreachable(format!("{source} did not respond within {} s", TIME_MAX.as_secs()));
-        tokio::time::timeout(TIME_MAX, fetch).await.map_err(late)?
+        let late = |_| {
+            FetchError::Unreachable(format!("{source} did not respond within {} s", FETCH_TIMEOUT.as_secs()))
+        };
+        tokio::time::timeout(FETCH_TIMEOUT, fetch).await.map_err(late)?
     }
 
-    async fn of_kubernetes(&self) -> Result<Published, FetchError> {
+    async fn fetch_from_kubernetes(&self) -> Result<ProviderKeys, FetchError> {
         let ask = self
             .kubernetes
             .as_ref()
@@ -76,15 +77,15 @@ impl Fetcher {
         let get =
             async |path| ask(path).await.map_err(|why| FetchError::Unreachable(format!("GET {path}: {why}")));
         let Discovery { issuer, .. } =
-            discovery(&format!("{DISCOVERY} of Kubernetes"), &get(DISCOVERY).await?)?;
-        published(&format!("{KUBERNETES_KEYS} of Kubernetes"), issuer, get(KUBERNETES_KEYS).await?)
+            parse_discovery(&format!("{DISCOVERY} of Kubernetes"), &get(DISCOVERY).await?)?;
+        parse_keys(&format!("{KUBERNETES_KEYS} of Kubernetes"), issuer, get(KUBERNETES_KEYS).await?)
     }
 }
 
-async fn discover(issuer: &str, ca: Option<String>) -> Result<Published, FetchError> {
+async fn discover(issuer: &str, ca: Option<String>) -> Result<ProviderKeys, FetchError> {
     let at = format!("{}{DISCOVERY}", issuer.trim_end_matches('/'));
     let url = Url::parse(&at).ok().filter(|url| is_safe(url, true));
-    let url = url.ok_or_else(|| FetchError::Wrong(format!("{issuer} is not an https:// URL")))?;
+    let url = url.ok_or_else(|| FetchError::Invalid(format!("{issuer} is not an https:// URL")))?;
     let is_local = is_loopback(&url);
     // Building the client reads the system certificates from disk.
     let client = blocking(move || client(ca.as_deref(), is_local)).await.map_err(|why| {
@@ -92,18 +93,20 @@ async fn discover(issuer: &str, ca: Option<String>) -> Result<Published, FetchEr
             "failed to create a client for {issuer} ({why}): check its `ca` and HTTPS_PROXY"
         ))
     })?;
-    let found = discovery(&at, &get(&client, url).await?)?;
+    let found = parse_discovery(&at, &get(&client, url).await?)?;
     if found.issuer != issuer {
-        return Err(FetchError::Wrong(format!(
+        return Err(FetchError::Invalid(format!(
             "{at} reports the issuer \"{}\": `url` must match the iss claim exactly",
-            shortened(&found.issuer)
+            sanitize(&found.issuer)
         )));
     }
     let keys_at = Url::parse(&found.jwks_uri).ok().filter(|url| is_safe(url, is_local));
     let keys_at = keys_at.ok_or_else(|| {
-        FetchError::Wrong(format!("{at} has a jwks_uri that is not an https:// URL: set the issuer's `keys`"))
+        FetchError::Invalid(format!(
+            "{at} has a jwks_uri that is not an https:// URL: set the issuer's `keys`"
+        ))
     })?;
-    published(&shortened(keys_at.as_str()), found.issuer, get(&client, keys_at).await?)
+    parse_keys(&sanitize(keys_at.as_str()), found.issuer, get(&client, keys_at).await?)
 }
 
 /// Builds the HTTP client, which uses the same proxy variables as the upstream clients.
@@ -122,7 +125,7 @@ fn client(ca: Option<&str>, is_local: bool) -> Result<Client, String> {
         builder = builder.no_proxy();
     }
     if let Some(ca) = ca {
-        let tls = server_certificate::trusting_only(source::certificates(ca)?);
+        let tls = server_certificate::with_only_roots(source::certificates(ca)?);
         let mut tls = tls.map_err(|error| error.to_string())?;
         tls.alpn_protocols = vec![b"http/1.1".to_vec()];
         builder = builder.tls_backend_preconfigured(tls);
@@ -131,7 +134,7 @@ fn client(ca: Option<&str>, is_local: bool) -> Result<Client, String> {
 }
 
 async fn get(client: &Client, url: Url) -> Result<String, FetchError> {
-    let at = shortened(url.as_str());
+    let at = sanitize(url.as_str());
     let unreachable = |error: reqwest::Error| {
         let why = anyhow::Error::from(error.without_url()).root_cause().to_string();
         let remedy = if why.contains("certificate") { ": set the issuer's `ca`" } else { "" };
@@ -146,12 +149,12 @@ async fn get(client: &Client, url: Url) -> Result<String, FetchError> {
         return Err(FetchError::Unreachable(format!("{at} returned {status}")));
     }
     if status != StatusCode::OK {
-        return Err(FetchError::Wrong(format!("{at} returned {status}: {CHECK_URL}")));
+        return Err(FetchError::Invalid(format!("{at} returned {status}: {CHECK_URL}")));
     }
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(unreachable)? {
         if body.len() + chunk.len() > LENGTH_MAX {
-            return Err(FetchError::Wrong(format!(
+            return Err(FetchError::Invalid(format!(
                 "{at} returned more than {} KiB: {CHECK_URL}",
                 LENGTH_MAX >> 10
             )));
@@ -163,22 +166,22 @@ async fn get(client: &Client, url: Url) -> Result<String, FetchError> {
 
 const CHECK_URL: &str = "check the issuer's `url` and any proxy in between";
 
-fn discovery(at: &str, text: &str) -> Result<Discovery, FetchError> {
-    refuse_html(at, text)?;
+fn parse_discovery(at: &str, text: &str) -> Result<Discovery, FetchError> {
+    reject_html(at, text)?;
     serde_json::from_str(text).map_err(|_| {
-        FetchError::Wrong(format!("{at} did not return JSON with issuer and jwks_uri: {CHECK_URL}"))
+        FetchError::Invalid(format!("{at} did not return JSON with issuer and jwks_uri: {CHECK_URL}"))
     })
 }
 
-fn published(at: &str, issuer: String, text: String) -> Result<Published, FetchError> {
-    refuse_html(at, &text)?;
-    let keys = KeySet::parse(&text).map_err(|why| FetchError::Wrong(format!("{at} {why}")))?;
-    Ok(Published { issuer, keys, text, fetched_at: now() })
+fn parse_keys(at: &str, issuer: String, text: String) -> Result<ProviderKeys, FetchError> {
+    reject_html(at, &text)?;
+    let keys = KeySet::parse(&text).map_err(|why| FetchError::Invalid(format!("{at} {why}")))?;
+    Ok(ProviderKeys { issuer, keys, text, fetched_at: now() })
 }
 
-fn refuse_html(at: &str, text: &str) -> Result<(), FetchError> {
+fn reject_html(at: &str, text: &str) -> Result<(), FetchError> {
     match text.trim_start().starts_with('<') {
-        true => Err(FetchError::Wrong(format!("{at} returned HTML instead of JSON: {CHECK_URL}"))),
+        true => Err(FetchError::Invalid(format!("{at} returned HTML instead of JSON: {CHECK_URL}"))),
         false => Ok(()),
     }
 }
@@ -200,6 +203,6 @@ fn is_loopback(url: &Url) -> bool {
 }
 
 /// Truncates provider-supplied text and removes control characters, so that it fits on one line.
-fn shortened(text: &str) -> String {
+fn sanitize(text: &str) -> String {
     text.chars().filter(|letter| !letter.is_control()).take(200).collect()
 }

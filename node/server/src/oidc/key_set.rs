@@ -10,7 +10,7 @@ use ring::signature::{
 };
 use serde_json::Value;
 
-use super::token::{Flaw, Token};
+use super::token::{Token, TokenError};
 
 /// The maximum number of keys. A token without `kid` is checked against every key.
 const KEYS_MAX: usize = 100;
@@ -30,7 +30,7 @@ pub(super) enum Algorithm {
 }
 
 impl Algorithm {
-    pub fn named(name: &str) -> Option<Algorithm> {
+    pub fn from_name(name: &str) -> Option<Algorithm> {
         Some(match name {
             "RS256" => Algorithm::Rs256,
             "RS384" => Algorithm::Rs384,
@@ -81,11 +81,11 @@ struct Key {
     id: Option<String>,
     /// The key's algorithm. Entra ID omits it for its RSA keys, in which case all RSA algorithms are allowed.
     algorithm: Option<Algorithm>,
-    public: Public,
+    public: PublicKey,
 }
 
 #[derive(Debug)]
-enum Public {
+enum PublicKey {
     Rsa(RsaPublicKeyComponents<Vec<u8>>),
     P256(Vec<u8>),
     P384(Vec<u8>),
@@ -100,7 +100,7 @@ impl KeySet {
         if all.iter().any(|key| key.get("d").is_some()) {
             return Err(KeySetError::Private);
         }
-        let keys: Vec<Key> = all.iter().filter_map(Key::of).collect();
+        let keys: Vec<Key> = all.iter().filter_map(Key::from_jwk).collect();
         match keys.len() {
             0 => Err(KeySetError::NoKey),
             1..=KEYS_MAX => Ok(KeySet(keys)),
@@ -114,18 +114,18 @@ impl KeySet {
 
     /// Verifies that one of the keys signed the token. Returns [`TokenError::UnknownKey`] if a newer set might
     /// contain the key.
-    pub fn check(&self, token: &Token<'_>) -> Result<(), Flaw> {
+    pub fn verify(&self, token: &Token<'_>) -> Result<(), TokenError> {
         let may_be_meant = |key: &&Key| key.id.is_none() || token.key_id.is_none() || key.id == token.key_id;
         if self.0.iter().filter(may_be_meant).any(|key| key.has_signed(token)) {
             return Ok(());
         }
         let is_known = token.key_id.is_some() && self.0.iter().any(|key| key.id == token.key_id);
-        Err(if is_known { Flaw::Signature } else { Flaw::UnknownKey })
+        Err(if is_known { TokenError::Signature } else { TokenError::UnknownKey })
     }
 }
 
 impl Key {
-    fn of(jwk: &Value) -> Option<Key> {
+    fn from_jwk(jwk: &Value) -> Option<Key> {
         let verifies =
             |operations: &Value| operations.as_array().is_some_and(|all| all.contains(&"verify".into()));
         if jwk.get("use").is_some_and(|purpose| purpose != "sig") || !jwk.get("key_ops").is_none_or(verifies)
@@ -138,24 +138,25 @@ impl Key {
         let sized = |name, size| bytes(name).filter(|bytes| bytes.len() == size);
         let point = |size| Some([vec![4], sized("x", size)?, sized("y", size)?].concat());
         let public = match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
-            ("RSA", _) => Public::Rsa(RsaPublicKeyComponents {
+            ("RSA", _) => PublicKey::Rsa(RsaPublicKeyComponents {
                 n: number("n").filter(|n| (256..=1024).contains(&n.len()))?,
                 e: number("e").filter(|e| !e.is_empty())?,
             }),
-            ("EC", Some("P-256")) => Public::P256(point(32)?),
-            ("EC", Some("P-384")) => Public::P384(point(48)?),
-            ("OKP", Some("Ed25519")) => Public::Ed25519(sized("x", 32)?),
+            ("EC", Some("P-256")) => PublicKey::P256(point(32)?),
+            ("EC", Some("P-384")) => PublicKey::P384(point(48)?),
+            ("OKP", Some("Ed25519")) => PublicKey::Ed25519(sized("x", 32)?),
             _ => return None,
         };
         let algorithm = match jwk.get("alg") {
-            Some(name) => Some(Algorithm::named(name.as_str()?).filter(|it| public.fits(*it))?),
+            Some(name) => Some(Algorithm::from_name(name.as_str()?).filter(|it| public.supports(*it))?),
             None => None,
         };
         Some(Key { id: jwk["kid"].as_str().map(str::to_owned), algorithm, public })
     }
 
     fn has_signed(&self, token: &Token<'_>) -> bool {
-        if !self.public.fits(token.algorithm) || self.algorithm.is_some_and(|own| own != token.algorithm) {
+        if !self.public.supports(token.algorithm) || self.algorithm.is_some_and(|own| own != token.algorithm)
+        {
             return false;
         }
         let (message, proof) = (token.signed.as_bytes(), token.signature.as_slice());
@@ -163,23 +164,23 @@ impl Key {
             UnparsedPublicKey::new(how, key).verify(message, proof).is_ok()
         };
         match &self.public {
-            Public::Rsa(key) => {
+            PublicKey::Rsa(key) => {
                 token.algorithm.rsa().is_some_and(|how| key.verify(how, message, proof).is_ok())
             }
-            Public::P256(key) => by(&signature::ECDSA_P256_SHA256_FIXED, key),
-            Public::P384(key) => by(&signature::ECDSA_P384_SHA384_FIXED, key),
-            Public::Ed25519(key) => by(&signature::ED25519, key),
+            PublicKey::P256(key) => by(&signature::ECDSA_P256_SHA256_FIXED, key),
+            PublicKey::P384(key) => by(&signature::ECDSA_P384_SHA384_FIXED, key),
+            PublicKey::Ed25519(key) => by(&signature::ED25519, key),
         }
     }
 }
 
-impl Public {
-    fn fits(&self, algorithm: Algorithm) -> bool {
+impl PublicKey {
+    fn supports(&self, algorithm: Algorithm) -> bool {
         match self {
-            Public::Rsa(_) => algorithm.rsa().is_some(),
-            Public::P256(_) => algorithm == Algorithm::Es256,
-            Public::P384(_) => algorithm == Algorithm::Es384,
-            Public::Ed25519(_) => algorithm == Algorithm::EdDsa,
+            PublicKey::Rsa(_) => algorithm.rsa().is_some(),
+            PublicKey::P256(_) => algorithm == Algorithm::Es256,
+            PublicKey::P384(_) => algorithm == Algorithm::Es384,
+            PublicKey::Ed25519(_) => algorithm == Algorithm::EdDsa,
         }
     }
 }

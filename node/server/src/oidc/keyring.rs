@@ -14,38 +14,38 @@ use trow_blobs::store::blocking;
 
 use super::fetch::Fetcher;
 use super::files::KeyFiles;
-use super::source::{KEYS_LIFE, Published, Source};
-use super::token::{Flaw, Token};
+use super::source::{KEYS_TTL, KeySource, ProviderKeys};
+use super::token::{Token, TokenError};
 use super::{lock, now};
 
-const HOUR: Duration = Duration::from_secs(3600);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
 /// The minimum interval between fetches triggered by tokens, and the maximum backoff after a failure.
-const MINUTE: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Keyring {
-    source: Source,
+    source: KeySource,
     fetcher: Fetcher,
     files: KeyFiles,
     /// Set once the file has been read.
     loaded: OnceCell<()>,
     state: Mutex<State>,
     /// Held during a fetch. Contains the time of the last fetch that a token triggered.
-    turn: tokio::sync::Mutex<Option<Instant>>,
+    fetch_lock: tokio::sync::Mutex<Option<Instant>>,
 }
 
 #[derive(Clone, Default)]
 pub(super) struct State {
     /// The last successfully fetched keys, even if they have expired.
-    pub last_good: Option<Arc<Published>>,
+    pub last_good: Option<Arc<ProviderKeys>>,
     /// If the last fetch failed: the error, and whether the cached keys were still valid.
-    trouble: Option<(String, bool)>,
+    last_failure: Option<(String, bool)>,
     pub failures: u64,
 }
 
 impl Keyring {
-    pub fn new(source: Source, fetcher: Fetcher, files: KeyFiles) -> Arc<Keyring> {
+    pub fn new(source: KeySource, fetcher: Fetcher, files: KeyFiles) -> Arc<Keyring> {
         let (loaded, state, turn) = Default::default();
-        Arc::new(Keyring { source, fetcher, files, loaded, state, turn })
+        Arc::new(Keyring { source, fetcher, files, loaded, state, fetch_lock: turn })
     }
 
     pub fn state(&self) -> State {
@@ -53,7 +53,7 @@ impl Keyring {
     }
 
     /// Returns the most recently fetched keys, including those from before this node started.
-    pub async fn last_good(&self) -> Option<Arc<Published>> {
+    pub async fn last_good(&self) -> Option<Arc<ProviderKeys>> {
         let load = async || {
             let (files, source) = (self.files.clone(), self.source.clone());
             let kept = blocking(move || files.read(&source, false)).await;
@@ -64,50 +64,53 @@ impl Keyring {
     }
 
     /// Verifies that this provider signed the token.
-    pub async fn check(self: &Arc<Self>, token: &Token<'_>) -> Result<(), Flaw> {
-        let by_keys_at_hand = async || match self.last_good().await.filter(|keys| keys.counts(now())) {
-            Some(keys) => keys.check(token),
-            None => Err(Flaw::KeyNotAtHand),
+    pub async fn verify(self: &Arc<Self>, token: &Token<'_>) -> Result<(), TokenError> {
+        let by_keys_at_hand = async || match self.last_good().await.filter(|keys| keys.is_valid(now())) {
+            Some(keys) => keys.verify(token),
+            None => Err(TokenError::KeyUnavailable),
         };
-        let is_final = |verdict: &Result<(), Flaw>| matches!(verdict, Ok(()) | Err(Flaw::Signature));
+        let is_final =
+            |verdict: &Result<(), TokenError>| matches!(verdict, Ok(()) | Err(TokenError::Signature));
         let verdict = by_keys_at_hand().await;
         if is_final(&verdict) {
             return verdict;
         }
         // A fetch in flight may return the key, which saves this minute's fetch.
-        drop(self.turn.lock().await);
+        drop(self.fetch_lock.lock().await);
         let verdict = by_keys_at_hand().await;
         if is_final(&verdict) {
             return verdict;
         }
-        self.in_turn(|caused| may_cause_fetch(caused, Instant::now())).await;
+        self.fetch_if(|caused| may_trigger_fetch(caused, Instant::now())).await;
         match by_keys_at_hand().await {
-            Err(Flaw::UnknownKey) if lock(&self.state).trouble.is_some() => Err(Flaw::KeyNotAtHand),
+            Err(TokenError::UnknownKey) if lock(&self.state).last_failure.is_some() => {
+                Err(TokenError::KeyUnavailable)
+            }
             verdict => verdict,
         }
     }
 
     /// Fetches immediately, then hourly, retrying sooner after a failure. Never returns.
-    pub async fn keep_fresh(self: &Arc<Self>) {
+    pub async fn refresh_periodically(self: &Arc<Self>) {
         let mut failures = 0u32;
         loop {
             failures = if self.refresh().await { 0 } else { failures.saturating_add(1) };
-            sleep(pause_after(failures)).await;
+            sleep(next_fetch_delay(failures)).await;
         }
     }
 
     /// Fetches immediately, and returns whether that succeeded.
     pub async fn refresh(self: &Arc<Self>) -> bool {
-        self.in_turn(|_| true).await;
-        lock(&self.state).trouble.is_none()
+        self.fetch_if(|_| true).await;
+        lock(&self.state).last_failure.is_none()
     }
 
     /// Takes the fetch lock and fetches if `is_due`. Runs in a task, so that a disconnecting client does not cancel
     /// the fetch for others.
-    async fn in_turn(self: &Arc<Self>, is_due: fn(&mut Option<Instant>) -> bool) {
+    async fn fetch_if(self: &Arc<Self>, is_due: fn(&mut Option<Instant>) -> bool) {
         let this = self.clone();
         let task = tokio::spawn(async move {
-            let mut turn = this.turn.lock().await;
+            let mut turn = this.fetch_lock.lock().await;
             if is_due(&mut turn) {
                 this.fetch().await;
             }
@@ -120,8 +123,8 @@ impl Keyring {
         let before = self.last_good().await;
         let fetched = self.fetcher.fetch(&self.source).await.map(Arc::new);
         match &fetched {
-            Ok(keys) => self.note_success(keys),
-            Err(error) => self.note_failure(error.to_string()),
+            Ok(keys) => self.record_success(keys),
+            Err(error) => self.record_failure(error.to_string()),
         }
         let (files, source) = (self.files.clone(), self.source.clone());
         blocking(move || {
@@ -133,30 +136,30 @@ impl Keyring {
         .await;
     }
 
-    fn note_success(&self, keys: &Arc<Published>) {
+    fn record_success(&self, keys: &Arc<ProviderKeys>) {
         let mut state = lock(&self.state);
         let before = state.last_good.replace(keys.clone());
-        if state.trouble.take().is_some() || before.is_none_or(|before| before.text != keys.text) {
+        if state.last_failure.take().is_some() || before.is_none_or(|before| before.text != keys.text) {
             tracing::info!(issuer = %self.source, keys = keys.keys.count(), "fetched OIDC keys");
         }
     }
 
     /// Records a failure. It is logged once per cause, and again when the keys expire.
-    fn note_failure(&self, why: String) {
+    fn record_failure(&self, why: String) {
         let mut state = lock(&self.state);
         state.failures += 1;
         let age = state.last_good.as_ref().map(|keys| keys.age(now()));
-        let trouble = (why, age.is_some_and(|age| age < KEYS_LIFE));
-        if state.trouble.as_ref() != Some(&trouble) {
-            tracing::warn!(issuer = %self.source, cause = trouble.0, "failed to fetch OIDC keys; {}", meanwhile(age));
+        let trouble = (why, age.is_some_and(|age| age < KEYS_TTL));
+        if state.last_failure.as_ref() != Some(&trouble) {
+            tracing::warn!(issuer = %self.source, cause = trouble.0, "failed to fetch OIDC keys; {}", outage_impact(age));
         }
-        state.trouble = Some(trouble);
+        state.last_failure = Some(trouble);
     }
 }
 
 /// Returns whether a token may trigger a fetch at `now`, and if so updates `caused`, the time of the last one.
-pub(super) fn may_cause_fetch(caused: &mut Option<Instant>, now: Instant) -> bool {
-    let may = caused.is_none_or(|at| now >= at + MINUTE);
+pub(super) fn may_trigger_fetch(caused: &mut Option<Instant>, now: Instant) -> bool {
+    let may = caused.is_none_or(|at| now >= at + RETRY_INTERVAL);
     if may {
         *caused = Some(now);
     }
@@ -164,15 +167,19 @@ pub(super) fn may_cause_fetch(caused: &mut Option<Instant>, now: Instant) -> boo
 }
 
 /// Returns the delay until the next background fetch, given the number of consecutive failures.
-pub(super) fn pause_after(failures: u32) -> Duration {
-    if failures == 0 { HOUR } else { MINUTE.min(Duration::from_secs(2u64.saturating_pow(failures))) }
+pub(super) fn next_fetch_delay(failures: u32) -> Duration {
+    if failures == 0 {
+        REFRESH_INTERVAL
+    } else {
+        RETRY_INTERVAL.min(Duration::from_secs(2u64.saturating_pow(failures)))
+    }
 }
 
 /// Describes the effect of a provider's outage on its tokens, given the age of the cached keys.
-pub(super) fn meanwhile(age: Option<u64>) -> String {
-    match age.filter(|age| *age < KEYS_LIFE) {
+pub(super) fn outage_impact(age: Option<u64>) -> String {
+    match age.filter(|age| *age < KEYS_TTL) {
         Some(age) => {
-            format!("cached keys are valid for another {}", human_duration((KEYS_LIFE - age) * 1000))
+            format!("cached keys are valid for another {}", human_duration((KEYS_TTL - age) * 1000))
         }
         None => "logins from this provider fail with 503".to_owned(),
     }

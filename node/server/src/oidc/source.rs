@@ -8,14 +8,14 @@ use rustls_pki_types::pem::PemObject as _;
 use trow_api_policy::access::oidc::OidcProvider;
 
 use super::key_set::KeySet;
-use super::token::{Flaw, Token};
+use super::token::{Token, TokenError};
 
 /// How long fetched keys remain valid without a refresh, in seconds. The provider may have revoked one since.
-pub(super) const KEYS_LIFE: u64 = 7 * 24 * 3600;
+pub(super) const KEYS_TTL: u64 = 7 * 24 * 3600;
 
 /// The source of a provider's keys.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Source {
+pub(super) enum KeySource {
     /// The API server of this node's Kubernetes cluster.
     Kubernetes,
     /// OIDC discovery. Keys fetched under one `ca` are not valid under another.
@@ -24,7 +24,7 @@ pub(super) enum Source {
 
 /// The keys fetched from a provider.
 #[derive(Debug)]
-pub(super) struct Published {
+pub(super) struct ProviderKeys {
     /// The `iss` claim of the provider's tokens.
     pub issuer: String,
     pub keys: KeySet,
@@ -34,40 +34,40 @@ pub(super) struct Published {
     pub fetched_at: u64,
 }
 
-impl Source {
-    pub fn of(issuer: &OidcProvider) -> Source {
+impl KeySource {
+    pub fn of(issuer: &OidcProvider) -> KeySource {
         match &issuer.url {
-            Some(url) => Source::Discovery { url: url.clone(), ca: issuer.ca.clone() },
-            None => Source::Kubernetes,
+            Some(url) => KeySource::Discovery { url: url.clone(), ca: issuer.ca.clone() },
+            None => KeySource::Kubernetes,
         }
     }
 }
 
-impl fmt::Display for Source {
+impl fmt::Display for KeySource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Source::Kubernetes => f.write_str("Kubernetes"),
-            Source::Discovery { url, .. } => f.write_str(url),
+            KeySource::Kubernetes => f.write_str("Kubernetes"),
+            KeySource::Discovery { url, .. } => f.write_str(url),
         }
     }
 }
 
-impl Published {
+impl ProviderKeys {
     /// Returns the time since the fetch, in seconds.
     pub fn age(&self, now: u64) -> u64 {
         now.saturating_sub(self.fetched_at)
     }
 
-    pub fn counts(&self, now: u64) -> bool {
-        self.age(now) < KEYS_LIFE
+    pub fn is_valid(&self, now: u64) -> bool {
+        self.age(now) < KEYS_TTL
     }
 
     /// Verifies the token's issuer and signature.
-    pub fn check(&self, token: &Token<'_>) -> Result<(), Flaw> {
+    pub fn verify(&self, token: &Token<'_>) -> Result<(), TokenError> {
         if token.issuer() != Some(&self.issuer) {
-            return Err(Flaw::UnknownIssuer);
+            return Err(TokenError::UnknownIssuer);
         }
-        self.keys.check(token)
+        self.keys.verify(token)
     }
 }
 

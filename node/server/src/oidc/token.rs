@@ -14,7 +14,7 @@ use super::key_set::Algorithm;
 /// The size limit. GitHub and Kubernetes tokens are 1 to 2 KiB, and an Entra ID token with 200 groups about 11.
 const LENGTH_MAX: usize = 16 << 10;
 /// The maximum lifetime from `iat` to `exp` in seconds, because tokens cannot be revoked.
-const LIFE_MAX: u64 = 24 * 3600;
+const LIFETIME_MAX: u64 = 24 * 3600;
 /// How far the provider's clock may be ahead, in seconds. Tokens are used as soon as they are issued, so this is
 /// the skew that matters.
 const LEEWAY_AT_START: u64 = 300;
@@ -24,7 +24,7 @@ const LEEWAY_AT_END: u64 = 30;
 
 /// The reason why a token is rejected. It is shown to the bearer, and never echoes the token's content.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Flaw {
+pub(super) enum TokenError {
     #[error("the token exceeds {} KiB: request one with fewer claims", LENGTH_MAX >> 10)]
     TooLong,
     #[error("not a JSON Web Token: send the complete token as it was issued")]
@@ -44,13 +44,13 @@ pub(super) enum Flaw {
     #[error("expired {} ago: request a new token", human_duration(.0.saturating_mul(1000)))]
     Expired(u64),
     #[error("not valid for another {}: check the clocks of the OIDC provider and the registry", human_duration(.0.saturating_mul(1000)))]
-    Early(u64),
+    NotYetValid(u64),
     #[error("signed with a key that the OIDC provider does not publish: request a new token")]
     UnknownKey,
     #[error("invalid signature")]
     Signature,
     #[error("the signing key is unknown and the OIDC provider is unreachable: try again in a minute")]
-    KeyNotAtHand,
+    KeyUnavailable,
 }
 
 /// A well-formed token whose claims have not been verified.
@@ -64,19 +64,19 @@ pub(super) struct Token<'a> {
 }
 
 impl Token<'_> {
-    pub fn parse(text: &str) -> Result<Token<'_>, Flaw> {
+    pub fn parse(text: &str) -> Result<Token<'_>, TokenError> {
         if text.len() > LENGTH_MAX {
-            return Err(Flaw::TooLong);
+            return Err(TokenError::TooLong);
         }
-        let (signed, signature) = text.rsplit_once('.').ok_or(Flaw::Malformed)?;
-        let (header, claims) = signed.split_once('.').ok_or(Flaw::Malformed)?;
+        let (signed, signature) = text.rsplit_once('.').ok_or(TokenError::Malformed)?;
+        let (header, claims) = signed.split_once('.').ok_or(TokenError::Malformed)?;
         let (header, claims) = (object(header)?, object(claims)?);
-        let algorithm = header.get("alg").and_then(Value::as_str).and_then(Algorithm::named);
-        let algorithm = algorithm.ok_or(Flaw::Algorithm)?;
+        let algorithm = header.get("alg").and_then(Value::as_str).and_then(Algorithm::from_name);
+        let algorithm = algorithm.ok_or(TokenError::Algorithm)?;
         if header.contains_key("crit") {
-            return Err(Flaw::Critical);
+            return Err(TokenError::Critical);
         }
-        let key_id = header.get("kid").map(|id| id.as_str().map(str::to_owned).ok_or(Flaw::Malformed));
+        let key_id = header.get("kid").map(|id| id.as_str().map(str::to_owned).ok_or(TokenError::Malformed));
         Ok(Token { algorithm, key_id: key_id.transpose()?, signed, signature: decode(signature)?, claims })
     }
 
@@ -89,12 +89,12 @@ impl Token<'_> {
     ///
     /// The access policy does not contain the Kubernetes `iss`. It is compared later, with the value fetched along
     /// with the keys.
-    pub fn candidates<'i>(&self, issuers: &'i [OidcProvider]) -> Result<Vec<&'i OidcProvider>, Flaw> {
-        let iss = self.issuer().ok_or(Flaw::Claim("iss"))?;
+    pub fn candidates<'i>(&self, issuers: &'i [OidcProvider]) -> Result<Vec<&'i OidcProvider>, TokenError> {
+        let iss = self.issuer().ok_or(TokenError::Claim("iss"))?;
         let audiences = match self.claims.get("aud") {
             Some(Value::Array(several)) => several.as_slice(),
             Some(one @ Value::String(_)) => std::slice::from_ref(one),
-            _ => return Err(Flaw::Claim("aud")),
+            _ => return Err(TokenError::Claim("aud")),
         };
         let sub = self.claims.get("sub").and_then(Value::as_str);
         let is_service_account = sub.is_some_and(|sub| sub.starts_with("system:serviceaccount:"));
@@ -109,33 +109,33 @@ impl Token<'_> {
         }
         // The audience is not a secret: anyone with an account at the provider can get a token for any audience.
         let first = by_url.first().or(by_sub.first());
-        Err(first.map_or(Flaw::UnknownIssuer, |issuer| Flaw::Audience(issuer.audience.clone())))
+        Err(first.map_or(TokenError::UnknownIssuer, |issuer| TokenError::Audience(issuer.audience.clone())))
     }
 
     /// Checks that the token is valid at `now`, and returns its `exp`.
-    pub fn check_times(&self, now: u64) -> Result<u64, Flaw> {
+    pub fn check_times(&self, now: u64) -> Result<u64, TokenError> {
         let (issued, end) = (self.time("iat")?, self.time("exp")?);
         let begin = if self.claims.contains_key("nbf") { self.time("nbf")?.max(issued) } else { issued };
         match end.checked_sub(issued) {
-            None => Err(Flaw::Claim("exp")),
-            Some(life) if life > LIFE_MAX => Err(Flaw::LongLived),
-            _ if now >= end.saturating_add(LEEWAY_AT_END) => Err(Flaw::Expired(now - end)),
-            _ if begin > now.saturating_add(LEEWAY_AT_START) => Err(Flaw::Early(begin - now)),
+            None => Err(TokenError::Claim("exp")),
+            Some(life) if life > LIFETIME_MAX => Err(TokenError::LongLived),
+            _ if now >= end.saturating_add(LEEWAY_AT_END) => Err(TokenError::Expired(now - end)),
+            _ if begin > now.saturating_add(LEEWAY_AT_START) => Err(TokenError::NotYetValid(begin - now)),
             _ => Ok(end),
         }
     }
 
     /// Reads a claim as Unix time in seconds, which may be fractional (RFC 7519, section 2).
-    fn time(&self, claim: &'static str) -> Result<u64, Flaw> {
+    fn time(&self, claim: &'static str) -> Result<u64, TokenError> {
         let seconds = self.claims.get(claim).and_then(Value::as_f64).filter(|seconds| *seconds >= 0.0);
-        seconds.map(|seconds| seconds as u64).ok_or(Flaw::Claim(claim))
+        seconds.map(|seconds| seconds as u64).ok_or(TokenError::Claim(claim))
     }
 }
 
-fn object(part: &str) -> Result<Map<String, Value>, Flaw> {
-    serde_json::from_slice(&decode(part)?).map_err(|_| Flaw::Malformed)
+fn object(part: &str) -> Result<Map<String, Value>, TokenError> {
+    serde_json::from_slice(&decode(part)?).map_err(|_| TokenError::Malformed)
 }
 
-fn decode(part: &str) -> Result<Vec<u8>, Flaw> {
-    BASE64_URL_SAFE_NO_PAD.decode(part).map_err(|_| Flaw::Malformed)
+fn decode(part: &str) -> Result<Vec<u8>, TokenError> {
+    BASE64_URL_SAFE_NO_PAD.decode(part).map_err(|_| TokenError::Malformed)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use trow_api_admin::types::recovery::Missing;
+use trow_api_admin::types::recovery::MissingContent;
 use trow_blobs::peers::PeerBlobs;
 use trow_blobs::store::{Store, blocking};
 use trow_raft_state::{StateError, View};
@@ -17,13 +17,13 @@ pub(super) async fn find(
     store: &Store,
     peers: &PeerBlobs,
     others: &[NodeId],
-) -> Result<(Vec<Digest>, Missing), RecoveryError> {
+) -> Result<(Vec<Digest>, MissingContent), RecoveryError> {
     let (view, mut lost) = (Arc::new(view), Vec::new());
     for partition in PartitionId::all() {
         let (view, store) = (view.clone(), store.clone());
         let mut lacking = blocking(move || {
             let mut blobs = view.blobs_in(partition, None, usize::MAX)?;
-            blobs.retain(|(digest, row)| store.has(digest) != Some(row.size));
+            blobs.retain(|(digest, row)| store.size_of(digest) != Some(row.size));
             Ok::<_, StateError>(blobs)
         })
         .await?;
@@ -40,7 +40,7 @@ pub(super) async fn find(
         lost.append(&mut lacking);
     }
     blocking(move || {
-        let mut missing = Missing::default();
+        let mut missing = MissingContent::default();
         for (digest, row) in lost.iter().filter(|(_, row)| row.unlinked_since.is_none()) {
             missing.blobs += 1;
             missing.bytes += row.size;

@@ -12,28 +12,28 @@ use bytes::{Buf as _, Bytes};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
-use trow_api_admin::types::backup::RestoreDocument;
+use trow_api_admin::types::backup::RestoreStatus;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::View;
 use trow_raft_types::command::{BACKUP_LEVEL, RestoreStep, SYSTEM};
 use trow_raft_types::{BackupId, Command, Outcome, Rejection};
 
-use super::Founder;
+use super::ClusterReplacer;
 use super::RecoveryError::{self, Refused, Unavailable};
 
 /// How long a read waits for a quorum.
-const CONFIRM: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Allows nodes without data to bootstrap a cluster when the record of an earlier cluster prevents it.
-pub type AllowFounding = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+pub type AllowBootstrap = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 /// Restores a backup through this node. Cheap to clone.
 #[derive(Clone)]
 pub struct Restore {
     /// Creates the new cluster.
-    pub founder: Founder,
+    pub replacer: ClusterReplacer,
     /// Allows a bootstrap on Kubernetes, where all volumes are new.
-    pub allow_founding: AllowFounding,
+    pub allow_bootstrap: AllowBootstrap,
 }
 
 impl Restore {
@@ -41,22 +41,22 @@ impl Restore {
     ///
     /// # Errors
     /// The backup cannot be restored to this cluster.
-    pub async fn look(&self, backup: BackupId) -> Result<RestoreDocument, RecoveryError> {
-        let metadata = &self.founder.metadata;
+    pub async fn status(&self, backup: BackupId) -> Result<RestoreStatus, RecoveryError> {
+        let metadata = &self.replacer.metadata;
         if metadata.local().member(metadata.id())?.is_none() {
-            return Ok(RestoreDocument::NoCluster);
+            return Ok(RestoreStatus::NoCluster);
         }
-        let view = metadata.read(CONFIRM).await?;
+        let view = metadata.read(READ_TIMEOUT).await?;
         match (view.any_repo_in_use()?, view.cluster()?) {
-            _ if view.is_restoring()? => Ok(RestoreDocument::Begun),
+            _ if view.is_restoring()? => Ok(RestoreStatus::Begun),
             (_, Some(cluster_id)) if view.restored()?.is_some_and(|(_, restored)| restored == backup) => {
-                Ok(RestoreDocument::Done { cluster_id })
+                Ok(RestoreStatus::Done { cluster_id })
             }
             (Some(repo), _) => Err(Refused(format!(
                 "this cluster already has images (for example in {repo}), which a restore would replace: restore \
                  into a new cluster, or add the backup's images with `trow import`"
             ))),
-            (None, _) => Ok(metadata.check_level(BACKUP_LEVEL).map(|()| RestoreDocument::Possible)?),
+            (None, _) => Ok(metadata.check_level(BACKUP_LEVEL).map(|()| RestoreStatus::Possible)?),
         }
     }
 
@@ -64,18 +64,20 @@ impl Restore {
     ///
     /// # Errors
     /// The Kubernetes API rejects the request or is unreachable.
-    pub async fn allow_founding(&self) -> Result<(), RecoveryError> {
-        (self.allow_founding)().await.map_err(Unavailable)
+    pub async fn allow_bootstrap(&self) -> Result<(), RecoveryError> {
+        (self.allow_bootstrap)().await.map_err(Unavailable)
     }
 
     /// Starts or resumes the restore.
     ///
     /// # Errors
     /// See [`Restore::status`].
-    pub async fn begin(&self, backup: BackupId) -> Result<RestoreDocument, RecoveryError> {
-        match self.look(backup).await? {
-            other @ (RestoreDocument::NoCluster | RestoreDocument::Done { .. }) => Ok(other),
-            _ => take_step(&self.founder.metadata, RestoreStep::Fill).await.map(|()| RestoreDocument::Begun),
+    pub async fn begin(&self, backup: BackupId) -> Result<RestoreStatus, RecoveryError> {
+        match self.status(backup).await? {
+            other @ (RestoreStatus::NoCluster | RestoreStatus::Done { .. }) => Ok(other),
+            _ => {
+                propose_step(&self.replacer.metadata, RestoreStep::Fill).await.map(|()| RestoreStatus::Begun)
+            }
         }
     }
 
@@ -84,7 +86,7 @@ impl Restore {
     /// # Errors
     /// Another node is finishing the restore.
     pub async fn cancel(&self) -> Result<(), RecoveryError> {
-        take_step(&self.founder.metadata, RestoreStep::Cancel).await
+        propose_step(&self.replacer.metadata, RestoreStep::Cancel).await
     }
 
     /// Replaces the cluster with one that has the metadata in `rows`. At most `may_lack` of the backup's blobs may
@@ -97,29 +99,29 @@ impl Restore {
         backup: BackupId,
         may_lack: usize,
         rows: Body,
-    ) -> Result<RestoreDocument, RecoveryError> {
-        let metadata = self.founder.metadata.clone();
-        if !metadata.read(CONFIRM).await?.is_restoring()? {
-            return Err(refusal(&metadata.local(), &Rejection::NotFound));
+    ) -> Result<RestoreStatus, RecoveryError> {
+        let metadata = self.replacer.metadata.clone();
+        if !metadata.read(READ_TIMEOUT).await?.is_restoring()? {
+            return Err(rejection_error(&metadata.local(), &Rejection::NotFound));
         }
         let write = |dir: std::path::PathBuf| async move {
-            let cluster = metadata.write_restored(&dir, backup, may_lack, Received::of(rows)).await?;
-            take_step(&metadata, RestoreStep::Finish).await.map(|()| cluster)
+            let cluster = metadata.write_restored(&dir, backup, may_lack, BodyReader::new(rows)).await?;
+            propose_step(&metadata, RestoreStep::Finish).await.map(|()| cluster)
         };
-        let cluster_id = self.founder.found(write).await?;
+        let cluster_id = self.replacer.replace(write).await?;
         tracing::info!(cluster = %cluster_id, %backup, "backup restored, starting a new cluster");
-        Ok(RestoreDocument::Done { cluster_id })
+        Ok(RestoreStatus::Done { cluster_id })
     }
 }
 
-async fn take_step(metadata: &Metadata, step: RestoreStep) -> Result<(), RecoveryError> {
+async fn propose_step(metadata: &Metadata, step: RestoreStep) -> Result<(), RecoveryError> {
     match metadata.propose(SYSTEM, Command::SetRestoring { node: metadata.id(), step }).await?.outcome {
         Outcome::Done => Ok(()),
-        Outcome::Rejected(why) => Err(refusal(&metadata.local(), &why)),
+        Outcome::Rejected(why) => Err(rejection_error(&metadata.local(), &why)),
     }
 }
 
-fn refusal(view: &View, why: &Rejection) -> RecoveryError {
+fn rejection_error(view: &View, why: &Rejection) -> RecoveryError {
     Refused(match (why, view.restore_finisher().ok().flatten()) {
         (Rejection::Restoring, Some(member)) => format!(
             "{0} is finishing a restore. If that takes more than a minute, point --server at {0}, or remove it if \
@@ -133,13 +135,13 @@ fn refusal(view: &View, why: &Rejection) -> RecoveryError {
 }
 
 /// A blocking reader for a request body.
-struct Received {
+struct BodyReader {
     pieces: mpsc::Receiver<io::Result<Bytes>>,
     piece: Bytes,
 }
 
-impl Received {
-    fn of(body: Body) -> Received {
+impl BodyReader {
+    fn new(body: Body) -> BodyReader {
         let (sender, pieces) = mpsc::channel(4);
         tokio::spawn(async move {
             let mut body = body.into_data_stream();
@@ -147,11 +149,11 @@ impl Received {
                 && sender.send(piece.map_err(io::Error::other)).await.is_ok()
             {}
         });
-        Received { pieces, piece: Bytes::new() }
+        BodyReader { pieces, piece: Bytes::new() }
     }
 }
 
-impl Read for Received {
+impl Read for BodyReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() {
             let Some(piece) = self.pieces.blocking_recv() else { return Ok(0) };

@@ -16,30 +16,30 @@ use futures::future::try_join_all;
 use http::{Request, header};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
-use trow_api_admin::types::recovery::{RecoveryDocument, RecoveryRequest};
+use trow_api_admin::types::recovery::{RecoveryRequest, RecoveryResponse};
 use trow_blobs::peers::PeerBlobs;
-use trow_blobs::peers::answer::only_peers;
+use trow_blobs::peers::handler::require_peer;
 use trow_blobs::store::Store;
-use trow_cluster::peers::HelloAnswer;
+use trow_cluster::peers::HelloResponse;
 use trow_raft_consensus::metadata::{Losses, RecoveryDraft};
 use trow_raft_types::{Digest, NodeId};
 
 use super::RecoveryError::{self, Refused, Unavailable};
-use super::roll_call::{Report, RollCall, Survivor};
-use super::{Founder, Links, Missing, missing};
+use super::survey::{Survey, Survivor, SurvivorReport};
+use super::{ClusterReplacer, MissingContent, RecoveryTransport, missing};
 
 /// The timeout for a running node's report.
-const ANSWER: Duration = Duration::from_secs(10);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Performs a recovery, or forwards it to another survivor. Cheap to clone.
 #[derive(Clone)]
-pub struct Survivors {
+pub struct QuorumRecovery {
     /// Creates the new cluster.
-    pub founder: Founder,
+    pub replacer: ClusterReplacer,
     /// The other nodes.
     pub peers: PeerBlobs,
     /// Connections to the other nodes, including those that the local metadata does not list.
-    pub links: Links,
+    pub transport: RecoveryTransport,
     /// This node's blobs.
     pub store: Store,
     /// Returns whether the scrub found that this node's metadata differs from the majority's.
@@ -49,18 +49,18 @@ pub struct Survivors {
 /// The outcome on the survivor whose metadata is to be used.
 #[derive(Serialize, Deserialize)]
 enum Attempt {
-    Done(Box<RecoveryDocument>),
+    Done(Box<RecoveryResponse>),
     /// Nothing was changed, because its metadata has this defect.
     Corrupt(String),
 }
 
-impl Survivors {
+impl QuorumRecovery {
     /// Executes `request`, on this node or on the most advanced survivor.
     ///
     /// # Errors
     /// The reason why nothing was changed.
-    pub async fn recover(&self, request: RecoveryRequest) -> Result<RecoveryDocument, RecoveryError> {
-        let call = self.roll_call().await?;
+    pub async fn recover(&self, request: RecoveryRequest) -> Result<RecoveryResponse, RecoveryError> {
+        let call = self.survey().await?;
         // A source of an earlier version reports no voters, and checks the request itself.
         let request = match call.source().report.voters.is_empty() {
             true => request,
@@ -71,7 +71,7 @@ impl Survivors {
         };
         let mut corrupt = Vec::new();
         for source in call.sources_and_others().0 {
-            let attempt = match source.id == self.founder.metadata.id() {
+            let attempt = match source.id == self.replacer.metadata.id() {
                 true => self.attempt(&request, &call).await?,
                 false => self.forward(source, &request).await?,
             };
@@ -79,7 +79,7 @@ impl Survivors {
                 Attempt::Corrupt(why) => corrupt.push((source.name.clone(), why)),
                 Attempt::Done(mut document) => {
                     document.corrupt = corrupt.into_iter().map(|(name, _)| name).collect();
-                    document.pending = pending(&document);
+                    document.pending = pending_steps(&document);
                     return Ok(*document);
                 }
             }
@@ -92,17 +92,19 @@ impl Survivors {
         let post = |path| Request::post(path).header(header::CONTENT_TYPE, "application/json");
         let body = || Body::from(serde_json::json!(request).to_string());
         let work = async {
-            if let Some(attempt) = self.links.ask(source.id, post("/recovery/attempt"), body()).await? {
+            if let Some(attempt) =
+                self.transport.request_json(source.id, post("/recovery/attempt"), body()).await?
+            {
                 return Ok(attempt);
             }
             let done: Option<Result<_, RecoveryError>> =
-                self.links.ask(source.id, post("/recovery"), body()).await?;
+                self.transport.request_json(source.id, post("/recovery"), body()).await?;
             Ok(done.ok_or_else(|| "it does not support recovery".to_owned())?.map(Attempt::Done))
         };
         let unresponsive = async {
             let mut failures = 0;
             while failures < 3 {
-                sleep(ANSWER / 2).await;
+                sleep(REPORT_TIMEOUT / 2).await;
                 failures = if self.report_of(source.id).await.is_ok() { 0 } else { failures + 1 };
             }
         };
@@ -120,8 +122,8 @@ impl Survivors {
     }
 
     /// Recovers with this node's metadata.
-    async fn attempt(&self, request: &RecoveryRequest, call: &RollCall) -> Result<Attempt, RecoveryError> {
-        let metadata = &self.founder.metadata;
+    async fn attempt(&self, request: &RecoveryRequest, call: &Survey) -> Result<Attempt, RecoveryError> {
+        let metadata = &self.replacer.metadata;
         let source = call.source();
         if source.id != metadata.id() {
             return Err(Unavailable(format!(
@@ -136,7 +138,7 @@ impl Survivors {
         if let Some(why) = metadata.verify_state(|_| async {}).await {
             return Ok(Attempt::Corrupt(why));
         }
-        let mut document = RecoveryDocument {
+        let mut document = RecoveryResponse {
             survivors: call.names(true),
             lost: call.names(false),
             source: source.name.clone(),
@@ -148,23 +150,23 @@ impl Survivors {
             pending: Vec::new(),
             cluster_id: None,
         };
-        let (this, running, nodes) = (self.clone(), call.running(), call.left_out());
+        let (this, running, nodes) = (self.clone(), call.running(), call.excluded());
         let others: Vec<NodeId> =
             running.iter().copied().filter(|node| *node != source.id && !nodes.contains(node)).collect();
         if request.dry_run {
             let look = |dir| async move { Ok(this.draft(dir, &others).await?.2) };
-            document.missing = Some(self.founder.rehearse(look).await?);
+            document.missing = Some(self.replacer.dry_run(look).await?);
             return Ok(Attempt::Done(Box::new(document)));
         }
         let (found, missing) = tokio::sync::oneshot::channel();
         let write = |dir| async move {
-            let end = this.founder.metadata.log_end().await;
+            let end = this.replacer.metadata.log_end().await;
             let (draft, blobs, missing) = this.draft(dir, &others).await?;
             let _ = found.send(missing);
             let cluster = draft.finish(Losses { nodes: nodes.clone(), blobs }).await?;
             // Writing a large metadata store takes long enough for a lost node to boot.
-            let call = this.roll_call().await?;
-            if call.running() != running || call.left_out() != nodes || call.source().report.end != end {
+            let call = this.survey().await?;
+            if call.running() != running || call.excluded() != nodes || call.source().report.end != end {
                 return Err(Unavailable(
                     "the membership changed during the recovery, so nothing was changed: see `trow cluster status`"
                         .to_owned(),
@@ -172,7 +174,7 @@ impl Survivors {
             }
             Ok(cluster)
         };
-        let cluster = self.founder.found(write).await?;
+        let cluster = self.replacer.replace(write).await?;
         tracing::warn!(%cluster, lost = ?document.lost, log_id = document.log_id, "recovered from the loss of a majority");
         (document.cluster_id, document.missing) = (Some(cluster), missing.await.ok());
         Ok(Attempt::Done(Box::new(document)))
@@ -183,15 +185,15 @@ impl Survivors {
         &self,
         dir: PathBuf,
         others: &[NodeId],
-    ) -> Result<(RecoveryDraft, Vec<Digest>, Missing), RecoveryError> {
-        let draft = self.founder.metadata.draft_recovery(&dir).await?;
+    ) -> Result<(RecoveryDraft, Vec<Digest>, MissingContent), RecoveryError> {
+        let draft = self.replacer.metadata.draft_recovery(&dir).await?;
         let (blobs, missing) = missing::find(draft.view()?, &self.store, &self.peers, others).await?;
         Ok((draft, blobs, missing))
     }
 
     /// Finds every running node of this cluster, and collects the reports.
-    async fn roll_call(&self) -> Result<RollCall, RecoveryError> {
-        let (metadata, report) = (&self.founder.metadata, self.report().await?);
+    async fn survey(&self) -> Result<Survey, RecoveryError> {
+        let (metadata, report) = (&self.replacer.metadata, self.report().await?);
         let (id, view) = (metadata.id(), metadata.local());
         let Some(name) =
             report.members.iter().find(|member| member.id == id).map(|member| member.name.clone())
@@ -204,7 +206,7 @@ impl Survivors {
         let (me, mut others) = (Survivor { id, name, report }, Vec::new());
         // A report may name members that appear only in that node's log, and those may name further members.
         loop {
-            let mut found = self.links.reachable(named.clone()).await;
+            let mut found = self.transport.reachable(named.clone()).await;
             found.retain(|answer| {
                 let node = answer.node.id;
                 let is_ours = answer.cluster.is_some() || named.iter().any(|member| member.id == node);
@@ -223,13 +225,13 @@ impl Survivors {
                 }
             }
             if !needs_another_round {
-                return Ok(RollCall::new(me, others));
+                return Ok(Survey::new(me, others));
             }
         }
     }
 
     /// A node that is running must never count as lost, so a missing report fails the recovery.
-    async fn survivor(&self, answer: HelloAnswer) -> Result<Survivor, RecoveryError> {
+    async fn survivor(&self, answer: HelloResponse) -> Result<Survivor, RecoveryError> {
         let (id, name) = (answer.node.id, answer.node.name);
         if answer.removed {
             return Err(Refused(format!(
@@ -249,41 +251,41 @@ impl Survivors {
         }
     }
 
-    async fn report_of(&self, node: NodeId) -> Result<Option<Report>, String> {
-        let asked = self.links.ask(node, Request::get("/recovery"), Body::empty());
-        timeout(ANSWER, asked).await.map_err(|_| "timed out".to_owned())?
+    async fn report_of(&self, node: NodeId) -> Result<Option<SurvivorReport>, String> {
+        let asked = self.transport.request_json(node, Request::get("/recovery"), Body::empty());
+        timeout(REPORT_TIMEOUT, asked).await.map_err(|_| "timed out".to_owned())?
     }
 
-    async fn report(&self) -> Result<Report, RecoveryError> {
-        let metadata = &self.founder.metadata;
+    async fn report(&self) -> Result<SurvivorReport, RecoveryError> {
+        let metadata = &self.replacer.metadata;
         let (end, members) = (metadata.log_end().await, metadata.members_in_log().await?);
-        Ok(Report { end, members, voters: metadata.voters(), abstains: metadata.is_abstaining() })
+        Ok(SurvivorReport { end, members, voters: metadata.voters(), abstains: metadata.is_abstaining() })
     }
 
     /// Returns the routes for the peer listener.
     pub fn peer_router(&self) -> Router {
-        let report = async |State(this): State<Survivors>| {
+        let report = async |State(this): State<QuorumRecovery>| {
             this.report()
                 .await
                 .map(Json)
                 .map_err(|error| (http::StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
         };
-        let attempt = async |State(this): State<Survivors>, Json(request): Json<RecoveryRequest>| {
-            Json(async { this.attempt(&request, &this.roll_call().await?).await }.await)
+        let attempt = async |State(this): State<QuorumRecovery>, Json(request): Json<RecoveryRequest>| {
+            Json(async { this.attempt(&request, &this.survey().await?).await }.await)
         };
         // For versions before feature level 10, which may not have found the most advanced survivor.
-        let recover = async |State(this): State<Survivors>, Json(request): Json<RecoveryRequest>| {
+        let recover = async |State(this): State<QuorumRecovery>, Json(request): Json<RecoveryRequest>| {
             Json(this.recover(request).await)
         };
         let routes = Router::new()
             .route("/recovery", get(report).post(recover))
             .route("/recovery/attempt", post(attempt));
-        routes.with_state(self.clone()).route_layer(middleware::from_fn(only_peers))
+        routes.with_state(self.clone()).route_layer(middleware::from_fn(require_peer))
     }
 }
 
 /// Returns the steps that remain for the operator after this recovery.
-fn pending(document: &RecoveryDocument) -> Vec<String> {
+fn pending_steps(document: &RecoveryResponse) -> Vec<String> {
     let mut steps = Vec::new();
     if !document.lost.is_empty() {
         steps.push(
@@ -318,7 +320,7 @@ fn pending(document: &RecoveryDocument) -> Vec<String> {
 
 /// Builds the error for when every most advanced survivor has corrupt metadata. `corrupt` has each name and
 /// cause.
-fn no_intact_source(call: &RollCall, corrupt: &[(String, String)]) -> RecoveryError {
+fn no_intact_source(call: &Survey, corrupt: &[(String, String)]) -> RecoveryError {
     let found: Vec<String> =
         corrupt.iter().map(|(name, why)| format!("the metadata of {name} is corrupt ({why})")).collect();
     let names: Vec<String> = corrupt.iter().map(|(name, _)| name.clone()).collect();

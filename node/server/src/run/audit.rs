@@ -6,8 +6,8 @@ use anyhow::Context as _;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use trow_audit::Audit;
-use trow_audit::events::Events;
-use trow_audit::nodes::Trails;
+use trow_audit::events::EventDispatcher;
+use trow_audit::peers::AuditClient;
 use trow_blobs::store::blocking;
 
 use super::cluster::Cluster;
@@ -33,12 +33,12 @@ pub(super) fn start(
     tasks: &mut JoinSet<()>,
 ) -> anyhow::Result<AuditQueries> {
     let Cluster { peers, metadata, audit, .. } = cluster;
-    let trails = Trails::new(audit.clone(), peers.clone(), metadata.clone());
-    let events = Events::new(&config.events, metadata.clone(), audit.clone(), trails.clone());
+    let trails = AuditClient::new(audit.clone(), peers.clone(), metadata.clone());
+    let events = EventDispatcher::new(&config.events, metadata.clone(), audit.clone(), trails.clone());
     let mut registry = health.registry()?;
     audit.register(&mut registry);
     events.register(&mut registry);
     tasks.spawn(audit.clone().write());
     tasks.spawn(events.run());
-    Ok(AuditQueries { trails, closing: closing.clone(), records_pulls: config.audit.pulls })
+    Ok(AuditQueries { logs: trails, closing: closing.clone(), records_pulls: config.audit.pulls })
 }

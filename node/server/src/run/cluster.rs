@@ -6,10 +6,10 @@ use tokio::task::JoinHandle;
 use trow_api_oci::AuthSettings;
 use trow_api_oci::current_rules::CurrentRules;
 use trow_audit::Audit;
-use trow_cluster::bootstrap::{self, Bootstrap, BootstrapError, Newcomer, Overseer};
+use trow_cluster::bootstrap::{self, BootstrapError, BootstrapGuard, BootstrapSettings, JoinMarker};
 use trow_cluster::peers::{self, PeerSettings, Peers, discovery};
 use trow_cluster::problems::Problems;
-use trow_kubernetes::{Founding, Kubernetes};
+use trow_kubernetes::{Kubernetes, SecretGuard};
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{ClusterId, Member, Planted};
 
@@ -44,7 +44,7 @@ pub(super) fn check_blobs(config: &Config, disk: &OnDisk) -> anyhow::Result<bool
     if has_blobs
         && config.cluster.join.is_empty()
         && !dir.join("raft").exists()
-        && bootstrap::joined(dir, disk.identity.id())?.is_none()
+        && bootstrap::joined_cluster(dir, disk.identity.id())?.is_none()
     {
         return Err(BootstrapError::OrphanedBlobs(dir.to_owned()).into());
     }
@@ -67,7 +67,7 @@ pub(super) async fn open(
         me: me.clone(),
         join: config.cluster.join.clone(),
         dial: config.cluster.dial.clone(),
-        cluster: bootstrap::joined(disk.data.path(), disk.identity.id())?,
+        cluster: bootstrap::joined_cluster(disk.data.path(), disk.identity.id())?,
     })?;
     let metadata = Metadata::open(trow_raft_consensus::Settings {
         id: disk.identity.id(),
@@ -76,7 +76,7 @@ pub(super) async fn open(
         heartbeat: config.raft.heartbeat,
         election: config.raft.election.clone(),
         repair_grace: config.repair_grace,
-        level_delay: config.cluster.level_delay,
+        level_delay: config.cluster.rollback_window,
         tick: settings::tick(config),
         log_limit: config.raft.log_limit.0,
         cache_size: usize::try_from(config.raft.cache_size.0).unwrap_or(usize::MAX),
@@ -84,16 +84,16 @@ pub(super) async fn open(
         planted,
         connect: peers.connect(),
         direct: peers.direct(),
-        since_contact: peers.silence_fn(),
+        since_contact: peers.since_contact_fn(),
         annotate: Arc::new(peers::annotate),
-        discover_peers: discovery::find(&peers),
+        discover_peers: discovery::discover_fn(&peers),
         journal: Some(audit.clone()),
     })
     .await?;
     // Set this before serving any peer, which could belong to another cluster with the same members.
     if let Some(cluster) = metadata.local().cluster()? {
         peers.set_cluster(cluster);
-        audit.has_run_before();
+        audit.mark_restarted();
     }
     Ok(Cluster {
         peers,
@@ -111,18 +111,18 @@ impl Cluster {
         &self,
         config: &Config,
         disk: &OnDisk,
-        newcomer: Newcomer,
+        newcomer: JoinMarker,
         has_orphaned_blobs: bool,
         kubernetes: Option<&Kubernetes>,
         planted: Planted,
     ) -> JoinHandle<Result<ClusterId, BootstrapError>> {
-        let bootstrap = Bootstrap {
+        let bootstrap = BootstrapSettings {
             data_dir: disk.data.path().to_owned(),
             expect: settings::bootstrap_expect(config),
-            overseer: kubernetes
-                .map(|kubernetes| Arc::new(Founding(kubernetes.clone())) as Arc<dyn Overseer>),
+            guard: kubernetes
+                .map(|kubernetes| Arc::new(SecretGuard(kubernetes.clone())) as Arc<dyn BootstrapGuard>),
             rf: config.factor,
-            newcomer,
+            join_marker: newcomer,
             has_orphaned_blobs,
             preferred: config.cluster.join_recovered,
             planted,

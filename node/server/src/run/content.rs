@@ -15,7 +15,7 @@ use trow_blobs::scrub::Scrub;
 use trow_blobs::scrub::state::StateScrub;
 use trow_blobs::slow_disks::{DiskWatch, SlowDisks};
 use trow_blobs::store::Store;
-use trow_blobs::{AgreedState, ClusterBlobs, gc as reclaim, store_health};
+use trow_blobs::{ClusterBlobs, ClusterState, gc as reclaim, store_health};
 use trow_cache::cache::{self, Cache};
 use trow_cache::eviction::Evictor;
 use trow_cache::expiry;
@@ -27,9 +27,9 @@ use super::cluster::Cluster;
 use super::disk::OnDisk;
 use super::{settings, wiring};
 use crate::config::Config;
-use crate::recovery::survivors::Survivors;
-use crate::recovery::{Founder, Links};
-use crate::stats::Observer;
+use crate::recovery::survivors::QuorumRecovery;
+use crate::recovery::{ClusterReplacer, RecoveryTransport};
+use crate::stats::StatsCollector;
 
 /// The components that serve clients and peers.
 pub(super) struct Content {
@@ -45,25 +45,25 @@ pub(super) struct Content {
     /// Evaluates images in the same way as the webhook.
     pub explainer: Explainer,
     /// Collects statistics from this node and its peers.
-    pub observer: Observer,
+    pub stats: StatsCollector,
     /// The garbage collection settings.
-    pub reclaim: reclaim::Settings,
+    pub gc: reclaim::Settings,
     /// Deletes the files that this node no longer needs, and reports on them.
     pub removal: Removal,
     /// Checks this node's data for corruption.
     pub scrub: Scrub,
     /// Recovers from the loss of a majority.
-    pub survivors: Survivors,
+    pub survivors: QuorumRecovery,
     /// Tracks the members with slow disks.
     pub disks: SlowDisks,
     /// The in-memory manifest cache.
     pub manifest_cache: ManifestCache,
     /// The garbage collection metrics.
-    pub reclaim_meter: reclaim::Meter,
+    pub gc_metrics: reclaim::GcMetrics,
 }
 
 /// The components that fetch and delete blobs in the background, once [`Maintenance::start`] is called.
-pub(super) struct Upkeep {
+pub(super) struct Maintenance {
     pub repair: Repair,
     pub evictor: Evictor,
     data_dir: PathBuf,
@@ -78,13 +78,13 @@ pub(super) fn build(
     registries: Registries,
     namespaces: Arc<dyn Namespaces>,
     planted: Planted,
-) -> (Content, Upkeep) {
+) -> (Content, Maintenance) {
     let (me, metadata) = (cluster.peers.me().clone(), &cluster.metadata);
-    let agreed = AgreedState::from(metadata);
+    let agreed = ClusterState::from(metadata);
     let counts = ReplicaCounter::new(store.clone(), agreed.clone());
-    let peer_blobs = PeerBlobs::over(&cluster.peers);
+    let peer_blobs = PeerBlobs::from_peers(&cluster.peers);
     let disks = peer_blobs.disks().clone();
-    let others = wiring::others(&peer_blobs);
+    let others = wiring::other_nodes(&peer_blobs);
     let state_scrub = StateScrub::open(
         &disk.data.path().join("raft"),
         metadata.clone(),
@@ -93,15 +93,16 @@ pub(super) fn build(
         config.scrub.rate,
     );
     let peers = cluster.peers.clone();
-    let founder =
-        Founder::new(metadata.clone(), disk.data.path().to_owned(), move |new| peers.set_replaced(new));
+    let founder = ClusterReplacer::new(metadata.clone(), disk.data.path().to_owned(), move |new| {
+        peers.set_replaced(new)
+    });
     let scrubbed = state_scrub.clone();
-    let survivors = Survivors {
-        founder,
+    let survivors = QuorumRecovery {
+        replacer: founder,
         peers: peer_blobs.clone(),
-        links: Links::over(&cluster.peers),
+        transport: RecoveryTransport::from_peers(&cluster.peers),
         store: store.clone(),
-        state_differs: Arc::new(move || scrubbed.refusal().is_some()),
+        state_differs: Arc::new(move || scrubbed.rejection_reason().is_some()),
     };
     let secret = disk.cluster_dir.derive("uploads");
     let blobs = ClusterBlobs::new(
@@ -113,19 +114,19 @@ pub(super) fn build(
         settings::limits(config),
         planted,
     );
-    let observer = Observer {
+    let observer = StatsCollector {
         metadata: metadata.clone(),
         peers: peer_blobs.clone(),
         store: store.clone(),
         blobs: blobs.clone(),
-        tally: registries.tally().clone(),
+        tally: registries.stats().clone(),
         seen: SeenImages::default(),
         started: clock::now(),
     };
-    let cache = Cache::new(cache::Parts {
+    let cache = Cache::new(cache::CacheParts {
         me: me.id,
         store: store.clone(),
-        agreed: agreed.clone(),
+        state: agreed.clone(),
         peers: peer_blobs,
         blobs: blobs.clone(),
         registries: registries.clone(),
@@ -151,9 +152,10 @@ pub(super) fn build(
     );
     let repair = Repair::new(store.clone(), agreed.clone(), others.clone(), config.repair_rate.0);
     let manifest_cache = ManifestCache::default();
-    let forget = wiring::forget(disk.data.path(), metadata.clone(), manifest_cache.clone(), cache.clone());
+    let forget =
+        wiring::erase_purged(disk.data.path(), metadata.clone(), manifest_cache.clone(), cache.clone());
     let removal = Removal::new(store.clone(), agreed.clone(), others, config.gc_grace, planted);
-    let removal = removal.forgetting(forget).reporting_to(cluster.problems.clone());
+    let removal = removal.with_purge_hook(forget).with_problems(cluster.problems.clone());
     let evictor = Evictor::new(store.clone(), agreed, settings::watermarks(config));
     (
         Content {
@@ -164,20 +166,20 @@ pub(super) fn build(
             counts,
             status,
             explainer,
-            observer,
+            stats: observer,
             removal,
             scrub,
             survivors,
             disks,
             manifest_cache,
-            reclaim_meter: reclaim::Meter::default(),
-            reclaim: settings::reclaim(config),
+            gc_metrics: reclaim::GcMetrics::default(),
+            gc: settings::gc(config),
         },
-        Upkeep { repair, evictor, data_dir: disk.data.path().to_owned() },
+        Maintenance { repair, evictor, data_dir: disk.data.path().to_owned() },
     )
 }
 
-impl Upkeep {
+impl Maintenance {
     /// Starts the background tasks.
     pub(super) fn start(self, cluster: &Cluster, content: &Content, tasks: &mut JoinSet<()>) {
         tasks.spawn(content.counts.clone().run());
@@ -192,6 +194,6 @@ impl Upkeep {
         tasks.spawn(content.removal.clone().run());
         tasks.spawn(self.evictor.run());
         tasks.spawn(expiry::run(cluster.metadata.clone()));
-        tasks.spawn(content.cache.logins.clone().run());
+        tasks.spawn(content.cache.credential_sync.clone().run());
     }
 }

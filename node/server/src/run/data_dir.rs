@@ -60,7 +60,7 @@ pub enum DataDirError {
     },
     /// The directory is not a Trow data directory.
     #[error("{}: {why}", path.display())]
-    Strange {
+    Invalid {
         /// The invalid file.
         path: PathBuf,
         /// A description of the problem.
@@ -71,7 +71,7 @@ pub enum DataDirError {
         "{} is corrupt (not a text file); restore it, or delete only this file and the node recreates it. First \
          make sure that the Trow version and the cluster directory are the same as in the last run", path.display()
     )]
-    Damaged {
+    Corrupt {
         /// The corrupt file.
         path: PathBuf,
     },
@@ -100,7 +100,7 @@ impl DataDir {
         fs::create_dir_all(path).map_err(io_error("create directory", path))?;
         let path = path.canonicalize().map_err(io_error("find", path))?;
         let lock = lock::lock(&path)?;
-        version(&path)?;
+        check_version(&path)?;
         Ok(DataDir { path, _lock: lock })
     }
 
@@ -114,7 +114,7 @@ impl DataDir {
     ///
     /// # Errors
     /// Fails if the directory is bound to another cluster.
-    pub fn tie(&self, ca: &[u8], cluster_dir: &Path) -> Result<(), DataDirError> {
+    pub fn bind_cluster(&self, ca: &[u8], cluster_dir: &Path) -> Result<(), DataDirError> {
         let file = self.path.join("CLUSTER");
         let mine = format!("{}\n", hex::encode(sha2::Sha256::digest(ca)));
         match fs::read_to_string(&file) {
@@ -132,14 +132,14 @@ impl DataDir {
     ///
     /// # Errors
     /// On failure, the directory may still be bound.
-    pub fn untie(&self) -> Result<(), DataDirError> {
+    pub fn unbind_cluster(&self) -> Result<(), DataDirError> {
         atomic_file::remove(&self.path, "CLUSTER").map_err(io_error("remove", &self.path.join("CLUSTER")))
     }
 }
 
 fn unreadable(path: &Path, error: io::Error) -> DataDirError {
     match error.kind() {
-        io::ErrorKind::InvalidData => DataDirError::Damaged { path: path.to_owned() },
+        io::ErrorKind::InvalidData => DataDirError::Corrupt { path: path.to_owned() },
         _ => io_error("read", path)(error),
     }
 }
@@ -149,13 +149,13 @@ fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Data
     move |source| DataDirError::Io { action, path, source }
 }
 
-fn version(dir: &Path) -> Result<(), DataDirError> {
+fn check_version(dir: &Path) -> Result<(), DataDirError> {
     let path = dir.join("VERSION");
     match fs::read_to_string(&path) {
         Ok(text) => match text.trim().parse() {
             Ok(VERSION) => Ok(()),
             Ok(found) if found > VERSION => Err(DataDirError::Newer { path: dir.to_owned(), found }),
-            _ => Err(DataDirError::Strange {
+            _ => Err(DataDirError::Invalid {
                 path,
                 why: "is not a version number: this is not a Trow data directory",
             }),
@@ -181,16 +181,16 @@ mod tests {
         fs::write(dir.path().join("VERSION"), "2\n").unwrap();
         assert!(matches!(DataDir::open(dir.path()), Err(DataDirError::Newer { found: 2, .. })));
         fs::write(dir.path().join("VERSION"), "postgres").unwrap();
-        assert!(matches!(DataDir::open(dir.path()), Err(DataDirError::Strange { .. })));
+        assert!(matches!(DataDir::open(dir.path()), Err(DataDirError::Invalid { .. })));
     }
 
     #[test]
     fn directory_of_another_cluster_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let data = DataDir::open(dir.path()).unwrap();
-        data.tie(b"ca", Path::new("/c")).unwrap();
-        data.tie(b"ca", Path::new("/c")).unwrap();
-        let refused = data.tie(b"other", Path::new("/c")).unwrap_err();
+        data.bind_cluster(b"ca", Path::new("/c")).unwrap();
+        data.bind_cluster(b"ca", Path::new("/c")).unwrap();
+        let refused = data.bind_cluster(b"other", Path::new("/c")).unwrap_err();
         assert!(matches!(refused, DataDirError::OtherCluster { .. }), "{refused}");
     }
 
@@ -200,7 +200,7 @@ mod tests {
         let damage = |name: &str| fs::write(dir.path().join(name), b"\xff\xfe").unwrap();
         let data = DataDir::open(dir.path()).unwrap();
         damage("CLUSTER");
-        let refused = data.tie(b"ca", Path::new("/c")).unwrap_err().to_string();
+        let refused = data.bind_cluster(b"ca", Path::new("/c")).unwrap_err().to_string();
         assert!(refused.contains("CLUSTER is corrupt") && refused.contains("restore it"), "{refused}");
         drop(data);
         damage("VERSION");

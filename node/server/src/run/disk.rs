@@ -10,7 +10,7 @@ use trow_api_admin::text::human_bytes;
 use trow_blobs::store::Store;
 use trow_cluster::directory::{self, ClusterDir};
 use trow_cluster::identity::Identity;
-use trow_kubernetes::{ClusterSecret, Kubernetes, provide_cluster_dir};
+use trow_kubernetes::{ClusterSecret, Kubernetes, ensure_cluster_dir};
 use trow_raft_consensus::Metadata;
 use trow_raft_types::Planted;
 
@@ -20,7 +20,7 @@ use crate::run::data_dir::DataDir;
 /// The minimum disk size. The Raft log alone takes up to 256 MiB, and its reserve 64 MiB.
 const DISK_MIN: u64 = 512 << 20;
 /// The interval at which to check whether the disk has grown.
-const LOOK: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The open directories and this node's identity.
 pub(super) struct OnDisk {
@@ -38,9 +38,9 @@ pub(super) async fn open(config: &Config, kubernetes: Option<&Kubernetes>) -> an
     let data = DataDir::open(&config.data_dir)?;
     super::end::enter_new_cluster(config, &data)?;
     if let Some(secret) = kubernetes.cloned().map(ClusterSecret) {
-        provide_cluster_dir(&secret, &config.cluster.dir, config.ops_listen).await?;
+        ensure_cluster_dir(&secret, &config.cluster.dir, config.ops_listen).await?;
         if config.has_own_cluster_dir() {
-            secret.take_token(&config.cluster.dir).await;
+            secret.sync_admin_token(&config.cluster.dir).await;
         }
     }
     let cluster_dir = if config.cluster.join.is_empty() {
@@ -49,7 +49,7 @@ pub(super) async fn open(config: &Config, kubernetes: Option<&Kubernetes>) -> an
         directory::open(&config.cluster.dir)
     };
     let cluster_dir = Arc::new(cluster_dir?);
-    data.tie(cluster_dir.ca_cert(), &config.cluster.dir)?;
+    data.bind_cluster(cluster_dir.ca_cert(), &config.cluster.dir)?;
     let identity = Arc::new(Identity::open(data.path())?);
     Ok(OnDisk { data, cluster_dir, identity })
 }
@@ -58,7 +58,7 @@ impl OnDisk {
     /// Opens the blob store. The work that scales with the number of blobs continues in the background.
     pub(super) async fn open_store(&self, planted: Planted) -> anyhow::Result<Store> {
         let dir = self.data.path().to_owned();
-        let store = tokio::task::spawn_blocking(move || Store::begin(&dir, planted)).await??;
+        let store = tokio::task::spawn_blocking(move || Store::begin_opening(&dir, planted)).await??;
         let total = store.disk().total;
         if (1..DISK_MIN).contains(&total) {
             let size = human_bytes(total);
@@ -79,10 +79,10 @@ pub(super) fn weight(store: &Store) -> u32 {
 }
 
 /// Updates this node's weight when its disk grows. Never returns.
-pub(super) async fn follow_growth(store: Store, metadata: Metadata) {
+pub(super) async fn watch_disk_size(store: Store, metadata: Metadata) {
     let mut told = weight(&store);
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let now = weight(&store);
         if now > told {
             metadata.set_weight(now).await;

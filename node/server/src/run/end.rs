@@ -19,13 +19,13 @@ use crate::config::Config;
 use crate::run::data_dir::DataDir;
 
 /// The reason why a run ended without an error.
-pub(super) enum Ended {
+pub(super) enum ExitReason {
     /// The node received a signal.
     Stopped,
     /// The node was removed from its cluster before this run, which was never part of the cluster.
     Removed,
     /// The node had no cluster yet, and the cluster's keys have changed.
-    OtherKeys,
+    KeysChanged,
     /// A recovery or a restore has replaced the node's cluster.
     Replaced(Replacement),
 }
@@ -54,7 +54,7 @@ impl Signals {
 
     /// Signals that a test sends.
     #[cfg(test)]
-    pub(super) fn of_test(signals: mpsc::Receiver<()>) -> Signals {
+    pub(super) fn for_test(signals: mpsc::Receiver<()>) -> Signals {
         Signals(signals)
     }
 
@@ -76,26 +76,26 @@ pub(super) async fn wait(
     peers: &Peers,
     confirmed: impl Fn() -> bool,
     mut other_keys: BoxFuture<'static, ()>,
-) -> anyhow::Result<Ended> {
+) -> anyhow::Result<ExitReason> {
     let (mut removed, mut replaced) = (peers.removed(), peers.replaced());
     replaced.mark_changed();
     let mut is_member = false;
     loop {
         tokio::select! {
-            () = signals.next() => return Ok(Ended::Stopped),
+            () = signals.next() => return Ok(ExitReason::Stopped),
             joined = &mut membership, if !is_member => match joined {
                 Ok(Ok(cluster)) => {
                     is_member = true;
                     tracing::info!(%cluster, "cluster membership confirmed");
                 }
-                Ok(Err(BootstrapError::Removed { .. })) => return Ok(Ended::Removed),
+                Ok(Err(BootstrapError::Removed { .. })) => return Ok(ExitReason::Removed),
                 Ok(Err(error)) => return Err(error.into()),
                 Err(error) => return Err(error.into()),
             },
-            () = &mut other_keys, if !is_member => return Ok(Ended::OtherKeys),
+            () = &mut other_keys, if !is_member => return Ok(ExitReason::KeysChanged),
             _ = removed.wait_for(|removed| *removed) => return after_removal(confirmed()),
             Ok(()) = replaced.changed() => if let Some(replacement) = *replaced.borrow() {
-                return Ok(Ended::Replaced(replacement));
+                return Ok(ExitReason::Replaced(replacement));
             },
             served = &mut *listeners => return match served {
                 Ok(Ok(())) => Err(anyhow::anyhow!("the client listener stopped")),
@@ -108,17 +108,17 @@ pub(super) async fn wait(
 
 /// A node that learns of its removal at startup rejoins with a new ID. A node removed while running exits,
 /// because an operator wants it to leave. It rejoins if it is restarted.
-fn after_removal(confirmed: bool) -> anyhow::Result<Ended> {
+fn after_removal(confirmed: bool) -> anyhow::Result<ExitReason> {
     if confirmed {
         anyhow::bail!(
             "this node was removed from its cluster; restart it with --join to rejoin with a new ID"
         )
     }
-    Ok(Ended::Removed)
+    Ok(ExitReason::Removed)
 }
 
 /// Deletes the identity of a removed node, so that the next run joins the cluster as a new one.
-pub(super) fn prepare_to_join_again(config: &Config) -> anyhow::Result<()> {
+pub(super) fn prepare_rejoin(config: &Config) -> anyhow::Result<()> {
     if config.cluster.join.is_empty() {
         anyhow::bail!(
             "this node was removed from its cluster: start it with --join to rejoin with a new ID and keep its \
@@ -133,13 +133,13 @@ pub(super) fn prepare_to_join_again(config: &Config) -> anyhow::Result<()> {
     if !matches!(previous::Summary::read(&raft), Ok(None)) {
         previous::set_aside(data.path(), &raft).context("keep the diverged metadata in raft.before")?;
     }
-    bootstrap::forget(data.path(), &raft).context("delete the old identity")
+    bootstrap::reset_node(data.path(), &raft).context("delete the old identity")
 }
 
 /// Switches the data directory to the new cluster before a run, if the node's cluster was replaced.
 pub(super) fn enter_new_cluster(config: &Config, data: &DataDir) -> anyhow::Result<()> {
     let dir = data.path();
-    if let Some(noted) = Replacement::noted(dir).context("read replaced.json in the data directory")? {
+    if let Some(noted) = Replacement::pending(dir).context("read replaced.json in the data directory")? {
         let cluster = noted.cluster;
         match noted.role {
             Role::Lost if config.cluster.join.is_empty() => anyhow::bail!(
@@ -153,17 +153,17 @@ pub(super) fn enter_new_cluster(config: &Config, data: &DataDir) -> anyhow::Resu
                 tracing::info!(%cluster, "cluster was replaced, continuing in the new one; the previous metadata is kept in raft.before")
             }
         }
-        noted.carry_out(dir, Identity::open(dir)?.id()).context("switch to the new cluster")?;
+        noted.apply(dir, Identity::open(dir)?.id()).context("switch to the new cluster")?;
     }
     replacement::discard_next(dir).context("clean up after an unfinished recovery or restore")
 }
 
 /// Deletes the keys of a node that was never a member, and its bootstrap promises to nodes with those keys.
 /// The next run loads the current keys.
-pub(super) fn forget_keys(config: &Config) -> anyhow::Result<()> {
+pub(super) fn discard_keys(config: &Config) -> anyhow::Result<()> {
     tracing::info!("cluster credentials changed before bootstrap, loading the new ones");
     let data = DataDir::open(&config.data_dir)?;
-    bootstrap::forget(data.path(), &data.path().join("raft")).context("delete the old identity")?;
-    data.untie()?;
+    bootstrap::reset_node(data.path(), &data.path().join("raft")).context("delete the old identity")?;
+    data.unbind_cluster()?;
     directory::remove(&config.cluster.dir).context("delete the old cluster directory")
 }

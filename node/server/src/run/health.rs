@@ -16,7 +16,7 @@ use trow_kubernetes::Kubernetes;
 use trow_raft_types::NodeId;
 
 use super::cluster::Cluster;
-use super::content::{Content, Upkeep};
+use super::content::{Content, Maintenance};
 use super::settings;
 use crate::config::Config;
 use crate::metrics::{self, NodeMetrics};
@@ -68,7 +68,7 @@ impl Health {
         certificates: (Option<&ServerTls>, Option<&WebhookTls>),
         cluster: &Cluster,
         content: &Content,
-        upkeep: &Upkeep,
+        upkeep: &Maintenance,
         kubernetes: Option<&Kubernetes>,
     ) -> anyhow::Result<ApiMetrics> {
         let mut registry = self.registry()?;
@@ -88,12 +88,12 @@ impl Health {
         }));
         registry.register_collector(Box::new(metrics::robots::RobotMetrics(cluster.metadata.clone())));
         cluster.metadata.register(&mut registry);
-        upkeep.repair.meter().register(&mut registry);
+        upkeep.repair.metrics().register(&mut registry);
         content.cache.register(&mut registry);
         content.scrub.register(&mut registry);
         content.removal.register(&mut registry);
-        content.reclaim_meter.register(&mut registry);
-        upkeep.evictor.meter().register(&mut registry);
+        content.gc_metrics.register(&mut registry);
+        upkeep.evictor.metrics().register(&mut registry);
         kubernetes::register(kubernetes, &mut registry);
         let (clients, webhook) = certificates;
         if let Some(tls) = clients {

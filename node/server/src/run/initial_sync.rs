@@ -10,35 +10,35 @@
 
 use std::time::{Duration, Instant};
 
-use trow_api_admin::text::{counted, human_bytes};
-use trow_blobs::AgreedState;
-use trow_blobs::repair::{self, AskHeldUp};
+use trow_api_admin::text::{human_bytes, pluralize};
+use trow_blobs::ClusterState;
+use trow_blobs::repair::{self, BlockedQuery};
 use trow_blobs::store::{Store, blocking};
-use trow_cluster::bootstrap::Newcomer;
+use trow_cluster::bootstrap::JoinMarker;
 use trow_raft_consensus::SinceContact;
 use trow_raft_state::StateError;
 use trow_raft_state::placement::readiness::{self, WaitingFor};
 use trow_raft_types::{Member, MemberState, NodeId, Planted};
 
 use super::cluster::Cluster;
-use super::content::{Content, Upkeep};
+use super::content::{Content, Maintenance};
 use crate::config::Config;
 
 /// How often progress is checked.
 const POLL: Duration = Duration::from_millis(200);
 /// Missing blobs are counted at most this often, and for at most a twentieth of the time.
-const COUNT: Duration = Duration::from_secs(1);
+const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Monitors the initial replication of this node.
 pub(super) struct InitialSync {
     /// Whether this node joined recently.
-    newcomer: Newcomer,
+    newcomer: JoinMarker,
     store: Store,
-    agreed: AgreedState,
+    agreed: ClusterState,
     /// The query for what prevents partitions from being complete.
-    held_up: AskHeldUp,
+    blockers: BlockedQuery,
     /// The time since the last contact with each other member.
-    silence: SinceContact,
+    since_contact: SinceContact,
     /// How long to wait for an unreachable member that may have the missing blobs.
     grace: Duration,
     /// The deliberate protocol violation in effect, in a test build.
@@ -49,11 +49,11 @@ pub(super) struct InitialSync {
 struct Progress {
     waits: Option<WaitingFor>,
     /// The number of missing blobs that are no longer waited for.
-    given_up: u64,
+    skipped: u64,
 }
 
 /// The number of other nodes' partitions that are under-replicated, and the time when it last changed.
-struct Others {
+struct OtherPartitions {
     lacking: usize,
     since: Instant,
 }
@@ -63,16 +63,16 @@ pub(super) fn new(
     config: &Config,
     cluster: &Cluster,
     content: &Content,
-    upkeep: &Upkeep,
-    newcomer: &Newcomer,
+    upkeep: &Maintenance,
+    newcomer: &JoinMarker,
     planted: Planted,
 ) -> InitialSync {
     InitialSync {
         newcomer: newcomer.clone(),
         store: content.store.clone(),
         agreed: (&cluster.metadata).into(),
-        held_up: upkeep.repair.held_up(),
-        silence: cluster.peers.silence_fn(),
+        blockers: upkeep.repair.blocked_query(),
+        since_contact: cluster.peers.since_contact_fn(),
         grace: config.repair_grace,
         planted,
     }
@@ -83,25 +83,25 @@ impl InitialSync {
     pub(super) async fn watch(self) {
         let started = Instant::now();
         loop {
-            self.newcomer.is_one().await;
+            self.newcomer.wait_until_set().await;
             match self.until_complete(started).await {
                 Ok(()) => {}
                 Err(error) => {
                     tracing::error!(cause = %error, "failed to check initial replication, staying unready");
-                    tokio::time::sleep(COUNT).await;
+                    tokio::time::sleep(COUNT_INTERVAL).await;
                 }
             }
         }
     }
 
     async fn until_complete(&self, started: Instant) -> Result<(), anyhow::Error> {
-        let mut others = Others { lacking: 0, since: Instant::now() };
+        let mut others = OtherPartitions { lacking: 0, since: Instant::now() };
         let (mut missing, mut count_at) = (None, Instant::now());
         loop {
             let progress = self.progress(started).await?;
             let waits = match progress.waits {
                 Some(WaitingFor::OtherPartitions { lacking })
-                    if !others.make_progress(lacking, self.grace) =>
+                    if !others.is_progressing(lacking, self.grace) =>
                 {
                     None
                 }
@@ -114,10 +114,10 @@ impl InitialSync {
             };
             let Some(waits) = waits else {
                 let newcomer = self.newcomer.clone();
-                blocking(move || newcomer.end()).await?;
-                if progress.given_up > 0 {
+                blocking(move || newcomer.clear()).await?;
+                if progress.skipped > 0 {
                     tracing::warn!(
-                        blobs = progress.given_up,
+                        blobs = progress.skipped,
                         "initial replication finished, but some blobs have no reachable replica"
                     );
                 } else {
@@ -128,17 +128,17 @@ impl InitialSync {
             if matches!(waits, WaitingFor::OwnPartitions { .. }) && count_at <= Instant::now() {
                 let began = Instant::now();
                 missing = Some(self.missing().await?);
-                count_at = Instant::now() + COUNT.max(began.elapsed() * 20);
+                count_at = Instant::now() + COUNT_INTERVAL.max(began.elapsed() * 20);
             }
-            self.newcomer.set_waits(describe(waits, missing));
+            self.newcomer.set_wait_reason(describe(waits, missing));
             tokio::time::sleep(POLL).await;
         }
     }
 
     async fn progress(&self, started: Instant) -> Result<Progress, StateError> {
-        let held_up = self.held_up.ask().await;
+        let held_up = self.blockers.get().await;
         let (agreed, silence, grace, planted) =
-            (self.agreed.clone(), self.silence.clone(), self.grace, self.planted);
+            (self.agreed.clone(), self.since_contact.clone(), self.grace, self.planted);
         blocking(move || {
             let view = (agreed.view)()?;
             let (members, partitions, rf) = (view.members()?, view.partitions()?, view.rf()?);
@@ -154,11 +154,14 @@ impl InitialSync {
                 let is_current =
                     row.owners.iter().any(|owner| owner.node == id && owner.added_at == found.added_at);
                 let gone = is_current
-                    && found.silent.iter().all(|node| is_gone(*node, &members, silent_for(*node), grace));
+                    && found
+                        .unreachable
+                        .iter()
+                        .all(|node| is_gone(*node, &members, silent_for(*node), grace));
                 given_up.set(given_up.get() + if gone { found.blobs } else { 0 });
                 gone
             });
-            Ok(Progress { waits, given_up: given_up.get() })
+            Ok(Progress { waits, skipped: given_up.get() })
         })
         .await
     }
@@ -170,11 +173,11 @@ impl InitialSync {
     }
 }
 
-impl Others {
+impl OtherPartitions {
     /// Returns whether the number has changed within the grace period.
-    fn make_progress(&mut self, lacking: usize, grace: Duration) -> bool {
+    fn is_progressing(&mut self, lacking: usize, grace: Duration) -> bool {
         if lacking != self.lacking {
-            *self = Others { lacking, since: Instant::now() };
+            *self = OtherPartitions { lacking, since: Instant::now() };
         }
         self.since.elapsed() < grace
     }
@@ -194,13 +197,13 @@ fn describe(waits: WaitingFor, missing: Option<(u64, u64)>) -> String {
             let (blobs, bytes) = missing.unwrap_or_default();
             format!(
                 "joining: waiting for {} ({}), in {lacking} of its {of} partitions",
-                counted(blobs, "blob"),
+                pluralize(blobs, "blob"),
                 human_bytes(bytes)
             )
         }
         WaitingFor::OtherPartitions { lacking } => format!(
             "joining: local replication is complete; other nodes are still replicating {}",
-            counted(lacking as u64, "partition")
+            pluralize(lacking as u64, "partition")
         ),
     }
 }
@@ -224,7 +227,7 @@ mod tests {
     /// Node 3 joined 1 and 2. The test sets for how many seconds the others have been silent.
     struct Joined {
         sim: Arc<Sim>,
-        newcomer: Newcomer,
+        newcomer: JoinMarker,
         digest: Digest,
         silent: Arc<AtomicU64>,
         _dir: tempfile::TempDir,
@@ -242,20 +245,20 @@ mod tests {
                 std::fs::remove_file(sim.path(*node, &digest)).unwrap();
                 sim.restart(*node);
             }
-            unreachable.into_iter().for_each(|node| sim.reach(node, false));
-            sim.own(&[1, 2, 3]);
+            unreachable.into_iter().for_each(|node| sim.set_reachable(node, false));
+            sim.assign_partitions(&[1, 2, 3]);
             let dir = tempfile::tempdir().unwrap();
-            let newcomer = Newcomer::load(dir.path(), NodeId(3)).unwrap();
-            newcomer.begin().unwrap();
-            let repair = Repair::new(sim.store(3), sim.agreed(3), sim.others(), 0);
+            let newcomer = JoinMarker::load(dir.path(), NodeId(3)).unwrap();
+            newcomer.set().unwrap();
+            let repair = Repair::new(sim.store(3), sim.cluster_state(3), sim.peer_ops(), 0);
             let silent = Arc::new(AtomicU64::new(0));
             let said = silent.clone();
             let sync = InitialSync {
                 newcomer: newcomer.clone(),
                 store: sim.store(3),
-                agreed: sim.agreed(3),
-                held_up: repair.held_up(),
-                silence: Arc::new(move |_| Some(Duration::from_secs(said.load(Ordering::Relaxed)))),
+                agreed: sim.cluster_state(3),
+                blockers: repair.blocked_query(),
+                since_contact: Arc::new(move |_| Some(Duration::from_secs(said.load(Ordering::Relaxed)))),
                 grace: GRACE,
                 planted: Planted::NONE,
             };
@@ -267,14 +270,14 @@ mod tests {
 
         async fn without_the_only_holder() -> Joined {
             let joined = Joined::start(&[2], Some(1)).await;
-            let waits = || joined.newcomer.waits().unwrap_or_default();
+            let waits = || joined.newcomer.wait_reason().unwrap_or_default();
             let last = "joining: waiting for 1 blob (22 B), in 1 of its 1024 partitions";
             until("all but that blob is there", LIMIT, || waits() == last).await;
             joined
         }
 
         async fn is_complete(&self) {
-            until("it is complete", LIMIT, || self.newcomer.waits().is_none()).await;
+            until("it is complete", LIMIT, || self.newcomer.wait_reason().is_none()).await;
         }
     }
 
@@ -284,11 +287,11 @@ mod tests {
         joined.silent.store(GRACE.as_secs() - 1, Ordering::Relaxed);
         // Long enough for several looks, and for a blob that all deny to be recorded lost.
         tokio::time::sleep(Duration::from_secs(6)).await;
-        assert!(joined.newcomer.waits().is_some(), "it counts as complete without the blob");
+        assert!(joined.newcomer.wait_reason().is_some(), "it counts as complete without the blob");
         assert!(!joined.sim.view(3).blob(&joined.digest).unwrap().unwrap().lost);
-        joined.sim.reach(1, true);
+        joined.sim.set_reachable(1, true);
         joined.is_complete().await;
-        assert!(joined.sim.holders(&joined.digest).contains(&3));
+        assert!(joined.sim.replicas(&joined.digest).contains(&3));
     }
 
     #[tokio::test]
@@ -296,7 +299,7 @@ mod tests {
         let joined = Joined::without_the_only_holder().await;
         joined.silent.store(GRACE.as_secs(), Ordering::Relaxed);
         joined.is_complete().await;
-        assert!(!joined.sim.holders(&joined.digest).contains(&3));
+        assert!(!joined.sim.replicas(&joined.digest).contains(&3));
     }
 
     #[tokio::test]
@@ -308,11 +311,11 @@ mod tests {
 
     #[test]
     fn others_are_waited_for_as_long_as_they_make_progress() {
-        let mut others = Others { lacking: 0, since: Instant::now() };
-        assert!(others.make_progress(5, GRACE));
-        assert!(!others.make_progress(5, Duration::ZERO), "nothing came within the grace");
+        let mut others = OtherPartitions { lacking: 0, since: Instant::now() };
+        assert!(others.is_progressing(5, GRACE));
+        assert!(!others.is_progressing(5, Duration::ZERO), "nothing came within the grace");
         others.since = Instant::now() - Duration::from_millis(50);
-        assert!(!others.make_progress(5, Duration::from_millis(50)));
-        assert!(others.make_progress(4, Duration::from_secs(1)), "one of them is complete");
+        assert!(!others.is_progressing(5, Duration::from_millis(50)));
+        assert!(others.is_progressing(4, Duration::from_secs(1)), "one of them is complete");
     }
 }

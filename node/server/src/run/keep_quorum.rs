@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use trow_api_admin::types::node::{LOG_DIVERGED, LOG_INCOMPLETE};
 use trow_cluster::peers::{PeerStatus, poll};
 use trow_cluster::problems::member_name;
-use trow_kubernetes::{Kubernetes, is_replaced, warn};
+use trow_kubernetes::{Kubernetes, emit_warning, is_replaced};
 use trow_raft_types::NodeId;
 
 use super::cluster::Cluster;
@@ -31,7 +31,7 @@ pub(super) async fn wait(kubernetes: &Kubernetes, cluster: &Cluster, signals: &m
     tokio::select! {
         () = until_dispensable(kubernetes, cluster) => {}
         () = signals.next() => tracing::warn!("received second signal, stopping without waiting for other voters"),
-        () = sleep(LIMIT) => warn(kubernetes, "QuorumWaitExpired", "stopping although the quorum depends on this node").await,
+        () = sleep(LIMIT) => emit_warning(kubernetes, "QuorumWaitExpired", "stopping although the quorum depends on this node").await,
     }
     cluster.readiness.stop();
     cluster.problems.clear(STOP_DELAYED);
@@ -44,8 +44,12 @@ async fn until_dispensable(kubernetes: &Kubernetes, Cluster { peers, metadata, p
     let (mut applied, mut warn_at) = (*metadata.applied().borrow(), Instant::now() + POLL);
     loop {
         let earlier = std::mem::replace(&mut applied, *metadata.applied().borrow());
-        let missing =
-            awaited(metadata.id(), &metadata.voters(), &poll::status_all(peers, false, POLL).await, earlier);
+        let missing = awaited_voters(
+            metadata.id(),
+            &metadata.voters(),
+            &poll::status_all(peers, false, POLL).await,
+            earlier,
+        );
         let leadership = metadata.leadership();
         let has_quorum = leadership.quorum || leadership.since.elapsed().is_ok_and(|lost| lost < ELECTION);
         if missing.is_empty() || !has_quorum || metadata.fork().is_some() || !is_replaced(kubernetes).await {
@@ -58,7 +62,7 @@ async fn until_dispensable(kubernetes: &Kubernetes, Cluster { peers, metadata, p
             format!("fix or replace {names}; see docs/kubernetes/upgrade.md#a-pod-stays-terminating");
         problems.set(STOP_DELAYED, text.clone(), remedy);
         if warn_at <= Instant::now() {
-            warn(kubernetes, "WaitingForQuorum", &format!("{} {text}", peers.me().name)).await;
+            emit_warning(kubernetes, "WaitingForQuorum", &format!("{} {text}", peers.me().name)).await;
             warn_at = Instant::now() + REPEAT;
         }
         sleep(POLL).await;
@@ -67,7 +71,7 @@ async fn until_dispensable(kubernetes: &Kubernetes, Cluster { peers, metadata, p
 
 /// Returns the voters whose absence makes `me` essential to the quorum. A voter is back once it has applied the
 /// entry `applied`.
-fn awaited(
+fn awaited_voters(
     me: NodeId,
     voters: &BTreeSet<NodeId>,
     statuses: &[(NodeId, Option<PeerStatus>)],
@@ -123,7 +127,7 @@ mod tests {
         };
         let statuses: Vec<_> = (1..).map(NodeId).zip(states.iter().map(status)).collect();
         let voters = statuses.iter().map(|(id, _)| *id).collect();
-        awaited(NodeId(me), &voters, &statuses, 1).into_iter().map(|id| id.0).collect()
+        awaited_voters(NodeId(me), &voters, &statuses, 1).into_iter().map(|id| id.0).collect()
     }
 
     #[test]

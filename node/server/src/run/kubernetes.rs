@@ -7,11 +7,12 @@ use std::sync::atomic::AtomicBool;
 use futures::future::BoxFuture;
 use tokio::task::JoinSet;
 use trow_api_admission::{Namespaces, NoNamespaces};
-use trow_blobs::gc::running::ListWorkloads;
+use trow_blobs::gc::in_use::ListWorkloads;
 use trow_cluster::directory::ClusterFiles;
 use trow_kubernetes::{
-    Budget, ClusterSecret, Enforcement, Founding, Kubernetes, NamespaceLabels, Origin, PolicyObject,
-    RoleWatch, WebhookConfigurations, WebhookSources, WorkloadWatch, finish_leaving, watch_spread,
+    ClusterSecret, DisruptionBudget, Enforcement, Kubernetes, NamespaceLabels, Origin, PolicyController,
+    RoleWatch, SecretGuard, WebhookConfigurations, WebhookSources, WorkloadWatch, drain_orphans,
+    watch_spread,
 };
 use trow_raft_consensus::Metadata;
 use trow_raft_state::View;
@@ -21,10 +22,10 @@ use super::cluster::Cluster;
 use super::content::Content;
 use super::policy_store::ClusterPolicyStore;
 use super::ready::NO_MEMBER;
-use crate::admin::StatefulSet;
-use crate::admin::policy::AskOrigin;
+use crate::admin::GetStatefulSet;
+use crate::admin::policy::GetPolicySource;
 use crate::config::Config;
-use crate::recovery::restore::AllowFounding;
+use crate::recovery::restore::AllowBootstrap;
 use crate::webhook_tls::{Trust, TrustError};
 
 /// Starts the background tasks, most of which are active only on the leader.
@@ -36,18 +37,18 @@ pub(super) fn start(
     webhook: (Trust, Arc<AtomicBool>),
     tasks: &mut JoinSet<()>,
 ) -> anyhow::Result<()> {
-    let (metadata, silence) = (&cluster.metadata, cluster.peers.silence_fn());
+    let (metadata, silence) = (&cluster.metadata, cluster.peers.since_contact_fn());
     let copy = config.has_own_cluster_dir().then(|| ClusterFiles::read(&config.cluster.dir)).transpose()?;
-    tasks.spawn(kubernetes.clone().follow());
-    tasks.spawn(ClusterSecret(kubernetes.clone()).keep(metadata.clone(), copy));
-    tasks.spawn(finish_leaving(kubernetes.clone(), metadata.clone(), silence));
+    tasks.spawn(kubernetes.clone().poll_scale());
+    tasks.spawn(ClusterSecret(kubernetes.clone()).run(metadata.clone(), copy));
+    tasks.spawn(drain_orphans(kubernetes.clone(), metadata.clone(), silence));
     tasks.spawn(watch_spread(kubernetes.clone(), metadata.clone()));
     let (labels, agreed) = (NamespaceLabels(kubernetes.clone()), metadata.clone());
     tasks.spawn(async move {
-        labels.check_right().await;
+        labels.check_permission().await;
         labels.watch(agreed).await;
     });
-    tasks.spawn(Budget(kubernetes.clone()).keep(
+    tasks.spawn(DisruptionBudget(kubernetes.clone()).run(
         metadata.clone(),
         cluster.peers.clone(),
         content.counts.clone(),
@@ -58,7 +59,7 @@ pub(super) fn start(
             (_, None) => Enforcement::Unmanaged,
             _ => Enforcement::Pending,
         });
-    tasks.spawn(PolicyObject(kubernetes.clone()).keep(
+    tasks.spawn(PolicyController(kubernetes.clone()).run(
         metadata.clone(),
         ClusterPolicyStore { metadata: metadata.clone(), explainer: content.explainer.clone() },
         enforcement.subscribe(),
@@ -72,13 +73,13 @@ pub(super) fn start(
         let certificate = config.webhook.tls.as_ref().map(|tls| tls.cert.clone());
         let ca_bundle = Box::new(move |view: &View| ca_bundle(&trust, certificate.as_deref(), view));
         let sources = WebhookSources { file, ca_bundle, is_open };
-        tasks.spawn(WebhookConfigurations(kubernetes.clone()).keep(metadata.clone(), sources, enforcement));
+        tasks.spawn(WebhookConfigurations(kubernetes.clone()).run(metadata.clone(), sources, enforcement));
     }
     Ok(())
 }
 
 /// Returns a future that completes when the Secret's keys change, for a node that has never been a member.
-pub(super) fn other_keys(
+pub(super) fn keys_changed(
     config: &Config,
     kubernetes: Option<&Kubernetes>,
     metadata: &Metadata,
@@ -88,7 +89,7 @@ pub(super) fn other_keys(
     let metadata = metadata.clone();
     Ok(Box::pin(async move {
         if let (Some(kubernetes), Some(copy)) = (follows, copy) {
-            ClusterSecret(kubernetes).keys_replaced(&copy).await;
+            ClusterSecret(kubernetes).wait_for_new_keys(&copy).await;
             if !metadata.has_log() {
                 return;
             }
@@ -111,13 +112,13 @@ pub(super) fn workloads(
 }
 
 /// Returns a function that checks whether an `ImagePolicy` object manages the policy.
-pub(super) fn policy_origin(kubernetes: Option<&Kubernetes>) -> AskOrigin {
+pub(super) fn policy_origin(kubernetes: Option<&Kubernetes>) -> GetPolicySource {
     let kubernetes = kubernetes.cloned();
     Arc::new(move || {
         let kubernetes = kubernetes.clone();
         Box::pin(async move {
             match kubernetes {
-                Some(kubernetes) => PolicyObject(kubernetes).origin().await,
+                Some(kubernetes) => PolicyController(kubernetes).origin().await,
                 None => Origin::Commands,
             }
         })
@@ -126,13 +127,13 @@ pub(super) fn policy_origin(kubernetes: Option<&Kubernetes>) -> AskOrigin {
 
 /// Returns a function that removes an earlier cluster's bootstrap record from the Secret, if it blocks
 /// this node.
-pub(super) fn allow_founding(kubernetes: Option<&Kubernetes>) -> AllowFounding {
+pub(super) fn allow_bootstrap(kubernetes: Option<&Kubernetes>) -> AllowBootstrap {
     let kubernetes = kubernetes.cloned();
     Arc::new(move || {
-        let founding = kubernetes.clone().map(Founding);
+        let founding = kubernetes.clone().map(SecretGuard);
         Box::pin(async move {
             match founding {
-                Some(founding) => founding.allow_again().await.map_err(|error| error.to_string()),
+                Some(founding) => founding.clear_record().await.map_err(|error| error.to_string()),
                 None => Ok(()),
             }
         })
@@ -140,7 +141,7 @@ pub(super) fn allow_founding(kubernetes: Option<&Kubernetes>) -> AllowFounding {
 }
 
 /// Returns a function that reports the StatefulSet's desired scale.
-pub(super) fn stateful_set(kubernetes: Option<&Kubernetes>) -> StatefulSet {
+pub(super) fn stateful_set(kubernetes: Option<&Kubernetes>) -> GetStatefulSet {
     let kubernetes = kubernetes.cloned();
     Arc::new(move || kubernetes.as_ref().map(Kubernetes::stateful_set))
 }
@@ -154,14 +155,14 @@ pub(super) fn namespaces(kubernetes: Option<&Kubernetes>) -> Arc<dyn Namespaces>
 }
 
 /// Wraps a readiness check to report a more specific reason when the bootstrap record blocks this node.
-pub(super) fn with_its_reason<C: Fn() -> Option<String> + Send + Sync>(
+pub(super) fn with_bootstrap_reason<C: Fn() -> Option<String> + Send + Sync>(
     kubernetes: Option<&Kubernetes>,
     check: C,
 ) -> impl Fn() -> Option<String> + Send + Sync + use<C> {
-    let founding = kubernetes.cloned().map(Founding);
+    let founding = kubernetes.cloned().map(SecretGuard);
     move || {
         let reason = check()?;
-        let better = founding.as_ref().filter(|_| reason == NO_MEMBER).and_then(Founding::held_up);
+        let better = founding.as_ref().filter(|_| reason == NO_MEMBER).and_then(SecretGuard::blocker);
         Some(better.unwrap_or(reason))
     }
 }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use trow_api_admin::text::counted;
-use trow_cluster::drain::nobody_takes_over;
-use trow_kubernetes::{Kubernetes, do_all_stop, tell};
+use trow_api_admin::text::pluralize;
+use trow_cluster::drain::drain_blocker;
+use trow_kubernetes::{Kubernetes, are_all_stopping, emit_event};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 use trow_raft_types::command::SYSTEM;
@@ -15,8 +15,8 @@ use super::cluster::Cluster;
 use super::end::Signals;
 
 /// The intervals at which progress is checked and reported.
-const LOOK: Duration = Duration::from_millis(500);
-const TELL: Duration = Duration::from_secs(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const REPORT_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Drains this node and returns when the cluster has removed it. A second signal aborts the wait, and the other
 /// nodes then finish the drain once this node has been unreachable for `repair.grace`.
@@ -37,7 +37,7 @@ async fn until_removed(kubernetes: &Kubernetes, cluster: &Cluster) -> Result<(),
         let view = metadata.local();
         if *removed.borrow() || view.removed(id)? {
             tracing::info!("drain completed, this node has left the cluster");
-            tell(
+            emit_event(
                 kubernetes,
                 "Left",
                 &format!("{} has left the cluster; its volume may be deleted", peers.me().name),
@@ -46,13 +46,13 @@ async fn until_removed(kubernetes: &Kubernetes, cluster: &Cluster) -> Result<(),
             return Ok(());
         }
         let Some(me) = view.member(id)? else { return Ok(()) };
-        if let Some(why) = nobody_takes_over(&me, &view.members()?) {
+        if let Some(why) = drain_blocker(&me, &view.members()?) {
             tracing::warn!(cause = why, "this node cannot be drained, stopping without a drain");
             return Ok(());
         }
         let partitions = view.partitions()?;
         drop(view);
-        if do_all_stop(kubernetes, metadata.leadership().quorum).await {
+        if are_all_stopping(kubernetes, metadata.leadership().quorum).await {
             tracing::warn!("all nodes are stopping, exiting before drain completed; keep this volume");
             return Ok(());
         }
@@ -64,17 +64,17 @@ async fn until_removed(kubernetes: &Kubernetes, cluster: &Cluster) -> Result<(),
                 partition.owned_by(id) || partition.sources.contains(&id)
             };
             let left = partitions.iter().filter(holds).count();
-            let left = format!("{} of {}", left, counted(partitions.len() as u64, "partition"));
+            let left = format!("{} of {}", left, pluralize(partitions.len() as u64, "partition"));
             tracing::info!(left, "draining this node after scale-down");
-            tell(
+            emit_event(
                 kubernetes,
                 "Leaving",
                 &format!("{} is moving its blobs to other nodes: {left} left", me.name),
             )
             .await;
-            tell_at = Instant::now() + TELL;
+            tell_at = Instant::now() + REPORT_INTERVAL;
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

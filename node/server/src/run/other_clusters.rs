@@ -23,7 +23,7 @@ use super::cluster::Cluster;
 const SECOND_CLUSTER: &str = "second_cluster";
 const OVERLOOKED_NODE: &str = "overlooked_node";
 /// How often the sightings are evaluated.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MANUAL: &str = "docs/operations/lost-quorum.md";
 const READ_ONLY: &str = "this cluster is read-only, because a second cluster was recovered from the same one and \
     has precedence; see `trow cluster status`";
@@ -45,7 +45,7 @@ pub(super) async fn watch(cluster: &Cluster, join: Option<ClusterId>) -> anyhow:
             return overlooked(successor);
         }
         report(&cluster.problems, &sightings);
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -28,7 +28,7 @@ pub(super) fn start(listener: TcpListener, cluster: &Cluster, content: &Content)
     let blobs =
         blobs.merge(scrub::peers::router(content.scrub.clone())).merge(content.survivors.peer_router());
     let blobs =
-        blobs.merge(content.observer.peer_router()).merge(removal::peers::router(content.removal.clone()));
+        blobs.merge(content.stats.peer_router()).merge(removal::peers::router(content.removal.clone()));
     let routes = PeerRoutes {
         raft,
         direct: Some(metadata.direct_service()),

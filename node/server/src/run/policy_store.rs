@@ -7,7 +7,7 @@ use trow_kubernetes::{CommitError, PolicyStore};
 use trow_raft_consensus::Metadata;
 
 use crate::admin::error::AdminError;
-use crate::admin::policy::{change, check_level};
+use crate::admin::policy::{check_level, commit_policy};
 
 pub(super) struct ClusterPolicyStore {
     pub(super) metadata: Metadata,
@@ -24,7 +24,7 @@ impl PolicyStore for ClusterPolicyStore {
         policy: &Policy,
     ) -> Result<(u64, Vec<String>), CommitError> {
         check_level(&self.metadata, policy).map_err(|error| CommitError::Rejected(error.to_string()))?;
-        match change(&self.metadata, &self.explainer, actor, base, text, policy).await {
+        match commit_policy(&self.metadata, &self.explainer, actor, base, text, policy).await {
             Ok((applied, warnings)) => Ok((applied.index, warnings)),
             Err(error @ (AdminError::Unavailable(_) | AdminError::State(_) | AdminError::Conflict(_))) => {
                 Err(CommitError::Transient(error.to_string()))

@@ -39,10 +39,10 @@ impl Ports {
 }
 
 /// Binds all ports.
-pub(super) async fn take(config: &Config) -> anyhow::Result<Ports> {
+pub(super) async fn bind(config: &Config) -> anyhow::Result<Ports> {
     Ok(Ports {
         clients: reserve(config.server.listen)
-            .with_context(|| taken("server.listen", config.server.listen))?,
+            .with_context(|| bind_error("server.listen", config.server.listen))?,
         peers: listen("cluster.peer_listen", config.cluster.peer_listen).await?,
         ops: listen("ops.listen", config.ops_listen).await?,
         webhook: config.webhook.listen.map(reserve_webhook).transpose()?,
@@ -69,14 +69,14 @@ fn reserve(address: SocketAddr) -> std::io::Result<TcpSocket> {
 }
 
 fn reserve_webhook(address: SocketAddr) -> anyhow::Result<TcpSocket> {
-    reserve(address).with_context(|| taken("webhook.listen", address))
+    reserve(address).with_context(|| bind_error("webhook.listen", address))
 }
 
 async fn listen(setting: &'static str, address: SocketAddr) -> anyhow::Result<TcpListener> {
-    TcpListener::bind(address).await.with_context(|| taken(setting, address))
+    TcpListener::bind(address).await.with_context(|| bind_error(setting, address))
 }
 
-fn taken(setting: &'static str, address: SocketAddr) -> String {
+fn bind_error(setting: &'static str, address: SocketAddr) -> String {
     format!(
         "{setting}: listen on {address} (if the address is in use, stop the other process or choose another one)"
     )

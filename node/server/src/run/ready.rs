@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use tokio::task::JoinSet;
-use trow_blobs::repair::Meter;
+use trow_blobs::repair::RepairMetrics;
 use trow_cache::upstream::Registries;
-use trow_cluster::bootstrap::Newcomer;
+use trow_cluster::bootstrap::JoinMarker;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 use trow_raft_types::MemberState;
@@ -16,15 +16,15 @@ use trow_raft_types::MemberState;
 use super::cluster::Cluster;
 use super::disk::OnDisk;
 use super::stall;
-use crate::ops::Missing;
+use crate::ops::MissingBlobs;
 
 /// The time that a read waits for a quorum, and the delay before the next attempt.
-const READ: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 const READ_PAUSE: Duration = Duration::from_millis(50);
 /// The interval at which to check whether this node has caught up.
 const POLL: Duration = Duration::from_millis(10);
 /// The time after startup for which this node waits to learn which cached images are private.
-const LOGINS_WAIT: Duration = Duration::from_secs(60);
+const CREDENTIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The reason reported by a node that belongs to no cluster.
 pub(super) const NO_MEMBER: &str = "not a member of a cluster yet: waiting for the other nodes";
@@ -42,7 +42,7 @@ pub(super) struct Startup {
     /// Whether the webhook is serving or disabled.
     pub webhook_open: Arc<AtomicBool>,
     /// Whether this node joined recently and still lacks blobs.
-    pub newcomer: Newcomer,
+    pub newcomer: JoinMarker,
     is_stalled: Arc<AtomicBool>,
 }
 
@@ -57,7 +57,7 @@ impl Startup {
         let confirmed = Arc::new(AtomicBool::new(false));
         tasks.spawn(confirm(cluster.metadata.clone(), confirmed.clone()));
         let newcomer =
-            Newcomer::load(disk.data.path(), disk.identity.id()).context("read the newcomer file")?;
+            JoinMarker::load(disk.data.path(), disk.identity.id()).context("read the newcomer file")?;
         let is_stalled = Arc::new(AtomicBool::new(false));
         tasks.spawn(stall::watch(cluster.metadata.clone(), cluster.peers.clone(), is_stalled.clone()));
         Ok(Startup {
@@ -107,7 +107,8 @@ impl Startup {
                     Some(_) if is_stalled.load(Ordering::Relaxed) => Some("not applying log entries"),
                     // Until the other nodes have responded, all cached images count as private.
                     Some(_)
-                        if !registries.login_history().is_complete() && started.elapsed() < LOGINS_WAIT =>
+                        if !registries.credential_history().is_complete()
+                            && started.elapsed() < CREDENTIAL_SYNC_TIMEOUT =>
                     {
                         Some("starting: fetching the list of private upstreams from other nodes")
                     }
@@ -115,7 +116,7 @@ impl Startup {
                 })
             };
             match reason() {
-                Ok(reason) => reason.map(str::to_owned).or_else(|| newcomer.waits()),
+                Ok(reason) => reason.map(str::to_owned).or_else(|| newcomer.wait_reason()),
                 Err(_) => Some("failed to read the metadata store".to_owned()),
             }
         }
@@ -134,7 +135,7 @@ fn is_behind(metadata: &Metadata, confirmed: &AtomicBool) -> bool {
 
 /// Sets `confirmed` once a quorum has confirmed a read.
 async fn confirm(metadata: Metadata, confirmed: Arc<AtomicBool>) {
-    while metadata.read(READ).await.is_err() {
+    while metadata.read(READ_TIMEOUT).await.is_err() {
         tokio::time::sleep(READ_PAUSE).await;
     }
     confirmed.store(true, Ordering::Relaxed);
@@ -158,8 +159,11 @@ pub(super) async fn until_caught_up(metadata: &Metadata) {
 /// Returns a function that counts the blobs known to be missing on this node, without scanning.
 pub(super) fn missing_blobs(
     metadata: &Metadata,
-    repair: &Meter,
-) -> impl Fn() -> Missing + Send + Sync + use<> {
+    repair: &RepairMetrics,
+) -> impl Fn() -> MissingBlobs + Send + Sync + use<> {
     let (metadata, repair) = (metadata.clone(), repair.clone());
-    move || Missing { here: repair.lacking(), lost: metadata.local().lost_count().unwrap_or_default() }
+    move || MissingBlobs {
+        here: repair.queued_blobs(),
+        lost: metadata.local().lost_count().unwrap_or_default(),
+    }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use trow_api_oci::AuthSettings;
 use trow_api_spec::Prefixes;
-use trow_blobs::Limits;
+use trow_blobs::UploadLimits;
 use trow_blobs::store::Store;
 use trow_cache::eviction::Watermarks;
 use trow_cluster::problems::Problems;
@@ -42,19 +42,19 @@ pub(super) fn member(config: &Config, id: NodeId, listening: &Addresses, store: 
 /// Returns the interval at which cluster time advances. It lags by up to one tick, which must be small compared
 /// with the durations that it measures.
 pub(super) fn tick(config: &Config) -> Duration {
-    let level_delay = Some(config.cluster.level_delay).filter(|delay| !delay.is_zero());
+    let level_delay = Some(config.cluster.rollback_window).filter(|delay| !delay.is_zero());
     let shortest = level_delay.map_or(config.gc_grace, |delay| delay.min(config.gc_grace));
     (shortest / 8).clamp(Duration::from_secs(1), trow_raft_consensus::Settings::TICK)
 }
 
 /// Returns the garbage collection settings.
-pub(super) fn reclaim(config: &Config) -> trow_blobs::gc::Settings {
+pub(super) fn gc(config: &Config) -> trow_blobs::gc::Settings {
     trow_blobs::gc::Settings {
         grace: config.gc_grace,
         interval: config.gc_interval,
         tick: tick(config),
-        knows_running: config.retention_running,
-        may_delete: config.registry.delete,
+        tracks_running: config.retention_running,
+        deletion_enabled: config.registry.delete,
     }
 }
 
@@ -65,8 +65,8 @@ pub(super) fn bootstrap_expect(config: &Config) -> Option<usize> {
 }
 
 /// Returns the upload limits.
-pub(super) fn limits(config: &Config) -> Limits {
-    Limits {
+pub(super) fn limits(config: &Config) -> UploadLimits {
+    UploadLimits {
         expiry: config.uploads.expiry,
         max_sessions: usize::try_from(config.uploads.max_sessions).unwrap_or(usize::MAX),
         max_bytes: config.uploads.max_bytes.0,
@@ -81,7 +81,7 @@ pub(super) fn watermarks(config: &Config) -> Watermarks {
 /// Returns the TLS configuration for clients, if any. The certificate is reloaded on change until `closing`.
 pub(super) fn tls(config: &Config, closing: &CancellationToken) -> anyhow::Result<Option<ServerTls>> {
     let tls = config.server.tls.as_ref();
-    Ok(tls.map(|tls| certificate::follow(tls, closing.clone())).transpose()?)
+    Ok(tls.map(|tls| certificate::load_and_watch(tls, closing.clone())).transpose()?)
 }
 
 /// Returns the API settings, except the prefixes, which come from the upstreams. The htpasswd file is reloaded
@@ -104,14 +104,17 @@ pub(super) fn api(
 
 /// Returns the authentication and authorization settings.
 fn auth(config: &Config, problems: &Problems, closing: &CancellationToken) -> anyhow::Result<AuthSettings> {
-    let users =
-        config.auth.htpasswd.clone().map(|file| users::serve(file, problems.clone(), closing.clone()));
+    let users = config
+        .auth
+        .htpasswd
+        .clone()
+        .map(|file| users::load_and_watch(file, problems.clone(), closing.clone()));
     let users =
         users.transpose().map_err(|problems| anyhow::anyhow!("auth.htpasswd: {}", problems.join("; ")))?;
     if config.server.tls.is_none() && !config.server.listen.ip().is_loopback() {
         let what = "passwords and the admin token are sent unencrypted unless a proxy terminates TLS: set server.tls";
         // This is the chart's default, and its nodes are reached from inside the Kubernetes cluster.
-        match config.kubernetes.set.is_empty() {
+        match config.kubernetes.statefulset.is_empty() {
             true => tracing::warn!("{what}"),
             false => tracing::info!("{what}"),
         }
@@ -120,8 +123,8 @@ fn auth(config: &Config, problems: &Problems, closing: &CancellationToken) -> an
         users,
         anonymous_pull: config.auth.anonymous_pull,
         anonymous_push: config.auth.anonymous_push,
-        token_life: config.auth.token_life,
-        login_life: config.auth.login_life,
+        token_life: config.auth.token_ttl,
+        login_life: config.auth.session_ttl,
         record_addresses: config.audit.addresses,
         realm: config.auth.realm.as_ref().map(ToString::to_string),
         trusted_proxies: config.server.trusted_proxies.clone(),

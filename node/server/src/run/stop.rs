@@ -19,12 +19,12 @@ use super::peer_server::PeerServer;
 /// The part of `server.shutdown_timeout` reserved for the steps after client requests have drained.
 const AFTER_REQUESTS: Duration = Duration::from_secs(10);
 /// The part of `server.shutdown_timeout` reserved for the process to exit.
-const SPARE: Duration = Duration::from_secs(2);
+const EXIT_MARGIN: Duration = Duration::from_secs(2);
 /// The time limit for handing over open uploads, which happens once while clients are served and once after.
-const HAND_ON: Duration = Duration::from_secs(3);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns how long in-flight requests may continue if the node must stop within `stop_within`.
-pub(super) fn for_requests(stop_within: Duration) -> Duration {
+pub(super) fn drain_timeout(stop_within: Duration) -> Duration {
     stop_within.saturating_sub(AFTER_REQUESTS)
 }
 
@@ -44,7 +44,7 @@ impl Running {
     pub(super) async fn stop(mut self, within: Duration) {
         tracing::info!("stopping");
         self.health.readiness.stop();
-        let watchdog = tokio::spawn(give_up_after(within.saturating_sub(SPARE)));
+        let watchdog = tokio::spawn(exit_after(within.saturating_sub(EXIT_MARGIN)));
         self.closing.cancel();
         hand_over(self.listeners, &self.cluster.metadata, &self.uploads).await;
         self.tasks.shutdown().await;
@@ -64,7 +64,8 @@ async fn hand_over(listeners: JoinHandle<anyhow::Result<()>>, metadata: &Metadat
             let _ = listeners.await;
         }
     };
-    let (resigned, (), ()) = tokio::join!(metadata.transfer_leadership(), uploads.leave(HAND_ON), finished);
+    let (resigned, (), ()) =
+        tokio::join!(metadata.transfer_leadership(), uploads.hand_off_uploads(HANDOVER_TIMEOUT), finished);
     // Uploads may have started in the meantime, and this node may have been re-elected. If the first leadership
     // transfer failed, a second would too.
     let again = async {
@@ -72,10 +73,10 @@ async fn hand_over(listeners: JoinHandle<anyhow::Result<()>>, metadata: &Metadat
             metadata.transfer_leadership().await;
         }
     };
-    tokio::join!(again, uploads.leave(HAND_ON));
+    tokio::join!(again, uploads.hand_off_uploads(HANDOVER_TIMEOUT));
 }
 
-async fn give_up_after(limit: Duration) {
+async fn exit_after(limit: Duration) {
     tokio::time::sleep(limit).await;
     tracing::warn!(seconds = limit.as_secs(), "shutdown timed out, exiting without a checkpoint");
     crate::logging::finish();
@@ -91,11 +92,14 @@ mod tests {
     fn the_parts_of_a_stop_add_up_to_no_more_than_it_may_take() {
         for (within, requests) in [(15, 5), (30, 20), (600, 590)] {
             let (within, requests) = (Duration::from_secs(within), Duration::from_secs(requests));
-            assert_eq!(for_requests(within), requests);
+            assert_eq!(drain_timeout(within), requests);
             // The listener closes, uploads are handed on once more, and consensus has a few seconds for its checkpoint.
             let checkpoint = Duration::from_secs(4);
-            assert!(Limits::default().notice + requests + HAND_ON + checkpoint + SPARE <= within);
+            assert!(
+                Limits::default().shutdown_delay + requests + HANDOVER_TIMEOUT + checkpoint + EXIT_MARGIN
+                    <= within
+            );
         }
-        assert_eq!(Limits::default().drain, for_requests(Duration::from_secs(30)), "the default");
+        assert_eq!(Limits::default().drain_timeout, drain_timeout(Duration::from_secs(30)), "the default");
     }
 }

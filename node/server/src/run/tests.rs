@@ -68,7 +68,7 @@ fn config(dir: &Path, places: &[Place], ordinal: usize) -> (Config, Sources) {
 /// A running Pod.
 struct Pod {
     stop: mpsc::Sender<()>,
-    ended: JoinHandle<anyhow::Result<Ended>>,
+    ended: JoinHandle<anyhow::Result<ExitReason>>,
 }
 
 impl Pod {
@@ -77,7 +77,7 @@ impl Pod {
         let kubernetes = Kubernetes::of_fake(api, i32::try_from(ordinal).unwrap());
         let (stop, signals) = mpsc::channel(1);
         let ended = tokio::spawn(async move {
-            run_once(&config, &sources, Planted::NONE, Signals::of_test(signals), Some(&kubernetes)).await
+            run_once(&config, &sources, Planted::NONE, Signals::for_test(signals), Some(&kubernetes)).await
         });
         Pod { stop, ended }
     }
@@ -85,7 +85,7 @@ impl Pod {
     async fn stop(self) {
         self.stop.send(()).await.unwrap();
         let ended = tokio::time::timeout(LIMIT, self.ended).await.expect("it does not stop").unwrap();
-        assert!(matches!(ended, Ok(Ended::Stopped)), "{:?}", ended.err());
+        assert!(matches!(ended, Ok(ExitReason::Stopped)), "{:?}", ended.err());
     }
 }
 

@@ -81,7 +81,7 @@ pub(super) fn router(
         requests: metrics.requests.clone(),
         metrics: metrics.admission.clone(),
         audit_log: cluster.audit.clone(),
-        seen: content.observer.seen.clone(),
+        seen: content.stats.seen.clone(),
         adopt: trace_context::adopt,
     })
 }
@@ -110,12 +110,12 @@ impl Webhook {
                 () = ready::until_caught_up(&metadata) => {}
             }
             let listener = socket.listen(BACKLOG).context("webhook.listen: listen")?;
-            let accepts = tls.accepts.clone();
+            let accepts = tls.listener_tls.clone();
             // A review takes only seconds, however long blob transfers may drain at shutdown.
             let limits = listener::Limits::default();
-            let limits = listener::Limits { drain: limits.drain.min(drain), ..limits };
+            let limits = listener::Limits { drain_timeout: limits.drain_timeout.min(drain), ..limits };
             let set_open = async {
-                while !tls.has_looked() {
+                while !tls.is_initialized() {
                     tokio::time::sleep(POLL).await;
                 }
                 open.store(true, Ordering::Relaxed);

@@ -9,9 +9,9 @@ use futures::future::join_all;
 use trow_api_admin::types::node::PeerInodes;
 use trow_api_oci::ManifestCache;
 use trow_blobs::ClusterBlobs;
-use trow_blobs::other_nodes::OtherNodes;
+use trow_blobs::peer_ops::PeerOps;
 use trow_blobs::peers::PeerBlobs;
-use trow_blobs::removal::Forget;
+use trow_blobs::removal::PurgeHook;
 use trow_blobs::replica_counts::{ReplicaCounter, ReplicaCounts};
 use trow_blobs::scrub::Scrub;
 use trow_blobs::slow_disks::SlowDisks;
@@ -27,12 +27,12 @@ use trow_raft_types::{Digest, Member};
 
 use super::cluster::Cluster;
 use crate::admin::distinct;
-use crate::admin::survey::{BlobsIn, Holds, IsHeard, MemberReport, Question, Survey};
+use crate::admin::survey::{CountBlobs, IsReachable, LocateBlobs, MemberReport, Survey, SurveyKind};
 
 /// Returns the interface to other nodes that repair and removal use.
-pub(super) fn others(peers: &PeerBlobs) -> OtherNodes {
+pub(super) fn other_nodes(peers: &PeerBlobs) -> PeerOps {
     let (fetch, confirm, verify) = (peers.clone(), peers.clone(), peers.clone());
-    OtherNodes {
+    PeerOps {
         fetch: Arc::new(move |node, digest| {
             let peers = fetch.clone();
             Box::pin(async move {
@@ -50,18 +50,18 @@ pub(super) fn others(peers: &PeerBlobs) -> OtherNodes {
                 async move { peers.verify(node, &digest, max_age).await.map_err(|error| error.to_string()) },
             )
         }),
-        silence: peers.silence_fn(),
+        since_contact: peers.since_contact_fn(),
     }
 }
 
 /// Returns a function that erases purged manifests from consensus, from previous clusters' metadata, and from
 /// the in-memory caches.
-pub(super) fn forget(
+pub(super) fn erase_purged(
     data_dir: &std::path::Path,
     metadata: Metadata,
     pushed: ManifestCache,
     cache: Cache,
-) -> Forget {
+) -> PurgeHook {
     let data_dir = data_dir.to_owned();
     Arc::new(move |index| {
         let (metadata, pushed, cache, data_dir) =
@@ -74,16 +74,16 @@ pub(super) fn forget(
             let forgotten = metadata.purge_history_through(index).await;
             // Do this last, because a request that started before the purge may still have cached a manifest.
             pushed.drop_outdated();
-            cache.forget_manifests();
+            cache.clear_recent_manifests();
             forgotten
         })
     })
 }
 
 /// The time that a status request waits for up-to-date counts. The caller's timeout is one second.
-const COUNTED: Duration = Duration::from_millis(300);
+const COUNT_TIMEOUT: Duration = Duration::from_millis(300);
 /// The maximum age of a member's last status for it to count as slow rather than unreachable.
-const LATE: Duration = Duration::from_secs(2);
+const STATUS_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// Returns the function that reports this node's status to peers and administrators.
 pub(super) fn status(
@@ -101,7 +101,8 @@ pub(super) fn status(
         let (readiness, problems) = (readiness.clone(), problems.clone());
         let (me, metadata, store, counts) = (me.clone(), metadata.clone(), store.clone(), counts.clone());
         let uploads = blobs.stats();
-        let uploads = PeerUploads { sessions: uploads.home + uploads.mirror, bytes: uploads.bytes };
+        let uploads =
+            PeerUploads { sessions: uploads.coordinated + uploads.replicated, bytes: uploads.bytes };
         let (asked, scrub) = (store.clone(), scrub.clone());
         let speed = disks.speed(me.id);
         let work = move || {
@@ -139,14 +140,20 @@ pub(super) fn status(
             // Reading the metadata store may block.
             let mut status = blocking(work).await;
             // Count after reading the applied index, so that the counts cover it.
-            let counted = if with_audit { counts.now(COUNTED).await } else { counts.latest() };
+            let counted = if with_audit { counts.fresh(COUNT_TIMEOUT).await } else { counts.latest() };
             status.counts = Some(peer_counts(&counted));
             if with_audit && counted.uncounted == 0 && counted.index >= status.applied {
-                let (cached, cached_least) = blocking(move || asked.cached().least(distinct::SAMPLE)).await;
+                let (cached, cached_least) =
+                    blocking(move || asked.cached().digest_sample(distinct::SAMPLE)).await;
                 let ReplicaCounts { sum, .. } = counted;
-                let (missing, strays) = (sum.missing, sum.strays);
-                status.audit =
-                    Some(PeerAudit { missing, strays, cached, cached_least, ..PeerAudit::default() });
+                let (missing, strays) = (sum.missing, sum.surplus);
+                status.audit = Some(PeerAudit {
+                    missing,
+                    surplus: strays,
+                    cached,
+                    cached_least,
+                    ..PeerAudit::default()
+                });
             }
             status
         })
@@ -160,7 +167,7 @@ fn peer_counts(counted: &ReplicaCounts) -> PeerCounts {
         uncounted,
         missing: sum.missing,
         missing_bytes: sum.missing_bytes,
-        strays: sum.strays,
+        surplus: sum.surplus,
         oldest: sum.oldest,
         done_in_ms: done_in.map(|rest| u64::try_from(rest.as_millis()).unwrap_or(u64::MAX)),
     }
@@ -172,21 +179,27 @@ pub(super) fn survey(peers: &Peers, status: StatusFn) -> Survey {
     Arc::new(move |question, limit: Duration| {
         let (peers, status) = (peers.clone(), status.clone());
         Box::pin(async move {
-            let with_counts = question == Question::Counts;
+            let with_counts = question == SurveyKind::Counts;
             let theirs = poll::status_all(&peers, with_counts, limit);
             let (mine, theirs) = tokio::join!(status(with_counts), theirs);
             let me = MemberReport {
                 node: peers.id(),
                 report: Some(mine),
                 late: None,
-                silent_for: Some(Duration::ZERO),
-                quiet_for: Duration::ZERO,
+                since_last_contact: Some(Duration::ZERO),
+                unreachable_for: Duration::ZERO,
             };
             let others = theirs.into_iter().map(|(node, report)| {
-                let late = if report.is_none() { peers.last_status(node, LATE) } else { None };
-                let silent_for = peers.silence(node);
+                let late = if report.is_none() { peers.last_status(node, STATUS_AGE_MAX) } else { None };
+                let silent_for = peers.since_contact(node);
                 let quiet_for = silent_for.unwrap_or_else(|| started.elapsed());
-                MemberReport { node, report, late, silent_for, quiet_for }
+                MemberReport {
+                    node,
+                    report,
+                    late,
+                    since_last_contact: silent_for,
+                    unreachable_for: quiet_for,
+                }
             });
             std::iter::once(me).chain(others).collect()
         })
@@ -194,20 +207,20 @@ pub(super) fn survey(peers: &Peers, status: StatusFn) -> Survey {
 }
 
 /// Returns a function that checks whether a member responded recently, without sending a request.
-pub(super) fn is_heard(peers: &Peers) -> IsHeard {
+pub(super) fn is_reachable(peers: &Peers) -> IsReachable {
     let peers = peers.clone();
-    Arc::new(move |node| node == peers.id() || peers.last_status(node, LATE).is_some())
+    Arc::new(move |node| node == peers.id() || peers.last_status(node, STATUS_AGE_MAX).is_some())
 }
 
 /// Returns a function that counts the durable blobs in a partition.
-pub(super) fn blobs_in(counts: &ReplicaCounter) -> BlobsIn {
+pub(super) fn blobs_in(counts: &ReplicaCounter) -> CountBlobs {
     let counts = counts.clone();
     Arc::new(move |id| counts.blobs_in(id))
 }
 
 /// Returns a function that queries every member, including this node, for the blobs on its disk.
-pub(super) fn holds(peers: &Peers, metadata: Metadata, store: Store) -> Holds {
-    let (me, peers) = (peers.id(), PeerBlobs::over(peers));
+pub(super) fn locate_replicas(peers: &Peers, metadata: Metadata, store: Store) -> LocateBlobs {
+    let (me, peers) = (peers.id(), PeerBlobs::from_peers(peers));
     Arc::new(move |digests: Vec<Digest>| {
         let (peers, store, metadata) = (peers.clone(), store.clone(), metadata.clone());
         Box::pin(async move {
@@ -217,7 +230,7 @@ pub(super) fn holds(peers: &Peers, metadata: Metadata, store: Store) -> Holds {
             let asked = others.map(|node| async move { (node, peers.has(node, asked, None, false).await) });
             let answered = join_all(asked).await.into_iter();
             let answered = answered.filter_map(|(node, has)| Some((node, has.ok()?)));
-            let here = digests.iter().map(|digest| store.has(digest).is_some()).collect();
+            let here = digests.iter().map(|digest| store.size_of(digest).is_some()).collect();
             std::iter::once((me, here)).chain(answered).collect()
         })
     })

@@ -21,16 +21,16 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_util::sync::CancellationToken;
 use trow_tls::watch::{self, Content};
 
-use crate::tls::files::{CertificateFiles, CertificateOf};
-use expiry::Expiry;
+use crate::tls::files::{CertificateFiles, TlsListener};
+use expiry::Validity;
 
 pub use expiry::WEBHOOK_EXPIRY;
 
 /// A certificate and its key, ready to be served.
 #[derive(Debug)]
-pub struct Pair {
+pub struct CertificatePair {
     key: Arc<CertifiedKey>,
-    expiry: Expiry,
+    expiry: Validity,
 }
 
 /// All problems found in the certificate and key files.
@@ -62,14 +62,14 @@ impl std::error::Error for CertificateError {}
 pub struct ServerTls {
     /// For HTTP/1.1 and HTTP/2, TLS 1.2 or 1.3.
     pub config: Arc<ServerConfig>,
-    current: Arc<Current>,
-    of: CertificateOf,
+    current: Arc<CurrentCertificate>,
+    listener: TlsListener,
 }
 
 #[derive(Debug)]
-struct Current(ArcSwap<Pair>);
+struct CurrentCertificate(ArcSwap<CertificatePair>);
 
-impl ResolvesServerCert for Current {
+impl ResolvesServerCert for CurrentCertificate {
     fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.0.load().key.clone())
     }
@@ -79,7 +79,7 @@ impl ResolvesServerCert for Current {
 ///
 /// # Errors
 /// The files do not contain a matching certificate and key.
-pub fn read(files: &CertificateFiles) -> Result<Pair, CertificateError> {
+pub fn read(files: &CertificateFiles) -> Result<CertificatePair, CertificateError> {
     parse(files, &contents(files))
 }
 
@@ -87,13 +87,16 @@ pub fn read(files: &CertificateFiles) -> Result<Pair, CertificateError> {
 ///
 /// # Errors
 /// See [`read`].
-pub fn follow(files: &CertificateFiles, closing: CancellationToken) -> Result<ServerTls, CertificateError> {
+pub fn load_and_watch(
+    files: &CertificateFiles,
+    closing: CancellationToken,
+) -> Result<ServerTls, CertificateError> {
     let held = contents(files);
     let pair = parse(files, &held)?;
-    let current = Arc::new(Current(ArcSwap::from_pointee(pair)));
+    let current = Arc::new(CurrentCertificate(ArcSwap::from_pointee(pair)));
     let mut config = ServerConfig::builder().with_no_client_auth().with_cert_resolver(current.clone());
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    let (of, paths) = (files.of, [files.cert.clone(), files.key.clone()]);
+    let (of, paths) = (files.listener, [files.cert.clone(), files.key.clone()]);
     let (served, files) = (current.clone(), files.clone());
     tokio::spawn(watch::on_change(paths, held, closing.clone(), move |contents| {
         match parse(&files, contents) {
@@ -111,18 +114,18 @@ pub fn follow(files: &CertificateFiles, closing: CancellationToken) -> Result<Se
             }
         }
     }));
-    tokio::spawn(expiry::remind(closing, of, {
+    tokio::spawn(expiry::warn_daily(closing, of, {
         let current = current.clone();
         move || current.0.load().expiry
     }));
-    Ok(ServerTls { config: Arc::new(config), current, of })
+    Ok(ServerTls { config: Arc::new(config), current, listener: of })
 }
 
 impl ServerTls {
     /// Registers the certificate expiry metric.
     pub fn register(&self, registry: &mut Registry) {
         let current = self.current.clone();
-        expiry::register(registry, self.of, move || current.0.load().expiry);
+        expiry::register(registry, self.listener, move || current.0.load().expiry);
     }
 
     /// Returns a resolver of the current certificate, for a listener with its own TLS configuration.
@@ -135,7 +138,7 @@ fn contents(files: &CertificateFiles) -> [Content; 2] {
     [watch::read(&files.cert), watch::read(&files.key)]
 }
 
-fn parse(files: &CertificateFiles, [cert, key]: &[Content; 2]) -> Result<Pair, CertificateError> {
+fn parse(files: &CertificateFiles, [cert, key]: &[Content; 2]) -> Result<CertificatePair, CertificateError> {
     let read = (chain(files, cert), private_key(files, key));
     let ((chain, expiry), key) = match read {
         (Ok(chain), Ok(key)) => (chain, key),
@@ -147,30 +150,30 @@ fn parse(files: &CertificateFiles, [cert, key]: &[Content; 2]) -> Result<Pair, C
             rustls::Error::InconsistentKeys(_) => format!("{key} does not match {}", files.cert.display()),
             error => format!("{key} cannot be used: {error}"),
         };
-        CertificateError(vec![FileProblem { setting: files.of.key_setting(), why }])
+        CertificateError(vec![FileProblem { setting: files.listener.key_setting(), why }])
     })?;
-    Ok(Pair { key: Arc::new(key), expiry })
+    Ok(CertificatePair { key: Arc::new(key), expiry })
 }
 
 fn chain(
     files: &CertificateFiles,
     content: &Content,
-) -> Result<(Vec<CertificateDer<'static>>, Expiry), FileProblem> {
+) -> Result<(Vec<CertificateDer<'static>>, Validity), FileProblem> {
     let bad = |why: String| FileProblem {
-        setting: files.of.cert_setting(),
+        setting: files.listener.cert_setting(),
         why: format!("{} {why}", files.cert.display()),
     };
     let bytes = content.as_ref().map_err(|why| bad(why.clone()))?;
     let chain = CertificateDer::pem_slice_iter(bytes).collect::<Result<Vec<_>, _>>();
     let chain = chain.map_err(|error| bad(format!("is not PEM: {error}")))?;
     let leaf = chain.first().ok_or_else(|| bad("contains no PEM certificate".to_owned()))?;
-    let expiry = Expiry::of(leaf).ok_or_else(|| bad("contains no X.509 certificate".to_owned()))?;
+    let expiry = Validity::from_der(leaf).ok_or_else(|| bad("contains no X.509 certificate".to_owned()))?;
     Ok((chain, expiry))
 }
 
 fn private_key(files: &CertificateFiles, content: &Content) -> Result<PrivateKeyDer<'static>, FileProblem> {
     let bad = |why: &str| FileProblem {
-        setting: files.of.key_setting(),
+        setting: files.listener.key_setting(),
         why: format!("{} {why}", files.key.display()),
     };
     let bytes = content.as_ref().map_err(|why| bad(why))?;

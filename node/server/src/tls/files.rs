@@ -4,35 +4,35 @@ use std::path::PathBuf;
 
 /// The listener that a certificate is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CertificateOf {
+pub enum TlsListener {
     /// The listener for clients, `[server]`.
     Server,
     /// The admission webhook, `[webhook]`.
     Webhook,
 }
 
-impl CertificateOf {
+impl TlsListener {
     /// Returns the setting that names the certificate file.
     pub fn cert_setting(self) -> &'static str {
         match self {
-            CertificateOf::Server => "server.tls.cert",
-            CertificateOf::Webhook => "webhook.tls.cert",
+            TlsListener::Server => "server.tls.cert",
+            TlsListener::Webhook => "webhook.tls.cert",
         }
     }
 
     /// Returns the setting that names the key file.
     pub fn key_setting(self) -> &'static str {
         match self {
-            CertificateOf::Server => "server.tls.key",
-            CertificateOf::Webhook => "webhook.tls.key",
+            TlsListener::Server => "server.tls.key",
+            TlsListener::Webhook => "webhook.tls.key",
         }
     }
 
     /// Returns the certificate's name in messages.
     pub fn description(self) -> &'static str {
         match self {
-            CertificateOf::Server => "the server certificate",
-            CertificateOf::Webhook => "the webhook certificate",
+            TlsListener::Server => "the server certificate",
+            TlsListener::Webhook => "the webhook certificate",
         }
     }
 }
@@ -41,7 +41,7 @@ impl CertificateOf {
 #[derive(Clone, Debug, PartialEq)]
 pub struct CertificateFiles {
     /// The listener that uses them.
-    pub of: CertificateOf,
+    pub listener: TlsListener,
     /// The certificate chain.
     pub cert: PathBuf,
     /// The private key.

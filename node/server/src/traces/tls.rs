@@ -27,8 +27,8 @@ pub(super) fn certificates(file: &Path) -> Result<Certificates, String> {
 /// A client that trusts only these CAs, or those of this machine if there are none.
 pub(super) fn client(cas: Option<Certificates>) -> Result<ClientConfig, String> {
     let config = match cas {
-        Some(cas) => server_certificate::trusting_only(cas),
-        None => server_certificate::trusting_also(Vec::new()),
+        Some(cas) => server_certificate::with_only_roots(cas),
+        None => server_certificate::with_extra_roots(Vec::new()),
     };
     config.map_err(|error| format!("failed to set up TLS: {error}"))
 }

@@ -22,7 +22,7 @@ pub(super) const RETIREMENT: Duration = Duration::days(30);
 /// A CA's validity is backdated by this much, to allow for clock skew.
 pub(super) const BACKDATE: Duration = Duration::DAY;
 /// The maximum number of CAs: the signing one, its successor and some created by nodes with wrong clocks.
-const KEPT: usize = 8;
+const AUTHORITIES_MAX: usize = 8;
 
 /// An error in parsing or generating a CA.
 #[derive(Debug, thiserror::Error)]
@@ -42,8 +42,8 @@ pub(super) struct Authority {
     pem: String,
     der: CertificateDer<'static>,
     key: KeyPair,
-    pub(super) from: OffsetDateTime,
-    pub(super) to: OffsetDateTime,
+    pub(super) not_before: OffsetDateTime,
+    pub(super) not_after: OffsetDateTime,
 }
 
 /// All CAs, in commit order.
@@ -63,7 +63,7 @@ struct PlainAuthority {
 }
 
 impl Authority {
-    fn make(now: OffsetDateTime) -> Result<Authority, AuthorityError> {
+    fn generate(now: OffsetDateTime) -> Result<Authority, AuthorityError> {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let mut params = CertificateParams::default();
         params.distinguished_name = rcgen::DistinguishedName::new();
@@ -87,11 +87,11 @@ impl Authority {
         }
         let validity = parsed.validity();
         let (from, to) = (validity.not_before.to_datetime(), validity.not_after.to_datetime());
-        Ok(Authority { pem, der, key, from, to })
+        Ok(Authority { pem, der, key, not_before: from, not_after: to })
     }
 
     fn is_valid(&self, now: OffsetDateTime) -> bool {
-        self.from <= now && now < self.to
+        self.not_before <= now && now < self.not_after
     }
 
     /// Returns the issuer for signing certificates.
@@ -107,16 +107,16 @@ impl Authority {
 
 impl Authorities {
     /// Returns whether a new CA is needed, because none remains valid for [`SUCCESSION`].
-    pub(super) fn is_due(&self, now: OffsetDateTime) -> bool {
-        !self.0.iter().any(|one| one.is_valid(now) && one.to - now > SUCCESSION)
+    pub(super) fn needs_successor(&self, now: OffsetDateTime) -> bool {
+        !self.0.iter().any(|one| one.is_valid(now) && one.not_after - now > SUCCESSION)
     }
 
     /// Adds a new CA. Expired and not yet valid CAs are kept for a while: nodes with different clocks may have
     /// created them, and it is unknown which clock is right.
-    pub(super) fn with_another(mut self, now: OffsetDateTime) -> Result<Authorities, AuthorityError> {
-        self.0.push(Authority::make(now)?);
-        while self.0.len() > KEPT {
-            let ended = self.0.iter().enumerate().min_by_key(|(_, one)| one.to).map(|(at, _)| at);
+    pub(super) fn with_new_authority(mut self, now: OffsetDateTime) -> Result<Authorities, AuthorityError> {
+        self.0.push(Authority::generate(now)?);
+        while self.0.len() > AUTHORITIES_MAX {
+            let ended = self.0.iter().enumerate().min_by_key(|(_, one)| one.not_after).map(|(at, _)| at);
             ended.map(|at| self.0.remove(at));
         }
         Ok(self)
@@ -126,20 +126,22 @@ impl Authorities {
     /// longest. Choosing by expiry would let a CA from a node with a slow clock sign immediately.
     pub(super) fn signing(&self, now: OffsetDateTime) -> Option<&Authority> {
         let valid = || self.0.iter().filter(|one| one.is_valid(now));
-        valid().find(|one| one.to - now > RETIREMENT).or_else(|| valid().max_by_key(|one| one.to))
+        valid()
+            .find(|one| one.not_after - now > RETIREMENT)
+            .or_else(|| valid().max_by_key(|one| one.not_after))
     }
 
     /// Returns the CAs that clients must trust, in commit order. Includes CAs that are not valid yet, so that
     /// clients have them in time.
     pub(super) fn published(&self, now: OffsetDateTime) -> impl Iterator<Item = &Authority> {
-        self.0.iter().filter(move |one| now < one.to)
+        self.0.iter().filter(move |one| now < one.not_after)
     }
 
     /// Returns the time when a successor starts to sign, if there is one.
-    pub(super) fn hands_over(&self, now: OffsetDateTime) -> Option<OffsetDateTime> {
+    pub(super) fn next_rotation(&self, now: OffsetDateTime) -> Option<OffsetDateTime> {
         let signing = self.signing(now)?;
-        let is_next = |one: &Authority| one.is_valid(now) && one.to > signing.to;
-        self.0.iter().any(is_next).then(|| signing.to - RETIREMENT)
+        let is_next = |one: &Authority| one.is_valid(now) && one.not_after > signing.not_after;
+        self.0.iter().any(is_next).then(|| signing.not_after - RETIREMENT)
     }
 
     /// Returns the published CA certificates in PEM format.

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use time::OffsetDateTime;
-use trow_blobs::AgreedState;
+use trow_blobs::ClusterState;
 use trow_cluster::directory::ClusterDir;
 use trow_cluster::sealed::{SealError, Sealer};
 use trow_raft_consensus::ProposeError;
@@ -54,7 +54,7 @@ pub(super) struct StoredAuthorities {
 /// Reads and replaces the CAs in the metadata.
 #[derive(Clone)]
 pub(super) struct Keyring {
-    pub(super) agreed: AgreedState,
+    pub(super) state: ClusterState,
     pub(super) cluster: Arc<ClusterDir>,
 }
 
@@ -84,8 +84,8 @@ impl Keyring {
         actor: &str,
         now: OffsetDateTime,
     ) -> Result<Option<u64>, WebhookCaError> {
-        let base = (self.agreed.view)()?.sealed(NAME)?.map_or(0, |row| row.index);
-        self.put(actor, &Authorities::default().with_another(now)?, base).await
+        let base = (self.state.view)()?.sealed(NAME)?.map_or(0, |row| row.index);
+        self.put(actor, &Authorities::default().with_new_authority(now)?, base).await
     }
 
     /// Stores `authorities` if the current ones are from log index `base`. Returns the new log index, or `None`
@@ -97,9 +97,9 @@ impl Keyring {
         base: u64,
     ) -> Result<Option<u64>, WebhookCaError> {
         // The view is dropped before the proposal, since it holds memory as long as it lives.
-        let ciphertext = self.sealer(&(self.agreed.view)()?)?.seal(&authorities.encode())?;
+        let ciphertext = self.sealer(&(self.state.view)()?)?.seal(&authorities.encode())?;
         let command = Command::PutSealed { name: NAME.to_owned(), base, ciphertext: ciphertext.into() };
-        let applied = (self.agreed.propose)(actor, command).await?;
+        let applied = (self.state.propose)(actor, command).await?;
         match applied.outcome {
             Outcome::Done => Ok(Some(applied.index)),
             Outcome::Rejected(Rejection::RevisionDiffers { .. }) => Ok(None),

@@ -54,15 +54,19 @@ pub(super) struct Leaf {
     pub(super) certified: Arc<CertifiedKey>,
     names: Names,
     signed_by: CertificateDer<'static>,
-    from: OffsetDateTime,
+    not_before: OffsetDateTime,
     /// When it has to be renewed.
     renew_at: OffsetDateTime,
-    pub(super) to: OffsetDateTime,
+    pub(super) not_after: OffsetDateTime,
 }
 
 impl Leaf {
     /// Issues a certificate for `names`, signed by `authority`.
-    pub(super) fn mint(names: &Names, authority: &Authority, now: OffsetDateTime) -> Result<Leaf, LeafError> {
+    pub(super) fn issue(
+        names: &Names,
+        authority: &Authority,
+        now: OffsetDateTime,
+    ) -> Result<Leaf, LeafError> {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         // IP addresses are recognized, and all others become DNS names.
         let mut params = CertificateParams::new(names.0.iter().cloned().collect::<Vec<_>>())?;
@@ -71,8 +75,8 @@ impl Leaf {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.use_authority_key_identifier_extension = true;
-        let to = (now + VALIDITY).min(authority.to);
-        let from = (now - BACKDATE).max(authority.from);
+        let to = (now + VALIDITY).min(authority.not_after);
+        let from = (now - BACKDATE).max(authority.not_before);
         (params.not_before, params.not_after) = (from, to);
         let cert = params.signed_by(&key, &authority.issuer()?)?;
         let private = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()));
@@ -81,9 +85,9 @@ impl Leaf {
             certified: Arc::new(CertifiedKey::new(vec![cert.into()], signer)),
             names: names.clone(),
             signed_by: authority.certificate().clone(),
-            from,
+            not_before: from,
             renew_at: now + (to - now) * 2 / 3,
-            to,
+            not_after: to,
         })
     }
 
@@ -92,9 +96,9 @@ impl Leaf {
     }
 
     /// Returns whether the certificate must be renewed, including if it was issued while the clock was ahead.
-    pub(super) fn is_due(&self, names: &Names, authority: &Authority, now: OffsetDateTime) -> bool {
+    pub(super) fn needs_renewal(&self, names: &Names, authority: &Authority, now: OffsetDateTime) -> bool {
         now >= self.renew_at
-            || now < self.from
+            || now < self.not_before
             || self.names != *names
             || self.signed_by != *authority.certificate()
     }

@@ -25,8 +25,8 @@ pub(super) struct ServedCertificate(Arc<Inner>);
 struct Inner {
     leaf: ArcSwapOption<Leaf>,
     /// The expiry of the issuing CA, in Unix seconds.
-    authority_ends: AtomicI64,
-    looked: AtomicBool,
+    authority_expiry: AtomicI64,
+    initialized: AtomicBool,
 }
 
 impl ServedCertificate {
@@ -37,17 +37,17 @@ impl ServedCertificate {
 
     /// Starts to serve `leaf`, whose CA expires at `authority_ends`.
     pub(super) fn replace(&self, leaf: Leaf, authority_ends: OffsetDateTime) {
-        self.0.authority_ends.store(authority_ends.unix_timestamp(), Ordering::Relaxed);
+        self.0.authority_expiry.store(authority_ends.unix_timestamp(), Ordering::Relaxed);
         self.0.leaf.store(Some(Arc::new(leaf)));
     }
 
     /// Returns whether the first attempt to obtain a certificate has finished, successfully or not.
-    pub(super) fn has_looked(&self) -> bool {
-        self.0.looked.load(Ordering::Relaxed)
+    pub(super) fn is_initialized(&self) -> bool {
+        self.0.initialized.load(Ordering::Relaxed)
     }
 
-    pub(super) fn set_looked(&self) {
-        self.0.looked.store(true, Ordering::Relaxed);
+    pub(super) fn set_initialized(&self) {
+        self.0.initialized.store(true, Ordering::Relaxed);
     }
 
     /// Registers the expiry metrics of the certificate and its CA.
@@ -68,10 +68,10 @@ impl Collector for ServedCertificate {
         let Some(leaf) = self.leaf() else { return Ok(()) };
         let help = "Unix time when the webhook certificate expires";
         let descriptor = out.encode_descriptor(WEBHOOK_EXPIRY, help, None, MetricType::Gauge)?;
-        ConstGauge::new(leaf.to.unix_timestamp()).encode(descriptor)?;
+        ConstGauge::new(leaf.not_after.unix_timestamp()).encode(descriptor)?;
         let help = "Unix time when the CA of the webhook certificate expires";
         let name = "trow_webhook_ca_expiry_timestamp_seconds";
-        let authority_ends = self.0.authority_ends.load(Ordering::Relaxed);
+        let authority_ends = self.0.authority_expiry.load(Ordering::Relaxed);
         ConstGauge::new(authority_ends).encode(out.encode_descriptor(name, help, None, MetricType::Gauge)?)
     }
 }

@@ -37,14 +37,17 @@ fn callers_that_fetch_the_bundle_now_and_then_trust_every_leaf_for_years() {
     let mut authorities = Authorities::default();
     let (mut bundles, mut made) = (Vec::new(), 0);
     for now in (0..1_500).map(day) {
-        if authorities.is_due(now) {
-            authorities = authorities.with_another(now).unwrap();
+        if authorities.needs_successor(now) {
+            authorities = authorities.with_new_authority(now).unwrap();
             made += 1;
-            assert!(!authorities.is_due(now));
+            assert!(!authorities.needs_successor(now));
         }
         bundles.push(authorities.bundle(now));
         let signing = authorities.signing(now).unwrap();
-        assert!(signing.from <= now && signing.to - now > RETIREMENT, "what signs leaves does not end soon");
+        assert!(
+            signing.not_before <= now && signing.not_after - now > RETIREMENT,
+            "what signs leaves does not end soon"
+        );
         let fetched = bundles.len().saturating_sub(60);
         let trusted: Vec<_> = CertificateDer::pem_slice_iter(bundles[fetched].as_bytes()).flatten().collect();
         assert!(trusted.contains(signing.certificate()), "it signs before it was published long enough");
@@ -56,26 +59,30 @@ fn callers_that_fetch_the_bundle_now_and_then_trust_every_leaf_for_years() {
 
 #[test]
 fn a_cluster_that_was_off_for_years_begins_anew_and_a_clock_ahead_takes_nothing_away() {
-    let first = Authorities::default().with_another(day(0)).unwrap();
+    let first = Authorities::default().with_new_authority(day(0)).unwrap();
     let trusted = first.bundle(day(0));
-    assert!(first.is_due(day(800)) && first.signing(day(800)).is_none() && first.bundle(day(800)).is_empty());
+    assert!(
+        first.needs_successor(day(800))
+            && first.signing(day(800)).is_none()
+            && first.bundle(day(800)).is_empty()
+    );
     // A node whose clock is years ahead makes one that is not valid yet.
-    let both = first.with_another(day(800)).unwrap();
-    assert!(!both.is_due(day(800)) && !both.is_due(day(1)));
+    let both = first.with_new_authority(day(800)).unwrap();
+    assert!(!both.needs_successor(day(800)) && !both.needs_successor(day(1)));
     assert!(both.bundle(day(1)).starts_with(&trusted), "callers have both before the other one is valid");
-    assert_eq!(both.hands_over(day(1)), None);
-    assert_eq!(both.signing(day(1)).unwrap().to, day(0) + VALIDITY);
-    assert_eq!(both.signing(day(800)).unwrap().to, day(800) + VALIDITY);
+    assert_eq!(both.next_rotation(day(1)), None);
+    assert_eq!(both.signing(day(1)).unwrap().not_after, day(0) + VALIDITY);
+    assert_eq!(both.signing(day(800)).unwrap().not_after, day(800) + VALIDITY);
 }
 
 #[test]
 fn what_is_sealed_is_read_again_and_nothing_else_is() {
-    let authorities = Authorities::default().with_another(day(0)).unwrap();
+    let authorities = Authorities::default().with_new_authority(day(0)).unwrap();
     let encoded = authorities.encode();
     let again = Authorities::decode(&encoded).unwrap();
     assert_eq!(again.bundle(day(0)), authorities.bundle(day(0)));
     assert!(again.signing(day(0)).unwrap().issuer().is_ok());
-    let other = Authorities::default().with_another(day(0)).unwrap().encode();
+    let other = Authorities::default().with_new_authority(day(0)).unwrap().encode();
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     let key = |bytes: &[u8]| text(bytes).split("\"key\":").nth(1).unwrap().to_owned();
     let mixed = text(&encoded).replace(&key(&encoded), &key(&other));
@@ -89,8 +96,8 @@ fn what_is_sealed_is_read_again_and_nothing_else_is() {
 fn names_are_those_that_a_certificate_can_hold() {
     let given = ["n1", "Trow.Example.org:8443", "10.0.0.1:5", "[::1]:5003", "a b", "", "n_2", "n1"];
     let names = leaf::Names::of(given.map(str::to_owned));
-    let minted = Authorities::default().with_another(day(0)).unwrap();
-    let leaf = leaf::Leaf::mint(&names, minted.signing(day(0)).unwrap(), day(0)).unwrap();
+    let minted = Authorities::default().with_new_authority(day(0)).unwrap();
+    let leaf = leaf::Leaf::issue(&names, minted.signing(day(0)).unwrap(), day(0)).unwrap();
     let expected = ["n1", "trow.example.org", "10.0.0.1", "::1", "n_2"].map(str::to_owned);
     assert_eq!(*leaf.names(), BTreeSet::from(expected));
 }
@@ -125,13 +132,13 @@ impl World {
         World { metadata, cluster, dir }
     }
 
-    fn keeper(&self) -> Keeper {
+    fn keeper(&self) -> Renewer {
         self.keeper_with(self.cluster.clone())
     }
 
-    fn keeper_with(&self, cluster: Arc<ClusterDir>) -> Keeper {
-        let keyring = Keyring { agreed: (&self.metadata).into(), cluster };
-        Keeper { keyring, names: names(), served: ServedCertificate::default(), stored: None }
+    fn keeper_with(&self, cluster: Arc<ClusterDir>) -> Renewer {
+        let keyring = Keyring { state: (&self.metadata).into(), cluster };
+        Renewer { keyring, names: names(), served: ServedCertificate::default(), stored: None }
     }
 
     fn trust(&self) -> Trust {
@@ -165,7 +172,7 @@ impl World {
         tokio::spawn(crate::listener::serve(
             listener,
             router,
-            Some(tls.accepts.clone()),
+            Some(tls.listener_tls.clone()),
             limits,
             closing.clone(),
         ));
@@ -182,7 +189,7 @@ fn names() -> ServerNames {
     }
 }
 
-fn presented(keeper: &Keeper) -> Option<CertificateDer<'static>> {
+fn presented(keeper: &Renewer) -> Option<CertificateDer<'static>> {
     keeper.served.leaf().map(|leaf| leaf.certified.cert[0].clone())
 }
 
@@ -199,7 +206,7 @@ async fn nodes_that_make_an_authority_at_once_agree_on_one() {
         assert_eq!(CertificateDer::pem_slice_iter(bundle.as_bytes()).count(), 1);
         verify(&bundle, &presented(keeper).unwrap(), "trow.trow.svc", day(0)).unwrap();
     }
-    let bundle = |keeper: &Keeper| keeper.stored.as_ref().unwrap().authorities.bundle(day(0));
+    let bundle = |keeper: &Renewer| keeper.stored.as_ref().unwrap().authorities.bundle(day(0));
     assert_eq!(bundle(&one), bundle(&two));
     assert_ne!(presented(&one), presented(&two), "each has a leaf of its own");
 
@@ -256,7 +263,7 @@ async fn leaves_and_the_authority_are_renewed_in_time() {
     let world = World::new().await;
     let mut keeper = world.keeper();
     keeper.check(day(0)).await.unwrap();
-    let bundle = |keeper: &Keeper, now| keeper.stored.as_ref().unwrap().authorities.bundle(now);
+    let bundle = |keeper: &Renewer, now| keeper.stored.as_ref().unwrap().authorities.bundle(now);
     let (first, trusted) = (presented(&keeper).unwrap(), bundle(&keeper, day(0)));
     for name in ["trow.trow.svc", "n1", "hooks.example.org", "localhost", "127.0.0.1"] {
         verify(&trusted, &first, name, day(0)).unwrap_or_else(|error| panic!("{name}: {error}"));
@@ -270,18 +277,18 @@ async fn leaves_and_the_authority_are_renewed_in_time() {
     verify(&trusted, &second, "n1", day(149)).unwrap();
     assert!(verify(&trusted, &second, "n1", day(153)).is_err(), "a leaf counts for 90 days");
 
-    assert_eq!(keeper.hands_over(day(61)), None);
+    assert_eq!(keeper.next_rotation(day(61)), None);
     keeper.check(day(276)).await.unwrap();
     let both = bundle(&keeper, day(276));
     assert_eq!(CertificateDer::pem_slice_iter(both.as_bytes()).count(), 2);
     assert!(both.starts_with(&trusted));
     verify(&trusted, &presented(&keeper).unwrap(), "n1", day(276)).expect("the old one signs on");
-    assert_eq!(keeper.hands_over(day(276)), Some(day(335)));
+    assert_eq!(keeper.next_rotation(day(276)), Some(day(335)));
     keeper.check(day(336)).await.unwrap();
     let handed = presented(&keeper).unwrap();
     assert!(verify(&trusted, &handed, "n1", day(336)).is_err());
     verify(&both, &handed, "n1", day(336)).unwrap();
-    assert_eq!(keeper.hands_over(day(336)), None);
+    assert_eq!(keeper.next_rotation(day(336)), None);
     let last = bundle(&keeper, day(366));
     assert_eq!(CertificateDer::pem_slice_iter(last.as_bytes()).count(), 1, "the old one is gone at its end");
     verify(&last, &handed, "n1", day(366)).unwrap();
@@ -390,16 +397,16 @@ async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
 async fn a_client_with_the_bundle_alone_is_answered_and_without_a_leaf_nobody_is() {
     let world = World::new().await;
     let served = world.serve(None, None, &[]).await;
-    until("a certificate", async || served.tls.has_looked()).await;
+    until("a certificate", async || served.tls.is_initialized()).await;
     let bundle = world.trust().bundle(&world.metadata.local()).unwrap().pem;
     served.ask(&bundle, None).await.unwrap();
-    let other = Authorities::default().with_another(OffsetDateTime::now_utc()).unwrap();
+    let other = Authorities::default().with_new_authority(OffsetDateTime::now_utc()).unwrap();
     assert!(served.ask(&other.bundle(OffsetDateTime::now_utc()), None).await.is_err());
 
     let world = World::new().await;
     world.put(0, b"garbage").await;
     let served = world.serve(None, None, &[]).await;
-    until("the failure to be noticed", async || served.tls.has_looked()).await;
+    until("the failure to be noticed", async || served.tls.is_initialized()).await;
     assert!(served.ask(&bundle, None).await.is_err());
     // An older TLS ends with the alert protocol_version before a certificate is looked for.
     let mut tcp = TcpStream::connect(served.address).await.unwrap();
@@ -418,7 +425,7 @@ fn files_show_the_authority_that_they_hold() {
     let dir = tempfile::tempdir().unwrap();
     let at = |name: &str| dir.path().join(name);
     let tls = CertificateFiles {
-        of: crate::tls::files::CertificateOf::Webhook,
+        listener: crate::tls::files::TlsListener::Webhook,
         cert: at("tls.crt"),
         key: at("tls.key"),
     };

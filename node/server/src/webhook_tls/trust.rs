@@ -11,7 +11,7 @@ use rustls::server::ParsedCertificate;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, UnixTime};
 use time::OffsetDateTime;
-use trow_blobs::AgreedState;
+use trow_blobs::ClusterState;
 use trow_cluster::directory::ClusterDir;
 use trow_raft_state::View;
 use trow_tls::watch;
@@ -47,7 +47,7 @@ pub enum TrustError {
     Files(String),
     /// The CA was replaced concurrently.
     #[error("another CA was created concurrently: print it with `trow webhook ca`")]
-    Outrun,
+    Conflict,
     /// The cluster's own authority cannot be used.
     #[error(transparent)]
     Authority(#[from] WebhookCaError),
@@ -66,12 +66,12 @@ impl Trust {
     /// Creates the handle. `listens` is whether the webhook is enabled, and `tls` names its certificate files if
     /// it does not use the cluster's CA.
     pub fn new(
-        agreed: AgreedState,
+        agreed: ClusterState,
         cluster: Arc<ClusterDir>,
         listens: bool,
         tls: Option<CertificateFiles>,
     ) -> Trust {
-        Trust { keyring: Keyring { agreed, cluster }, listens, tls }
+        Trust { keyring: Keyring { state: agreed, cluster }, listens, tls }
     }
 
     /// Returns the current CA bundle according to `view`.
@@ -101,9 +101,11 @@ impl Trust {
         match (&self.tls, self.listens) {
             (Some(tls), true) => Err(TrustError::Files(tls.cert.display().to_string())),
             (_, false) => Err(TrustError::NoWebhook),
-            (None, true) => {
-                Ok(self.keyring.replace(actor, OffsetDateTime::now_utc()).await?.ok_or(TrustError::Outrun)?)
-            }
+            (None, true) => Ok(self
+                .keyring
+                .replace(actor, OffsetDateTime::now_utc())
+                .await?
+                .ok_or(TrustError::Conflict)?),
         }
     }
 }
@@ -116,7 +118,7 @@ pub(super) fn of_files(tls: &CertificateFiles) -> Result<Bundle, TrustError> {
     let chain =
         CertificateDer::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>().map_err(|_| unknown())?;
     let last = chain.last().ok_or_else(unknown)?;
-    if !parse(last).is_some_and(|parsed| parsed.is_ca()) && !signs_itself(last) {
+    if !parse(last).is_some_and(|parsed| parsed.is_ca()) && !is_self_signed(last) {
         return Err(unknown());
     }
     let certificates = described(last).into_iter().collect();
@@ -124,7 +126,7 @@ pub(super) fn of_files(tls: &CertificateFiles) -> Result<Bundle, TrustError> {
 }
 
 /// Whether a client that trusts only this certificate accepts it from a server.
-fn signs_itself(certificate: &CertificateDer<'static>) -> bool {
+fn is_self_signed(certificate: &CertificateDer<'static>) -> bool {
     let mut roots = RootCertStore::empty();
     let Ok(parsed) = ParsedCertificate::try_from(certificate) else { return false };
     let algorithms = default_provider().signature_verification_algorithms.all;

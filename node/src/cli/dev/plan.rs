@@ -11,7 +11,7 @@ use trow_server::config::{Config, Sources};
 use crate::cli::serve::ServeFlags;
 
 /// The connect timeout for checking a loopback port.
-const CONNECT: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// All nodes.
 pub(super) struct Plan {
@@ -112,7 +112,7 @@ impl Plan {
     pub(super) fn check_ports(&self) -> Result<(), Failure> {
         let addresses = self.nodes.iter().flat_map(|node| [node.client, node.peer, node.ops, node.webhook]);
         let taken: Vec<String> = addresses
-            .filter(|address| std::net::TcpStream::connect_timeout(address, CONNECT).is_ok())
+            .filter(|address| std::net::TcpStream::connect_timeout(address, CONNECT_TIMEOUT).is_ok())
             .map(|address| address.to_string())
             .collect();
         if taken.is_empty() {
@@ -144,16 +144,16 @@ impl Plan {
             // With these the check would look for the cluster directory, which does not exist before the first run.
             flags.join.clear();
             flags.bootstrap_expect = None;
-            let sources = Sources::of_process(flags.values(), self.config.clone());
+            let sources = Sources::with_process_env(flags.values(), self.config.clone());
             let config = Config::load(sources).map_err(|problems| Failure::Usage(problems.to_string()))?;
-            stop_within = config.server.stop_within;
+            stop_within = config.server.shutdown_timeout;
         }
         Ok(stop_within)
     }
 }
 
 /// The variables that nodes do not inherit. Relevant ones are passed as flags instead.
-pub(super) const WITHHELD: [&str; 7] = [
+pub(super) const NOT_INHERITED: [&str; 7] = [
     "TROW_CA_FILE",
     "TROW_CONFIG",
     "TROW_LOG",
@@ -169,7 +169,7 @@ fn environment(config: bool) -> Vec<String> {
     // Collector headers may contain secrets, which must not appear in a command line.
     let counts = |name: &str| match name.strip_prefix("OTEL_") {
         Some(name) => !name.ends_with("HEADERS"),
-        None => name.starts_with("TROW_") && !WITHHELD.contains(&name),
+        None => name.starts_with("TROW_") && !NOT_INHERITED.contains(&name),
     };
     let variables = std::env::vars().filter(|(name, _)| counts(name));
     let mut prefix: Vec<String> = variables.map(|(name, value)| format!("{name}={value}")).collect();

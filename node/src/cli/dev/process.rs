@@ -9,7 +9,7 @@ use tokio::process::{Child, Command};
 use trow_cli::failure::Failure;
 use trow_cli::output::note;
 
-use super::plan::{PlannedNode, WITHHELD};
+use super::plan::{NOT_INHERITED, PlannedNode};
 
 /// A node is killed if it has not exited this long after its shutdown timeout.
 const GRACE: Duration = Duration::from_secs(5);
@@ -39,7 +39,7 @@ impl Process {
             .ok_or_else(|| Failure::Failed(format!("start {}: no command", planned.name)))?;
         let both = || log.try_clone().map(Stdio::from).map_err(|error| failed("open its log", error));
         let mut command = Command::new(program);
-        for name in WITHHELD {
+        for name in NOT_INHERITED {
             command.env_remove(name);
         }
         let child = command
@@ -84,7 +84,7 @@ impl Process {
     }
 
     /// Returns the exit status, only on the first call after the node exits.
-    pub(super) fn newly_ended(&mut self) -> Option<ExitStatus> {
+    pub(super) fn take_exit_status(&mut self) -> Option<ExitStatus> {
         if self.reported {
             return None;
         }
@@ -95,14 +95,14 @@ impl Process {
 
     /// Fails with the tail of the log if the node has exited.
     pub(super) fn check_running(&mut self) -> Result<(), Failure> {
-        let Some(status) = self.newly_ended() else { return Ok(()) };
-        let log = self.end_of_log();
+        let Some(status) = self.take_exit_status() else { return Ok(()) };
+        let log = self.log_tail();
         let why = format!("{} exited ({status}) before it was ready: {log}", self.planned.name);
         Err(if status.code() == Some(2) { Failure::Usage(why) } else { Failure::Failed(why) })
     }
 
     /// Returns the last lines that the node logged in this run.
-    fn end_of_log(&self) -> String {
+    fn log_tail(&self) -> String {
         use std::io::{Read as _, Seek as _, SeekFrom};
         let mut text = Vec::new();
         let read = File::open(&self.planned.log).and_then(|mut log| {
@@ -153,7 +153,7 @@ impl Process {
 /// Stops all nodes concurrently and waits for them. Each should exit within `stop_within`.
 pub(super) async fn stop(mut nodes: Vec<Process>, stop_within: Duration) {
     for node in &mut nodes {
-        if node.newly_ended().is_none() {
+        if node.take_exit_status().is_none() {
             node.signal(Signal::TERM);
         }
     }

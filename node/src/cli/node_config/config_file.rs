@@ -17,7 +17,7 @@ pub(super) struct Settings {
     pub(super) mirrors: Vec<Mirror>,
     pub(super) upstreams: Vec<Upstream>,
     /// The host names of Trow itself, whose images have no upstream registry.
-    pub(super) own: Vec<Host>,
+    pub(super) hostnames: Vec<Host>,
     /// The CA certificate in PEM format.
     pub(super) ca: Option<String>,
     /// The value of the `Authorization` header.
@@ -63,7 +63,7 @@ pub(super) fn heading(keeper: Option<&str>) -> String {
 }
 
 /// Returns the DaemonSet that manages a file with this content.
-pub(super) fn keeper(content: &str) -> Option<&str> {
+pub(super) fn managed_by(content: &str) -> Option<&str> {
     let rest = content.strip_prefix(MARK)?.strip_prefix(FOR)?;
     rest.split_once(',').map(|(name, _)| name)
 }

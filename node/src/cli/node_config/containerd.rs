@@ -11,7 +11,7 @@ pub(super) const DIRECTORY: &str = "/etc/containerd/certs.d";
 
 /// The manual steps. They name no path, because `--write` can be any directory, and in a Pod it differs from
 /// the host path.
-pub(super) const TO_DO: [&str; 4] = [
+pub(super) const MANUAL_STEPS: [&str; 4] = [
     "containerd reads these files on every pull, so no restart is needed",
     "config_path in containerd's config.toml must list only the host's directory for these files: with containerd 2's \
      default of two directories, its transfer service silently ignores mirrors",
@@ -28,13 +28,13 @@ pub(super) const CA: &str = "trow-ca.crt";
 /// The time after which containerd gives up on an unreachable mirror and tries the next. Every request of a
 /// pull waits this long, so it is short when the upstream registry is a fallback. Versions before 2.1 ignore
 /// the key and wait 30 s.
-const DIAL: &str = "200ms";
+const DIAL_TIMEOUT: &str = "200ms";
 /// The dial timeout for images that exist only in Trow.
-const DIAL_OWN: &str = "1s";
+const HOSTED_DIAL_TIMEOUT: &str = "1s";
 
 pub(super) fn files(settings: &Settings) -> Vec<ConfigFile> {
     let upstreams = settings.upstreams.iter().map(|upstream| upstream_hosts(upstream, settings));
-    let own = settings.own.iter().map(|host| (host.to_string(), own_hosts(settings)));
+    let own = settings.hostnames.iter().map(|host| (host.to_string(), own_hosts(settings)));
     upstreams.chain(own).flat_map(|(dir, text)| in_directory(&dir, text, settings)).collect()
 }
 
@@ -60,7 +60,7 @@ fn upstream_hosts(upstream: &Upstream, settings: &Settings) -> (String, String) 
         ),
     }
     for mirror in &settings.mirrors {
-        host(&mut text, mirror, settings, DIAL);
+        host(&mut text, mirror, settings, DIAL_TIMEOUT);
     }
     (dir, text)
 }
@@ -79,7 +79,7 @@ fn own_hosts(settings: &Settings) -> String {
         let _ = write!(text, "\n[header]\n  Authorization = {}\n", quoted(authorization));
     }
     for mirror in &settings.mirrors {
-        host(&mut text, mirror, settings, DIAL_OWN);
+        host(&mut text, mirror, settings, HOSTED_DIAL_TIMEOUT);
     }
     text
 }

@@ -16,7 +16,7 @@ pub(super) const DIRECTORY: &str = "/etc/containers";
 /// The name of the file, in `registries.conf.d`.
 pub(super) const CONF: &str = "50-trow.conf";
 
-pub(super) const TO_DO: [&str; 2] = [
+pub(super) const MANUAL_STEPS: [&str; 2] = [
     "podman and skopeo read these files each time; CRI-O reads them after `systemctl reload crio`",
     "if registries.conf or another file in /etc/containers/registries.conf.d configures the same registry, the file \
      whose name sorts last takes precedence",
@@ -50,7 +50,7 @@ pub(super) fn files(settings: &Settings) -> Result<Vec<ConfigFile>, String> {
             }
         }
     }
-    for host in &settings.own {
+    for host in &settings.hostnames {
         own(&mut text, host, &settings.mirrors);
     }
     let conf = ConfigFile::new(format!("registries.conf.d/{CONF}"), text, Existing::ReplaceOwn);

@@ -12,9 +12,9 @@ pub(super) const DIRECTORY: &str = "/etc/docker";
 pub(super) const FILE: &str = "daemon.json";
 /// Where Docker 28 and newer look for the CA of every mirror of docker.io when they build images or use containerd's
 /// image store. In other cases, and in older versions, Docker looks under the mirror's own name.
-const CA_OF_ALL: &str = "certs.d/docker.io/trow-ca.crt";
+const SHARED_CA: &str = "certs.d/docker.io/trow-ca.crt";
 
-pub(super) const TO_DO: [&str; 3] = [
+pub(super) const MANUAL_STEPS: [&str; 3] = [
     "Docker reads this after `systemctl reload docker`",
     "Docker uses mirrors only for images of docker.io; mirrors with a path need Docker 24.0.8, 25 or newer, and an \
      older version does not start with them",
@@ -26,7 +26,7 @@ pub(super) fn files(settings: &Settings) -> Result<Vec<ConfigFile>, String> {
     if settings.authorization.is_some() {
         return Err("--user requires containerd: Docker does not support credentials for mirrors".to_owned());
     }
-    if !settings.own.is_empty() {
+    if !settings.hostnames.is_empty() {
         return Err("--hostname requires containerd or CRI-O: Docker needs a host name that resolves in DNS"
             .to_owned());
     }
@@ -43,7 +43,7 @@ pub(super) fn files(settings: &Settings) -> Result<Vec<ConfigFile>, String> {
         document["insecure-registries"] = json!(plain);
     }
     let cas: Vec<ConfigFile> = cas(settings).collect();
-    let of_all = cas.first().map(|ca| ConfigFile::new(CA_OF_ALL, ca.content.clone(), Existing::Replace));
+    let of_all = cas.first().map(|ca| ConfigFile::new(SHARED_CA, ca.content.clone(), Existing::Replace));
     let settings = ConfigFile::new(FILE, pretty(&document), Existing::Merge);
     Ok(cas.into_iter().chain(of_all).chain([settings]).collect())
 }

@@ -3,8 +3,8 @@
 //! Unmanaged files are never changed. Managed files are kept across a restart, and removed when the DaemonSet
 //! is deleted.
 
+mod cleanup;
 mod containerd_config;
-mod own_files;
 #[cfg(test)]
 mod tests;
 
@@ -17,10 +17,10 @@ use trow_cli::failure::Failure;
 use trow_kubernetes::OwnDaemonSet;
 
 use super::config_file::ConfigFile;
-use super::write::{self, Foreign};
+use super::write::{self, Unmanaged};
 
 /// The interval at which the files are reconciled.
-const LOOK: Duration = Duration::from_secs(60);
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The files to keep up to date.
 pub(super) struct Follow {
@@ -35,8 +35,8 @@ pub(super) struct Follow {
 
 /// The warnings already logged, so that they are not repeated every minute.
 #[derive(Default)]
-struct Said {
-    foreign: BTreeSet<PathBuf>,
+struct LoggedWarnings {
+    unmanaged: BTreeSet<PathBuf>,
     problem: Option<String>,
 }
 
@@ -51,38 +51,38 @@ impl Follow {
                 _ = int.recv() => {}
             }
         };
-        self.until(end, LOOK).await
+        self.until(end, RECONCILE_INTERVAL).await
     }
 
     async fn until(self, end: impl Future<Output = ()>, every: Duration) -> Result<(), Failure> {
         let mut end = std::pin::pin!(end);
-        let mut said = Said::default();
-        self.remove_former();
+        let mut said = LoggedWarnings::default();
+        self.remove_obsolete();
         // A failure at startup usually means wrong arguments, so exit to make it visible.
-        self.look(&mut said).map_err(Failure::Failed)?;
+        self.reconcile(&mut said).map_err(Failure::Failed)?;
         loop {
             tokio::select! {
                 () = end.as_mut() => break,
                 () = tokio::time::sleep(every) => {}
             }
-            if let Err(why) = self.look(&mut said) {
+            if let Err(why) = self.reconcile(&mut said) {
                 tracing::warn!(why, "failed to write mirror configuration, will retry");
             }
         }
-        self.leave().await;
+        self.clean_up().await;
         Ok(())
     }
 
     /// Writes missing or modified files, and warns about unmanaged ones.
-    fn look(&self, said: &mut Said) -> Result<(), String> {
-        let written = write::all(&self.dir, self.files.clone(), Foreign::Keep)?;
+    fn reconcile(&self, said: &mut LoggedWarnings) -> Result<(), String> {
+        let written = write::all(&self.dir, self.files.clone(), Unmanaged::Keep)?;
         for file in written.files.iter().filter(|file| file.changed) {
             tracing::info!(file = %file.path.display(), "written");
         }
-        for path in written.foreign.iter().filter(|path| !said.foreign.contains(*path)) {
+        for path in written.unmanaged.iter().filter(|path| !said.unmanaged.contains(*path)) {
             tracing::warn!(file = %path.display(), "skipping unmanaged file, pulls from this registry may bypass Trow");
         }
-        said.foreign = written.foreign.into_iter().collect();
+        said.unmanaged = written.unmanaged.into_iter().collect();
         let problem = self.containerd_config.as_deref().and_then(containerd_config::problem);
         if let Some(why) = problem.as_ref().filter(|_| problem != said.problem) {
             tracing::warn!("{why}");
@@ -92,20 +92,20 @@ impl Follow {
     }
 
     /// Removes the files that this DaemonSet wrote with earlier settings.
-    fn remove_former(&self) {
+    fn remove_obsolete(&self) {
         let Some(daemonset) = &self.daemonset else { return };
         let kept = self.files.iter().map(|file| self.dir.join(&file.path)).collect();
-        own_files::remove(&self.dir, &daemonset.name().to_string(), &kept);
+        cleanup::remove(&self.dir, &daemonset.name().to_string(), &kept);
     }
 
-    async fn leave(&self) {
+    async fn clean_up(&self) {
         let Some(own) = &self.daemonset else { return };
         let daemonset = own.name();
-        match own.is_gone().await {
+        match own.is_deleted().await {
             Ok(true) => {
                 tracing::info!(%daemonset, "DaemonSet was deleted, removing mirror configuration");
-                own_files::remove(&self.dir, &daemonset.to_string(), &BTreeSet::new());
-                own_files::remove_cas(&self.dir, &self.files);
+                cleanup::remove(&self.dir, &daemonset.to_string(), &BTreeSet::new());
+                cleanup::remove_cas(&self.dir, &self.files);
             }
             Ok(false) => tracing::info!(%daemonset, "DaemonSet still exists, keeping mirror configuration"),
             Err(why) => {

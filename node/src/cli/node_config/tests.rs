@@ -109,14 +109,14 @@ fn files_of_others_are_refused_kept_or_overwritten() {
     let (ca, _) = ca(dir.path());
     let line = format!("containerd --mirror https://t --upstream quay.io,ghcr.io --ca {ca}");
     let write = |foreign| write::all(dir.path(), made(&line), foreign);
-    let refused = write(Foreign::Refuse).unwrap_err();
+    let refused = write(Unmanaged::Fail).unwrap_err();
     assert!(refused.contains("quay.io/hosts.toml") && !dir.path().join("ghcr.io").exists(), "{refused}");
-    let kept = write(Foreign::Keep).unwrap();
-    assert_eq!((kept.foreign.as_slice(), kept.files.len()), (std::slice::from_ref(&theirs), 2));
+    let kept = write(Unmanaged::Keep).unwrap();
+    assert_eq!((kept.unmanaged.as_slice(), kept.files.len()), (std::slice::from_ref(&theirs), 2));
     assert!(!dir.path().join("quay.io/trow-ca.crt").exists(), "nothing beside it");
     assert_eq!(std::fs::read_to_string(&theirs).unwrap(), "# by hand");
-    let overwritten = write(Foreign::Overwrite).unwrap();
-    assert!(overwritten.foreign.is_empty() && std::fs::read_to_string(&theirs).unwrap().starts_with(MARK));
+    let overwritten = write(Unmanaged::Overwrite).unwrap();
+    assert!(overwritten.unmanaged.is_empty() && std::fs::read_to_string(&theirs).unwrap().starts_with(MARK));
 }
 
 #[test]

@@ -10,14 +10,14 @@ use std::path::{Path, PathBuf};
 
 use tempfile::NamedTempFile;
 
-use super::config_file::{ConfigFile, Existing, MARK, keeper};
+use super::config_file::{ConfigFile, Existing, MARK, managed_by};
 use super::docker;
 
 /// How to handle files that this command did not create.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Foreign {
+pub(super) enum Unmanaged {
     /// Write nothing at all.
-    Refuse,
+    Fail,
     /// Leave them alone, and write the others.
     Keep,
     Overwrite,
@@ -28,7 +28,7 @@ pub(super) enum Foreign {
 pub(super) struct Written {
     pub(super) files: Vec<WrittenFile>,
     /// The unmanaged files that were skipped.
-    pub(super) foreign: Vec<PathBuf>,
+    pub(super) unmanaged: Vec<PathBuf>,
 }
 
 /// A managed file after the write.
@@ -44,7 +44,7 @@ pub(super) struct WrittenFile {
 ///
 /// # Errors
 /// Fails on an I/O error, or if there are unmanaged files and `foreign` is [`Unmanaged::Fail`].
-pub(super) fn all(dir: &Path, files: Vec<ConfigFile>, foreign: Foreign) -> Result<Written, String> {
+pub(super) fn all(dir: &Path, files: Vec<ConfigFile>, foreign: Unmanaged) -> Result<Written, String> {
     let (mut planned, mut others) = (Vec::new(), Vec::new());
     for file in files {
         let path = dir.join(&file.path);
@@ -53,8 +53,8 @@ pub(super) fn all(dir: &Path, files: Vec<ConfigFile>, foreign: Foreign) -> Resul
             Ok(text) => Some(text),
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             // A file that is not text is unmanaged.
-            Err(error) if error.kind() == ErrorKind::InvalidData && foreign == Foreign::Overwrite => None,
-            Err(error) if error.kind() == ErrorKind::InvalidData && foreign == Foreign::Keep => {
+            Err(error) if error.kind() == ErrorKind::InvalidData && foreign == Unmanaged::Overwrite => None,
+            Err(error) if error.kind() == ErrorKind::InvalidData && foreign == Unmanaged::Keep => {
                 others.push(path);
                 continue;
             }
@@ -68,7 +68,7 @@ pub(super) fn all(dir: &Path, files: Vec<ConfigFile>, foreign: Foreign) -> Resul
         };
         let changed = there.as_ref() != Some(&content) || is_exposed(&path, &file);
         if let Some(text) = there.filter(|text| *text != content)
-            && foreign != Foreign::Overwrite
+            && foreign != Unmanaged::Overwrite
             && !may_replace(&text, &file)
         {
             others.push(path);
@@ -76,7 +76,7 @@ pub(super) fn all(dir: &Path, files: Vec<ConfigFile>, foreign: Foreign) -> Resul
         }
         planned.push((WrittenFile { path, content, changed }, file.secret));
     }
-    if foreign == Foreign::Refuse && !others.is_empty() {
+    if foreign == Unmanaged::Fail && !others.is_empty() {
         let others: Vec<String> = others.iter().map(|path| path.display().to_string()).collect();
         return Err(format!(
             "nothing was written, because this command did not create these files: {}; compare them with the output \
@@ -89,13 +89,13 @@ pub(super) fn all(dir: &Path, files: Vec<ConfigFile>, foreign: Foreign) -> Resul
     for (file, secret) in planned.iter().filter(|(file, _)| file.changed) {
         put(file, *secret).map_err(|error| format!("{}: {error}", file.path.display()))?;
     }
-    Ok(Written { files: planned.into_iter().map(|(file, _)| file).collect(), foreign: others })
+    Ok(Written { files: planned.into_iter().map(|(file, _)| file).collect(), unmanaged: others })
 }
 
 fn may_replace(there: &str, file: &ConfigFile) -> bool {
     match file.existing {
         Existing::ReplaceOwn => {
-            let other = keeper(there).filter(|name| keeper(&file.content) != Some(name));
+            let other = managed_by(there).filter(|name| managed_by(&file.content) != Some(name));
             there.starts_with(MARK) && other.is_none()
         }
         Existing::Replace => true,

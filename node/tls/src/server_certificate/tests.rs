@@ -56,7 +56,7 @@ fn meet(client: Result<ClientConfig, Error>, server: &Made, name: &'static str) 
 #[test]
 fn the_usual_certificate_that_signs_itself_is_accepted_where_it_is_named() {
     let (server, other) = (usual(|_| ()), usual(|_| ()));
-    for trusting in [trusting_only, trusting_also] {
+    for trusting in [with_only_roots, with_extra_roots] {
         meet(trusting(vec![other.der.clone(), server.der.clone()]), &server, "registry.test").unwrap();
         let refused = meet(trusting(vec![other.der.clone()]), &server, "registry.test").unwrap_err();
         assert!(matches!(refused, Error::InvalidCertificate(_)), "{refused:?}");
@@ -66,25 +66,25 @@ fn the_usual_certificate_that_signs_itself_is_accepted_where_it_is_named() {
 #[test]
 fn a_named_certificate_still_needs_its_name_its_dates_and_its_purpose() {
     let server = usual(|_| ());
-    let refused = meet(trusting_only(vec![server.der.clone()]), &server, "other.test").unwrap_err();
+    let refused = meet(with_only_roots(vec![server.der.clone()]), &server, "other.test").unwrap_err();
     assert!(
         matches!(refused, Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. })),
         "{refused:?}"
     );
     let past = usual(|params| params.not_after = date_time_ymd(2001, 1, 1));
-    let refused = meet(trusting_only(vec![past.der.clone()]), &past, "registry.test").unwrap_err();
+    let refused = meet(with_only_roots(vec![past.der.clone()]), &past, "registry.test").unwrap_err();
     assert!(
         matches!(refused, Error::InvalidCertificate(CertificateError::ExpiredContext { .. })),
         "{refused:?}"
     );
     let future = usual(|params| params.not_before = date_time_ymd(4000, 1, 1));
-    let refused = meet(trusting_only(vec![future.der.clone()]), &future, "registry.test").unwrap_err();
+    let refused = meet(with_only_roots(vec![future.der.clone()]), &future, "registry.test").unwrap_err();
     assert!(
         matches!(refused, Error::InvalidCertificate(CertificateError::NotValidYetContext { .. })),
         "{refused:?}"
     );
     let client = usual(|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth]);
-    let refused = meet(trusting_only(vec![client.der.clone()]), &client, "registry.test").unwrap_err();
+    let refused = meet(with_only_roots(vec![client.der.clone()]), &client, "registry.test").unwrap_err();
     assert_eq!(refused, Error::InvalidCertificate(CertificateError::InvalidPurpose));
 }
 
@@ -98,18 +98,18 @@ fn an_authority_vouches_for_servers_and_not_for_other_authorities() {
         let issuer = Issuer::new(authority.params.clone(), &authority.key);
         Made { der: params.signed_by(&key, &issuer).unwrap().der().clone(), key, params }
     };
-    let trusting = || trusting_only(vec![authority.der.clone()]);
+    let trusting = || with_only_roots(vec![authority.der.clone()]);
     meet(trusting(), &issued(IsCa::NoCa), "registry.test").unwrap();
     // A server may not present a CA's certificate, unless that very certificate is named.
     let below = issued(IsCa::Ca(BasicConstraints::Unconstrained));
     assert!(meet(trusting(), &below, "registry.test").is_err());
-    meet(trusting_only(vec![below.der.clone()]), &below, "registry.test").unwrap();
+    meet(with_only_roots(vec![below.der.clone()]), &below, "registry.test").unwrap();
 }
 
 #[test]
 fn a_name_that_is_expected_counts_in_place_of_the_one_that_is_dialled() {
     let server = usual(|_| ());
-    let wanting = |name: &'static str| expecting(name.try_into().unwrap(), vec![server.der.clone()]);
+    let wanting = |name: &'static str| with_server_name(name.try_into().unwrap(), vec![server.der.clone()]);
     meet(wanting("registry.test"), &server, "pod.test").unwrap();
     meet(wanting("other.test"), &server, "registry.test").unwrap_err();
 }

@@ -12,7 +12,7 @@ async fn request_for(record: Record, send_secret: bool) -> (Parts, Bytes) {
         (Node::new(), Hook::start(&[]).await, tempfile::NamedTempFile::new().unwrap());
     std::fs::write(&file, format!("{SECRET}\n")).unwrap();
     node.apply(0, 1, vec![record]);
-    deliver(ReceiverSettings { send_secret, ..hook.settings(Some(file.path())) }, &[Some(&node)], 1).await;
+    deliver(EventSinkSettings { send_secret, ..hook.settings(Some(file.path())) }, &[Some(&node)], 1).await;
     hook.taken().remove(0)
 }
 

@@ -11,14 +11,14 @@ use trow_raft_types::command::{LEVEL, NewManifest};
 use trow_raft_types::{Digest, Evidence, Generation, Member, MemberState, NodeId, RepoName};
 
 use super::*;
-use crate::gc::unused::reclaim;
-use crate::gc::{Meter, Settings};
+use crate::gc::unused::collect;
+use crate::gc::{GcMetrics, Settings};
 
 const ME: NodeId = NodeId(1);
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 
 struct Cluster {
-    steps: Steps,
+    steps: StepRunner,
     _dir: tempfile::TempDir,
 }
 
@@ -65,7 +65,7 @@ impl Cluster {
         metadata.initialize(BTreeSet::from([ME])).await.unwrap();
         tokio::time::timeout(Duration::from_secs(60), metadata.bootstrap(1, vec![member(9)])).await.unwrap();
         assert_eq!(metadata.local().level().unwrap(), 9);
-        Cluster { steps: Steps::by_system(&metadata), _dir: dir }
+        Cluster { steps: StepRunner::for_system(&metadata), _dir: dir }
     }
 
     fn view(&self) -> View {
@@ -102,10 +102,10 @@ impl Cluster {
     }
 
     /// Lets the grace period pass, and collects garbage.
-    async fn collect(&self) -> Result<u64, ReclaimError> {
+    async fn collect(&self) -> Result<u64, GcError> {
         self.apply(Command::Tick { elapsed: 10_000 }).await;
         let settings = Settings { grace: Duration::from_secs(1), ..Settings::default() };
-        Ok(reclaim(&self.steps, settings, &Meter::default(), None).await?.blobs)
+        Ok(collect(&self.steps, settings, &GcMetrics::default(), None).await?.blobs)
     }
 
     fn serves(&self, name: &str, content: &str) -> bool {
@@ -120,7 +120,7 @@ async fn nothing_is_collected_until_foreign_layers_are_referenced() {
     for content in ["base", "garbage"] {
         cluster.push_blob("app", content).await;
     }
-    assert!(matches!(cluster.collect().await, Err(ReclaimError::Paused(_))));
+    assert!(matches!(cluster.collect().await, Err(GcError::Paused(_))));
     assert!(cluster.serves("app", "garbage"));
     let users = image::manifests_referencing(&cluster.view(), &[digest("base")].into()).unwrap();
     assert_eq!(users, [(repo("app"), image)].into(), "a purge must know the layer's users meanwhile");

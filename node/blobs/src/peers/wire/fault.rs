@@ -40,7 +40,7 @@ pub enum Fault {
     #[error("{why}")]
     Upstream {
         /// The kind of failure.
-        said: UpstreamSaid,
+        said: UpstreamFailure,
         /// The message for the client.
         why: String,
         /// The delay before a retry, in milliseconds.
@@ -57,7 +57,7 @@ pub enum Fault {
 /// The reason why an upstream provided no content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum UpstreamSaid {
+pub enum UpstreamFailure {
     /// The upstream does not have the content.
     NotFound,
     /// `upstream.offline` is set, so no upstream is contacted.

@@ -9,9 +9,9 @@ use futures::FutureExt as _;
 use trow_raft_types::{Command, Digest, Outcome, Planted};
 
 use super::blob;
-use crate::other_nodes::OtherNodes;
+use crate::peer_ops::PeerOps;
 use crate::removal::worklist::Worklist;
-use crate::removal::{Fence, Removal, Removed};
+use crate::removal::{Fence, PassStats, Removal};
 use crate::testing::sim::Sim;
 
 const SURPLUS: u64 = 1;
@@ -24,18 +24,18 @@ async fn cluster(owners: &[u64], large: u8, small: usize) -> (Arc<Sim>, Vec<Dige
     blobs.extend((0..small).map(|number| blob(&format!("blob {number}")).0));
     for bytes in &blobs {
         sim.push(bytes, owners).await;
-        sim.hold(SURPLUS, bytes).await;
+        sim.persist(SURPLUS, bytes).await;
     }
     (sim, blobs.iter().map(|bytes| Digest::sha256(bytes)).collect())
 }
 
 /// Peers for which a verification returns `is_intact`, after the owner has fenced its store and lost the `lost` blobs.
-fn fencing_on_verify(sim: &Arc<Sim>, is_intact: bool, lost: &[Digest]) -> OtherNodes {
+fn fencing_on_verify(sim: &Arc<Sim>, is_intact: bool, lost: &[Digest]) -> PeerOps {
     let (cluster, lost) = (sim.clone(), lost.to_vec());
     let verify = move |_, _, _| {
         let (sim, lost) = (cluster.clone(), lost.clone());
         async move {
-            Fence::new(sim.store(OWNER), sim.agreed(OWNER)).raise().await.unwrap();
+            Fence::new(sim.store(OWNER), sim.cluster_state(OWNER)).advance().await.unwrap();
             for digest in &lost {
                 sim.store(OWNER).unlink(digest, |_| true).await.unwrap();
             }
@@ -43,14 +43,14 @@ fn fencing_on_verify(sim: &Arc<Sim>, is_intact: bool, lost: &[Digest]) -> OtherN
         }
         .boxed()
     };
-    OtherNodes { verify: Arc::new(verify), ..sim.others() }
+    PeerOps { verify: Arc::new(verify), ..sim.peer_ops() }
 }
 
-async fn pass(sim: &Arc<Sim>, others: OtherNodes, digests: &[Digest]) -> Removed {
+async fn pass(sim: &Arc<Sim>, others: PeerOps, digests: &[Digest]) -> PassStats {
     let mut worklist = Worklist::default();
     digests.iter().for_each(|digest| worklist.add_blob(*digest));
     let removal =
-        Removal::new(sim.store(SURPLUS), sim.agreed(SURPLUS), others, Duration::ZERO, Planted::NONE);
+        Removal::new(sim.store(SURPLUS), sim.cluster_state(SURPLUS), others, Duration::ZERO, Planted::NONE);
     removal.pass(&mut worklist, false).await.unwrap()
 }
 
@@ -58,7 +58,7 @@ async fn pass(sim: &Arc<Sim>, others: OtherNodes, digests: &[Digest]) -> Removed
 async fn surplus_replicas_are_deleted_even_if_an_owner_fences_during_the_pass() {
     let (sim, digests) = cluster(&[OWNER, 3], 1, 40).await;
     let others = fencing_on_verify(&sim, true, &[]);
-    assert_eq!(pass(&sim, others, &digests).await, Removed { unlinked: 41, left: 0 });
+    assert_eq!(pass(&sim, others, &digests).await, PassStats { unlinked: 41, left: 0 });
 }
 
 #[tokio::test]
@@ -66,16 +66,16 @@ async fn a_surplus_replica_is_kept_if_the_owner_loses_its_own_after_the_fence() 
     let (sim, digests) = cluster(&[OWNER], 1, 2).await;
     let lost = &digests[..2];
     let others = fencing_on_verify(&sim, true, lost);
-    assert_eq!(pass(&sim, others, &digests).await, Removed { unlinked: 1, left: 2 });
-    assert!(lost.iter().all(|digest| sim.store(SURPLUS).has(digest).is_some()));
+    assert_eq!(pass(&sim, others, &digests).await, PassStats { unlinked: 1, left: 2 });
+    assert!(lost.iter().all(|digest| sim.store(SURPLUS).size_of(digest).is_some()));
 }
 
 #[tokio::test]
 async fn a_renewed_confirmation_does_not_replace_a_failed_verification() {
     let (sim, digests) = cluster(&[OWNER], 1, 1).await;
     let others = fencing_on_verify(&sim, false, &[]);
-    assert_eq!(pass(&sim, others, &digests).await, Removed { unlinked: 1, left: 1 });
-    assert!(sim.store(SURPLUS).has(&digests[0]).is_some());
+    assert_eq!(pass(&sim, others, &digests).await, PassStats { unlinked: 1, left: 1 });
+    assert!(sim.store(SURPLUS).size_of(&digests[0]).is_some());
 }
 
 #[tokio::test]
@@ -88,7 +88,7 @@ async fn an_owner_is_not_asked_again_after_a_renewal_fails() {
         0 => confirm(node, digests),
         _ => async { Err("timed out".to_owned()) }.boxed(),
     });
-    assert_eq!(pass(&sim, others, &digests).await, Removed { unlinked: 0, left: 41 });
+    assert_eq!(pass(&sim, others, &digests).await, PassStats { unlinked: 0, left: 41 });
     assert_eq!(requests.load(Ordering::Relaxed), 2);
 }
 
@@ -102,10 +102,10 @@ async fn an_unverified_replica_is_kept_if_the_owner_that_lacks_it_is_dropped_dur
     let cluster = sim.clone();
     let verify = move |_, digest, _| {
         assert_eq!(cluster.commit(Command::SetRf { rf: 1 }), Some(Outcome::Done));
-        cluster.own(&[OWNER]);
+        cluster.assign_partitions(&[OWNER]);
         async move { Ok(digest != unverified) }.boxed()
     };
-    let others = OtherNodes { verify: Arc::new(verify), ..sim.others() };
-    assert_eq!(pass(&sim, others, &digests).await, Removed { unlinked: 1, left: 1 });
-    assert!(sim.store(SURPLUS).has(&unverified).is_some());
+    let others = PeerOps { verify: Arc::new(verify), ..sim.peer_ops() };
+    assert_eq!(pass(&sim, others, &digests).await, PassStats { unlinked: 1, left: 1 });
+    assert!(sim.store(SURPLUS).size_of(&unverified).is_some());
 }

@@ -16,7 +16,7 @@ use crate::testing::sim::{Sim, until};
 const GRACE: Duration = Duration::from_secs(3600);
 
 fn removal(sim: &Arc<Sim>) -> Removal {
-    Removal::new(sim.store(1), sim.agreed(1), sim.others(), GRACE, Planted::NONE)
+    Removal::new(sim.store(1), sim.cluster_state(1), sim.peer_ops(), GRACE, Planted::NONE)
 }
 
 /// Enough passes to invalidate every confirmation.
@@ -37,7 +37,7 @@ fn collect(sim: &Sim, digests: &[Digest]) {
 /// Leaves an uncommitted file on node 1, from an earlier process.
 async fn unknown_file(sim: &Sim) -> Digest {
     let (bytes, digest) = blob("unknown");
-    sim.hold(1, &bytes).await;
+    sim.persist(1, &bytes).await;
     sim.restart(1);
     digest
 }
@@ -50,14 +50,14 @@ async fn a_collected_blob_is_deleted_immediately_and_an_unknown_file_only_after_
     collect(&sim, &[collected]);
     assert_eq!(removal(&sim).report(0, false).await.pending.files, 1);
     passes(&sim).await;
-    assert!(sim.holders(&collected).is_empty());
+    assert!(sim.replicas(&collected).is_empty());
     for elapsed in [Duration::from_secs(1), GRACE - Duration::from_secs(1), Duration::from_secs(1)] {
         assert_eq!(removal(&sim).report(0, false).await.unknown.files, 1);
         sim.store(1).unknown().advance(elapsed);
         sim.restart(1);
         passes(&sim).await;
     }
-    assert!(sim.holders(&unknown).is_empty());
+    assert!(sim.replicas(&unknown).is_empty());
 }
 
 #[tokio::test]
@@ -69,19 +69,19 @@ async fn a_grace_that_expired_in_another_cluster_deletes_nothing() {
     passes(&sim).await;
     sim.store(1).unknown().join(ClusterId(1), &[]);
     passes(&sim).await;
-    assert!(sim.store(1).has(&digest).is_some());
+    assert!(sim.store(1).size_of(&digest).is_some());
 }
 
 #[tokio::test]
 async fn deleting_now_spares_uploads_in_flight_and_waits_for_a_restore() {
     let sim = Sim::new(1, 1, &[1], Planted::NONE);
     let (unknown, (bytes, in_flight)) = (unknown_file(&sim).await, blob("in flight"));
-    sim.hold(1, &bytes).await;
+    sim.persist(1, &bytes).await;
     for (step, deleted) in [(RestoreStep::Fill, 0), (RestoreStep::Cancel, 1), (RestoreStep::Cancel, 0)] {
         assert_eq!(sim.commit(Command::SetRestoring { node: NodeId(1), step }), Some(Outcome::Done));
         assert_eq!(removal(&sim).report(0, true).await.deleted.unknown.files, deleted);
     }
-    assert!(sim.store(1).has(&unknown).is_none() && sim.store(1).has(&in_flight).is_some());
+    assert!(sim.store(1).size_of(&unknown).is_none() && sim.store(1).size_of(&in_flight).is_some());
 }
 
 #[tokio::test]
@@ -124,13 +124,13 @@ async fn quarantined_files_are_deleted_only_if_the_blob_was_replaced_or_collecte
         assert_eq!(sim.store(1).verify(digest).await.unwrap(), Some(false));
     }
     assert_eq!(removal(&sim).report(0, true).await.quarantined.files, 70);
-    sim.hold(1, &blobs[0].0).await;
+    sim.persist(1, &blobs[0].0).await;
     collect(&sim, &[blobs[1].1]);
     passes(&sim).await;
     removal(&sim).report(0, true).await;
     sim.store(1).reload_quarantine().unwrap();
     assert_eq!(sim.store(1).quarantine().digests(), blobs[2..].iter().map(|(_, digest)| *digest).collect());
-    assert!(sim.store(1).has(&blobs[0].1).is_some());
+    assert!(sim.store(1).size_of(&blobs[0].1).is_some());
 }
 
 #[tokio::test]
@@ -159,13 +159,13 @@ async fn a_surplus_replica_is_kept_if_the_only_owner_has_a_corrupt_one() {
     let bytes = Bytes::from(vec![7; 600_000]);
     let digest = Digest::sha256(&bytes);
     sim.push(&bytes, &[2]).await;
-    sim.hold(1, &bytes).await;
+    sim.persist(1, &bytes).await;
     fs::write(sim.path(2, &digest), vec![8; 600_000]).unwrap();
     passes(&sim).await;
-    assert!(sim.store(1).has(&digest).is_some());
-    sim.hold(2, &bytes).await;
+    assert!(sim.store(1).size_of(&digest).is_some());
+    sim.persist(2, &bytes).await;
     passes(&sim).await;
-    assert!(sim.store(1).has(&digest).is_none());
+    assert!(sim.store(1).size_of(&digest).is_none());
 }
 
 #[tokio::test]
@@ -174,7 +174,7 @@ async fn a_surplus_replica_is_kept_if_all_owners_have_corrupt_ones() {
     let bytes = Bytes::from(vec![7; 600_000]);
     let digest = Digest::sha256(&bytes);
     sim.push(&bytes, &[2, 3]).await;
-    sim.hold(1, &bytes).await;
+    sim.persist(1, &bytes).await;
     for owner in [2, 3] {
         let file = sim.path(owner, &digest);
         fs::write(&file, vec![8; 600_000]).unwrap();
@@ -184,7 +184,7 @@ async fn a_surplus_replica_is_kept_if_all_owners_have_corrupt_ones() {
         sim.restart(owner);
     }
     passes(&sim).await;
-    assert!(sim.store(1).has(&digest).is_some());
+    assert!(sim.store(1).size_of(&digest).is_some());
 }
 
 #[tokio::test]
@@ -197,10 +197,10 @@ async fn a_collected_blob_gets_the_grace_while_previous_metadata_may_need_it() {
     let protection = crate::removal::unrecovered::protect(sim.store(1), data.path().to_owned());
     collect(&sim, &[digest]);
     passes(&sim).await;
-    assert!(sim.store(1).has(&digest).is_some() && sim.store(1).unknown().contains(&digest));
+    assert!(sim.store(1).size_of(&digest).is_some() && sim.store(1).unknown().contains(&digest));
     (0..2).for_each(|_| sim.store(1).unknown().advance(GRACE));
     passes(&sim).await;
-    assert!(sim.store(1).has(&digest).is_none());
+    assert!(sim.store(1).size_of(&digest).is_none());
     fs::remove_dir_all(data.path().join("raft.before")).unwrap();
     protection.await;
     assert!(!sim.store(1).keeps_collected());

@@ -19,23 +19,23 @@ use tokio::time::{Instant, sleep, timeout};
 use trow_raft_consensus::Metadata;
 use trow_raft_types::NodeId;
 
-use super::judge::{Judgement, Statement, judge};
-use super::own_rows::{OwnRows, Reading};
+use super::decide::{Decision, HashReport, decide};
+use super::verify_rows::{RowVerifier, Verification};
 use crate::peers::wire::Fault;
-use crate::peers::{LONG, PeerBlobs, PeerError};
-use crate::repair::Limit;
+use crate::peers::{LONG_TIMEOUT, PeerBlobs, PeerError};
+use crate::repair::RateLimiter;
 
 /// How long to retry until enough voters report at the same index, and the delay between attempts.
-const PATIENCE: Duration = Duration::from_secs(15);
+const RETRY_DEADLINE: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(250);
 /// How long a node waits to catch up before it returns its hashes.
 const CATCH_UP: Duration = Duration::from_secs(2);
 
 /// The result of a comparison.
-pub(super) struct Finding {
-    pub judgement: Judgement,
+pub(super) struct ComparisonResult {
+    pub decision: Decision,
     /// The corruption in this node's own rows, if any.
-    pub damage: Option<String>,
+    pub corruption: Option<String>,
     /// Identifies the metadata that was compared. See [`Metadata::snapshot_installs`].
     pub installs: u64,
 }
@@ -44,20 +44,20 @@ pub(super) struct Finding {
 pub(super) struct Comparison {
     metadata: Metadata,
     peers: PeerBlobs,
-    rows: OwnRows,
+    rows: RowVerifier,
 }
 
 impl Comparison {
-    pub(super) fn new(metadata: Metadata, peers: PeerBlobs, limit: Arc<Limit>) -> Comparison {
-        Comparison { metadata, peers, rows: OwnRows::new(limit) }
+    pub(super) fn new(metadata: Metadata, peers: PeerBlobs, limit: Arc<RateLimiter>) -> Comparison {
+        Comparison { metadata, peers, rows: RowVerifier::new(limit) }
     }
 
     /// Compares this node's metadata with the voters'. Rows verified within `max_age` are not read again.
-    pub(super) async fn compare(&self, max_age: Duration) -> Finding {
+    pub(super) async fn compare(&self, max_age: Duration) -> ComparisonResult {
         let (began, mut give_up) = (Instant::now(), None);
         loop {
-            let (found, is_final) = self.once(max_age + began.elapsed()).await;
-            let is_late = *give_up.get_or_insert(Instant::now() + PATIENCE) <= Instant::now();
+            let (found, is_final) = self.compare_once(max_age + began.elapsed()).await;
+            let is_late = *give_up.get_or_insert(Instant::now() + RETRY_DEADLINE) <= Instant::now();
             if (is_final || is_late) && found.installs == *self.metadata.snapshot_installs().borrow() {
                 return found;
             }
@@ -66,12 +66,14 @@ impl Comparison {
     }
 
     /// Runs one comparison. Also returns whether the result is final, so that a retry would not help.
-    async fn once(&self, max_age: Duration) -> (Finding, bool) {
+    async fn compare_once(&self, max_age: Duration) -> (ComparisonResult, bool) {
         let (me, voters) = (self.metadata.id(), self.metadata.voters());
         let others: Vec<NodeId> = voters.iter().copied().filter(|node| *node != me).collect();
         let path = format!("/scrub/whole/{}", max_age.as_millis());
-        let (Reading { damage, installs, .. }, whole) =
-            tokio::join!(self.rows.read(&self.metadata, max_age), self.ask::<bool>(&others, &path, LONG));
+        let (Verification { corruption: damage, installs, .. }, whole) = tokio::join!(
+            self.rows.verify(&self.metadata, max_age),
+            self.request_all::<bool>(&others, &path, LONG_TIMEOUT)
+        );
         let cannot_vote =
             whole.iter().filter(|whole| matches!(whole, Ok(false) | Err(PeerError::Fault(Fault::Unknown))));
         let may_vote =
@@ -80,44 +82,46 @@ impl Comparison {
         // A partitioned node may have an outdated list of voters.
         let is_current = self.metadata.confirm(CATCH_UP).await.is_ok() && self.metadata.voters() == voters;
         let from = *self.metadata.applied().borrow();
-        let hashes = self.ask(&others, &format!("/scrub/hashes/{from}"), 2 * CATCH_UP).await;
+        let hashes = self.request_all(&others, &format!("/scrub/hashes/{from}"), 2 * CATCH_UP).await;
         let own =
-            Statement { node: me, is_whole: damage.is_none(), hashes: self.metadata.state_hashes(from) };
+            HashReport { node: me, is_intact: damage.is_none(), hashes: self.metadata.state_hashes(from) };
         let statements = others.into_iter().zip(whole).zip(hashes).filter_map(|((node, whole), hashes)| {
-            Some(Statement {
+            Some(HashReport {
                 node,
-                is_whole: whole.ok()?,
+                is_intact: whole.ok()?,
                 hashes: hashes.ok().filter(|_| is_current).unwrap_or_default(),
             })
         });
-        let votes: Vec<Statement> = statements.chain(voters.contains(&me).then(|| own.clone())).collect();
-        let judgement = judge(&own, &votes, voters.len());
-        let is_final = matches!(judgement, Judgement::Agrees | Judgement::Differs { .. })
-            || may_vote <= voters.len() / 2;
-        (Finding { judgement, damage, installs }, is_final)
+        let votes: Vec<HashReport> = statements.chain(voters.contains(&me).then(|| own.clone())).collect();
+        let judgement = decide(&own, &votes, voters.len());
+        let is_final =
+            matches!(judgement, Decision::Agrees | Decision::Differs { .. }) || may_vote <= voters.len() / 2;
+        (ComparisonResult { decision: judgement, corruption: damage, installs }, is_final)
     }
 
-    async fn ask<T: DeserializeOwned>(
+    async fn request_all<T: DeserializeOwned>(
         &self,
         nodes: &[NodeId],
         path: &str,
         limit: Duration,
     ) -> Vec<Result<T, PeerError>> {
-        join_all(nodes.iter().map(|node| self.peers.ask(*node, limit, Request::get(path), Body::empty())))
-            .await
+        join_all(
+            nodes.iter().map(|node| self.peers.request_json(*node, limit, Request::get(path), Body::empty())),
+        )
+        .await
     }
 
     /// Returns the routes for the two requests.
     pub(super) fn router(&self) -> Router {
         Router::new()
-            .route("/scrub/whole/{max_age_ms}", get(whole))
+            .route("/scrub/whole/{max_age_ms}", get(is_intact))
             .route("/scrub/hashes/{from}", get(hashes))
             .with_state(self.clone())
     }
 }
 
-async fn whole(State(here): State<Comparison>, Path(max_age_ms): Path<u64>) -> Json<bool> {
-    Json(here.rows.read(&here.metadata, Duration::from_millis(max_age_ms)).await.damage.is_none())
+async fn is_intact(State(here): State<Comparison>, Path(max_age_ms): Path<u64>) -> Json<bool> {
+    Json(here.rows.verify(&here.metadata, Duration::from_millis(max_age_ms)).await.corruption.is_none())
 }
 
 async fn hashes(State(here): State<Comparison>, Path(from): Path<u64>) -> Json<BTreeMap<u64, u64>> {

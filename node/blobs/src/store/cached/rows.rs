@@ -73,7 +73,7 @@ impl Rows {
         self.rows.keys().copied().collect()
     }
 
-    pub(super) fn least(&self, max: usize) -> (u64, Vec<u64>) {
+    pub(super) fn digest_sample(&self, max: usize) -> (u64, Vec<u64>) {
         let mut numbers: Vec<u64> = self.rows.keys().map(Digest::prefix_u64).collect();
         let count = numbers.len() as u64;
         if numbers.len() > max {

@@ -31,7 +31,7 @@ impl StagedFile {
     }
 
     /// Marks the file as renamed, so that it is not deleted on drop.
-    pub(super) fn was_renamed(mut self) {
+    pub(super) fn mark_renamed(mut self) {
         self.path = PathBuf::new();
     }
 }

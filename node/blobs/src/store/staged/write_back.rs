@@ -7,26 +7,28 @@ use std::sync::Arc;
 use tokio::task::JoinHandle;
 
 use super::file::StagedFile;
-use crate::store::blocking::joined;
+use crate::store::blocking::join_blocking;
 use crate::store::{page_cache, sync};
 
 /// The number of bytes written between the starts of two syncs.
-const EVERY: u64 = 16 << 20;
+const SYNC_INTERVAL: u64 = 16 << 20;
 
 /// The syncs of one file, one at a time.
 #[derive(Default)]
 pub(super) struct WriteBack {
     begun_at: u64,
-    under_way: Option<JoinHandle<()>>,
+    in_flight: Option<JoinHandle<()>>,
 }
 
 impl WriteBack {
     /// Records that `file` now has `written` bytes. They stay in the page cache if `is_read`.
     pub(super) fn wrote(&mut self, file: &StagedFile, written: u64, is_read: bool) {
-        if written - self.begun_at >= EVERY && self.under_way.as_ref().is_none_or(JoinHandle::is_finished) {
+        if written - self.begun_at >= SYNC_INTERVAL
+            && self.in_flight.as_ref().is_none_or(JoinHandle::is_finished)
+        {
             let (path, file) = (file.path.clone(), Arc::clone(&file.file));
             let synced = (!is_read).then_some(self.begun_at..written);
-            self.under_way = Some(tokio::task::spawn_blocking(move || {
+            self.in_flight = Some(tokio::task::spawn_blocking(move || {
                 sync::file(&file, &path);
                 if let Some(synced) = synced {
                     page_cache::release(&file, synced);
@@ -38,8 +40,8 @@ impl WriteBack {
 
     /// Waits for the background sync. Call it before the final fsync: the kernel reports an error to only one fsync.
     pub(super) async fn finish(&mut self) {
-        if let Some(mut under_way) = self.under_way.take() {
-            joined(&mut under_way).await;
+        if let Some(mut under_way) = self.in_flight.take() {
+            join_blocking(&mut under_way).await;
         }
     }
 }

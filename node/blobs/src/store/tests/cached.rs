@@ -7,7 +7,7 @@ use bytes::Bytes;
 use trow_raft_types::{Digest, RepoName};
 
 use super::{content, open, path, put, read, sidecar};
-use crate::store::{Acknowledged, CHUNK, CachedTotals, HoldError, Store};
+use crate::store::{Acknowledged, CHUNK, CachedTotals, PersistError, Store};
 
 async fn keep(store: &Store, bytes: &Bytes) -> Digest {
     let mut staged = store.stage(None).unwrap();
@@ -38,7 +38,7 @@ async fn a_kept_file_is_whole_and_promised_to_nobody() {
     keep(&store, &bytes).await;
     assert_eq!(store.cached().totals().blobs, 1);
     assert!(store.confirm(&digest).await.unwrap().is_some());
-    assert!(store.ledger().acknowledged(&digest).now);
+    assert!(store.ledger().acknowledged(&digest).current);
     // A held blob is not in the list.
     let held = content(10);
     put(&store, &held).await;
@@ -52,8 +52,8 @@ async fn bytes_with_another_digest_are_not_kept() {
     let mut staged = store.stage(None).unwrap();
     staged.write(Bytes::from_static(b"what came")).await.unwrap();
     let claimed = Digest::sha256(b"what was promised");
-    assert!(matches!(staged.cache(&claimed).await, Err(HoldError::DigestMismatch { .. })));
-    assert_eq!((store.has(&claimed), store.cached().totals()), (None, CachedTotals::default()));
+    assert!(matches!(staged.cache(&claimed).await, Err(PersistError::DigestMismatch { .. })));
+    assert_eq!((store.size_of(&claimed), store.cached().totals()), (None, CachedTotals::default()));
     assert!(!store.cached().contains(&claimed));
 }
 
@@ -70,7 +70,7 @@ async fn what_goes_is_cached_no_more() {
     for digest in [&gone, &damaged, &durable] {
         assert!(!store.cached().contains(digest));
     }
-    assert_eq!(store.has(&durable), Some(300));
+    assert_eq!(store.size_of(&durable), Some(300));
     assert_eq!(store.cached().totals(), CachedTotals { blobs: 1, bytes: 400 });
     drop(store);
     let store = open(dir.path());

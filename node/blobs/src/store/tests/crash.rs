@@ -26,7 +26,7 @@ async fn child_that_pushes() {
     let store = Store::open(Path::new(&dir), Planted::NONE).unwrap();
     let mut staged = store.stage(None).unwrap();
     staged.write(Bytes::from_static(CONTENT)).await.unwrap();
-    staged.hold(&Digest::sha256(CONTENT)).await.unwrap();
+    staged.persist(&Digest::sha256(CONTENT)).await.unwrap();
     println!("acknowledged");
 }
 
@@ -98,13 +98,13 @@ async fn a_push_killed_at_any_fsync_leaves_a_whole_blob_or_none() {
         each_fsync("signal=KILL", |dir, output, k| {
             assert!(!said(output, "acknowledged"), "acknowledged before fsync {k}");
             let store = Store::open(dir, Planted::NONE).unwrap();
-            if store.has(&digest).is_some() {
+            if store.size_of(&digest).is_some() {
                 assert_eq!(runtime.block_on(store.verify(&digest)).unwrap(), Some(true), "fsync {k}");
             }
             let held = runtime.block_on(async {
                 let mut staged = store.stage(None).unwrap();
                 staged.write(Bytes::from_static(CONTENT)).await.unwrap();
-                staged.hold(&digest).await.unwrap()
+                staged.persist(&digest).await.unwrap()
             });
             assert_eq!(held.size, CONTENT.len() as u64);
         });

@@ -7,8 +7,8 @@ use futures::TryStreamExt as _;
 use rustix::fs::{Advice, fadvise};
 use trow_raft_types::Digest;
 
-use super::super::no_wait;
-use super::super::page_cache::KEPT;
+use super::super::nonblocking;
+use super::super::page_cache::RETAINED_PREFIX;
 use super::{content, open, path, read};
 
 /// About how many bytes of a file are in memory, by one byte of each MiB.
@@ -19,7 +19,7 @@ fn in_memory(path: &Path) -> u64 {
     // A read that may not wait still asks the disk, and succeeds if the disk is quick.
     let was_there = |at: &u64| {
         let before = asked_of_the_disk();
-        no_wait::read(&file, &mut [0], at << 20).is_some() && asked_of_the_disk() == before
+        nonblocking::read(&file, &mut [0], at << 20).is_some() && asked_of_the_disk() == before
     };
     (mebibytes.filter(was_there).count() as u64) << 20
 }
@@ -44,15 +44,15 @@ async fn neither_its_push_nor_a_copy_fills_the_memory_and_it_is_whole() {
             staged.wait_for_write_back().await;
         }
     }
-    staged.hold(&digest).await.unwrap();
+    staged.persist(&digest).await.unwrap();
     let file = path(dir.path(), &digest);
-    let most = KEPT + (length - KEPT) / 2;
+    let most = RETAINED_PREFIX + (length - RETAINED_PREFIX) / 2;
     let after_push = in_memory(&file);
     assert!(after_push < most, "{after_push} bytes in the page cache after the push");
 
     fadvise(File::open(&file).unwrap(), 0, None, Advice::DontNeed).unwrap();
-    let body = store.open_to_copy(&digest).await.unwrap();
-    no_wait::BLOCK_NEXT.set(true);
+    let body = store.open_for_replication(&digest).await.unwrap();
+    nonblocking::BLOCK_NEXT.set(true);
     let copied = body.try_fold(0, async |at, chunk| {
         assert!(chunk == bytes[at..at + chunk.len()], "at {at}");
         Ok(at + chunk.len())

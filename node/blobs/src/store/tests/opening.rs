@@ -17,9 +17,9 @@ async fn a_store_is_read_before_it_is_finished_and_promises_nothing_until_then()
     let _ = put(&open(dir.path()), &bytes).await;
     fs::write(dir.path().join("staging/7"), b"left by an earlier process").unwrap();
 
-    let store = Store::begin(dir.path(), Planted::NONE).unwrap();
+    let store = Store::begin_opening(dir.path(), Planted::NONE).unwrap();
     assert!((0..=u8::MAX).all(|bucket| !store.is_counted(bucket)), "the start looked at the files");
-    assert_eq!(store.has(&digest), Some(5000));
+    assert_eq!(store.size_of(&digest), Some(5000));
     assert_eq!(read(&store, &digest, None).await.0, bytes);
     let mut staged = store.stage(None).unwrap();
     staged.write(other.clone()).await.unwrap();
@@ -27,7 +27,7 @@ async fn a_store_is_read_before_it_is_finished_and_promises_nothing_until_then()
         let store = store.clone();
         async move { store.confirm(&digest).await.unwrap() }
     });
-    let held = tokio::spawn(async move { staged.hold(&new).await.unwrap() });
+    let held = tokio::spawn(async move { staged.persist(&new).await.unwrap() });
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(!confirmed.is_finished() && !held.is_finished(), "a promise before the disk was synced");
 
@@ -55,7 +55,7 @@ async fn what_is_cached_is_not_judged_by_before_the_index_was_read() {
     staged.cache(&digest).await.unwrap();
     drop(store);
 
-    let store = Store::begin(dir.path(), Planted::NONE).unwrap();
+    let store = Store::begin_opening(dir.path(), Planted::NONE).unwrap();
     assert!(!store.cached().is_complete(), "removal would take it for garbage");
     let rest = store.clone();
     blocking(move || rest.finish_opening()).await;

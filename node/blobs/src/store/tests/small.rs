@@ -30,7 +30,7 @@ async fn a_small_blob_is_read_from_disk_once_and_then_from_memory() {
     }
     let large = content(CHUNK + 1);
     put(&store, &large).await;
-    assert!(matches!(pull_small(&store, &large).await, Err(ReadError::NotHere)));
+    assert!(matches!(pull_small(&store, &large).await, Err(ReadError::NotFound)));
     store.small().put(&Digest::sha256(&large), large.clone());
     assert_eq!(store.small().get(&Digest::sha256(&large)), None);
     assert!(store.small().stats().bytes < 2 * CHUNK as u64);
@@ -57,7 +57,7 @@ async fn what_is_kept_in_memory_goes_with_its_file() {
     fs::write(path(dir.path(), &damaged), wrong).unwrap();
     assert_eq!(pull_small(&store, &other).await.unwrap(), other);
     assert_eq!(store.verify(&damaged).await.unwrap(), Some(false));
-    assert_eq!((store.small().get(&damaged), store.has(&damaged)), (None, None));
+    assert_eq!((store.small().get(&damaged), store.size_of(&damaged)), (None, None));
 }
 
 #[tokio::test]
@@ -71,9 +71,9 @@ async fn a_small_blob_has_no_sidecar_and_is_not_served_with_other_bytes() {
     let (digest, wrong) = (Digest::sha256(&bytes), Digest::sha256(&other));
     fs::copy(path(dir.path(), &wrong), path(dir.path(), &digest)).unwrap();
     assert!(!sidecar(dir.path(), &digest).exists());
-    assert!(matches!(pull_small(&store, &bytes).await, Err(ReadError::NotHere)));
+    assert!(matches!(pull_small(&store, &bytes).await, Err(ReadError::NotFound)));
     assert_eq!(store.quarantined(), 1);
-    assert_eq!((store.small().get(&digest), store.has(&digest)), (None, None));
+    assert_eq!((store.small().get(&digest), store.size_of(&digest)), (None, None));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -91,7 +91,7 @@ async fn nothing_is_kept_of_a_file_that_was_unlinked_meanwhile() {
         let reads: Vec<_> = reads.collect();
         assert!(store.unlink(&digest, |_| true).await.unwrap());
         for read in reads {
-            assert!(matches!(read.await.unwrap(), Ok(_) | Err(ReadError::NotHere)));
+            assert!(matches!(read.await.unwrap(), Ok(_) | Err(ReadError::NotFound)));
         }
         assert_eq!(store.small().get(&digest), None, "kept after it was unlinked");
     }
@@ -106,5 +106,5 @@ async fn what_another_node_gave_is_kept_if_it_has_the_digest() {
     assert_eq!(store.small().get(&digest), None);
     store.small().put(&digest, bytes.clone());
     assert_eq!(store.small().get(&digest), Some(bytes));
-    assert_eq!((store.has(&digest), store.confirm(&digest).await.unwrap()), (None, None), "no evidence");
+    assert_eq!((store.size_of(&digest), store.confirm(&digest).await.unwrap()), (None, None), "no evidence");
 }

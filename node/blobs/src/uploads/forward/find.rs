@@ -6,7 +6,7 @@
 use tracing::info;
 use trow_raft_types::{NodeId, RepoName};
 
-use super::home_client::{HomeClient, Place};
+use super::coordinator_client::{CoordinatorClient, UploadLocation};
 use crate::fault::peer_fault;
 use crate::peers::PeerError;
 use crate::peers::wire::Fault;
@@ -17,45 +17,45 @@ use crate::uploads::ticket::Ticket;
 /// `closing` marks the final request of an upload, whose ticket may predate a takeover. The search then
 /// continues past a node that reports that it is no longer the coordinator.
 pub async fn find(
-    homes: &HomeClient,
+    homes: &CoordinatorClient,
     repo: &RepoName,
     ticket: &Ticket,
     closing: bool,
-) -> Result<Place, Fault> {
-    ask(homes, repo, ticket, closing, Some(ticket.home), None).await
+) -> Result<UploadLocation, Fault> {
+    try_nodes(homes, repo, ticket, closing, Some(ticket.coordinator), None).await
 }
 
 /// Like [`find`], after the ticket's coordinator failed a request with `fault`. That node is skipped, to avoid
 /// a second timeout.
-pub async fn find_without_home(
-    homes: &HomeClient,
+pub async fn find_successor(
+    homes: &CoordinatorClient,
     repo: &RepoName,
     ticket: &Ticket,
     closing: bool,
     fault: Fault,
-) -> Result<Place, Fault> {
-    ask(homes, repo, ticket, closing, None, Some(fault)).await
+) -> Result<UploadLocation, Fault> {
+    try_nodes(homes, repo, ticket, closing, None, Some(fault)).await
 }
 
 /// Tries `home`, then the ticket's replicas. Returns `failed` if none has the session.
-async fn ask(
-    homes: &HomeClient,
+async fn try_nodes(
+    homes: &CoordinatorClient,
     repo: &RepoName,
     ticket: &Ticket,
     closing: bool,
     home: Option<NodeId>,
     mut failed: Option<Fault>,
-) -> Result<Place, Fault> {
+) -> Result<UploadLocation, Fault> {
     let home = home.map(|home| (home, false));
-    let mirrors = ticket.mirrors.iter().map(|mirror| (*mirror, true));
+    let mirrors = ticket.replicas.iter().map(|mirror| (*mirror, true));
     for (node, takeover) in home.into_iter().chain(mirrors) {
         match homes.claim(node, repo, ticket, takeover, closing).await {
             Ok(claimed) => {
                 if takeover {
-                    let from = ticket.home;
+                    let from = ticket.coordinator;
                     info!(upload = %ticket.id, %from, to = %node, "upload coordinator changed");
                 }
-                return Ok(Place { home: node, claimed });
+                return Ok(UploadLocation { coordinator: node, status: claimed });
             }
             Err(PeerError::Fault(Fault::Unknown)) => {}
             Err(PeerError::Fault(Fault::Stale { .. })) if closing => {}

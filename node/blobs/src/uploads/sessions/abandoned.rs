@@ -10,13 +10,13 @@ use trow_api_admin::types::file_count::FileCount;
 use super::{Content, Session, Sessions, lock};
 
 /// The idle time after which an upload is no longer considered to be between two requests of a push.
-pub(super) const IDLE: Duration = Duration::from_secs(600);
+pub(super) const ABANDONED_AFTER: Duration = Duration::from_secs(600);
 
 /// The last request of an upload. Uploads are dropped in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Activity {
     /// Its body did not arrive completely.
-    CutOff(Instant),
+    Interrupted(Instant),
     Request(Instant),
 }
 
@@ -27,13 +27,13 @@ impl Session {
     }
 
     /// Records that the body of the last request did not arrive completely.
-    pub fn cut_off(&self) {
-        *lock(&self.activity) = Activity::CutOff(Instant::now());
+    pub fn mark_interrupted(&self) {
+        *lock(&self.activity) = Activity::Interrupted(Instant::now());
     }
 
     fn abandoned(&self, now: Instant) -> Option<Activity> {
         match *lock(&self.activity) {
-            Activity::Request(at) if now.saturating_duration_since(at) < IDLE => None,
+            Activity::Request(at) if now.saturating_duration_since(at) < ABANDONED_AFTER => None,
             activity => Some(activity),
         }
     }

@@ -8,7 +8,7 @@ use crate::peers::wire::Fault;
 
 /// The upload limits of a node.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub struct UploadLimits {
     /// How long a session lives after its last acknowledgement.
     pub expiry: Duration,
     /// The maximum number of open sessions.
@@ -19,7 +19,7 @@ pub struct Limits {
 
 /// The combined usage of all sessions on this node.
 pub(super) struct Usage {
-    limits: Limits,
+    limits: UploadLimits,
     sessions: AtomicU64,
     bytes: AtomicU64,
 }
@@ -31,7 +31,7 @@ pub struct Reservation {
 }
 
 impl Usage {
-    pub(super) fn new(limits: Limits) -> Arc<Usage> {
+    pub(super) fn new(limits: UploadLimits) -> Arc<Usage> {
         Arc::new(Usage { limits, sessions: AtomicU64::new(0), bytes: AtomicU64::new(0) })
     }
 

@@ -18,9 +18,9 @@ use crate::store::Staged;
 use crate::uploads::ticket::{Ticket, UploadId};
 
 /// How long a request waits for another request of the same session before interrupting its body.
-const POLITE: Duration = Duration::from_secs(2);
+const INTERRUPT_AFTER: Duration = Duration::from_secs(2);
 /// The timeout after the interruption. The other request may be flushing a large blob to a slow disk.
-const PATIENT: Duration = Duration::from_secs(120);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// An upload session on this node.
 pub struct Session {
@@ -30,7 +30,7 @@ pub struct Session {
     pub repo: RepoName,
     /// The algorithm of the final digest, if the client announced it.
     pub hint: Option<Algorithm>,
-    pub(super) state: Arc<tokio::sync::Mutex<State>>,
+    pub(super) state: Arc<tokio::sync::Mutex<SessionState>>,
     pub(super) activity: Mutex<Activity>,
     /// Claims are served from this, without waiting for a body in progress.
     status: Mutex<SessionStatus>,
@@ -46,12 +46,12 @@ pub struct SessionStatus {
     /// The term, incremented by each takeover.
     pub term: u64,
     /// The node that receives the client's data.
-    pub home: NodeId,
+    pub coordinator: NodeId,
     /// The coordinator before the last takeover, while this node still accepts its tickets. Cleared when the client
     /// presents a ticket of this term, or when the former coordinator makes contact again.
-    pub former_home: Option<NodeId>,
+    pub former_coordinator: Option<NodeId>,
     /// The nodes that must have each byte before it is acknowledged. Empty on a replica.
-    pub mirrors: Vec<NodeId>,
+    pub replicas: Vec<NodeId>,
     /// The number of bytes on this node.
     pub length: u64,
     /// Whether the data is persisted as a blob, so that nothing can be appended.
@@ -63,7 +63,7 @@ pub struct SessionStatus {
 }
 
 /// The state guarded by the session's lock.
-pub struct State {
+pub struct SessionState {
     /// The session's data.
     pub content: Content,
     /// The length that each replica confirmed after the last body. Used only on the coordinator.
@@ -84,7 +84,7 @@ pub enum Content {
         reservation: Reservation,
     },
     /// The data is verified and persisted under its digest.
-    Held {
+    Persisted {
         /// The digest that it was closed with.
         digest: Digest,
         /// Its size in bytes.
@@ -94,16 +94,16 @@ pub enum Content {
     Gone,
 }
 
-impl State {
-    fn new(content: Content) -> State {
-        State { content, acked: BTreeMap::new(), failed: Vec::new(), leftovers: BTreeSet::new() }
+impl SessionState {
+    fn new(content: Content) -> SessionState {
+        SessionState { content, acked: BTreeMap::new(), failed: Vec::new(), leftovers: BTreeSet::new() }
     }
 
     /// Returns the number of staged bytes.
     pub fn len(&self) -> u64 {
         match &self.content {
             Content::Open { staged, .. } => staged.len(),
-            Content::Held { .. } | Content::Gone => 0,
+            Content::Persisted { .. } | Content::Gone => 0,
         }
     }
 }
@@ -113,9 +113,9 @@ impl SessionStatus {
     pub fn new(term: u64, home: NodeId) -> SessionStatus {
         SessionStatus {
             term,
-            home,
-            former_home: None,
-            mirrors: Vec::new(),
+            coordinator: home,
+            former_coordinator: None,
+            replicas: Vec::new(),
             length: 0,
             closed: false,
             ended: false,
@@ -130,9 +130,9 @@ impl SessionStatus {
     ///
     /// # Errors
     /// [`Fault::Stale`].
-    pub fn check_home(&self, me: NodeId, ticket: &Ticket, closing: bool) -> Result<(), Fault> {
-        let here = self.home == me && !self.ended;
-        let current = self.term == ticket.term && ticket.home == me;
+    pub fn check_coordinator(&self, me: NodeId, ticket: &Ticket, closing: bool) -> Result<(), Fault> {
+        let here = self.coordinator == me && !self.ended;
+        let current = self.term == ticket.term && ticket.coordinator == me;
         if here && (current || (closing && self.term > ticket.term)) {
             Ok(())
         } else {
@@ -169,7 +169,7 @@ impl Session {
             id,
             repo,
             hint,
-            state: Arc::new(tokio::sync::Mutex::new(State::new(content))),
+            state: Arc::new(tokio::sync::Mutex::new(SessionState::new(content))),
             activity: Mutex::new(Activity::Request(Instant::now())),
             status: Mutex::new(status),
             interrupts: watch::Sender::new(0),
@@ -182,8 +182,8 @@ impl Session {
     ///
     /// # Errors
     /// [`Fault::Unavailable`] if the other request does not finish.
-    pub async fn lock(&self) -> Result<OwnedMutexGuard<State>, Fault> {
-        match tokio::time::timeout(POLITE, self.state.clone().lock_owned()).await {
+    pub async fn lock(&self) -> Result<OwnedMutexGuard<SessionState>, Fault> {
+        match tokio::time::timeout(INTERRUPT_AFTER, self.state.clone().lock_owned()).await {
             Ok(state) => Ok(state),
             Err(_) => self.interrupt().await,
         }
@@ -193,14 +193,14 @@ impl Session {
     ///
     /// # Errors
     /// See [`Session::lock`].
-    pub async fn interrupt(&self) -> Result<OwnedMutexGuard<State>, Fault> {
+    pub async fn interrupt(&self) -> Result<OwnedMutexGuard<SessionState>, Fault> {
         let _waiting = Waiting::for_lock(&self.interrupts);
-        let wait = tokio::time::timeout(PATIENT, self.state.clone().lock_owned());
+        let wait = tokio::time::timeout(LOCK_TIMEOUT, self.state.clone().lock_owned());
         wait.await.map_err(|_| Fault::unavailable("another request for this upload is still running"))
     }
 
     /// Locks the session without a timeout, and without interrupting other requests.
-    pub async fn wait(&self) -> OwnedMutexGuard<State> {
+    pub async fn wait(&self) -> OwnedMutexGuard<SessionState> {
         self.state.clone().lock_owned().await
     }
 
@@ -228,9 +228,9 @@ impl Session {
     ///
     /// # Errors
     /// The file failed. The content becomes [`Content::Gone`].
-    pub async fn flush(&self, state: &mut State) -> Result<(), Fault> {
+    pub async fn flush(&self, state: &mut SessionState) -> Result<(), Fault> {
         let Content::Open { staged, .. } = &mut state.content else { return Ok(()) };
-        if let Err(error) = staged.secure().await {
+        if let Err(error) = staged.retain().await {
             state.content = Content::Gone;
             return Err(store_fault(error));
         }
@@ -240,7 +240,7 @@ impl Session {
     }
 
     /// Records a request, and extends the expiry to `expiry`, in seconds since the Unix epoch.
-    pub fn prolong(&self, expiry: u64) {
+    pub fn extend_expiry(&self, expiry: u64) {
         self.touch();
         self.expiry.fetch_max(expiry, Ordering::Relaxed);
     }

@@ -7,7 +7,8 @@ use trow_api_oci::ByteStream;
 use super::*;
 use crate::uploads::body;
 
-const LIMITS: Limits = Limits { expiry: Duration::from_secs(10), max_sessions: 2, max_bytes: 100 };
+const LIMITS: UploadLimits =
+    UploadLimits { expiry: Duration::from_secs(10), max_sessions: 2, max_bytes: 100 };
 
 fn session(id: u128, expiry: u64) -> Arc<Session> {
     let status = SessionStatus::new(1, NodeId(1));
@@ -41,7 +42,7 @@ fn a_session_belongs_to_its_repository_and_ends_at_its_expiry() {
     assert_eq!(sessions.get(UploadId(1), &"b".parse().unwrap()).err(), Some(Fault::Unknown));
     assert_eq!(sessions.expire(100), 1);
     assert_eq!(sessions.get(UploadId(1), &"a".parse().unwrap()).err(), Some(Fault::Unknown));
-    sessions.get(UploadId(2), &"a".parse().unwrap()).unwrap().prolong(300);
+    sessions.get(UploadId(2), &"a".parse().unwrap()).unwrap().extend_expiry(300);
     assert_eq!(sessions.expire(299), 0);
 }
 
@@ -52,10 +53,10 @@ async fn a_session_in_use_does_not_expire() {
     sessions.insert(busy.clone());
     let state = busy.lock().await.unwrap();
     assert_eq!(sessions.expire(100), 0);
-    assert!(sessions.has(&busy));
+    assert!(sessions.contains(&busy));
     drop(state);
     assert_eq!(sessions.expire(100), 1);
-    assert!(!sessions.has(&busy));
+    assert!(!sessions.contains(&busy));
 }
 
 #[test]
@@ -64,16 +65,16 @@ fn figures_count_what_is_open() {
     for id in 1..=6 {
         let session = session(id, 100);
         session.update(|status| {
-            status.home = NodeId(if id == 2 { 2 } else { 1 });
+            status.coordinator = NodeId(if id == 2 { 2 } else { 1 });
             (status.closed, status.ended) = (id == 5, id == 6);
         });
         sessions.insert(session);
     }
     let mut reservation = sessions.usage.reserve().unwrap();
     reservation.charge(7).unwrap();
-    assert_eq!(sessions.stats(NodeId(1)), UploadStats { home: 3, mirror: 1, bytes: 7 });
+    assert_eq!(sessions.stats(NodeId(1)), UploadStats { coordinated: 3, replicated: 1, bytes: 7 });
     drop(reservation);
-    assert_eq!(sessions.stats(NodeId(2)), UploadStats { home: 1, mirror: 3, bytes: 0 });
+    assert_eq!(sessions.stats(NodeId(2)), UploadStats { coordinated: 1, replicated: 3, bytes: 0 });
 }
 
 #[test]
@@ -84,10 +85,10 @@ fn an_older_home_takes_no_mirror_from_a_later_one() {
         session.update(|status| status.term = term);
         session
     };
-    sessions.insert_mirror(of_term(2)).unwrap();
-    assert_eq!(sessions.insert_mirror(of_term(1)), Err(Fault::Stale { term: 2 }));
-    sessions.insert_mirror(of_term(2)).unwrap();
-    sessions.insert_mirror(of_term(3)).unwrap();
+    sessions.insert_replica(of_term(2)).unwrap();
+    assert_eq!(sessions.insert_replica(of_term(1)), Err(Fault::Stale { term: 2 }));
+    sessions.insert_replica(of_term(2)).unwrap();
+    sessions.insert_replica(of_term(3)).unwrap();
 }
 
 #[test]
@@ -97,7 +98,7 @@ fn the_memory_of_closed_sessions_is_bounded() {
         let session = session(id, 100);
         session.update(|status| status.closed = true);
         sessions.insert(session);
-        sessions.note_closed(UploadId(id));
+        sessions.record_closed(UploadId(id));
     }
     assert!(sessions.get(UploadId(4), &"a".parse().unwrap()).is_err());
     assert!(sessions.get(UploadId(5), &"a".parse().unwrap()).is_ok());
@@ -135,23 +136,23 @@ async fn a_request_that_has_not_begun_to_read_its_body_is_interrupted_as_well() 
 async fn cut_off_uploads_are_dropped_before_idle_ones_and_active_ones_never() {
     let (dir, repo) = (tempfile::tempdir().unwrap(), "a".parse().unwrap());
     let store = Store::open(dir.path(), trow_raft_types::Planted::NONE).unwrap();
-    let sessions = Sessions::new(Limits { max_sessions: 4, ..LIMITS });
+    let sessions = Sessions::new(UploadLimits { max_sessions: 4, ..LIMITS });
     let begin = |id| {
         let staged =
             sessions.stage(&store, (UploadId(id), &repo, None), SessionStatus::new(1, NodeId(1)), 100);
         staged.inspect(|session| sessions.insert(session.clone()))
     };
     let all @ [_, later, earlier, busy] = &[1, 2, 3, 4].map(|id| begin(id).unwrap());
-    let open = || all.each_ref().map(|session| sessions.has(session));
+    let open = || all.each_ref().map(|session| sessions.contains(session));
     assert_eq!(begin(5).err(), Some(Fault::TooMany));
     for session in [busy, earlier, later] {
-        session.cut_off();
+        session.mark_interrupted();
     }
     let _request = busy.lock().await.unwrap();
     begin(5).unwrap();
     assert_eq!(open(), [true, true, false, true]);
 
-    let idle = Instant::now() + abandoned::IDLE;
+    let idle = Instant::now() + abandoned::ABANDONED_AFTER;
     sessions.drop_abandoned(idle, &|| sessions.usage.is_exhausted());
     assert_eq!(sessions.drop_abandoned(Instant::now(), &|| true).files, 0);
     assert_eq!(open(), [true, false, false, true]);

@@ -11,8 +11,8 @@ fn ticket() -> Ticket {
     Ticket {
         id: UploadId(7),
         term: 3,
-        home: NodeId(1),
-        mirrors: vec![NodeId(2), NodeId(u64::MAX)],
+        coordinator: NodeId(1),
+        replicas: vec![NodeId(2), NodeId(u64::MAX)],
         length: 1 << 40,
         expiry: 1000,
         hint: Some(Algorithm::Sha512),
@@ -21,27 +21,27 @@ fn ticket() -> Ticket {
 
 #[test]
 fn a_ticket_comes_back_as_it_was_sealed() {
-    let seal = Seal::new(b"secret");
+    let seal = TicketSealer::new(b"secret");
     let text = seal.seal(&repo("a/b"), &ticket());
     assert_eq!(seal.open(&repo("a/b"), &text, 999), Ok(ticket()));
-    let same_secret = Seal::new(b"secret");
+    let same_secret = TicketSealer::new(b"secret");
     assert_eq!(same_secret.open(&repo("a/b"), &text, 0), Ok(ticket()));
 }
 
 #[test]
 fn a_ticket_is_refused_elsewhere_later_and_under_another_secret() {
-    let seal = Seal::new(b"secret");
+    let seal = TicketSealer::new(b"secret");
     let text = seal.seal(&repo("a/b"), &ticket());
     assert_eq!(seal.open(&repo("a/b"), &text, 1000), Err(InvalidTicket));
     assert_eq!(seal.open(&repo("a/c"), &text, 0), Err(InvalidTicket));
-    assert_eq!(Seal::new(b"other").open(&repo("a/b"), &text, 0), Err(InvalidTicket));
+    assert_eq!(TicketSealer::new(b"other").open(&repo("a/b"), &text, 0), Err(InvalidTicket));
 }
 
 #[test]
 fn nothing_moves_between_the_ticket_and_the_repository() {
-    let seal = Seal::new(b"secret");
+    let seal = TicketSealer::new(b"secret");
     // The last mirror's bytes are also the beginning of a repository's name.
-    let long = Ticket { mirrors: vec![NodeId(2), NodeId(u64::from_be_bytes(*b"aaaaaaaa"))], ..ticket() };
+    let long = Ticket { replicas: vec![NodeId(2), NodeId(u64::from_be_bytes(*b"aaaaaaaa"))], ..ticket() };
     let sealed = URL_SAFE_NO_PAD.decode(seal.seal(&repo("b"), &long)).unwrap();
     let (payload, mac) = sealed.split_last_chunk::<MAC_LEN>().unwrap();
     let short = payload.strip_suffix(b"aaaaaaaa").unwrap();
@@ -58,7 +58,7 @@ fn nothing_moves_between_the_ticket_and_the_repository() {
 proptest! {
     #[test]
     fn a_changed_ticket_is_refused(at in 0usize..200, bit in 0u8..8) {
-        let seal = Seal::new(b"secret");
+        let seal = TicketSealer::new(b"secret");
         let mut bytes = URL_SAFE_NO_PAD.decode(seal.seal(&repo("a"), &ticket())).unwrap();
         let at = at % bytes.len();
         bytes[at] ^= 1 << bit;
@@ -67,7 +67,7 @@ proptest! {
 
     #[test]
     fn no_text_panics(text in "\\PC{0,200}", raw in proptest::collection::vec(any::<u8>(), 0..200)) {
-        let seal = Seal::new(b"secret");
+        let seal = TicketSealer::new(b"secret");
         prop_assert!(seal.open(&repo("a"), &text, 0).is_err());
         prop_assert!(seal.open(&repo("a"), &URL_SAFE_NO_PAD.encode(raw), 0).is_err());
     }

@@ -10,14 +10,14 @@ use trow_api_oci::upstreams::PullError;
 use trow_blobs::read::resuming::Source;
 use trow_raft_types::{NodeId, RepoName};
 
-use super::fill::{Reader, Stopped};
+use super::fill::{FillReadError, Reader};
 use super::fills::{Fills, Joined};
-use super::stats::{ReadCounts, ReadFrom};
+use super::stats::{ReadCounts, ReadSource};
 use super::upstream::Upstream;
 use crate::cache::local_blobs::{BlobRequest, LocalBlobs};
 
 /// The maximum number of attempts for a reader that keeps joining failing fills of other repositories.
-const SHARED: u32 = 3;
+const ATTEMPTS_MAX: u32 = 3;
 
 /// Serves blobs to all nodes. Cheap to clone.
 #[derive(Clone)]
@@ -30,7 +30,7 @@ pub struct BlobFetcher {
 }
 
 /// A stream that begins at the requested byte.
-pub struct Opened {
+pub struct OpenedBlob {
     pub source: Source,
     /// The repository that the bytes were fetched from, if known.
     pub origin: Option<RepoName>,
@@ -38,7 +38,7 @@ pub struct Opened {
 
 impl BlobFetcher {
     /// Reads the blob from the store, joins its fill, or starts one.
-    pub async fn open(&self, request: &BlobRequest) -> Result<Opened, PullError> {
+    pub async fn open(&self, request: &BlobRequest) -> Result<OpenedBlob, PullError> {
         let mut attempts = 0;
         loop {
             if let Some(opened) = self.open_local(request).await? {
@@ -47,65 +47,66 @@ impl BlobFetcher {
             attempts += 1;
             let mut reader = match self.fills.join(request) {
                 Joined::Shared(reader) => {
-                    self.reads.count(ReadFrom::Shared);
+                    self.reads.count(ReadSource::Shared);
                     reader
                 }
                 Joined::Started(reader) => {
-                    self.reads.count(ReadFrom::Fill);
+                    self.reads.count(ReadSource::Fill);
                     reader
                 }
                 // The blob was stored after the check above. If it is still unreadable, the file is corrupt and
                 // will soon be removed.
-                Joined::Here if attempts > SHARED => return Err(PullError::Failed),
-                Joined::Here => continue,
+                Joined::Stored if attempts > ATTEMPTS_MAX => return Err(PullError::Failed),
+                Joined::Stored => continue,
             };
-            match reader.opened().await {
+            match reader.wait_for_start().await {
                 Ok(is_kept) => {
                     let body = self.follow(reader, request.clone());
                     // The last bytes are withheld until the digest is verified. After an error, earlier bytes
                     // may be wrong, so the read must not be resumed.
-                    let source = Source { node: self.me, body, is_checked: is_kept, may_resume: !is_kept };
-                    return Ok(Opened { source, origin: None });
+                    let source = Source { node: self.me, body, is_verified: is_kept, may_resume: !is_kept };
+                    return Ok(OpenedBlob { source, origin: None });
                 }
-                Err(Stopped::Passed) => {
-                    let body = self.upstream.straight(request).await?;
-                    self.reads.count(ReadFrom::Straight);
-                    let source = Source { node: self.me, body, is_checked: false, may_resume: true };
-                    return Ok(Opened { source, origin: None });
+                Err(FillReadError::OutsideWindow) => {
+                    let body = self.upstream.open_direct(request).await?;
+                    self.reads.count(ReadSource::Direct);
+                    let source = Source { node: self.me, body, is_verified: false, may_resume: true };
+                    return Ok(OpenedBlob { source, origin: None });
                 }
                 // The shared fill failed for another repository. Try again for this one.
-                Err(Stopped::Failed(_)) if *reader.name() != request.name && attempts < SHARED => {}
-                Err(Stopped::Failed(error)) => return Err(error),
+                Err(FillReadError::Failed(_))
+                    if *reader.name() != request.name && attempts < ATTEMPTS_MAX => {}
+                Err(FillReadError::Failed(error)) => return Err(error),
             }
         }
     }
 
     /// Reads the blob from the store or from a running fill. Never starts a fill.
-    pub async fn open_present(&self, request: &BlobRequest) -> Result<Option<Opened>, PullError> {
+    pub async fn open_present(&self, request: &BlobRequest) -> Result<Option<OpenedBlob>, PullError> {
         if let Some(opened) = self.in_store(request).await? {
             return Ok(Some(opened));
         }
-        Ok(self.fills.arriving(request).map(|reader| {
+        Ok(self.fills.join_in_flight(request).map(|reader| {
             // The fill is for this repository, or for one that is equally public or private.
             let origin = Some(reader.name().as_stored().clone());
             let body = self.follow(reader, request.clone());
-            Opened { source: Source { node: self.me, body, is_checked: true, may_resume: true }, origin }
+            OpenedBlob { source: Source { node: self.me, body, is_verified: true, may_resume: true }, origin }
         }))
     }
 
     /// Reads the blob from the store, and counts the read.
-    pub async fn open_local(&self, request: &BlobRequest) -> Result<Option<Opened>, PullError> {
+    pub async fn open_local(&self, request: &BlobRequest) -> Result<Option<OpenedBlob>, PullError> {
         let opened = self.in_store(request).await?;
         if opened.is_some() {
-            self.reads.count(ReadFrom::Here);
+            self.reads.count(ReadSource::Local);
         }
         Ok(opened)
     }
 
-    async fn in_store(&self, request: &BlobRequest) -> Result<Option<Opened>, PullError> {
+    async fn in_store(&self, request: &BlobRequest) -> Result<Option<OpenedBlob>, PullError> {
         let Some(body) = self.local.open(request).await? else { return Ok(None) };
-        let source = Source { node: self.me, body, is_checked: true, may_resume: true };
-        Ok(Some(Opened { source, origin: self.local.origins.of(&request.digest) }))
+        let source = Source { node: self.me, body, is_verified: true, may_resume: true };
+        Ok(Some(OpenedBlob { source, origin: self.local.origins.get(&request.digest) }))
     }
 
     /// Streams from a fill. A reader that falls behind the memory window continues with its own request to
@@ -123,12 +124,12 @@ impl BlobFetcher {
                     Ok(next) => {
                         return Ok(next.map(|bytes| (bytes, Reading::Fill(reader, upstream, request))));
                     }
-                    Err(Stopped::Failed(error)) => return Err(io::Error::other(error)),
-                    Err(Stopped::Passed) => {
-                        let range = reader.at()..request.range.end;
+                    Err(FillReadError::Failed(error)) => return Err(io::Error::other(error)),
+                    Err(FillReadError::OutsideWindow) => {
+                        let range = reader.offset()..request.range.end;
                         drop(reader);
                         let rest = BlobRequest { range, ..request };
-                        upstream.straight(&rest).await.map_err(io::Error::other)?
+                        upstream.open_direct(&rest).await.map_err(io::Error::other)?
                     }
                 },
             };

@@ -29,7 +29,7 @@ use window::Window;
 /// file, readers lag by far less than 1 MiB.
 const WITHHELD: u64 = 64 << 10;
 /// The maximum size of one read, in bytes.
-const READ: u64 = 256 << 10;
+const READ_CHUNK: u64 = 256 << 10;
 
 /// A blob download that is in progress or has just ended.
 pub struct Fill {
@@ -58,11 +58,11 @@ struct Progress {
 
 /// The reason why a reader cannot continue.
 #[derive(Debug)]
-pub enum Stopped {
+pub enum FillReadError {
     /// The fill failed.
     Failed(PullError),
     /// The blob is not being stored, and the requested bytes are outside the memory window.
-    Passed,
+    OutsideWindow,
 }
 
 impl Fill {
@@ -96,22 +96,22 @@ impl Fill {
     }
 
     /// Returns whether the fill has any readers.
-    pub fn is_wanted(&self) -> bool {
+    pub fn has_readers(&self) -> bool {
         self.progress.receiver_count() > 0
     }
 
     /// Records whether the bytes now come from the upstream or from another node.
-    fn comes_from_upstream(&self, is_so: bool) {
+    fn set_from_upstream(&self, is_so: bool) {
         self.progress.send_modify(|progress| progress.from_upstream = is_so);
     }
 
     /// Publishes the staged file to readers.
-    pub fn show_file(&self, file: StagedReader) {
+    pub fn publish_file(&self, file: StagedReader) {
         self.progress.send_modify(|progress| progress.file = Some(file));
     }
 
     /// Records that the file contains the first `written` bytes.
-    pub fn show_written(&self, written: u64) {
+    pub fn publish_written(&self, written: u64) {
         self.progress.send_if_modified(|progress| {
             progress.in_file = written;
             false
@@ -120,7 +120,7 @@ impl Fill {
     }
 
     /// Directs readers to `window` for bytes from `at` onwards. Earlier bytes remain in the file.
-    fn show_window(&self, at: u64, window: Arc<Window>) {
+    fn publish_window(&self, at: u64, window: Arc<Window>) {
         self.progress.send_modify(|progress| {
             progress.in_file = at;
             progress.window = Some(window);
@@ -138,7 +138,7 @@ impl Fill {
     }
 
     /// Records that the blob is complete and matches its digest.
-    pub fn verified(&self) {
+    pub fn mark_verified(&self) {
         self.progress.send_modify(|progress| {
             progress.readable = self.size;
             progress.end = Some(Ok(()));
@@ -146,7 +146,7 @@ impl Fill {
     }
 
     /// Fails the fill, unless it has already ended.
-    pub fn failed(&self, error: PullError) {
+    pub fn fail(&self, error: PullError) {
         self.progress.send_if_modified(|progress| {
             let first = progress.end.is_none();
             if first {
@@ -157,7 +157,7 @@ impl Fill {
     }
 
     /// Returns the error for an upstream that sent invalid data.
-    fn bad(&self, why: &str) -> PullError {
+    fn invalid_data(&self, why: &str) -> PullError {
         PullError::Bad(format!("upstream {}: {why} {}", self.name.host(), self.digest))
     }
 }
@@ -179,29 +179,29 @@ impl Reader {
     }
 
     /// Returns the offset of the next byte to read.
-    pub fn at(&self) -> u64 {
+    pub fn offset(&self) -> u64 {
         self.at
     }
 
     /// Waits for the first bytes of the blob, regardless of this reader's range, or for all of a small blob.
     /// Returns whether the blob is being stored.
-    pub async fn opened(&mut self) -> Result<bool, Stopped> {
+    pub async fn wait_for_start(&mut self) -> Result<bool, FillReadError> {
         let come = |progress: &Progress| progress.end.is_some() || progress.readable > 0;
         let progress = self.progress.wait_for(come).await.map(|progress| progress.clone());
         match progress {
-            Ok(Progress { end: Some(Err(error)), .. }) => Err(Stopped::Failed(error)),
+            Ok(Progress { end: Some(Err(error)), .. }) => Err(FillReadError::Failed(error)),
             Ok(progress) => match &progress.window {
-                Some(window) if self.at >= progress.in_file && !window.passes(self.at) => {
-                    Err(Stopped::Passed)
+                Some(window) if self.at >= progress.in_file && !window.covers(self.at) => {
+                    Err(FillReadError::OutsideWindow)
                 }
                 window => Ok(window.is_none()),
             },
-            Err(_) => Err(Stopped::Failed(PullError::Failed)),
+            Err(_) => Err(FillReadError::Failed(PullError::Failed)),
         }
     }
 
     /// Returns the next chunk, or `None` at the end of the range.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, Stopped> {
+    pub async fn next(&mut self) -> Result<Option<Bytes>, FillReadError> {
         if self.at >= self.end {
             return Ok(None);
         }
@@ -209,25 +209,27 @@ impl Reader {
         let come = |progress: &Progress| progress.end.is_some() || progress.readable > at;
         let progress = match self.progress.wait_for(come).await {
             Ok(progress) => progress.clone(),
-            Err(_) => return Err(Stopped::Failed(PullError::Failed)),
+            Err(_) => return Err(FillReadError::Failed(PullError::Failed)),
         };
         if let Some(Err(error)) = progress.end {
-            return Err(Stopped::Failed(error));
+            return Err(FillReadError::Failed(error));
         }
         let until = progress.readable.min(self.end);
         let bytes = match (&progress.file, &progress.window) {
             (Some(file), _) if at < progress.in_file => {
-                let len = READ.min(until.min(progress.in_file) - at);
+                let len = READ_CHUNK.min(until.min(progress.in_file) - at);
                 file.read(at, len as usize).await.map_err(|error| {
                     tracing::error!(digest = %self.fill.digest, cause = %error, "failed to read back fetched blob, pull aborted");
-                    Stopped::Failed(PullError::Failed)
+                    FillReadError::Failed(PullError::Failed)
                 })?
             }
-            (_, Some(window)) => window.read(at, (until - at).min(READ)).ok_or(Stopped::Passed)?,
-            _ => return Err(Stopped::Failed(PullError::Failed)),
+            (_, Some(window)) => {
+                window.read(at, (until - at).min(READ_CHUNK)).ok_or(FillReadError::OutsideWindow)?
+            }
+            _ => return Err(FillReadError::Failed(PullError::Failed)),
         };
         self.at += bytes.len() as u64;
-        self.fill.positions.moved_to(self.id, self.at);
+        self.fill.positions.advance(self.id, self.at);
         Ok(Some(bytes))
     }
 }

@@ -15,18 +15,18 @@ use trow_api_oci::upstreams::PullError;
 use trow_api_spec::{Host, UpstreamName};
 use trow_raft_types::{Digest, NodeId};
 
-use super::fill::run::{Ended, run};
+use super::fill::run::{FillOutcome, run};
 use super::fill::sources::Sources;
 use super::fill::{Fill, Reader};
-use super::second_copy::SecondCopies;
+use super::replication::ReplicationQueue;
 use crate::cache::local_blobs::{BlobRequest, LocalBlobs};
 
 /// The maximum number of concurrent fills. Each uses a connection and about two store batches of memory.
-const AT_ONCE: usize = 48;
+const CONCURRENCY: usize = 48;
 /// The limit for one registry, so that a slow one does not block the others.
 const PER_HOST: usize = 16;
 /// How long a failure is cached, so that many retrying clients cause only one upstream request.
-const REMEMBERED: Duration = Duration::from_secs(3);
+const FAILURE_TTL: Duration = Duration::from_secs(3);
 
 /// The table of running fills. Cheap to clone.
 #[derive(Clone)]
@@ -40,17 +40,17 @@ struct Inner {
     running: Mutex<HashMap<Key, Arc<Fill>>>,
     permits: Semaphore,
     /// The permits of each registry.
-    turns: Mutex<HashMap<Host, Arc<Semaphore>>>,
-    second_copies: SecondCopies,
+    host_permits: Mutex<HashMap<Host, Arc<Semaphore>>>,
+    replication: ReplicationQueue,
     ended: EndedFills,
 }
 
 /// A fill's sharing scope, and the blob's digest and size.
-type Key = (Sharers, Digest, u64);
+type Key = (SharingScope, Digest, u64);
 
 /// The repositories whose readers share fills.
 #[derive(Clone, PartialEq, Eq, Hash)]
-enum Sharers {
+enum SharingScope {
     /// All private or all public repositories of a registry.
     Registry {
         host: Host,
@@ -70,7 +70,7 @@ struct EndedFills {
 /// How a blob can be read on this node.
 pub enum Joined {
     /// The blob is in the store.
-    Here,
+    Stored,
     /// The reader joined a running fill.
     Shared(Reader),
     /// The reader started a new fill.
@@ -81,14 +81,14 @@ impl Fills {
     /// Creates the table for node `me`, which stores blobs in `local`. Must be called within a Tokio runtime.
     pub fn new(me: NodeId, local: LocalBlobs, sources: Sources) -> Fills {
         let (ring, peers) = (sources.ring.clone(), sources.peers.clone());
-        let second_copies = SecondCopies::start(me, ring, peers, local.origins.clone());
+        let second_copies = ReplicationQueue::start(me, ring, peers, local.origins.clone());
         let inner = Inner {
             local,
             sources,
             running: Mutex::default(),
-            permits: Semaphore::new(AT_ONCE),
-            turns: Mutex::default(),
-            second_copies,
+            permits: Semaphore::new(CONCURRENCY),
+            host_permits: Mutex::default(),
+            replication: second_copies,
             ended: EndedFills::default(),
         };
         Fills { inner: Arc::new(inner) }
@@ -106,7 +106,7 @@ impl Fills {
         }
         // A blob is in the store before its fill leaves the table.
         if self.inner.local.size(name, digest) == Some(*size) {
-            return Joined::Here;
+            return Joined::Stored;
         }
         let fill = Fill::new(name.clone(), *digest, *size);
         let reader = fill.reader(range.clone());
@@ -119,7 +119,7 @@ impl Fills {
     }
 
     /// Joins a running fill, but only one that reads from the upstream itself.
-    pub fn arriving(&self, request: &BlobRequest) -> Option<Reader> {
+    pub fn join_in_flight(&self, request: &BlobRequest) -> Option<Reader> {
         let key = self.key(&request.name, &request.digest, request.size);
         let running = self.running();
         running.get(&key).filter(|fill| fill.is_source()).map(|fill| fill.reader(request.range.clone()))
@@ -127,7 +127,7 @@ impl Fills {
 
     /// Returns the size of a blob being downloaded from the upstream, if readers of this repository may join
     /// its fill.
-    pub fn size_of_arriving(&self, name: &UpstreamName, digest: &Digest) -> Option<u64> {
+    pub fn in_flight_size(&self, name: &UpstreamName, digest: &Digest) -> Option<u64> {
         let (sharers, digest, _) = self.key(name, digest, 0);
         let running = self.running();
         let fits = |key: &Key| (&key.0, key.1) == (&sharers, digest);
@@ -137,10 +137,10 @@ impl Fills {
 
     fn key(&self, name: &UpstreamName, digest: &Digest, size: u64) -> Key {
         let sharers = match self.inner.local.origins.is_restricted(name) {
-            true => Sharers::Repository(name.clone()),
-            false => Sharers::Registry {
+            true => SharingScope::Repository(name.clone()),
+            false => SharingScope::Registry {
                 host: name.host().clone(),
-                private: self.inner.sources.upstream.registries.needs_user(name),
+                private: self.inner.sources.upstream.registries.is_private(name),
             },
         };
         (sharers, *digest, size)
@@ -159,16 +159,16 @@ impl Fills {
     }
 
     async fn run(&self, key: Key, fill: Arc<Fill>) {
-        let ended = self.run_in_turn(&fill).await;
+        let ended = self.run_with_permits(&fill).await;
         let EndedFills { kept, passed, failed } = &self.inner.ended;
         let count = match ended {
-            Ended::Kept { .. } => kept,
-            Ended::Passed => passed,
-            Ended::Failed => failed,
+            FillOutcome::Stored { .. } => kept,
+            FillOutcome::PassedThrough => passed,
+            FillOutcome::Failed => failed,
         };
         count.fetch_add(1, Ordering::Relaxed);
-        if ended == Ended::Failed {
-            tokio::time::sleep(REMEMBERED).await;
+        if ended == FillOutcome::Failed {
+            tokio::time::sleep(FAILURE_TTL).await;
         }
         let mut running = self.running();
         // A fill for another repository may have replaced this one.
@@ -176,28 +176,28 @@ impl Fills {
             running.remove(&key);
         }
         drop(running);
-        if ended == (Ended::Kept { from_node: false }) {
-            self.inner.second_copies.want(fill.digest);
+        if ended == (FillOutcome::Stored { from_node: false }) {
+            self.inner.replication.push(fill.digest);
         }
     }
 
     /// Acquires the concurrency permits, then runs the fill.
-    async fn run_in_turn(&self, fill: &Fill) -> Ended {
+    async fn run_with_permits(&self, fill: &Fill) -> FillOutcome {
         let Inner { local, sources, permits, .. } = &*self.inner;
         let host = fill.name.host();
         let new = || Arc::new(Semaphore::new(PER_HOST));
-        let turn = self.turns().entry(host.clone()).or_insert_with(new).clone();
+        let turn = self.host_permits().entry(host.clone()).or_insert_with(new).clone();
         // Take the registry's permit first, so that waiting for it does not block other registries.
         let permit = async { (turn.acquire().await, permits.acquire().await) };
         let ended = match permit.await {
-            (Ok(_turn), Ok(_permit)) if fill.is_wanted() => run(fill, sources, local).await,
+            (Ok(_turn), Ok(_permit)) if fill.has_readers() => run(fill, sources, local).await,
             // All readers have disconnected.
             _ => {
-                fill.failed(PullError::Failed);
-                Ended::Failed
+                fill.fail(PullError::Failed);
+                FillOutcome::Failed
             }
         };
-        let mut turns = self.turns();
+        let mut turns = self.host_permits();
         drop(turn);
         if turns.get(host).is_some_and(|turn| Arc::strong_count(turn) == 1) {
             turns.remove(host);
@@ -209,7 +209,7 @@ impl Fills {
         self.inner.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn turns(&self) -> MutexGuard<'_, HashMap<Host, Arc<Semaphore>>> {
-        self.inner.turns.lock().unwrap_or_else(PoisonError::into_inner)
+    fn host_permits(&self) -> MutexGuard<'_, HashMap<Host, Arc<Semaphore>>> {
+        self.inner.host_permits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -11,22 +11,22 @@ use tokio::time::timeout;
 use trow_api_oci::ByteStream;
 use trow_api_oci::upstreams::PullError;
 use trow_blobs::peers::wire::Fault;
-use trow_blobs::peers::{PeerBlobs, PeerError, Wanted};
-use trow_blobs::read::resuming::{Broken, ResumingReader, Source, Sources};
+use trow_blobs::peers::{CachedBlobRequest, PeerBlobs, PeerError};
+use trow_blobs::read::resuming::{Interruption, ResumingReader, Source, Sources};
 use trow_raft_types::{NodeId, RepoName};
 
-use super::fetcher::{BlobFetcher, Opened};
-use super::stats::ReadFrom;
+use super::fetcher::{BlobFetcher, OpenedBlob};
+use super::stats::ReadSource;
 use crate::cache::errors;
 use crate::cache::fetcher_ring::FetcherRing;
 use crate::cache::local_blobs::BlobRequest;
 
 /// The time limit for the first byte, because container runtimes time out after 30 s. The fill continues.
-const OPEN: Duration = Duration::from_secs(25);
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(25);
 /// The `Retry-After` for a client whose wait timed out.
 const RETRY: Duration = Duration::from_secs(5);
 /// The maximum number of times that a transfer is resumed before the client receives an error.
-const RESUMES: u32 = 20;
+const RESUMES_MAX: u32 = 20;
 
 /// Opens a stream of the requested bytes.
 ///
@@ -41,10 +41,11 @@ pub async fn open(
     let (digest, size, range) = (request.digest, request.size, request.range.clone());
     let mut fetchers =
         Fetchers { fetcher, ring, peers, request, failed: Vec::new(), resumes: 0, origin: None };
-    let first = timeout(OPEN, fetchers.open_next(range.clone())).await.unwrap_or_else(|_| {
-        let why = format!("upstream {}: timed out waiting for the blob", fetchers.request.name.host());
-        Err(PullError::Unavailable { why, retry: RETRY })
-    })?;
+    let first =
+        timeout(FIRST_BYTE_TIMEOUT, fetchers.open_next(range.clone())).await.unwrap_or_else(|_| {
+            let why = format!("upstream {}: timed out waiting for the blob", fetchers.request.name.host());
+            Err(PullError::Unavailable { why, retry: RETRY })
+        })?;
     fetchers.origin = first.origin;
     Ok(ResumingReader::new(fetchers, digest, size, range).starting_with(first.source).into_stream())
 }
@@ -64,7 +65,7 @@ struct Fetchers {
 }
 
 impl Fetchers {
-    async fn open_next(&mut self, range: Range<u64>) -> Result<Opened, PullError> {
+    async fn open_next(&mut self, range: Range<u64>) -> Result<OpenedBlob, PullError> {
         let request = BlobRequest { range, ..self.request.clone() };
         if let Some(opened) = self.fetcher.open_local(&request).await? {
             return Ok(opened);
@@ -72,13 +73,20 @@ impl Fetchers {
         let BlobRequest { name, digest, size, range } = &request;
         let (repo, size) = (name.as_stored(), *size);
         while let Some(node) = self.ring.other_fetcher(&digest.to_string(), &self.failed) {
-            let for_user = self.fetcher.upstream.registries.needs_user(name);
-            let wanted = Wanted { repo, digest, size, range: range.clone(), only_there: false, for_user };
-            match self.peers.cached(node, wanted).await {
+            let for_user = self.fetcher.upstream.registries.is_private(name);
+            let wanted = CachedBlobRequest {
+                repo,
+                digest,
+                size,
+                range: range.clone(),
+                only_if_cached: false,
+                for_user,
+            };
+            match self.peers.fetch_cached(node, wanted).await {
                 Ok(fetched) if fetched.size == size => {
-                    self.fetcher.reads.count(ReadFrom::Peer);
-                    let source = Source { node, body: fetched.body, is_checked: false, may_resume: true };
-                    return Ok(Opened { source, origin: fetched.origin });
+                    self.fetcher.reads.count(ReadSource::Peer);
+                    let source = Source { node, body: fetched.body, is_verified: false, may_resume: true };
+                    return Ok(OpenedBlob { source, origin: fetched.origin });
                 }
                 Ok(fetched) => {
                     let has = fetched.size;
@@ -105,20 +113,23 @@ impl Sources for Fetchers {
         Ok(opened.source)
     }
 
-    fn broke_off(&mut self, Broken { node, at, gave_bytes, why }: Broken) -> io::Result<()> {
+    fn on_interrupted(
+        &mut self,
+        Interruption { node, at, made_progress: gave_bytes, why }: Interruption,
+    ) -> io::Result<()> {
         tracing::debug!(%node, digest = %self.request.digest, at, why, "resuming pull from another source");
         // Retry a node that sent some data. If it is still running, it can report why the transfer stopped.
         if !gave_bytes && node != self.fetcher.me {
             self.failed.push(node);
         }
         self.resumes += 1;
-        if self.resumes > RESUMES {
+        if self.resumes > RESUMES_MAX {
             return Err(io::Error::other("the transfer was interrupted repeatedly"));
         }
         Ok(())
     }
 
-    fn keep_small(&mut self, blob: Bytes) {
-        self.fetcher.local.keep_small(&self.request, self.origin.take(), blob);
+    fn cache_small(&mut self, blob: Bytes) {
+        self.fetcher.local.cache_small(&self.request, self.origin.take(), blob);
     }
 }

@@ -14,15 +14,15 @@ use super::fills::Fills;
 
 /// The source of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadFrom {
+pub enum ReadSource {
     /// From this node's store.
-    Here,
+    Local,
     /// From a fill that was already running.
     Shared,
     /// From a fill that this read started.
     Fill,
     /// Directly from the upstream, because the bytes were outside of the memory window.
-    Straight,
+    Direct,
     /// From the cluster's durable blobs.
     Durable,
     /// From the fetcher, which is another node.
@@ -35,20 +35,20 @@ pub struct ReadCounts(Arc<[AtomicU64; 6]>);
 
 impl ReadCounts {
     /// Counts one read.
-    pub fn count(&self, from: ReadFrom) {
+    pub fn count(&self, from: ReadSource) {
         self.0[from as usize].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns the counts with their metric labels.
     fn all(&self) -> [(&'static str, u64); 6] {
-        let of = |from: ReadFrom| self.0[from as usize].load(Ordering::Relaxed);
+        let of = |from: ReadSource| self.0[from as usize].load(Ordering::Relaxed);
         [
-            ("here", of(ReadFrom::Here)),
-            ("shared", of(ReadFrom::Shared)),
-            ("fill", of(ReadFrom::Fill)),
-            ("straight", of(ReadFrom::Straight)),
-            ("durable", of(ReadFrom::Durable)),
-            ("peer", of(ReadFrom::Peer)),
+            ("here", of(ReadSource::Local)),
+            ("shared", of(ReadSource::Shared)),
+            ("fill", of(ReadSource::Fill)),
+            ("straight", of(ReadSource::Direct)),
+            ("durable", of(ReadSource::Durable)),
+            ("peer", of(ReadSource::Peer)),
         ]
     }
 }

@@ -17,9 +17,9 @@ use crate::cache::local_blobs::BlobRequest;
 use crate::upstream::{Registries, UpstreamError};
 
 /// The idle time after which an upstream transfer is aborted.
-pub const STALL: Duration = Duration::from_secs(60);
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of concurrent readers that stream directly from an upstream.
-const STRAIGHT: usize = 16;
+const DIRECT_READERS_MAX: usize = 16;
 /// The `Retry-After` for readers beyond that limit.
 const RETRY: Duration = Duration::from_secs(2);
 
@@ -27,7 +27,7 @@ const RETRY: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct Upstream {
     pub registries: Registries,
-    straight: Arc<Semaphore>,
+    direct_permits: Arc<Semaphore>,
 }
 
 /// A response body that starts at the requested offset.
@@ -39,17 +39,17 @@ pub struct UpstreamBody {
 
 /// A failure to open an upstream blob.
 #[derive(Debug)]
-pub enum NoBytes {
+pub enum OpenError {
     /// A retry cannot succeed.
-    Never(PullError),
+    Permanent(PullError),
     /// A retry may succeed.
-    NotNow(PullError),
+    Transient(PullError),
 }
 
 impl Upstream {
     /// Creates a client that fetches from `registries`.
     pub fn new(registries: Registries) -> Upstream {
-        Upstream { registries, straight: Arc::new(Semaphore::new(STRAIGHT)) }
+        Upstream { registries, direct_permits: Arc::new(Semaphore::new(DIRECT_READERS_MAX)) }
     }
 
     /// Opens a blob of `size` bytes at offset `at`, if the configuration allows requests to the upstream.
@@ -59,16 +59,17 @@ impl Upstream {
         digest: &Digest,
         size: u64,
         at: u64,
-    ) -> Result<UpstreamBody, NoBytes> {
+    ) -> Result<UpstreamBody, OpenError> {
         let rules = self.registries.rules(name);
-        rules.allowed.map_err(|why| NoBytes::Never(PullError::Denied(why)))?;
+        rules.allowed.map_err(|why| OpenError::Permanent(PullError::Denied(why)))?;
         if rules.offline {
-            return Err(NoBytes::Never(PullError::Offline));
+            return Err(OpenError::Permanent(PullError::Offline));
         }
-        let bad = |why: String| NoBytes::Never(PullError::Bad(format!("upstream {}: {why}", name.host())));
+        let bad =
+            |why: String| OpenError::Permanent(PullError::Bad(format!("upstream {}: {why}", name.host())));
         let arriving = self.registries.blob(name, digest, at).await.map_err(|error| match error {
-            error @ UpstreamError::Unavailable { .. } => NoBytes::NotNow(errors::from_upstream(error)),
-            error => NoBytes::Never(errors::from_upstream(error)),
+            error @ UpstreamError::Unavailable { .. } => OpenError::Transient(errors::from_upstream(error)),
+            error => OpenError::Permanent(errors::from_upstream(error)),
         })?;
         if let Some(other) = arriving.size.filter(|other| *other != size) {
             return Err(bad(format!("returned {other} bytes for blob {digest}, expected {size}")));
@@ -84,7 +85,7 @@ impl Upstream {
     ///
     /// # Errors
     /// Fails if the upstream does, or if there are too many direct readers.
-    pub async fn straight(&self, request: &BlobRequest) -> Result<ByteStream, PullError> {
+    pub async fn open_direct(&self, request: &BlobRequest) -> Result<ByteStream, PullError> {
         let BlobRequest { name, digest, size, range } = request;
         let busy = || PullError::Unavailable {
             why: format!(
@@ -93,17 +94,17 @@ impl Upstream {
             ),
             retry: RETRY,
         };
-        let permit = Arc::clone(&self.straight).try_acquire_owned().map_err(|_| busy())?;
+        let permit = Arc::clone(&self.direct_permits).try_acquire_owned().map_err(|_| busy())?;
         let opened = match self.open(name, digest, *size, range.start).await {
             Ok(opened) => opened,
-            Err(NoBytes::Never(error) | NoBytes::NotNow(error)) => return Err(error),
+            Err(OpenError::Permanent(error) | OpenError::Transient(error)) => return Err(error),
         };
         let state = (opened.bytes, range.end - range.start, permit);
         Ok(Box::pin(stream::try_unfold(state, |(mut body, left, permit)| async move {
             if left == 0 {
                 return Ok(None);
             }
-            let next = tokio::time::timeout(STALL, body.next()).await.ok().flatten().transpose()?;
+            let next = tokio::time::timeout(STALL_TIMEOUT, body.next()).await.ok().flatten().transpose()?;
             let Some(mut bytes) = next else {
                 return Err(io::Error::other("the upstream transfer was interrupted"));
             };

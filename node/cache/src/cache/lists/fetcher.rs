@@ -24,7 +24,7 @@ use crate::cache::refresh::freshness::RepoRules;
 use crate::upstream::{ListPage, Registries, UpstreamError, last_entry};
 
 /// How long to wait for the upstream before the cache is listed instead.
-const WAIT: Duration = Duration::from_secs(10);
+const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of entries in a list.
 const PAGE_MAX: usize = 10_000;
 /// The size limit for the descriptors in a list, in bytes. Clients accept an index of up to 4 MiB.
@@ -47,7 +47,7 @@ impl ListFetcher {
             }
             List::ReferrersFrom { subject, artifact_type, last } => {
                 let asked = self.registries.referrers(name, subject, artifact_type.as_deref(), Some(last));
-                self.ask(name, asked).await?.map_err(|none| none.error)
+                self.query_upstream(name, asked).await?.map_err(|none| none.error)
             }
         }
     }
@@ -58,7 +58,7 @@ impl ListFetcher {
         n: Option<usize>,
         last: Option<&str>,
     ) -> Result<UpstreamList, PullError> {
-        let none = match self.ask(name, self.registries.tags(name, n, last)).await? {
+        let none = match self.query_upstream(name, self.registries.tags(name, n, last)).await? {
             Ok(relayed) => return Ok(relayed),
             Err(none) => none,
         };
@@ -81,13 +81,14 @@ impl ListFetcher {
         subject: &Digest,
         artifact_type: Option<&str>,
     ) -> Result<UpstreamList, PullError> {
-        let asked = self.ask(name, self.registries.referrers(name, subject, artifact_type, None)).await?;
+        let asked =
+            self.query_upstream(name, self.registries.referrers(name, subject, artifact_type, None)).await?;
         let none = match asked {
             Ok(relayed) => return Ok(relayed),
-            Err(NoList { error: PullError::NotFound, .. }) => {
+            Err(ListFailure { error: PullError::NotFound, .. }) => {
                 match referrers_tag::referrers(&self.manifests, name, subject).await {
                     Ok(relayed) => return Ok(relayed),
-                    Err(error) => NoList::of(name, error),
+                    Err(error) => ListFailure::new(name, error),
                 }
             }
             Err(none) => none,
@@ -102,35 +103,36 @@ impl ListFetcher {
     }
 
     /// Runs an upstream request with a timeout, if the configuration allows it.
-    async fn ask(
+    async fn query_upstream(
         &self,
         name: &UpstreamName,
         asked: impl Future<Output = Result<ListPage, UpstreamError>>,
-    ) -> Result<Result<UpstreamList, NoList>, PullError> {
+    ) -> Result<Result<UpstreamList, ListFailure>, PullError> {
         if RepoRules::of(&self.registries, name)?.offline {
-            return Ok(Err(NoList::of(name, PullError::Offline)));
+            return Ok(Err(ListFailure::new(name, PullError::Offline)));
         }
-        let answer = timeout(WAIT, asked).await.unwrap_or_else(|_| {
-            let why = format!("upstream {}: listing timed out after {} s", name.host(), WAIT.as_secs());
+        let answer = timeout(UPSTREAM_TIMEOUT, asked).await.unwrap_or_else(|_| {
+            let why =
+                format!("upstream {}: listing timed out after {} s", name.host(), UPSTREAM_TIMEOUT.as_secs());
             Err(UpstreamError::Unavailable { why, retry: RETRY })
         });
         Ok(match answer {
             Ok(ListPage { json, next, filtered }) => Ok(UpstreamList { json, next, filtered, stale: None }),
-            Err(error) => Err(NoList::of(name, errors::from_upstream(error))),
+            Err(error) => Err(ListFailure::new(name, errors::from_upstream(error))),
         })
     }
 }
 
 /// A failure to get a list from the upstream.
-struct NoList {
+struct ListFailure {
     /// The error to return if nothing is cached.
     error: PullError,
     /// The warning for the cached list that is served instead.
     stale: String,
 }
 
-impl NoList {
-    fn of(name: &UpstreamName, error: PullError) -> NoList {
+impl ListFailure {
+    fn new(name: &UpstreamName, error: PullError) -> ListFailure {
         let host = name.host();
         let stale = match &error {
             PullError::Offline => format!("upstream {host}: requests are disabled, upstream.offline = true"),
@@ -140,7 +142,7 @@ impl NoList {
                 format!("upstream {host}: not queried")
             }
         };
-        NoList { error, stale }
+        ListFailure { error, stale }
     }
 }
 

@@ -17,17 +17,17 @@ use super::index::{descriptors, index};
 use crate::cache::manifests::Manifests;
 
 /// The number of listed manifests that are checked, and the concurrency of the checks. The rest are trusted.
-const LOOKED_AT: usize = 100;
-const AT_ONCE: usize = 8;
+const CHECKED_MAX: usize = 100;
+const CONCURRENCY: usize = 8;
 
 /// The kind of manifest that a descriptor indicates.
-enum Described {
+enum DescriptorKind {
     /// A referrer.
     Referrer,
     /// One platform of a multi-platform image.
     Platform,
     /// The descriptor is inconclusive.
-    Neither,
+    Unknown,
 }
 
 /// Returns the referrers listed under the subject's referrers tag, or an empty list if there is no such tag.
@@ -42,31 +42,31 @@ pub async fn referrers(
         Ok(pulled) => pulled,
         Err(PullError::NotFound) => return Ok(list(Vec::new(), None)),
         // Some registries return "denied" for a tag that does not exist.
-        Err(PullError::Denied(_)) if gives(manifests, name, subject).await => {
+        Err(PullError::Denied(_)) if is_pullable(manifests, name, subject).await => {
             return Ok(list(Vec::new(), None));
         }
         Err(error) => return Err(error),
     };
     let listed = pulled.bytes.and_then(|bytes| descriptors(&bytes, subject)).unwrap_or_default();
     let refers = |(at, one): (usize, Value)| async move {
-        let refers = match described(&one) {
-            Described::Referrer => true,
-            Described::Platform => false,
-            Described::Neither => at >= LOOKED_AT || names(manifests, name, &one, subject).await,
+        let refers = match descriptor_kind(&one) {
+            DescriptorKind::Referrer => true,
+            DescriptorKind::Platform => false,
+            DescriptorKind::Unknown => at >= CHECKED_MAX || has_subject(manifests, name, &one, subject).await,
         };
         refers.then(|| one.to_string())
     };
-    let found = stream::iter(listed.into_iter().enumerate()).map(refers).buffered(AT_ONCE);
+    let found = stream::iter(listed.into_iter().enumerate()).map(refers).buffered(CONCURRENCY);
     Ok(list(found.filter_map(|one| async { one }).collect().await, pulled.stale))
 }
 
 /// Returns whether the manifest can be pulled.
-async fn gives(manifests: &Manifests, name: &UpstreamName, digest: &Digest) -> bool {
+async fn is_pullable(manifests: &Manifests, name: &UpstreamName, digest: &Digest) -> bool {
     manifests.manifest(name, &Reference::Digest(*digest), true).await.is_ok()
 }
 
 /// Returns whether the listed manifest has this subject. A manifest that cannot be fetched counts as a referrer.
-async fn names(manifests: &Manifests, name: &UpstreamName, one: &Value, subject: &Digest) -> bool {
+async fn has_subject(manifests: &Manifests, name: &UpstreamName, one: &Value, subject: &Digest) -> bool {
     let Some(digest) = one["digest"].as_str().and_then(|text| text.parse().ok()) else { return false };
     match manifests.manifest(name, &Reference::Digest(digest), false).await {
         Ok(pulled) => pulled.bytes.is_some_and(|bytes| subject_of(&bytes) == Some(*subject)),
@@ -84,15 +84,15 @@ pub fn may_refer(
     let Some(digest) = one["digest"].as_str().and_then(|text| text.parse().ok()) else { return Ok(false) };
     Ok(match state.manifest(name.as_stored(), &digest)? {
         Some(row) => row.subject == Some(*subject),
-        None => !matches!(described(one), Described::Platform),
+        None => !matches!(descriptor_kind(one), DescriptorKind::Platform),
     })
 }
 
-fn described(one: &Value) -> Described {
+fn descriptor_kind(one: &Value) -> DescriptorKind {
     match (one["artifactType"].as_str(), one["platform"].is_object()) {
-        (Some(kind), false) if !kind.is_empty() => Described::Referrer,
-        (None, true) => Described::Platform,
-        _ => Described::Neither,
+        (Some(kind), false) if !kind.is_empty() => DescriptorKind::Referrer,
+        (None, true) => DescriptorKind::Platform,
+        _ => DescriptorKind::Unknown,
     }
 }
 

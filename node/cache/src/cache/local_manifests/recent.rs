@@ -17,7 +17,7 @@ use trow_raft_types::{Digest, RepoName};
 
 /// How long a manifest is kept. By then it is recorded or purged; if it could not be recorded, it is fetched
 /// again.
-const KEPT_FOR: Duration = Duration::from_secs(300);
+const TTL: Duration = Duration::from_secs(300);
 /// The estimated memory overhead of an entry, and of each digest that it lists, in bytes.
 const OVERHEAD: usize = 512;
 const PER_DIGEST: usize = 256;
@@ -37,7 +37,7 @@ pub struct UpstreamManifest {
 
 impl UpstreamManifest {
     /// Parses a manifest from an upstream. A manifest that cannot be parsed is still served.
-    pub fn read(name: &UpstreamName, digest: Digest, media_type: &str, bytes: Bytes) -> UpstreamManifest {
+    pub fn parse(name: &UpstreamName, digest: Digest, media_type: &str, bytes: Bytes) -> UpstreamManifest {
         // Nodes of older versions forward the upstream's media type unchecked.
         let media_type = kind::detect(&bytes, Some(media_type)).unwrap_or_else(|| media_type.to_owned());
         let parsed = match parse::parse(digest, Some(&media_type), bytes.clone()) {
@@ -57,7 +57,7 @@ impl UpstreamManifest {
         parsed.sizes.get(blob).copied()
     }
 
-    fn lists(&self) -> &[Digest] {
+    fn blobs(&self) -> &[Digest] {
         self.parsed.as_ref().map_or(&[], |parsed| &parsed.manifest.blobs)
     }
 
@@ -71,13 +71,13 @@ type Key = (RepoName, Digest);
 
 /// The LRU cache of recently fetched manifests.
 #[derive(Debug)]
-pub struct Recent {
+pub struct RecentManifests {
     limit: usize,
-    kept: Mutex<Kept>,
+    kept: Mutex<Lru>,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct Lru {
     entries: HashMap<Key, (UpstreamManifest, u64, Instant)>,
     /// The keys, in order of last use.
     order: BTreeMap<u64, Key>,
@@ -87,13 +87,13 @@ struct Kept {
     weight: usize,
 }
 
-impl Recent {
+impl RecentManifests {
     /// Creates a cache of at most `limit` bytes.
-    pub fn new(limit: usize) -> Recent {
-        Recent { limit, kept: Mutex::default() }
+    pub fn new(limit: usize) -> RecentManifests {
+        RecentManifests { limit, kept: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Kept> {
+    fn lock(&self) -> MutexGuard<'_, Lru> {
         self.kept.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
@@ -112,7 +112,7 @@ impl Recent {
         }
         kept.uses += 1;
         kept.weight += manifest.weight();
-        for blob in manifest.lists() {
+        for blob in manifest.blobs() {
             kept.listed.entry((repo.clone(), *blob)).or_default().insert(manifest.digest);
         }
         let at = kept.uses;
@@ -125,13 +125,13 @@ impl Recent {
     }
 
     /// Removes a manifest.
-    pub fn forget(&self, repo: &RepoName, digest: &Digest) {
+    pub fn remove(&self, repo: &RepoName, digest: &Digest) {
         self.lock().remove(&(repo.clone(), *digest));
     }
 
     /// Removes all manifests.
     pub fn clear(&self) {
-        *self.lock() = Kept::default();
+        *self.lock() = Lru::default();
     }
 
     /// Returns the size of a blob that a cached manifest in the repository lists.
@@ -148,10 +148,10 @@ impl Recent {
     }
 }
 
-impl Kept {
+impl Lru {
     /// Returns an unexpired entry and marks it as most recently used.
     fn touch(&mut self, key: &Key) -> Option<UpstreamManifest> {
-        if self.entries.get(key)?.2.elapsed() > KEPT_FOR {
+        if self.entries.get(key)?.2.elapsed() > TTL {
             self.remove(key);
             return None;
         }
@@ -167,7 +167,7 @@ impl Kept {
         let Some((manifest, at, _)) = self.entries.remove(key) else { return };
         self.order.remove(&at);
         self.weight -= manifest.weight();
-        for blob in manifest.lists() {
+        for blob in manifest.blobs() {
             let blob = (key.0.clone(), *blob);
             if let Some(by) = self.listed.get_mut(&blob) {
                 by.remove(&manifest.digest);
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn a_blob_is_listed_under_the_name_whose_manifest_lists_it() {
-        let recent = Recent::new(1 << 20);
+        let recent = RecentManifests::new(1 << 20);
         let (one, other) = (served(&[1, 2], 0), served(&[2, 3], 0));
         recent.put(&repo("f/a/x"), one.clone());
         recent.put(&repo("f/a/x"), other.clone());
@@ -224,10 +224,10 @@ mod tests {
         ] {
             assert_eq!(recent.size_of(&repo(name), &blob(of)), size, "{name} {of}");
         }
-        recent.forget(&repo("f/a/x"), &one.digest);
+        recent.remove(&repo("f/a/x"), &one.digest);
         assert_eq!(recent.size_of(&repo("f/a/x"), &blob(1)), None);
         assert_eq!(recent.size_of(&repo("f/a/x"), &blob(2)), Some(2), "another manifest lists it");
-        recent.forget(&repo("f/a/x"), &other.digest);
+        recent.remove(&repo("f/a/x"), &other.digest);
         assert_eq!(recent.size_of(&repo("f/a/x"), &blob(2)), None);
         assert!(recent.get(&repo("f/a/x"), &one.digest).is_none());
         assert_eq!(recent.get(&repo("f/a/y"), &served(&[4], 0).digest).unwrap().media_type, IMAGE);
@@ -235,7 +235,7 @@ mod tests {
 
     #[test]
     fn what_is_kept_stays_within_the_limit_and_what_is_used_stays() {
-        let recent = Recent::new(200_000);
+        let recent = RecentManifests::new(200_000);
         let name = repo("f/a/x");
         let used = served(&[1], 0);
         recent.put(&name, used.clone());
@@ -249,25 +249,25 @@ mod tests {
         assert_eq!(recent.size_of(&name, &blob(299)), Some(299));
         let kept = recent.lock();
         let listed: usize = kept.listed.values().map(BTreeSet::len).sum();
-        assert_eq!(listed, kept.entries.values().map(|(served, ..)| served.lists().len()).sum::<usize>());
+        assert_eq!(listed, kept.entries.values().map(|(served, ..)| served.blobs().len()).sum::<usize>());
         assert_eq!(kept.order.len(), kept.entries.len());
     }
 
     #[test]
     fn the_same_manifest_twice_weighs_once() {
-        let recent = Recent::new(1 << 20);
+        let recent = RecentManifests::new(1 << 20);
         let name = repo("f/a/x");
         recent.put(&name, served(&[1], 0));
         let weight = recent.weight();
         recent.put(&name, served(&[1], 0));
         assert_eq!(recent.weight(), weight);
-        recent.forget(&name, &served(&[1], 0).digest);
+        recent.remove(&name, &served(&[1], 0).digest);
         assert_eq!(recent.weight(), 0);
     }
 
     #[test]
     fn what_is_larger_than_everything_is_not_kept() {
-        let recent = Recent::new(2_000);
+        let recent = RecentManifests::new(2_000);
         recent.put(&repo("f/a/x"), served(&[1], 10_000));
         assert_eq!(recent.weight(), 0);
     }

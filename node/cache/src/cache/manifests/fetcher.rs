@@ -10,11 +10,11 @@ use trow_raft_types::{Digest, Reference};
 use crate::cache::errors;
 use crate::cache::local_manifests::LocalManifests;
 use crate::cache::refresh::download::ManifestDownloads;
-use crate::cache::refresh::freshness::{Answer, RepoRules, Stale, TagAction, decide};
-use crate::cache::refresh::last_answers::LastAnswers;
+use crate::cache::refresh::freshness::{RepoRules, Resolution, Stale, TagAction, decide};
 use crate::cache::refresh::record::{NewRecord, Recorder};
+use crate::cache::refresh::response_cache::ResponseCache;
 use crate::cache::refresh::tag::TagRefresh;
-use crate::cache::refresh::{RETRY, WAIT};
+use crate::cache::refresh::{CLIENT_TIMEOUT, RETRY};
 use crate::upstream::Registries;
 
 /// How long to wait for the upstream when there is a cached manifest to fall back on.
@@ -24,7 +24,7 @@ const REFRESH_WAIT: Duration = Duration::from_secs(2);
 pub struct ManifestFetcher {
     pub registries: Registries,
     pub local: Arc<LocalManifests>,
-    pub answers: Arc<LastAnswers>,
+    pub responses: Arc<ResponseCache>,
     pub recorder: Arc<Recorder>,
     pub downloads: Arc<ManifestDownloads>,
     pub tags: Arc<TagRefresh>,
@@ -67,7 +67,7 @@ impl ManifestFetcher {
         if here.recorded.is_none() {
             self.recorder.record(name, NewRecord::manifest(*digest));
         }
-        Ok(Some(here.into_answer(head)))
+        Ok(Some(here.into_response(head)))
     }
 
     async fn by_digest(&self, request: Request<'_>, digest: &Digest) -> Result<PulledManifest, PullError> {
@@ -79,41 +79,47 @@ impl ManifestFetcher {
             return Err(PullError::Offline);
         }
         if !head {
-            return self.fetched(name, digest).await;
+            return self.fetch(name, digest).await;
         }
-        let memory = self.answers.get(name.as_stored(), reference);
-        match decide(None, &memory, rules, self.answers.now()) {
+        let memory = self.responses.get(name.as_stored(), reference);
+        match decide(None, &memory, rules, self.responses.now()) {
             TagAction::Serve { stale: None, .. } => self.serve(request, digest, None).await,
-            TagAction::Serve { .. } | TagAction::Ask { .. } => self.refreshed(request).await,
+            TagAction::Serve { .. } | TagAction::Refresh { .. } => self.refresh_and_serve(request).await,
             TagAction::Missing => Err(PullError::NotFound),
             TagAction::Offline => Err(PullError::Offline),
-            TagAction::Down { kind, why, retry } => Err(kind.error(why, retry)),
+            TagAction::Backoff { kind, why, retry } => Err(kind.error(why, retry)),
         }
     }
 
     async fn by_tag(&self, request: Request<'_>) -> Result<PulledManifest, PullError> {
         let Request { name, reference, rules, .. } = request;
         let (recorded, memory) = self.tags.lookup(name, reference)?;
-        match decide(recorded, &memory, rules, self.answers.now()) {
+        match decide(recorded, &memory, rules, self.responses.now()) {
             TagAction::Serve { digest, stale, refresh } => {
                 if refresh {
                     self.tags.refresh_in_background(name, reference);
                 }
                 self.serve(request, &digest, stale).await
             }
-            TagAction::Ask { instead: None } => self.refreshed(request).await,
-            TagAction::Ask { instead: Some(digest) } => self.refreshed_or(request, &digest).await,
+            TagAction::Refresh { fallback: None } => self.refresh_and_serve(request).await,
+            TagAction::Refresh { fallback: Some(digest) } => {
+                self.refresh_or_serve_stale(request, &digest).await
+            }
             TagAction::Missing => Err(PullError::NotFound),
             TagAction::Offline => Err(PullError::Offline),
-            TagAction::Down { kind, why, retry } => Err(kind.error(why, retry)),
+            TagAction::Backoff { kind, why, retry } => Err(kind.error(why, retry)),
         }
     }
 
     /// Waits for the upstream, but serves `cached` if the request fails or times out.
-    async fn refreshed_or(&self, request: Request<'_>, cached: &Digest) -> Result<PulledManifest, PullError> {
+    async fn refresh_or_serve_stale(
+        &self,
+        request: Request<'_>,
+        cached: &Digest,
+    ) -> Result<PulledManifest, PullError> {
         let refresh = self.tags.refresh(request.name, request.reference);
         let (why, error) = match refresh.within(REFRESH_WAIT).await {
-            Some(Ok(())) => return self.answered(request).await,
+            Some(Ok(())) => return self.serve_last_response(request).await,
             Some(Err(error)) => (error.to_string(), Some(error)),
             None => {
                 let wait = REFRESH_WAIT.as_secs();
@@ -124,39 +130,43 @@ impl ManifestFetcher {
             (Ok(pulled), _) => Ok(pulled),
             (Err(_), Some(error)) => Err(error),
             // Nothing cached can be served, so keep waiting for the upstream.
-            (Err(_), None) => self.refreshed(request).await,
+            (Err(_), None) => self.refresh_and_serve(request).await,
         }
     }
 
     /// Waits for the upstream, and serves its response.
-    async fn refreshed(&self, request: Request<'_>) -> Result<PulledManifest, PullError> {
+    async fn refresh_and_serve(&self, request: Request<'_>) -> Result<PulledManifest, PullError> {
         let Request { name, reference, .. } = request;
-        self.tags.refresh(name, reference).within(WAIT).await.unwrap_or_else(|| Err(slow(name)))?;
-        self.answered(request).await
+        self.tags
+            .refresh(name, reference)
+            .within(CLIENT_TIMEOUT)
+            .await
+            .unwrap_or_else(|| Err(timeout_error(name)))?;
+        self.serve_last_response(request).await
     }
 
     /// Serves the upstream's last response, unless a newer one has been recorded since.
-    async fn answered(&self, request: Request<'_>) -> Result<PulledManifest, PullError> {
+    async fn serve_last_response(&self, request: Request<'_>) -> Result<PulledManifest, PullError> {
         let Request { name, reference, head, rules } = request;
         let (recorded, memory) = self.tags.lookup(name, reference)?;
-        match (memory.valid(recorded).map(|last| &last.answer), recorded) {
-            (Some(Answer::Is { digest, media_type, size }), _)
+        match (memory.valid(recorded).map(|last| &last.resolution), recorded) {
+            (Some(Resolution::Found { digest, media_type, size }), _)
                 if head && !self.local.has(name.as_stored(), digest) =>
             {
                 // Registries may limit GETs but not HEADs. If the GET would fail, fail now, so that the
                 // client tries another mirror.
-                self.registries.may_fetch(name).map_err(errors::from_upstream)?;
+                self.registries.check_rate_limit(name).map_err(errors::from_upstream)?;
                 let (digest, media_type, size) = (*digest, media_type.clone(), *size);
                 let index = self.local.applied()?;
                 Ok(PulledManifest { digest, media_type, size, bytes: None, index, stale: None })
             }
-            (Some(Answer::Is { digest, .. }), _) => self.serve(request, digest, None).await,
-            (Some(Answer::Gone), Some(recorded)) if !rules.follow_deletes => {
+            (Some(Resolution::Found { digest, .. }), _) => self.serve(request, digest, None).await,
+            (Some(Resolution::NotFound), Some(recorded)) if !rules.follow_deletes => {
                 self.serve(request, &recorded.digest, Some(Stale::Deleted)).await
             }
-            (Some(Answer::Gone), _) => Err(PullError::NotFound),
+            (Some(Resolution::NotFound), _) => Err(PullError::NotFound),
             (None, Some(recorded)) => self.serve(request, &recorded.digest, None).await,
-            (None, None) => Err(slow(name)),
+            (None, None) => Err(timeout_error(name)),
         }
     }
 
@@ -170,8 +180,8 @@ impl ManifestFetcher {
     ) -> Result<PulledManifest, PullError> {
         let Request { name, reference, head, .. } = request;
         let mut pulled = match self.local.get(name.as_stored(), digest)? {
-            Some(here) => here.into_answer(head),
-            None if matches!(stale, None | Some(Stale::Deleted)) => self.fetched(name, digest).await?,
+            Some(here) => here.into_response(head),
+            None if matches!(stale, None | Some(Stale::Deleted)) => self.fetch(name, digest).await?,
             None => return Err(not_cached(name, stale)),
         };
         pulled.bytes = pulled.bytes.filter(|_| !head);
@@ -183,14 +193,14 @@ impl ManifestFetcher {
                 None => state.applied().map_err(errors::from_state)?,
             };
         }
-        pulled.stale = stale.map(|stale| in_words(name, stale));
+        pulled.stale = stale.map(|stale| stale_warning(name, stale));
         Ok(pulled)
     }
 
     /// Fetches a manifest from the upstream and waits for it.
-    async fn fetched(&self, name: &UpstreamName, digest: &Digest) -> Result<PulledManifest, PullError> {
-        let fetched = self.downloads.fetch(name, digest, true).within(WAIT).await;
-        let manifest = fetched.unwrap_or_else(|| Err(slow(name)))?;
+    async fn fetch(&self, name: &UpstreamName, digest: &Digest) -> Result<PulledManifest, PullError> {
+        let fetched = self.downloads.fetch(name, digest, true).within(CLIENT_TIMEOUT).await;
+        let manifest = fetched.unwrap_or_else(|| Err(timeout_error(name)))?;
         let index = self.local.applied()?;
         let size = manifest.bytes.len() as u64;
         let (digest, media_type) = (manifest.digest, manifest.media_type);
@@ -199,7 +209,7 @@ impl ManifestFetcher {
 }
 
 /// Returns the warning text for a stale response.
-fn in_words(name: &UpstreamName, stale: Stale) -> String {
+fn stale_warning(name: &UpstreamName, stale: Stale) -> String {
     match stale {
         Stale::Offline => format!("upstream {}: {OFFLINE}", name.host()),
         Stale::Deleted => format!("upstream {}: {DELETED}", name.host()),
@@ -213,11 +223,11 @@ fn not_cached(name: &UpstreamName, stale: Option<Stale>) -> PullError {
         Some(Stale::Offline) => PullError::Offline,
         Some(Stale::Failed(why)) => PullError::Unavailable { why, retry: RETRY },
         Some(Stale::Deleted) => PullError::NotFound,
-        None => slow(name),
+        None => timeout_error(name),
     }
 }
 
-fn slow(name: &UpstreamName) -> PullError {
+fn timeout_error(name: &UpstreamName) -> PullError {
     let why = format!("upstream {}: no response yet", name.host());
     PullError::Unavailable { why, retry: RETRY }
 }

@@ -7,9 +7,9 @@ use trow_api_oci::upstreams::PullError;
 use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, Reference, RepoName};
 
-use super::freshness::{Answer, LastAnswer, RepoRules, TagAction, decide};
-use super::last_answers::LastAnswers;
+use super::freshness::{LastResponse, RepoRules, Resolution, TagAction, decide};
 use super::record::{NewRecord, Recorder};
+use super::response_cache::ResponseCache;
 use crate::cache::local_manifests::LocalManifests;
 use crate::cache::local_manifests::recent::UpstreamManifest;
 use crate::cache::single_flight::{Flight, SingleFlight};
@@ -19,9 +19,9 @@ use crate::upstream::{Manifest, Registries, UpstreamError};
 pub struct ManifestDownloads {
     registries: Registries,
     local: Arc<LocalManifests>,
-    answers: Arc<LastAnswers>,
+    responses: Arc<ResponseCache>,
     recorder: Arc<Recorder>,
-    under_way: SingleFlight<(RepoName, Digest), Result<UpstreamManifest, PullError>>,
+    in_flight: SingleFlight<(RepoName, Digest), Result<UpstreamManifest, PullError>>,
 }
 
 impl ManifestDownloads {
@@ -29,10 +29,16 @@ impl ManifestDownloads {
     pub fn new(
         registries: Registries,
         local: Arc<LocalManifests>,
-        answers: Arc<LastAnswers>,
+        answers: Arc<ResponseCache>,
         recorder: Arc<Recorder>,
     ) -> ManifestDownloads {
-        ManifestDownloads { registries, local, answers, recorder, under_way: SingleFlight::default() }
+        ManifestDownloads {
+            registries,
+            local,
+            responses: answers,
+            recorder,
+            in_flight: SingleFlight::default(),
+        }
     }
 
     /// Joins the running download, or starts one. With `record`, a new download is recorded in the metadata
@@ -45,7 +51,7 @@ impl ManifestDownloads {
     ) -> Flight<Result<UpstreamManifest, PullError>> {
         let (this, name, digest) = (Arc::clone(self), name.clone(), *digest);
         let key = (name.as_stored().clone(), digest);
-        self.under_way.join(key, move || async move {
+        self.in_flight.join(key, move || async move {
             let fetched = this.fetch_now(&name, &digest).await;
             if record && fetched.is_ok() {
                 this.record_with_tags(&name, &digest);
@@ -64,34 +70,39 @@ impl ManifestDownloads {
                 parsed: None,
             });
         }
-        let (reference, asked_at) = (Reference::Digest(*digest), self.answers.now());
-        let memory = self.answers.get(name.as_stored(), &reference);
+        let (reference, asked_at) = (Reference::Digest(*digest), self.responses.now());
+        let memory = self.responses.get(name.as_stored(), &reference);
         let rules = RepoRules::of(&self.registries, name)?;
         match decide(None, &memory, &rules, asked_at) {
             TagAction::Missing => return Err(PullError::NotFound),
             TagAction::Offline => return Err(PullError::Offline),
-            TagAction::Down { kind, why, retry } => return Err(kind.error(why, retry)),
-            TagAction::Serve { .. } | TagAction::Ask { .. } => {}
+            TagAction::Backoff { kind, why, retry } => return Err(kind.error(why, retry)),
+            TagAction::Serve { .. } | TagAction::Refresh { .. } => {}
         }
         let fetched = self.registries.manifest(name, &reference).await;
-        match fetched.and_then(|fetched| checked(name, digest, fetched)) {
+        match fetched.and_then(|fetched| validate(name, digest, fetched)) {
             Ok(fetched) => {
-                let manifest = UpstreamManifest::read(name, *digest, &fetched.media_type, fetched.bytes);
-                self.local.keep(name.as_stored(), manifest.clone());
+                let manifest = UpstreamManifest::parse(name, *digest, &fetched.media_type, fetched.bytes);
+                self.local.insert(name.as_stored(), manifest.clone());
                 Ok(manifest)
             }
             Err(UpstreamError::NotFound) => {
-                let answer = LastAnswer { answer: Answer::Gone, asked_at, revision: 0, percent: 100 };
-                self.answers.answered(name.as_stored(), &reference, answer);
+                let answer = LastResponse {
+                    resolution: Resolution::NotFound,
+                    requested_at: asked_at,
+                    revision: 0,
+                    percent: 100,
+                };
+                self.responses.record_response(name.as_stored(), &reference, answer);
                 Err(PullError::NotFound)
             }
-            Err(error) => Err(self.answers.failed(name, &reference, &error)),
+            Err(error) => Err(self.responses.record_failure(name, &reference, &error)),
         }
     }
 
     /// Records the manifest once for each tag that points to it, or untagged if there is none.
     fn record_with_tags(&self, name: &UpstreamName, digest: &Digest) {
-        let tags = self.answers.tags_of(name.as_stored(), digest);
+        let tags = self.responses.tags_of(name.as_stored(), digest);
         if tags.is_empty() {
             self.recorder.record(name, NewRecord::manifest(*digest));
         }
@@ -101,8 +112,8 @@ impl ManifestDownloads {
     }
 }
 
-fn checked(name: &UpstreamName, digest: &Digest, fetched: Manifest) -> Result<Manifest, UpstreamError> {
-    supported(name, &fetched.media_type)?;
+fn validate(name: &UpstreamName, digest: &Digest, fetched: Manifest) -> Result<Manifest, UpstreamError> {
+    check_supported(name, &fetched.media_type)?;
     if fetched.digest == *digest {
         return Ok(fetched);
     }
@@ -111,7 +122,7 @@ fn checked(name: &UpstreamName, digest: &Digest, fetched: Manifest) -> Result<Ma
 }
 
 /// Rejects Docker schema version 1, a signed format that current clients do not read.
-pub fn supported(name: &UpstreamName, media_type: &str) -> Result<(), UpstreamError> {
+pub fn check_supported(name: &UpstreamName, media_type: &str) -> Result<(), UpstreamError> {
     const FIRST: &str = "application/vnd.docker.distribution.manifest.v1+";
     if !media_type.starts_with(FIRST) {
         return Ok(());

@@ -13,10 +13,10 @@ use trow_api_spec::UpstreamName;
 use trow_raft_types::Digest;
 
 use crate::cache::local_manifests::RecordedTag;
-use crate::upstream::{Registries, Rules};
+use crate::upstream::{EffectiveSettings, Registries};
 
 /// How long a "not found" is trusted when nothing is cached.
-pub const NEGATIVE: Duration = Duration::from_secs(5);
+pub const NEGATIVE_TTL: Duration = Duration::from_secs(5);
 
 /// The settings for an allowed repository of an upstream.
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +35,7 @@ impl RepoRules {
     /// # Errors
     /// Fails if the repository is not allowed.
     pub fn of(registries: &Registries, name: &UpstreamName) -> Result<RepoRules, PullError> {
-        let Rules { allowed, offline, freshness, follow_deletes, .. } = registries.rules(name);
+        let EffectiveSettings { allowed, offline, freshness, follow_deletes, .. } = registries.rules(name);
         allowed.map_err(PullError::Denied)?;
         Ok(RepoRules { offline, freshness, follow_deletes })
     }
@@ -51,9 +51,9 @@ pub fn check_allowed(registries: &Registries, name: &UpstreamName) -> Result<(),
 
 /// The result of resolving a tag or digest upstream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum Resolution {
     /// The reference resolves to this manifest.
-    Is {
+    Found {
         /// The manifest's digest.
         digest: Digest,
         /// The manifest's media type.
@@ -62,16 +62,16 @@ pub enum Answer {
         size: u64,
     },
     /// The reference does not exist.
-    Gone,
+    NotFound,
 }
 
 /// An upstream's most recent response for a reference.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LastAnswer {
+pub struct LastResponse {
     /// The result.
-    pub answer: Answer,
+    pub resolution: Resolution,
     /// The time of the request.
-    pub asked_at: Instant,
+    pub requested_at: Instant,
     /// The tag's revision in the metadata store before the request, or 0 if it had none. Updated when this
     /// response is recorded. A later revision in the store means that the tag was changed concurrently.
     pub revision: u64,
@@ -115,9 +115,9 @@ pub struct Failure {
 
 /// The cached upstream status of a tag or digest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Memory {
+pub struct ReferenceStatus {
     /// The most recent response.
-    pub last_answer: Option<LastAnswer>,
+    pub last_response: Option<LastResponse>,
     /// The latest failure since that response.
     pub failure: Option<Failure>,
 }
@@ -146,16 +146,16 @@ pub enum TagAction {
         refresh: bool,
     },
     /// Query the upstream and wait. If a manifest is cached, wait only briefly.
-    Ask {
+    Refresh {
         /// The manifest to serve if the request fails or times out.
-        instead: Option<Digest>,
+        fallback: Option<Digest>,
     },
     /// The upstream recently reported that the tag does not exist.
     Missing,
     /// The tag is not cached, and upstream requests are disabled.
     Offline,
     /// The tag is not cached, and the upstream is in its backoff period.
-    Down {
+    Backoff {
         /// The kind of failure.
         kind: FailureKind,
         /// The message for the client.
@@ -165,19 +165,21 @@ pub enum TagAction {
     },
 }
 
-impl LastAnswer {
+impl LastResponse {
     /// Returns whether the response is still valid. Moving or deleting the recorded tag invalidates it.
-    fn holds(&self, tag: Option<RecordedTag>) -> bool {
-        match (&self.answer, tag) {
-            (Answer::Is { digest, .. }, Some(tag)) => tag.digest == *digest || tag.revision <= self.revision,
-            (Answer::Is { .. }, None) => self.revision == 0,
-            (Answer::Gone, Some(tag)) => tag.revision <= self.revision,
-            (Answer::Gone, None) => true,
+    fn is_valid(&self, tag: Option<RecordedTag>) -> bool {
+        match (&self.resolution, tag) {
+            (Resolution::Found { digest, .. }, Some(tag)) => {
+                tag.digest == *digest || tag.revision <= self.revision
+            }
+            (Resolution::Found { .. }, None) => self.revision == 0,
+            (Resolution::NotFound, Some(tag)) => tag.revision <= self.revision,
+            (Resolution::NotFound, None) => true,
         }
     }
 
     fn age(&self, now: Instant) -> Duration {
-        now.saturating_duration_since(self.asked_at)
+        now.saturating_duration_since(self.requested_at)
     }
 
     fn is_fresh(&self, rules: &RepoRules, now: Instant) -> bool {
@@ -185,10 +187,10 @@ impl LastAnswer {
     }
 }
 
-impl Memory {
+impl ReferenceStatus {
     /// Returns the last response if it is still valid. `tag` is the tag in the metadata store.
-    pub fn valid(&self, tag: Option<RecordedTag>) -> Option<&LastAnswer> {
-        self.last_answer.as_ref().filter(|last| last.holds(tag))
+    pub fn valid(&self, tag: Option<RecordedTag>) -> Option<&LastResponse> {
+        self.last_response.as_ref().filter(|last| last.is_valid(tag))
     }
 
     fn failed(&self, now: Instant) -> Option<&Failure> {
@@ -197,53 +199,60 @@ impl Memory {
 }
 
 /// Decides how to handle a request. `tag` is the tag in the metadata store, or `None` for a digest.
-pub fn decide(tag: Option<RecordedTag>, memory: &Memory, rules: &RepoRules, now: Instant) -> TagAction {
+pub fn decide(
+    tag: Option<RecordedTag>,
+    memory: &ReferenceStatus,
+    rules: &RepoRules,
+    now: Instant,
+) -> TagAction {
     let last = memory.valid(tag);
-    let cached = match last.map(|last| &last.answer) {
-        Some(Answer::Is { digest, .. }) => Some(*digest),
-        Some(Answer::Gone) if rules.follow_deletes => None,
-        Some(Answer::Gone) | None => tag.map(|tag| tag.digest),
+    let cached = match last.map(|last| &last.resolution) {
+        Some(Resolution::Found { digest, .. }) => Some(*digest),
+        Some(Resolution::NotFound) if rules.follow_deletes => None,
+        Some(Resolution::NotFound) | None => tag.map(|tag| tag.digest),
     };
     if rules.offline {
         let serve = |digest| TagAction::Serve { digest, stale: Some(Stale::Offline), refresh: false };
         return cached.map_or(TagAction::Offline, serve);
     }
     match last {
-        Some(last) if last.answer == Answer::Gone => gone(last, cached, memory, rules, now),
+        Some(last) if last.resolution == Resolution::NotFound => {
+            decide_not_found(last, cached, memory, rules, now)
+        }
         Some(last) => {
-            let Some(digest) = cached else { return TagAction::Ask { instead: None } };
+            let Some(digest) = cached else { return TagAction::Refresh { fallback: None } };
             let fresh = last.is_fresh(rules, now);
             match memory.failed(now) {
                 _ if fresh => TagAction::Serve { digest, stale: None, refresh: false },
-                Some(failure) => failing(digest, failure),
+                Some(failure) => serve_stale(digest, failure),
                 None if last.age(now) < rules.freshness * 2 => {
                     TagAction::Serve { digest, stale: None, refresh: true }
                 }
-                None => TagAction::Ask { instead: Some(digest) },
+                None => TagAction::Refresh { fallback: Some(digest) },
             }
         }
         None => match (memory.failed(now), cached) {
-            (Some(failure), Some(digest)) => failing(digest, failure),
-            (Some(failure), None) => down(failure, now),
-            (None, instead) => TagAction::Ask { instead },
+            (Some(failure), Some(digest)) => serve_stale(digest, failure),
+            (Some(failure), None) => backoff(failure, now),
+            (None, instead) => TagAction::Refresh { fallback: instead },
         },
     }
 }
 
 /// Decides after the upstream returned "not found". `kept` is the manifest that is still cached, if any.
-fn gone(
-    last: &LastAnswer,
+fn decide_not_found(
+    last: &LastResponse,
     kept: Option<Digest>,
-    memory: &Memory,
+    memory: &ReferenceStatus,
     rules: &RepoRules,
     now: Instant,
 ) -> TagAction {
     let failure = memory.failed(now);
     let Some(digest) = kept else {
         return match failure {
-            _ if last.age(now) < NEGATIVE => TagAction::Missing,
-            Some(failure) => down(failure, now),
-            None => TagAction::Ask { instead: None },
+            _ if last.age(now) < NEGATIVE_TTL => TagAction::Missing,
+            Some(failure) => backoff(failure, now),
+            None => TagAction::Refresh { fallback: None },
         };
     };
     // The response is marked as stale either way, so do not wait for the upstream.
@@ -251,11 +260,11 @@ fn gone(
     TagAction::Serve { digest, stale: Some(Stale::Deleted), refresh }
 }
 
-fn failing(digest: Digest, failure: &Failure) -> TagAction {
+fn serve_stale(digest: Digest, failure: &Failure) -> TagAction {
     TagAction::Serve { digest, stale: Some(Stale::Failed(failure.why.clone())), refresh: false }
 }
 
-fn down(failure: &Failure, now: Instant) -> TagAction {
+fn backoff(failure: &Failure, now: Instant) -> TagAction {
     let Failure { kind, why, until } = failure.clone();
-    TagAction::Down { kind, why, retry: until.saturating_duration_since(now) }
+    TagAction::Backoff { kind, why, retry: until.saturating_duration_since(now) }
 }

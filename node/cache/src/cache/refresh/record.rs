@@ -12,29 +12,29 @@ use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 use tracing::debug;
 use trow_api_spec::UpstreamName;
-use trow_blobs::AgreedState;
+use trow_blobs::ClusterState;
 use trow_raft_types::command::NewManifest;
 use trow_raft_types::{Digest, RepoName, Tag};
 
-use super::last_answers::LastAnswers;
+use super::response_cache::ResponseCache;
 use crate::cache::local_manifests::LocalManifests;
-use crate::cache::meter::{Meter, Recorded};
-use attempt::{Attempt, Proposer};
+use crate::cache::metrics::{ManifestMetrics, RecordResult};
+use attempt::{AttemptOutcome, Proposer};
 
 /// The maximum number of concurrent proposals, which share the Raft log with pushes.
-const AT_ONCE: usize = 32;
+const CONCURRENCY: usize = 32;
 /// The size limit for a recorded manifest in bytes, about a hundred times the usual size. Larger manifests
 /// could be used to fill the log and metadata store of every node.
 const RECORDED_MAX: usize = 1 << 20;
 /// The maximum total size of manifests waiting to be recorded, in bytes.
-const ROOM: usize = 32 << 20;
+const PENDING_BYTES_MAX: usize = 32 << 20;
 /// The delays between attempts.
-const PAUSES: [Duration; 4] =
+const RETRY_DELAYS: [Duration; 4] =
     [Duration::from_secs(1), Duration::from_secs(3), Duration::from_secs(10), Duration::from_secs(20)];
 /// The minimum time before a failed record is attempted again.
-const AGAIN: Duration = Duration::from_secs(60);
+const FAILURE_TTL: Duration = Duration::from_secs(60);
 /// The maximum number of tracked failures.
-const REMEMBERED: usize = 8192;
+const FAILURES_MAX: usize = 8192;
 
 /// A manifest to record, optionally with a tag.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -58,10 +58,10 @@ type Key = (RepoName, NewRecord);
 pub struct Recorder {
     proposer: Proposer,
     local: Arc<LocalManifests>,
-    answers: Arc<LastAnswers>,
-    meter: Meter,
-    at_once: Semaphore,
-    room: Arc<Semaphore>,
+    responses: Arc<ResponseCache>,
+    meter: ManifestMetrics,
+    permits: Semaphore,
+    byte_permits: Arc<Semaphore>,
     /// Records in progress (`None`), and failed ones with the time of their failure.
     known: Mutex<HashMap<Key, Option<Instant>>>,
 }
@@ -69,18 +69,18 @@ pub struct Recorder {
 impl Recorder {
     /// Creates a recorder that reads manifests from `local` and notifies `answers` when a tag is recorded.
     pub fn new(
-        agreed: AgreedState,
+        agreed: ClusterState,
         local: Arc<LocalManifests>,
-        answers: Arc<LastAnswers>,
-        meter: Meter,
+        answers: Arc<ResponseCache>,
+        meter: ManifestMetrics,
     ) -> Recorder {
         Recorder {
             proposer: Proposer { agreed, meter: meter.clone() },
             local,
-            answers,
+            responses: answers,
             meter,
-            at_once: Semaphore::new(AT_ONCE),
-            room: Arc::new(Semaphore::new(ROOM)),
+            permits: Semaphore::new(CONCURRENCY),
+            byte_permits: Arc::new(Semaphore::new(PENDING_BYTES_MAX)),
             known: Mutex::default(),
         }
     }
@@ -99,61 +99,61 @@ impl Recorder {
             return;
         }
         // If too much is waiting, the next request for the manifest tries again.
-        let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(bytes as u32) else { return };
-        let (key, now) = ((name.as_stored().clone(), record), self.answers.now());
+        let Ok(room) = Arc::clone(&self.byte_permits).try_acquire_many_owned(bytes as u32) else { return };
+        let (key, now) = ((name.as_stored().clone(), record), self.responses.now());
         {
             let mut known = self.lock();
             match known.get(&key) {
                 Some(None) => return,
-                Some(Some(since)) if now.saturating_duration_since(*since) < AGAIN => return,
+                Some(Some(since)) if now.saturating_duration_since(*since) < FAILURE_TTL => return,
                 _ => {}
             }
-            if known.len() >= REMEMBERED {
+            if known.len() >= FAILURES_MAX {
                 known.retain(|_, failed| failed.is_none());
             }
             known.insert(key.clone(), None);
         }
         let this = Arc::clone(self);
         tokio::spawn(async move {
-            let attempt = this.try_often(&key, &parsed.manifest).await;
+            let attempt = this.record_with_retries(&key, &parsed.manifest).await;
             drop(room);
             this.finish(key, attempt, now);
         });
     }
 
-    async fn try_often(&self, (repo, record): &Key, manifest: &NewManifest) -> Attempt {
-        for pause in PAUSES.iter().map(Some).chain([None]) {
+    async fn record_with_retries(&self, (repo, record): &Key, manifest: &NewManifest) -> AttemptOutcome {
+        for pause in RETRY_DELAYS.iter().map(Some).chain([None]) {
             let attempt = {
-                let Ok(_turn) = self.at_once.acquire().await else { return Attempt::Later };
+                let Ok(_turn) = self.permits.acquire().await else { return AttemptOutcome::Retry };
                 self.proposer.attempt(repo, record, manifest).await
             };
             match (attempt, pause) {
-                (Attempt::Later, Some(pause)) => tokio::time::sleep(*pause).await,
-                (Attempt::Later, None) => {
-                    self.meter.recorded(Recorded::Failed);
+                (AttemptOutcome::Retry, Some(pause)) => tokio::time::sleep(*pause).await,
+                (AttemptOutcome::Retry, None) => {
+                    self.meter.count_record(RecordResult::Failed);
                     debug!(%repo, digest = %record.digest, "postponed recording cached manifest");
                 }
                 (attempt, _) => return attempt,
             }
         }
-        Attempt::Later
+        AttemptOutcome::Retry
     }
 
-    fn finish(&self, key: Key, attempt: Attempt, begun: Instant) {
+    fn finish(&self, key: Key, attempt: AttemptOutcome, begun: Instant) {
         let revision = match attempt {
-            Attempt::Later | Attempt::Never => {
+            AttemptOutcome::Retry | AttemptOutcome::Rejected => {
                 self.lock().insert(key, Some(begun));
                 return;
             }
-            Attempt::Done(revision) => Some(revision),
-            Attempt::Moved => None,
+            AttemptOutcome::Done(revision) => Some(revision),
+            AttemptOutcome::Moved => None,
         };
         self.lock().remove(&key);
         let (repo, NewRecord { digest, tag }) = key;
         // The lookup drops the in-memory copy once the metadata store has the manifest.
         self.local.has(&repo, &digest);
         if let Some((tag, _)) = tag {
-            self.answers.recorded(&repo, &tag, &digest, revision);
+            self.responses.set_revision(&repo, &tag, &digest, revision);
         }
     }
 
@@ -161,7 +161,7 @@ impl Recorder {
     pub fn delete_tag(self: &Arc<Self>, repo: &RepoName, tag: &Tag, manifest: Digest) {
         let (this, repo, tag) = (Arc::clone(self), repo.clone(), tag.clone());
         tokio::spawn(async move {
-            let Ok(_turn) = this.at_once.acquire().await else { return };
+            let Ok(_turn) = this.permits.acquire().await else { return };
             this.proposer.delete_tag(repo, tag, manifest).await;
         });
     }

@@ -14,18 +14,18 @@ use trow_api_spec::UpstreamName;
 use trow_api_spec::manifest::kind;
 use trow_raft_types::{Digest, Reference, RepoName};
 
-use super::download::{ManifestDownloads, supported};
-use super::freshness::{Answer, LastAnswer, Memory, RepoRules, TagAction, decide};
-use super::last_answers::LastAnswers;
+use super::download::{ManifestDownloads, check_supported};
+use super::freshness::{LastResponse, ReferenceStatus, RepoRules, Resolution, TagAction, decide};
 use super::record::{NewRecord, Recorder};
+use super::response_cache::ResponseCache;
 use crate::cache::local_manifests::recent::UpstreamManifest;
 use crate::cache::local_manifests::{LocalManifests, RecordedTag};
-use crate::cache::meter::{Checked, Meter};
+use crate::cache::metrics::{ManifestMetrics, RefreshResult};
 use crate::cache::single_flight::{Flight, SingleFlight};
 use crate::upstream::{ManifestInfo, Registries, UpstreamError};
 
 /// The retry delay after an upstream failed to serve a manifest that its tag points to.
-const CONTRADICTED: Duration = Duration::from_secs(2);
+const INCONSISTENT_RETRY: Duration = Duration::from_secs(2);
 /// The percentage of `freshness` for which a response is trusted. It is randomized for each response, so that
 /// tags refreshed together do not expire together.
 const FRESHNESS_PERCENT: RangeInclusive<u8> = 80..=100;
@@ -34,22 +34,22 @@ const FRESHNESS_PERCENT: RangeInclusive<u8> = 80..=100;
 pub struct TagRefresh {
     registries: Registries,
     local: Arc<LocalManifests>,
-    answers: Arc<LastAnswers>,
+    responses: Arc<ResponseCache>,
     recorder: Arc<Recorder>,
     downloads: Arc<ManifestDownloads>,
-    meter: Meter,
-    under_way: SingleFlight<(RepoName, Reference), Result<(), PullError>>,
+    meter: ManifestMetrics,
+    in_flight: SingleFlight<(RepoName, Reference), Result<(), PullError>>,
 }
 
 /// The state of a reference before the upstream request.
-struct Before {
+struct PriorState {
     /// The recorded tag. It is read before the upstream request, so that a concurrent change is detected.
     tag: Option<RecordedTag>,
-    memory: Memory,
-    asked_at: Instant,
+    memory: ReferenceStatus,
+    requested_at: Instant,
 }
 
-impl Before {
+impl PriorState {
     fn revision(&self) -> u64 {
         self.tag.map_or(0, |tag| tag.revision)
     }
@@ -60,13 +60,13 @@ impl TagRefresh {
     pub fn new(
         registries: Registries,
         local: Arc<LocalManifests>,
-        answers: Arc<LastAnswers>,
+        answers: Arc<ResponseCache>,
         recorder: Arc<Recorder>,
         downloads: Arc<ManifestDownloads>,
-        meter: Meter,
+        meter: ManifestMetrics,
     ) -> TagRefresh {
         let under_way = SingleFlight::default();
-        TagRefresh { registries, local, answers, recorder, downloads, meter, under_way }
+        TagRefresh { registries, local, responses: answers, recorder, downloads, meter, in_flight: under_way }
     }
 
     /// Joins the running refresh, or starts one. The result is stored in the response cache.
@@ -77,7 +77,7 @@ impl TagRefresh {
     ) -> Flight<Result<(), PullError>> {
         let (this, name, reference) = (Arc::clone(self), name.clone(), reference.clone());
         let key = (name.as_stored().clone(), reference.clone());
-        self.under_way.join(key, move || async move { this.refresh_now(&name, &reference).await })
+        self.in_flight.join(key, move || async move { this.refresh_now(&name, &reference).await })
     }
 
     /// Like [`Self::refresh`], for callers that do not wait for the result.
@@ -94,8 +94,8 @@ impl TagRefresh {
         &self,
         name: &UpstreamName,
         reference: &Reference,
-    ) -> Result<(Option<RecordedTag>, Memory), PullError> {
-        let memory = self.answers.get(name.as_stored(), reference);
+    ) -> Result<(Option<RecordedTag>, ReferenceStatus), PullError> {
+        let memory = self.responses.get(name.as_stored(), reference);
         let tag = match reference {
             Reference::Tag(tag) => self.local.tag(name.as_stored(), tag)?,
             Reference::Digest(_) => None,
@@ -106,48 +106,47 @@ impl TagRefresh {
     async fn refresh_now(&self, name: &UpstreamName, reference: &Reference) -> Result<(), PullError> {
         let rules = RepoRules::of(&self.registries, name)?;
         let (tag, memory) = self.lookup(name, reference)?;
-        let before = Before { tag, memory, asked_at: self.answers.now() };
+        let before = PriorState { tag, memory, requested_at: self.responses.now() };
         if !is_needed(&before, &rules)? {
             return Ok(());
         }
-        let answered = match self.registries.describe(name, reference).await {
-            Ok(described) => self.described(name, reference, described, &before).await,
+        let answered = match self.registries.manifest_info(name, reference).await {
+            Ok(described) => self.handle_found(name, reference, described, &before).await,
             Err(UpstreamError::NotFound) => {
-                self.gone(name, reference, &before, rules.follow_deletes);
+                self.handle_not_found(name, reference, &before, rules.follow_deletes);
                 Ok(())
             }
             Err(error) => Err(error),
         };
         answered.map_err(|error| {
             if matches!(reference, Reference::Tag(_)) {
-                self.meter.checked(Checked::Failed);
+                self.meter.count_refresh(RefreshResult::Failed);
             }
-            self.answers.failed(name, reference, &error)
+            self.responses.record_failure(name, reference, &error)
         })
     }
 
     /// Handles a response that resolves the reference to a manifest.
-    async fn described(
+    async fn handle_found(
         &self,
         name: &UpstreamName,
         reference: &Reference,
         described: ManifestInfo,
-        before: &Before,
+        before: &PriorState,
     ) -> Result<(), UpstreamError> {
         let ManifestInfo { digest, mut media_type, size, bytes } = described;
-        supported(name, &media_type)?;
+        check_supported(name, &media_type)?;
         if let Some(bytes) = bytes {
-            self.local.keep(name.as_stored(), UpstreamManifest::read(name, digest, &media_type, bytes));
+            self.local.insert(name.as_stored(), UpstreamManifest::parse(name, digest, &media_type, bytes));
         }
-        let was = match before.memory.valid(before.tag).map(|last| &last.answer) {
-            Some(Answer::Is { digest, .. }) => Some(*digest),
+        let was = match before.memory.valid(before.tag).map(|last| &last.resolution) {
+            Some(Resolution::Found { digest, .. }) => Some(*digest),
             _ => before.tag.map(|tag| tag.digest),
         };
         // If the tag's old manifest is cached, download the new one before the response is used.
         let cached = was.filter(|was| self.local.has(name.as_stored(), was));
         let moved = cached.is_some_and(|cached| cached != digest);
-        if moved && !self.local.has(name.as_stored(), &digest) && self.fetched(name, &digest).await?.is_none()
-        {
+        if moved && !self.local.has(name.as_stored(), &digest) && self.fetch(name, &digest).await?.is_none() {
             return Ok(());
         }
         if !kind::is_manifest_type(&media_type) {
@@ -155,18 +154,23 @@ impl TagRefresh {
             // Read it from the manifest.
             media_type = match self.local.get(name.as_stored(), &digest) {
                 Ok(Some(here)) => here.media_type,
-                _ => match self.fetched(name, &digest).await? {
+                _ => match self.fetch(name, &digest).await? {
                     Some(manifest) => manifest.media_type,
                     None => return Ok(()),
                 },
             };
         }
         let percent = rand::rng().random_range(FRESHNESS_PERCENT);
-        let (answer, revision) = (Answer::Is { digest, media_type, size }, before.revision());
-        let answer = LastAnswer { answer, asked_at: before.asked_at, revision, percent };
-        self.answers.answered(name.as_stored(), reference, answer);
+        let (answer, revision) = (Resolution::Found { digest, media_type, size }, before.revision());
+        let answer =
+            LastResponse { resolution: answer, requested_at: before.requested_at, revision, percent };
+        self.responses.record_response(name.as_stored(), reference, answer);
         let Reference::Tag(tag) = reference else { return Ok(()) };
-        self.meter.checked(if was == Some(digest) { Checked::Same } else { Checked::Moved });
+        self.meter.count_refresh(if was == Some(digest) {
+            RefreshResult::Same
+        } else {
+            RefreshResult::Moved
+        });
         if before.tag.is_none_or(|tag| tag.digest != digest) && self.local.has(name.as_stored(), &digest) {
             self.recorder.record(name, NewRecord { digest, tag: Some((tag.clone(), revision)) });
         }
@@ -174,23 +178,33 @@ impl TagRefresh {
     }
 
     /// Downloads the manifest that the upstream resolved to. Returns `None` if this node is shutting down.
-    async fn fetched(
+    async fn fetch(
         &self,
         name: &UpstreamName,
         digest: &Digest,
     ) -> Result<Option<UpstreamManifest>, UpstreamError> {
         let fetched = self.downloads.fetch(name, digest, false).outcome().await;
-        fetched.transpose().map_err(|error| contradicted(name, error))
+        fetched.transpose().map_err(|error| inconsistent_upstream(name, error))
     }
 
     /// Handles a "not found" response.
-    fn gone(&self, name: &UpstreamName, reference: &Reference, before: &Before, follow_deletes: bool) {
-        let (answer, revision) = (Answer::Gone, before.revision());
-        let answer =
-            LastAnswer { answer, asked_at: before.asked_at, revision, percent: *FRESHNESS_PERCENT.end() };
-        self.answers.answered(name.as_stored(), reference, answer);
+    fn handle_not_found(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+        before: &PriorState,
+        follow_deletes: bool,
+    ) {
+        let (answer, revision) = (Resolution::NotFound, before.revision());
+        let answer = LastResponse {
+            resolution: answer,
+            requested_at: before.requested_at,
+            revision,
+            percent: *FRESHNESS_PERCENT.end(),
+        };
+        self.responses.record_response(name.as_stored(), reference, answer);
         let Reference::Tag(tag) = reference else { return };
-        self.meter.checked(Checked::Gone);
+        self.meter.count_refresh(RefreshResult::Gone);
         if let (Some(recorded), true) = (before.tag, follow_deletes) {
             info!(repo = %name, %tag, "deleting cached tag that the upstream deleted");
             self.recorder.delete_tag(name.as_stored(), tag, recorded.digest);
@@ -200,25 +214,25 @@ impl TagRefresh {
 
 /// Returns whether the upstream must still be queried. Another refresh may have finished since the caller
 /// checked.
-fn is_needed(before: &Before, rules: &RepoRules) -> Result<bool, PullError> {
-    match decide(before.tag, &before.memory, rules, before.asked_at) {
-        TagAction::Serve { refresh: true, .. } | TagAction::Ask { .. } => Ok(true),
+fn is_needed(before: &PriorState, rules: &RepoRules) -> Result<bool, PullError> {
+    match decide(before.tag, &before.memory, rules, before.requested_at) {
+        TagAction::Serve { refresh: true, .. } | TagAction::Refresh { .. } => Ok(true),
         TagAction::Serve { stale: None, .. } | TagAction::Missing => Ok(false),
         // Only a stale response is available. Do not query an upstream that is in its backoff period.
         TagAction::Serve { .. } => match &before.memory.failure {
-            Some(failure) if before.asked_at < failure.until => {
-                let retry = failure.until.saturating_duration_since(before.asked_at);
+            Some(failure) if before.requested_at < failure.until => {
+                let retry = failure.until.saturating_duration_since(before.requested_at);
                 Err(failure.kind.error(failure.why.clone(), retry))
             }
             _ => Ok(false),
         },
         TagAction::Offline => Err(PullError::Offline),
-        TagAction::Down { kind, why, retry } => Err(kind.error(why, retry)),
+        TagAction::Backoff { kind, why, retry } => Err(kind.error(why, retry)),
     }
 }
 
 /// Converts the error from an upstream that resolved a tag but then failed to serve its manifest.
-fn contradicted(name: &UpstreamName, error: PullError) -> UpstreamError {
+fn inconsistent_upstream(name: &UpstreamName, error: PullError) -> UpstreamError {
     match error {
         PullError::Unavailable { why, retry } => UpstreamError::Unavailable { why, retry },
         PullError::Bad(why) => UpstreamError::Bad(why),
@@ -226,7 +240,7 @@ fn contradicted(name: &UpstreamName, error: PullError) -> UpstreamError {
         _ => {
             let why =
                 format!("upstream {}: the tag points to a manifest that it does not serve", name.host());
-            UpstreamError::Unavailable { why, retry: CONTRADICTED }
+            UpstreamError::Unavailable { why, retry: INCONSISTENT_RETRY }
         }
     }
 }

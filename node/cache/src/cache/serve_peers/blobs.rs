@@ -9,15 +9,15 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use http::{HeaderMap, StatusCode, header};
 use trow_api_spec::UpstreamName;
-use trow_blobs::peers::answer::{JsonReply, Refused, repo_of};
-use trow_blobs::peers::wire::{self, Fault, KeepFrom};
-use trow_blobs::peers::{body_of, range};
+use trow_blobs::peers::handler::{FaultResponse, JsonReply, repo_from_headers};
+use trow_blobs::peers::wire::{self, Fault, ReplicateCachedRequest};
+use trow_blobs::peers::{range, streaming_body};
 use trow_raft_types::Digest;
 
 use crate::cache::blobs::UpstreamBlobs;
+use crate::cache::credential_sync::check_peer_access;
 use crate::cache::errors;
 use crate::cache::local_blobs::BlobRequest;
-use crate::cache::logins::may_tell;
 
 const OCTETS: &str = "application/octet-stream";
 
@@ -35,20 +35,20 @@ async fn blob(
     Path(digest): Path<Digest>,
     method: http::Method,
     headers: HeaderMap,
-) -> Result<Response, Refused> {
+) -> Result<Response, FaultResponse> {
     let fetcher = &blobs.fetcher;
     // Before the index is loaded, cached blobs would look like pushed ones.
     fetcher.local.store.indexed().await;
     let mut reply = Response::builder().header(header::CONTENT_TYPE, OCTETS);
-    let failed = |error: http::Error| Refused(Fault::unavailable(error));
-    let name = UpstreamName::from_stored(&repo_of(&headers)?).ok_or(Fault::Unknown)?;
-    may_tell(&fetcher.upstream.registries, &name, headers.contains_key(wire::FOR_USER))?;
+    let failed = |error: http::Error| FaultResponse(Fault::unavailable(error));
+    let name = UpstreamName::from_stored(&repo_from_headers(&headers)?).ok_or(Fault::Unknown)?;
+    check_peer_access(&fetcher.upstream.registries, &name, headers.contains_key(wire::FOR_USER))?;
     if method == http::Method::HEAD {
         let size = match fetcher.local.size(&name, &digest) {
             Some(size) => size,
             None => {
-                reply = reply.header(wire::ARRIVING, "1");
-                fetcher.fills.size_of_arriving(&name, &digest).ok_or(Fault::Unknown)?
+                reply = reply.header(wire::DOWNLOADING, "1");
+                fetcher.fills.in_flight_size(&name, &digest).ok_or(Fault::Unknown)?
             }
         };
         return reply.header(wire::SIZE, size).body(Body::empty()).map_err(failed);
@@ -65,7 +65,7 @@ async fn blob(
     };
     let length = range.end - range.start;
     let request = BlobRequest { name, digest, size, range };
-    let opened = match headers.contains_key(wire::ONLY_THERE) {
+    let opened = match headers.contains_key(wire::ONLY_IF_CACHED) {
         true => fetcher.open_present(&request).await.map_err(errors::to_peer)?.ok_or(Fault::Unknown)?,
         false => fetcher.open(&request).await.map_err(errors::to_peer)?,
     };
@@ -73,15 +73,15 @@ async fn blob(
         reply = reply.header(wire::ORIGIN, origin.as_str());
     }
     let reply = reply.header(wire::SIZE, size).header(header::CONTENT_LENGTH, length);
-    reply.body(body_of(opened.source.body)).map_err(failed)
+    reply.body(streaming_body(opened.source.body)).map_err(failed)
 }
 
 /// Fetches the blob from another node and caches it, unless this node already has it.
 async fn keep(
     State(blobs): State<Arc<UpstreamBlobs>>,
     Path(digest): Path<Digest>,
-    Json(from): Json<KeepFrom>,
+    Json(from): Json<ReplicateCachedRequest>,
 ) -> JsonReply<()> {
     blobs.fetcher.local.store.indexed().await;
-    Ok(Json(blobs.copies.keep(&digest, from).await?))
+    Ok(Json(blobs.replicas.store(&digest, from).await?))
 }

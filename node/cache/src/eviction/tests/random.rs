@@ -70,10 +70,11 @@ impl Model {
 
     async fn run(&mut self, mut node: Node, steps: &[Step]) -> Result<(), TestCaseError> {
         for step in steps {
-            let before: Vec<u64> = (0..BLOBS).filter(|n| node.store().has(&digest(*n)).is_some()).collect();
+            let before: Vec<u64> =
+                (0..BLOBS).filter(|n| node.store().size_of(&digest(*n)).is_some()).collect();
             node = self.take(node, *step).await?;
             for number in 0..BLOBS {
-                let here = node.store().has(&digest(number)).is_some();
+                let here = node.store().size_of(&digest(number)).is_some();
                 if before.contains(&number) && !here {
                     self.evicted += 1;
                     let counts = self.counts(&node, number);
@@ -94,13 +95,13 @@ impl Model {
                 }
             }
             Step::Hold(number) => {
-                let held = node.sim.hold(1, &content(number)).await;
+                let held = node.sim.persist(1, &content(number)).await;
                 self.words.insert(number, held.generation);
             }
             Step::Commit(number) => {
                 if let Some(word) = self.words.get(&number) {
                     let done = node.sim.commit_blob(&content(number), &[(1, *word)]) == Some(Outcome::Done);
-                    let here = node.store().has(&digest(number)).is_some();
+                    let here = node.store().size_of(&digest(number)).is_some();
                     prop_assert!(!done || here, "{number} was committed, and is gone");
                 }
             }
@@ -115,7 +116,7 @@ impl Model {
                 self.pinned.remove(&number);
             }
             Step::Touch(number) => node.store().cached().touch(&digest(number)),
-            Step::Fence => node.evictor.inner.unlinker.fence.raise().await.unwrap(),
+            Step::Fence => node.evictor.inner.unlinker.fence.advance().await.unwrap(),
             Step::Restart => return Ok(node.again()),
             Step::Evict => drop(node.evictor.inner.unlinker.evict(u64::MAX).await.unwrap()),
             Step::Orphans => drop(node.evictor.evict_orphans(std::time::Duration::ZERO).await.unwrap()),

@@ -11,11 +11,11 @@ fn parse(json: &str) -> Result<Credentials, String> {
     Credentials::parse(json.as_bytes())
 }
 
-fn user(source: Option<Source>) -> String {
+fn user(source: Option<CredentialSource>) -> String {
     match source {
-        Some(Source::File(Login::Password { user, password })) => format!("{user}:{password}"),
-        Some(Source::File(Login::Identity(token))) => format!("token {token}"),
-        Some(Source::Helper { helper, server }) => format!("{helper} {server}"),
+        Some(CredentialSource::File(Credential::Password { user, password })) => format!("{user}:{password}"),
+        Some(CredentialSource::File(Credential::Identity(token))) => format!("token {token}"),
+        Some(CredentialSource::Helper { helper, server }) => format!("{helper} {server}"),
         None => "nobody".to_owned(),
     }
 }

@@ -14,17 +14,17 @@ use tokio::time::{Instant, timeout_at};
 use trow_api_spec::UpstreamName;
 use trow_raft_types::Digest;
 
-use super::{LIST_BYTES_MAX, List, ListPage, PAGES_MAX, TIME_MAX};
+use super::{LIST_BYTES_MAX, ListPage, ListRequest, PAGES_MAX, TIME_MAX};
 use crate::upstream::error::UpstreamError;
-use crate::upstream::meter::RequestKind;
-use crate::upstream::pages::{Page, Start};
+use crate::upstream::metrics::RequestKind;
+use crate::upstream::pages::{Cursor, Page};
 use crate::upstream::registry::Registry;
 
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const FILTERS: HeaderName = HeaderName::from_static("oci-filters-applied");
 
 /// A page that was read.
-struct ReadPage {
+struct FetchedPage {
     json: Bytes,
     /// Whether the page can be relayed unchanged. See [`is_clean`].
     is_clean: bool,
@@ -43,8 +43,8 @@ pub(in super::super) async fn list(
 ) -> Result<ListPage, UpstreamError> {
     let until = Instant::now() + TIME_MAX;
     let path = format!("referrers/{subject}");
-    let list = List { registry, name, kind: RequestKind::Referrers, accept: INDEX, path };
-    let mut page = Start::of(last).page(artifact_type.map(|kind| ("artifactType", kind)).as_slice());
+    let list = ListRequest { registry, name, kind: RequestKind::Referrers, accept: INDEX, path };
+    let mut page = Cursor::parse(last).page(artifact_type.map(|kind| ("artifactType", kind)).as_slice());
     let mut read = read_page(&list, &page).await?;
     // The pages are kept as text until the end, since parsed JSON takes many times as much memory.
     let (mut pages, mut size, mut filtered) = (Vec::new(), 0, true);
@@ -66,28 +66,28 @@ pub(in super::super) async fn list(
             }
             // This includes errors, which the client receives when it continues from that page.
             (_, next) => {
-                let next = next.and_then(|next| next.client_last(None));
-                return Ok(ListPage { json: one_index(&pages).into(), next, filtered });
+                let next = next.and_then(|next| next.cursor_after(None));
+                return Ok(ListPage { json: merge_pages(&pages).into(), next, filtered });
             }
         }
     }
 }
 
-async fn read_page(list: &List<'_>, page: &Page) -> Result<ReadPage, UpstreamError> {
-    let answer = match list.ask(page).await {
+async fn read_page(list: &ListRequest<'_>, page: &Page) -> Result<FetchedPage, UpstreamError> {
+    let answer = match list.send(page).await {
         // If the whole repository is denied, the request for the manifest, which comes next, reports that.
         Err(UpstreamError::Denied(_) | UpstreamError::Bad(_)) => return Err(UpstreamError::NotFound),
         answer => answer?,
     };
     let answer = match answer.response.status().as_u16() {
         200 => answer,
-        408 | 429 | 500 | 502..=507 | 509.. => list.registry.check(answer)?,
+        408 | 429 | 500 | 502..=507 | 509.. => list.registry.error_for_status(answer)?,
         _ => return Err(UpstreamError::NotFound),
     };
     let (headers, json) = list.read(answer).await?;
     // Anything else is a web page, or the registry's response to an unknown URL.
     let is_clean = is_clean(&json).ok_or(UpstreamError::NotFound)?;
-    Ok(ReadPage { is_clean, next: Page::next(&headers, None), json, is_filtered: is_filtered(&headers) })
+    Ok(FetchedPage { is_clean, next: Page::next(&headers, None), json, is_filtered: is_filtered(&headers) })
 }
 
 /// An index of referrers. Programs written in Go write `null` for an empty list.
@@ -126,7 +126,7 @@ fn is_clean(json: &[u8]) -> Option<bool> {
 }
 
 /// Merges the distinct descriptors of all pages into one index, omitting invalid entries.
-fn one_index(pages: &[Bytes]) -> String {
+fn merge_pages(pages: &[Bytes]) -> String {
     let (mut list, mut seen) = (String::new(), HashSet::new());
     for page in pages {
         let index: Option<Index<Value>> = serde_json::from_slice(page).ok();
@@ -174,7 +174,7 @@ mod tests {
         for none in [json!({ "errors": [] }), json!([]), json!({ "manifests": "x" }), json!("<html>")] {
             assert_eq!(is_clean(none.to_string().as_bytes()), None, "{none}");
         }
-        let list = one_index(&[page(&json!([a, odd, 7])), page(&json!(null)), page(&json!([b, a]))]);
+        let list = merge_pages(&[page(&json!([a, odd, 7])), page(&json!(null)), page(&json!([b, a]))]);
         let list: Value = serde_json::from_str(&list).unwrap();
         assert_eq!(list["manifests"], json!([a, b]));
     }

@@ -9,10 +9,10 @@ use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 use trow_api_spec::UpstreamName;
 
-use super::{LIST_BYTES_MAX, List, ListPage, PAGES_MAX, TIME_MAX};
+use super::{LIST_BYTES_MAX, ListPage, ListRequest, PAGES_MAX, TIME_MAX};
 use crate::upstream::error::{RETRY, UpstreamError};
-use crate::upstream::meter::RequestKind;
-use crate::upstream::pages::{Page, Start};
+use crate::upstream::metrics::RequestKind;
+use crate::upstream::pages::{Cursor, Page};
 use crate::upstream::registry::Registry;
 
 /// The memory overhead of a tag in addition to its name, in bytes.
@@ -24,7 +24,7 @@ struct TagList {
 }
 
 /// A page that was read.
-struct ReadPage {
+struct FetchedPage {
     json: Bytes,
     tags: Vec<String>,
     next: Option<Page>,
@@ -39,8 +39,8 @@ pub(in super::super) async fn list(
 ) -> Result<ListPage, UpstreamError> {
     let until = Instant::now() + TIME_MAX;
     let path = "tags/list".to_owned();
-    let list = List { registry, name, kind: RequestKind::Tags, accept: "application/json", path };
-    let start = Start::of(last);
+    let list = ListRequest { registry, name, kind: RequestKind::Tags, accept: "application/json", path };
+    let start = Cursor::parse(last);
     let (mut page, mut read) = read_first(&list, n, start).await?;
     // If the registry got no `last`, or has opaque pages, it starts at the first tag. Then search its pages
     // for the client's last tag, and skip everything before it.
@@ -48,7 +48,7 @@ pub(in super::super) async fn list(
     let mut sought = start.after.filter(|_| start.page.is_none() && !knows_last);
     let (mut tags, mut verbatim, mut more) = (Vec::new(), None, None);
     for pages in 1.. {
-        let ReadPage { json, tags: mut new, next } = read;
+        let FetchedPage { json, tags: mut new, next } = read;
         let found = start.after.and_then(|after| new.iter().position(|tag| tag == after));
         if let Some(found) = found {
             tags.clear();
@@ -78,14 +78,14 @@ pub(in super::super) async fn list(
             _ => break,
         }
     }
-    let mut next = more.and_then(|more| more.client_last(tags.last().map(String::as_str)));
+    let mut next = more.and_then(|more| more.cursor_after(tags.last().map(String::as_str)));
     if let Some(n) = n.filter(|n| tags.len() > *n || *n == 0) {
         tags.truncate(n);
         verbatim = None;
         // The first omitted tag is on the last page read, unless the client's last tag was not found.
         next = match (tags.last(), sought) {
             (Some(last), Some(_)) => Some(last.clone()),
-            (Some(last), None) => page.client_last(Some(last)),
+            (Some(last), None) => page.cursor_after(Some(last)),
             (None, _) => None,
         };
     }
@@ -96,10 +96,10 @@ pub(in super::super) async fn list(
 /// Returns the first page and the query that fetched it. Some registries reject a large `n`, or a tag in `last`
 /// where they expect their own token. The request is then retried without those parameters.
 async fn read_first(
-    list: &List<'_>,
+    list: &ListRequest<'_>,
     n: Option<usize>,
-    start: Start<'_>,
-) -> Result<(Page, ReadPage), UpstreamError> {
+    start: Cursor<'_>,
+) -> Result<(Page, FetchedPage), UpstreamError> {
     let n = n.map(|n| n.to_string());
     let first = start.page(n.as_deref().map(|n| ("n", n)).as_slice());
     let mut simpler = vec![start.page(&[]), Page::standard([])];
@@ -117,12 +117,12 @@ async fn read_first(
     read.map(|read| (page, read))
 }
 
-async fn read_page(list: &List<'_>, page: &Page) -> Result<ReadPage, UpstreamError> {
-    let answer = list.registry.check(list.ask(page).await?)?;
+async fn read_page(list: &ListRequest<'_>, page: &Page) -> Result<FetchedPage, UpstreamError> {
+    let answer = list.registry.error_for_status(list.send(page).await?)?;
     let (headers, json) = list.read(answer).await?;
     let document: Result<TagList, _> = serde_json::from_slice(&json);
     let document = document.map_err(|_| list.registry.bad("returned an invalid tag list"))?;
     let tags = document.tags.unwrap_or_default();
     let next = Page::next(&headers, tags.last().map(String::as_str));
-    Ok(ReadPage { json, tags, next })
+    Ok(FetchedPage { json, tags, next })
 }

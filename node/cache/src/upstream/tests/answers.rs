@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use trow_raft_types::{Algorithm, Digest, Reference};
 
 use super::fake::{BOUND, Fake, MANIFEST, host_named, manifest, name, registries, status, tag, with};
-use crate::upstream::{Registries, Repositories, UpstreamError, UpstreamSettings};
+use crate::upstream::{Registries, RepositoryFilter, UpstreamError, UpstreamSettings};
 
 const BODY: &str = "{\"schemaVersion\":2}";
 
@@ -20,7 +20,7 @@ fn digest() -> Digest {
 #[tokio::test]
 async fn a_head_tells_what_a_manifest_is() {
     let fake = Fake::start(|_| manifest(BODY)).await;
-    let told = fake.registries().describe(&name("app"), &tag("1")).await.unwrap();
+    let told = fake.registries().manifest_info(&name("app"), &tag("1")).await.unwrap();
     assert_eq!((told.digest, told.media_type.as_str(), told.size), (digest(), MANIFEST, BODY.len() as u64));
     assert_eq!(told.bytes, None);
     assert_eq!(fake.asked(), ["HEAD /v2/app/manifests/1"]);
@@ -36,7 +36,7 @@ async fn a_head_that_does_not_tell_enough_is_followed_by_one_get() {
             _ => manifest(BODY),
         })
         .await;
-        let told = fake.registries().describe(&name("app"), &tag("1")).await.unwrap();
+        let told = fake.registries().manifest_info(&name("app"), &tag("1")).await.unwrap();
         assert_eq!((told.digest, told.bytes.as_deref()), (digest(), Some(BODY.as_bytes())));
         assert_eq!(fake.asked(), ["HEAD /v2/app/manifests/1", "GET /v2/app/manifests/1"]);
     }
@@ -196,7 +196,8 @@ async fn what_the_settings_do_not_allow_is_not_asked() {
     });
     assert!(offline.rules(&name("app")).offline);
     let mut settings = fake.settings();
-    settings.repositories = Repositories { deny: vec!["app".parse().unwrap()], ..Repositories::default() };
+    settings.repositories =
+        RepositoryFilter { deny: vec!["app".parse().unwrap()], ..RepositoryFilter::default() };
     settings.freshness = Duration::from_secs(7);
     let denying = registries(settings);
     let rules = denying.rules(&name("app"));
@@ -206,7 +207,7 @@ async fn what_the_settings_do_not_allow_is_not_asked() {
     );
     assert!(rules.allowed.is_err() && denying.rules(&name("other")).allowed.is_ok());
     for registries in [offline, denying] {
-        let error = registries.describe(&name("app"), &tag("1")).await.unwrap_err();
+        let error = registries.manifest_info(&name("app"), &tag("1")).await.unwrap_err();
         assert!(matches!(error, UpstreamError::Denied(_)), "{error:?}");
     }
     assert_eq!(fake.asked(), Vec::<String>::new());

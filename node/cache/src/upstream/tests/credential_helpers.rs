@@ -47,7 +47,7 @@ async fn a_helper_is_asked_by_its_protocol_and_not_each_time() {
     for repo in ["app", "other"] {
         registries.manifest(&name(repo), &tag("1")).await.unwrap();
     }
-    assert!(registries.rules(&name("app")).needs_user);
+    assert!(registries.rules(&name("app")).is_private);
     assert_eq!(std::fs::read_to_string(dir.path().join("asked")).unwrap(), "get registry.test\n");
 
     ask(r#"{"credsStore": "knows"}"#, "app").await.unwrap();

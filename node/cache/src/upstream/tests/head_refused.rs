@@ -23,7 +23,7 @@ async fn where_a_head_is_refused_a_get_decides() {
     let registries = fake.registries();
     for code in [204, 400, 401, 403, 405, 406, 415, 500, 501, 502, 504] {
         let repo = name(&code.to_string());
-        let told = registries.describe(&repo, &tag("1")).await.unwrap();
+        let told = registries.manifest_info(&repo, &tag("1")).await.unwrap();
         assert_eq!(
             (told.digest, told.media_type.as_str()),
             (Digest::sha256(BODY.as_bytes()), MANIFEST),
@@ -33,9 +33,9 @@ async fn where_a_head_is_refused_a_get_decides() {
     }
     // After these answers a GET would not help.
     let asked = fake.asked().len();
-    assert_eq!(registries.describe(&name("404"), &tag("1")).await, Err(UpstreamError::NotFound));
+    assert_eq!(registries.manifest_info(&name("404"), &tag("1")).await, Err(UpstreamError::NotFound));
     for code in ["503", "429"] {
-        let error = registries.describe(&name(code), &tag("1")).await.unwrap_err();
+        let error = registries.manifest_info(&name(code), &tag("1")).await.unwrap_err();
         assert!(matches!(error, UpstreamError::Unavailable { .. }), "{code}: {error:?}");
     }
     assert_eq!(fake.asked().len() - asked, 3);
@@ -63,14 +63,14 @@ async fn storage_behind_a_redirect_may_be_signed_for_get_alone() {
     .await;
     let to = format!("http://{}/signed?for=get", storage.address);
     let fake = Fake::start(move |_| with(307, &[("location", &to)], "")).await;
-    let told = fake.registries().describe(&name("app"), &tag("1")).await.unwrap();
+    let told = fake.registries().manifest_info(&name("app"), &tag("1")).await.unwrap();
     assert_eq!(told.bytes.as_deref(), Some(BODY.as_bytes()));
 }
 
 #[tokio::test]
 async fn who_may_not_have_it_is_told_so_by_a_get_as_well() {
     let fake = Fake::start(|_| status(403)).await;
-    let error = fake.registries().describe(&name("app"), &tag("1")).await.unwrap_err();
+    let error = fake.registries().manifest_info(&name("app"), &tag("1")).await.unwrap_err();
     assert!(matches!(error, UpstreamError::Denied(_)), "{error:?}");
     assert_eq!(fake.asked(), ["HEAD /v2/app/manifests/1", "GET /v2/app/manifests/1"]);
 }

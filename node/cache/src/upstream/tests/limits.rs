@@ -46,7 +46,7 @@ async fn limits_and_requests_are_shown() {
     registries.manifest(&name("app"), &tag("1")).await.unwrap();
     let error = registries.manifest(&name("app"), &tag("1")).await.unwrap_err();
     assert!(matches!(error, UpstreamError::Unavailable { .. }), "{error:?}");
-    registries.describe(&name("app"), &tag("1")).await.unwrap();
+    registries.manifest_info(&name("app"), &tag("1")).await.unwrap();
     for line in [
         &format!("{requests} 1"),
         "trow_upstream_ratelimit_limit{host=\"registry.test\"} 100",
@@ -62,7 +62,7 @@ async fn what_does_not_answer_is_not_waited_for() {
     let fake = Fake::slow(|_| Box::pin(std::future::pending())).await;
     let registries = registries(HostSettings { timeout: Duration::from_millis(300), ..fake.settings() });
     let (app, one) = (name("app"), tag("1"));
-    let asked = registries.describe(&app, &one);
+    let asked = registries.manifest_info(&app, &one);
     let error = tokio::time::timeout(BOUND, asked).await.unwrap().unwrap_err();
     assert!(
         matches!(&error, UpstreamError::Unavailable { why, .. } if why.contains("timed out")),

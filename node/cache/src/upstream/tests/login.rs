@@ -189,11 +189,11 @@ async fn a_password_is_shown_to_who_asks_for_one_and_belongs_to_its_repositories
     }
     assert_eq!(fake.asked().len(), 3, "known by the second time");
     denied(&registries.manifest(&name("teams/app"), &tag("1")).await.unwrap_err());
-    assert!(registries.rules(&name("team/app")).needs_user);
-    assert!(!registries.rules(&name("teams/app")).needs_user);
+    assert!(registries.rules(&name("team/app")).is_private);
+    assert!(!registries.rules(&name("teams/app")).is_private);
     let public = settled_with(HostSettings { public: true, ..fake.settings() }, file);
-    assert!(!public.rules(&name("team/app")).needs_user);
+    assert!(!public.rules(&name("team/app")).is_private);
     let elsewhere =
         trow_api_spec::UpstreamName::new(host_named("quay.io"), &"team/app".parse().unwrap()).unwrap();
-    assert!(!registries.rules(&elsewhere).needs_user);
+    assert!(!registries.rules(&elsewhere).is_private);
 }

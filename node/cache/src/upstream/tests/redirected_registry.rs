@@ -46,7 +46,7 @@ async fn a_registry_behind_a_redirect_is_shown_a_token_that_anybody_gets() {
                 BODY.as_bytes()
             );
         }
-        registries.describe(&name("app"), &tag("1")).await.unwrap();
+        registries.manifest_info(&name("app"), &tag("1")).await.unwrap();
         assert!(fake.seen().iter().all(|seen| seen.header("authorization").is_empty()));
     }
     let tokens: Vec<_> = there.seen().into_iter().filter(|seen| seen.path == "/token").collect();

@@ -199,14 +199,14 @@ async fn what_a_hop_left_is_not_shown_again_when_it_comes_back() {
 #[tokio::test]
 async fn ones_own_requests_are_known_when_they_come_back() {
     let fake = Fake::start(|seen| {
-        let is_own = ViaName::of("test").is_in(&seen.headers);
+        let is_own = ViaName::derive("test").is_in(&seen.headers);
         status(if is_own { 508 } else { 404 })
     })
     .await;
     let registries = fake.registries();
     let ask = async || registries.manifest(&name("app"), &tag("1")).await.unwrap_err();
     assert_eq!(ask().await, UpstreamError::NotFound);
-    registries.mark_requests(ViaName::of("test"));
+    registries.set_via_name(ViaName::derive("test"));
     refused(&ask().await, "request loop detected");
     let seen = fake.seen();
     assert!(registries.is_own_request(&seen[1].headers) && !registries.is_own_request(&seen[0].headers));

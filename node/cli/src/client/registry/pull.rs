@@ -9,7 +9,7 @@ use trow_api_oci::http::headers::{PUSH_ORDER, WANT_PUSH_ORDER};
 use trow_api_spec::image::attachment::Detached;
 use trow_raft_types::{Digest, Reference, RepoName, SourceOrder, Tag};
 
-use super::{Registry, below_v2, header, unusable, with_retries};
+use super::{Registry, below_v2, header, invalid_response, with_retries};
 use crate::failure::Failure;
 use crate::image_layout::{Blob, Manifest};
 
@@ -62,11 +62,11 @@ impl Registry {
             Reference::Tag(_) => stated_digest(&reply)?,
         };
         if Digest::of(digest.algorithm(), &bytes) != digest {
-            return Err(unusable(&reply, format!("the content does not match the digest {digest}")));
+            return Err(invalid_response(&reply, format!("the content does not match the digest {digest}")));
         }
         let manifest = Manifest::parse(digest, header(&reply, "content-type"), bytes.clone());
         let order = header(&reply, PUSH_ORDER.as_str()).and_then(|text| text.parse().ok());
-        Ok(Some((manifest.map_err(|why| unusable(&reply, why))?, bytes, order)))
+        Ok(Some((manifest.map_err(|why| invalid_response(&reply, why))?, bytes, order)))
     }
 
     /// Returns the digest of a manifest, if the repository has it.
@@ -88,7 +88,7 @@ impl Registry {
         }
         match self.send(request.header(RANGE, format!("bytes={start}-"))).await? {
             reply if reply.status() == StatusCode::PARTIAL_CONTENT => Ok(reply),
-            reply => Err(unusable(
+            reply => Err(invalid_response(
                 &reply,
                 "wrong byte range; connect to a node directly instead of through a proxy",
             )),
@@ -98,12 +98,12 @@ impl Registry {
     async fn list<T: DeserializeOwned>(&self, mut path: String) -> Result<Vec<T>, Failure> {
         let mut all = Vec::new();
         while let Some((reply, body)) = self.get(&path).await? {
-            let page: Page<T> = serde_json::from_slice(&body).map_err(|why| unusable(&reply, why))?;
+            let page: Page<T> = serde_json::from_slice(&body).map_err(|why| invalid_response(&reply, why))?;
             all.extend(page.items.into_iter().flatten());
             let Some(link) = header(&reply, "link") else { break };
             let next = next_page(link).filter(|next| *next != path);
             path = next
-                .ok_or_else(|| unusable(&reply, "the Link header does not point to a next page"))?
+                .ok_or_else(|| invalid_response(&reply, "the Link header does not point to a next page"))?
                 .to_owned();
         }
         Ok(all)
@@ -130,7 +130,7 @@ fn next_page(link: &str) -> Option<&str> {
 
 fn stated_digest(reply: &Response) -> Result<Digest, Failure> {
     let digest = header(reply, "docker-content-digest").and_then(|text| text.parse().ok());
-    digest.ok_or_else(|| unusable(reply, "missing Docker-Content-Digest header"))
+    digest.ok_or_else(|| invalid_response(reply, "missing Docker-Content-Digest header"))
 }
 
 #[cfg(test)]

@@ -14,12 +14,12 @@ use tokio_util::io::ReaderStream;
 use trow_api_oci::http::headers::PUSH_ORDER;
 use trow_raft_types::{RepoName, SourceOrder, Tag};
 
-use super::{Registry, below_v2, header, unusable, with_retries};
+use super::{Registry, below_v2, header, invalid_response, with_retries};
 use crate::failure::Failure;
 use crate::image_layout::{Blob, LayoutError, Manifest};
 
 /// The size of each file read, in bytes.
-const PIECE: usize = 256 << 10;
+const CHUNK_SIZE: usize = 256 << 10;
 /// The timeout for an upload without progress. After its last byte, several nodes sync it to disk.
 const STALL_MAX: Duration = Duration::from_secs(300);
 
@@ -41,7 +41,7 @@ impl Registry {
                 return Ok(false);
             }
             let session = header(&reply, "location").and_then(below_v2);
-            let session = session.ok_or_else(|| unusable(&reply, "missing Location header"))?;
+            let session = session.ok_or_else(|| invalid_response(&reply, "missing Location header"))?;
             let uploaded = self.upload(Method::PUT, session, blob, file, &mut on_progress).await;
             if uploaded.is_err() {
                 // Frees the space now. If this fails too, the session expires.
@@ -90,9 +90,9 @@ impl Registry {
         mut on_progress: impl FnMut(u64),
     ) -> Result<(), Failure> {
         let file =
-            tokio::fs::File::open(path).await.map_err(|error| LayoutError::Disk(path.to_owned(), error))?;
+            tokio::fs::File::open(path).await.map_err(|error| LayoutError::Io(path.to_owned(), error))?;
         let (count, mut sent) = watch::channel(0);
-        let pieces = ReaderStream::with_capacity(file, PIECE)
+        let pieces = ReaderStream::with_capacity(file, CHUNK_SIZE)
             .inspect_ok(move |piece| count.send_modify(|sent| *sent += piece.len() as u64));
         let separator = if session.contains('?') { '&' } else { '?' };
         let request = self
@@ -103,12 +103,12 @@ impl Registry {
         let mut sending = pin!(request.send());
         let reply = loop {
             tokio::select! {
-                reply = &mut sending => break reply.map_err(|error| self.client.no_server(&error))?,
+                reply = &mut sending => break reply.map_err(|error| self.client.connection_error(&error))?,
                 Ok(()) = sent.changed() => on_progress(*sent.borrow()),
-                () = sleep(STALL_MAX) => return Err(self.client.silent().into()),
+                () = sleep(STALL_MAX) => return Err(self.client.timeout_error().into()),
             }
         };
-        self.successful(reply).await.map(drop)
+        self.check_status(reply).await.map(drop)
     }
 
     /// Pushes a manifest and points `tag` to it. It is pushed by digest, since a push by tag always uses SHA-256.
@@ -130,7 +130,10 @@ impl Registry {
         };
         let reply = with_retries(async || self.send(request().body(bytes.clone())).await).await?;
         if tag.is_some() && header(&reply, "oci-tag").is_none() {
-            return Err(unusable(&reply, "the tag was not confirmed; check that --server is a Trow node"));
+            return Err(invalid_response(
+                &reply,
+                "the tag was not confirmed; check that --server is a Trow node",
+            ));
         }
         Ok(reply.headers().contains_key(PUSH_ORDER))
     }

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use trow_raft_types::{ClusterId, Generation, Member, MemberState, NodeId, Planted};
 
 use crate::bootstrap::decide::{Decision, NodeSet, OwnState, decide};
-use crate::peers::{BootstrapState, HelloAnswer};
+use crate::peers::{BootstrapState, HelloResponse};
 
 fn member(id: NodeId) -> Member {
     Member {
@@ -30,7 +30,7 @@ fn member(id: NodeId) -> Member {
 struct Machine {
     own: OwnState,
     proposal: Option<NodeSet>,
-    heard: BTreeMap<NodeId, HelloAnswer>,
+    heard: BTreeMap<NodeId, HelloResponse>,
 }
 
 struct World {
@@ -73,7 +73,7 @@ impl World {
             proposal: proposal.clone(),
             committed: own.committed.clone(),
         };
-        let answer = HelloAnswer {
+        let answer = HelloResponse {
             node: member(own.id),
             bootstrap,
             cluster: None,
@@ -87,7 +87,7 @@ impl World {
     /// `node` decides by the answers since its last decision.
     fn decide(&mut self, node: usize) {
         let machine = &mut self.machines[node];
-        let answers: Vec<HelloAnswer> = std::mem::take(&mut machine.heard).into_values().collect();
+        let answers: Vec<HelloResponse> = std::mem::take(&mut machine.heard).into_values().collect();
         match decide(&machine.own, &answers) {
             Decision::Commit(founders) => machine.own.committed = Some(founders),
             Decision::Initialize(set) => {
@@ -265,8 +265,8 @@ fn own(id: u64, expect: Option<usize>) -> OwnState {
     OwnState { id: NodeId(id), expect, ever_member: false, committed: None, planted: Planted::NONE }
 }
 
-fn of_cluster(id: u64, cluster: u64, removed: bool, members: &[u64]) -> HelloAnswer {
-    HelloAnswer {
+fn of_cluster(id: u64, cluster: u64, removed: bool, members: &[u64]) -> HelloResponse {
+    HelloResponse {
         node: member(NodeId(id)),
         bootstrap: BootstrapState { ever_member: true, ..BootstrapState::default() },
         cluster: Some(ClusterId(cluster)),

@@ -23,19 +23,19 @@ use trow_raft_consensus::proto::raft::direct_reply::Reply;
 use trow_raft_consensus::proto::raft::{DirectCall, DirectReply, Header};
 use trow_raft_types::NodeId;
 
-use super::{PREFACE, expect_preface, receive, say, send};
+use super::{PREFACE, expect_preface, receive, send, write_and_flush};
 use crate::peers::dial::{self, PeerStream};
 use crate::peers::local::LocalNode;
 use crate::peers::traffic::Kind;
 
 /// The maximum number of connections per peer. Further calls share one gRPC connection.
-const MOST: usize = 8;
+const MAX_CONNECTIONS: usize = 8;
 /// The idle time after which a connection is discarded.
-const IDLE: Duration = Duration::from_secs(20);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The reply timeout, slightly longer than a leader waits for a commit. Most callers give up much sooner.
-const LIMIT: Duration = Duration::from_secs(11);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(11);
 /// How long no connection is opened after a failure.
-const PAUSE: Duration = Duration::from_secs(5);
+const FAILURE_BACKOFF: Duration = Duration::from_secs(5);
 
 /// The direct connections to all peers. Cheap to clone.
 #[derive(Clone)]
@@ -55,11 +55,11 @@ struct Pool {
 }
 
 /// The pool slot of a busy connection. Dropping it without a connection to return counts as a failure.
-struct Place {
+struct Slot {
     pools: Pools,
     node: NodeId,
     is_opening: bool,
-    sound: Option<Box<PeerStream>>,
+    reusable: Option<Box<PeerStream>>,
 }
 
 impl Pools {
@@ -81,7 +81,7 @@ impl Pools {
         pool.busy += 1;
         pool.is_opening |= free.is_none();
         drop(pools);
-        let place = Place { pools: self.clone(), node, is_opening: free.is_none(), sound: None };
+        let place = Slot { pools: self.clone(), node, is_opening: free.is_none(), reusable: None };
         let Some(stream) = free else {
             tokio::spawn(place.open());
             return None;
@@ -93,7 +93,7 @@ impl Pools {
     pub(in crate::peers) fn close_idle(&self) {
         let goes_on = !self.local.closing.is_cancelled();
         for pool in self.lock().values_mut() {
-            pool.free.retain(|(since, _)| goes_on && since.elapsed() < IDLE);
+            pool.free.retain(|(since, _)| goes_on && since.elapsed() < IDLE_TIMEOUT);
         }
     }
 
@@ -104,7 +104,7 @@ impl Pools {
 
 impl Pool {
     fn take_free(&mut self) -> Option<Box<PeerStream>> {
-        self.free.retain(|(since, _)| since.elapsed() < IDLE);
+        self.free.retain(|(since, _)| since.elapsed() < IDLE_TIMEOUT);
         // There is nothing to read between calls, unless the peer has closed the connection.
         let open = |(_, mut stream): (_, Box<PeerStream>)| {
             stream.fill_buf().now_or_never().is_none().then_some(stream)
@@ -113,20 +113,22 @@ impl Pool {
     }
 
     fn may_open(&self) -> bool {
-        !self.is_opening && self.busy < MOST && self.failed_at.is_none_or(|at| at.elapsed() >= PAUSE)
+        !self.is_opening
+            && self.busy < MAX_CONNECTIONS
+            && self.failed_at.is_none_or(|at| at.elapsed() >= FAILURE_BACKOFF)
     }
 }
 
-impl Place {
+impl Slot {
     async fn open(mut self) {
         let open = async {
-            let connection = dial::node(&self.pools.local, self.node, Kind::Raft).await;
+            let connection = dial::connect_node(&self.pools.local, self.node, Kind::Raft).await;
             let mut stream = Box::new(connection.map_err(io::Error::other)?.stream);
-            say(&mut stream, PREFACE).await?;
+            write_and_flush(&mut stream, PREFACE).await?;
             expect_preface(&mut stream).await.map(|()| stream)
         };
-        match in_time(open).await {
-            Ok(stream) => self.sound = Some(stream),
+        match with_timeout(open).await {
+            Ok(stream) => self.reusable = Some(stream),
             Err(error) => {
                 tracing::debug!(node = %self.node, cause = %error, "no direct connection to a peer")
             }
@@ -150,23 +152,23 @@ impl Place {
             receive(&mut stream).await
         };
         let DirectReply { reply } =
-            in_time(exchange).await.map_err(|error| Status::unavailable(error.to_string()))?;
-        self.sound = Some(stream);
+            with_timeout(exchange).await.map_err(|error| Status::unavailable(error.to_string()))?;
+        self.reusable = Some(stream);
         reply.ok_or_else(|| Status::internal("the reply is empty"))
     }
 }
 
-async fn in_time<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    timeout(LIMIT, work).await?
+async fn with_timeout<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    timeout(REPLY_TIMEOUT, work).await?
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
         let mut pools = self.pools.lock();
         let Some(pool) = pools.get_mut(&self.node) else { return };
         pool.busy -= 1;
         pool.is_opening &= !self.is_opening;
-        match self.sound.take() {
+        match self.reusable.take() {
             Some(stream) => pool.free.push((Instant::now(), stream)),
             None => (pool.free, pool.failed_at) = (Vec::new(), Some(Instant::now())),
         }

@@ -60,7 +60,7 @@ impl Scene {
     /// A connection that has been greeted.
     async fn dial(&self, kind: Kind) -> dial::PeerStream {
         let to = &self.victim.member;
-        address_as(&self.member.peers.0.local, &to.peer, Some(to.id), kind).await.unwrap().stream
+        connect_address(&self.member.peers.0.local, &to.peer, Some(to.id), kind).await.unwrap().stream
     }
 
     /// Sends bytes after the greeting; what comes until the node closes.

@@ -2,20 +2,20 @@
 
 use maud::{Markup, html};
 use trow_api_admin::text::human_bytes;
-use trow_api_admin::types::browse::{DetailDocument, IMAGE, InsideDocument, LayerDocument, PlatformDocument};
+use trow_api_admin::types::browse::{IMAGE, ImageDetails, ImageLayer, PlatformDetails, PlatformImage};
 
-use crate::Visit;
-use crate::images::{ImageName, called, save, short};
+use crate::PageRequest;
+use crate::images::{ImageName, display_name, download, short};
 use crate::markup::{self, counted, number};
 
 /// The maximum length of a tag in a column header.
 const NAME_MAX: usize = 24;
 
-pub(super) fn platforms_and_layers(visit: &Visit, name: &ImageName, detail: &DetailDocument) -> Markup {
+pub(super) fn platforms_and_layers(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Markup {
     let platforms = &detail.image.platforms;
     let asked = platforms.iter().find(|one| visit.field("platform") == Some(key(one).as_str()));
     let chosen = asked.or_else(|| platforms.iter().find(|one| one.inside.is_some()));
-    let before = detail.compared_with.as_ref().map(|before| match called(before) {
+    let before = detail.compared_with.as_ref().map(|before| match display_name(before) {
         name if name.len() > NAME_MAX => short(&before.digest),
         name => name,
     });
@@ -37,15 +37,15 @@ pub(super) fn platforms_and_layers(visit: &Visit, name: &ImageName, detail: &Det
 }
 
 /// Returns the key of a platform in links. It uses the digest, since several manifests may share a platform.
-fn key(platform: &PlatformDocument) -> String {
+fn key(platform: &PlatformImage) -> String {
     short(&platform.digest)
 }
 
 fn table(
-    visit: &Visit,
+    visit: &PageRequest,
     name: &ImageName,
-    platforms: &[PlatformDocument],
-    chosen: Option<&PlatformDocument>,
+    platforms: &[PlatformImage],
+    chosen: Option<&PlatformImage>,
     before: Option<&str>,
 ) -> Markup {
     let before = before
@@ -87,14 +87,14 @@ fn table(
 }
 
 fn layers(
-    visit: &Visit,
+    visit: &PageRequest,
     name: &ImageName,
-    (platform, inside): (&PlatformDocument, &InsideDocument),
+    (platform, inside): (&PlatformImage, &PlatformDetails),
     before: Option<&str>,
     are_files: bool,
 ) -> Markup {
     let compared = before.zip(inside.new_bytes).filter(|_| !are_files);
-    let class = |layer: &LayerDocument| if layer.new == Some(true) { "a" } else { "b" };
+    let class = |layer: &ImageLayer| if layer.new == Some(true) { "a" } else { "b" };
     let parts: Vec<(&str, u64)> = inside.layers.iter().map(|layer| (class(layer), layer.bytes)).collect();
     let total = parts.iter().fold(0, |sum: u64, (_, bytes)| sum.saturating_add(*bytes));
     let label = format!("{} with {}", counted(parts.len() as u64, "layer", "layers"), human_bytes(total));
@@ -127,7 +127,7 @@ fn layers(
                     td.n { (markup::size(layer.bytes)) }
                     td.wrap {
                         @match &layer.made_by {
-                            Some(step) => { code { (tidy(step)) } }
+                            Some(step) => { code { (dockerfile_step(step)) } }
                             None => { code.soft { (short(&layer.digest)) } }
                         }
                         span.small { (sharing) @if compared.is_some() && layer.new == Some(true) { ", new" } }
@@ -136,7 +136,7 @@ fn layers(
                     @if let Some((before, _)) = compared {
                         td.wide-only { @if layer.new == Some(true) { "new" } @else { span.soft { "as\u{a0}in\u{a0}" (before) } } }
                     }
-                    @if are_files { td.n { (save::link(visit, name, layer)) } }
+                    @if are_files { td.n { (download::link(visit, name, layer)) } }
                 }
             } }
         }
@@ -144,7 +144,7 @@ fn layers(
 }
 
 /// Returns a build step as written in the Dockerfile, without the wrappers that builders add.
-fn tidy(step: &str) -> String {
+fn dockerfile_step(step: &str) -> String {
     let step = step.trim().trim_end_matches("# buildkit").trim_end();
     match step.strip_prefix("RUN ").unwrap_or(step).strip_prefix("/bin/sh -c ") {
         Some(command) => command

@@ -5,32 +5,32 @@ use std::time::Duration;
 use maud::{Markup, html};
 use trow_api_admin::client::Call;
 use trow_api_admin::endpoints::policy::ExplainImages;
-use trow_api_admin::types::browse::DetailDocument;
+use trow_api_admin::types::browse::ImageDetails;
 use trow_api_admin::types::policy::ExplainRequest;
 
-use crate::Visit;
+use crate::PageRequest;
 use crate::images::ImageName;
 use crate::markup::{self, State, counted, state};
 
 /// The timeout for policy evaluation, which may have to fetch signatures.
-const PATIENCE: Duration = Duration::from_secs(1);
+const POLICY_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) fn signed(detail: &DetailDocument) -> Markup {
+pub(super) fn signed(detail: &ImageDetails) -> Markup {
     html! {
         @if let Some(keys) = &detail.image.signed_by { (state(State::Up, format!("signed by {}", markup::list(keys)))) }
     }
 }
 
 /// Renders the policy decision. Returns `None` if no policy is set or the user may not query it.
-pub(super) async fn may_run(visit: &Visit, name: &ImageName) -> Option<Markup> {
-    if visit.is_poll() || !visit.rights().is_authenticated() {
+pub(super) async fn policy_decision(visit: &PageRequest, name: &ImageName) -> Option<Markup> {
+    if visit.is_poll() || !visit.permissions().is_authenticated() {
         return None;
     }
     let full = format!("{}/{}", visit.host(), name.full());
     let link = visit.link("policy/", &[("image", &full)]);
     let request = ExplainRequest { images: vec![full], ..ExplainRequest::default() };
     let answer = visit.call(Call::json(ExplainImages {}, &request));
-    let Ok(Ok(answer)) = tokio::time::timeout(PATIENCE, answer).await else {
+    let Ok(Ok(answer)) = tokio::time::timeout(POLICY_TIMEOUT, answer).await else {
         return Some(html! { a href=(link) { "Check against the policy" } });
     };
     let decision = answer.decisions.first().filter(|_| answer.revision.is_some())?;
@@ -46,7 +46,7 @@ pub(super) async fn may_run(visit: &Visit, name: &ImageName) -> Option<Markup> {
     ))
 }
 
-pub(super) fn copies(detail: &DetailDocument) -> Markup {
+pub(super) fn replication(detail: &ImageDetails) -> Markup {
     let nodes = |complete: Option<bool>| -> Vec<&str> {
         detail.nodes.iter().filter(|node| node.complete == complete).map(|node| node.node.as_str()).collect()
     };

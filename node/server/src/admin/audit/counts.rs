@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 
 use trow_api_admin::audit::filter::Filter;
-use trow_api_admin::audit::line::Line;
+use trow_api_admin::audit::record::AuditRecord;
 use trow_api_admin::endpoints::audit::CountBy;
-use trow_api_admin::types::audit::{CountDocument, CountsDocument};
+use trow_api_admin::types::audit::{AuditCount, AuditCounts};
 use trow_raft_state::StateError;
 
 use super::scan::Scan;
@@ -14,9 +14,9 @@ use super::scan::Scan;
 const KEYS_MAX: usize = 10_000;
 
 /// Counts the records that match `filter`.
-pub(super) async fn count(mut scan: Scan, filter: Filter, by: CountBy) -> Result<CountsDocument, StateError> {
-    let (mut counts, mut others) = (HashMap::<String, CountDocument>::new(), 0_u64);
-    let mut add = |line: &Line<'_>, _: &[u8]| {
+pub(super) async fn count(mut scan: Scan, filter: Filter, by: CountBy) -> Result<AuditCounts, StateError> {
+    let (mut counts, mut others) = (HashMap::<String, AuditCount>::new(), 0_u64);
+    let mut add = |line: &AuditRecord<'_>, _: &[u8]| {
         let key: &str = match by {
             CountBy::Who => &line.data.who,
             CountBy::Repository => &line.data.repository,
@@ -31,14 +31,14 @@ pub(super) async fn count(mut scan: Scan, filter: Filter, by: CountBy) -> Result
         } else if counts.len() < KEYS_MAX {
             counts.insert(
                 key.to_owned(),
-                CountDocument { key: key.to_owned(), count, last: line.time.to_string() },
+                AuditCount { key: key.to_owned(), count, last: line.time.to_string() },
             );
         } else {
             others = others.saturating_add(count);
         }
     };
     let complete = scan.read(filter, u64::MAX, &mut add).await?;
-    let mut counts: Vec<CountDocument> = counts.into_values().collect();
+    let mut counts: Vec<AuditCount> = counts.into_values().collect();
     counts.sort_unstable_by(|a, b| b.count.cmp(&a.count).then_with(|| a.key.cmp(&b.key)));
-    Ok(CountsDocument { counts, others, gaps: scan.gaps, complete })
+    Ok(AuditCounts { counts, others, gaps: scan.gaps, complete })
 }

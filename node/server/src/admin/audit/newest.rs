@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use trow_api_admin::audit::filter::Filter;
-use trow_api_admin::audit::line::{Line, kind};
+use trow_api_admin::audit::record::{AuditRecord, kind};
 use trow_api_admin::clock::now;
-use trow_api_admin::types::audit::EventsDocument;
+use trow_api_admin::types::audit::AuditEventList;
 use trow_raft_state::StateError;
 
 use super::scan::Scan;
@@ -28,43 +28,43 @@ const GROWTH: u64 = 12;
 #[derive(Debug, PartialEq)]
 pub(super) struct Page {
     n: usize,
-    after: Option<Place>,
+    after: Option<Cursor>,
 }
 
 /// The position of a record: its timestamp, then its ID to order records within a millisecond.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place(u64, String);
+pub(super) struct Cursor(u64, String);
 
 impl Page {
-    pub(super) fn new(n: Option<usize>, after: Option<Place>) -> Page {
+    pub(super) fn new(n: Option<usize>, after: Option<Cursor>) -> Page {
         Page { n: n.unwrap_or(PAGE).clamp(1, PAGE_MAX), after }
     }
 }
 
-impl FromStr for Place {
+impl FromStr for Cursor {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let place =
-            text.split_once(',').and_then(|(time, id)| Some(Place(time.parse().ok()?, id.to_owned())));
+            text.split_once(',').and_then(|(time, id)| Some(Cursor(time.parse().ok()?, id.to_owned())));
         place.ok_or("expected the `next` value of an earlier response")
     }
 }
 
 /// Reads one page of records.
-pub(super) async fn page(mut scan: Scan, filter: Filter, page: Page) -> Result<EventsDocument, StateError> {
+pub(super) async fn page(mut scan: Scan, filter: Filter, page: Page) -> Result<AuditEventList, StateError> {
     let Page { n, after } = page;
     // Every record from `searched` onwards is in `found` or on an earlier page.
-    let mut searched = after.unwrap_or(Place(u64::MAX, String::new()));
+    let mut searched = after.unwrap_or(Cursor(u64::MAX, String::new()));
     let begun = searched.clone();
-    let (mut found, mut complete) = (BTreeMap::<Place, Vec<u8>>::new(), true);
-    let mut span = if filter.wants(kind::PULLED) { FIRST_SPAN_OF_PULLS } else { FIRST_SPAN };
-    let first = Place(filter.since, String::new());
+    let (mut found, mut complete) = (BTreeMap::<Cursor, Vec<u8>>::new(), true);
+    let mut span = if filter.matches_type(kind::PULLED) { FIRST_SPAN_OF_PULLS } else { FIRST_SPAN };
+    let first = Cursor(filter.since, String::new());
     while complete && found.len() < n && searched > first {
         let since = searched.0.min(now()).saturating_sub(span).max(filter.since);
         let (mut older, room) = (BTreeMap::new(), n + 1 - found.len());
-        let mut keep = |line: &Line<'_>, text: &[u8]| {
-            let place = Place(line.millis(), line.id.to_string());
+        let mut keep = |line: &AuditRecord<'_>, text: &[u8]| {
+            let place = Cursor(line.millis(), line.id.to_string());
             if place < searched {
                 older.insert(place, text.to_vec());
             }
@@ -76,7 +76,7 @@ pub(super) async fn page(mut scan: Scan, filter: Filter, page: Page) -> Result<E
         // A partially read window lacks its newest records, so it is discarded.
         if complete {
             found.append(&mut older);
-            (searched, span) = (Place(since, String::new()), span.saturating_mul(GROWTH));
+            (searched, span) = (Cursor(since, String::new()), span.saturating_mul(GROWTH));
         }
     }
     let next = match found.len() > n {
@@ -84,9 +84,9 @@ pub(super) async fn page(mut scan: Scan, filter: Filter, page: Page) -> Result<E
         // Without progress, the next request would only repeat this one.
         false => Some(searched).filter(|searched| *searched > first && *searched != begun),
     };
-    Ok(EventsDocument {
+    Ok(AuditEventList {
         events: found.values().rev().filter_map(|text| serde_json::from_slice(text).ok()).collect(),
-        next: next.map(|Place(time, id)| format!("{time},{id}")),
+        next: next.map(|Cursor(time, id)| format!("{time},{id}")),
         gaps: scan.gaps,
         complete,
     })

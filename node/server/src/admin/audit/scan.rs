@@ -7,34 +7,34 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout, timeout_at};
 use trow_api_admin::audit::filter::Filter;
-use trow_api_admin::audit::line::{Line, kind};
-use trow_api_admin::types::audit::GapDocument;
-use trow_audit::nodes::{NoAnswer, Question, Trails};
+use trow_api_admin::audit::record::{AuditRecord, kind};
+use trow_api_admin::types::audit::AuditGap;
+use trow_audit::peers::{AuditClient, AuditPeerError, AuditRequest};
 use trow_audit::query::Query;
 use trow_raft_state::StateError;
 use trow_raft_types::NodeId;
 
 /// The total read time for one response.
-const TIME: Duration = Duration::from_secs(4);
+const SCAN_TIMEOUT: Duration = Duration::from_secs(4);
 /// The time that a peer has to report the end of its audit log.
-const PATIENCE: Duration = Duration::from_secs(1);
+const END_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of gaps reported. The newest are kept.
 const GAPS_MAX: usize = 20;
 /// How far records may be out of order because of clock skew between nodes, in milliseconds.
-const DISORDER: u64 = 60_000;
+const CLOCK_SKEW_MAX: u64 = 60_000;
 
 /// The scan for one response.
 pub(super) struct Scan {
-    trails: Trails,
+    trails: AuditClient,
     deadline: Instant,
     /// The gaps encountered, deduplicated.
-    pub(super) gaps: Vec<GapDocument>,
+    pub(super) gaps: Vec<AuditGap>,
 }
 
 impl Scan {
     /// Creates a scan whose timeout starts now.
-    pub(super) fn new(trails: &Trails) -> Scan {
-        Scan { trails: impatient(trails), deadline: Instant::now() + TIME, gaps: Vec::new() }
+    pub(super) fn new(trails: &AuditClient) -> Scan {
+        Scan { trails: with_timeouts(trails), deadline: Instant::now() + SCAN_TIMEOUT, gaps: Vec::new() }
     }
 
     /// Visits each matching record up to `until` with its raw text, oldest first. Returns false on timeout.
@@ -42,7 +42,7 @@ impl Scan {
         &mut self,
         filter: Filter,
         until: u64,
-        visit: &mut (dyn FnMut(&Line<'_>, &[u8]) + Send),
+        visit: &mut (dyn FnMut(&AuditRecord<'_>, &[u8]) + Send),
     ) -> Result<bool, StateError> {
         let (mut query, deadline) = (Query::new(self.trails.clone(), filter), self.deadline);
         let read = async {
@@ -52,11 +52,11 @@ impl Scan {
                 piece.clear();
                 has_more = query.step(&mut piece).await;
                 for text in piece.split(|byte| *byte == b'\n') {
-                    let Some(line) = Line::parse(text) else { continue };
+                    let Some(line) = AuditRecord::parse(text) else { continue };
                     match line.millis() {
                         _ if line.kind == kind::GAP => self.note_gap(&line),
                         time if time <= until => visit(&line, text),
-                        time if time - until > DISORDER => has_more = false,
+                        time if time - until > CLOCK_SKEW_MAX => has_more = false,
                         _ => {}
                     }
                 }
@@ -66,9 +66,9 @@ impl Scan {
         timeout_at(deadline, read).await.unwrap_or(Ok(false))
     }
 
-    fn note_gap(&mut self, line: &Line<'_>) {
+    fn note_gap(&mut self, line: &AuditRecord<'_>) {
         let node = Some(line.data.node.to_string()).filter(|node| !node.is_empty());
-        let gap = GapDocument { time: line.time.to_string(), node, reason: line.data.reason.to_string() };
+        let gap = AuditGap { time: line.time.to_string(), node, reason: line.data.reason.to_string() };
         match self.gaps.iter_mut().find(|known| (&known.node, &known.reason) == (&gap.node, &gap.reason)) {
             Some(known) => known.time = gap.time.max(known.time.clone()),
             None => self.gaps.push(gap),
@@ -79,21 +79,22 @@ impl Scan {
 }
 
 /// Wraps the audit logs so that an unresponsive member times out quickly and is then skipped.
-fn impatient(trails: &Trails) -> Trails {
-    let (ask, silent) = (trails.ask.clone(), Arc::new(Mutex::new(BTreeSet::<NodeId>::new())));
+fn with_timeouts(trails: &AuditClient) -> AuditClient {
+    let (ask, silent) = (trails.send.clone(), Arc::new(Mutex::new(BTreeSet::<NodeId>::new())));
     let ask = move |node, question| -> BoxFuture<'static, _> {
         let (ask, silent) = (ask.clone(), silent.clone());
         Box::pin(async move {
             let silent = || silent.lock().unwrap_or_else(PoisonError::into_inner);
             if silent().contains(&node) {
-                return Err(NoAnswer::Silent);
+                return Err(AuditPeerError::Unreachable);
             }
-            let patience = if matches!(question, Question::Ends { .. }) { PATIENCE } else { TIME };
+            let patience =
+                if matches!(question, AuditRequest::Ends { .. }) { END_QUERY_TIMEOUT } else { SCAN_TIMEOUT };
             timeout(patience, ask(node, question)).await.unwrap_or_else(|_| {
                 silent().insert(node);
-                Err(NoAnswer::Silent)
+                Err(AuditPeerError::Unreachable)
             })
         })
     };
-    Trails { roster: trails.roster.clone(), ask: Arc::new(ask) }
+    AuditClient { scope: trails.scope.clone(), send: Arc::new(ask) }
 }

@@ -9,56 +9,56 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
-use trow_api_admin::types::browse::NewestDocument;
+use trow_api_admin::types::browse::NewestTag;
 use trow_blobs::store::blocking;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{Stamp, StateError, View};
 use trow_raft_types::RepoName;
 
-use super::listing::{Listing, ROWS_MAX, Which};
-use super::sizes::Shares;
+use super::listing::{Listing, ListingKind, ROWS_MAX};
+use super::sizes::SizeIndex;
 
 /// How long a caller waits for a count.
 const WAIT: Duration = Duration::from_secs(1);
 /// A count that reads at most this many rows is not throttled.
 const FEW_ROWS: usize = 20_000;
 /// The time for which byte counts are cached if there are more than `FEW_ROWS` links.
-const BYTES_LAST: Duration = Duration::from_secs(5 * 60);
+const SIZES_TTL: Duration = Duration::from_secs(5 * 60);
 
 /// The statistics of all repositories.
-pub(super) struct Count {
+pub(super) struct RepoStats {
     applied: u64,
-    pub(super) repos: BTreeMap<RepoName, Tags>,
-    pub(super) shares: Arc<Shares>,
+    pub(super) repos: BTreeMap<RepoName, TagStats>,
+    pub(super) shares: Arc<SizeIndex>,
 }
 
 /// The tag statistics of one repository.
 #[derive(Clone)]
-pub(super) struct Tags {
+pub(super) struct TagStats {
     stamp: Stamp,
     /// The number of tags and of tagged images. `None` if there are too many to count.
     pub(super) counts: Option<(u64, u64)>,
     /// The most recent tag, with its time in Unix milliseconds.
-    pub(super) newest: Option<(NewestDocument, u64)>,
+    pub(super) newest: Option<(NewestTag, u64)>,
 }
 
 /// Computes and caches the repository statistics. Cheap to clone.
 #[derive(Clone, Default)]
 pub(super) struct Counter {
-    last: watch::Sender<Option<Arc<Count>>>,
+    last: watch::Sender<Option<Arc<RepoStats>>>,
     /// The earliest start of the next count. Locked while a count runs.
     turn: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Counter {
     /// Returns current statistics if available in time, otherwise the last ones. `again` forces a byte recount.
-    pub(super) async fn get(&self, metadata: &Metadata, again: bool) -> Option<Arc<Count>> {
+    pub(super) async fn get(&self, metadata: &Metadata, again: bool) -> Option<Arc<RepoStats>> {
         let asked = metadata.local().applied().ok()?;
         let counted = async {
             let mut turn = self.turn.clone().lock_owned().await;
             let last = self.last.borrow().clone();
             let is_current =
-                last.as_ref().is_some_and(|last| last.applied >= asked && !last.shares.are_due(asked));
+                last.as_ref().is_some_and(|last| last.applied >= asked && !last.shares.needs_recount(asked));
             if !again && (is_current || turn.is_some_and(|rested| rested > Instant::now())) {
                 return;
             }
@@ -76,20 +76,20 @@ impl Counter {
     }
 }
 
-impl Shares {
-    fn are_due(&self, applied: u64) -> bool {
-        self.applied < applied && (self.links <= FEW_ROWS || self.age() >= BYTES_LAST)
+impl SizeIndex {
+    fn needs_recount(&self, applied: u64) -> bool {
+        self.applied < applied && (self.links <= FEW_ROWS || self.age() >= SIZES_TTL)
     }
 }
 
 /// Computes the statistics, and returns them with the approximate number of rows read.
-fn count(view: &View, last: Option<&Count>, again: bool) -> Result<(Count, usize), StateError> {
+fn count(view: &View, last: Option<&RepoStats>, again: bool) -> Result<(RepoStats, usize), StateError> {
     let (applied, names) = (view.applied()?, view.repos(None, usize::MAX)?);
     let mut rows = names.len();
-    let shares = match last.filter(|last| !again && !last.shares.are_due(applied)) {
+    let shares = match last.filter(|last| !again && !last.shares.needs_recount(applied)) {
         Some(last) => last.shares.clone(),
         None => {
-            let shares = Shares::count(view, &names)?;
+            let shares = SizeIndex::count(view, &names)?;
             rows += shares.links;
             Arc::new(shares)
         }
@@ -100,14 +100,14 @@ fn count(view: &View, last: Option<&Count>, again: bool) -> Result<(Count, usize
             repos.insert(name, tags.clone());
             continue;
         }
-        let listing = Listing::read(view, &name, Which::Tagged, ROWS_MAX)?;
+        let listing = Listing::read(view, &name, ListingKind::Tagged, ROWS_MAX)?;
         rows += listing.as_ref().map_or(ROWS_MAX, Listing::rows);
-        let tags = Tags {
+        let tags = TagStats {
             stamp: view.stamp_of_repo(&name)?,
             counts: listing.as_ref().map(|listing| (listing.tags.len() as u64, listing.images.len() as u64)),
             newest: listing.unwrap_or_default().newest(view, &name)?,
         };
         repos.insert(name, tags);
     }
-    Ok((Count { applied, repos, shares }, rows))
+    Ok((RepoStats { applied, repos, shares }, rows))
 }

@@ -3,19 +3,19 @@
 use std::cmp::Ordering;
 
 use trow_api_admin::endpoints::browse::{ImageOrder, ListImages};
-use trow_api_admin::types::browse::ImagesDocument;
+use trow_api_admin::types::browse::ImageList;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::request::wildcard_match;
 use trow_raft_types::{Digest, RepoName, Tag};
 
-use super::listing::{Listed, Listing, Which};
-use super::manifests::Manifests;
-use super::platforms::{self, Part};
-use super::{Refused, Viewer, check_length, first_of, kept, natural, page_size, unknown_cursor};
+use super::listing::{ListedImage, Listing, ListingKind};
+use super::manifests::ManifestReader;
+use super::platforms::{self, PlatformManifest};
+use super::{BrowseError, Viewer, check_length, listing_cache, natural, page_size, top_n, unknown_cursor};
 use crate::admin::Admin;
 use crate::admin::blob::rfc3339;
 use crate::admin::error::AdminError;
-use crate::admin::images::unknown;
+use crate::admin::images::not_found;
 
 /// The maximum number of tags returned per image.
 pub(super) const TAGS_MAX: usize = 100;
@@ -27,32 +27,32 @@ enum Cursor {
 }
 
 /// An image and its first matching tag.
-type Row<'l> = (&'l Listed, &'l str);
+type Row<'l> = (&'l ListedImage, &'l str);
 
 pub(super) async fn list(
     admin: &Admin,
     viewer: &Viewer,
     query: ListImages,
-) -> Result<ImagesDocument, Refused> {
+) -> Result<ImageList, BrowseError> {
     let (browse, target) = (&admin.browse, query.repo.clone());
     viewer.check(&target.repo)?;
     let after = check(&query)?;
     if query.untagged && !viewer.sees_untagged(&target.repo) {
-        return Err(Refused::Untagged(target.repo));
+        return Err(BrowseError::Untagged(target.repo));
     }
     let stale = browse.is_stale().await;
     if !browse.metadata.local().repo_exists(&target.repo)? {
-        return Err(unknown(&target).into());
+        return Err(not_found(&target).into());
     }
-    let which = if query.untagged { Which::Untagged } else { Which::Tagged };
-    let listing = kept::listing(browse, &target.repo, which).await?;
+    let which = if query.untagged { ListingKind::Untagged } else { ListingKind::Tagged };
+    let listing = listing_cache::listing(browse, &target.repo, which).await?;
     let (mut page, parts) = browse.read(move |view| page(&query, view, &listing, after.as_ref())).await?;
-    let wanted = parts.iter().flatten().filter_map(Part::config_for_platform).collect();
+    let wanted = parts.iter().flatten().filter_map(PlatformManifest::config_for_platform).collect();
     let configs = platforms::configs(&admin.blobs, wanted, 0).await;
     for (image, parts) in page.images.iter_mut().zip(parts) {
         image.platforms = parts.iter().map(|part| part.document(&configs)).collect();
     }
-    Ok(ImagesDocument { stale, ..page })
+    Ok(ImageList { stale, ..page })
 }
 
 /// Validates the query and returns its cursor.
@@ -88,7 +88,7 @@ fn page(
     view: &View,
     listing: &Listing,
     after: Option<&Cursor>,
-) -> Result<(ImagesDocument, Vec<Vec<Part>>), StateError> {
+) -> Result<(ImageList, Vec<Vec<PlatformManifest>>), StateError> {
     let (repo, mut rows): (&RepoName, Vec<Row<'_>>) = (&query.repo.repo, Vec::new());
     let (mut total, mut tags) = (0, 0);
     for image in &listing.images {
@@ -99,8 +99,9 @@ fn page(
         (total, tags) = (total + 1, tags + u64::from(!query.untagged) + matching.count() as u64);
         rows.extend(Some((image, first)).filter(|row| after.is_none_or(|after| after.is_before(row))));
     }
-    let (rows, mut has_more) = first_of(rows, page_size(query.n), &|a, b| compare(&query, a, b));
-    let (mut manifests, mut images, mut all_parts) = (Manifests::new(view, repo), Vec::new(), Vec::new());
+    let (rows, mut has_more) = top_n(rows, page_size(query.n), &|a, b| compare(&query, a, b));
+    let (mut manifests, mut images, mut all_parts) =
+        (ManifestReader::new(view, repo), Vec::new(), Vec::new());
     let mut last = None;
     for (listed, first_tag) in rows {
         let read = platforms::read(&mut manifests, listed.digest)?;
@@ -129,7 +130,7 @@ fn page(
         ImageOrder::Name => tag.to_owned(),
     });
     let newest = listing.newest(view, repo)?.map(|(newest, _)| newest);
-    Ok((ImagesDocument { images, total, tags, newest, next, stale: false }, all_parts))
+    Ok((ImageList { images, total, tags, newest, next, stale: false }, all_parts))
 }
 
 fn compare(query: &ListImages, a: &Row<'_>, b: &Row<'_>) -> Ordering {

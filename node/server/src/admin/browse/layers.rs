@@ -2,13 +2,13 @@
 
 use std::collections::{HashMap, HashSet};
 
-use trow_api_admin::types::browse::{InsideDocument, LayerDocument};
+use trow_api_admin::types::browse::{ImageLayer, PlatformDetails};
 use trow_raft_state::StateError;
 use trow_raft_types::Digest;
 
 use super::Viewer;
-use super::manifests::{Descriptor, Manifest, Manifests, cut, total};
-use super::platforms::{Configs, Part};
+use super::manifests::{Descriptor, Manifest, ManifestReader, total_size, truncate};
+use super::platforms::{Configs, PlatformManifest};
 
 /// The maximum number of layers returned per platform. Runtimes support about half as many.
 pub(super) const LAYERS_MAX: usize = 256;
@@ -20,9 +20,9 @@ pub(super) type RepoCounts = HashMap<Digest, u64>;
 
 /// Counts the visible repositories that contain each layer, until the read budget is exhausted.
 pub(super) fn count_repos(
-    manifests: &mut Manifests<'_>,
+    manifests: &mut ManifestReader<'_>,
     viewer: &Viewer,
-    parts: &[Part],
+    parts: &[PlatformManifest],
 ) -> Result<RepoCounts, StateError> {
     let mut counts = RepoCounts::new();
     for layer in
@@ -41,12 +41,12 @@ pub(super) fn count_repos(
 
 /// Describes the layers of `part`, compared with the same platform in `earlier`. Returns `None` if its
 /// manifest is missing.
-pub(super) fn inside(
-    part: &Part,
-    earlier: &[Part],
+pub(super) fn details(
+    part: &PlatformManifest,
+    earlier: &[PlatformManifest],
     configs: &Configs,
     repos: &RepoCounts,
-) -> Option<InsideDocument> {
+) -> Option<PlatformDetails> {
     let (manifest, config, platform) =
         (part.manifest.as_ref()?, part.config(configs), part.platform(configs));
     let earlier = earlier.iter().find(|other| other.platform(configs) == platform);
@@ -56,19 +56,21 @@ pub(super) fn inside(
     let steps = config
         .map(|config| &config.steps)
         .filter(|steps| steps.len() == manifest.layers().len().min(LAYERS_MAX));
-    let layer = |(at, layer): (usize, &Descriptor)| LayerDocument {
+    let layer = |(at, layer): (usize, &Descriptor)| ImageLayer {
         digest: layer.digest,
         bytes: layer.size,
         made_by: steps
             .and_then(|steps| steps.get(at)?.clone())
-            .or_else(|| layer.annotation("org.opencontainers.image.title").map(cut)),
+            .or_else(|| layer.annotation("org.opencontainers.image.title").map(truncate)),
         repos: repos.get(&layer.digest).copied(),
         new: had.as_ref().map(|had| !had.contains(&layer.digest)),
     };
-    Some(InsideDocument {
+    Some(PlatformDetails {
         image_id: manifest.image_config().map(|config| config.digest),
         built_at: config.and_then(|config| config.created.clone()),
-        new_bytes: had.as_ref().map(|had| total(blobs(manifest).filter(|blob| !had.contains(&blob.digest)))),
+        new_bytes: had
+            .as_ref()
+            .map(|had| total_size(blobs(manifest).filter(|blob| !had.contains(&blob.digest)))),
         layers: manifest.layers().iter().take(LAYERS_MAX).enumerate().map(layer).collect(),
         layer_count: manifest.layers().len() as u64,
     })

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::ops::Range;
 
-use trow_api_admin::types::browse::NewestDocument;
+use trow_api_admin::types::browse::NewestTag;
 use trow_api_spec::image::attachment::Subject;
 use trow_raft_state::{Page, StateError, View};
 use trow_raft_types::{Digest, RepoName, Tag};
@@ -16,7 +16,7 @@ pub(super) const ROWS_MAX: usize = 1_000_000;
 
 /// The images that a listing includes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Which {
+pub(super) enum ListingKind {
     /// Tagged images, excluding attachments that cosign stores under a tag.
     Tagged,
     /// Manifests that have no tag, no parent index and no subject in the repository.
@@ -26,12 +26,12 @@ pub(super) enum Which {
 /// The images of a repository, unordered.
 #[derive(Default)]
 pub(super) struct Listing {
-    pub(super) images: Vec<Listed>,
+    pub(super) images: Vec<ListedImage>,
     pub(super) tags: Vec<Tag>,
 }
 
 /// An image in a listing.
-pub(super) struct Listed {
+pub(super) struct ListedImage {
     pub(super) digest: Digest,
     /// The log index at which its newest tag was set, or at which it was pushed.
     pub(super) revision: u64,
@@ -44,21 +44,21 @@ impl Listing {
     pub(super) fn read(
         view: &View,
         repo: &RepoName,
-        which: Which,
+        which: ListingKind,
         limit: usize,
     ) -> Result<Option<Listing>, StateError> {
         match which {
-            Which::Tagged => tagged(view, repo, limit),
-            Which::Untagged => untagged(view, repo, limit),
+            ListingKind::Tagged => tagged(view, repo, limit),
+            ListingKind::Untagged => untagged(view, repo, limit),
         }
     }
 
     /// Returns the tags of `image` in natural order.
-    pub(super) fn tags_of(&self, image: &Listed) -> &[Tag] {
+    pub(super) fn tags_of(&self, image: &ListedImage) -> &[Tag] {
         &self.tags[image.tags.start as usize..image.tags.end as usize]
     }
 
-    pub(super) fn newest_tag_of(&self, image: &Listed) -> Option<&Tag> {
+    pub(super) fn newest_tag_of(&self, image: &ListedImage) -> Option<&Tag> {
         self.tags.get(image.newest as usize)
     }
 
@@ -67,11 +67,11 @@ impl Listing {
         &self,
         view: &View,
         repo: &RepoName,
-    ) -> Result<Option<(NewestDocument, u64)>, StateError> {
+    ) -> Result<Option<(NewestTag, u64)>, StateError> {
         let image = self.images.iter().max_by_key(|image| image.revision);
         let Some(tag) = image.and_then(|image| self.newest_tag_of(image)) else { return Ok(None) };
         let row = view.tag(repo, tag)?;
-        Ok(row.map(|row| (NewestDocument { tag: tag.clone(), at: rfc3339(row.at), by: row.by }, row.at)))
+        Ok(row.map(|row| (NewestTag { tag: tag.clone(), at: rfc3339(row.at), by: row.by }, row.at)))
     }
 
     pub(super) fn rows(&self) -> usize {
@@ -108,7 +108,7 @@ fn tagged(view: &View, repo: &RepoName, limit: usize) -> Result<Option<Listing>,
                     (image.revision, image.newest) = (*revision, at);
                 }
             }
-            None => listing.images.push(Listed {
+            None => listing.images.push(ListedImage {
                 digest: *digest,
                 revision: *revision,
                 tags: at..at + 1,
@@ -129,7 +129,7 @@ fn untagged(view: &View, repo: &RepoName, limit: usize) -> Result<Option<Listing
         }
         let subject = row.subject.map(|subject| view.manifest(repo, &subject)).transpose()?.flatten();
         if subject.is_none() && view.tag_count(repo, &digest)? == 0 {
-            images.push(Listed { digest, revision: row.index, tags: 0..0, newest: 0 });
+            images.push(ListedImage { digest, revision: row.index, tags: 0..0, newest: 0 });
         }
     }
     images.retain(|image| !listed.contains(&image.digest.prefix_u64()));

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use trow_api_admin::types::browse::{IMAGE, NamedDocument};
+use trow_api_admin::types::browse::{IMAGE, ManifestRef};
 use trow_raft_state::{ManifestRow, StateError, View};
 use trow_raft_types::{Digest, RepoName};
 
@@ -15,12 +15,12 @@ const BUDGET: u64 = 16 << 20;
 /// The maximum length of a string returned from a manifest or config, in bytes.
 const TEXT_MAX: usize = 512;
 /// The maximum number of tags in a reference to another image.
-const NAMES: usize = 5;
+const REFERENCE_TAGS_MAX: usize = 5;
 const IMAGE_CONFIGS: [&str; 2] =
     ["application/vnd.oci.image.config.v1+json", "application/vnd.docker.container.image.v1+json"];
 
 /// Reads the manifests of one repository.
-pub(super) struct Manifests<'v> {
+pub(super) struct ManifestReader<'v> {
     pub(super) view: &'v View,
     pub(super) repo: &'v RepoName,
     budget: u64,
@@ -59,9 +59,9 @@ pub(super) struct Platform {
     pub(super) variant: Option<String>,
 }
 
-impl<'v> Manifests<'v> {
+impl<'v> ManifestReader<'v> {
     pub(super) fn new(view: &'v View, repo: &'v RepoName) -> Self {
-        Manifests { view, repo, budget: BUDGET }
+        ManifestReader { view, repo, budget: BUDGET }
     }
 
     /// Reads a manifest. Returns `None` if it is not in the repository.
@@ -82,10 +82,11 @@ impl<'v> Manifests<'v> {
     }
 
     /// Returns a reference to the manifest with its first few tags.
-    pub(super) fn named(&self, digest: Digest) -> Result<NamedDocument, StateError> {
+    pub(super) fn manifest_ref(&self, digest: Digest) -> Result<ManifestRef, StateError> {
         let tags = self.view.tags_of(self.repo, &digest)?;
-        let (tags, _) = super::first_of(tags, NAMES, &|a, b| natural::compare(a.as_str(), b.as_str()));
-        Ok(NamedDocument { digest, tags })
+        let (tags, _) =
+            super::top_n(tags, REFERENCE_TAGS_MAX, &|a, b| natural::compare(a.as_str(), b.as_str()));
+        Ok(ManifestRef { digest, tags })
     }
 }
 
@@ -95,7 +96,7 @@ impl Manifest {
     }
 
     /// Returns the child manifests if this is an index.
-    pub(super) fn listed(&self) -> Option<&[Descriptor]> {
+    pub(super) fn children(&self) -> Option<&[Descriptor]> {
         self.body.as_ref().filter(|body| body.config.is_none())?.manifests.as_deref()
     }
 
@@ -116,12 +117,12 @@ impl Manifest {
         let of_layer = self.layers().first().and_then(|layer| layer.media_type.as_deref());
         let of_layer =
             of_layer.filter(|kind| !kind.contains(".image.layer.") && !kind.contains(".image.rootfs."));
-        cut(stated.or(of_layer).unwrap_or(IMAGE))
+        truncate(stated.or(of_layer).unwrap_or(IMAGE))
     }
 
     /// Returns the total size of the config and layers.
     pub(super) fn bytes(&self) -> Option<u64> {
-        Some(total(self.layers().iter().chain([self.config()?])))
+        Some(total_size(self.layers().iter().chain([self.config()?])))
     }
 }
 
@@ -141,16 +142,16 @@ impl Platform {
     pub(super) fn name(&self) -> Option<String> {
         let parts = [&self.os, &self.architecture, &self.variant].into_iter().flatten();
         let parts: Vec<&str> = parts.map(String::as_str).filter(|part| !part.is_empty()).collect();
-        (!parts.is_empty()).then(|| cut(&parts.join("/")))
+        (!parts.is_empty()).then(|| truncate(&parts.join("/")))
     }
 }
 
-pub(super) fn total<'d>(blobs: impl Iterator<Item = &'d Descriptor>) -> u64 {
+pub(super) fn total_size<'d>(blobs: impl Iterator<Item = &'d Descriptor>) -> u64 {
     blobs.fold(0, |sum, blob| sum.saturating_add(blob.size))
 }
 
 /// Truncates `text` to `TEXT_MAX` bytes, and marks truncation with an ellipsis.
-pub(super) fn cut(text: &str) -> String {
+pub(super) fn truncate(text: &str) -> String {
     match text.len() <= TEXT_MAX {
         true => text.to_owned(),
         false => format!("{}…", &text[..text.floor_char_boundary(TEXT_MAX)]),

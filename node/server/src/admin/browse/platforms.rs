@@ -6,25 +6,25 @@ use std::time::Duration;
 use futures::{StreamExt as _, stream};
 use serde::Deserialize;
 use tokio::time::{Instant, timeout_at};
-use trow_api_admin::types::browse::{ImageDocument, PlatformDocument};
+use trow_api_admin::types::browse::{ImageSummary, PlatformImage};
 use trow_api_oci::Blobs as _;
 use trow_blobs::ClusterBlobs;
 use trow_raft_state::StateError;
 use trow_raft_types::Digest;
 
-use super::manifests::{Manifest, Manifests, Platform, cut};
+use super::manifests::{Manifest, ManifestReader, Platform, truncate};
 
 const PLATFORMS_MAX: usize = 64;
 /// The maximum config size, the number of concurrent reads, and the timeout for all reads together.
 const CONFIG_MAX: u64 = 1 << 20;
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 const WAIT: Duration = Duration::from_secs(1);
 
 /// The digest and size of a config blob that is linked in the repository.
 pub(super) type ConfigBlob = (Digest, u64);
 
 /// The image for one platform.
-pub(super) struct Part {
+pub(super) struct PlatformManifest {
     pub(super) digest: Digest,
     /// The platform declared in the index.
     pub(super) platform: Option<String>,
@@ -44,7 +44,7 @@ pub(super) struct Config {
 pub(super) type Configs = HashMap<Digest, Config>;
 
 #[derive(Deserialize)]
-struct WrittenConfig {
+struct RawConfig {
     os: Option<String>,
     architecture: Option<String>,
     variant: Option<String>,
@@ -61,12 +61,12 @@ struct Step {
 /// Returns an image without tags and platform details, and its platform manifests. Returns `None` if it is
 /// not in the repository.
 pub(super) fn read(
-    manifests: &mut Manifests<'_>,
+    manifests: &mut ManifestReader<'_>,
     digest: Digest,
-) -> Result<Option<(ImageDocument, Vec<Part>)>, StateError> {
+) -> Result<Option<(ImageSummary, Vec<PlatformManifest>)>, StateError> {
     let Some(manifest) = manifests.read(&digest)? else { return Ok(None) };
-    let listed = manifest.listed().map(|listed| listed.iter().filter(|one| !one.is_attestation()));
-    let image = ImageDocument {
+    let listed = manifest.children().map(|listed| listed.iter().filter(|one| !one.is_attestation()));
+    let image = ImageSummary {
         digest,
         tags: Vec::new(),
         tag_count: 0,
@@ -78,23 +78,28 @@ pub(super) fn read(
         by: manifest.row.by.clone(),
     };
     let Some(listed) = listed else {
-        return Ok(Some((image, vec![Part::new(manifests, digest, None, Some(manifest))?])));
+        return Ok(Some((image, vec![PlatformManifest::new(manifests, digest, None, Some(manifest))?])));
     };
     let mut parts = Vec::new();
     for one in listed.take(PLATFORMS_MAX) {
         let child = if manifests.is_spent() { None } else { manifests.read(&one.digest)? };
-        parts.push(Part::new(manifests, one.digest, one.platform.as_ref().and_then(Platform::name), child)?);
+        parts.push(PlatformManifest::new(
+            manifests,
+            one.digest,
+            one.platform.as_ref().and_then(Platform::name),
+            child,
+        )?);
     }
     Ok(Some((image, parts)))
 }
 
-impl Part {
+impl PlatformManifest {
     fn new(
-        manifests: &Manifests<'_>,
+        manifests: &ManifestReader<'_>,
         digest: Digest,
         platform: Option<String>,
         manifest: Option<Manifest>,
-    ) -> Result<Part, StateError> {
+    ) -> Result<PlatformManifest, StateError> {
         let mut config = None;
         // A sparse manifest can reference another repository's blob, which must not leak to its readers.
         if let Some(blob) = manifest.as_ref().and_then(Manifest::image_config).map(|config| config.digest)
@@ -103,7 +108,7 @@ impl Part {
             let row = manifests.view.blob(&blob)?.filter(|row| !row.lost && row.size <= CONFIG_MAX);
             config = row.map(|row| (blob, row.size));
         }
-        Ok(Part { digest, platform, manifest, config })
+        Ok(PlatformManifest { digest, platform, manifest, config })
     }
 
     pub(super) fn config<'c>(&self, configs: &'c Configs) -> Option<&'c Config> {
@@ -119,9 +124,9 @@ impl Part {
         self.platform.clone().or_else(|| self.config(configs)?.platform.clone())
     }
 
-    pub(super) fn document(&self, configs: &Configs) -> PlatformDocument {
+    pub(super) fn document(&self, configs: &Configs) -> PlatformImage {
         let bytes = self.manifest.as_ref().and_then(Manifest::bytes);
-        PlatformDocument { platform: self.platform(configs), digest: self.digest, bytes, inside: None }
+        PlatformImage { platform: self.platform(configs), digest: self.digest, bytes, inside: None }
     }
 }
 
@@ -135,7 +140,7 @@ pub(super) async fn configs(blobs: &ClusterBlobs, wanted: BTreeSet<ConfigBlob>, 
         }
         Some((digest, Config::parse(&bytes, steps)?))
     });
-    let mut reads = reads.buffer_unordered(AT_ONCE);
+    let mut reads = reads.buffer_unordered(CONCURRENCY);
     while let Ok(Some(config)) = timeout_at(deadline, reads.next()).await
         && Instant::now() < deadline
     {
@@ -146,8 +151,7 @@ pub(super) async fn configs(blobs: &ClusterBlobs, wanted: BTreeSet<ConfigBlob>, 
 
 impl Config {
     fn parse(bytes: &[u8], steps: usize) -> Option<Config> {
-        let WrittenConfig { os, architecture, variant, created, history } =
-            serde_json::from_slice(bytes).ok()?;
+        let RawConfig { os, architecture, variant, created, history } = serde_json::from_slice(bytes).ok()?;
         let made_layers = history.into_iter().flatten().filter(|step| step.empty_layer != Some(true));
         let built = |text: String| {
             let at =
@@ -159,7 +163,7 @@ impl Config {
         Some(Config {
             platform: Platform { os, architecture, variant }.name(),
             created: created.and_then(built),
-            steps: made_layers.take(steps).map(|step| step.created_by.as_deref().map(cut)).collect(),
+            steps: made_layers.take(steps).map(|step| step.created_by.as_deref().map(truncate)).collect(),
         })
     }
 }

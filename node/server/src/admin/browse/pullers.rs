@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout, timeout_at};
 use trow_api_admin::audit::filter::Filter;
-use trow_api_admin::audit::line::{Line, kind};
+use trow_api_admin::audit::record::{AuditRecord, kind};
 use trow_api_admin::clock;
 use trow_api_admin::endpoints::browse::GetImagePulls;
-use trow_api_admin::types::browse::{PullerDocument, PullersDocument};
+use trow_api_admin::types::browse::{ImagePuller, ImagePulls};
 use trow_api_policy::access::Permissions;
 use trow_api_policy::retention::running::resolve;
-use trow_audit::nodes::{NoAnswer, Trails};
+use trow_audit::peers::{AuditClient, AuditPeerError};
 use trow_audit::query::Query;
 use trow_raft_state::StateError;
 use trow_raft_types::Reference;
@@ -24,12 +24,12 @@ use super::image::reference;
 use super::{PAGE, Viewer};
 use crate::admin::Admin;
 use crate::admin::error::AdminError;
-use crate::admin::images::unknown;
-use crate::admin::survey::ASK;
+use crate::admin::images::not_found;
+use crate::admin::survey::SURVEY_TIMEOUT;
 
 const HOURS: [u64; 3] = [1, 24, 7 * 24];
 /// The timeout for one member's response, which leaves time for the others.
-const PATIENCE: Duration = Duration::from_millis(400);
+const MEMBER_TIMEOUT: Duration = Duration::from_millis(400);
 /// The maximum number of distinct users, addresses per user, and gaps.
 const NAMES_MAX: usize = 1000;
 const ADDRESSES_MAX: usize = 1000;
@@ -40,7 +40,7 @@ const GAPS_MAX: usize = 10;
 struct Tally {
     count: u64,
     by_tag: u64,
-    pullers: BTreeMap<String, (PullerDocument, BTreeSet<String>)>,
+    pullers: BTreeMap<String, (ImagePuller, BTreeSet<String>)>,
     gaps: BTreeSet<String>,
 }
 
@@ -48,18 +48,19 @@ pub(in crate::admin) async fn get(
     admin: &Admin,
     rights: &Permissions,
     query: GetImagePulls,
-) -> Result<PullersDocument, AdminError> {
+) -> Result<ImagePulls, AdminError> {
     let (repo, reference) = (&query.name.repo, reference(&query.name)?);
     if !Viewer::new(rights.clone()).sees(repo) {
         return Err(AdminError::Denied(format!("{} may not pull from {repo}", rights.caller().name())));
     }
-    let digest =
-        resolve(&admin.metadata.local(), repo, &reference)?.ok_or_else(|| unknown(&query.name))?.to_string();
+    let digest = resolve(&admin.metadata.local(), repo, &reference)?
+        .ok_or_else(|| not_found(&query.name))?
+        .to_string();
     let tag = if let Reference::Tag(tag) = &reference { Some(tag.as_str()) } else { None };
     let repo = repo.to_string().try_into().map_err(|why| AdminError::BadRequest(format!("name: {why}")))?;
     let filter = Filter { repo: Some(repo), types: vec![kind::PULLED.to_owned()], ..Filter::default() };
     let (trails, deadline, mut longest) =
-        (impatient(&admin.audit.trails), Instant::now() + ASK, (0, Tally::default()));
+        (with_timeout(&admin.audit.logs), Instant::now() + SURVEY_TIMEOUT, (0, Tally::default()));
     for hours in HOURS {
         let since = clock::now().saturating_sub(hours * 3_600_000);
         let query = Query::new(trails.clone(), Filter { since, ..filter.clone() });
@@ -67,22 +68,22 @@ pub(in crate::admin) async fn get(
         longest = (hours, tally?);
     }
     let (hours, Tally { count, by_tag, pullers, gaps }) = longest;
-    let mut pullers: Vec<PullerDocument> = pullers.into_values().map(|(puller, _)| puller).collect();
+    let mut pullers: Vec<ImagePuller> = pullers.into_values().map(|(puller, _)| puller).collect();
     pullers.sort_by_key(|puller| std::cmp::Reverse(puller.count));
     pullers.truncate(PAGE);
     let is_off = !admin.audit.records_pulls;
     let gaps =
         is_off.then(|| "pulls are not recorded: audit.pulls = false".to_owned()).into_iter().chain(gaps);
-    Ok(PullersDocument { hours, count, by_tag, pullers, gaps: gaps.collect() })
+    Ok(ImagePulls { hours, count, by_tag, pullers, gaps: gaps.collect() })
 }
 
-fn impatient(trails: &Trails) -> Trails {
-    let ask = trails.ask.clone();
-    Trails {
-        roster: trails.roster.clone(),
-        ask: Arc::new(move |node, question| {
-            let answer = timeout(PATIENCE, ask(node, question));
-            Box::pin(async move { answer.await.unwrap_or(Err(NoAnswer::Silent)) })
+fn with_timeout(trails: &AuditClient) -> AuditClient {
+    let ask = trails.send.clone();
+    AuditClient {
+        scope: trails.scope.clone(),
+        send: Arc::new(move |node, question| {
+            let answer = timeout(MEMBER_TIMEOUT, ask(node, question));
+            Box::pin(async move { answer.await.unwrap_or(Err(AuditPeerError::Unreachable)) })
         }),
     }
 }
@@ -93,7 +94,7 @@ async fn read(mut query: Query, digest: &str, tag: Option<&str>) -> Result<Tally
     while has_more {
         let mut lines = Vec::new();
         has_more = query.step(&mut lines).await;
-        for line in lines.split(|byte| *byte == b'\n').filter_map(Line::parse) {
+        for line in lines.split(|byte| *byte == b'\n').filter_map(AuditRecord::parse) {
             if line.kind == kind::GAP && tally.gaps.len() < GAPS_MAX {
                 tally.gaps.insert(line.data.reason.into_owned());
             } else if line.kind == kind::PULLED && line.data.digest == digest {
@@ -105,15 +106,14 @@ async fn read(mut query: Query, digest: &str, tag: Option<&str>) -> Result<Tally
 }
 
 impl Tally {
-    fn add(&mut self, line: &Line<'_>, tag: Option<&str>) {
+    fn add(&mut self, line: &AuditRecord<'_>, tag: Option<&str>) {
         let (who, from) = (line.data.who.to_string(), line.data.from.to_string());
         self.count += 1;
         self.by_tag += u64::from(tag == Some(&*line.data.tag));
         if self.pullers.len() == NAMES_MAX && !self.pullers.contains_key(&who) {
             return;
         }
-        let first =
-            PullerDocument { who: who.clone(), count: 0, last: String::new(), from: None, addresses: 0 };
+        let first = ImagePuller { who: who.clone(), count: 0, last: String::new(), from: None, addresses: 0 };
         let (puller, addresses) = self.pullers.entry(who).or_insert((first, BTreeSet::new()));
         (puller.count, puller.last) = (puller.count + 1, line.time.to_string());
         puller.from = Some(from).filter(|from| !from.is_empty());

@@ -8,13 +8,13 @@ use futures::future::join_all;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use trow_api_admin::clock;
-use trow_audit::nodes::{Question, TrailAnswer, Trails};
+use trow_audit::peers::{AuditClient, AuditRequest, AuditResponse};
 use trow_raft_state::StateError;
 
 use crate::admin::blob::rfc3339;
-use crate::admin::survey::ASK;
+use crate::admin::survey::SURVEY_TIMEOUT;
 
-const SHARED_FOR: Duration = Duration::from_secs(2);
+const CACHE_TTL: Duration = Duration::from_secs(2);
 
 /// The pull counts of all members for the last 7 days.
 #[derive(Default)]
@@ -27,31 +27,33 @@ pub(super) struct Pulls {
 }
 
 /// A result and the time when it was collected.
-type Answer = (Instant, Arc<Pulls>);
+type CacheEntry = (Instant, Arc<Pulls>);
 
 /// The cached pull counts. Cheap to clone.
 #[derive(Clone, Default)]
-pub(super) struct SharedPulls(Arc<Mutex<Option<Answer>>>);
+pub(super) struct PullCountCache(Arc<Mutex<Option<CacheEntry>>>);
 
-impl SharedPulls {
-    pub(super) async fn get(&self, trails: &Trails) -> Result<Arc<Pulls>, StateError> {
+impl PullCountCache {
+    pub(super) async fn get(&self, trails: &AuditClient) -> Result<Arc<Pulls>, StateError> {
         let mut last = self.0.lock().await;
-        if let Some((_, pulls)) = last.as_ref().filter(|(at, _)| at.elapsed() < SHARED_FOR) {
+        if let Some((_, pulls)) = last.as_ref().filter(|(at, _)| at.elapsed() < CACHE_TTL) {
             return Ok(pulls.clone());
         }
-        let pulls = Arc::new(ask(trails).await?);
+        let pulls = Arc::new(collect(trails).await?);
         *last = Some((Instant::now(), pulls.clone()));
         Ok(pulls)
     }
 }
 
-async fn ask(trails: &Trails) -> Result<Pulls, StateError> {
-    let members = (trails.roster)()?.members;
-    let answers =
-        join_all(members.iter().map(|(node, _)| timeout(ASK, (trails.ask)(*node, Question::Pulls)))).await;
+async fn collect(trails: &AuditClient) -> Result<Pulls, StateError> {
+    let members = (trails.scope)()?.members;
+    let answers = join_all(
+        members.iter().map(|(node, _)| timeout(SURVEY_TIMEOUT, (trails.send)(*node, AuditRequest::Pulls))),
+    )
+    .await;
     let (mut pulls, mut seconds) = (Pulls::default(), u64::MAX);
     for ((_, name), answer) in members.into_iter().zip(answers) {
-        let Ok(Ok(TrailAnswer::Pulls(tallied))) = answer else {
+        let Ok(Ok(AuditResponse::Pulls(tallied))) = answer else {
             pulls.missing.push(name);
             continue;
         };

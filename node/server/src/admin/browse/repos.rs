@@ -3,52 +3,53 @@
 use std::cmp::Ordering;
 
 use trow_api_admin::endpoints::browse::{ListRepositories, RepositoryOrder};
-use trow_api_admin::types::browse::{RepoDocument, ReposDocument};
+use trow_api_admin::types::browse::{RepositoryList, RepositorySummary};
 use trow_api_policy::access::Verb;
 use trow_raft_types::RepoName;
 use trow_raft_types::request::wildcard_match;
 
-use super::count::Count;
+use super::count::RepoStats;
 use super::pulls::Pulls;
-use super::{Viewer, check_length, first_of, natural, page_size, unknown_cursor};
+use super::{Viewer, check_length, natural, page_size, top_n, unknown_cursor};
 use crate::admin::Admin;
 use crate::admin::error::AdminError;
 
 /// The sort key of a repository: the value sorted by, then its name.
-type Place = (u64, RepoName);
+type SortKey = (u64, RepoName);
 
 pub(super) async fn list(
     admin: &Admin,
     viewer: &Viewer,
     query: ListRepositories,
-) -> Result<ReposDocument, AdminError> {
+) -> Result<RepositoryList, AdminError> {
     check_length("match", query.pattern.as_deref().unwrap_or_default())?;
-    let after = query.after.as_deref().map(|text| place_of(text).ok_or_else(unknown_cursor)).transpose()?;
+    let after =
+        query.after.as_deref().map(|text| parse_cursor(text).ok_or_else(unknown_cursor)).transpose()?;
     let (browse, viewer) = (&admin.browse, viewer.clone());
     let counted = async { (browse.is_stale().await, browse.counter.get(&browse.metadata, false).await) };
-    let ((stale, count), pulls) = tokio::join!(counted, browse.pulls.get(&admin.audit.trails));
+    let ((stale, count), pulls) = tokio::join!(counted, browse.pulls.get(&admin.audit.logs));
     let (pulls, may_delete) = (pulls?, browse.may_delete);
     let read = browse.read(move |view| {
-        let figures = Figures { viewer: &viewer, count: count.as_deref(), pulls: &pulls, may_delete };
-        Ok(ReposDocument { stale, ..figures.page(viewer.repos(view)?, &query, after.as_ref()) })
+        let figures = PageBuilder { viewer: &viewer, count: count.as_deref(), pulls: &pulls, may_delete };
+        Ok(RepositoryList { stale, ..figures.page(viewer.repos(view)?, &query, after.as_ref()) })
     });
     Ok(read.await?)
 }
 
-struct Figures<'f> {
+struct PageBuilder<'f> {
     viewer: &'f Viewer,
-    count: Option<&'f Count>,
+    count: Option<&'f RepoStats>,
     pulls: &'f Pulls,
     may_delete: bool,
 }
 
-impl Figures<'_> {
+impl PageBuilder<'_> {
     fn page(
         &self,
         mut names: Vec<RepoName>,
         query: &ListRepositories,
-        after: Option<&Place>,
-    ) -> ReposDocument {
+        after: Option<&SortKey>,
+    ) -> RepositoryList {
         let is_wanted = |name: &RepoName| {
             query.pattern.as_ref().is_none_or(|pattern| wildcard_match(pattern, name.as_str()))
         };
@@ -70,8 +71,8 @@ impl Figures<'_> {
         let total = names.len() as u64;
         let places = names.into_iter().map(|name| (figure(&name).unwrap_or(0), name));
         let places = places.filter(|place| after.is_none_or(|after| compare(place, after).is_gt()));
-        let (page, has_more) = first_of(places.collect(), page_size(query.n), &compare);
-        let document = |(_, name): &Place| RepoDocument {
+        let (page, has_more) = top_n(places.collect(), page_size(query.n), &compare);
+        let document = |(_, name): &SortKey| RepositorySummary {
             name: name.clone(),
             tags: tags(name).and_then(|tags| tags.counts).map(|(tags, _)| tags),
             images: tags(name).and_then(|tags| tags.counts).map(|(_, images)| images),
@@ -80,7 +81,7 @@ impl Figures<'_> {
             pulls_7d: pulls(name),
             may: self.verbs(name),
         };
-        ReposDocument {
+        RepositoryList {
             repos: page.iter().map(document).collect(),
             total,
             bytes: sizes.as_ref().map(|sizes| sizes.all),
@@ -96,15 +97,15 @@ impl Figures<'_> {
     fn verbs(&self, repo: &RepoName) -> Vec<Verb> {
         let verbs =
             Verb::ALL.iter().map(|(_, verb)| *verb).filter(|verb| *verb != Verb::Delete || self.may_delete);
-        verbs.filter(|verb| self.viewer.rights.may(*verb, repo)).collect()
+        verbs.filter(|verb| self.viewer.permissions.may(*verb, repo)).collect()
     }
 }
 
-fn compare(a: &Place, b: &Place) -> Ordering {
+fn compare(a: &SortKey, b: &SortKey) -> Ordering {
     b.0.cmp(&a.0).then_with(|| natural::compare(a.1.as_str(), b.1.as_str()))
 }
 
-fn place_of(cursor: &str) -> Option<Place> {
+fn parse_cursor(cursor: &str) -> Option<SortKey> {
     let (figure, name) = cursor.split_once(':')?;
     Some((figure.parse().ok()?, name.parse().ok()?))
 }

@@ -4,24 +4,24 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use trow_api_admin::endpoints::browse::Search;
-use trow_api_admin::types::browse::{DigestKind, FoundDigest, SearchDocument};
+use trow_api_admin::types::browse::{DigestKind, DigestMatch, SearchResults};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, RepoName, Tag};
 
 use super::listing::is_attachment;
-use super::manifests::Manifests;
+use super::manifests::ManifestReader;
 use super::{Browse, PAGE, Viewer, check_length, natural};
 use crate::admin::error::AdminError;
 
 /// The time limit of a tag search, and the number of tags read between deadline checks.
-const TIME: Duration = Duration::from_secs(1);
-const TAGS_AT_ONCE: usize = 1000;
+const TAG_SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
+const TAG_BATCH_SIZE: usize = 1000;
 /// The minimum length of a digest prefix, in hex digits.
 const DIGITS_MIN: usize = 6;
 
 /// The interpretations of a search string. Users often paste full references, including the registry host.
 #[derive(Debug, Default, PartialEq)]
-struct Wanted {
+struct SearchTerms {
     /// Repository name substrings: as typed, and without a possible host. Empty to match no repository.
     names: Vec<String>,
     /// Whether the string has a `:tag` suffix. If so, only repositories that match `names` are searched.
@@ -36,21 +36,21 @@ pub(super) async fn search(
     browse: &Browse,
     viewer: &Viewer,
     query: Search,
-) -> Result<SearchDocument, AdminError> {
+) -> Result<SearchResults, AdminError> {
     check_length("q", &query.q)?;
     if query.q.trim().is_empty() {
         return Err(AdminError::BadRequest("q: specify part of a name or tag, or a digest".to_owned()));
     }
-    let (wanted, viewer, stale) = (Wanted::of(&query.q), viewer.clone(), browse.is_stale().await);
+    let (wanted, viewer, stale) = (SearchTerms::of(&query.q), viewer.clone(), browse.is_stale().await);
     let read = browse.read(move |view| {
-        let mut found = SearchDocument { complete: true, stale, ..SearchDocument::default() };
+        let mut found = SearchResults { complete: true, stale, ..SearchResults::default() };
         if let Some(digits) = &wanted.digits {
             digests(view, &viewer, digits, &mut found)?;
         }
         if !wanted.names.is_empty() {
             names(view, &viewer, &wanted, &mut found)?;
         }
-        if let Some(image) = named_exactly(view, &viewer, &wanted, query.q.trim())? {
+        if let Some(image) = exact_match(view, &viewer, &wanted, query.q.trim())? {
             found.tags.retain(|other| *other != image);
             found.tags.insert(0, image);
             found.tags.truncate(PAGE);
@@ -60,8 +60,8 @@ pub(super) async fn search(
     Ok(read.await?)
 }
 
-impl Wanted {
-    fn of(text: &str) -> Wanted {
+impl SearchTerms {
+    fn of(text: &str) -> SearchTerms {
         let text = text.trim().to_ascii_lowercase();
         let digits = |text: &str| {
             (text.len() >= DIGITS_MIN && text.bytes().all(|byte| byte.is_ascii_hexdigit()))
@@ -71,13 +71,13 @@ impl Wanted {
             .iter()
             .find_map(|algorithm| text.rsplit('@').next()?.strip_prefix(algorithm));
         if let Some(digest) = digest {
-            return Wanted { digits: digits(digest), ..Wanted::default() };
+            return SearchTerms { digits: digits(digest), ..SearchTerms::default() };
         }
         let image = text.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
         let (name, tag) = image.unwrap_or((&text, &text));
         let without_host =
             name.split_once('/').filter(|(host, _)| host.contains(['.', ':']) || *host == "localhost");
-        Wanted {
+        SearchTerms {
             names: [name].into_iter().chain(without_host.map(|(_, rest)| rest)).map(str::to_owned).collect(),
             is_image: image.is_some(),
             tag: (!tag.contains('/')).then(|| tag.to_owned()),
@@ -87,10 +87,10 @@ impl Wanted {
 }
 
 /// Returns the image whose full name is `text`, regardless of how many other tags match.
-fn named_exactly(
+fn exact_match(
     view: &View,
     viewer: &Viewer,
-    wanted: &Wanted,
+    wanted: &SearchTerms,
     text: &str,
 ) -> Result<Option<String>, StateError> {
     let tag = text.rsplit_once(':').filter(|_| wanted.is_image).and_then(|(_, tag)| tag.parse::<Tag>().ok());
@@ -106,8 +106,8 @@ fn named_exactly(
 fn names(
     view: &View,
     viewer: &Viewer,
-    wanted: &Wanted,
-    found: &mut SearchDocument,
+    wanted: &SearchTerms,
+    found: &mut SearchResults,
 ) -> Result<(), StateError> {
     let (repos, began) = (viewer.repos(view)?, Instant::now());
     let is_named = |repo: &&RepoName| wanted.names.iter().any(|name| repo.as_str().contains(name));
@@ -122,18 +122,18 @@ fn names(
             || tag.as_bytes().windows(part.len()).any(|some| some.eq_ignore_ascii_case(part.as_bytes()))
     };
     'repos: for repo in repos.iter().filter(|repo| !wanted.is_image || is_named(repo)) {
-        let mut tags = view.tags(repo, None, TAGS_AT_ONCE)?;
+        let mut tags = view.tags(repo, None, TAG_BATCH_SIZE)?;
         while let Some(last) = tags.last() {
             for tag in tags.iter().filter(|tag| has_part(tag.as_str())) {
                 if found.tags.len() <= PAGE && !is_attachment(view, repo, tag)? {
                     found.tags.push(format!("{repo}:{tag}"));
                 }
             }
-            if found.tags.len() > PAGE || began.elapsed() > TIME {
+            if found.tags.len() > PAGE || began.elapsed() > TAG_SEARCH_TIMEOUT {
                 found.complete = false;
                 break 'repos;
             }
-            tags = view.tags(repo, Some(last.as_str()), TAGS_AT_ONCE)?;
+            tags = view.tags(repo, Some(last.as_str()), TAG_BATCH_SIZE)?;
         }
     }
     found.tags.truncate(PAGE);
@@ -141,7 +141,7 @@ fn names(
     Ok(())
 }
 
-fn digests(view: &View, viewer: &Viewer, digits: &str, found: &mut SearchDocument) -> Result<(), StateError> {
+fn digests(view: &View, viewer: &Viewer, digits: &str, found: &mut SearchResults) -> Result<(), StateError> {
     let bytes = hex::decode(&digits[..digits.len() & !1]).unwrap_or_default();
     for is_manifest in [true, false] {
         let (mut places, mut count): (BTreeMap<Digest, Vec<RepoName>>, _) = (BTreeMap::new(), 0);
@@ -175,7 +175,7 @@ fn describe(
     digest: Digest,
     repos: Vec<RepoName>,
     is_manifest: bool,
-) -> Result<FoundDigest, StateError> {
+) -> Result<DigestMatch, StateError> {
     let (mut kind, mut images) =
         (if is_manifest { DigestKind::Manifest } else { DigestKind::Layer }, Vec::new());
     for repo in &repos {
@@ -184,7 +184,7 @@ fn describe(
         else {
             continue;
         };
-        let mut manifests = Manifests::new(view, repo);
+        let mut manifests = ManifestReader::new(view, repo);
         // A blob has the same content in every repository, so checking one manifest is enough.
         if !is_manifest && images.is_empty() {
             let config = manifests.read(&manifest)?.and_then(|one| Some(one.image_config()?.digest));
@@ -193,7 +193,7 @@ fn describe(
         let mut tag = None;
         for named in [manifest].into_iter().chain(view.parents(repo, &manifest)?.into_iter().take(10)) {
             if tag.is_none() {
-                tag = manifests.named(named)?.tags.into_iter().next();
+                tag = manifests.manifest_ref(named)?.tags.into_iter().next();
             }
         }
         if tag.is_none() && !is_manifest && !viewer.sees_untagged(repo) {
@@ -201,5 +201,5 @@ fn describe(
         }
         images.push(tag.map_or_else(|| format!("{repo}@{manifest}"), |tag| format!("{repo}:{tag}")));
     }
-    Ok(FoundDigest { digest, kind, repos, images })
+    Ok(DigestMatch { digest, kind, repos, images })
 }

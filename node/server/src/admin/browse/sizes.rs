@@ -10,7 +10,7 @@ use trow_api_admin::clock;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, RepoName};
 
-use super::count::Count;
+use super::count::RepoStats;
 use crate::admin::blob::rfc3339;
 
 /// The sizes of all repositories.
@@ -36,7 +36,7 @@ pub struct RepoSize {
 }
 
 /// Blob sizes, grouped by the set of repositories that link them.
-pub(super) struct Shares {
+pub(super) struct SizeIndex {
     pub(super) applied: u64,
     pub(super) links: usize,
     pub(super) counted_at: Option<String>,
@@ -48,7 +48,7 @@ pub(super) struct Shares {
 }
 
 /// The sizes visible to one caller.
-pub(super) struct SeenSizes<'s> {
+pub(super) struct VisibleSizes<'s> {
     names: &'s [RepoName],
     own: Vec<u64>,
     /// The total size of the selected repositories.
@@ -56,9 +56,9 @@ pub(super) struct SeenSizes<'s> {
     pub(super) shared: u64,
 }
 
-impl Shares {
+impl SizeIndex {
     /// Reads all links. `names` must list all repositories in ascending order.
-    pub(super) fn count(view: &View, names: &[RepoName]) -> Result<Shares, StateError> {
+    pub(super) fn count(view: &View, names: &[RepoName]) -> Result<SizeIndex, StateError> {
         let (mut sets, mut links) = (HashMap::<Box<[u32]>, u64>::new(), 0);
         let mut add = |blob: Option<Digest>, set: &[u32]| -> Result<(), StateError> {
             let Some(blob) = blob.filter(|_| !set.is_empty()) else { return Ok(()) };
@@ -77,7 +77,7 @@ impl Shares {
         })?;
         add(blob, &set)?;
         let (applied, counted_at) = (view.applied()?, rfc3339(clock::now()));
-        Ok(Shares { applied, links, counted_at, made: Instant::now(), names: names.to_vec(), sets })
+        Ok(SizeIndex { applied, links, counted_at, made: Instant::now(), names: names.to_vec(), sets })
     }
 
     pub(super) fn age(&self) -> Duration {
@@ -89,10 +89,10 @@ impl Shares {
         &self,
         is_seen: &dyn Fn(&RepoName) -> bool,
         is_wanted: &dyn Fn(&RepoName) -> bool,
-    ) -> SeenSizes<'_> {
+    ) -> VisibleSizes<'_> {
         let seen: Vec<bool> = self.names.iter().map(is_seen).collect();
         let wanted: Vec<bool> = self.names.iter().map(is_wanted).collect();
-        let mut sizes = SeenSizes { names: &self.names, own: vec![0; seen.len()], all: 0, shared: 0 };
+        let mut sizes = VisibleSizes { names: &self.names, own: vec![0; seen.len()], all: 0, shared: 0 };
         for (set, bytes) in &self.sets {
             let mut holders = set.iter().map(|at| *at as usize).filter(|at| seen[*at]);
             if !holders.clone().any(|at| wanted[at]) {
@@ -108,7 +108,7 @@ impl Shares {
     }
 }
 
-impl SeenSizes<'_> {
+impl VisibleSizes<'_> {
     /// Returns the exclusive bytes of `repo`, or `None` if it is newer than the count.
     pub(super) fn of(&self, repo: &RepoName) -> Option<u64> {
         self.names.binary_search(repo).ok().map(|at| self.own[at])
@@ -116,7 +116,7 @@ impl SeenSizes<'_> {
 }
 
 impl Sizes {
-    pub(super) fn of(count: &Count) -> Sizes {
+    pub(super) fn of(count: &RepoStats) -> Sizes {
         let sizes = count.shares.among(&|_| true, &|_| true);
         let repos = count.repos.iter().filter_map(|(name, tags)| {
             let tags = tags.counts.map_or(super::listing::ROWS_MAX as u64, |(tags, _)| tags);

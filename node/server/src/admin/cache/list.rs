@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trow_api_admin::endpoints::cache::{CacheOrder, ListCachedImages};
-use trow_api_admin::types::cache::{CacheDocument, CachedDocument, HeldDocument};
+use trow_api_admin::types::cache::{CachedImage, CachedImageList, NodeCachedBytes};
 use trow_api_spec::manifest::parse::parse;
 use trow_blobs::store::blocking;
 use trow_raft_consensus::Metadata;
@@ -14,8 +14,8 @@ use super::names::{cursor, image_name, parse_cursor, prefix, repository};
 use super::recent;
 use crate::admin::blob::rfc3339;
 use crate::admin::error::AdminError;
-use crate::admin::metadata::{CONFIRM, read_or_stale};
-use crate::admin::survey::Holds;
+use crate::admin::metadata::{READ_TIMEOUT, read_or_stale};
+use crate::admin::survey::LocateBlobs;
 
 /// The default and maximum page size.
 const PAGE: usize = 100;
@@ -43,19 +43,19 @@ struct Page {
 /// Returns a page of cached manifests.
 pub(in crate::admin) async fn list(
     metadata: &Metadata,
-    holds: &Holds,
+    holds: &LocateBlobs,
     ListCachedImages { host, n, after, order }: ListCachedImages,
-) -> Result<CacheDocument, AdminError> {
+) -> Result<CachedImageList, AdminError> {
     let (prefix, n) = (prefix(host.as_deref())?, n.unwrap_or(PAGE).clamp(1, PAGE_MAX));
     // Parsing manifests is slow, so it runs in a blocking thread.
     let (page, stale) = match order.unwrap_or_default() {
         CacheOrder::Name => {
             let after = parse_cursor(after.as_deref())?;
-            let view = metadata.read(CONFIRM).await?;
+            let view = metadata.read(READ_TIMEOUT).await?;
             (blocking(move || read_page(&view, &prefix, after, n)).await?, false)
         }
         CacheOrder::Recent => {
-            let after = after.as_deref().map(recent::Place::parse).transpose()?;
+            let after = after.as_deref().map(recent::Cursor::parse).transpose()?;
             let (view, stale) = read_or_stale(metadata).await;
             (blocking(move || read_recent(&view, &prefix, after, n)).await?, stale)
         }
@@ -72,7 +72,7 @@ pub(in crate::admin) async fn list(
             (node, blobs.iter().zip(has).filter(|(_, has)| *has).map(|(blob, _)| *blob).collect())
         })
         .collect();
-    Ok(CacheDocument {
+    Ok(CachedImageList {
         images: page.manifests.iter().map(|one| document(one, &held, &page)).collect(),
         pins: page.pins.iter().map(|(repo, reference)| image_name(repo, reference)).collect(),
         next: page.next,
@@ -97,7 +97,7 @@ fn read_page(
 fn read_recent(
     view: &View,
     prefix: &str,
-    after: Option<recent::Place>,
+    after: Option<recent::Cursor>,
     n: usize,
 ) -> Result<Page, StateError> {
     let (all, next) = recent::page(view, prefix, after.as_ref(), n)?;
@@ -145,19 +145,19 @@ fn finish_page(
     Ok(Page { manifests, pins, members: view.members()?, time: view.time()?, next })
 }
 
-fn document(one: &CachedManifest, held: &[(NodeId, BTreeSet<Digest>)], page: &Page) -> CachedDocument {
+fn document(one: &CachedManifest, held: &[(NodeId, BTreeSet<Digest>)], page: &Page) -> CachedImage {
     let bytes = |has: &dyn Fn(&Digest) -> bool| -> u64 {
         one.blobs.iter().filter(|(blob, _)| has(blob)).map(|(_, size)| size).sum()
     };
     let name =
         |node: NodeId| page.members.iter().find(|member| member.id == node).map(|member| member.name.clone());
-    let on = |(node, has): &(NodeId, BTreeSet<Digest>)| HeldDocument {
+    let on = |(node, has): &(NodeId, BTreeSet<Digest>)| NodeCachedBytes {
         node: name(*node),
         bytes: bytes(&|blob| has.contains(blob)),
     };
-    let mut nodes: Vec<HeldDocument> = held.iter().map(on).filter(|node| node.bytes > 0).collect();
+    let mut nodes: Vec<NodeCachedBytes> = held.iter().map(on).filter(|node| node.bytes > 0).collect();
     nodes.sort_by(|a, b| a.node.cmp(&b.node));
-    CachedDocument {
+    CachedImage {
         repository: repository(&one.cached.repo),
         tags: one.tags.iter().map(Tag::to_string).collect(),
         digest: one.cached.digest.to_string(),

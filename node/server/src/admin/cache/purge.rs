@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trow_api_admin::endpoints::cache::PurgeCache;
-use trow_api_admin::types::cache::PurgedDocument;
+use trow_api_admin::types::cache::CachePurgeResponse;
 use trow_api_spec::UpstreamImage;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
@@ -11,22 +11,22 @@ use trow_raft_types::{Command, Digest, Reference, RepoName};
 
 use super::names::{cursor, image, parse_cursor, prefix};
 use crate::admin::error::AdminError;
-use crate::admin::metadata::{CONFIRM_FOR_CHANGE, SPREAD, change};
+use crate::admin::metadata::{PROPAGATION_TIMEOUT, READ_BEFORE_WRITE_TIMEOUT, commit};
 
 /// The maximum number of manifests purged per request. The response has a cursor for the rest.
-const STEP: usize = 1000;
+const BATCH_SIZE: usize = 1000;
 
 /// Purges the manifests that the query selects.
 pub(in crate::admin) async fn purge(
     metadata: &Metadata,
     actor: &str,
     PurgeCache { image: of, host, all, after }: PurgeCache,
-) -> Result<PurgedDocument, AdminError> {
+) -> Result<CachePurgeResponse, AdminError> {
     let after = parse_cursor(after.as_deref())?;
     match (of, host, all) {
         (Some(of), None, false) if after.is_none() => purge_image(metadata, actor, &image(&of)?).await,
-        (None, Some(host), false) => purge_below(metadata, actor, &prefix(Some(&host))?, after).await,
-        (None, None, true) => purge_below(metadata, actor, &prefix(None)?, after).await,
+        (None, Some(host), false) => purge_prefix(metadata, actor, &prefix(Some(&host))?, after).await,
+        (None, None, true) => purge_prefix(metadata, actor, &prefix(None)?, after).await,
         _ => Err(AdminError::BadRequest("expected exactly one of image=, host= and all=true".to_owned())),
     }
 }
@@ -35,8 +35,8 @@ async fn purge_image(
     metadata: &Metadata,
     actor: &str,
     image: &UpstreamImage,
-) -> Result<PurgedDocument, AdminError> {
-    let view = metadata.read(CONFIRM_FOR_CHANGE).await?;
+) -> Result<CachePurgeResponse, AdminError> {
+    let view = metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?;
     let repo = image.name.as_stored();
     let digest = match &image.reference {
         Reference::Digest(digest) => Some(*digest),
@@ -62,17 +62,17 @@ async fn purge_image(
 }
 
 /// Purges up to [`BATCH_SIZE`] manifests from repositories with this prefix.
-async fn purge_below(
+async fn purge_prefix(
     metadata: &Metadata,
     actor: &str,
     prefix: &str,
     after: Option<(RepoName, Digest)>,
-) -> Result<PurgedDocument, AdminError> {
-    let view = metadata.read(CONFIRM_FOR_CHANGE).await?;
+) -> Result<CachePurgeResponse, AdminError> {
+    let view = metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?;
     let pinned = view.pinned()?;
-    let found = view.cached(prefix, after.as_ref().map(|(repo, digest)| (repo, digest)), STEP)?;
+    let found = view.cached(prefix, after.as_ref().map(|(repo, digest)| (repo, digest)), BATCH_SIZE)?;
     drop(view);
-    let next = (found.len() == STEP).then(|| found.last().map(|last| cursor(&last.repo, &last.digest)));
+    let next = (found.len() == BATCH_SIZE).then(|| found.last().map(|last| cursor(&last.repo, &last.digest)));
     let (mut dropped, mut kept) = (BTreeMap::<RepoName, Vec<Digest>>::new(), 0);
     for one in found {
         match pinned.contains(&(one.repo.clone(), one.digest)) {
@@ -89,17 +89,17 @@ async fn drop_manifests(
     manifests: BTreeMap<RepoName, Vec<Digest>>,
     pinned: usize,
     next: Option<String>,
-) -> Result<PurgedDocument, AdminError> {
-    let mut done = PurgedDocument { pinned: pinned as u64, next, ..PurgedDocument::default() };
+) -> Result<CachePurgeResponse, AdminError> {
+    let mut done = CachePurgeResponse { pinned: pinned as u64, next, ..CachePurgeResponse::default() };
     for (repo, digests) in manifests {
         let count = digests.len() as u64;
         let command = Command::DropCached { repo: repo.clone(), digests };
-        let applied = change(metadata, actor, command).await?;
+        let applied = commit(metadata, actor, command).await?;
         tracing::info!(%repo, count, index = applied.index, "purged cached manifests");
         (done.dropped, done.log_id) = (done.dropped + count, Some(applied.index));
     }
     if let Some(index) = done.log_id {
-        metadata.wait_applied_everywhere(index, SPREAD).await;
+        metadata.wait_applied_everywhere(index, PROPAGATION_TIMEOUT).await;
     }
     Ok(done)
 }

@@ -9,18 +9,18 @@ use super::names::{cursor, parse_cursor};
 use crate::admin::error::AdminError;
 
 /// The number of manifests read per batch.
-const STEP: usize = 4096;
+const BATCH_SIZE: usize = 4096;
 
 /// The position of a manifest in the sort order.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place(Reverse<u64>, RepoName, Digest);
+pub(super) struct Cursor(Reverse<u64>, RepoName, Digest);
 
-impl Place {
+impl Cursor {
     /// Parses the `next` cursor of a page.
-    pub(super) fn parse(text: &str) -> Result<Place, AdminError> {
+    pub(super) fn parse(text: &str) -> Result<Cursor, AdminError> {
         let place = text.split_once(',').and_then(|(time, rest)| {
             let (repo, digest) = parse_cursor(Some(rest)).ok()??;
-            Some(Place(Reverse(time.parse().ok()?), repo, digest))
+            Some(Cursor(Reverse(time.parse().ok()?), repo, digest))
         });
         place.ok_or_else(|| {
             AdminError::BadRequest(format!("after={text}: expected the `next` value of an earlier response"))
@@ -32,12 +32,12 @@ impl Place {
 pub(super) fn page(
     view: &View,
     prefix: &str,
-    after: Option<&Place>,
+    after: Option<&Cursor>,
     n: usize,
 ) -> Result<(Vec<Cached>, Option<String>), StateError> {
-    let mut first: Vec<Place> = Vec::new();
+    let mut first: Vec<Cursor> = Vec::new();
     each_image(view, prefix, &mut |Cached { repo, digest, requested_at: asked_for }| {
-        let place = Place(Reverse(asked_for), repo, digest);
+        let place = Cursor(Reverse(asked_for), repo, digest);
         if after.is_none_or(|after| place > *after) {
             first.insert(first.partition_point(|earlier| *earlier < place), place);
             first.truncate(n + 1);
@@ -46,8 +46,8 @@ pub(super) fn page(
     let has_more = first.len() > n;
     first.truncate(n);
     let last = first.last().filter(|_| has_more);
-    let next = last.map(|Place(Reverse(time), repo, digest)| format!("{time},{}", cursor(repo, digest)));
-    let cached = |Place(Reverse(asked_for), repo, digest)| Cached { repo, digest, requested_at: asked_for };
+    let next = last.map(|Cursor(Reverse(time), repo, digest)| format!("{time},{}", cursor(repo, digest)));
+    let cached = |Cursor(Reverse(asked_for), repo, digest)| Cached { repo, digest, requested_at: asked_for };
     Ok((first.into_iter().map(cached).collect(), next))
 }
 
@@ -55,8 +55,8 @@ pub(super) fn page(
 pub(super) fn each_image(view: &View, prefix: &str, visit: &mut dyn FnMut(Cached)) -> Result<(), StateError> {
     let mut after: Option<(RepoName, Digest)> = None;
     loop {
-        let found = view.cached(prefix, after.as_ref().map(|(repo, digest)| (repo, digest)), STEP)?;
-        after = found.get(STEP - 1).map(|last| (last.repo.clone(), last.digest));
+        let found = view.cached(prefix, after.as_ref().map(|(repo, digest)| (repo, digest)), BATCH_SIZE)?;
+        after = found.get(BATCH_SIZE - 1).map(|last| (last.repo.clone(), last.digest));
         for one in found {
             if view.tag_count(&one.repo, &one.digest)? > 0 || view.parents(&one.repo, &one.digest)?.is_empty()
             {

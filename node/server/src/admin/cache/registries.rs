@@ -4,34 +4,36 @@ use std::collections::BTreeMap;
 
 use trow_api_admin::clock::{now, timestamp};
 use trow_api_admin::types::cache::{
-    LimitDocument, OutageDocument, RegistriesDocument, RegistryDocument, TroubleDocument,
+    UpstreamFailureStatus, UpstreamList, UpstreamOutage, UpstreamRateLimit, UpstreamSummary,
 };
 use trow_api_spec::UpstreamName;
 use trow_blobs::store::blocking;
-use trow_cache::upstream::tally::{Contact, Outage};
+use trow_cache::upstream::stats::{HostHealth, Outage};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::name::CACHED_PREFIX;
 
 use super::recent;
 use crate::admin::error::AdminError;
 use crate::admin::metadata::read_or_stale;
-use crate::stats::{Observer, Traffic};
+use crate::stats::{StatsCollector, UpstreamTraffic};
 
 /// How long a rate limit without a reset time is shown, in milliseconds. This is Docker Hub's window.
-const LIMIT_HOLDS: u64 = 6 * 3_600_000;
+const RATE_LIMIT_WINDOW: u64 = 6 * 3_600_000;
 
 /// Queries all members and combines their statistics with the metadata.
-pub(in crate::admin) async fn registries(observer: &Observer) -> Result<RegistriesDocument, AdminError> {
+pub(in crate::admin) async fn registries(observer: &StatsCollector) -> Result<UpstreamList, AdminError> {
     let ((view, stale), answers) =
-        tokio::join!(read_or_stale(&observer.metadata), observer.ask_all::<Traffic>());
+        tokio::join!(read_or_stale(&observer.metadata), observer.query_all::<UpstreamTraffic>());
     let (answers, mut images) = (answers?, blocking(move || images_by_host(&view)).await?);
-    for host in answers.told.iter().flat_map(|(_, traffic)| traffic.hosts.keys().chain(traffic.kept.keys())) {
+    for host in
+        answers.members.iter().flat_map(|(_, traffic)| traffic.hosts.keys().chain(traffic.kept.keys()))
+    {
         images.entry(host.clone()).or_default();
     }
     let mut registries: Vec<_> =
-        images.into_iter().map(|(host, images)| registry(host, images, &answers.told)).collect();
+        images.into_iter().map(|(host, images)| registry(host, images, &answers.members)).collect();
     registries.sort_by_key(|registry| std::cmp::Reverse(registry.given_bytes));
-    Ok(RegistriesDocument { since: timestamp(answers.since), registries, silent: answers.silent, stale })
+    Ok(UpstreamList { since: timestamp(answers.since), registries, silent: answers.unreachable, stale })
 }
 
 fn images_by_host(view: &View) -> Result<BTreeMap<String, u64>, StateError> {
@@ -44,27 +46,28 @@ fn images_by_host(view: &View) -> Result<BTreeMap<String, u64>, StateError> {
     Ok(images)
 }
 
-fn registry(host: String, images: u64, told: &[(String, Traffic)]) -> RegistryDocument {
+fn registry(host: String, images: u64, told: &[(String, UpstreamTraffic)]) -> UpstreamSummary {
     let reports: Vec<_> =
         told.iter().filter_map(|(node, traffic)| Some((node, traffic.hosts.get(&host)?))).collect();
-    let contacts: Vec<&Contact> = reports.iter().map(|(_, report)| &report.contact).collect();
+    let contacts: Vec<&HostHealth> = reports.iter().map(|(_, report)| &report.contact).collect();
     // Different nodes fetch different repositories. The latest request best reflects the registry's status.
     let last = reports.iter().max_by_key(|(_, report)| report.contact.asked_at);
     let error = last.and_then(|(node, report)| {
         let trouble = report.contact.trouble.clone()?;
         let (kind, since) = (trouble.kind, timestamp(trouble.since));
-        Some(TroubleDocument { kind, since, why: trouble.why, node: (*node).clone() })
+        Some(UpstreamFailureStatus { kind, since, why: trouble.why, node: (*node).clone() })
     });
     let limit = contacts.iter().filter_map(|contact| contact.limit).max_by_key(|limit| limit.at);
-    let limit = limit.filter(|limit| now() < limit.until.unwrap_or(limit.at.saturating_add(LIMIT_HOLDS)));
-    RegistryDocument {
+    let limit =
+        limit.filter(|limit| now() < limit.until.unwrap_or(limit.at.saturating_add(RATE_LIMIT_WINDOW)));
+    UpstreamSummary {
         images,
         bytes: told.iter().filter_map(|(_, traffic)| traffic.kept.get(&host)).sum(),
         fetched_bytes: reports.iter().map(|(_, report)| report.fetched).sum(),
         given_bytes: reports.iter().map(|(_, report)| report.given).sum(),
         outages: outages(&contacts),
         asked_at: last.and_then(|(_, report)| report.contact.asked_at).map(timestamp),
-        limit: limit.map(|limit| LimitDocument {
+        limit: limit.map(|limit| UpstreamRateLimit {
             left: limit.left,
             of: limit.of,
             until: limit.until.map(timestamp),
@@ -75,12 +78,12 @@ fn registry(host: String, images: u64, told: &[(String, Traffic)]) -> RegistryDo
 }
 
 /// Merges the members' outages. One node may see the failure while others serve clients from the cache.
-fn outages(contacts: &[&Contact]) -> Vec<OutageDocument> {
+fn outages(contacts: &[&HostHealth]) -> Vec<UpstreamOutage> {
     let mut seen: Vec<Outage> = contacts.iter().flat_map(|contact| &contact.outages).copied().collect();
     seen.sort_by_key(|outage| outage.from);
     let mut merged = Vec::new();
     seen.into_iter().for_each(|outage| outage.add_to(&mut merged));
     let document =
-        |Outage { from, to, pulls }| OutageDocument { from: timestamp(from), to: timestamp(to), pulls };
+        |Outage { from, to, pulls }| UpstreamOutage { from: timestamp(from), to: timestamp(to), pulls };
     merged.into_iter().map(document).collect()
 }

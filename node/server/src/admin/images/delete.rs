@@ -1,33 +1,33 @@
 //! `DELETE images`: reversibly deletes a tag, a manifest or a repository.
 
 use trow_api_admin::endpoints::images::DeleteImages;
-use trow_api_admin::types::images::ChangedDocument;
+use trow_api_admin::types::images::ImageChanges;
 use trow_api_admin::types::target::Target;
 use trow_api_policy::access::AccessRules;
 use trow_api_policy::retention::running::in_use_message;
 use trow_api_spec::image;
-use trow_blobs::gc::steps::Steps;
+use trow_blobs::gc::steps::StepRunner;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::command::TagCondition;
 use trow_raft_types::limits::STEP;
 use trow_raft_types::{Command, Digest, Reference, RepoName, Tag, TagPatterns};
 
 use crate::admin::error::AdminError;
-use crate::admin::images::unknown;
+use crate::admin::images::not_found;
 
 pub(in crate::admin) async fn delete(
-    steps: &Steps,
+    steps: &StepRunner,
     rules: &AccessRules,
     DeleteImages { image, force, dry_run }: DeleteImages,
-) -> Result<ChangedDocument, AdminError> {
+) -> Result<ImageChanges, AdminError> {
     let fixed = if force { TagPatterns::default() } else { rules.immutable_tags(&image.repo) };
     let (target, immutable) = (image.clone(), fixed.clone());
     let read = move |view: &View| {
         let manifests = super::target::manifests(&target, view)?;
-        let runs = first_that_runs(view, manifests.iter().map(|digest| (&target.repo, digest)))?;
+        let runs = first_in_use(view, manifests.iter().map(|digest| (&target.repo, digest)))?;
         let stays = match &target.reference {
             Some(Reference::Tag(tag)) if !manifests.is_empty() => {
-                immutable.contains(tag).then(|| is_immutable(&target.repo, tag))
+                immutable.contains(tag).then(|| immutable_message(&target.repo, tag))
             }
             _ => manifests
                 .iter()
@@ -41,25 +41,25 @@ pub(in crate::admin) async fn delete(
         return Err(AdminError::Conflict(why));
     }
     if manifests.is_empty() && links.is_empty() {
-        return Err(unknown(&image));
+        return Err(not_found(&image));
     }
     let (repo, mut deleted) =
-        (&image.repo, ChangedDocument { done: true, incomplete, ..ChangedDocument::default() });
+        (&image.repo, ImageChanges { done: true, incomplete, ..ImageChanges::default() });
     if !dry_run {
         tracing::info!(%image, force, "deleting images on request");
     }
     if let Some(Reference::Tag(tag)) = &image.reference {
         let condition = manifests.first().copied().map(TagCondition::Is);
         if !dry_run {
-            steps.take(Command::DeleteTag { repo: repo.clone(), tag: tag.clone(), condition }).await?;
+            steps.commit(Command::DeleteTag { repo: repo.clone(), tag: tag.clone(), condition }).await?;
         }
-        return Ok(ChangedDocument { tags: vec![tag.clone()], ..deleted });
+        return Ok(ImageChanges { tags: vec![tag.clone()], ..deleted });
     }
     let manifests = manifests.chunks(STEP).map(|some| (some.to_vec(), Vec::new()));
     let all: Vec<_> = manifests.chain(links.chunks(STEP).map(|some| (Vec::new(), some.to_vec()))).collect();
     for (step, (manifests, links)) in all.into_iter().enumerate() {
         if step > 0 && !dry_run && steps.is_time_up() {
-            return Ok(ChangedDocument { done: false, ..deleted });
+            return Ok(ImageChanges { done: false, ..deleted });
         }
         for digest in &manifests {
             deleted.tags.extend(steps.metadata.local().tags_of(repo, digest)?);
@@ -67,7 +67,10 @@ pub(in crate::admin) async fn delete(
         deleted.manifests.extend(&manifests);
         if !dry_run {
             steps
-                .take_keeping(Command::DeleteMany { repo: repo.clone(), manifests, links }, fixed.clone())
+                .commit_with_immutable_tags(
+                    Command::DeleteMany { repo: repo.clone(), manifests, links },
+                    fixed.clone(),
+                )
                 .await?;
         }
     }
@@ -88,7 +91,7 @@ fn indexes_listing(view: &View, target: &Target) -> Result<Vec<String>, StateErr
 }
 
 /// Returns an error message for the first manifest that is in use. Deleting it requires `force`.
-pub(super) fn first_that_runs<'m>(
+pub(super) fn first_in_use<'m>(
     view: &View,
     mut manifests: impl Iterator<Item = (&'m RepoName, &'m Digest)>,
 ) -> Result<Option<String>, StateError> {
@@ -107,13 +110,13 @@ pub(in crate::admin) fn first_immutable(
     }
     for digest in image::with_parents(view, repo, *digest)? {
         if let Some(tag) = view.tags_of(repo, &digest)?.iter().find(|tag| immutable.contains(tag)) {
-            return Ok(Some(is_immutable(repo, tag)));
+            return Ok(Some(immutable_message(repo, tag)));
         }
     }
     Ok(None)
 }
 
-fn is_immutable(repo: &RepoName, tag: &Tag) -> String {
+fn immutable_message(repo: &RepoName, tag: &Tag) -> String {
     format!(
         "{repo}:{tag} is immutable under the access policy: use `trow delete --force` to delete it anyway"
     )

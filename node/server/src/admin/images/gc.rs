@@ -5,34 +5,34 @@ use std::time::Duration;
 use http::Method;
 use trow_api_admin::endpoints::storage::RunGc;
 use trow_api_admin::text::human_duration;
-use trow_api_admin::types::gc::{GcDocument, MemberFiles, Reclaimed, Untagged};
+use trow_api_admin::types::gc::{GcResult, GcStatus, MemberFiles, UntaggedUsage};
 use trow_api_oci::registry::cached_count::CachedCount;
-use trow_blobs::gc::steps::Steps;
-use trow_blobs::gc::unused::reclaim;
-use trow_blobs::gc::{Meter, Settings};
-use trow_blobs::removal::peers::AskMembers;
+use trow_blobs::gc::steps::StepRunner;
+use trow_blobs::gc::unused::collect;
+use trow_blobs::gc::{GcMetrics, Settings};
+use trow_blobs::removal::peers::CollectReports;
 
 use crate::admin::error::AdminError;
 
 /// The timeout for counting untagged manifests.
-const COUNT: Duration = Duration::from_secs(10);
+const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(in crate::admin) async fn status(
-    steps: &Steps,
+    steps: &StepRunner,
     settings: Settings,
-    untagged: &CachedCount<Untagged>,
-    ask: &AskMembers,
-) -> Result<GcDocument, AdminError> {
+    untagged: &CachedCount<UntaggedUsage>,
+    ask: &CollectReports,
+) -> Result<GcStatus, AdminError> {
     let (report, began, time) = steps
         .read(move |view| {
             Ok((trow_blobs::gc::report::compute(view, settings)?, view.indexed_at()?, view.time()?))
         })
         .await?;
-    let (untagged, nodes) = tokio::join!(untagged.get(&steps.metadata, COUNT), ask(Method::GET));
-    Ok(GcDocument {
+    let (untagged, nodes) = tokio::join!(untagged.get(&steps.metadata, COUNT_TIMEOUT), ask(Method::GET));
+    Ok(GcStatus {
         grace_ms: settings.grace.as_millis() as u64,
         interval_ms: settings.interval.as_millis() as u64,
-        begins_in_ms: began.map(|began| began.saturating_add(settings.kept_for()).saturating_sub(time)),
+        begins_in_ms: began.map(|began| began.saturating_add(settings.grace_millis()).saturating_sub(time)),
         backups: steps.metadata.local().backups()?.len(),
         report,
         untagged,
@@ -41,22 +41,25 @@ pub(in crate::admin) async fn status(
     })
 }
 
-pub(in crate::admin) async fn files(steps: &Steps, ask: &AskMembers) -> Result<Vec<MemberFiles>, AdminError> {
+pub(in crate::admin) async fn files(
+    steps: &StepRunner,
+    ask: &CollectReports,
+) -> Result<Vec<MemberFiles>, AdminError> {
     // Members report as of this node's applied index, which must include every acknowledged collection.
     steps.read(|_| Ok(())).await?;
     Ok(ask(Method::GET).await?)
 }
 
 pub(in crate::admin) async fn delete_unknown(
-    steps: &Steps,
-    ask: &AskMembers,
+    steps: &StepRunner,
+    ask: &CollectReports,
 ) -> Result<Vec<MemberFiles>, AdminError> {
     reject_while_held(steps).await?;
     Ok(ask(Method::POST).await?)
 }
 
 /// Rejects `--now` while a backup or a restore needs the blobs.
-async fn reject_while_held(steps: &Steps) -> Result<(), AdminError> {
+async fn reject_while_held(steps: &StepRunner) -> Result<(), AdminError> {
     let (holds, is_restoring) = steps.read(|view| Ok((view.backup_holds()?, view.is_restoring()?))).await?;
     if let Some(left) = holds.into_iter().map(|(_, left)| left).max() {
         return Err(AdminError::Conflict(format!(
@@ -73,16 +76,16 @@ async fn reject_while_held(steps: &Steps) -> Result<(), AdminError> {
 }
 
 pub(in crate::admin) async fn run(
-    steps: &Steps,
+    steps: &StepRunner,
     settings: Settings,
-    meter: &Meter,
+    meter: &GcMetrics,
     query: RunGc,
-) -> Result<Reclaimed, AdminError> {
+) -> Result<GcResult, AdminError> {
     if query.give_up.is_some() {
         reject_while_held(steps).await?;
     }
-    let reclaimed = reclaim(steps, settings, meter, query.give_up).await?;
-    let Reclaimed { blobs, bytes, .. } = reclaimed;
+    let reclaimed = collect(steps, settings, meter, query.give_up).await?;
+    let GcResult { blobs, bytes, .. } = reclaimed;
     tracing::info!(blobs, bytes, undo_given_up = query.give_up, "ran manual garbage collection");
     Ok(reclaimed)
 }

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use trow_api_admin::endpoints::images::{GetTagHistory, RestoreTag};
-use trow_api_admin::types::images::PlaceDocument;
+use trow_api_admin::types::images::TagHistoryEntry;
 use trow_api_admin::types::target::Target;
 use trow_api_policy::access::AccessRules;
-use trow_blobs::gc::steps::Steps;
+use trow_blobs::gc::steps::StepRunner;
 use trow_raft_state::{StateError, TagMove, View};
 use trow_raft_types::{Reference, RepoName, Tag};
 
 use super::undelete::{Deleted, is_restorable};
 use crate::admin::blob::rfc3339;
 use crate::admin::error::AdminError;
-use crate::admin::images::unknown;
+use crate::admin::images::not_found;
 
 fn tag_of(image: &Target) -> Result<(RepoName, Tag), AdminError> {
     match &image.reference {
@@ -24,20 +24,20 @@ fn tag_of(image: &Target) -> Result<(RepoName, Tag), AdminError> {
 
 /// Returns the tag's history, newest first.
 pub(in crate::admin) async fn history(
-    steps: &Steps,
+    steps: &StepRunner,
     query: GetTagHistory,
-) -> Result<Vec<PlaceDocument>, AdminError> {
+) -> Result<Vec<TagHistoryEntry>, AdminError> {
     let (repo, tag) = tag_of(&query.image)?;
-    let places = steps.read(move |view| places(view, &repo, &tag)).await?;
-    if places.is_empty() { Err(unknown(&query.image)) } else { Ok(places) }
+    let places = steps.read(move |view| read_history(view, &repo, &tag)).await?;
+    if places.is_empty() { Err(not_found(&query.image)) } else { Ok(places) }
 }
 
 /// Rolls the tag back and returns the restored history entry.
 pub(in crate::admin) async fn restore(
-    steps: &Steps,
+    steps: &StepRunner,
     rules: &AccessRules,
     query: RestoreTag,
-) -> Result<PlaceDocument, AdminError> {
+) -> Result<TagHistoryEntry, AdminError> {
     let ((repo, tag), image, to) = (tag_of(&query.image)?, query.image.clone(), query.to);
     let places = history(steps, GetTagHistory { image: query.image }).await?;
     let current = places.iter().find(|place| place.state == "current");
@@ -65,12 +65,12 @@ pub(in crate::admin) async fn restore(
         )));
     }
     all.tags.push((tag, digest, seen));
-    all.carry_out(steps, &image.repo, || false).await?;
+    all.execute(steps, &image.repo, || false).await?;
     tracing::info!(%image, %digest, "restored tag");
     Ok(place)
 }
 
-fn places(view: &View, repo: &RepoName, tag: &Tag) -> Result<Vec<PlaceDocument>, StateError> {
+fn read_history(view: &View, repo: &RepoName, tag: &Tag) -> Result<Vec<TagHistoryEntry>, StateError> {
     let former = view.former_tag(repo, tag)?.into_iter();
     let former =
         former.map(|one| (one.tag, if one.was_deleted { "deleted" } else { "moved" }, Some(one.change)));
@@ -84,7 +84,7 @@ fn places(view: &View, repo: &RepoName, tag: &Tag) -> Result<Vec<PlaceDocument>,
     }
     let mut documents = Vec::new();
     for (TagMove { digest, revision, at, by }, state, ending) in places.into_values().rev() {
-        documents.push(PlaceDocument {
+        documents.push(TagHistoryEntry {
             digest,
             at: rfc3339(at),
             by,

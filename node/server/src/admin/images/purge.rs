@@ -4,21 +4,21 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use trow_api_admin::endpoints::images::PurgeImages;
-use trow_api_admin::types::images::PurgeDocument;
+use trow_api_admin::types::images::ImagePurgeResponse;
 use trow_api_admin::types::target::Target;
 use trow_api_policy::access::AccessRules;
-use trow_blobs::gc::steps::Steps;
+use trow_blobs::gc::steps::StepRunner;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Command, Digest, Reference, RepoName};
 
-use super::delete::{first_immutable, first_that_runs};
+use super::delete::{first_immutable, first_in_use};
 use crate::admin::error::AdminError;
-use crate::admin::images::unknown;
+use crate::admin::images::not_found;
 
 /// The maximum number of manifests and blobs per purge, which is a single log entry.
 const PURGE_MAX: usize = 10_000;
 /// The maximum number of images sharing its blobs that an error lists.
-const NAMED: usize = 100;
+const SHARED_LISTED_MAX: usize = 100;
 
 /// The manifests and blobs to purge.
 #[derive(Default)]
@@ -28,10 +28,10 @@ struct Purge {
 }
 
 pub(in crate::admin) async fn purge(
-    steps: &Steps,
+    steps: &StepRunner,
     rules: &Arc<AccessRules>,
     query: PurgeImages,
-) -> Result<PurgeDocument, AdminError> {
+) -> Result<ImagePurgeResponse, AdminError> {
     let (image, dry_run) = (query.image.clone(), query.dry_run);
     let rules = rules.clone();
     let Purge { manifests, blobs } = steps.read(move |view| Ok(plan(view, &rules, &query))).await??;
@@ -44,14 +44,14 @@ pub(in crate::admin) async fn purge(
         } else {
             blobs.clone()
         };
-        steps.take(Command::Purge { manifests: manifests.into_iter().collect(), blobs: noted }).await?;
+        steps.commit(Command::Purge { manifests: manifests.into_iter().collect(), blobs: noted }).await?;
         tracing::info!(%image, ?images, ?blobs, "purged images");
     }
-    Ok(PurgeDocument { images, blobs, holders: steps.read(holders).await? })
+    Ok(ImagePurgeResponse { images, blobs, holders: steps.read(pending_members).await? })
 }
 
 /// Returns the members that have not completed every purge.
-pub(in crate::admin) fn holders(view: &View) -> Result<Vec<String>, StateError> {
+pub(in crate::admin) fn pending_members(view: &View) -> Result<Vec<String>, StateError> {
     let mut names = Vec::new();
     for member in view.members()? {
         if !view.purged_on(member.id)?.is_empty() {
@@ -63,7 +63,7 @@ pub(in crate::admin) fn holders(view: &View) -> Result<Vec<String>, StateError> 
 }
 
 fn plan(view: &View, rules: &AccessRules, query: &PurgeImages) -> Result<Purge, AdminError> {
-    let (image, mut purge) = (&query.image, named(view, &query.image)?);
+    let (image, mut purge) = (&query.image, resolve_target(view, &query.image)?);
     // A blob whose manifest was never pushed belongs to no repository once its repository is deleted.
     if let Some(layer) = query.layer
         && image.reference.is_none()
@@ -72,12 +72,12 @@ fn plan(view: &View, rules: &AccessRules, query: &PurgeImages) -> Result<Purge, 
         purge.blobs.insert(layer);
     }
     if purge.manifests.is_empty() && purge.blobs.is_empty() {
-        let holders = holders(view)?;
+        let holders = pending_members(view)?;
         let left = match holders.is_empty() {
             true => "previously purged data has been erased from all nodes".to_owned(),
             false => format!("previously purged data may still be on {}", holders.join(", ")),
         };
-        return Err(AdminError::NotFound(format!("{}; {left}", unknown(&image))));
+        return Err(AdminError::NotFound(format!("{}; {left}", not_found(&image))));
     }
     if let Some(layer) = query.layer {
         if !purge.blobs.contains(&layer) {
@@ -86,13 +86,14 @@ fn plan(view: &View, rules: &AccessRules, query: &PurgeImages) -> Result<Purge, 
         purge.blobs = [layer].into();
         if image.reference.is_none() {
             // When the target is a repository, purge only the images with this layer.
-            let users = sharers(view, &Purge { manifests: BTreeSet::new(), blobs: purge.blobs.clone() })?;
+            let users =
+                affected_manifests(view, &Purge { manifests: BTreeSet::new(), blobs: purge.blobs.clone() })?;
             purge.manifests.retain(|manifest| users.contains(manifest));
         }
     }
-    let shared = sharers(view, &purge)?;
+    let shared = affected_manifests(view, &purge)?;
     if !shared.is_empty() && !query.with_shared {
-        return Err(AdminError::Conflict(refusal(view, image, &shared)?));
+        return Err(AdminError::Conflict(shared_layers_message(view, image, &shared)?));
     }
     purge.manifests.extend(shared);
     if purge.manifests.len() + purge.blobs.len() > PURGE_MAX {
@@ -100,7 +101,7 @@ fn plan(view: &View, rules: &AccessRules, query: &PurgeImages) -> Result<Purge, 
             "a purge is limited to {PURGE_MAX} manifests and blobs: specify one image, or one blob with --layer"
         )));
     }
-    let runs = first_that_runs(view, purge.manifests.iter().map(|(repo, digest)| (repo, digest)))?;
+    let runs = first_in_use(view, purge.manifests.iter().map(|(repo, digest)| (repo, digest)))?;
     let immutable = |(repo, digest): &(RepoName, Digest)| {
         first_immutable(view, &rules.immutable_tags(repo), repo, digest).transpose()
     };
@@ -109,7 +110,7 @@ fn plan(view: &View, rules: &AccessRules, query: &PurgeImages) -> Result<Purge, 
 }
 
 /// Returns the manifests and blobs of the image, even if it has already been deleted.
-fn named(view: &View, image: &Target) -> Result<Purge, StateError> {
+fn resolve_target(view: &View, image: &Target) -> Result<Purge, StateError> {
     let (repo, mut next) = (&image.repo, super::target::manifests(&image, view)?);
     match &image.reference {
         None => next.extend(view.deleted_in(repo)?.into_iter().map(|(digest, _)| digest)),
@@ -130,7 +131,7 @@ fn named(view: &View, image: &Target) -> Result<Purge, StateError> {
 
 /// Returns the other manifests that the purge would break: those that reference one of the blobs, and their
 /// parent indexes. Also includes the same manifest in other repositories, which would keep its bytes.
-fn sharers(view: &View, purge: &Purge) -> Result<BTreeSet<(RepoName, Digest)>, StateError> {
+fn affected_manifests(view: &View, purge: &Purge) -> Result<BTreeSet<(RepoName, Digest)>, StateError> {
     let (mut next, mut all): (Vec<_>, _) = (purge.manifests.iter().cloned().collect(), BTreeSet::new());
     // Cached repositories have no links, but share the same files.
     let cached = view.cached_repos(None, usize::MAX)?;
@@ -160,15 +161,22 @@ fn sharers(view: &View, purge: &Purge) -> Result<BTreeSet<(RepoName, Digest)>, S
     Ok(&all - &purge.manifests)
 }
 
-fn refusal(view: &View, image: &Target, shared: &BTreeSet<(RepoName, Digest)>) -> Result<String, StateError> {
+fn shared_layers_message(
+    view: &View,
+    image: &Target,
+    shared: &BTreeSet<(RepoName, Digest)>,
+) -> Result<String, StateError> {
     let mut lines = vec![format!("nothing was purged, because other images share layers with {image}:")];
-    for (repo, digest) in shared.iter().take(NAMED) {
+    for (repo, digest) in shared.iter().take(SHARED_LISTED_MAX) {
         let tags: String =
             view.tags_of(repo, digest)?.iter().take(5).map(|tag| format!(" {repo}:{tag}")).collect();
         lines.push(format!("  {repo}@{digest}{tags}"));
     }
-    if shared.len() > NAMED {
-        lines.push(format!("  and {} more, which --include-shared --dry-run lists", shared.len() - NAMED));
+    if shared.len() > SHARED_LISTED_MAX {
+        lines.push(format!(
+            "  and {} more, which --include-shared --dry-run lists",
+            shared.len() - SHARED_LISTED_MAX
+        ));
     }
     lines.push(
         "Select the layer that contains the secret with --layer, or also purge these images with --include-shared".to_owned(),

@@ -7,32 +7,32 @@ use axum::body::Body;
 use trow_api_admin::endpoints::images::ListImageUsers;
 use trow_api_admin::endpoints::policy::SetRetentionPolicy;
 use trow_api_admin::types::images::{
-    DueDocument, LimitDocument, PlanDocument, RunningList, UserDocument, UsersDocument,
+    ImageWorkload, InUseTracking, PlannedDeletion, QuotaUsage, RetentionPlan, WorkloadList,
 };
-use trow_api_admin::types::policy::{PolicyDocument, PolicySetDocument};
+use trow_api_admin::types::policy::{PolicyResponse, SetPolicyResponse};
 use trow_api_admin::types::target::Target;
 use trow_api_oci::registry::quota;
 use trow_api_policy::image_policy::LENGTH_MAX;
 use trow_api_policy::retention::plan::Clock;
 use trow_api_policy::retention::{self, RetentionPolicy};
 use trow_api_spec::ImageName;
-use trow_blobs::gc::steps::Steps;
-use trow_blobs::gc::{Settings, running};
+use trow_blobs::gc::steps::StepRunner;
+use trow_blobs::gc::{Settings, in_use};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Command, Outcome, Reference, Rejection, RepoName};
 
 use crate::admin::error::AdminError;
-use crate::admin::metadata::{Committed, accepted, changed, read_or_stale};
+use crate::admin::metadata::{Committed, accepted, commit_response, read_or_stale};
 use crate::admin::request;
 
-pub(in crate::admin) async fn get(metadata: &Metadata) -> Result<PolicyDocument, AdminError> {
+pub(in crate::admin) async fn get(metadata: &Metadata) -> Result<PolicyResponse, AdminError> {
     let (view, stale) = read_or_stale(metadata).await;
     let (revision, document) = view
         .retention()?
         .map(|row| (row.revision, String::from_utf8_lossy(&row.document).into_owned()))
         .unzip();
-    Ok(PolicyDocument { revision, document, warnings: Vec::new(), stale })
+    Ok(PolicyResponse { revision, document, warnings: Vec::new(), stale })
 }
 
 async fn read(body: Body) -> Result<(RetentionPolicy, String), AdminError> {
@@ -46,7 +46,7 @@ pub(in crate::admin) async fn set(
     settings: Settings,
     query: SetRetentionPolicy,
     body: Body,
-) -> Result<Committed<PolicySetDocument>, AdminError> {
+) -> Result<Committed<SetPolicyResponse>, AdminError> {
     let (rules, text) = read(body).await?;
     let applied = metadata
         .propose(actor, Command::SetRetention { base: query.revision, document: text.into() })
@@ -60,9 +60,9 @@ pub(in crate::admin) async fn set(
     let applied = accepted(applied)?;
     tracing::info!(revision = applied.index, deletes = rules.deletion_enabled, "retention policy updated");
     let warnings = [
-        (!settings.knows_running, "images in use are not tracked, because retention.running is false"),
+        (!settings.tracks_running, "images in use are not tracked, because retention.running is false"),
         (settings.interval.is_zero(), "nothing is deleted while gc.interval is 0"),
-        (!settings.may_delete, "nothing is deleted while registry.delete is false"),
+        (!settings.deletion_enabled, "nothing is deleted while registry.delete is false"),
     ];
     let warnings = warnings
         .iter()
@@ -70,26 +70,26 @@ pub(in crate::admin) async fn set(
         .map(|(_, text)| (*text).to_owned())
         .collect();
     let log_id = applied.index;
-    Ok(changed(PolicySetDocument { revision: log_id, converted: false, warnings, log_id }, &applied))
+    Ok(commit_response(SetPolicyResponse { revision: log_id, converted: false, warnings, log_id }, &applied))
 }
 
 /// Plans deletions under the policy in `body`, or under the current policy.
 pub(in crate::admin) async fn plan(
-    steps: &Steps,
+    steps: &StepRunner,
     settings: Settings,
     after: Option<RepoName>,
     body: Option<Body>,
-) -> Result<PlanDocument, AdminError> {
+) -> Result<RetentionPlan, AdminError> {
     let rules = Arc::new(match body {
         Some(body) => read(body).await?.0,
         None => steps.read(RetentionPolicy::load).await?,
     });
-    let deletes = rules.deletion_enabled && settings.may_delete && !settings.interval.is_zero();
-    let running = running_list(&steps.metadata.local(), settings)?;
-    let mut plan = PlanDocument { running, deletes, due: Vec::new(), limits: Vec::new(), next: None };
+    let deletes = rules.deletion_enabled && settings.deletion_enabled && !settings.interval.is_zero();
+    let running = in_use_tracking(&steps.metadata.local(), settings)?;
+    let mut plan = RetentionPlan { running, deletes, due: Vec::new(), limits: Vec::new(), next: None };
     for limit in if after.is_none() { rules.limits.clone() } else { Vec::new() } {
         let (repos, size) = (limit.repos.to_strings(), limit.size);
-        plan.limits.push(LimitDocument {
+        plan.limits.push(QuotaUsage {
             repos,
             size,
             used: steps.read(move |view| quota::used_bytes(view, &limit)).await?,
@@ -99,23 +99,23 @@ pub(in crate::admin) async fn plan(
     for repo in steps.read(move |view| view.repos(after.as_ref().map(RepoName::as_str), usize::MAX)).await? {
         let (rules, name) = (rules.clone(), repo.clone());
         let due = steps.read(move |view| retention::plan::plan(view, &rules, &name, clock)).await?.due;
-        plan.due.extend(due.into_iter().map(|due| DueDocument {
+        plan.due.extend(due.into_iter().map(|due| PlannedDeletion {
             image: Target::of(&repo, due.reference).to_string(),
             rule: format!("delete[{}]", due.rule),
             in_ms: u64::try_from(due.notice_remaining.as_millis()).unwrap_or(u64::MAX),
         }));
         if steps.is_time_up() {
-            return Ok(PlanDocument { next: Some(repo), ..plan });
+            return Ok(RetentionPlan { next: Some(repo), ..plan });
         }
     }
     Ok(plan)
 }
 
 pub(in crate::admin) async fn users(
-    steps: &Steps,
+    steps: &StepRunner,
     settings: Settings,
     query: ListImageUsers,
-) -> Result<UsersDocument, AdminError> {
+) -> Result<WorkloadList, AdminError> {
     let as_a_pod_names_it = query.image.parse::<ImageName>().ok().map(|name| Target {
         reference: name.digest.map(Reference::Digest).or(name.tag.map(Reference::Tag)),
         repo: name.path,
@@ -123,7 +123,7 @@ pub(in crate::admin) async fn users(
     let read = move |view: &View| {
         for image in query.image.parse::<Target>().ok().into_iter().chain(as_a_pod_names_it) {
             if let Some(users) = users_of(view, &image)? {
-                return Ok(Ok(UsersDocument { running: running_list(view, settings)?, users }));
+                return Ok(Ok(WorkloadList { running: in_use_tracking(view, settings)?, users }));
             }
         }
         Ok(Err(AdminError::NotFound(format!("no image {:?} was pushed to this registry", query.image))))
@@ -132,12 +132,12 @@ pub(in crate::admin) async fn users(
 }
 
 /// Returns the workloads that use `image`, or `None` if it does not exist.
-fn users_of(view: &View, image: &Target) -> Result<Option<Vec<UserDocument>>, StateError> {
+fn users_of(view: &View, image: &Target) -> Result<Option<Vec<ImageWorkload>>, StateError> {
     let (manifests, time, mut users) = (super::target::manifests(&image, view)?, view.time()?, Vec::new());
     for manifest in &manifests {
         for one in retention::running::workloads(view, &image.repo, manifest)? {
             let gone_ms = one.gone_since.map(|since| time.saturating_sub(since));
-            users.extend(one.users.into_iter().map(|user| UserDocument {
+            users.extend(one.users.into_iter().map(|user| ImageWorkload {
                 user,
                 digest: one.digest,
                 gone_ms,
@@ -149,10 +149,10 @@ fn users_of(view: &View, image: &Target) -> Result<Option<Vec<UserDocument>>, St
     Ok((!manifests.is_empty()).then_some(users))
 }
 
-fn running_list(view: &View, settings: Settings) -> Result<RunningList, StateError> {
-    Ok(match settings.knows_running {
-        false => RunningList::Off,
-        true if running::is_fresh(view, settings.tick)? => RunningList::Fresh,
-        true => RunningList::Stale,
+fn in_use_tracking(view: &View, settings: Settings) -> Result<InUseTracking, StateError> {
+    Ok(match settings.tracks_running {
+        false => InUseTracking::Off,
+        true if in_use::is_fresh(view, settings.tick)? => InUseTracking::Fresh,
+        true => InUseTracking::Stale,
     })
 }

@@ -23,7 +23,7 @@ pub(super) fn links(target: &Target, view: &View) -> Result<Vec<Digest>, StateEr
     }
 }
 
-pub(in crate::admin) fn unknown(target: &Target) -> AdminError {
+pub(in crate::admin) fn not_found(target: &Target) -> AdminError {
     AdminError::NotFound(format!(
         "{target} not found in this registry; the name must not include the registry host"
     ))

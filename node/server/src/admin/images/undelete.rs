@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trow_api_admin::endpoints::images::UndeleteImages;
-use trow_api_admin::types::images::ChangedDocument;
+use trow_api_admin::types::images::ImageChanges;
 use trow_api_admin::types::target::Target;
 use trow_api_spec::image::attachment::Subject;
-use trow_blobs::gc::steps::Steps;
+use trow_blobs::gc::steps::StepRunner;
 use trow_raft_state::{Page, StateError, Undoable, View};
 use trow_raft_types::limits::STEP;
 use trow_raft_types::{Command, Digest, Reference, RepoName, Tag};
@@ -37,28 +37,28 @@ pub(super) struct Deleted {
 }
 
 pub(in crate::admin) async fn undelete(
-    steps: &Steps,
+    steps: &StepRunner,
     UndeleteImages { image, dry_run }: UndeleteImages,
-) -> Result<ChangedDocument, AdminError> {
+) -> Result<ImageChanges, AdminError> {
     let target = image.clone();
-    let all = steps.read(move |view| Deleted::read(view, &target.repo)?.named(view, &target)).await?;
+    let all = steps.read(move |view| Deleted::read(view, &target.repo)?.select(view, &target)).await?;
     if all.manifests.is_empty() && all.tags.is_empty() {
         return Err(AdminError::NotFound(format!(
             "nothing to restore for {image}: it is not deleted, or gc.grace has expired"
         )));
     }
     if dry_run {
-        return Ok(ChangedDocument {
+        return Ok(ImageChanges {
             attachments: all.elsewhere.iter().flat_map(|(repo, some)| some.names(repo)).collect(),
             tags: all.tags.into_iter().map(|(tag, ..)| tag).collect(),
             manifests: all.manifests,
             missing: all.missing,
             done: true,
-            ..ChangedDocument::default()
+            ..ImageChanges::default()
         });
     }
     tracing::info!(%image, "restoring deleted images");
-    all.carry_out(steps, &image.repo, || steps.is_time_up()).await
+    all.execute(steps, &image.repo, || steps.is_time_up()).await
 }
 
 impl Deleted {
@@ -88,7 +88,7 @@ impl Deleted {
         })
     }
 
-    fn named(self, view: &View, target: &Target) -> Result<Restoration, StateError> {
+    fn select(self, view: &View, target: &Target) -> Result<Restoration, StateError> {
         let is_named = |(tag, digest): &(&Tag, &Digest)| match &target.reference {
             None => true,
             Some(Reference::Tag(named)) => named == *tag,
@@ -252,17 +252,17 @@ impl Restoration {
     }
 
     /// Commits the restore in steps until `is_time_up`, and always takes at least one step.
-    pub(super) async fn carry_out(
+    pub(super) async fn execute(
         self,
-        steps: &Steps,
+        steps: &StepRunner,
         repo: &RepoName,
         is_time_up: impl Fn() -> bool,
-    ) -> Result<ChangedDocument, AdminError> {
-        let mut restored = ChangedDocument { missing: self.missing.clone(), ..ChangedDocument::default() };
+    ) -> Result<ImageChanges, AdminError> {
+        let mut restored = ImageChanges { missing: self.missing.clone(), ..ImageChanges::default() };
         // These come first, because they are found only while their subject is deleted.
         for (other, attachments) in &self.elsewhere {
             for command in attachments.commands(other) {
-                steps.take(command).await?;
+                steps.commit(command).await?;
             }
             restored.attachments.extend(attachments.names(other));
         }
@@ -274,9 +274,9 @@ impl Restoration {
                 restored.manifests.extend(manifests);
                 restored.tags.extend(tags.iter().map(|(tag, ..)| tag.clone()));
             }
-            steps.take(command).await?;
+            steps.commit(command).await?;
         }
-        Ok(ChangedDocument { done: true, ..restored })
+        Ok(ImageChanges { done: true, ..restored })
     }
 }
 

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use trow_api_admin::types::status::Lag;
 use trow_raft_types::NodeId;
 
-use crate::admin::survey::{MemberReport, Question, Survey};
+use crate::admin::survey::{MemberReport, Survey, SurveyKind};
 
 const CATCH_UP: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(50);
@@ -24,16 +24,19 @@ pub(super) async fn find(
     confirmed: Option<u64>,
 ) -> BTreeMap<NodeId, Lag> {
     let of_leader = |report: &MemberReport| {
-        report.known().filter(|status| status.leader == Some(report.node)).map(|status| status.committed)
+        report
+            .latest_status()
+            .filter(|status| status.leader == Some(report.node))
+            .map(|status| status.committed)
     };
     let committed = confirmed.or_else(|| reports.iter().filter_map(of_leader).max()).unwrap_or(0);
-    let applied = |report: &MemberReport| Some((report.node, report.known()?.applied));
+    let applied = |report: &MemberReport| Some((report.node, report.latest_status()?.applied));
     let first: BTreeMap<NodeId, u64> = reports.iter().filter_map(applied).collect();
     let (mut behind, deadline) = (first.clone(), Instant::now() + CATCH_UP);
     behind.retain(|_, applied| *applied < committed);
     while !behind.is_empty() && Instant::now() < deadline {
         sleep(POLL).await;
-        for (node, now) in survey(Question::Alive, SURVEY_TIMEOUT).await.iter().filter_map(applied) {
+        for (node, now) in survey(SurveyKind::Alive, SURVEY_TIMEOUT).await.iter().filter_map(applied) {
             behind.entry(node).and_modify(|applied| *applied = now);
         }
         behind.retain(|_, applied| *applied < committed);
@@ -60,8 +63,8 @@ mod tests {
                 ..PeerStatus::default()
             }),
             late: None,
-            silent_for: None,
-            quiet_for: Duration::ZERO,
+            since_last_contact: None,
+            unreachable_for: Duration::ZERO,
         };
         (1..).zip(applied).map(report).collect()
     }

@@ -3,7 +3,7 @@
 use trow_raft_types::{Command, Digest, Evidence, Generation};
 
 use super::{ME, Node};
-use crate::admin::usage::grew_per_day;
+use crate::admin::usage::daily_growth;
 
 const DAY: u64 = 24 * 3_600_000;
 
@@ -18,10 +18,10 @@ async fn growth_counts_each_blob_once_and_only_if_it_is_new() {
         evidence: vec![Evidence { node: ME, generation: Generation(1) }],
     };
     node.done(push("old", 90_000)).await;
-    assert_eq!(grew_per_day(&node.metadata.local()).unwrap(), None);
+    assert_eq!(daily_growth(&node.metadata.local()).unwrap(), None);
     node.done(Command::Tick { elapsed: 31 * DAY }).await;
     for (repo, size) in [("a", 90_000), ("a", 3000), ("b", 3000), ("b", 600)] {
         node.done(push(repo, size)).await;
     }
-    assert_eq!(grew_per_day(&node.metadata.local()).unwrap(), Some(3600 / 30));
+    assert_eq!(daily_growth(&node.metadata.local()).unwrap(), Some(3600 / 30));
 }

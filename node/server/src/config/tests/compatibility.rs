@@ -48,7 +48,7 @@ fn a_former_name_means_the_same_in_a_file_and_as_a_variable() {
 #[test]
 fn the_current_name_wins_within_a_source_and_a_variable_wins_over_the_file() {
     let file = "[server]\nstop_within = '20s'\nshutdown_timeout = '40s'";
-    let timeout = |env| load(file, env, vec![]).unwrap().server.stop_within;
+    let timeout = |env| load(file, env, vec![]).unwrap().server.shutdown_timeout;
     assert_eq!(timeout(&[]), Duration::from_secs(40));
     assert_eq!(timeout(&[("TROW_SERVER_STOP_WITHIN", "50s")]), Duration::from_secs(50));
 }

@@ -18,7 +18,7 @@ struct Server {
     url: String,
     pages: Pages,
     signer: Signer,
-    node: Issuers,
+    node: OidcVerifier,
     _dir: TempDir,
 }
 
@@ -41,8 +41,13 @@ impl Server {
                 }
             }
         });
-        let server =
-            Server { url, pages, signer: Signer::new("k"), node: Issuers::new(dir.path(), None), _dir: dir };
+        let server = Server {
+            url,
+            pages,
+            signer: Signer::new("k"),
+            node: OidcVerifier::new(dir.path(), None),
+            _dir: dir,
+        };
         server.answer_well();
         server
     }

@@ -8,8 +8,8 @@ use tempfile::TempDir;
 use tokio::sync::{Notify, RwLock};
 use tokio::time::Instant;
 
-use super::super::keyring::{may_cause_fetch, pause_after};
-use super::super::source::KEYS_LIFE;
+use super::super::keyring::{may_trigger_fetch, next_fetch_delay};
+use super::super::source::KEYS_TTL;
 use super::*;
 
 #[derive(Default)]
@@ -25,7 +25,7 @@ struct Api {
 struct Site {
     dir: TempDir,
     api: Arc<Mutex<Api>>,
-    node: Issuers,
+    node: OidcVerifier,
 }
 
 impl Site {
@@ -48,7 +48,7 @@ impl Site {
     }
 
     fn keyring(&self) -> Arc<Keyring> {
-        self.node.put_in_force(&[issuer(None, None)]).remove(0)
+        self.node.set_providers(&[issuer(None, None)]).remove(0)
     }
 
     /// From now on the API answers only when the guard is dropped. The second is told of each question.
@@ -58,7 +58,7 @@ impl Site {
         (gate.write_owned().await, asked)
     }
 
-    async fn verify(&self, signer: &Signer) -> Result<(), Flaw> {
+    async fn verify(&self, signer: &Signer) -> Result<(), TokenError> {
         self.node.verify_now(&[issuer(None, None)], &signer.token(json!({}))).await.map(drop)
     }
 
@@ -67,9 +67,9 @@ impl Site {
     }
 }
 
-fn node(dir: &TempDir, api: &Arc<Mutex<Api>>) -> Issuers {
+fn node(dir: &TempDir, api: &Arc<Mutex<Api>>) -> OidcVerifier {
     let api = api.clone();
-    let ask: AskKubernetes = Arc::new(move |path| {
+    let ask: KubernetesGet = Arc::new(move |path| {
         let mut api = lock(&api);
         let mut answer = api.keys.clone();
         if path != "/openid/v1/jwks" {
@@ -80,12 +80,12 @@ fn node(dir: &TempDir, api: &Arc<Mutex<Api>>) -> Issuers {
         api.asked.notify_one();
         api.gate.clone().read_owned().map(|_| answer.ok_or_else(|| "down".to_owned())).boxed()
     });
-    Issuers::new(dir.path(), Some(ask))
+    OidcVerifier::new(dir.path(), Some(ask))
 }
 
 #[test]
 fn keys_are_fetched_hourly_and_after_failures_sooner_but_in_the_end_once_a_minute() {
-    let pauses = [0, 1, 2, 5, 6, u32::MAX].map(|failures| pause_after(failures).as_secs());
+    let pauses = [0, 1, 2, 5, 6, u32::MAX].map(|failures| next_fetch_delay(failures).as_secs());
     assert_eq!(pauses, [3600, 2, 4, 32, 60, 60]);
 }
 
@@ -93,7 +93,7 @@ fn keys_are_fetched_hourly_and_after_failures_sooner_but_in_the_end_once_a_minut
 fn tokens_that_keep_coming_cause_a_fetch_every_minute() {
     let (start, mut caused) = (Instant::now(), None);
     let fetches =
-        (0..150).filter(|second| may_cause_fetch(&mut caused, start + Duration::from_secs(*second)));
+        (0..150).filter(|second| may_trigger_fetch(&mut caused, start + Duration::from_secs(*second)));
     assert_eq!(fetches.collect::<Vec<_>>(), [0, 60, 120]);
 }
 
@@ -105,7 +105,7 @@ async fn all_who_wait_for_a_new_key_share_one_fetch_and_the_withdrawn_key_ends()
     site.publish(Some(new.set()));
     let verdicts = join_all((0..50).map(|_| site.verify(&new))).await;
     assert_eq!((verdicts, site.fetches()), (vec![Ok(()); 50], 2));
-    assert_eq!((site.verify(&old).await, site.fetches()), (Err(Flaw::UnknownKey), 2));
+    assert_eq!((site.verify(&old).await, site.fetches()), (Err(TokenError::UnknownKey), 2));
 }
 
 #[tokio::test]
@@ -130,9 +130,9 @@ async fn a_known_key_never_waits_for_a_silent_issuer_and_an_unknown_one_not_for_
     let meanwhile = async {
         asked.notified().await;
         assert_eq!(site.verify(&known).now_or_never(), Some(Ok(())));
-        assert_eq!(site.verify(&Signer::new("1")).now_or_never(), Some(Err(Flaw::Signature)));
+        assert_eq!(site.verify(&Signer::new("1")).now_or_never(), Some(Err(TokenError::Signature)));
     };
-    assert_eq!(tokio::join!(site.verify(&unknown), meanwhile).0, Err(Flaw::KeyNotAtHand));
+    assert_eq!(tokio::join!(site.verify(&unknown), meanwhile).0, Err(TokenError::KeyUnavailable));
     assert_eq!(keyring.state().failures, 1);
 }
 
@@ -142,7 +142,7 @@ async fn keys_count_for_seven_days_without_their_issuer() {
     let mut site = Site::publishing(&signer);
     site.verify(&signer).await.unwrap();
     site.publish(None);
-    for (age, expected) in [(KEYS_LIFE - 600, Ok(())), (KEYS_LIFE, Err(Flaw::KeyNotAtHand))] {
+    for (age, expected) in [(KEYS_TTL - 600, Ok(())), (KEYS_TTL, Err(TokenError::KeyUnavailable))] {
         let stored = serde_json::from_slice(&fs::read(site.file()).unwrap()).unwrap();
         fs::write(site.file(), changed(stored, json!({ "fetched_at": now() - age })).to_string()).unwrap();
         site.restart();
@@ -172,9 +172,9 @@ async fn only_old_files_of_issuers_that_are_gone_are_removed() {
     let site = Site::publishing(&signer);
     site.verify(&signer).await.unwrap();
     site.node.0.files.remove_old(&[]);
-    let long_ago = SystemTime::now() - Duration::from_secs(KEYS_LIFE + 1);
+    let long_ago = SystemTime::now() - Duration::from_secs(KEYS_TTL + 1);
     fs::File::open(site.file()).unwrap().set_modified(long_ago).unwrap();
-    site.node.0.files.remove_old(&[Source::Kubernetes]);
+    site.node.0.files.remove_old(&[KeySource::Kubernetes]);
     assert!(site.file().exists());
     site.node.0.files.remove_old(&[]);
     assert!(!site.file().exists());
@@ -186,12 +186,12 @@ async fn a_token_of_kubernetes_needs_the_iss_that_its_discovery_names() {
     let site = Site::publishing(&signer);
     let token = signer.token(json!({ "iss": "https://other.invalid" }));
     let verdict = site.node.verify_now(&[issuer(None, None)], &token).await;
-    assert_eq!(verdict.map(drop), Err(Flaw::UnknownIssuer));
+    assert_eq!(verdict.map(drop), Err(TokenError::UnknownIssuer));
 }
 
 #[tokio::test]
 async fn outside_of_kubernetes_the_administrator_is_told_why_its_tokens_are_refused() {
-    let (node, kubernetes) = (Issuers::new(Path::new("/nowhere"), None), issuer(None, None));
+    let (node, kubernetes) = (OidcVerifier::new(Path::new("/nowhere"), None), issuer(None, None));
     assert_eq!(node.check(&kubernetes).await, Some(ProviderProblem::Warning(NO_KUBERNETES.to_owned())));
     let refusal = node.verify(&[kubernetes], &Signer::new("1").token(json!({}))).await.unwrap_err();
     assert!(matches!(refusal, TokenRejection::Invalid(_)), "{refusal:?}");

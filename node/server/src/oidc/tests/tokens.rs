@@ -11,12 +11,12 @@ const ALGORITHMS: [&str; 9] =
     ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA"];
 
 /// The name of the issuer. Nothing is fetched, so nothing is waited for.
-fn verify(issuers: &[OidcProvider], token: &str) -> Result<String, Flaw> {
-    let verifier = Issuers::new(Path::new("/nowhere"), None);
+fn verify(issuers: &[OidcProvider], token: &str) -> Result<String, TokenError> {
+    let verifier = OidcVerifier::new(Path::new("/nowhere"), None);
     verifier.verify_now(issuers, token).now_or_never().unwrap().map(|token| token.provider)
 }
 
-fn check(key: &Value, token: &str) -> Result<(), Flaw> {
+fn check(key: &Value, token: &str) -> Result<(), TokenError> {
     verify(&[issuer(Some(URL), Some(json!({ "keys": [key] }).to_string()))], token).map(drop)
 }
 
@@ -26,7 +26,7 @@ fn a_token_counts_by_the_algorithm_of_its_key_and_by_no_other() {
     for signer in &signers {
         for other in &signers {
             let (made, named) = (&signer.public["alg"], &other.public["alg"]);
-            let expected = if made == named { Ok(()) } else { Err(Flaw::Signature) };
+            let expected = if made == named { Ok(()) } else { Err(TokenError::Signature) };
             assert_eq!(check(&other.public, &signer.token(json!({}))), expected, "{made} by {named}");
             let relabelled = signer.token_with(json!({ "alg": named }), json!({}));
             assert_eq!(check(&signer.public, &relabelled), expected, "{made} as {named}");
@@ -40,13 +40,13 @@ fn a_token_counts_by_the_algorithm_of_its_key_and_by_no_other() {
 fn a_header_cannot_choose_hmac_none_an_extension_or_a_key_of_its_own() {
     let (signer, stranger) = (Signer::new("k"), Signer::new("k"));
     for (header, flaw) in [
-        (json!({ "alg": "none" }), Flaw::Algorithm),
-        (json!({ "alg": "HS256" }), Flaw::Algorithm),
-        (json!({ "alg": "eddsa" }), Flaw::Algorithm),
-        (json!({ "alg": null }), Flaw::Algorithm),
-        (json!({ "crit": ["b64"], "b64": true }), Flaw::Critical),
-        (json!({ "kid": 1 }), Flaw::Malformed),
-        (json!({ "kid": "other" }), Flaw::UnknownKey),
+        (json!({ "alg": "none" }), TokenError::Algorithm),
+        (json!({ "alg": "HS256" }), TokenError::Algorithm),
+        (json!({ "alg": "eddsa" }), TokenError::Algorithm),
+        (json!({ "alg": null }), TokenError::Algorithm),
+        (json!({ "crit": ["b64"], "b64": true }), TokenError::Critical),
+        (json!({ "kid": 1 }), TokenError::Malformed),
+        (json!({ "kid": "other" }), TokenError::UnknownKey),
     ] {
         assert_eq!(
             check(&signer.public, &signer.token_with(header.clone(), json!({}))),
@@ -55,30 +55,30 @@ fn a_header_cannot_choose_hmac_none_an_extension_or_a_key_of_its_own() {
         );
     }
     let with_its_key = stranger.token_with(json!({ "jwk": stranger.public }), json!({}));
-    assert_eq!(check(&signer.public, &with_its_key), Err(Flaw::Signature));
+    assert_eq!(check(&signer.public, &with_its_key), Err(TokenError::Signature));
     assert_eq!(check(&signer.public, &signer.token_with(json!({ "kid": null }), json!({}))), Ok(()));
 }
 
 #[test]
 fn issuer_audience_and_times_must_be_there_and_right() {
     let signer = Signer::new("k");
-    let other_audience = || Err(Flaw::Audience("trow".to_owned()));
+    let other_audience = || Err(TokenError::Audience("trow".to_owned()));
     for (claims, expected) in [
         (json!({ "aud": ["other", "trow"] }), Ok(())),
         (json!({ "exp": now() as f64 + 60.5 }), Ok(())),
-        (json!({ "iss": null }), Err(Flaw::Claim("iss"))),
-        (json!({ "iss": [URL] }), Err(Flaw::Claim("iss"))),
-        (json!({ "iss": format!("{URL}/") }), Err(Flaw::UnknownIssuer)),
-        (json!({ "aud": null }), Err(Flaw::Claim("aud"))),
+        (json!({ "iss": null }), Err(TokenError::Claim("iss"))),
+        (json!({ "iss": [URL] }), Err(TokenError::Claim("iss"))),
+        (json!({ "iss": format!("{URL}/") }), Err(TokenError::UnknownIssuer)),
+        (json!({ "aud": null }), Err(TokenError::Claim("aud"))),
         (json!({ "aud": [] }), other_audience()),
         (json!({ "aud": "Trow" }), other_audience()),
-        (json!({ "iat": null }), Err(Flaw::Claim("iat"))),
-        (json!({ "iat": -1 }), Err(Flaw::Claim("iat"))),
-        (json!({ "exp": null }), Err(Flaw::Claim("exp"))),
-        (json!({ "exp": (now() + 60).to_string() }), Err(Flaw::Claim("exp"))),
-        (json!({ "exp": 1e300 }), Err(Flaw::LongLived)),
-        (json!({ "nbf": "now" }), Err(Flaw::Claim("nbf"))),
-        (json!({ "groups": "a".repeat(16 << 10) }), Err(Flaw::TooLong)),
+        (json!({ "iat": null }), Err(TokenError::Claim("iat"))),
+        (json!({ "iat": -1 }), Err(TokenError::Claim("iat"))),
+        (json!({ "exp": null }), Err(TokenError::Claim("exp"))),
+        (json!({ "exp": (now() + 60).to_string() }), Err(TokenError::Claim("exp"))),
+        (json!({ "exp": 1e300 }), Err(TokenError::LongLived)),
+        (json!({ "nbf": "now" }), Err(TokenError::Claim("nbf"))),
+        (json!({ "groups": "a".repeat(16 << 10) }), Err(TokenError::TooLong)),
     ] {
         assert_eq!(check(&signer.public, &signer.token(claims.clone())), expected, "{claims}");
     }
@@ -89,14 +89,14 @@ fn clocks_may_differ_by_five_minutes_at_the_start_and_half_a_minute_at_the_end()
     let signer = Signer::new("k");
     for (iat, nbf, exp, now, expected) in [
         (1000, None, 2000, 700, Ok(2000)),
-        (1000, None, 2000, 699, Err(Flaw::Early(301))),
-        (1000, Some(0), 2000, 699, Err(Flaw::Early(301))),
-        (1000, Some(1500), 2000, 1199, Err(Flaw::Early(301))),
+        (1000, None, 2000, 699, Err(TokenError::NotYetValid(301))),
+        (1000, Some(0), 2000, 699, Err(TokenError::NotYetValid(301))),
+        (1000, Some(1500), 2000, 1199, Err(TokenError::NotYetValid(301))),
         (1000, None, 2000, 2029, Ok(2000)),
-        (1000, None, 2000, 2030, Err(Flaw::Expired(30))),
+        (1000, None, 2000, 2030, Err(TokenError::Expired(30))),
         (1000, None, 87_400, 1000, Ok(87_400)),
-        (1000, None, 87_401, 1000, Err(Flaw::LongLived)),
-        (1000, None, 999, 1000, Err(Flaw::Claim("exp"))),
+        (1000, None, 87_401, 1000, Err(TokenError::LongLived)),
+        (1000, None, 999, 1000, Err(TokenError::Claim("exp"))),
     ] {
         let text = signer.token(json!({ "iat": iat, "nbf": nbf, "exp": exp }));
         assert_eq!(Token::parse(&text).unwrap().check_times(now), expected, "{iat} {nbf:?} {exp} at {now}");
@@ -116,7 +116,7 @@ fn issuers_with_one_url_are_told_apart_by_audience_and_by_keys() {
     assert_eq!(verify(&all, &one.token(json!({ "aud": "release" }))).unwrap(), "b");
     assert_eq!(verify(&all, &one.token(json!({ "aud": ["release", "trow"] }))).unwrap(), "a");
     assert_eq!(verify(&all, &two.token(json!({}))).unwrap(), "c");
-    assert_eq!(verify(&all, &two.token(json!({ "aud": "release" }))), Err(Flaw::Signature));
+    assert_eq!(verify(&all, &two.token(json!({ "aud": "release" }))), Err(TokenError::Signature));
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn another_issuer_cannot_make_a_service_account_of_kubernetes() {
     let iss = json!({ "iss": "https://kubernetes.invalid" });
     assert_eq!(verify(&all, &cluster.token(iss.clone())).unwrap(), "k8s");
     assert_eq!(verify(&all, &other.token(json!({}))).unwrap(), "ci");
-    assert_eq!(verify(&all, &other.token(iss)), Err(Flaw::Signature));
+    assert_eq!(verify(&all, &other.token(iss)), Err(TokenError::Signature));
 }
 
 #[test]

@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 use super::{DataDirError, io_error};
 
 /// The time to wait for an exiting process.
-const ENDING: Duration = Duration::from_secs(10);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time to wait for a process that has not written its ID yet.
-const UNNAMED: Duration = Duration::from_secs(1);
+const PID_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(50);
 
 /// Locks the directory until the file is dropped.
@@ -26,7 +26,7 @@ pub(super) fn lock(dir: &Path) -> Result<File, DataDirError> {
             Ok(()) => break,
             Err(TryLockError::WouldBlock) => {
                 let holder = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
-                if began.elapsed() >= patience(holder) {
+                if began.elapsed() >= wait_limit(holder) {
                     return Err(DataDirError::InUse { path: dir.to_owned(), holder });
                 }
             }
@@ -42,22 +42,22 @@ pub(super) fn lock(dir: &Path) -> Result<File, DataDirError> {
 }
 
 /// Returns how long to wait for the process that owns the lock.
-fn patience(holder: Option<u32>) -> Duration {
-    let Some(pid) = holder else { return UNNAMED };
+fn wait_limit(holder: Option<u32>) -> Duration {
+    let Some(pid) = holder else { return PID_TIMEOUT };
     if pid == std::process::id() {
         // The owner has the same ID in another container, and is not visible from here.
-        return ENDING;
+        return EXIT_TIMEOUT;
     }
     match fs::read_to_string(format!("/proc/{pid}/status")) {
-        Ok(status) if !is_ending(&status) => Duration::ZERO,
+        Ok(status) if !is_exiting(&status) => Duration::ZERO,
         // The process is exiting, or is no longer in the process table.
-        _ => ENDING,
+        _ => EXIT_TIMEOUT,
     }
 }
 
 /// Returns whether the process with this `/proc/<pid>/status` was killed: its main thread has exited or is
 /// about to.
-fn is_ending(status: &str) -> bool {
+fn is_exiting(status: &str) -> bool {
     /// The bit of SIGKILL.
     const KILL: u64 = 1 << 8;
     let killed = |pending: &str| u64::from_str_radix(pending, 16).is_ok_and(|pending| pending & KILL != 0);
@@ -129,10 +129,10 @@ mod tests {
         };
         let none = "0000000000000000";
         let kill = "0000000000000100";
-        assert!(!is_ending(&status("S (sleeping)", none, none)));
-        assert!(!is_ending(&status("D (disk sleep)", none, "0000000000004000")), "SIGTERM is not the end");
-        assert!(is_ending(&status("D (disk sleep)", kill, none)));
-        assert!(is_ending(&status("D (disk sleep)", none, kill)));
-        assert!(is_ending(&status("Z (zombie)", none, none)));
+        assert!(!is_exiting(&status("S (sleeping)", none, none)));
+        assert!(!is_exiting(&status("D (disk sleep)", none, "0000000000004000")), "SIGTERM is not the end");
+        assert!(is_exiting(&status("D (disk sleep)", kill, none)));
+        assert!(is_exiting(&status("D (disk sleep)", none, kill)));
+        assert!(is_exiting(&status("Z (zombie)", none, none)));
     }
 }

@@ -17,8 +17,8 @@ async fn a_node_without_a_cluster_follows_the_keys_of_one_that_lives() {
     api.scale(0, 2);
     let second = Pod::start(&api, dir, &places, 1);
     let ended = tokio::time::timeout(LIMIT, second.ended).await.expect("it notices").unwrap().unwrap();
-    assert!(matches!(ended, Ended::OtherKeys));
-    end::forget_keys(&theirs).unwrap();
+    assert!(matches!(ended, ExitReason::KeysChanged));
+    end::discard_keys(&theirs).unwrap();
 
     let second = Pod::start(&api, dir, &places, 1);
     eventually("the second joins", async || members(dir, &places[0]).await.len() == 2).await;

@@ -10,40 +10,40 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use tokio_util::sync::CancellationToken;
 
-use crate::tls::files::CertificateOf;
+use crate::tls::files::TlsListener;
 
 /// How long before expiry the warnings start, in seconds.
-const SOON: i64 = 14 * 24 * 3600;
+const WARN_BEFORE: i64 = 14 * 24 * 3600;
 /// How often the warning is repeated.
-const REMIND: Duration = Duration::from_secs(24 * 3600);
+const WARN_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// A certificate's validity period, in seconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Expiry {
+pub(super) struct Validity {
     from: i64,
     to: i64,
 }
 
-impl Expiry {
+impl Validity {
     /// Parses the validity of a DER certificate.
-    pub(super) fn of(certificate: &[u8]) -> Option<Self> {
+    pub(super) fn from_der(certificate: &[u8]) -> Option<Self> {
         let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
         let validity = parsed.validity();
-        Some(Expiry { from: validity.not_before.timestamp(), to: validity.not_after.timestamp() })
+        Some(Validity { from: validity.not_before.timestamp(), to: validity.not_after.timestamp() })
     }
 
     /// Returns the problem with the certificate's validity at `now`, if any.
     fn problem(self, now: i64) -> Option<&'static str> {
         match self {
-            Expiry { to, .. } if to <= now => Some("has expired"),
-            Expiry { from, .. } if from > now => Some("is not valid yet"),
-            Expiry { to, .. } if to - now < SOON => Some("expires soon"),
+            Validity { to, .. } if to <= now => Some("has expired"),
+            Validity { from, .. } if from > now => Some("is not valid yet"),
+            Validity { to, .. } if to - now < WARN_BEFORE => Some("expires soon"),
             _ => None,
         }
     }
 
     /// Logs a warning if the certificate has expired, expires soon or is not valid yet.
-    pub(super) fn warn(self, of: CertificateOf) {
+    pub(super) fn warn(self, of: TlsListener) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         if let Some(problem) = self.problem(i64::try_from(now.as_secs()).unwrap_or(i64::MAX)) {
             let (what, cert, key) = (of.description(), of.cert_setting(), of.key_setting());
@@ -52,7 +52,7 @@ impl Expiry {
     }
 }
 
-impl fmt::Display for Expiry {
+impl fmt::Display for Validity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let time = time::OffsetDateTime::from_unix_timestamp(self.to).ok();
         let text = time.and_then(|t| t.format(&time::format_description::well_known::Rfc3339).ok());
@@ -61,12 +61,12 @@ impl fmt::Display for Expiry {
 }
 
 /// Checks the validity now and once a day, until `closing` is cancelled.
-pub(super) async fn remind(closing: CancellationToken, of: CertificateOf, expiry: impl Fn() -> Expiry) {
+pub(super) async fn warn_daily(closing: CancellationToken, of: TlsListener, expiry: impl Fn() -> Validity) {
     loop {
         expiry().warn(of);
         tokio::select! {
             () = closing.cancelled() => return,
-            () = tokio::time::sleep(REMIND) => {}
+            () = tokio::time::sleep(WARN_INTERVAL) => {}
         }
     }
 }
@@ -77,13 +77,13 @@ pub const WEBHOOK_EXPIRY: &str = "trow_webhook_certificate_expiry_timestamp_seco
 /// Registers `trow_tls_certificate_expiry_timestamp_seconds`, or [`WEBHOOK_EXPIRY`].
 pub(super) fn register(
     registry: &mut Registry,
-    of: CertificateOf,
-    expiry: impl Fn() -> Expiry + Send + Sync + 'static,
+    of: TlsListener,
+    expiry: impl Fn() -> Validity + Send + Sync + 'static,
 ) {
     registry.register_collector(Box::new(ExpiryMetric(of, expiry)));
 }
 
-struct ExpiryMetric<F>(CertificateOf, F);
+struct ExpiryMetric<F>(TlsListener, F);
 
 impl<F> fmt::Debug for ExpiryMetric<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -91,14 +91,14 @@ impl<F> fmt::Debug for ExpiryMetric<F> {
     }
 }
 
-impl<F: Fn() -> Expiry + Send + Sync + 'static> Collector for ExpiryMetric<F> {
+impl<F: Fn() -> Validity + Send + Sync + 'static> Collector for ExpiryMetric<F> {
     fn encode(&self, mut out: DescriptorEncoder) -> Result<(), fmt::Error> {
         let (name, help) = match self.0 {
-            CertificateOf::Server => (
+            TlsListener::Server => (
                 "trow_tls_certificate_expiry_timestamp_seconds",
                 "Unix time when the server certificate expires",
             ),
-            CertificateOf::Webhook => (WEBHOOK_EXPIRY, "Unix time when the webhook certificate expires"),
+            TlsListener::Webhook => (WEBHOOK_EXPIRY, "Unix time when the webhook certificate expires"),
         };
         ConstGauge::new((self.1)().to).encode(out.encode_descriptor(name, help, None, MetricType::Gauge)?)
     }
@@ -112,7 +112,7 @@ mod tests {
     fn expiry_is_said_two_weeks_ahead() {
         let (day, now) = (24 * 3600, 1_000_000_000);
         let says = |from: i64, to: i64| {
-            let problem = Expiry { from: now + from * day, to: now + to * day }.problem(now);
+            let problem = Validity { from: now + from * day, to: now + to * day }.problem(now);
             problem.map(|text| text.rsplit(' ').next().unwrap())
         };
         assert_eq!(says(-1, 90), None);

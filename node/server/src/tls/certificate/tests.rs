@@ -31,7 +31,7 @@ fn made() -> Made {
 }
 
 fn files(dir: &Path) -> CertificateFiles {
-    CertificateFiles { cert: dir.join("tls.crt"), key: dir.join("tls.key"), of: CertificateOf::Server }
+    CertificateFiles { cert: dir.join("tls.crt"), key: dir.join("tls.key"), listener: TlsListener::Server }
 }
 
 fn write(tls: &CertificateFiles, cert: &str, key: &str) {
@@ -50,7 +50,7 @@ async fn start(tls: &CertificateFiles) -> Server {
 
 async fn start_with(tls: &CertificateFiles, limits: crate::listener::Limits) -> Server {
     let closing = CancellationToken::new();
-    let config = follow(tls, closing.clone()).unwrap().config;
+    let config = load_and_watch(tls, closing.clone()).unwrap().config;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let router = Router::new().route("/", get(|| async { "here" }));
@@ -188,7 +188,7 @@ async fn handshakes_that_do_not_go_on_are_closed_and_disturb_nobody() {
     let dir = tempfile::tempdir().unwrap();
     let (tls, made) = (files(dir.path()), made());
     write(&tls, &made.cert, &made.key);
-    let limits = crate::listener::Limits { head_time: Duration::from_secs(2), ..Default::default() };
+    let limits = crate::listener::Limits { head_timeout: Duration::from_secs(2), ..Default::default() };
     let server = start_with(&tls, limits).await;
     let begun = Instant::now();
     let mut slow = Vec::new();

@@ -58,7 +58,7 @@ async fn callers_without_a_certificate_of_the_ca_are_refused_and_kept_connection
     std::fs::write(&file, &old.cert).unwrap();
     check_client_ca(&file).unwrap();
     let served = world.serve(None, Some(file.clone()), &[]).await;
-    until("a certificate", async || served.tls.has_looked()).await;
+    until("a certificate", async || served.tls.is_initialized()).await;
     let bundle = world.trust().bundle(&world.metadata.local()).unwrap().pem;
     served.ask(&bundle, Some(&caller)).await.unwrap();
     assert!(served.ask(&bundle, None).await.is_err());
@@ -111,7 +111,7 @@ async fn of_the_callers_with_a_certificate_of_the_ca_only_named_ones_are_answere
     std::fs::write(&file, &ca.cert).unwrap();
     let names = ["kube-apiserver", "spiffe://cluster.local/apiserver"];
     let served = world.serve(None, Some(file), &names).await;
-    until("a certificate", async || served.tls.has_looked()).await;
+    until("a certificate", async || served.tls.is_initialized()).await;
     let bundle = world.trust().bundle(&world.metadata.local()).unwrap().pem;
     let uri = |text: &str| SanType::URI(text.try_into().unwrap());
     let email = SanType::Rfc822Name("kube-apiserver".try_into().unwrap());

@@ -5,7 +5,7 @@ use super::*;
 impl World {
     /// Puts authorities into the state, as if they had been made at these times.
     async fn made_at(&self, times: &[OffsetDateTime]) {
-        let made = times.iter().fold(Authorities::default(), |all, at| all.with_another(*at).unwrap());
+        let made = times.iter().fold(Authorities::default(), |all, at| all.with_new_authority(*at).unwrap());
         let view = self.metadata.local();
         let sealer =
             trow_cluster::sealed::Sealer::new(&self.cluster, view.cluster().unwrap().unwrap(), keyring::NAME);
@@ -122,7 +122,7 @@ async fn callers_with_the_bundle_alone_are_answered_by_every_node_at_each_step()
         answered
     };
     let all = nodes.len() * versions.len();
-    until("certificates", async || nodes.iter().all(|node| node.tls.has_looked())).await;
+    until("certificates", async || nodes.iter().all(|node| node.tls.is_initialized())).await;
     let first = world.bundle();
     assert_eq!((count(&first), asked(&first).await), (1, all));
 

@@ -25,7 +25,7 @@ impl Positions {
     }
 
     /// Updates a reader's offset.
-    pub fn moved_to(&self, id: u64, at: u64) {
+    pub fn advance(&self, id: u64, at: u64) {
         self.lock().insert(id, at);
         self.changed.notify_one();
     }

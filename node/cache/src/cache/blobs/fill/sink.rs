@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use trow_api_oci::upstreams::PullError;
-use trow_blobs::store::{HoldError, Staged, StoreError};
+use trow_blobs::store::{PersistError, Staged, StoreError};
 use trow_raft_types::{Hasher, RepoName};
 
 use super::sources::SentBy;
 use super::window::Window;
-use super::{Fill, READ};
+use super::{Fill, READ_CHUNK};
 use crate::cache::local_blobs::LocalBlobs;
 
 /// The writer for one fill.
@@ -43,11 +43,11 @@ pub enum SinkError {
 
 /// The outcome of a fill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ended {
+pub enum FillOutcome {
     /// The blob is stored. `from_node` is set if some of its bytes came from another node.
-    Kept { from_node: bool },
+    Stored { from_node: bool },
     /// All bytes were forwarded, and the blob is not stored.
-    Passed,
+    PassedThrough,
     /// The fill failed, and its readers received the error.
     Failed,
 }
@@ -59,14 +59,14 @@ impl<'a> Sink<'a> {
     }
 
     /// Returns the offset of the next byte to write.
-    pub fn at(&self) -> u64 {
+    pub fn offset(&self) -> u64 {
         self.at
     }
 
     /// Prepares for data from a source. Before the first byte, opens the staged file, or the window if there is
     /// no disk space.
     pub async fn begin(&mut self, sent_by: SentBy) -> Result<(), SinkError> {
-        self.fill.comes_from_upstream(matches!(sent_by, SentBy::Upstream));
+        self.fill.set_from_upstream(matches!(sent_by, SentBy::Upstream));
         if let SentBy::Node { origin } = sent_by {
             self.from_node = true;
             self.origin = self.origin.take().or(origin);
@@ -81,7 +81,7 @@ impl<'a> Sink<'a> {
         };
         match staged.await {
             Ok((file, staged)) => {
-                self.fill.show_file(file);
+                self.fill.publish_file(file);
                 self.target = Some(Target::File(staged));
             }
             Err(StoreError::NoSpace) => self.open_window(Hasher::new(algorithm)),
@@ -97,10 +97,10 @@ impl<'a> Sink<'a> {
             Some(Target::File(staged)) => {
                 let written = staged.write(piece).await;
                 self.at += len;
-                self.show(written)
+                self.publish(written)
             }
             Some(Target::Window(window, hash)) => {
-                if !self.fill.is_wanted() {
+                if !self.fill.has_readers() {
                     return Err(SinkError::Failed(PullError::Failed));
                 }
                 hash.update(&piece);
@@ -117,15 +117,15 @@ impl<'a> Sink<'a> {
     pub async fn flush(&mut self) -> Result<(), SinkError> {
         let Some(Target::File(staged)) = &mut self.target else { return Ok(()) };
         let flushed = staged.flush().await;
-        self.show(flushed)
+        self.publish(flushed)
     }
 
     /// Publishes the readable length of the file.
-    fn show(&mut self, result: Result<(), StoreError>) -> Result<(), SinkError> {
+    fn publish(&mut self, result: Result<(), StoreError>) -> Result<(), SinkError> {
         let Some(Target::File(staged)) = &self.target else { return Ok(()) };
         match result {
             Ok(()) => {
-                self.fill.show_written(staged.written());
+                self.fill.publish_written(staged.written());
                 Ok(())
             }
             Err(StoreError::NoSpace) => Err(SinkError::Full),
@@ -135,7 +135,7 @@ impl<'a> Sink<'a> {
 
     /// Switches to the memory window because the disk is full. The file's contents remain readable. Buffered
     /// data that was not written must be fetched again.
-    pub async fn go_on_in_window(&mut self) -> Result<(), PullError> {
+    pub async fn switch_to_window(&mut self) -> Result<(), PullError> {
         let Some(Target::File(mut staged)) = self.target.take() else { return Err(PullError::Failed) };
         let file = staged.reader().await.map_err(|error| self.store_failed(&error))?;
         let written = staged.written();
@@ -143,7 +143,7 @@ impl<'a> Sink<'a> {
         let mut hash = Hasher::new(self.fill.digest.algorithm());
         let mut at = 0;
         while at < written {
-            let len = READ.min(written - at) as usize;
+            let len = READ_CHUNK.min(written - at) as usize;
             let bytes = file.read(at, len).await.map_err(|error| self.store_failed(&error))?;
             at += bytes.len() as u64;
             hash.update(&bytes);
@@ -155,52 +155,52 @@ impl<'a> Sink<'a> {
 
     fn open_window(&mut self, hash: Hasher) {
         tracing::warn!(digest = %self.fill.digest, name = %self.fill.name, "no space to cache upstream blob, streaming it uncached");
-        let window = Arc::new(Window::at(self.at));
-        self.fill.show_window(self.at, Arc::clone(&window));
+        let window = Arc::new(Window::starting_at(self.at));
+        self.fill.publish_window(self.at, Arc::clone(&window));
         self.target = Some(Target::Window(window, hash));
     }
 
     /// Verifies the digest, releases the withheld bytes to readers, and stores the blob.
-    pub async fn finish(mut self) -> Ended {
+    pub async fn finish(mut self) -> FillOutcome {
         let fill = self.fill;
         let mut staged = match self.target.take() {
-            Some(Target::File(mut staged)) => match staged.has_digest(&fill.digest).await {
+            Some(Target::File(mut staged)) => match staged.matches_digest(&fill.digest).await {
                 Ok(true) => staged,
-                Ok(false) => return self.wrong(),
+                Ok(false) => return self.digest_mismatch(),
                 Err(error) => {
-                    fill.failed(self.store_failed(&error));
-                    return Ended::Failed;
+                    fill.fail(self.store_failed(&error));
+                    return FillOutcome::Failed;
                 }
             },
             Some(Target::Window(_, hash)) if hash.clone().finish() == fill.digest => {
-                fill.verified();
-                return Ended::Passed;
+                fill.mark_verified();
+                return FillOutcome::PassedThrough;
             }
-            _ => return self.wrong(),
+            _ => return self.digest_mismatch(),
         };
-        fill.show_written(staged.written());
-        fill.verified();
+        fill.publish_written(staged.written());
+        fill.mark_verified();
         // This repository counts as the origin only if its upstream sent every byte.
         let origin = match self.from_node {
             true => self.origin.take(),
             false => Some(fill.name.as_stored().clone()),
         };
-        self.local.origins.came_for(&fill.digest, fill.name.as_stored());
-        staged.set_origin(self.local.origins.better(&fill.digest, origin));
+        self.local.origins.record_fetch(&fill.digest, fill.name.as_stored());
+        staged.set_origin(self.local.origins.preferred(&fill.digest, origin));
         match staged.cache(&fill.digest).await {
-            Ok(_) => Ended::Kept { from_node: self.from_node },
-            Err(HoldError::DigestMismatch { .. }) => self.wrong(),
-            Err(HoldError::Store(error)) => {
+            Ok(_) => FillOutcome::Stored { from_node: self.from_node },
+            Err(PersistError::DigestMismatch { .. }) => self.digest_mismatch(),
+            Err(PersistError::Store(error)) => {
                 self.store_failed(&error);
-                Ended::Passed
+                FillOutcome::PassedThrough
             }
         }
     }
 
-    fn wrong(&self) -> Ended {
+    fn digest_mismatch(&self) -> FillOutcome {
         tracing::warn!(digest = %self.fill.digest, name = %self.fill.name, "upstream blob does not match its digest, pulls aborted");
-        self.fill.failed(self.fill.bad("sent content that does not match the digest"));
-        Ended::Failed
+        self.fill.fail(self.fill.invalid_data("sent content that does not match the digest"));
+        FillOutcome::Failed
     }
 
     fn store_failed(&self, error: &StoreError) -> PullError {

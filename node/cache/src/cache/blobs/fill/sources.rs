@@ -7,11 +7,11 @@ use std::collections::VecDeque;
 
 use futures::future::join_all;
 use trow_api_oci::ByteStream;
-use trow_blobs::peers::{PeerBlobs, Wanted};
+use trow_blobs::peers::{CachedBlobRequest, PeerBlobs};
 use trow_raft_types::{NodeId, RepoName};
 
 use super::Fill;
-use crate::cache::blobs::upstream::{NoBytes, Upstream, UpstreamBody};
+use crate::cache::blobs::upstream::{OpenError, Upstream, UpstreamBody};
 use crate::cache::fetcher_ring::FetcherRing;
 
 /// The peers and upstreams that a fill can read from.
@@ -22,7 +22,7 @@ pub struct Sources {
 }
 
 /// A stream that begins at the requested byte.
-pub struct Opened {
+pub struct OpenedSource {
     pub bytes: ByteStream,
     pub sent_by: SentBy,
     /// The body has a known length, so its end is the end of the blob.
@@ -44,11 +44,11 @@ impl Sources {
     /// Returns the other nodes that have the blob. Nodes with a complete replica come before those that are
     /// still fetching it.
     pub async fn nodes_with(&self, fill: &Fill) -> VecDeque<NodeId> {
-        let for_user = self.upstream.registries.needs_user(&fill.name);
+        let for_user = self.upstream.registries.is_private(&fill.name);
         let asked = self.ring.others().into_iter().map(|node| async move {
-            let there = self.peers.look_cached(node, fill.name.as_stored(), &fill.digest, for_user).await;
+            let there = self.peers.stat_cached(node, fill.name.as_stored(), &fill.digest, for_user).await;
             let there = there.ok().flatten().filter(|there| there.size == fill.size)?;
-            Some((there.is_arriving, node))
+            Some((there.is_downloading, node))
         });
         let mut nodes: Vec<(bool, NodeId)> = join_all(asked).await.into_iter().flatten().collect();
         nodes.sort_by_key(|(is_arriving, _)| *is_arriving);
@@ -56,15 +56,21 @@ impl Sources {
     }
 
     /// Opens the next source at offset `at`: the first of `nodes` that serves the blob, otherwise the upstream.
-    pub async fn open(&self, nodes: &mut VecDeque<NodeId>, fill: &Fill, at: u64) -> Result<Opened, NoBytes> {
+    pub async fn open(
+        &self,
+        nodes: &mut VecDeque<NodeId>,
+        fill: &Fill,
+        at: u64,
+    ) -> Result<OpenedSource, OpenError> {
         let (repo, digest, size) = (fill.name.as_stored(), &fill.digest, fill.size);
         while let Some(node) = nodes.pop_front() {
-            let for_user = self.upstream.registries.needs_user(&fill.name);
-            let wanted = Wanted { repo, digest, size, range: at..size, only_there: true, for_user };
-            match self.peers.cached(node, wanted).await {
+            let for_user = self.upstream.registries.is_private(&fill.name);
+            let wanted =
+                CachedBlobRequest { repo, digest, size, range: at..size, only_if_cached: true, for_user };
+            match self.peers.fetch_cached(node, wanted).await {
                 Ok(fetched) if fetched.size == size => {
                     let sent_by = SentBy::Node { origin: fetched.origin };
-                    return Ok(Opened { bytes: fetched.body, sent_by, has_length: true });
+                    return Ok(OpenedSource { bytes: fetched.body, sent_by, has_length: true });
                 }
                 Ok(_) => {}
                 Err(error) => {
@@ -73,6 +79,6 @@ impl Sources {
             }
         }
         let UpstreamBody { bytes, has_length } = self.upstream.open(&fill.name, digest, size, at).await?;
-        Ok(Opened { bytes, sent_by: SentBy::Upstream, has_length })
+        Ok(OpenedSource { bytes, sent_by: SentBy::Upstream, has_length })
     }
 }

@@ -14,16 +14,16 @@ use tokio::time::{Instant, timeout};
 use super::positions::Positions;
 
 /// The window's size in bytes.
-const ROOM: usize = 4 << 20;
+const CAPACITY: usize = 4 << 20;
 /// How long the window waits for a reader that makes no progress.
-const PATIENCE: Duration = Duration::from_secs(5);
+const READER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A contiguous range of the blob in memory.
 #[derive(Default)]
-pub struct Window(Mutex<Stretch>);
+pub struct Window(Mutex<Buffer>);
 
 #[derive(Default)]
-struct Stretch {
+struct Buffer {
     start: u64,
     len: usize,
     pieces: VecDeque<Bytes>,
@@ -33,14 +33,14 @@ struct Stretch {
 
 impl Window {
     /// Creates an empty window at offset `at`.
-    pub fn at(at: u64) -> Window {
-        Window(Mutex::new(Stretch { start: at, ..Stretch::default() }))
+    pub fn starting_at(at: u64) -> Window {
+        Window(Mutex::new(Buffer { start: at, ..Buffer::default() }))
     }
 
     /// Returns whether offset `at` is in the window, or soon will be.
-    pub fn passes(&self, at: u64) -> bool {
+    pub fn covers(&self, at: u64) -> bool {
         let stretch = self.lock();
-        (stretch.start..=stretch.start + (stretch.len + ROOM) as u64).contains(&at)
+        (stretch.start..=stretch.start + (stretch.len + CAPACITY) as u64).contains(&at)
     }
 
     /// Reads up to `most` bytes at offset `at`. Returns `None` if they are not in the window.
@@ -66,7 +66,7 @@ impl Window {
     /// Appends a chunk once there is space. The oldest chunk is dropped when all readers have passed it, or
     /// when the wait for them times out.
     pub async fn push(&self, readers: &Positions, piece: Bytes) {
-        while let Some((oldest, end)) = self.in_the_way(piece.len()) {
+        while let Some((oldest, end)) = self.chunk_to_drop(piece.len()) {
             // Wait only for readers within the oldest chunk, not for those behind or ahead of it.
             if readers.any_in(&oldest) && self.wait(readers, end).await {
                 continue;
@@ -79,9 +79,9 @@ impl Window {
     }
 
     /// If `len` more bytes do not fit, returns the range of the oldest chunk and the end of the window.
-    fn in_the_way(&self, len: usize) -> Option<(Range<u64>, u64)> {
+    fn chunk_to_drop(&self, len: usize) -> Option<(Range<u64>, u64)> {
         let stretch = self.lock();
-        let oldest = stretch.pieces.front().filter(|_| stretch.len + len > ROOM)?;
+        let oldest = stretch.pieces.front().filter(|_| stretch.len + len > CAPACITY)?;
         Some((stretch.start..stretch.start + oldest.len() as u64, stretch.start + stretch.len as u64))
     }
 
@@ -90,7 +90,7 @@ impl Window {
     async fn wait(&self, readers: &Positions, end: u64) -> bool {
         let others = readers.any_from(end);
         let begun = Instant::now();
-        let budget = PATIENCE.saturating_sub(if others { self.lock().waited } else { Duration::ZERO });
+        let budget = READER_TIMEOUT.saturating_sub(if others { self.lock().waited } else { Duration::ZERO });
         let moved = timeout(budget, readers.changed()).await.is_ok();
         let mut stretch = self.lock();
         stretch.waited = match (moved, others) {
@@ -109,7 +109,7 @@ impl Window {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Stretch> {
+    fn lock(&self) -> MutexGuard<'_, Buffer> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

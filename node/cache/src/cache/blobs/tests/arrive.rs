@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::future::join_all;
-use trow_blobs::peers::Wanted;
+use trow_blobs::peers::CachedBlobRequest;
 use trow_blobs::testing::harness::{content, read, soon};
 
 use super::cluster::*;
@@ -151,9 +151,15 @@ async fn a_node_that_is_taken_for_the_fetcher_asks_no_third_one_and_the_fetcher_
     let (taken, from) = (node(others[0]), others[1]);
     let (app, size) = (name("app"), bytes.len() as u64);
     let range = 0..size;
-    let wanted =
-        Wanted { repo: app.as_stored(), digest: &digest, size, range, only_there: false, for_user: false };
-    let mut there = soon(cluster.peers[&from].cached(taken, wanted)).await.unwrap().body;
+    let wanted = CachedBlobRequest {
+        repo: app.as_stored(),
+        digest: &digest,
+        size,
+        range,
+        only_if_cached: false,
+        for_user: false,
+    };
+    let mut there = soon(cluster.peers[&from].fetch_cached(taken, wanted)).await.unwrap().body;
     let first = take(&mut there, MIB).await;
     let mut here = cluster.open(fetcher, &digest).await.unwrap();
     let second = take(&mut here, MIB).await;

@@ -98,7 +98,7 @@ impl Cluster {
                 me,
                 agreed: agreed_state(ledger),
                 cluster_blobs: node.blobs.clone(),
-                ring: FetcherRing::new(me, agreed_state(ledger), peers.silence_fn()),
+                ring: FetcherRing::new(me, agreed_state(ledger), peers.since_contact_fn()),
                 peers: peers.clone(),
                 local: LocalBlobs::new(node.store.clone(), registries.clone(), None),
                 registries,

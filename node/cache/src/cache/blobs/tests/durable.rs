@@ -14,19 +14,23 @@ async fn a_cached_blob_is_held_by_a_quorum_before_it_is_said_to_be() {
     let cluster = Cluster::new(4).await;
     let bytes = content(40, MIB);
     let digest = cluster.has(&bytes);
-    assert_eq!(soon(cluster.caches[&1].hold(&name("app"), &digest)).await, None, "nobody has it");
+    assert_eq!(soon(cluster.caches[&1].make_durable(&name("app"), &digest)).await, None, "nobody has it");
     assert_eq!(read(cluster.open(1, &digest).await.unwrap()).await.0, bytes);
     cluster.until_held_by(&digest, 2).await;
-    assert_eq!(soon(cluster.caches[&1].hold(&name("other"), &digest)).await, None, "not listed there");
+    assert_eq!(
+        soon(cluster.caches[&1].make_durable(&name("other"), &digest)).await,
+        None,
+        "not listed there"
+    );
     // Through each node, whether it has it or not.
     for node in 1..=4 {
-        let (size, evidence) = soon(cluster.caches[&node].hold(&name("app"), &digest)).await.unwrap();
+        let (size, evidence) = soon(cluster.caches[&node].make_durable(&name("app"), &digest)).await.unwrap();
         assert_eq!(size, bytes.len() as u64);
         let by: BTreeSet<u64> = evidence.iter().map(|word| word.node.0).collect();
         assert!(by.len() >= 2, "{evidence:?}");
         for node in by {
             assert!(
-                cluster.nodes.store(node).ledger().acknowledged(&digest).now,
+                cluster.nodes.store(node).ledger().acknowledged(&digest).current,
                 "node {node} may let it go"
             );
         }
@@ -42,7 +46,7 @@ async fn a_cached_blob_is_held_by_a_quorum_before_it_is_said_to_be() {
         let knows = cluster.nodes.store(node).cached().origin(&digest).is_some();
         assert_eq!(read(cluster.open(node, &digest).await.unwrap()).await.0, bytes);
         assert_eq!(cluster.caches[&node].metrics().stats().reads[4], ("durable", u64::from(knows)));
-        assert!(soon(cluster.caches[&node].hold(&name("app"), &digest)).await.is_some());
+        assert!(soon(cluster.caches[&node].make_durable(&name("app"), &digest)).await.is_some());
     }
     assert!((1..=4).any(|node| cluster.caches[&node].metrics().stats().reads[4].1 > 0));
     assert_eq!(cluster.upstream.gets(&bytes), [0]);
@@ -59,7 +63,7 @@ async fn too_few_that_can_hold_it_promise_nothing() {
     for node in (1..=3).filter(|node| *node != holder) {
         cluster.nodes.net.down(node);
     }
-    assert_eq!(soon(cluster.caches[&holder].hold(&name("app"), &digest)).await, None);
+    assert_eq!(soon(cluster.caches[&holder].make_durable(&name("app"), &digest)).await, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -78,7 +82,7 @@ async fn what_was_pushed_here_is_not_given_under_the_name_of_an_upstream_that_li
         for node in 1..=3 {
             let given = cluster.open_as(node, &listed, &digest).await.err();
             assert!(matches!(given, Some(PullError::NotFound)), "through node {node}: {given:?}");
-            assert_eq!(soon(cluster.caches[&node].hold(&listed, &digest)).await, None, "mounted");
+            assert_eq!(soon(cluster.caches[&node].make_durable(&listed, &digest)).await, None, "mounted");
         }
     }
     // One that gives them as well is believed.

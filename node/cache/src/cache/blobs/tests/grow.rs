@@ -41,7 +41,7 @@ async fn run(size: usize, steps: Vec<Step>) {
     let digest = trow_raft_types::Digest::sha256(&bytes);
     let fill = Fill::new(name("app"), digest, size as u64);
     let mut staged = store.stage(None).unwrap();
-    fill.show_file(staged.reader().await.unwrap());
+    fill.publish_file(staged.reader().await.unwrap());
     let (mut came, mut paused) = (0, 0);
     let mut readers = vec![];
     for step in steps {
@@ -50,12 +50,12 @@ async fn run(size: usize, steps: Vec<Step>) {
                 let end = (came + len).min(size);
                 staged.write(bytes.slice(came..end)).await.unwrap();
                 came = end;
-                fill.show_written(staged.written());
+                fill.publish_written(staged.written());
             }
             Step::Pause => {
                 staged.flush().await.unwrap();
                 paused = came;
-                fill.show_written(staged.written());
+                fill.publish_written(staged.written());
             }
             Step::Begin(from, to) => {
                 let (from, to) = (from * size / 1000, to * size / 1000);
@@ -67,16 +67,16 @@ async fn run(size: usize, steps: Vec<Step>) {
                 let (reader, range) = &mut readers[at];
                 for _ in 0..times {
                     // It need not come yet, or is withheld.
-                    if reader.at() as usize >= paused.min(size.saturating_sub(64 << 10)).min(range.end)
-                        && (reader.at() as usize) < range.end
+                    if reader.offset() as usize >= paused.min(size.saturating_sub(64 << 10)).min(range.end)
+                        && (reader.offset() as usize) < range.end
                     {
                         break;
                     }
                     let Some(got) = reader.next().await.unwrap() else {
-                        assert_eq!(reader.at() as usize, range.end);
+                        assert_eq!(reader.offset() as usize, range.end);
                         break;
                     };
-                    let end = reader.at() as usize;
+                    let end = reader.offset() as usize;
                     assert!(end <= came && end <= range.end && got == bytes[end - got.len()..end]);
                 }
             }
@@ -86,26 +86,26 @@ async fn run(size: usize, steps: Vec<Step>) {
     }
     // A pause lets every reader have all that came, but for what is withheld.
     staged.flush().await.unwrap();
-    fill.show_written(staged.written());
+    fill.publish_written(staged.written());
     let open = came.min(size.saturating_sub(64 << 10));
     for (reader, range) in &mut readers {
-        while (reader.at() as usize) < open.min(range.end) {
+        while (reader.offset() as usize) < open.min(range.end) {
             let got = reader.next().await.unwrap().unwrap();
-            let end = reader.at() as usize;
+            let end = reader.offset() as usize;
             assert!(end <= open && got == bytes[end - got.len()..end]);
         }
     }
     staged.write(bytes.slice(came..)).await.unwrap();
-    assert!(staged.has_digest(&digest).await.unwrap());
-    fill.show_written(staged.written());
-    fill.verified();
+    assert!(staged.matches_digest(&digest).await.unwrap());
+    fill.publish_written(staged.written());
+    fill.mark_verified();
     assert_eq!(staged.cache(&digest).await.unwrap(), size as u64);
     for (reader, range) in &mut readers {
         while let Some(got) = reader.next().await.unwrap() {
-            let end = reader.at() as usize;
+            let end = reader.offset() as usize;
             assert!(end <= range.end && got == bytes[end - got.len()..end]);
         }
-        assert_eq!(reader.at() as usize, range.end.max(range.start));
+        assert_eq!(reader.offset() as usize, range.end.max(range.start));
     }
 }
 

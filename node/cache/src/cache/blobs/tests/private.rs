@@ -16,10 +16,14 @@ async fn is_not_there(cluster: &Cluster, name: &UpstreamName, digest: &Digest) {
         assert!(matches!(whole, Some(PullError::NotFound)), "through node {node}: {whole:?}");
         let part = cluster.caches[node].blob(name, digest, &|_| Some(3..9));
         assert!(matches!(soon(part).await.err(), Some(PullError::NotFound)), "a part through node {node}");
-        assert_eq!(soon(cluster.caches[node].hold(name, digest)).await, None, "mounted through node {node}");
+        assert_eq!(
+            soon(cluster.caches[node].make_durable(name, digest)).await,
+            None,
+            "mounted through node {node}"
+        );
         for of in cluster.caches.keys().filter(|of| *of != node) {
             let of_node = super::cluster::node(*of);
-            let there = soon(cluster.peers[node].look_cached(of_node, name.as_stored(), digest, false));
+            let there = soon(cluster.peers[node].stat_cached(of_node, name.as_stored(), digest, false));
             assert_eq!(there.await.unwrap(), None, "node {of} says so to node {node}");
         }
     }
@@ -67,7 +71,7 @@ async fn what_is_cached_for_users_is_given_elsewhere_only_by_who_has_it() {
         assert_eq!(cluster.other.gets(&bytes).len(), before + 1, "{:?}", cluster.other.gets(&bytes));
         // Readers have the last byte before the file is kept.
         soon(async {
-            while cluster.caches[&1].hold(&hostile, &digest).await.is_none() {
+            while cluster.caches[&1].make_durable(&hostile, &digest).await.is_none() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         })
@@ -162,10 +166,10 @@ async fn while_credentials_are_rolled_out_nodes_that_have_them_give_nothing_to_t
             cluster.until_held_by(&digest, 1).await;
             for node in [2, 3] {
                 assert!(cluster.open_as(node, &team, &digest).await.is_err(), "through node {node}");
-                assert_eq!(soon(cluster.caches[&node].hold(&team, &digest)).await, None, "mounted");
+                assert_eq!(soon(cluster.caches[&node].make_durable(&team, &digest)).await, None, "mounted");
                 let (to, from, origin) =
                     (super::cluster::node(node), [super::cluster::node(1)], team.as_stored());
-                let kept = cluster.peers[&1].keep_cached(to, &digest, &from, Some(origin.clone()), true);
+                let kept = cluster.peers[&1].replicate_cached(to, &digest, &from, Some(origin.clone()), true);
                 assert!(soon(kept).await.is_err(), "node {node} would give it to everybody");
             }
             assert_eq!(cluster.nodes.holders(&digest), [1]);

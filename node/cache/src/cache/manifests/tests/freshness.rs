@@ -6,7 +6,7 @@ use trow_raft_types::{Command, Outcome};
 
 use super::fake::{Mood, image};
 use super::world::{World, name, until};
-use crate::cache::refresh::freshness::Answer;
+use crate::cache::refresh::freshness::Resolution;
 
 const ASKED: &str = "HEAD app/manifests/1";
 
@@ -111,11 +111,10 @@ async fn a_slow_refresh_does_not_put_what_was_before_over_what_is() {
     let _ = asking.await.unwrap();
     until(|| world.upstream.count(&format!("GET app/manifests/{}", slow.digest)) == 1).await;
     until(|| {
-        let answers = &world.node(fetcher).fetcher.answers;
-        answers
-            .get(name("app").as_stored(), &super::world::named("1"))
-            .last_answer
-            .is_none_or(|last| !matches!(last.answer, Answer::Is { digest, .. } if digest == slow.digest))
+        let answers = &world.node(fetcher).fetcher.responses;
+        answers.get(name("app").as_stored(), &super::world::named("1")).last_response.is_none_or(
+            |last| !matches!(last.resolution, Resolution::Found { digest, .. } if digest == slow.digest),
+        )
     })
     .await;
     assert_eq!(world.tag("app", "1"), Some(new.digest));
@@ -135,8 +134,8 @@ async fn purged_is_asked_for_anew() {
     // The fetcher hears that it was recorded.
     let (fetcher, _) = world.fetcher("app");
     until(|| {
-        let answers = &world.node(fetcher).fetcher.answers;
-        let last = answers.get(name("app").as_stored(), &super::world::named("1")).last_answer;
+        let answers = &world.node(fetcher).fetcher.responses;
+        let last = answers.get(name("app").as_stored(), &super::world::named("1")).last_response;
         last.is_some_and(|last| last.revision > 0)
     })
     .await;

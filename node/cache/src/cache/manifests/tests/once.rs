@@ -54,8 +54,8 @@ async fn a_request_succeeds_when_its_tag_is_recorded_concurrently() {
             _ = &mut head => break,
         };
 
-        let answers = &world.node(fetcher).fetcher.answers;
-        let last_answer = || answers.get(name("app").as_stored(), &named("1")).last_answer;
+        let answers = &world.node(fetcher).fetcher.responses;
+        let last_answer = || answers.get(name("app").as_stored(), &named("1")).last_response;
         world.get(fetcher, "app", &made.digest.to_string()).await.unwrap();
         if last_answer().is_some() {
             until(|| last_answer().is_some_and(|last| last.revision > 0)).await;

@@ -238,14 +238,14 @@ async fn bytes_that_are_there_already_do_not_travel() {
     world.get(other, "app", "1").await.unwrap();
     world.recorded("app", "1", &made).await;
     // Liars change bytes: what the asker has itself arrives whole.
-    let question = trow_blobs::peers::wire::AskManifest {
+    let question = trow_blobs::peers::wire::ManifestRequest {
         repo: name("app").as_stored().clone(),
         reference: super::world::named("1").into(),
         head: false,
         have: Some(made.digest),
         for_user: false,
     };
-    let told = world.node(other).for_peer(question).await.unwrap();
+    let told = world.node(other).serve_peer(question).await.unwrap();
     assert!(told.len() < made.bytes.len() + 300 && told.ends_with(b"\n"));
     assert_eq!(world.get(other, "app", "1").await.unwrap().bytes, Some(made.bytes));
 }
@@ -339,6 +339,6 @@ async fn a_fetcher_with_credentials_tells_nothing_to_a_node_that_does_not_know_o
 fn what_an_older_build_asks_is_for_everybody() {
     let question =
         r#"{"repo": "f/registry.test/app", "reference": {"tag": "1"}, "head": true, "have": null}"#;
-    let question: trow_blobs::peers::wire::AskManifest = serde_json::from_str(question).unwrap();
+    let question: trow_blobs::peers::wire::ManifestRequest = serde_json::from_str(question).unwrap();
     assert!(!question.for_user);
 }

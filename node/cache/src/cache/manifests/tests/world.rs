@@ -14,8 +14,8 @@ use tokio::sync::{oneshot, watch};
 use tower::ServiceExt as _;
 use trow_api_oci::upstreams::{PullError, PulledManifest};
 use trow_api_spec::UpstreamName;
-use trow_blobs::AgreedState;
-use trow_blobs::peers::{Call, PeerBlobs};
+use trow_blobs::ClusterState;
+use trow_blobs::peers::{PeerBlobs, Transport};
 use trow_blobs::store::Store;
 use trow_raft_consensus::{PeerId, ProposeError};
 use trow_raft_state::limits::CACHED_MAX;
@@ -33,7 +33,7 @@ use crate::cache::listed_blobs::ListedBlobs;
 use crate::cache::lists::Lists;
 use crate::cache::local_blobs::LocalBlobs;
 use crate::cache::local_manifests::LocalManifests;
-use crate::cache::serve_peers::manifests::{Answers, routes};
+use crate::cache::serve_peers::manifests::{HandlerState, routes};
 use crate::upstream::{HostSettings, Registries, UpstreamSettings};
 
 /// The most that any single step of a test may take.
@@ -42,7 +42,7 @@ pub const FRESHNESS: Duration = Duration::from_secs(100);
 
 pub struct World {
     pub upstream: Fake,
-    pub nodes: BTreeMap<NodeId, Answers>,
+    pub nodes: BTreeMap<NodeId, HandlerState>,
     pub net: Arc<Net>,
     ledger: Arc<Ledger>,
     later: Arc<AtomicU64>,
@@ -102,9 +102,9 @@ impl Ledger {
     }
 }
 
-fn agreed_state(ledger: &Arc<Ledger>) -> AgreedState {
+fn agreed_state(ledger: &Arc<Ledger>) -> ClusterState {
     let (local, confirmed, proposed) = (ledger.clone(), ledger.clone(), ledger.clone());
-    AgreedState {
+    ClusterState {
         me: NodeId(1),
         view: Arc::new(move || Ok(local.view())),
         confirmed: Arc::new(move || {
@@ -189,7 +189,7 @@ impl Net {
 
     fn peers(self: &Arc<Self>, me: NodeId) -> PeerBlobs {
         let (calls, heard) = (self.clone(), self.clone());
-        let call: Call = Arc::new(move |to, request| calls.clone().call(me, to, request).boxed());
+        let call: Transport = Arc::new(move |to, request| calls.clone().call(me, to, request).boxed());
         let silence = move |node| Some(if heard.is_cut(me, node) { BOUND } else { Duration::ZERO });
         PeerBlobs::new(call, Arc::new(silence))
     }
@@ -265,14 +265,14 @@ impl World {
         Store::open(&path, Planted::NONE).unwrap()
     }
 
-    fn start(&self, me: NodeId, store: Store) -> Answers {
+    fn start(&self, me: NodeId, store: Store) -> HandlerState {
         self.start_with(me, store, self.settings.clone())
     }
 
-    fn start_with(&self, me: NodeId, store: Store, settings: UpstreamSettings) -> Answers {
+    fn start_with(&self, me: NodeId, store: Store, settings: UpstreamSettings) -> HandlerState {
         let agreed = agreed_state(&self.ledger);
         let peers = self.net.peers(me);
-        let ring = FetcherRing::new(me, agreed.clone(), peers.silence_fn());
+        let ring = FetcherRing::new(me, agreed.clone(), peers.since_contact_fn());
         let (later, start) = (self.later.clone(), Instant::now());
         let clock = Arc::new(move || start + Duration::from_millis(later.load(Ordering::SeqCst)));
         let registries = Registries::on_loopback(settings);
@@ -286,7 +286,7 @@ impl World {
             clock,
         }));
         let lists = Lists::new(registries.clone(), ring, peers, local.clone(), manifests.clone());
-        Answers {
+        HandlerState {
             local_blobs: LocalBlobs::new(store, registries.clone(), None),
             registries,
             local_manifests: local,
@@ -296,7 +296,7 @@ impl World {
     }
 
     fn connect(&self) {
-        let router = |answers: &Answers| routes(answers.clone());
+        let router = |answers: &HandlerState| routes(answers.clone());
         let routers = self.nodes.iter().map(|(id, node)| (*id, router(node))).collect();
         self.net.routers.set(routers).map_err(drop).unwrap();
     }
@@ -366,7 +366,7 @@ impl World {
 
     /// The size of a blob that a manifest lists, as the node finds out.
     pub async fn listed(&self, id: u64, repo: &str, blob: &Digest) -> Result<Option<u64>, PullError> {
-        let Answers { registries, local_manifests, manifests, .. } = self.nodes[&NodeId(id)].clone();
+        let HandlerState { registries, local_manifests, manifests, .. } = self.nodes[&NodeId(id)].clone();
         let (ring, peers) = (manifests.ring.clone(), manifests.peers.clone());
         let listed = ListedBlobs { registries, ring, peers, local: local_manifests };
         soon(listed.size(&name(repo), blob)).await

@@ -14,8 +14,8 @@ fn rules() -> RepoRules {
     RepoRules { offline: false, freshness: FRESHNESS, follow_deletes: false }
 }
 
-fn is(of: &str) -> Answer {
-    Answer::Is { digest: digest(of), media_type: "m".into(), size: 1 }
+fn is(of: &str) -> Resolution {
+    Resolution::Found { digest: digest(of), media_type: "m".into(), size: 1 }
 }
 
 fn row(of: &str, revision: u64) -> Option<RecordedTag> {
@@ -23,14 +23,22 @@ fn row(of: &str, revision: u64) -> Option<RecordedTag> {
 }
 
 /// An answer of `age` seconds before `now`, believed for 90 percent of the freshness.
-fn answered(answer: Answer, age: u64, revision: u64, now: Instant) -> Memory {
+fn answered(answer: Resolution, age: u64, revision: u64, now: Instant) -> ReferenceStatus {
     let asked_at = now - Duration::from_secs(age);
-    Memory { last_answer: Some(LastAnswer { answer, asked_at, revision, percent: 90 }), failure: None }
+    ReferenceStatus {
+        last_response: Some(LastResponse {
+            resolution: answer,
+            requested_at: asked_at,
+            revision,
+            percent: 90,
+        }),
+        failure: None,
+    }
 }
 
-fn failing_for(seconds: u64, memory: Memory, now: Instant) -> Memory {
+fn failing_for(seconds: u64, memory: ReferenceStatus, now: Instant) -> ReferenceStatus {
     let until = now + Duration::from_secs(seconds);
-    Memory {
+    ReferenceStatus {
         failure: Some(Failure { kind: FailureKind::Unavailable, why: "upstream x: 500".into(), until }),
         ..memory
     }
@@ -41,8 +49,8 @@ fn who_comes_while_an_upstream_is_left_alone_is_told_in_what_way_it_failed() {
     let now = Instant::now() + Duration::from_secs(1000);
     for kind in [FailureKind::Unavailable, FailureKind::Denied, FailureKind::Bad] {
         let failure = Failure { kind, why: "upstream x: no".into(), until: now + Duration::from_secs(3) };
-        let memory = Memory { last_answer: None, failure: Some(failure) };
-        let down = TagAction::Down { kind, why: "upstream x: no".into(), retry: Duration::from_secs(3) };
+        let memory = ReferenceStatus { last_response: None, failure: Some(failure) };
+        let down = TagAction::Backoff { kind, why: "upstream x: no".into(), retry: Duration::from_secs(3) };
         assert_eq!(decide(None, &memory, &rules(), now), down);
     }
 }
@@ -63,24 +71,24 @@ fn short(verdict: &TagAction) -> String {
             };
             format!("answer {}{stale}{}", name(digest), if *refresh { " and refresh" } else { "" })
         }
-        TagAction::Ask { instead: Some(digest) } => format!("ask, else {}", name(digest)),
-        TagAction::Ask { instead: None } => "ask".into(),
+        TagAction::Refresh { fallback: Some(digest) } => format!("ask, else {}", name(digest)),
+        TagAction::Refresh { fallback: None } => "ask".into(),
         TagAction::Missing => "missing".into(),
         TagAction::Offline => "not cached".into(),
-        TagAction::Down { retry, .. } => format!("down {}", retry.as_secs()),
+        TagAction::Backoff { retry, .. } => format!("down {}", retry.as_secs()),
     }
 }
 
 #[test]
 fn the_rule_row_by_row() {
     let now = Instant::now() + Duration::from_secs(10_000);
-    let none = Memory::default();
-    let fails = |memory: Memory| failing_for(7, memory, now);
-    let failed_before = |memory: Memory| failing_for(0, memory, now);
+    let none = ReferenceStatus::default();
+    let fails = |memory: ReferenceStatus| failing_for(7, memory, now);
+    let failed_before = |memory: ReferenceStatus| failing_for(0, memory, now);
     let offline = RepoRules { offline: true, ..rules() };
     let follow = RepoRules { follow_deletes: true, ..rules() };
-    let answered = |answer: Answer, age, revision| answered(answer, age, revision, now);
-    let table: Vec<(&str, Option<RecordedTag>, Memory, RepoRules, &str)> = vec![
+    let answered = |answer: Resolution, age, revision| answered(answer, age, revision, now);
+    let table: Vec<(&str, Option<RecordedTag>, ReferenceStatus, RepoRules, &str)> = vec![
         ("nothing known", None, none.clone(), rules(), "ask"),
         ("after a restart", row("old", 5), none.clone(), rules(), "ask, else old"),
         ("fresh, not recorded yet", None, answered(is("old"), 10, 0), rules(), "answer old"),
@@ -108,32 +116,50 @@ fn the_rule_row_by_row() {
         ("failed, nothing cached", None, fails(none.clone()), rules(), "down 7"),
         ("failed long ago", row("old", 5), failed_before(none.clone()), rules(), "ask, else old"),
         ("failed long ago, nothing", None, failed_before(none.clone()), rules(), "ask"),
-        ("not there", None, answered(Answer::Gone, 4, 0), rules(), "missing"),
-        ("not there some time ago", None, answered(Answer::Gone, 5, 0), rules(), "ask"),
-        ("not there, then failing", None, fails(answered(Answer::Gone, 5, 0)), rules(), "down 7"),
-        ("deleted", row("old", 5), answered(Answer::Gone, 10, 5), rules(), "answer old deleted"),
+        ("not there", None, answered(Resolution::NotFound, 4, 0), rules(), "missing"),
+        ("not there some time ago", None, answered(Resolution::NotFound, 5, 0), rules(), "ask"),
+        ("not there, then failing", None, fails(answered(Resolution::NotFound, 5, 0)), rules(), "down 7"),
+        ("deleted", row("old", 5), answered(Resolution::NotFound, 10, 5), rules(), "answer old deleted"),
         (
             "deleted before",
             row("old", 5),
-            answered(Answer::Gone, 95, 5),
+            answered(Resolution::NotFound, 95, 5),
             rules(),
             "answer old deleted and refresh",
         ),
         (
             "deleted, failing",
             row("old", 5),
-            fails(answered(Answer::Gone, 95, 5)),
+            fails(answered(Resolution::NotFound, 95, 5)),
             rules(),
             "answer old deleted",
         ),
-        ("deleted and here again", row("new", 9), answered(Answer::Gone, 1, 5), rules(), "ask, else new"),
-        ("deletes followed", row("old", 5), answered(Answer::Gone, 4, 5), follow, "missing"),
-        ("deletes followed, later", row("old", 5), answered(Answer::Gone, 10, 5), follow, "ask"),
-        ("deletes followed, back", row("new", 9), answered(Answer::Gone, 4, 5), follow, "ask, else new"),
+        (
+            "deleted and here again",
+            row("new", 9),
+            answered(Resolution::NotFound, 1, 5),
+            rules(),
+            "ask, else new",
+        ),
+        ("deletes followed", row("old", 5), answered(Resolution::NotFound, 4, 5), follow, "missing"),
+        ("deletes followed, later", row("old", 5), answered(Resolution::NotFound, 10, 5), follow, "ask"),
+        (
+            "deletes followed, back",
+            row("new", 9),
+            answered(Resolution::NotFound, 4, 5),
+            follow,
+            "ask, else new",
+        ),
         ("offline, nothing", None, none.clone(), offline, "not cached"),
         ("offline, cached", row("old", 5), none.clone(), offline, "answer old offline"),
         ("offline, unrecorded", None, answered(is("old"), 5000, 0), offline, "answer old offline"),
-        ("offline, was deleted", row("old", 5), answered(Answer::Gone, 1, 5), offline, "answer old offline"),
+        (
+            "offline, was deleted",
+            row("old", 5),
+            answered(Resolution::NotFound, 1, 5),
+            offline,
+            "answer old offline",
+        ),
         ("offline, failing", None, fails(none.clone()), offline, "not cached"),
     ];
     for (what, row, memory, rules, expected) in table {
@@ -187,7 +213,7 @@ struct World {
     up: bool,
     index: u64,
     row: Option<RecordedTag>,
-    memory: Memory,
+    memory: ReferenceStatus,
     rules: RepoRules,
     asked: Vec<Instant>,
 }
@@ -223,17 +249,22 @@ impl World {
                 if self.row.is_none_or(|row| row.digest != digest) {
                     revision = self.record(digest);
                 }
-                Answer::Is { digest, media_type: String::new(), size: 0 }
+                Resolution::Found { digest, media_type: String::new(), size: 0 }
             }
             None => {
                 if self.rules.follow_deletes {
                     self.row = None;
                 }
-                Answer::Gone
+                Resolution::NotFound
             }
         };
-        self.memory = Memory {
-            last_answer: Some(LastAnswer { answer, asked_at: self.now, revision, percent }),
+        self.memory = ReferenceStatus {
+            last_response: Some(LastResponse {
+                resolution: answer,
+                requested_at: self.now,
+                revision,
+                percent,
+            }),
             failure: None,
         };
     }
@@ -255,7 +286,7 @@ proptest! {
         let row = offline.then(|| RecordedTag { digest: digest("0"), revision: 1 });
         let mut world = World {
             now, history: vec![(now, first)], up: true, index: 1, row,
-            memory: Memory::default(), rules, asked: vec![],
+            memory: ReferenceStatus::default(), rules, asked: vec![],
         };
         for (count, step) in steps.into_iter().enumerate() {
             match step {
@@ -270,11 +301,11 @@ proptest! {
                     }
                 }
                 Step::Purged => world.row = None,
-                Step::Restarts => world.memory = Memory::default(),
+                Step::Restarts => world.memory = ReferenceStatus::default(),
                 Step::Asked => {
                     let verdict = decide(world.row, &world.memory, &world.rules, world.now);
                     let failing = world.memory.failure.as_ref().is_some_and(|failure| world.now < failure.until);
-                    let asks = matches!(verdict, TagAction::Ask { .. } | TagAction::Serve { refresh: true, .. });
+                    let asks = matches!(verdict, TagAction::Refresh { .. } | TagAction::Serve { refresh: true, .. });
                     prop_assert!(!(failing && asks), "who failed just now is asked again");
                     match verdict {
                         TagAction::Serve { digest, stale: None, refresh } => {
@@ -288,16 +319,16 @@ proptest! {
                             prop_assert!(stale != Stale::Deleted || !follow_deletes);
                             if refresh { world.ask(percent); }
                         }
-                        TagAction::Ask { instead } => {
+                        TagAction::Refresh { fallback } => {
                             prop_assert!(!offline, "somebody is asked");
-                            prop_assert!(world.row.is_none() || instead.is_some() || follow_deletes);
+                            prop_assert!(world.row.is_none() || fallback.is_some() || follow_deletes);
                             world.ask(percent);
                         }
                         TagAction::Missing => {
                             prop_assert!(!offline && (world.row.is_none() || follow_deletes));
                         }
                         TagAction::Offline => prop_assert!(offline && world.row.is_none()),
-                        TagAction::Down { .. } => prop_assert!(!offline && world.memory.failure.is_some()),
+                        TagAction::Backoff { .. } => prop_assert!(!offline && world.memory.failure.is_some()),
                     }
                 }
             }

@@ -3,7 +3,7 @@
 //! **Invariant:** a tag is recorded only if it has not moved since before the upstream request.
 
 use tracing::{debug, warn};
-use trow_blobs::AgreedState;
+use trow_blobs::ClusterState;
 use trow_raft_consensus::ProposeError;
 use trow_raft_state::StateError;
 use trow_raft_state::limits::{CACHED_MAX, CACHED_TAGS_MAX};
@@ -11,30 +11,35 @@ use trow_raft_types::command::{NewManifest, SYSTEM, TagCondition};
 use trow_raft_types::{Command, Digest, Outcome, Rejection, RepoName, Tag};
 
 use super::NewRecord;
-use crate::cache::meter::{Meter, Recorded};
+use crate::cache::metrics::{ManifestMetrics, RecordResult};
 
 /// The outcome of an attempt.
-pub enum Attempt {
+pub enum AttemptOutcome {
     /// The record is in the metadata store as of this log index.
     Done(u64),
     /// The tag was moved concurrently.
     Moved,
     /// The metadata store will not accept the record.
-    Never,
+    Rejected,
     /// A retry may succeed.
-    Later,
+    Retry,
 }
 
 /// Proposes cache changes through Raft.
 pub struct Proposer {
-    pub agreed: AgreedState,
-    pub meter: Meter,
+    pub agreed: ClusterState,
+    pub meter: ManifestMetrics,
 }
 
 impl Proposer {
     /// Proposes the record, unless the metadata store already has it or would reject it.
-    pub async fn attempt(&self, repo: &RepoName, record: &NewRecord, manifest: &NewManifest) -> Attempt {
-        match self.already(repo, record) {
+    pub async fn attempt(
+        &self,
+        repo: &RepoName,
+        record: &NewRecord,
+        manifest: &NewManifest,
+    ) -> AttemptOutcome {
+        match self.known_outcome(repo, record) {
             Ok(Some(attempt)) => return attempt,
             Ok(None) => {}
             Err(error) => return unreadable(&error),
@@ -42,66 +47,70 @@ impl Proposer {
         let command = match self.command(repo, record, manifest) {
             Ok(Some(command)) => command,
             Ok(None) => {
-                self.meter.recorded(Recorded::Failed);
+                self.meter.count_record(RecordResult::Failed);
                 debug!(%repo, digest = %record.digest, "cache metadata limit reached, keeping manifest or tag in memory only");
-                return Attempt::Never;
+                return AttemptOutcome::Rejected;
             }
             Err(error) => return unreadable(&error),
         };
         match (self.agreed.propose)(SYSTEM, command).await {
             Ok(applied) => match applied.outcome {
                 Outcome::Done => {
-                    self.meter.recorded(Recorded::Stored);
-                    Attempt::Done(applied.index)
+                    self.meter.count_record(RecordResult::Stored);
+                    AttemptOutcome::Done(applied.index)
                 }
-                Outcome::Rejected(refusal) => self.refused(repo, record, &refusal),
+                Outcome::Rejected(refusal) => self.handle_rejection(repo, record, &refusal),
             },
             Err(error @ ProposeError::TooLarge(_)) => {
-                self.meter.recorded(Recorded::Failed);
+                self.meter.count_record(RecordResult::Failed);
                 debug!(%repo, digest = %record.digest, %error, "failed to record cached manifest, keeping it in memory only");
-                Attempt::Never
+                AttemptOutcome::Rejected
             }
             // This also happens while a node joins, or just before the feature level rises.
-            Err(_) => Attempt::Later,
+            Err(_) => AttemptOutcome::Retry,
         }
     }
 
-    fn refused(&self, repo: &RepoName, record: &NewRecord, refusal: &Rejection) -> Attempt {
+    fn handle_rejection(&self, repo: &RepoName, record: &NewRecord, refusal: &Rejection) -> AttemptOutcome {
         match refusal {
             Rejection::ConditionFailed { .. } => {
-                self.meter.recorded(Recorded::Dropped);
-                Attempt::Moved
+                self.meter.count_record(RecordResult::Dropped);
+                AttemptOutcome::Moved
             }
             // The manifest was just purged. The next attempt sends its bytes again.
-            Rejection::NotFound => Attempt::Later,
+            Rejection::NotFound => AttemptOutcome::Retry,
             // The leader frees space and logs the condition (see `expiry.rs`).
             Rejection::TooMany { .. } => {
-                self.meter.recorded(Recorded::Failed);
+                self.meter.count_record(RecordResult::Failed);
                 debug!(%repo, digest = %record.digest, %refusal, "cache metadata limit reached, keeping manifest in memory only");
-                Attempt::Never
+                AttemptOutcome::Rejected
             }
             refusal => {
-                self.meter.recorded(Recorded::Failed);
+                self.meter.count_record(RecordResult::Failed);
                 warn!(%repo, digest = %record.digest, %refusal, "metadata store rejected cached manifest, keeping it in memory only");
-                Attempt::Never
+                AttemptOutcome::Rejected
             }
         }
     }
 
     /// Returns the outcome if the record already exists or the tag was moved concurrently.
-    fn already(&self, repo: &RepoName, record: &NewRecord) -> Result<Option<Attempt>, StateError> {
+    fn known_outcome(
+        &self,
+        repo: &RepoName,
+        record: &NewRecord,
+    ) -> Result<Option<AttemptOutcome>, StateError> {
         let state = (self.agreed.view)()?;
         let Some((tag, seen)) = &record.tag else {
             let row = state.manifest(repo, &record.digest)?;
-            return Ok(row.map(|row| Attempt::Done(row.index)));
+            return Ok(row.map(|row| AttemptOutcome::Done(row.index)));
         };
         let row = state.tag(repo, tag)?;
         let revision = row.as_ref().map_or(0, |row| row.revision);
         Ok(match row {
-            Some(row) if row.digest == record.digest => Some(Attempt::Done(row.revision)),
+            Some(row) if row.digest == record.digest => Some(AttemptOutcome::Done(row.revision)),
             _ if revision > *seen => {
-                self.meter.recorded(Recorded::Dropped);
-                Some(Attempt::Moved)
+                self.meter.count_record(RecordResult::Dropped);
+                Some(AttemptOutcome::Moved)
             }
             _ => None,
         })
@@ -142,7 +151,7 @@ impl Proposer {
     }
 }
 
-fn unreadable(error: &StateError) -> Attempt {
+fn unreadable(error: &StateError) -> AttemptOutcome {
     debug!(cause = %error, "failed to read the metadata store");
-    Attempt::Later
+    AttemptOutcome::Retry
 }

@@ -1,19 +1,19 @@
 //! Finds an image's attachments: referrers, cosign tags and BuildKit attestations in the index.
 
-use trow_api_admin::types::browse::AttachedDocument;
+use trow_api_admin::types::browse::ImageAttachment;
 use trow_raft_state::StateError;
 use trow_raft_types::Digest;
 
 use crate::admin::blob::rfc3339;
-use crate::admin::browse::manifests::{Manifest, Manifests, total};
+use crate::admin::browse::manifests::{Manifest, ManifestReader, total_size};
 
 const ATTACHED_MAX: usize = 50;
 
 pub(super) fn read(
-    manifests: &mut Manifests<'_>,
+    manifests: &mut ManifestReader<'_>,
     digest: &Digest,
     image: &Manifest,
-) -> Result<Vec<AttachedDocument>, StateError> {
+) -> Result<Vec<ImageAttachment>, StateError> {
     let (view, repo, mut found) = (manifests.view, manifests.repo, Vec::new());
     let prefix = trow_api_spec::image::attachment::Subject::of(digest).to_string();
     // The tag equal to the bare prefix is the referrers index, for registries without the referrers API.
@@ -23,20 +23,20 @@ pub(super) fn read(
         found.extend(view.tag(repo, tag)?.map(|row| row.digest));
     }
     found.extend(
-        image.listed().into_iter().flatten().filter(|one| one.is_attestation()).map(|one| one.digest),
+        image.children().into_iter().flatten().filter(|one| one.is_attestation()).map(|one| one.digest),
     );
     view.referrers(repo, digest, None, &mut |referrer, _| {
         found.push(referrer);
         Ok(found.len() < ATTACHED_MAX)
     })?;
-    let mut attached: Vec<AttachedDocument> = Vec::new();
+    let mut attached: Vec<ImageAttachment> = Vec::new();
     for digest in found.into_iter().take(ATTACHED_MAX) {
         let is_new = attached.iter().all(|other| other.digest != digest);
         let Some(manifest) = manifests.read(&digest)?.filter(|_| is_new) else { continue };
-        attached.push(AttachedDocument {
+        attached.push(ImageAttachment {
             digest,
             kind: manifest.kind(),
-            bytes: total(manifest.layers().iter()),
+            bytes: total_size(manifest.layers().iter()),
             at: rfc3339(manifest.row.pushed_at),
             by: manifest.row.by,
         });

@@ -1,0 +1,112 @@
+//! Converts a log entry to audit records. They depend only on the entry's journal record, so they are
+//! identical on all nodes.
+
+use trow_api_admin::audit::record::{AuditRecord, RecordData, kind};
+use trow_api_admin::text::truncate;
+use trow_api_policy::access::ROBOT_PREFIX;
+use trow_raft_state::journal::{Change, Image, ImageAction, MemberAction, PolicyKind, Record, RobotAction};
+use trow_raft_types::{ClusterId, Reference, RepoName};
+
+use crate::queued_pull::NAME_MAX;
+
+/// The `action` for a member's removal.
+pub(crate) const REMOVED: &str = "removed";
+
+/// Appends an audit record for each change.
+pub(crate) fn write(cluster: ClusterId, record: &Record, to: &mut Vec<u8>) {
+    let Record { index, origin, node, .. } = record;
+    // Argo CD Image Updater rejects a push event without a registry, which would block all later events.
+    let registry = match (origin.registry.as_str(), node) {
+        ("", Some(node)) => &node.client,
+        (asked, _) => asked,
+    };
+    for (number, change) in record.changes.iter().enumerate() {
+        let (kind, subject, details) = describe(change, *index);
+        let data = RecordData {
+            who: truncate(&record.actor, NAME_MAX),
+            from: origin.address.as_str().into(),
+            agent: origin.agent.as_str().into(),
+            node: node.as_ref().map_or("", |node| &node.name).into(),
+            request: origin.id.as_str().into(),
+            outcome: "done".into(),
+            registry: registry.into(),
+            log_id: Some(*index),
+            parts: Some(record.changes.len() as u64).filter(|parts| *parts > 1),
+            ..details
+        };
+        let line = AuditRecord::new(cluster, format!("{index}.{number}"), kind, record.now, data);
+        AuditRecord { subject: subject.into(), ..line }.with_image_subject().write(to);
+    }
+}
+
+/// Returns the record's type, its subject (empty for an image) and its details.
+fn describe(change: &Change, index: u64) -> (&'static str, String, RecordData<'_>) {
+    let revised = |action: &'static str| RecordData {
+        action: action.into(),
+        revision: Some(index),
+        ..RecordData::default()
+    };
+    match change {
+        Change::Image(image, action) => {
+            let (kind, action) = match action {
+                ImageAction::Pushed => (kind::PUSHED, ""),
+                ImageAction::Restored => (kind::PUSHED, "restored"),
+                ImageAction::Deleted => (kind::DELETED, ""),
+                ImageAction::Untagged => (kind::DELETED, "untagged"),
+                ImageAction::Expired => (kind::DELETED, "retention"),
+                ImageAction::Purged => (kind::DELETED, "purged"),
+            };
+            (kind, String::new(), image_data(image, action))
+        }
+        Change::Uncached(image) => (kind::CACHE, String::new(), image_data(image, "purged")),
+        Change::Pinned(repo, reference) => (kind::CACHE, String::new(), pin_data(repo, reference, "pinned")),
+        Change::Unpinned(repo, reference) => {
+            (kind::CACHE, String::new(), pin_data(repo, reference, "unpinned"))
+        }
+        Change::Document(document) => {
+            let (kind, subject) = match document {
+                PolicyKind::Access => (kind::ACCESS, "access"),
+                PolicyKind::Roles => (kind::ACCESS, "roles"),
+                PolicyKind::Policy => (kind::POLICY, "policy"),
+                PolicyKind::Retention => (kind::RETENTION, "retention"),
+            };
+            (kind, subject.to_owned(), revised("set"))
+        }
+        Change::LoggedOut => (kind::ACCESS, "tokens".to_owned(), revised("log-out")),
+        Change::Robot(name, action) => {
+            let action = match action {
+                RobotAction::Created => "created",
+                RobotAction::Rotated => "rotated",
+                RobotAction::Deleted => "deleted",
+            };
+            (kind::ROBOT, format!("{ROBOT_PREFIX}{name}"), revised(action))
+        }
+        Change::Member(id, name, action) => {
+            let action = match action {
+                MemberAction::Joined => "joined",
+                MemberAction::Draining => "draining",
+                MemberAction::Removed => REMOVED,
+            };
+            (kind::MEMBER, name.clone(), RecordData { member: id.to_string().into(), ..revised(action) })
+        }
+    }
+}
+
+fn image_data<'a>(image: &'a Image, action: &'static str) -> RecordData<'a> {
+    RecordData {
+        action: action.into(),
+        repository: image.repo.as_str().into(),
+        tag: image.tag.as_ref().map_or("", |tag| tag.as_str()).into(),
+        digest: image.digest.to_string().into(),
+        ..RecordData::default()
+    }
+}
+
+fn pin_data<'a>(repo: &'a RepoName, reference: &'a Reference, action: &'static str) -> RecordData<'a> {
+    let data =
+        RecordData { action: action.into(), repository: repo.as_str().into(), ..RecordData::default() };
+    match reference {
+        Reference::Tag(tag) => RecordData { tag: tag.as_str().into(), ..data },
+        Reference::Digest(digest) => RecordData { digest: digest.to_string().into(), ..data },
+    }
+}

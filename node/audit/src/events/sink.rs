@@ -1,0 +1,208 @@
+//! An event sink's configuration and HTTP client.
+//!
+//! **Invariant:** the secret, and the path and query of the URL, never appear in a log line or an error.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::time::{Duration, SystemTime};
+
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use http::HeaderValue;
+use http::header::{CONTENT_TYPE, RETRY_AFTER};
+use reqwest::{Client, Url};
+use rustls::pki_types::CertificateDer;
+use sha2::Sha256;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc2822;
+use tokio::sync::Mutex;
+use trow_api_admin::audit::filter::RepoFilter;
+use trow_api_admin::text::with_causes;
+use trow_blobs::store::blocking;
+use trow_tls::{server_certificate, trusted_certificates, watch};
+
+/// The timeout for a sink's response.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// An `[events.NAME]` configuration section.
+#[derive(Clone, Debug, PartialEq)]
+pub struct EventSinkSettings {
+    /// The sink's `NAME`, which is also the key of its committed position.
+    pub name: String,
+    /// The URL to which events are posted.
+    pub url: SecretUrl,
+    /// The fully qualified event types to send. Never empty.
+    pub types: Vec<String>,
+    /// The repositories whose events are sent.
+    pub repos: Vec<RepoFilter>,
+    /// The file with the secret for signing events.
+    pub secret_file: Option<PathBuf>,
+    /// Whether the secret itself is sent too.
+    pub send_secret: bool,
+    /// The CA certificates to trust instead of the system's.
+    pub ca_file: Option<PathBuf>,
+}
+
+/// A URL whose `Debug` output shows only its scheme, host and port.
+#[derive(Clone, PartialEq)]
+pub struct SecretUrl(Url);
+
+impl FromStr for SecretUrl {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https")).map(SecretUrl).ok_or(())
+    }
+}
+
+impl fmt::Debug for SecretUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.origin().ascii_serialization())
+    }
+}
+
+/// Reads a secret, trimming trailing whitespace.
+///
+/// # Errors
+/// Returns a message that explains why the file is unusable.
+pub fn read_secret(path: &Path) -> Result<HeaderValue, String> {
+    let shown = path.display();
+    let text = watch::read(path).map_err(|why| format!("{shown} {}", why.trim_start_matches("it ")))?;
+    let secret = HeaderValue::from_bytes(text.trim_ascii_end()).ok().filter(|secret| !secret.is_empty());
+    let mut secret =
+        secret.ok_or_else(|| format!("{shown} must contain the secret as a single line of text"))?;
+    secret.set_sensitive(true);
+    Ok(secret)
+}
+
+/// A failed delivery attempt.
+#[derive(Debug)]
+pub(super) struct DeliveryError {
+    pub why: String,
+    pub retry_after: Option<Duration>,
+}
+
+impl From<String> for DeliveryError {
+    fn from(why: String) -> DeliveryError {
+        DeliveryError { why, retry_after: None }
+    }
+}
+
+pub(super) struct EventSink {
+    pub settings: EventSinkSettings,
+    kept: Mutex<LoadedFiles>,
+}
+
+/// The last valid contents of the files, which remain in effect while the files are unusable.
+#[derive(Default)]
+struct LoadedFiles {
+    secret: Option<HeaderValue>,
+    cas: Option<Vec<CertificateDer<'static>>>,
+    client: Option<Client>,
+    problem: Option<String>,
+}
+
+/// The results of reading the secret file and the CA file, where configured.
+type FileContents =
+    (Option<Result<HeaderValue, String>>, Option<Result<Vec<CertificateDer<'static>>, String>>);
+
+fn read_files(settings: &EventSinkSettings) -> FileContents {
+    (
+        settings.secret_file.as_deref().map(read_secret),
+        settings.ca_file.as_deref().map(trusted_certificates::read),
+    )
+}
+
+impl EventSink {
+    pub(super) fn new(settings: EventSinkSettings) -> EventSink {
+        let mut kept = LoadedFiles::default();
+        kept.update(&settings.name, read_files(&settings));
+        EventSink { settings, kept: Mutex::new(kept) }
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.settings.name
+    }
+
+    /// Posts one event. The files are reread each time, so that a new secret takes effect immediately.
+    pub(super) async fn post(&self, event: &str) -> Result<(), DeliveryError> {
+        let (settings, mut kept) = (self.settings.clone(), self.kept.lock().await);
+        kept.update(self.name(), blocking(move || read_files(&settings)).await);
+        let client = kept.client(&self.settings)?;
+        let mut request = client.post(self.settings.url.0.clone()).body(event.to_owned());
+        request = request.header(CONTENT_TYPE, "application/cloudevents+json; charset=utf-8");
+        if let Some(secret) = &kept.secret {
+            request = request.header("X-Signature", signature(secret.as_bytes(), event));
+            if self.settings.send_secret {
+                request = request.header("X-Webhook-Secret", secret);
+            }
+        }
+        // The response body is not read, because it may echo the URL.
+        let reply = request.send().await.map_err(|error| with_causes(&error.without_url()))?;
+        if reply.status().is_success() {
+            return Ok(());
+        }
+        let retry_after =
+            reply.headers().get(RETRY_AFTER).and_then(|value| parse_retry_after(value.to_str().ok()?));
+        Err(DeliveryError { why: format!("the endpoint returned {}", reply.status()), retry_after })
+    }
+}
+
+impl LoadedFiles {
+    fn update(&mut self, receiver: &str, (secret, cas): FileContents) {
+        let mut problem = None;
+        if let Some(Ok(secret)) = secret.map(|read| read.map_err(|why| problem = Some(why))) {
+            self.secret = Some(secret);
+        }
+        if let Some(Ok(cas)) = cas.map(|read| read.map_err(|why| problem = Some(why)))
+            && self.cas.as_ref() != Some(&cas)
+        {
+            (self.cas, self.client) = (Some(cas), None);
+        }
+        if let Some(cause) = problem.as_ref().filter(|_| problem != self.problem) {
+            tracing::warn!(receiver, cause, "failed to reload event sink file, keeping its previous content");
+        }
+        self.problem = problem;
+    }
+
+    /// Returns the HTTP client. Fails if a configured file was never usable, so that no event is sent unsigned
+    /// or to an untrusted server.
+    fn client(&mut self, settings: &EventSinkSettings) -> Result<Client, String> {
+        if settings.secret_file.is_some() != self.secret.is_some()
+            || settings.ca_file.is_some() != self.cas.is_some()
+        {
+            return Err(self.problem.clone().unwrap_or_default());
+        }
+        if let Some(client) = &self.client {
+            return Ok(client.clone());
+        }
+        // Disable redirects and proxies, so that the secret is sent only to the configured URL.
+        let builder = Client::builder().redirect(reqwest::redirect::Policy::none()).no_proxy();
+        let builder =
+            builder.timeout(REQUEST_TIMEOUT).user_agent(concat!("trow/", env!("CARGO_PKG_VERSION")));
+        let builder = match self.cas.clone() {
+            Some(cas) => {
+                let tls =
+                    server_certificate::with_only_roots(cas).map_err(|error| format!("ca_file: {error}"))?;
+                builder.tls_backend_preconfigured(tls)
+            }
+            // The system may have no CA certificates.
+            None if settings.url.0.scheme() == "http" => builder.tls_certs_only([]),
+            None => builder,
+        };
+        Ok(self.client.insert(builder.build().map_err(|error| with_causes(&error))?).clone())
+    }
+}
+
+fn signature(secret: &[u8], body: &str) -> String {
+    let mac = Hmac::<Sha256>::new_from_slice(secret).expect("HMAC takes keys of any length");
+    format!("sha256={}", hex::encode(mac.chain_update(body).finalize().into_bytes()))
+}
+
+/// Parses a `Retry-After` value, which is either a number of seconds or a date.
+pub(super) fn parse_retry_after(text: &str) -> Option<Duration> {
+    let date = || {
+        SystemTime::from(OffsetDateTime::parse(text, &Rfc2822).ok()?).duration_since(SystemTime::now()).ok()
+    };
+    text.parse().ok().map(Duration::from_secs).or_else(date)
+}
