@@ -63,14 +63,15 @@ where
 
 /// Expands the `--log` filter. A level without a target applies to Trow only, and dependencies log
 /// only warnings.
-fn directives(filter: &str) -> String {
+pub(crate) fn directives(filter: &str) -> String {
     let (level, rest) = filter.split_once(',').map_or((filter, None), |(level, rest)| (level, Some(rest)));
     if level.contains('=') {
         return filter.to_owned();
     }
-    let own = format!(
-        "warn,openraft=error,rustls_platform_verifier=off,kube_client=off,trow={level},trow_api={level},trow_raft={level}"
-    );
+    // Trow logs the failures of these libraries itself. Only the OTLP exporter learns of a partial success.
+    let libraries = "warn,openraft=error,rustls_platform_verifier=off,kube_client=off,kube_runtime=off,\
+        opentelemetry=off,opentelemetry-otlp[{rejected_spans}]=warn";
+    let own = format!("{libraries},trow={level},trow_api={level},trow_raft={level}");
     rest.map_or_else(|| own.clone(), |rest| format!("{own},{rest}"))
 }
 

@@ -77,7 +77,7 @@ where
     Ok(tracing_opentelemetry::layer().with_tracer(tracer).with_filter(own))
 }
 
-/// Sends the remaining spans, for at most [`LAST`].
+/// Sends the remaining spans, for at most `LAST`.
 pub fn finish() {
     if let Some(traces) = TRACES.get() {
         // If the collector is gone, they are lost.

@@ -1,203 +1,106 @@
-//! Sends spans to a collector by OTLP, over gRPC or HTTP, whichever it speaks.
+//! Sends spans with `opentelemetry-otlp`, over gRPC or HTTP, whichever the collector supports.
 //!
-//! A batch is tried for a limited time, again only if that may help, and then dropped. The protocol that worked is tried first
-//! for the next batch. Errors never repeat headers, which may be secrets.
+//! The library encodes batches and retries them as OTLP specifies. This module gives it Trow's TLS configuration and the
+//! validated headers, and finds the protocol. Errors never include headers, which may be secrets.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use async_trait::async_trait;
+use bytes::Bytes;
 use http::header::{CONTENT_TYPE, USER_AGENT};
-use http::{Extensions, HeaderMap, HeaderValue, StatusCode, Uri};
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
-use opentelemetry_proto::tonic::collector::trace::v1::trace_service_client::TraceServiceClient;
-use opentelemetry_proto::transform::common::tonic::ResourceAttributesWithSchema;
-use opentelemetry_proto::transform::trace::tonic::group_spans_by_resource_and_scope;
+use http::{HeaderMap, HeaderValue, Uri};
+use opentelemetry_http::{HttpClient, HttpError};
+use opentelemetry_otlp::{WithExportConfig as _, WithHttpConfig as _, WithTonicConfig as _};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::{OTelSdkError, OTelSdkResult};
 use opentelemetry_sdk::trace::{SpanData, SpanExporter};
-use prost::Message as _;
 use tokio::runtime::Handle;
-use tonic::Code;
 use tonic::metadata::MetadataMap;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 use trow_api_admin::text::with_causes;
 use url::Url;
 
 use super::settings::{Protocol, Settings};
 use super::tls::Connector;
 
-/// How often a batch is tried again when the collector is busy or not there. The first pause doubles each time.
-const RETRIES: u32 = 3;
-const PAUSE: Duration = Duration::from_millis(200);
+const AGENT: &str = concat!("trow/", env!("CARGO_PKG_VERSION"));
 
-/// Sends each batch in a task of its own runtime, since the exporter's thread has none.
+/// An exporter for each protocol that the collector may support.
 #[derive(Debug)]
 pub(super) struct Sender {
-    clients: Arc<Clients>,
-    resource: ResourceAttributesWithSchema,
+    exporters: Vec<opentelemetry_otlp::SpanExporter>,
+    /// The exporter that delivered the last batch. If there is none, each one is tried.
+    working: Mutex<Option<usize>>,
+    /// The cause of the last HTTP failure. The library reports only "network error".
+    http_failure: Arc<Mutex<Option<String>>>,
+    /// The time limit for one batch with all its retries.
+    timeout: Duration,
     runtime: Handle,
 }
 
-/// A client for each protocol that the collector may speak.
-#[derive(Debug)]
-struct Clients {
-    all: Vec<Client>,
-    /// The one to try first.
-    first: AtomicUsize,
-    /// For a whole batch, with all attempts.
-    timeout: Duration,
-}
-
-#[derive(Debug)]
-enum Client {
-    Grpc { client: TraceServiceClient<Channel>, headers: HeaderMap },
-    Http { client: reqwest::Client, url: Url, headers: HeaderMap },
-}
-
-/// A batch was not taken.
-#[derive(Debug)]
-struct BatchError {
-    why: String,
-    /// Trying again may help.
-    is_temporary: bool,
-}
-
 impl Sender {
-    /// To be called within the runtime.
+    /// Creates the exporters, which use the current runtime.
     ///
     /// # Errors
-    /// No client can be made.
+    /// A client cannot be created.
     pub(super) fn new(settings: &Settings) -> Result<Sender, String> {
-        let all = settings.protocols.iter().map(|protocol| match protocol {
+        let http_failure = Arc::default();
+        let exporters = settings.protocols.iter().map(|protocol| match protocol {
             Protocol::Grpc => grpc(settings),
-            Protocol::Http => http(settings),
+            Protocol::Http => http(settings, Arc::clone(&http_failure)),
         });
-        let all = all.collect::<Result<_, _>>()?;
-        let clients = Clients { all, first: AtomicUsize::new(0), timeout: settings.timeout };
-        Ok(Sender { clients: Arc::new(clients), resource: Default::default(), runtime: Handle::current() })
+        let exporters = exporters.collect::<Result<_, _>>()?;
+        let (timeout, runtime) = (settings.timeout, Handle::current());
+        Ok(Sender { exporters, working: Mutex::default(), http_failure, timeout, runtime })
+    }
+
+    /// Returns the first exporter's error if all of them fail.
+    async fn send(&self, batch: Vec<SpanData>) -> OTelSdkResult {
+        let working = lock(&self.working).take();
+        let mut first_error = None;
+        for index in working.map_or(0..self.exporters.len(), |index| index..index + 1) {
+            let sent = tokio::time::timeout(self.timeout, self.exporters[index].export(batch.clone())).await;
+            let cause = lock(&self.http_failure).take().map(OTelSdkError::InternalFailure);
+            match sent.unwrap_or(Err(OTelSdkError::Timeout(self.timeout))) {
+                Ok(()) => {
+                    *lock(&self.working) = Some(index);
+                    return Ok(());
+                }
+                Err(error) => first_error = first_error.or(cause).or(Some(error)),
+            }
+        }
+        first_error.map_or(Ok(()), Err)
     }
 }
 
 impl SpanExporter for Sender {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
-        let resource_spans = group_spans_by_resource_and_scope(batch, &self.resource);
-        let (clients, request) = (Arc::clone(&self.clients), ExportTraceServiceRequest { resource_spans });
-        let sent = self.runtime.spawn(async move {
-            let timeout = clients.timeout;
-            tokio::time::timeout(timeout, clients.send(&request))
-                .await
-                .map_err(|_| OTelSdkError::Timeout(timeout))?
-        });
-        sent.await.unwrap_or(Err(OTelSdkError::AlreadyShutdown))
+        // The SDK polls this on a thread without a runtime.
+        let mut sending = pin!(self.send(batch));
+        std::future::poll_fn(|context| {
+            let _entered = self.runtime.enter();
+            sending.as_mut().poll(context)
+        })
+        .await
     }
 
     fn set_resource(&mut self, resource: &Resource) {
-        self.resource = resource.into();
+        self.exporters.iter_mut().for_each(|exporter| exporter.set_resource(resource));
     }
 }
 
-impl Clients {
-    async fn send(&self, request: &ExportTraceServiceRequest) -> OTelSdkResult {
-        let mut tried = 0;
-        loop {
-            let Err(refused) = self.once(request).await else { return Ok(()) };
-            if !refused.is_temporary || tried == RETRIES {
-                return Err(OTelSdkError::InternalFailure(refused.why));
-            }
-            // Random, because all nodes lose the same collector at the same time.
-            let jitter = rand::random_range(0.5..1.5);
-            tokio::time::sleep(PAUSE.mul_f64(jitter) * 2_u32.pow(tried)).await;
-            tried += 1;
-        }
-    }
-
-    /// Tries each protocol once. If all fail, the error is that of the first one.
-    async fn once(&self, request: &ExportTraceServiceRequest) -> Result<(), BatchError> {
-        let first = self.first.load(Ordering::Relaxed);
-        // A client that hangs must leave time for the next one.
-        let share = self.timeout / self.all.len().max(1) as u32;
-        let mut refusals = Vec::new();
-        for at in (first..self.all.len()).chain(0..first) {
-            let sent = tokio::time::timeout(share, self.all[at].send(request)).await;
-            let late = || BatchError { why: format!("timed out after {share:?}"), is_temporary: true };
-            match sent.unwrap_or_else(|_| Err(late())) {
-                Ok(()) => {
-                    self.first.store(at, Ordering::Relaxed);
-                    return Ok(());
-                }
-                Err(refused) => refusals.push(refused),
-            }
-        }
-        let is_temporary = refusals.iter().any(|refused| refused.is_temporary);
-        let why = refusals.into_iter().map(|refused| refused.why).next().unwrap_or_default();
-        Err(BatchError { why, is_temporary })
-    }
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Client {
-    async fn send(&self, request: &ExportTraceServiceRequest) -> Result<(), BatchError> {
-        match self {
-            Client::Grpc { client, headers } => {
-                let metadata = MetadataMap::from_headers(headers.clone());
-                let request = tonic::Request::from_parts(metadata, Extensions::new(), request.clone());
-                client.clone().export(request).await.map(|_| ()).map_err(|status| refused_call(&status))
-            }
-            Client::Http { client, url, headers } => {
-                let request = client.post(url.clone()).headers(headers.clone()).body(request.encode_to_vec());
-                let answer = request.send().await.map_err(|error| BatchError {
-                    why: format!("HTTP: {}", with_causes(&error.without_url())),
-                    is_temporary: true,
-                })?;
-                let status = answer.status();
-                // Some gRPC servers answer 200 to requests that they do not know.
-                if let Some(code) = answer.headers().get("grpc-status") {
-                    return Err(BatchError {
-                        why: format!("HTTP: the endpoint uses gRPC and returned {code:?}"),
-                        is_temporary: false,
-                    });
-                }
-                if status.is_success() {
-                    return Ok(());
-                }
-                let is_temporary = matches!(
-                    status,
-                    StatusCode::TOO_MANY_REQUESTS
-                        | StatusCode::BAD_GATEWAY
-                        | StatusCode::SERVICE_UNAVAILABLE
-                        | StatusCode::GATEWAY_TIMEOUT
-                );
-                Err(BatchError { why: format!("HTTP: the endpoint returned {status}"), is_temporary })
-            }
-        }
-    }
-}
-
-/// The collector's own message is left out, because it may repeat headers.
-fn refused_call(status: &tonic::Status) -> BatchError {
-    let code = status.code();
-    let cause = std::error::Error::source(status)
-        .map(|cause| format!(": {}", with_causes(cause)))
-        .unwrap_or_default();
-    let is_temporary = matches!(
-        code,
-        Code::Cancelled
-            | Code::DeadlineExceeded
-            | Code::Aborted
-            | Code::OutOfRange
-            | Code::Unavailable
-            | Code::DataLoss
-            | Code::ResourceExhausted
-    );
-    BatchError { why: format!("gRPC: {code:?}{cause}"), is_temporary }
-}
-
-fn grpc(settings: &Settings) -> Result<Client, String> {
+fn grpc(settings: &Settings) -> Result<opentelemetry_otlp::SpanExporter, String> {
     let url = &settings.url;
     let authority = &url[url::Position::BeforeHost..url::Position::AfterPort];
     let uri = Uri::builder().scheme(url.scheme()).authority(authority).path_and_query("/").build();
     let endpoint = Endpoint::from(uri.map_err(|error| error.to_string())?);
-    let endpoint = endpoint.user_agent(agent()).map_err(|error| error.to_string())?;
+    let endpoint = endpoint.user_agent(AGENT).map_err(|error| error.to_string())?;
     let channel = match &settings.tls {
         None => endpoint.connect_lazy(),
         Some(tls) => {
@@ -205,11 +108,24 @@ fn grpc(settings: &Settings) -> Result<Client, String> {
             endpoint.connect_with_connector_lazy(tower::service_fn(move |_: Uri| connector.clone().connect()))
         }
     };
-    let client = TraceServiceClient::new(channel);
-    Ok(Client::Grpc { client, headers: settings.headers.clone() })
+    // These replace the headers that the library reads from the environment without validating them.
+    let headers = MetadataMap::from_headers(settings.headers.clone());
+    let set_headers = move |mut request: tonic::Request<()>| {
+        *request.metadata_mut() = headers.clone();
+        Ok(request)
+    };
+    let exporter = opentelemetry_otlp::SpanExporter::builder().with_tonic().with_channel(channel);
+    exporter
+        .with_interceptor(set_headers)
+        .with_timeout(settings.timeout)
+        .build()
+        .map_err(|error| error.to_string())
 }
 
-fn http(settings: &Settings) -> Result<Client, String> {
+fn http(
+    settings: &Settings,
+    failure: Arc<Mutex<Option<String>>>,
+) -> Result<opentelemetry_otlp::SpanExporter, String> {
     let mut client = reqwest::Client::builder().no_proxy();
     if let Some(tls) = &settings.tls {
         let mut tls = tls.clone();
@@ -219,13 +135,50 @@ fn http(settings: &Settings) -> Result<Client, String> {
     let client = client.build().map_err(|error| with_causes(&error))?;
     let mut headers = settings.headers.clone();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
-    headers.entry(USER_AGENT).or_insert(HeaderValue::from_static(agent()));
-    Ok(Client::Http { client, url: settings.url.clone(), headers })
+    headers.entry(USER_AGENT).or_insert(HeaderValue::from_static(AGENT));
+    opentelemetry_otlp::SpanExporter::builder()
+        .with_http()
+        .with_protocol(opentelemetry_otlp::Protocol::HttpBinary)
+        // The library requires a URL and may log it, so it gets one without credentials.
+        .with_endpoint(settings.url.origin().ascii_serialization())
+        .with_http_client(HttpTransport { client, url: settings.url.clone(), headers, failure })
+        .with_timeout(settings.timeout)
+        .build()
+        .map_err(|error| error.to_string())
 }
 
-/// The `User-Agent`, in the form that the specification asks for.
-fn agent() -> &'static str {
-    concat!("trow/", env!("CARGO_PKG_VERSION"))
+/// Posts the library's request bodies to the configured URL, with the configured headers.
+#[derive(Debug)]
+struct HttpTransport {
+    client: reqwest::Client,
+    url: Url,
+    headers: HeaderMap,
+    failure: Arc<Mutex<Option<String>>>,
+}
+
+impl HttpTransport {
+    async fn post(&self, body: Bytes) -> Result<http::Response<Bytes>, String> {
+        let describe = |error: reqwest::Error| format!("HTTP: {}", with_causes(&error.without_url()));
+        let request = self.client.post(self.url.clone()).headers(self.headers.clone()).body(body);
+        let mut received = request.send().await.map_err(describe)?;
+        // Some gRPC servers return 200 for requests that they do not understand.
+        if let Some(code) = received.headers().get("grpc-status") {
+            return Err(format!("HTTP: the endpoint uses gRPC and returned {code:?}"));
+        }
+        // The only use of the body is a short partial success message, so one chunk is enough.
+        let mut response = http::Response::new(received.chunk().await.ok().flatten().unwrap_or_default());
+        (*response.status_mut(), *response.headers_mut()) = (received.status(), received.headers().clone());
+        Ok(response)
+    }
+}
+
+#[async_trait]
+impl HttpClient for HttpTransport {
+    async fn send_bytes(&self, request: http::Request<Bytes>) -> Result<http::Response<Bytes>, HttpError> {
+        let result = self.post(request.into_body()).await;
+        *lock(&self.failure) = result.as_ref().err().cloned();
+        Ok(result?)
+    }
 }
 
 #[cfg(test)]

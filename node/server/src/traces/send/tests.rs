@@ -1,20 +1,26 @@
 //! Collectors that speak one protocol or the other, with TLS and without.
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use axum::Router;
 use axum::extract::{Request, State};
+use http::StatusCode;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
 };
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTracePartialSuccess, ExportTraceServiceRequest, ExportTraceServiceResponse,
+};
+use prost::Message as _;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio_rustls::TlsAcceptor;
+use tracing_subscriber::EnvFilter;
 
 use super::*;
 use crate::traces::settings;
@@ -145,4 +151,65 @@ async fn spans_arrive_over_tls_if_the_certificate_is_the_one_that_was_named() {
         assert!(with(&other).export(Vec::new()).await.is_err(), "{protocol}");
         assert!(seen.try_recv().is_err());
     }
+}
+
+/// Starts a collector, and returns a sender that uses `protocol` for it.
+async fn sender_for(router: Router, protocol: &str) -> Sender {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(async move { axum::serve(listener, router).await });
+    sender(&[("OTEL_EXPORTER_OTLP_ENDPOINT", &url), ("OTEL_EXPORTER_OTLP_PROTOCOL", protocol)])
+}
+
+#[tokio::test]
+async fn a_throttled_batch_is_sent_again_after_the_delay_that_the_collector_names() {
+    let (times, mut received) = unbounded_channel();
+    let requests = Arc::new(AtomicUsize::new(0));
+    let router = Router::new().fallback(async move || {
+        times.send(std::time::Instant::now()).unwrap();
+        let is_first = requests.fetch_add(1, Ordering::Relaxed) == 0;
+        (if is_first { StatusCode::TOO_MANY_REQUESTS } else { StatusCode::OK }, [("retry-after", "2")])
+    });
+    sender_for(router, "http/protobuf").await.export(Vec::new()).await.unwrap();
+    let (first, second) = (received.try_recv().unwrap(), received.try_recv().unwrap());
+    assert!(second - first >= Duration::from_secs(2), "retried after {:?}", second - first);
+}
+
+#[tokio::test]
+async fn resource_exhausted_without_retry_info_is_not_retried() {
+    let requests = Arc::new(AtomicUsize::new(0));
+    let counter = requests.clone();
+    let router = Router::new().fallback(async move || {
+        counter.fetch_add(1, Ordering::Relaxed);
+        tonic::Status::resource_exhausted("full").into_http::<axum::body::Body>()
+    });
+    let error = sender_for(router, "grpc").await.export(Vec::new()).await.unwrap_err();
+    assert!(error.to_string().contains("ResourceExhausted"), "{error}");
+    assert_eq!(requests.load(Ordering::Relaxed), 1);
+}
+
+#[tokio::test]
+async fn rejected_spans_of_a_partial_success_are_logged() {
+    let partial = ExportTracePartialSuccess { rejected_spans: 7, error_message: "too old".to_owned() };
+    let body = ExportTraceServiceResponse { partial_success: Some(partial) }.encode_to_vec();
+    let sender = sender_for(Router::new().fallback(async move || body), "http/protobuf").await;
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(log.reopen().unwrap());
+    let filter = EnvFilter::new(crate::logging::directives("info"));
+    let _default = tracing::subscriber::set_default(subscriber.with_env_filter(filter).finish());
+    sender.export(Vec::new()).await.unwrap();
+    let logged = std::fs::read_to_string(&log).unwrap();
+    assert!(logged.contains("rejected_spans=7") && logged.contains("too old"), "{logged}");
+}
+
+#[tokio::test]
+async fn a_failed_http_connection_is_reported_with_its_cause() {
+    // A socket that is bound but not listening rejects connections.
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let url = format!("http://user:hunter2@{}", closed.local_addr().unwrap());
+    let sender =
+        sender(&[("OTEL_EXPORTER_OTLP_ENDPOINT", &url), ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf")]);
+    let error = sender.export(Vec::new()).await.unwrap_err().to_string();
+    assert!(error.contains("Connection refused") && !error.contains("hunter2"), "{error}");
 }
