@@ -3,16 +3,14 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt as _, stream};
+use backon::{ConstantBuilder, Retryable as _};
 use k8s_openapi::NamespaceResourceScope;
-use kube::api::{
-    ApiResource, DynamicObject, ListParams, Patch, PatchParams, PostParams, WatchEvent, WatchParams,
-};
+use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client, Resource};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use time::OffsetDateTime;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::reachability::Reachability;
 
@@ -97,6 +95,10 @@ impl KubernetesApi {
         Ok(KubernetesApi { client, namespace: namespace.to_owned(), reachability: Reachability::default() })
     }
 
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+
     pub(crate) fn reachability(&self) -> &Reachability {
         &self.reachability
     }
@@ -109,11 +111,6 @@ impl KubernetesApi {
     /// Returns the API for a cluster-scoped kind.
     pub(crate) fn cluster_scoped<K: Resource<DynamicType = ()>>(&self) -> Api<K> {
         Api::all(self.client.clone())
-    }
-
-    /// Returns the untyped API for a kind across all namespaces.
-    pub(crate) fn dynamic(&self, kind: &ApiResource) -> Api<DynamicObject> {
-        Api::all_with(self.client.clone(), kind)
     }
 
     pub(crate) async fn get<K: Namespaced>(&self, name: &str) -> Result<K, ApiError> {
@@ -145,15 +142,12 @@ impl KubernetesApi {
         ask: impl Fn() -> F,
     ) -> Result<T, ApiError> {
         let end = Instant::now() + limit;
-        loop {
-            let asked = tokio::time::timeout_at(end, ask()).await;
-            match asked.unwrap_or_else(|_| Err(ApiError::Unreachable("timed out".to_owned()))) {
-                Err(error) if error.is_transient() && Instant::now() < end => {
-                    sleep(Duration::from_millis(250)).await;
-                }
-                answer => return answer,
-            }
-        }
+        let attempt = || async {
+            let result = tokio::time::timeout_at(end, ask()).await;
+            result.unwrap_or_else(|_| Err(ApiError::Unreachable("timed out".to_owned())))
+        };
+        let backoff = ConstantBuilder::new().with_delay(Duration::from_millis(250)).without_max_times();
+        attempt.retry(backoff).when(|error| error.is_transient() && Instant::now() < end).await
     }
 
     /// Patches only the fields in `fields`.
@@ -182,31 +176,6 @@ impl KubernetesApi {
         self.request(self.namespaced::<K>().patch_status(name, &patch_params(), &Patch::Merge(fields)))
             .await
             .map(|_| ())
-    }
-
-    /// Watches an object in this node's namespace, yielding its current state and then each change. `None` means
-    /// that it does not exist. Ends after `limit`, so that a dead connection is not watched forever.
-    pub(crate) async fn watch<K: Namespaced>(
-        &self,
-        name: &str,
-        limit: Duration,
-    ) -> Result<impl Stream<Item = Result<Option<K>, ApiError>> + use<K>, ApiError> {
-        let (api, this) = (self.namespaced::<K>(), format!("metadata.name={name}"));
-        let found = self.request(api.list(&ListParams::default().fields(&this))).await?;
-        // A watch without a version should start with the current state, but does not with every etcd.
-        let version = found.metadata.resource_version.unwrap_or_default();
-        let seconds = u32::try_from(limit.as_secs()).unwrap_or(u32::MAX);
-        let params = WatchParams::default().fields(&this).timeout(seconds);
-        let events = self.request(api.watch(&params, &version)).await?;
-        let changes = events.filter_map(async |event| match event {
-            Ok(WatchEvent::Added(object) | WatchEvent::Modified(object)) => Some(Ok(Some(object))),
-            Ok(WatchEvent::Deleted(_)) => Some(Ok(None)),
-            Ok(WatchEvent::Bookmark(_)) => None,
-            Ok(WatchEvent::Error(status)) => Some(Err(ApiError::from_kube(kube::Error::Api(status)))),
-            Err(error) => Some(Err(ApiError::from_kube(error))),
-        });
-        let now = stream::iter([Ok(found.items.into_iter().next())]);
-        Ok(now.chain(changes).take_until(sleep(limit)))
     }
 }
 

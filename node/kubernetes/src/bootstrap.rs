@@ -1,7 +1,6 @@
 //! Ensures that a cluster is bootstrapped only once, even if its volumes are lost.
 //!
-//! The bootstrap nodes write their IDs to the cluster's Secret before they start consensus. Nodes that
-//! find other
+//! The bootstrap nodes write their IDs to the cluster's Secret before they start consensus. Nodes that find other
 //! IDs there do not bootstrap. They wait for those nodes, or for an operator to remove the record.
 
 use async_trait::async_trait;

@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::StreamExt as _;
+use kube::Api;
+use kube::runtime::watcher;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::sync::watch::Receiver;
@@ -22,6 +24,7 @@ use trow_api_policy::image_policy::{Invalid, Policy};
 use trow_raft_consensus::Metadata;
 
 use super::failure_log::FailureLog;
+use super::watcher::WatchUpdate;
 use super::{Enforcement, Kubernetes, is_leader};
 use object::ImagePolicy;
 use status::Outcome;
@@ -69,15 +72,11 @@ impl PolicyController {
         enforcement: &mut Receiver<Enforcement>,
         seen: &mut Option<Inputs>,
     ) -> Result<(), String> {
-        let objects = match self.0.api.watch::<ImagePolicy>(&self.0.names.set, WATCH_TIMEOUT).await {
-            // The CustomResourceDefinition is not installed, so no object can exist.
-            Err(error) if error.is_not_found() => {
-                sleep(WATCH_TIMEOUT).await;
-                return Ok(());
-            }
-            objects => objects.map_err(|error| error.to_string())?,
-        };
-        let mut objects = pin!(objects);
+        let names = &self.0.names;
+        let config = watcher::Config::default().fields(&format!("metadata.name={}", names.set));
+        let updates = self.0.watch(|client| Api::<ImagePolicy>::namespaced(client, &names.namespace), config);
+        // Listing again also corrects a policy that was changed in another way.
+        let mut objects = pin!(updates.take_until(sleep(WATCH_TIMEOUT)));
         loop {
             let object = tokio::select! {
                 object = objects.next() => object,
@@ -87,7 +86,16 @@ impl PolicyController {
                 }
             };
             let Some(object) = object else { break };
-            let object = object.map_err(|error| error.to_string())?;
+            let object = match object {
+                Ok(WatchUpdate::Applied(object)) => Some(object),
+                Ok(WatchUpdate::Deleted(_) | WatchUpdate::SyncedUntil(_)) => None,
+                // The CRD is not installed, so no such object can exist.
+                Err(error) if error.is_not_found() => {
+                    sleep(WATCH_TIMEOUT).await;
+                    break;
+                }
+                Err(error) => return Err(error.to_string()),
+            };
             if !is_leader(metadata) {
                 break;
             }

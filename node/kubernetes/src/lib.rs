@@ -30,7 +30,7 @@ mod spread;
 pub mod testing;
 #[cfg(test)]
 mod tests;
-mod watch_all;
+mod watcher;
 mod webhook_file;
 mod webhooks;
 mod workloads;

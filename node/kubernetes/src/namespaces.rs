@@ -1,7 +1,6 @@
 //! Provides namespace labels for policies that use them.
 //!
-//! While such a policy is set, each node watches the metadata of all namespaces, so that admission
-//! reviews do not
+//! While such a policy is set, each node watches the metadata of all namespaces, so that admission reviews do not
 //! wait for the API. On a cache miss, or after the watch was interrupted, the review queries the API itself.
 
 use std::collections::HashMap;
@@ -13,7 +12,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::Namespace;
-use kube::api::{ListParams, PartialObjectMeta, WatchEvent, WatchParams};
+use kube::Api;
+use kube::api::PartialObjectMeta;
+use kube::runtime::watcher;
 use tokio::time::sleep;
 use trow_api_admission::Namespaces;
 use trow_api_policy::image_policy::Labels;
@@ -21,16 +22,13 @@ use trow_raft_consensus::Metadata;
 
 use super::enforcement::PolicyTraitsCache;
 use super::failure_log::FailureLog;
+use super::watcher::WatchUpdate;
 use super::{ApiError, Kubernetes};
 
 /// The interval at which to check whether the policy uses labels.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The duration of a watch, after which it is restarted. This bounds the staleness of labels if the connection
-/// dies unnoticed.
-const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
-/// The additional time allowed for the API to end a watch.
-const WATCH_SLACK: Duration = Duration::from_secs(5);
-
+/// The delay before a watch that was denied is tried again.
+const DENIED_BACKOFF: Duration = Duration::from_secs(30);
 /// The labels received by the current watch, by namespace.
 #[derive(Default)]
 pub(crate) struct LabelCache {
@@ -80,40 +78,28 @@ impl NamespaceLabels {
                 trouble.record("watch namespace labels", &ended);
                 if ended.is_err_and(|error| !error.is_transient()) {
                     // The permission is missing. Each review that needs a label queries the API and reports the error.
-                    sleep(WATCH_TIMEOUT).await;
+                    sleep(DENIED_BACKOFF).await;
                 }
             }
             sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Lists all labels and applies changes to them until the API ends the watch.
+    /// Keeps the cache of labels current, until the watch fails or the namespaces must be listed again.
     async fn follow_namespaces(&self) -> Result<(), ApiError> {
-        let (api, watched) = (&self.0.api, &self.0.namespaces);
-        let namespaces = api.cluster_scoped::<Namespace>();
-        let there = api.request(namespaces.list_metadata(&ListParams::default())).await;
-        self.record_permission(&there);
-        let there = there?;
-        for PartialObjectMeta { metadata, .. } in there.items {
-            watched.all().insert(metadata.name.unwrap_or_default(), metadata.labels.unwrap_or_default());
-        }
-        let params =
-            WatchParams::default().timeout(u32::try_from(WATCH_TIMEOUT.as_secs()).unwrap_or(u32::MAX));
-        // A watch without a version should start with the current state, but does not with every etcd.
-        let version = there.metadata.resource_version.unwrap_or_default();
-        let events = api.request(namespaces.watch_metadata(&params, &version)).await?;
-        let mut events = pin!(events.take_until(sleep(WATCH_TIMEOUT + WATCH_SLACK)));
-        while let Some(event) = events.next().await {
-            match event.map_err(ApiError::from_kube)? {
-                WatchEvent::Added(namespace) | WatchEvent::Modified(namespace) => {
-                    let labels = namespace.metadata.labels.unwrap_or_default();
-                    watched.all().insert(namespace.metadata.name.unwrap_or_default(), labels);
+        let mut updates =
+            pin!(self.0.watch(Api::<PartialObjectMeta<Namespace>>::all, watcher::Config::default()));
+        while let Some(update) = updates.next().await {
+            self.record_permission(&update);
+            let mut labels = self.0.namespaces.all();
+            match update? {
+                WatchUpdate::Applied(PartialObjectMeta { metadata, .. }) => {
+                    labels.insert(metadata.name.unwrap_or_default(), metadata.labels.unwrap_or_default());
                 }
-                WatchEvent::Deleted(namespace) => {
-                    watched.all().remove(&namespace.metadata.name.unwrap_or_default());
+                WatchUpdate::Deleted(namespace) => {
+                    drop(labels.remove(&namespace.metadata.name.unwrap_or_default()))
                 }
-                WatchEvent::Bookmark(_) => {}
-                WatchEvent::Error(status) => return Err(ApiError::from_kube(kube::Error::Api(status))),
+                WatchUpdate::SyncedUntil(_) => {}
             }
         }
         Ok(())

@@ -20,7 +20,7 @@ use trow_raft_types::limits::POLICY_MAX;
 use trow_raft_types::{Command, Outcome};
 
 use super::failure_log::FailureLog;
-use super::watch_all::WatchUpdate;
+use super::watcher::WatchUpdate;
 use super::{ApiError, Kubernetes, is_leader};
 use objects::{Kind, Objects};
 
@@ -109,7 +109,7 @@ impl RoleWatch {
     async fn watch(&self) -> Result<(), ApiError> {
         let watches = Kind::ALL.map(|kind| {
             Box::pin(async move {
-                let note = |seen: WatchUpdate<'_>| self.known().apply(kind, seen);
+                let note = |seen: WatchUpdate| self.known().apply(kind, seen);
                 self.kubernetes.watch_all((GROUP, kind.name()), &self.metadata, &note).await
             })
         });
@@ -175,10 +175,10 @@ impl RoleWatch {
 }
 
 impl WatchCache {
-    fn apply(&mut self, kind: Kind, seen: WatchUpdate<'_>) {
+    fn apply(&mut self, kind: Kind, seen: WatchUpdate) {
         let changed = match seen {
-            WatchUpdate::Applied(object) => Arc::make_mut(&mut self.objects).put(kind, object),
-            WatchUpdate::Deleted(object) => Arc::make_mut(&mut self.objects).remove(kind, object),
+            WatchUpdate::Applied(object) => Arc::make_mut(&mut self.objects).put(kind, &object),
+            WatchUpdate::Deleted(object) => Arc::make_mut(&mut self.objects).remove(kind, &object),
             WatchUpdate::SyncedUntil(_) => {
                 self.is_listed[kind as usize] = true;
                 false

@@ -1,9 +1,8 @@
 //! The Secret with the cluster's keys, which new nodes need in order to join.
 //!
 //! The first node to start creates it. Each node keeps a copy in its cluster directory, and the leader restores
-//! missing entries. A node that has never been a member adopts the Secret's keys, so keys that it
-//! generated while
-//! a running cluster's Secret was missing are harmless.
+//! missing entries. A node that has never been a member adopts the Secret's keys, so keys that it generated while a
+//! running cluster's Secret was missing are harmless.
 //!
 //! **Invariant:** the keys that a cluster was bootstrapped with are never replaced, and nothing is deleted.
 
@@ -181,7 +180,7 @@ impl ClusterSecret {
         }
     }
 
-    /// Restores missing entries while this node is the leader. `copy` is as for [`correction`]. Never returns.
+    /// Restores missing entries while this node is the leader. `copy` is as for `correction`. Never returns.
     pub async fn run(self, metadata: Metadata, copy: Option<ClusterFiles>) {
         let mut trouble = FailureLog::default();
         loop {

@@ -4,8 +4,7 @@
 //! The chart owns the objects, and the leader owns their `webhooks` field.
 //!
 //! **Invariant:** no webhook is left registered without a server. Additions that others make to Trow's
-//! entries are
-//! preserved until Trow's own configuration changes.
+//! entries are preserved until Trow's own configuration changes.
 
 use std::fmt::Debug;
 use std::path::PathBuf;
@@ -78,12 +77,14 @@ fn needs_update(written: Option<&str>, is_empty: bool, wanted: &[Value]) -> bool
     }
 }
 
+type CaBundle = Box<dyn Fn(&View) -> Result<String, String> + Send + Sync>;
+
 /// The node's inputs to the webhook configurations.
 pub struct WebhookSources {
     /// The file of `kubernetes.webhooks`.
     pub file: PathBuf,
     /// Returns the CA bundle that the API server must trust, as PEM.
-    pub ca_bundle: Box<dyn Fn(&View) -> Result<String, String> + Send + Sync>,
+    pub ca_bundle: CaBundle,
     /// Whether this node's webhook is serving.
     pub is_open: Arc<AtomicBool>,
 }

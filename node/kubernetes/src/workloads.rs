@@ -15,7 +15,7 @@ use trow_blobs::gc::in_use::{ImageUse, USERS_MAX, Workloads};
 use trow_raft_consensus::Metadata;
 
 use super::failure_log::FailureLog;
-use super::watch_all::WatchUpdate;
+use super::watcher::WatchUpdate;
 use super::{Kubernetes, is_leader};
 
 /// Group and kind. Deployments keep their templates in ReplicaSets, StatefulSets and DaemonSets in ControllerRevisions.
@@ -74,7 +74,7 @@ impl WorkloadWatch {
             let mut trouble = FailureLog::default();
             loop {
                 if is_leader(metadata) {
-                    let note = |seen: WatchUpdate<'_>| self.apply(kind, seen);
+                    let note = |seen: WatchUpdate| self.apply(kind, seen);
                     let ended = self.kubernetes.watch_all(KINDS[kind], metadata, &note).await;
                     *self.objects(kind) = Objects::default();
                     trouble.record("track images in use, for retention.running", &ended);
@@ -89,13 +89,13 @@ impl WorkloadWatch {
         self.kinds[kind].lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn apply(&self, kind: usize, seen: WatchUpdate<'_>) {
+    fn apply(&self, kind: usize, seen: WatchUpdate) {
         let mut objects = self.objects(kind);
         match seen {
             WatchUpdate::Applied(object) => {
-                drop(objects.images.insert(display_name(kind, object), images::extract(&object.data)))
+                drop(objects.images.insert(display_name(kind, &object), images::extract(&object.data)))
             }
-            WatchUpdate::Deleted(object) => drop(objects.images.remove(&display_name(kind, object))),
+            WatchUpdate::Deleted(object) => drop(objects.images.remove(&display_name(kind, &object))),
             WatchUpdate::SyncedUntil(end) => objects.known_until = Some(end),
         }
     }

@@ -1,8 +1,7 @@
 //! Roles and bindings, reduced to their repositories and service accounts, and their translation into rules.
 //!
 //! **Invariant:** a name in an object is never interpreted as a pattern, and a RoleBinding grants
-//! nothing outside
-//! the repositories of its namespace.
+//! nothing outside the repositories of its namespace.
 
 use std::collections::{BTreeMap, BTreeSet};
 
