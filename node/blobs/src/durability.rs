@@ -13,6 +13,7 @@ mod replicator;
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
+use backon::{BackoffBuilder as _, ExponentialBuilder};
 use tracing::{debug, warn};
 use trow_api_oci::UploadError;
 use trow_raft_consensus::ProposeError;
@@ -25,12 +26,12 @@ pub use local::LocalReplicas;
 pub use replicator::QuorumReplicator;
 use replicator::RequiredReplicas;
 
-/// The maximum number of commit attempts before the client is told to retry.
-const MAX_ATTEMPTS: u32 = 16;
-/// The delay before the second attempt. It doubles with each attempt, up to [`MAX_BACKOFF`]. The evidence of a
-/// member that has just started counts only once its new generation is committed, which takes several entries.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
-const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// The delays between commit attempts, after which the client is told to retry. The evidence of a member that has
+/// just started counts only once its new generation is committed, which takes several entries.
+const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(50))
+    .with_max_delay(Duration::from_secs(1))
+    .with_max_times(15);
 /// The time after which no further attempt starts.
 const RETRY_DEADLINE: Duration = Duration::from_secs(15);
 
@@ -48,12 +49,12 @@ pub async fn commit(
     let mut refused = None;
     let begun = Instant::now();
     let mut missing = None;
-    for attempt in 0..MAX_ATTEMPTS {
-        if attempt > 0 {
+    for delay in [None].into_iter().chain(BACKOFF.build().map(Some)) {
+        if let Some(delay) = delay {
             if begun.elapsed() > RETRY_DEADLINE {
                 break;
             }
-            tokio::time::sleep((INITIAL_BACKOFF * (1 << (attempt - 1))).min(MAX_BACKOFF)).await;
+            tokio::time::sleep(delay).await;
             evidence = missing_holders.collect_evidence(digest).await?;
         }
         if let Err(error) = missing_holders.reach_quorum(digest, &mut evidence, refused).await {

@@ -68,6 +68,8 @@ impl Login {
 }
 
 /// Runs `attempt`, and retries it a few times while the server or its quorum is unavailable.
+///
+/// This does not use `backon`, whose closures cannot borrow mutable state such as a partly downloaded file.
 pub async fn with_retries<T>(mut attempt: impl AsyncFnMut() -> Result<T, Failure>) -> Result<T, Failure> {
     for seconds in RETRY_DELAYS {
         match attempt().await {

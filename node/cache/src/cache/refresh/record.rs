@@ -9,6 +9,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use backon::Retryable as _;
 use tokio::sync::Semaphore;
 use tracing::debug;
 use trow_api_spec::UpstreamName;
@@ -122,21 +123,18 @@ impl Recorder {
     }
 
     async fn record_with_retries(&self, (repo, record): &Key, manifest: &NewManifest) -> AttemptOutcome {
-        for pause in RETRY_DELAYS.iter().map(Some).chain([None]) {
-            let attempt = {
-                let Ok(_turn) = self.permits.acquire().await else { return AttemptOutcome::Retry };
-                self.proposer.attempt(repo, record, manifest).await
-            };
-            match (attempt, pause) {
-                (AttemptOutcome::Retry, Some(pause)) => tokio::time::sleep(*pause).await,
-                (AttemptOutcome::Retry, None) => {
-                    self.meter.count_record(RecordResult::Failed);
-                    debug!(%repo, digest = %record.digest, "postponed recording cached manifest");
-                }
-                (attempt, _) => return attempt,
+        let attempt = || async {
+            let _permit = self.permits.acquire().await.map_err(drop)?;
+            match self.proposer.attempt(repo, record, manifest).await {
+                AttemptOutcome::Retry => Err(()),
+                outcome => Ok(outcome),
             }
-        }
-        AttemptOutcome::Retry
+        };
+        attempt.retry(RETRY_DELAYS.into_iter()).await.unwrap_or_else(|()| {
+            self.meter.count_record(RecordResult::Failed);
+            debug!(%repo, digest = %record.digest, "postponed recording cached manifest");
+            AttemptOutcome::Retry
+        })
     }
 
     fn finish(&self, key: Key, attempt: AttemptOutcome, begun: Instant) {
