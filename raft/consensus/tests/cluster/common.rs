@@ -45,6 +45,7 @@ impl Node {
         let mut settings = Settings::single_node(id, dir);
         settings.planted = planted;
         settings.connect = net.connect(id);
+        settings.direct = net.direct(id);
         let heard = net.clone();
         settings.since_contact = Arc::new(move |peer| heard.silence(id, peer));
         adjust(&mut settings);
@@ -62,11 +63,12 @@ impl Node {
         net.up(id, address);
         let service = metadata.service();
         let (gate, incoming) = (net.gate(id), net::incoming(net, id, listener));
+        let direct = net.serve_direct(id, metadata.direct_service());
         let (close, closed) = tokio::sync::oneshot::channel::<()>();
         let server = tokio::spawn(async move {
             let server = Server::builder().layer(gate).add_service(service);
             let closed = async { drop(closed.await) };
-            let served = server.serve_with_incoming_shutdown(incoming, closed).await;
+            let (served, ()) = tokio::join!(server.serve_with_incoming_shutdown(incoming, closed), direct);
             drop(served);
         });
         Node { id, metadata, server: Some(server), close: Some(close), net: net.clone() }

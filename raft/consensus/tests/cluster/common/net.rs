@@ -1,5 +1,7 @@
-//! The network between the nodes of a test: connections that name their sender, links that can
-//! be cut, and replies that can be held back or lost.
+//! The network between the nodes of a test: connections that name their sender, links that can be cut, and replies
+//! that can be held back or lost.
+//!
+//! As in production, the calls that have two transports use both: every second one takes a direct connection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -13,10 +15,15 @@ use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
 use tonic::Status;
 use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint};
 use tower::Service;
+use trow_raft_consensus::metadata::{self, Direct};
+use trow_raft_consensus::proto::raft::direct_call::Call;
+use trow_raft_consensus::proto::raft::direct_reply::Reply;
 use trow_raft_consensus::{ConnectError, PeerId};
 use trow_raft_types::NodeId;
 
@@ -40,6 +47,9 @@ struct Rule {
     fault: Fault,
 }
 
+/// The sender of a direct call, the call, and the channel for its reply.
+type DirectCall = (NodeId, Call, oneshot::Sender<Result<Reply, Status>>);
+
 /// Who listens where, and what is wrong with the links.
 pub struct Net {
     /// Tells this network's nodes from those of tests that run beside: a port that one gave up
@@ -47,6 +57,7 @@ pub struct Net {
     number: u64,
     addresses: Mutex<BTreeMap<NodeId, SocketAddr>>,
     channels: Mutex<BTreeMap<(NodeId, NodeId), Channel>>,
+    direct: Mutex<BTreeMap<NodeId, mpsc::UnboundedSender<DirectCall>>>,
     cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
     gone: Mutex<BTreeMap<NodeId, Instant>>,
     rules: Mutex<Vec<Rule>>,
@@ -63,6 +74,7 @@ impl Default for Net {
             number: NEXT.fetch_add(1, Ordering::Relaxed),
             addresses: Mutex::default(),
             channels: Mutex::default(),
+            direct: Mutex::default(),
             cut: Mutex::default(),
             gone: Mutex::default(),
             rules: Mutex::default(),
@@ -80,6 +92,7 @@ impl Net {
 
     pub fn down(&self, node: NodeId) {
         self.addresses.lock().unwrap().remove(&node);
+        self.direct.lock().unwrap().remove(&node);
         self.gone.lock().unwrap().insert(node, Instant::now());
     }
 
@@ -131,6 +144,78 @@ impl Net {
         })
     }
 
+    /// Gives `from` a direct connection for every second call to a node that it can reach.
+    pub fn direct(self: &Arc<Self>, from: NodeId) -> Direct {
+        let (net, calls) = (self.clone(), Mutex::new(BTreeMap::<NodeId, bool>::new()));
+        Arc::new(move |to| {
+            let is_direct = *calls.lock().unwrap().entry(to).and_modify(|it| *it = !*it).or_default();
+            let is_usable = is_direct && !net.cut.lock().unwrap().contains(&(from, to));
+            let server =
+                net.direct.lock().unwrap().get(&to).filter(|it| is_usable && !it.is_closed())?.clone();
+            Some(Box::new(move |call, _headers| {
+                let (reply, replied) = oneshot::channel();
+                let _ = server.send((from, call, reply));
+                Box::pin(async move { replied.await.unwrap_or_else(|_| Err(lost())) })
+            }))
+        })
+    }
+
+    /// Serves the direct calls to `node`, until it is down or the future is dropped.
+    pub fn serve_direct(
+        self: &Arc<Self>,
+        node: NodeId,
+        service: metadata::Service,
+    ) -> impl Future<Output = ()> + use<> {
+        let (net, (sender, mut calls)) = (self.clone(), mpsc::unbounded_channel::<DirectCall>());
+        self.direct.lock().unwrap().insert(node, sender);
+        async move {
+            let mut running = JoinSet::new();
+            while let Some((peer, call, mut reply)) = calls.recv().await {
+                while running.try_join_next().is_some() {}
+                let (net, service) = (net.clone(), service.clone());
+                let name = match call {
+                    Call::Append(_) => "Append",
+                    Call::Propose(_) => "Propose",
+                    Call::ReadIndex(_) => "ReadIndex",
+                };
+                running.spawn(async move {
+                    tokio::select! {
+                        result = net.deliver(peer, node, name, service.handle_direct(PeerId(peer), call)) => {
+                            drop(reply.send(result.unwrap_or_else(|| Err(lost()))));
+                        }
+                        () = reply.closed() => {}
+                    }
+                });
+            }
+        }
+    }
+
+    /// Runs a call under the faults of its link. Returns `None` if the call or its reply is lost.
+    async fn deliver<T>(
+        &self,
+        from: NodeId,
+        to: NodeId,
+        path: &str,
+        call: impl Future<Output = T>,
+    ) -> Option<T> {
+        let fault = self.rule(from, to, path);
+        if self.cut.lock().unwrap().contains(&(from, to)) || fault == Some(Fault::Refused) {
+            return None;
+        }
+        let reply = call.await;
+        if fault.is_some() {
+            *self.hits.lock().unwrap() += 1;
+        }
+        if fault == Some(Fault::ReplyLost) {
+            return None;
+        }
+        let before = *self.lost.lock().unwrap();
+        while fault.is_some() && self.rule(from, to, path).is_some() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        (*self.lost.lock().unwrap() == before).then_some(reply)
+    }
+
     fn channel(&self, from: NodeId, to: NodeId) -> Result<Channel, &'static str> {
         if self.cut.lock().unwrap().contains(&(from, to)) {
             return Err("the link is cut");
@@ -170,6 +255,10 @@ impl Net {
     }
 }
 
+fn lost() -> Status {
+    Status::unavailable("the network lost it")
+}
+
 /// Names the sender to the service and plays the faults.
 #[derive(Clone)]
 pub struct Gate {
@@ -193,26 +282,8 @@ impl Service<http::Request<tonic::body::Body>> for Gate {
         request.extensions_mut().insert(PeerId(peer));
         let path = request.uri().path().to_owned();
         Box::pin(async move {
-            let lost = || Ok(Status::unavailable("the network lost it").into_http());
-            let fault = net.rule(peer, node, &path);
-            if net.cut.lock().unwrap().contains(&(peer, node)) || fault == Some(Fault::Refused) {
-                return lost();
-            }
-            let reply = inner.call(request).await?;
-            if fault.is_some() {
-                *net.hits.lock().unwrap() += 1;
-            }
-            if fault == Some(Fault::ReplyLost) {
-                return lost();
-            }
-            let before = *net.lost.lock().unwrap();
-            while fault.is_some() && net.rule(peer, node, &path).is_some() {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-            if *net.lost.lock().unwrap() > before {
-                return lost();
-            }
-            Ok(reply)
+            let reply = net.deliver(peer, node, &path, async { inner.call(request).await }).await;
+            reply.unwrap_or_else(|| Ok(lost().into_http()))
         })
     }
 }
