@@ -1,7 +1,7 @@
 //! The client side of the blob protocol between nodes, over HTTP/1.1 with mutual TLS.
 //!
 //! [`PeerBlobs`] is the client, with one file for each kind of request. The handlers are in [`crate`]
-//! and [`trow_cache::cache`], which depend on this module. [`wire`] defines the messages. The caller chooses
+//! and `trow_cache::cache`, which depend on this module. [`wire`] defines the messages. The caller chooses
 //! the peer and verifies digests: this module trusts nothing that it receives.
 
 mod blobs;

@@ -1,12 +1,12 @@
 //! The cluster-wide cache of upstream content. Content fetched by one node is available to all.
 //!
-//! - [`manifests`] serves manifests by tag or digest. [`refresh`] revalidates tags against the upstream.
-//! - [`blobs`] serves layers and configs.
-//! - [`lists`] serves tag and referrer lists.
-//! - [`fetcher_ring`] selects the *fetcher* of a repository or blob: the node that contacts the upstream on
+//! - `manifests` serves manifests by tag or digest. `refresh` revalidates tags against the upstream.
+//! - `blobs` serves layers and configs.
+//! - `lists` serves tag and referrer lists.
+//! - `fetcher_ring` selects the *fetcher* of a repository or blob: the node that contacts the upstream on
 //!   behalf of the cluster.
-//! - [`local_manifests`] and [`local_blobs`] read this node's content.
-//! - [`origins`] and [`credential_sync`] protect *private* content, which was fetched with credentials.
+//! - `local_manifests` and `local_blobs` read this node's content.
+//! - `origins` and `credential_sync` protect *private* content, which was fetched with credentials.
 //!
 //! A node never forwards a peer's request to another fetcher, so requests cannot loop when nodes disagree
 //! about the fetcher. A pull never waits for the Raft log. The API authorizes callers, and the `upstream`

@@ -231,7 +231,7 @@ impl Client {
     /// Posts `question` to `path` of the admin API, and passes each response line to `on_line` as it arrives.
     ///
     /// # Errors
-    /// See [`ClientError`]. Fails if the server sends nothing for [`READ_TIMEOUT`].
+    /// See [`ClientError`]. Fails if the server sends nothing for `READ_TIMEOUT`.
     pub async fn lines<T: DeserializeOwned>(
         &self,
         call: Call<JsonLines<T>>,
@@ -251,7 +251,7 @@ impl Client {
     /// Gets `path` of the admin API, and streams the response to `on_piece`.
     ///
     /// # Errors
-    /// See [`ClientError`]. Also fails if `on_piece` does, or the server sends nothing for [`READ_TIMEOUT`].
+    /// See [`ClientError`]. Also fails if `on_piece` does, or the server sends nothing for `READ_TIMEOUT`.
     pub async fn download(
         &self,
         call: impl IntoCall,

@@ -122,12 +122,12 @@ pub(crate) fn time(ms: u64) -> Markup {
     moment(ms, false)
 }
 
-/// Renders a time like [`time`], but to the second.
+/// Renders a time like [`time()`], but to the second.
 pub(crate) fn exact_time(ms: u64) -> Markup {
     moment(ms, true)
 }
 
-/// Renders an RFC 3339 string like [`time`]. Unparsable text is shown unchanged.
+/// Renders an RFC 3339 string like [`time()`]. Unparsable text is shown unchanged.
 pub(crate) fn time_of(rfc3339: &str) -> Markup {
     let parsed = OffsetDateTime::parse(rfc3339, &time::format_description::well_known::Rfc3339).ok();
     match parsed.and_then(|at| u64::try_from(at.unix_timestamp()).ok()) {

@@ -1,8 +1,7 @@
 //! The lifecycle of a node. This file contains only the order of the phases.
 //!
-//! A node starts from the disk up (directories, blobs, peers, consensus, clients, membership), and
-//! stops from the
-//! clients down. See [`stop`].
+//! A node starts from the disk up (directories, blobs, peers, consensus, clients, membership), and stops from the
+//! clients down. See `stop`.
 //!
 //! **Invariant:** nothing is served before its dependencies are open, and the process exits if an essential
 //! component stops.

@@ -2,7 +2,7 @@
 //! the next leader have it.
 //!
 //! A Pod protects the digest that it reports. Pods and templates also protect every digest that their tag has
-//! pointed to since it was first seen, regardless of host name. Protection lasts for [`KEEP`] after their
+//! pointed to since it was first seen, regardless of host name. Protection lasts for `KEEP` after their
 //! deletion.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -95,7 +95,10 @@ impl PeerBlobs {
             Ok(Err(PeerError::Fault(Fault::Unknown))) => return Ok(None),
             Ok(answer) => answer?,
             Err(_) => {
-                return Err(PeerError::Unreachable { node, why: format!("timed out after {STAT_TIMEOUT:?}") });
+                return Err(PeerError::Unreachable {
+                    node,
+                    why: format!("timed out after {STAT_TIMEOUT:?}"),
+                });
             }
         };
         let size =

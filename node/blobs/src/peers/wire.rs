@@ -7,6 +7,7 @@
 //! GET  /blob/<digest>            Range: bytes=a-b   the data, each chunk verified as it is read
 //! HEAD /blob/<digest>                               its size and the time of its last verification
 //! POST /blob/<digest>/hold       {sources}          store it, fetching it if needed  → StoredBlob
+//! POST /blob/<digest>/verify/<age>                  verify it, unless that was done within <age>
 //! POST /confirm                  {digests}          evidence for each stored blob    → ConfirmResponse
 //! GET  /cache/blob/<digest>      Range: bytes=a-b   a cached blob, as it arrives from its upstream
 //! HEAD /cache/blob/<digest>                         its size, and whether it is still downloading
@@ -25,6 +26,7 @@
 //! POST /mirror                   ?reset             become an upload replica         → ReplicaLength
 //! PATCH /mirror                  ?at                append at the replica            → ReplicaLength
 //! POST /mirror/hold              ?digest,length,at  append any rest and store it     → StoredBlob
+//! POST /mirror/cut-off                              note that the client's request was interrupted
 //! DELETE /mirror                                    discard it
 //! ```
 

@@ -1,6 +1,6 @@
 //! The blobs that removal has to check.
 //!
-//! The list has a bounded size. Beyond [`BLOBS_MAX`], it records only the blobs' buckets, which are rescanned.
+//! The list has a bounded size. Beyond `BLOBS_MAX`, it records only the blobs' buckets, which are rescanned.
 
 use std::collections::BTreeSet;
 

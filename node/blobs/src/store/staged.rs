@@ -161,6 +161,7 @@ impl Staged {
     }
 
     /// Bytes appended so far.
+    #[allow(clippy::len_without_is_empty, reason = "this is a file size")]
     pub fn len(&self) -> u64 {
         self.len
     }

@@ -12,8 +12,7 @@ use crate::image_layout::{Blob, LayoutError, read_json};
 /// The backup format version that this binary writes.
 pub const FORMAT: u32 = 1;
 
-/// The description of a backup. A restore uses `format`, `id`, `metadata` and the policy in
-/// `documents`. The other
+/// The description of a backup. A restore uses `format`, `id`, `metadata` and the policy in `documents`. The other
 /// fields are informational.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BackupDescription {

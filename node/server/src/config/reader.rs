@@ -1,7 +1,6 @@
 //! Looks up settings in flags, environment variables and the file, in that order.
 //!
-//! All errors are collected. A key or variable that is set but never read is also an error, so that a
-//! misspelling
+//! All errors are collected. A key or variable that is set but never read is also an error, so that a misspelling
 //! is not silently ignored.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -29,10 +29,8 @@ pub(super) struct OnDisk {
     pub identity: Arc<Identity>,
 }
 
-/// Opens the directories, creating the data directory if necessary. A missing cluster directory is
-/// generated only
-/// for a node without join addresses, because existing nodes would reject new keys. In Kubernetes it
-/// comes from a
+/// Opens the directories, creating the data directory if necessary. A missing cluster directory is generated only
+/// for a node without join addresses, because existing nodes would reject new keys. In Kubernetes it comes from a
 /// Secret, which may take a while.
 pub(super) async fn open(config: &Config, kubernetes: Option<&Kubernetes>) -> anyhow::Result<OnDisk> {
     let data = DataDir::open(&config.data_dir)?;

@@ -1,9 +1,8 @@
 //! Graceful shutdown, from the clients down.
 //!
 //! The node reports that it is not ready, and hands over leadership and open uploads while requests drain. It
-//! serves peers until consensus has written its checkpoint. The process exits within
-//! `server.shutdown_timeout` even if
-//! a step hangs, because all acknowledged data is already on disk.
+//! serves peers until consensus has written its checkpoint. The process exits within `server.shutdown_timeout` even
+//! if a step hangs, because all acknowledged data is already on disk.
 
 use std::time::Duration;
 

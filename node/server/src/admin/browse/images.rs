@@ -92,14 +92,14 @@ fn page(
     let (repo, mut rows): (&RepoName, Vec<Row<'_>>) = (&query.repo.repo, Vec::new());
     let (mut total, mut tags) = (0, 0);
     for image in &listing.images {
-        let mut matching = listing.tags_of(image).iter().filter(|tag| matches(&query, tag));
+        let mut matching = listing.tags_of(image).iter().filter(|tag| matches(query, tag));
         let Some(first) = matching.next().map(Tag::as_str).or(query.untagged.then_some("")) else {
             continue;
         };
         (total, tags) = (total + 1, tags + u64::from(!query.untagged) + matching.count() as u64);
         rows.extend(Some((image, first)).filter(|row| after.is_none_or(|after| after.is_before(row))));
     }
-    let (rows, mut has_more) = top_n(rows, page_size(query.n), &|a, b| compare(&query, a, b));
+    let (rows, mut has_more) = top_n(rows, page_size(query.n), &|a, b| compare(query, a, b));
     let (mut manifests, mut images, mut all_parts) =
         (ManifestReader::new(view, repo), Vec::new(), Vec::new());
     let mut last = None;
@@ -115,7 +115,7 @@ fn page(
         let Some((mut image, parts)) = read else { continue };
         let tags = listing.tags_of(listed);
         let (first, rest) =
-            (tags.iter().filter(|tag| matches(&query, tag)), tags.iter().filter(|tag| !matches(&query, tag)));
+            (tags.iter().filter(|tag| matches(query, tag)), tags.iter().filter(|tag| !matches(query, tag)));
         (image.tags, image.tag_count) =
             (first.chain(rest).take(TAGS_MAX).cloned().collect(), tags.len() as u64);
         if let Some(row) = listing.newest_tag_of(listed).map(|tag| view.tag(repo, tag)).transpose()?.flatten()

@@ -77,7 +77,7 @@ fn plan(view: &View, rules: &AccessRules, query: &PurgeImages) -> Result<Purge, 
             true => "previously purged data has been erased from all nodes".to_owned(),
             false => format!("previously purged data may still be on {}", holders.join(", ")),
         };
-        return Err(AdminError::NotFound(format!("{}; {left}", not_found(&image))));
+        return Err(AdminError::NotFound(format!("{}; {left}", not_found(image))));
     }
     if let Some(layer) = query.layer {
         if !purge.blobs.contains(&layer) {
@@ -111,7 +111,7 @@ fn plan(view: &View, rules: &AccessRules, query: &PurgeImages) -> Result<Purge, 
 
 /// Returns the manifests and blobs of the image, even if it has already been deleted.
 fn resolve_target(view: &View, image: &Target) -> Result<Purge, StateError> {
-    let (repo, mut next) = (&image.repo, super::target::manifests(&image, view)?);
+    let (repo, mut next) = (image.repo, super::target::manifests(image, view)?);
     match &image.reference {
         None => next.extend(view.deleted_in(repo)?.into_iter().map(|(digest, _)| digest)),
         Some(Reference::Digest(digest)) => next.push(*digest),
@@ -121,7 +121,7 @@ fn resolve_target(view: &View, image: &Target) -> Result<Purge, StateError> {
         Some(Reference::Tag(_)) => {}
     }
     let mut purge =
-        Purge { blobs: super::target::links(&image, view)?.into_iter().collect(), ..Purge::default() };
+        Purge { blobs: super::target::links(image, view)?.into_iter().collect(), ..Purge::default() };
     for (digest, row) in trow_api_spec::image::with_descendants(view, repo, next)? {
         purge.blobs.extend(trow_api_spec::image::blobs(view, repo, &digest, &row)?);
         purge.manifests.insert((repo.clone(), digest));

@@ -133,7 +133,7 @@ pub(in crate::admin) async fn users(
 
 /// Returns the workloads that use `image`, or `None` if it does not exist.
 fn users_of(view: &View, image: &Target) -> Result<Option<Vec<ImageWorkload>>, StateError> {
-    let (manifests, time, mut users) = (super::target::manifests(&image, view)?, view.time()?, Vec::new());
+    let (manifests, time, mut users) = (super::target::manifests(image, view)?, view.time()?, Vec::new());
     for manifest in &manifests {
         for one in retention::running::workloads(view, &image.repo, manifest)? {
             let gone_ms = one.gone_since.map(|since| time.saturating_sub(since));
