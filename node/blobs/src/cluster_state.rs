@@ -1,7 +1,7 @@
 //! The interface through which the blob modules access the metadata.
 //!
 //! They do not use [`Metadata`] directly, so that tests can run several nodes in one process without Raft. See
-//! `sim.rs`.
+//! `testing`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,20 +17,23 @@ use trow_raft_types::{Applied, Command, NodeId};
 /// How long a read waits to be confirmed by a quorum.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Proposes a command on behalf of the named actor.
-pub type Propose = dyn Fn(&str, Command) -> BoxFuture<'static, Result<Applied, ProposeError>> + Send + Sync;
+/// Reads and changes the metadata.
+pub trait MetadataSource: Send + Sync {
+    /// Returns the locally applied metadata, which may be stale.
+    fn view(&self) -> Result<View, StateError>;
+    /// Performs a linearizable read, which requires a quorum.
+    fn confirmed(&self) -> BoxFuture<'static, Result<View, Unconfirmed>>;
+    /// Proposes a command on behalf of `actor`, and waits for its outcome.
+    fn propose(&self, actor: &str, command: Command) -> BoxFuture<'static, Result<Applied, ProposeError>>;
+}
 
 /// A handle to read and change the metadata through this node. Cheap to clone.
 #[derive(Clone)]
 pub struct ClusterState {
     /// This node.
     pub me: NodeId,
-    /// Returns the locally applied metadata, which may be stale.
-    pub view: Arc<dyn Fn() -> Result<View, StateError> + Send + Sync>,
-    /// Performs a linearizable read, which requires a quorum.
-    pub confirmed: Arc<dyn Fn() -> BoxFuture<'static, Result<View, Unconfirmed>> + Send + Sync>,
-    /// Proposes a command and waits for its outcome.
-    pub propose: Arc<Propose>,
+    /// Reads and changes the metadata.
+    pub source: Arc<dyn MetadataSource>,
     /// Notified whenever this node applies log entries.
     pub applied: watch::Receiver<u64>,
     /// The objects that those entries changed.
@@ -39,23 +42,51 @@ pub struct ClusterState {
     pub collected: Arc<Collected>,
 }
 
+impl ClusterState {
+    /// See [`MetadataSource::view`].
+    pub fn view(&self) -> Result<View, StateError> {
+        self.source.view()
+    }
+
+    /// See [`MetadataSource::confirmed`].
+    pub fn confirmed(&self) -> BoxFuture<'static, Result<View, Unconfirmed>> {
+        self.source.confirmed()
+    }
+
+    /// See [`MetadataSource::propose`].
+    pub fn propose(
+        &self,
+        actor: &str,
+        command: Command,
+    ) -> BoxFuture<'static, Result<Applied, ProposeError>> {
+        self.source.propose(actor, command)
+    }
+}
+
 impl From<&Metadata> for ClusterState {
     fn from(metadata: &Metadata) -> ClusterState {
-        let (local, read, propose) = (metadata.clone(), metadata.clone(), metadata.clone());
         ClusterState {
             me: metadata.id(),
-            view: Arc::new(move || Ok(local.local())),
-            confirmed: Arc::new(move || {
-                let read = read.clone();
-                async move { read.read(READ_TIMEOUT).await }.boxed()
-            }),
-            propose: Arc::new(move |actor, command| {
-                let (propose, actor) = (propose.clone(), actor.to_owned());
-                async move { propose.propose(&actor, command).await }.boxed()
-            }),
+            source: Arc::new(metadata.clone()),
             applied: metadata.applied(),
             changes: metadata.changes(),
             collected: metadata.collected(),
         }
+    }
+}
+
+impl MetadataSource for Metadata {
+    fn view(&self) -> Result<View, StateError> {
+        Ok(self.local())
+    }
+
+    fn confirmed(&self) -> BoxFuture<'static, Result<View, Unconfirmed>> {
+        let metadata = self.clone();
+        async move { metadata.read(READ_TIMEOUT).await }.boxed()
+    }
+
+    fn propose(&self, actor: &str, command: Command) -> BoxFuture<'static, Result<Applied, ProposeError>> {
+        let (metadata, actor) = (self.clone(), actor.to_owned());
+        async move { metadata.propose(&actor, command).await }.boxed()
     }
 }

@@ -65,7 +65,7 @@ pub async fn commit(
         let command =
             Command::CommitBlob { repo: repo.clone(), digest: *digest, size, evidence: evidence.clone() };
         failpoint::reached(Point::BeforeCommit).await;
-        let applied = match (agreed.propose)(actor, command).await {
+        let applied = match agreed.propose(actor, command).await {
             Ok(applied) => applied,
             Err(ProposeError::Unknown(why)) => return Err(UploadError::OutcomeUnknown(why)),
             Err(error) => return Err(UploadError::Unavailable(error.to_string())),
@@ -98,7 +98,7 @@ pub async fn already_committed(
     repo: &RepoName,
     digest: &Digest,
 ) -> Result<Option<Applied>, UploadError> {
-    let view = (agreed.confirmed)().await.map_err(unavailable)?;
+    let view = agreed.confirmed().await.map_err(unavailable)?;
     let link = view.link(repo, digest).map_err(unavailable)?;
     let blob = view.blob(digest).map_err(unavailable)?;
     let index = view.applied().map_err(unavailable)?;

@@ -51,7 +51,7 @@ use trow_raft_types::{Algorithm, Applied, Digest, NodeId, Planted, RepoName};
 use crate::peers::wire::StoredBlob;
 use crate::peers::{BlobStat, PeerBlobs};
 use crate::store::Store;
-pub use cluster_state::ClusterState;
+pub use cluster_state::{ClusterState, MetadataSource};
 use durability::{LocalReplicas, QuorumReplicator, already_committed, commit};
 use fault::upload_error;
 use uploads::Uploads;
@@ -127,7 +127,7 @@ impl ClusterBlobs {
 
     /// Queries every member for the blob. Returns the replicas and the members that did not respond.
     pub async fn locate(&self, digest: &Digest) -> Result<(Vec<Replica>, Vec<NodeId>), StateError> {
-        let members = (self.inner.state.view)()?.members()?;
+        let members = self.inner.state.view()?.members()?;
         let LocalReplicas { me, store, peers } = &self.inner.local;
         let answers = members.iter().map(|member| async move {
             if member.id == *me {

@@ -1,6 +1,6 @@
 //! The peer operations that repair and removal use: fetching, confirming and verifying blobs.
 //!
-//! Tests provide their own implementation. See `sim.rs`.
+//! They are functions rather than a trait, because tests replace single operations to inject faults.
 
 use std::sync::Arc;
 use std::time::Duration;

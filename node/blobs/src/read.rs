@@ -151,7 +151,7 @@ impl ReplicaSources {
             return match from_disk(&self.store, digest, self.size, range).await {
                 Ok(body) => Some(body),
                 Err(ReadError::NotFound) => {
-                    let partition = (self.state.view)().and_then(|view| view.partition(digest.partition()));
+                    let partition = self.state.view().and_then(|view| view.partition(digest.partition()));
                     if partition.is_ok_and(|partition| partition.owned_by(self.me)) {
                         self.store.report_missing(digest);
                     }
@@ -178,7 +178,7 @@ impl ReplicaSources {
 
     /// Returns this node and its peers, in the order to try them.
     fn replicas_by_preference(&self) -> Result<Vec<NodeId>, StateError> {
-        let view = (self.state.view)()?;
+        let view = self.state.view()?;
         let away = view.blob(&self.digest)?.map(|blob| blob.away).unwrap_or_default();
         let partition = view.partition(self.digest.partition())?;
         let silence =

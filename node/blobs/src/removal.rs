@@ -152,7 +152,7 @@ impl Removal {
 
     /// Returns whether the cache index is loaded and the list of unknown files belongs to this cluster.
     fn is_ready(&self) -> bool {
-        let has_joined = (self.state.view)().is_ok_and(|view| self.store.unknown().belongs_to(&view));
+        let has_joined = self.state.view().is_ok_and(|view| self.store.unknown().belongs_to(&view));
         has_joined && self.store.cached().is_complete()
     }
 
@@ -238,7 +238,7 @@ impl Removal {
 
     /// Returns the collected blobs that have not been processed yet.
     fn collected(&self) -> Vec<CollectedBlob> {
-        (self.state.view)().map(|view| self.state.collected.all(&view)).unwrap_or_default()
+        self.state.view().map(|view| self.state.collected.all(&view)).unwrap_or_default()
     }
 
     /// Runs one pass, then deletes the unknown files whose grace period has expired.
@@ -260,7 +260,7 @@ impl Removal {
         collected: &[CollectedBlob],
         full: bool,
     ) -> Result<PassStats, RemovalError> {
-        if (self.state.view)()?.member(self.state.me)?.is_none() {
+        if self.state.view()?.member(self.state.me)?.is_none() {
             return Err(RemovalError::NotMember);
         }
         if full {

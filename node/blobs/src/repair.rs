@@ -170,7 +170,7 @@ impl Repair {
         let (store, agreed) = (self.store.clone(), self.state.clone());
         let asked = partitions.clone();
         let compared = tokio::task::spawn_blocking(move || {
-            let view = (agreed.view)()?;
+            let view = agreed.view()?;
             let (mut single, mut whole) = (Differences::default(), Differences::default());
             for digest in &blobs {
                 compare::blob(&store, &view, agreed.me, digest, &mut single)?;
@@ -222,7 +222,7 @@ impl Repair {
         self.tasks.spawn(async move {
             let node = agreed.me;
             let command = Command::PartitionReady { node, generation, partitions: partitions.clone() };
-            let reported = (agreed.propose)(SYSTEM, command).await;
+            let reported = agreed.propose(SYSTEM, command).await;
             let is_done = reported.is_ok_and(|applied| applied.outcome == Outcome::Done);
             TaskDone::Report { partitions, is_done }
         });
@@ -245,9 +245,9 @@ impl Repair {
     /// Marks the blob as lost, as of the log index `seen`.
     fn record_lost(&mut self, digest: Digest, seen: u64) {
         tracing::error!(%digest, "blob has no replicas, marking it as lost");
-        let propose = Arc::clone(&self.state.propose);
+        let state = Arc::clone(&self.state.source);
         self.tasks.spawn(async move {
-            let _ = propose(SYSTEM, Command::SetLost { digests: vec![digest], seen }).await;
+            let _ = state.propose(SYSTEM, Command::SetLost { digests: vec![digest], seen }).await;
             TaskDone::RecordLost
         });
     }
@@ -255,7 +255,7 @@ impl Repair {
 
 /// Returns how long this node lets the owners before it settle the blob.
 fn settle_delay(agreed: &ClusterState, digest: &Digest) -> Duration {
-    let partition = (agreed.view)().and_then(|view| view.partition(digest.partition()));
+    let partition = agreed.view().and_then(|view| view.partition(digest.partition()));
     let rank = partition
         .ok()
         .and_then(|partition| partition.owners.iter().position(|owner| owner.node == agreed.me));

@@ -106,7 +106,7 @@ impl ReplicaCounter {
     /// Returns counts that cover all changes before this call, or the latest counts after `limit`.
     pub async fn fresh(&self, limit: Duration) -> ReplicaCounts {
         let inner = &self.inner;
-        let index = (inner.state.view)().and_then(|view| view.applied()).unwrap_or_default();
+        let index = inner.state.view().and_then(|view| view.applied()).unwrap_or_default();
         let files = inner.store.changes().position();
         let covers =
             |counts: &ReplicaCounts| counts.uncounted == 0 && counts.index >= index && counts.files >= files;

@@ -85,13 +85,13 @@ async fn remove_expired(state: &ClusterState, room: SizeLimits) -> Result<u64, E
     let crowded = early_expiry_cutoff(state, room).await?;
     let (mut position, mut count) = (None, 0);
     loop {
-        let view = (state.confirmed)().await?;
+        let view = state.confirmed().await?;
         let before = view.time()?.saturating_sub(KEEP.as_millis() as u64).max(crowded);
         let from = position.take();
         let (expired, next) = blocking(move || expired(&view, from, before)).await?;
         if !expired.is_empty() {
             count += expired.len() as u64;
-            (state.propose)(SYSTEM, Command::ReclaimCached { manifests: expired, before }).await?;
+            state.propose(SYSTEM, Command::ReclaimCached { manifests: expired, before }).await?;
         }
         match next {
             Some(next) => position = Some(next),
@@ -102,7 +102,7 @@ async fn remove_expired(state: &ClusterState, room: SizeLimits) -> Result<u64, E
 
 /// Returns the last-pull time before which manifests must expire to free space, or 0 if there is enough.
 async fn early_expiry_cutoff(state: &ClusterState, room: SizeLimits) -> Result<u64, ExpiryError> {
-    let view = (state.confirmed)().await?;
+    let view = state.confirmed().await?;
     let total = view.cached_bytes()?;
     if total <= room.high {
         return Ok(0);
@@ -112,7 +112,7 @@ async fn early_expiry_cutoff(state: &ClusterState, room: SizeLimits) -> Result<u
     // Bytes by the time of the last pull.
     let (mut bytes, mut position) = (BTreeMap::<u64, u64>::new(), None);
     loop {
-        let view = (state.view)()?;
+        let view = state.view()?;
         let from = position.take();
         let (sizes, next) = blocking(move || sizes(&view, from, limit)).await?;
         for (pulled, size) in sizes {

@@ -47,7 +47,7 @@ use crate::stats::StatsCollector;
 use crate::webhook_tls::Trust;
 use policy::GetPolicySource;
 pub use routes::{openapi, router};
-use survey::{CountBlobs, IsReachable, LocateBlobs, Survey};
+use survey::Members;
 
 /// Returns this node's StatefulSet and its desired replica count.
 pub type GetStatefulSet = Arc<dyn Fn() -> Option<StatefulSetInfo> + Send + Sync>;
@@ -60,13 +60,9 @@ pub struct Admin {
     /// The cluster's blobs.
     pub blobs: ClusterBlobs,
     /// Queries the status of all members.
-    pub survey: Survey,
-    /// Reports whether a member is reachable.
-    pub is_reachable: IsReachable,
+    pub members: Arc<dyn Members>,
     /// The cached cluster status.
     pub status_cache: status::StatusCache,
-    /// Counts the blobs in a partition.
-    pub count_blobs: CountBlobs,
     /// Prefetches images from upstream registries.
     pub warmer: Warmer,
     /// Evaluates the image policy as the admission webhook does.
@@ -79,8 +75,6 @@ pub struct Admin {
     pub policy_origin: GetPolicySource,
     /// Returns this node's StatefulSet, if any.
     pub stateful_set: GetStatefulSet,
-    /// Queries which members store a set of blobs.
-    pub locate_blobs: LocateBlobs,
     /// Starts a scrub on all members, or queries its progress.
     pub scrub: CollectPasses,
     /// Authenticates and authorizes requests.

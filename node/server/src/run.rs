@@ -20,6 +20,7 @@ mod initial_sync;
 mod keep_quorum;
 mod kubernetes;
 mod leave;
+mod members;
 mod oidc;
 mod other_clusters;
 mod peer_server;

@@ -46,7 +46,7 @@ pub struct ClusterHistory {
     pub restored_from: Option<BackupId>,
     /// The cluster time in milliseconds, which is independent of any wall clock.
     pub time_ms: u64,
-    /// `gc.grace`.
+    /// The `gc.grace` setting, in milliseconds.
     pub grace_ms: u64,
 }
 

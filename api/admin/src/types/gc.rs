@@ -11,7 +11,7 @@ use super::file_count::FileCount;
 /// The response to `GET gc`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct GcStatus {
-    /// `gc.grace`.
+    /// The `gc.grace` setting, in milliseconds.
     pub grace_ms: u64,
     /// The `gc.interval` setting, in milliseconds. 0 if automatic garbage collection is disabled.
     pub interval_ms: u64,
@@ -58,7 +58,7 @@ pub struct GcReport {
 pub struct BlobTotals {
     /// The number of blobs.
     pub blobs: u64,
-    /// Their bytes.
+    /// Their total size in bytes.
     pub bytes: u64,
 }
 
@@ -84,7 +84,7 @@ pub struct UntaggedUsage {
 /// The result of a garbage collection run.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct GcResult {
-    /// How many blobs.
+    /// The number of blobs.
     pub blobs: u64,
     /// The total size of the deleted blobs in bytes, excluding additional replicas.
     pub bytes: u64,
@@ -95,9 +95,9 @@ pub struct GcResult {
 /// One member's report on its unused blob files.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct MemberFiles {
-    /// Its id.
+    /// The member's node ID.
     pub id: String,
-    /// Its name.
+    /// The member's name.
     pub name: String,
     /// The report. Null if the member is unreachable or its version does not support reports.
     pub files: Option<FilesReport>,

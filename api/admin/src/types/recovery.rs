@@ -51,9 +51,9 @@ pub struct RecoveryResponse {
 /// Content that cannot be pulled after a recovery, until it is pushed again or a lost node returns with it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct MissingContent {
-    /// How many blobs.
+    /// The number of blobs.
     pub blobs: u64,
-    /// Their bytes.
+    /// Their total size in bytes.
     pub bytes: u64,
     /// The images that use these blobs.
     pub images: BTreeSet<String>,

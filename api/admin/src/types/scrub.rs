@@ -19,9 +19,9 @@ pub struct ScrubStatus {
 /// The scrub status of one member.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct MemberScrubStatus {
-    /// Its id.
+    /// The member's node ID.
     pub id: String,
-    /// Its name.
+    /// The member's name.
     pub name: String,
     /// The member's passes. Null if it is unreachable or does not support scrubbing.
     pub passes: Option<ScrubPasses>,
@@ -73,7 +73,7 @@ pub struct ScrubPass {
     pub after: Option<Digest>,
     /// The number of blobs read.
     pub blobs: u64,
-    /// Their bytes.
+    /// Their total size in bytes.
     pub bytes: u64,
     /// The total size of all blobs on the node, in bytes.
     pub total_bytes: u64,

@@ -105,7 +105,7 @@ impl QuorumReplicator {
     ) -> Result<(), UploadError> {
         let me = self.local.me;
         let members = self.members()?;
-        let view = (self.state.view)().map_err(unavailable)?;
+        let view = self.state.view().map_err(unavailable)?;
         let applied = view.applied().map_err(unavailable)?;
         let told = refused.filter(|refused| refused.index > applied).map_or(0, |refused| refused.count);
         let needed = told.max(view.write_quorum().map_err(unavailable)?);
@@ -167,7 +167,7 @@ impl QuorumReplicator {
     }
 
     fn members(&self) -> Result<Members, UploadError> {
-        (self.state.view)().and_then(|view| Members::from_view(&view)).map_err(unavailable)
+        self.state.view().and_then(|view| Members::from_view(&view)).map_err(unavailable)
     }
 }
 

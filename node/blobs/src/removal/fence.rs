@@ -33,7 +33,7 @@ impl Fence {
 
     /// Returns whether the store's generation differs from the metadata's, or has too many acknowledged blobs.
     pub(super) fn is_needed(&self) -> bool {
-        let member = (self.state.view)().and_then(|view| view.member(self.state.me)).ok().flatten();
+        let member = self.state.view().and_then(|view| view.member(self.state.me)).ok().flatten();
         member.is_some_and(|member| {
             self.store.ledger().adopt(member.generation);
             member.generation != self.store.generation() || self.store.ledger().count() > ACKNOWLEDGED_MAX
@@ -46,9 +46,9 @@ impl Fence {
     /// See [`RemovalError`]. The store keeps its current generation.
     pub async fn advance(&self) -> Result<(), RemovalError> {
         let me = self.state.me;
-        let member = (self.state.view)()?.member(me)?.ok_or(RemovalError::NotMember)?;
+        let member = self.state.view()?.member(me)?.ok_or(RemovalError::NotMember)?;
         let generation = self.store.reserve_generation(member.generation).await?;
-        let applied = (self.state.propose)(SYSTEM, Command::FenceStore { node: me, generation }).await?;
+        let applied = self.state.propose(SYSTEM, Command::FenceStore { node: me, generation }).await?;
         if let Outcome::Rejected(refusal) = applied.outcome {
             return Err(RemovalError::Rejected(refusal));
         }
@@ -56,7 +56,7 @@ impl Fence {
         let is_applied = async {
             loop {
                 batches.mark_unchanged();
-                let member = (self.state.view)()?.member(me)?.ok_or(RemovalError::NotMember)?;
+                let member = self.state.view()?.member(me)?.ok_or(RemovalError::NotMember)?;
                 if member.generation >= generation {
                     return Ok::<_, RemovalError>(());
                 }

@@ -32,7 +32,7 @@ pub fn collect_reports(removal: Removal, peers: PeerBlobs) -> CollectReports {
     Arc::new(move |method| {
         let (removal, peers) = (removal.clone(), peers.clone());
         Box::pin(async move {
-            let view = (removal.state.view)()?;
+            let view = removal.state.view()?;
             let (mut members, index) = (view.members()?, view.applied()?);
             drop(view);
             members.sort_by(|a, b| a.name.cmp(&b.name));

@@ -44,17 +44,17 @@ async fn remove(
     fence: &Fence,
     forget: Option<&PurgeHook>,
 ) -> Result<Option<String>, RemovalError> {
-    let purged = Purged::pending(&(state.view)()?, state.me)?;
+    let purged = Purged::pending(&state.view()?, state.me)?;
     let Some(last) = purged.iter().map(Purged::index).max() else { return Ok(None) };
     fence.advance().await?;
     let mut is_done = BTreeMap::new();
     let files = store.clone();
     blocking(move || files.reload_quarantine()).await?;
     for purged in purged {
-        let (view, index, digest) = (state.view.clone(), purged.index(), purged.digest());
-        store.delete(&digest, move |blob| blob.purged(&view().ok()?, purged)).await?;
+        let (source, index, digest) = (state.source.clone(), purged.index(), purged.digest());
+        store.delete(&digest, move |blob| blob.purged(&source.view().ok()?, purged)).await?;
         let is_gone = store.finish_purge(&digest).await?;
-        *is_done.entry(index).or_insert(true) &= is_gone || (state.view)()?.blob(&digest)?.is_some();
+        *is_done.entry(index).or_insert(true) &= is_gone || state.view()?.blob(&digest)?.is_some();
     }
     if let Some(forget) = forget
         && let Err(why) = forget(last).await
@@ -62,7 +62,7 @@ async fn remove(
         return Ok(Some(why));
     }
     for (&index, _) in is_done.iter().filter(|(_, is_done)| **is_done) {
-        (state.propose)(SYSTEM, Command::PurgeDone { node: state.me, index }).await?;
+        state.propose(SYSTEM, Command::PurgeDone { node: state.me, index }).await?;
     }
     let why = "its blobs are being pushed again, or the scrub found this node's metadata corrupt";
     Ok(is_done.into_values().any(|is_done| !is_done).then(|| why.to_owned()))

@@ -107,7 +107,7 @@ impl Removal {
     /// as unknown. Blocks.
     fn needed_from_quarantine(&self) -> Result<Vec<Digest>, RemovalError> {
         self.store.reload_quarantine()?;
-        let (view, mut needed, mut unlisted) = ((self.state.view)()?, Vec::new(), Vec::new());
+        let (view, mut needed, mut unlisted) = (self.state.view()?, Vec::new(), Vec::new());
         for digest in self.store.quarantine().digests() {
             match view.blob(&digest)? {
                 Some(_) if self.store.size_of(&digest).is_some() => {}

@@ -74,7 +74,7 @@ impl Removal {
 
     /// Counts the remaining files of collected and purged blobs. Blocks.
     pub(super) fn pending(&self) -> Result<FileCount, StateError> {
-        let (view, mut pending) = ((self.state.view)()?, FileCount::default());
+        let (view, mut pending) = (self.state.view()?, FileCount::default());
         let collected = self.state.collected.all(&view).into_iter().map(|blob| blob.digest);
         let collected = collected.filter(|digest| !self.store.cached().contains(digest));
         for digest in collected.chain(Purged::pending(&view, self.state.me)?.iter().map(Purged::digest)) {

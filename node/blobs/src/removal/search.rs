@@ -46,7 +46,7 @@ impl Search {
         searched: &mut SearchedPartitions,
         worklist: &mut Worklist,
     ) -> Result<(), StateError> {
-        let view = (self.state.view)()?;
+        let view = self.state.view()?;
         let mut found = Removable::default();
         for digest in news.blobs.iter().filter(|digest| self.exists(digest)) {
             // Collected blobs are tracked in a separate list.
@@ -76,7 +76,7 @@ impl Search {
     pub(super) fn scan(&self, portion: &Batch) -> Result<Removable, RemovalError> {
         let mut found = Removable::default();
         // Take a new view for each batch, because an open view prevents the metadata store from reusing pages.
-        let view = (self.state.view)()?;
+        let view = self.state.view()?;
         let digests: BTreeSet<Digest> = match portion {
             Batch::Blobs(digests) => digests.iter().copied().filter(|digest| self.exists(digest)).collect(),
             Batch::Bucket(bucket) => {
@@ -122,7 +122,7 @@ impl Search {
             }
             unknown.insert(*digest, size);
             // The blob may have been committed or deleted since `view` was taken.
-            if (self.state.view)()?.blob(digest)?.is_some() || !self.exists(digest) {
+            if self.state.view()?.blob(digest)?.is_some() || !self.exists(digest) {
                 unknown.remove(digest);
             }
         }

@@ -40,7 +40,7 @@ impl Removal {
             }
             sleep(step).await;
             // Count only the planned step, and only with a quorum, so that a freeze or outage does not use up the grace.
-            if !(self.state.confirmed)().await.is_ok_and(|view| self.store.unknown().belongs_to(&view)) {
+            if !self.state.confirmed().await.is_ok_and(|view| self.store.unknown().belongs_to(&view)) {
                 continue;
             }
             let store = self.store.clone();
@@ -96,14 +96,14 @@ impl Removal {
         trigger: Trigger,
         total: &mut DeletedFiles,
     ) -> Result<(), RemovalError> {
-        if digests.is_empty() || (self.state.view)()?.is_restoring()? {
+        if digests.is_empty() || self.state.view()?.is_restoring()? {
             return Ok(());
         }
         if !self.planted.is(Variant::C2NoFence) {
             self.fence.advance().await?;
         }
-        let view = self.state.view.clone();
-        let pinned = blocking(move || pinned_blobs(&view()?)).await?;
+        let source = self.state.source.clone();
+        let pinned = blocking(move || pinned_blobs(&source.view()?)).await?;
         let mut failed = None;
         for digest in digests {
             if matches!(trigger, Trigger::Requested { until } if until <= Instant::now()) {
@@ -131,7 +131,7 @@ impl Removal {
         pinned: &HashSet<Digest>,
         total: &mut DeletedFiles,
     ) -> Result<(), StoreError> {
-        let is_listed = (self.state.view)().and_then(|view| view.blob(digest)).is_ok_and(|row| row.is_some());
+        let is_listed = self.state.view().and_then(|view| view.blob(digest)).is_ok_and(|row| row.is_some());
         if is_listed {
             self.store.unknown().remove(digest);
         } else if pinned.contains(digest) && self.store.size_of(digest).is_some() {
@@ -140,10 +140,10 @@ impl Removal {
             blocking(move || store.cached().recover(&adopted)).await?;
             self.store.unknown().remove(digest);
         } else {
-            let (view, grace) = (self.state.view.clone(), self.grace);
+            let (source, grace) = (self.state.source.clone(), self.grace);
             let deleted = self.store.delete(digest, move |blob| match trigger {
-                Trigger::GraceExpired => blob.grace_expired(&view().ok()?, grace),
-                Trigger::Requested { .. } => blob.requested(&view().ok()?),
+                Trigger::GraceExpired => blob.grace_expired(&source.view().ok()?, grace),
+                Trigger::Requested { .. } => blob.requested(&source.view().ok()?),
             });
             let deleted = deleted.await?;
             total.unknown.extend(deleted.blob);

@@ -59,7 +59,7 @@ impl Unlinker {
     async fn delete(&self, digest: &Digest, confirmed: Vec<Evidence>) -> Result<Deleted, StoreError> {
         let state = self.state.clone();
         let deleted = self.store.delete(digest, move |blob| {
-            let view = (state.view)().ok()?;
+            let view = state.view().ok()?;
             blob.collected(&view, &state.collected).or_else(|| blob.replicated(&view, state.me, &confirmed))
         });
         deleted.await
@@ -68,12 +68,12 @@ impl Unlinker {
     /// Deletes the quarantined files of a blob if all of its owners have a replica.
     pub(super) async fn unlink_quarantined(&self, digest: &Digest) -> Result<FileCount, RemovalError> {
         let state = self.state.clone();
-        if (state.view)()?.blob(digest)?.is_none() {
+        if state.view()?.blob(digest)?.is_none() {
             return Ok(FileCount::default());
         }
         let mut confirmed = self.confirm_with_owners(&[*digest]).await?;
         // An owner verifies its own replica below.
-        if !(state.view)()?.partition(digest.partition())?.owned_by(state.me) {
+        if !state.view()?.partition(digest.partition())?.owned_by(state.me) {
             self.discard_unverified(&[*digest], &mut confirmed).await?;
         }
         let mut confirmed = confirmed.remove(digest).unwrap_or_default();
@@ -81,7 +81,7 @@ impl Unlinker {
         if let Ok(Some(true)) = self.store.verify_paced(digest, |_| async {}).await {
             confirmed.extend(self.store.confirm(digest).await?.map(|held| held.evidence(state.me)));
         }
-        let deleted = self.store.delete(digest, move |blob| blob.replaced(&(state.view)().ok()?, &confirmed));
+        let deleted = self.store.delete(digest, move |blob| blob.replaced(&state.view().ok()?, &confirmed));
         Ok(deleted.await?.quarantined)
     }
 
@@ -89,7 +89,7 @@ impl Unlinker {
     async fn confirm_with_owners(&self, digests: &[Digest]) -> Result<Confirmations, RemovalError> {
         let mut questions: HashMap<NodeId, Vec<Digest>> = HashMap::new();
         {
-            let view = (self.state.view)()?;
+            let view = self.state.view()?;
             for digest in digests {
                 if view.blob(digest)?.is_some() {
                     for owner in view.partition(digest.partition())?.owners {
@@ -115,7 +115,7 @@ impl Unlinker {
     ) -> Result<(), RemovalError> {
         let mut questions: HashMap<NodeId, Vec<Digest>> = HashMap::new();
         {
-            let view = (self.state.view)()?;
+            let view = self.state.view()?;
             for digest in digests {
                 for evidence in confirmed.get(digest).into_iter().flatten() {
                     if view.member(evidence.node)?.is_some_and(|owner| owner.generation > evidence.generation)
@@ -154,7 +154,7 @@ impl Unlinker {
         for digest in digests {
             let Some(given) = confirmed.get(digest) else { continue };
             let owners: Vec<NodeId> = {
-                let view = (self.state.view)()?;
+                let view = self.state.view()?;
                 if view.blob(digest)?.is_some_and(|row| row.size <= SMALL) {
                     continue;
                 }
@@ -206,14 +206,14 @@ impl Unlinker {
     pub(super) async fn report_found(&self, digests: &[Digest]) -> Result<(), RemovalError> {
         let mut blobs = Vec::new();
         for digest in digests {
-            let is_lost = (self.state.view)()?.blob(digest)?.is_some_and(|row| row.lost);
+            let is_lost = self.state.view()?.blob(digest)?.is_some_and(|row| row.lost);
             if is_lost && let Ok(Some(held)) = self.store.confirm(digest).await {
                 blobs.push((*digest, vec![held.evidence(self.state.me)]));
             }
         }
         if !blobs.is_empty() {
             tracing::info!(count = blobs.len(), "found lost blobs on this node, replicating them");
-            (self.state.propose)(SYSTEM, Command::SettleBlobs { blobs }).await?;
+            self.state.propose(SYSTEM, Command::SettleBlobs { blobs }).await?;
         }
         Ok(())
     }

@@ -41,7 +41,7 @@ pub(super) async fn fetch(
     limit: &RateLimiter,
     digest: Digest,
 ) -> FetchOutcome {
-    let (order, seen) = match (agreed.view)().and_then(|view| sources(&view, agreed.me, &digest, others)) {
+    let (order, seen) = match agreed.view().and_then(|view| sources(&view, agreed.me, &digest, others)) {
         Ok(Some(found)) => found,
         Ok(None) => return FetchOutcome::Done,
         Err(err) => {
@@ -50,7 +50,7 @@ pub(super) async fn fetch(
         }
     };
     // The file may have become readable again, or have been restored from quarantine.
-    let row = (agreed.view)().and_then(|view| view.blob(&digest)).ok().flatten();
+    let row = agreed.view().and_then(|view| view.blob(&digest)).ok().flatten();
     if row.is_some_and(|row| store.size_of(&digest) == Some(row.size))
         && !store.unreadable().contains(&digest)
     {
@@ -106,10 +106,10 @@ async fn fetch_from(
     }
     // The partition may have been reassigned during the fetch. Removal may already have run, so notify it again.
     let unreadable = |err: StateError| Failure::Source(err.to_string());
-    let before = (agreed.view)().map_err(unreadable)?;
+    let before = agreed.view().map_err(unreadable)?;
     if wanted(&before, agreed.me, &digest).map_err(unreadable)?.is_some() {
         staged.persist(&digest).await.map_err(store_failed)?;
-        let after = (agreed.view)().map_err(unreadable)?;
+        let after = agreed.view().map_err(unreadable)?;
         if wanted(&after, agreed.me, &digest).map_err(unreadable)?.is_none() {
             agreed.changes.touch_blob(&digest);
             agreed.collected.record_dropped(&before, &after, &digest).map_err(unreadable)?;

@@ -41,7 +41,7 @@ pub(super) async fn settle(
     others: &PeerOps,
     digests: Vec<Digest>,
 ) -> Vec<Digest> {
-    let pending = match (agreed.view)().and_then(|view| pending(&view, &digests)) {
+    let pending = match agreed.view().and_then(|view| pending(&view, &digests)) {
         Ok(pending) => pending,
         Err(err) => {
             tracing::error!(cause = %err, "repair failed to read the metadata store, will retry");
@@ -71,7 +71,7 @@ pub(super) async fn settle(
     if !blobs.is_empty() {
         let settled: Vec<Digest> = blobs.iter().map(|(digest, _)| *digest).collect();
         // The proposal is rejected if a fence has invalidated the evidence. The next attempt collects it again.
-        if let Ok(applied) = (agreed.propose)(SYSTEM, Command::SettleBlobs { blobs }).await
+        if let Ok(applied) = agreed.propose(SYSTEM, Command::SettleBlobs { blobs }).await
             && applied.outcome == Outcome::Done
         {
             left.retain(|digest, _| !settled.contains(digest));

@@ -74,7 +74,7 @@ fn start(repair: &mut Repair, done: &mpsc::UnboundedSender<TaskDone>) {
     if let Some(partitions) = repair.work.start_reporting() {
         let generation = repair.store.generation();
         let command = Command::PartitionReady { node, generation, partitions: partitions.clone() };
-        let reported = (repair.state.propose)(SYSTEM, command).map(|reported| {
+        let reported = repair.state.propose(SYSTEM, command).map(|reported| {
             let is_done = reported.is_ok_and(|applied| applied.outcome == Outcome::Done);
             TaskDone::Report { partitions, is_done }
         });
@@ -89,7 +89,7 @@ fn start(repair: &mut Repair, done: &mpsc::UnboundedSender<TaskDone>) {
 fn finish(repair: &mut Repair, task: TaskDone) {
     let TaskDone::Fetch(digest, outcome) = task else { return repair.finish(task) };
     if let Some(seen) = repair.work.fetched(digest, outcome) {
-        let recorded = (repair.state.propose)(SYSTEM, Command::SetLost { digests: vec![digest], seen });
+        let recorded = repair.state.propose(SYSTEM, Command::SetLost { digests: vec![digest], seen });
         spawn(Some(repair.state.me), recorded.map(drop));
     }
 }

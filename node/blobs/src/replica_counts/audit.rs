@@ -46,7 +46,7 @@ impl Auditor {
     /// # Errors
     /// The metadata store or the files cannot be read.
     pub fn audit(&self) -> Result<Audit, AuditError> {
-        let (view, mut audit) = ((self.state.view)()?, Audit::default());
+        let (view, mut audit) = (self.state.view()?, Audit::default());
         let mut files: HashSet<Digest> = HashSet::new();
         for bucket in 0..=u8::MAX {
             files.extend(self.store.list(bucket)?);

@@ -151,7 +151,7 @@ impl Comparison {
     /// Returns the current metadata with its position in the change feed, or `None` if it keeps changing.
     fn take_snapshot(&self) -> Result<Option<MetadataSnapshot>, CountError> {
         for _ in 0..TRIES {
-            if let Some((view, position)) = self.state.changes.read_quiescent(|| (self.state.view)()) {
+            if let Some((view, position)) = self.state.changes.read_quiescent(|| self.state.view()) {
                 let view = view?;
                 let index = view.applied()?;
                 return Ok(Some(MetadataSnapshot { view, position, index }));

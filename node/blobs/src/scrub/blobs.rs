@@ -72,7 +72,7 @@ impl BlobScrub {
         let (corrupt, mut missing) = (self.record.get().running.unwrap_or_default().damage, Vec::new());
         for id in PartitionId::all() {
             let (store, agreed) = (self.store.clone(), self.state.clone());
-            let found = blocking(move || vanished(&store, &(agreed.view)()?, agreed.me, id)).await;
+            let found = blocking(move || vanished(&store, &agreed.view()?, agreed.me, id)).await;
             for digest in found.inspect_err(|error| self.record_unchecked(number, error)).unwrap_or_default()
             {
                 self.store.report_missing(&digest);
@@ -166,7 +166,7 @@ impl BlobScrub {
     }
 
     fn outcome(&self, digest: &Digest) -> Result<RepairOutcome, StateError> {
-        let view = (self.state.view)()?;
+        let view = self.state.view()?;
         Ok(match view.blob(digest)? {
             _ if self.store.size_of(digest).is_some() => RepairOutcome::Healed,
             Some(row) if row.lost => RepairOutcome::Lost,

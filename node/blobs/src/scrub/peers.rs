@@ -30,12 +30,12 @@ pub fn collect_passes(scrub: Scrub, peers: PeerBlobs) -> CollectPasses {
     Arc::new(move |method| {
         let (scrub, peers) = (scrub.clone(), peers.clone());
         Box::pin(async move {
-            let view = &scrub.blobs.state.view;
-            let mut members = view()?.members()?;
+            let state = &scrub.blobs.state;
+            let mut members = state.view()?.members()?;
             members.sort_by(|a, b| a.name.cmp(&b.name));
             let asked =
                 members.into_iter().map(|member| request_passes(&scrub, &peers, member, method.clone()));
-            Ok(ScrubStatus { members: join_all(asked).await, lost: view()?.lost_count()? })
+            Ok(ScrubStatus { members: join_all(asked).await, lost: state.view()?.lost_count()? })
         })
     })
 }

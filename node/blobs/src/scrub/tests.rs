@@ -135,7 +135,7 @@ async fn a_pass_reports_a_blob_whose_only_file_is_gone() {
     let mut reported = sim.store(1).repair_hints();
     let repair = async {
         let lost = Command::SetLost { digests: vec![reported.recv().await.unwrap()], seen: u64::MAX };
-        (sim.cluster_state(1).propose)("test", lost).await.unwrap();
+        sim.cluster_state(1).propose("test", lost).await.unwrap();
     };
     let (pass, _) = tokio::join!(pass(&sim, dir.path(), 0), timeout(Duration::from_secs(30), repair));
     assert_eq!(pass.damage, [CorruptBlob { digest, outcome: RepairOutcome::Lost }]);

@@ -57,7 +57,7 @@ pub async fn elect(world: Arc<World>) {
 }
 
 async fn control(world: Arc<World>, process: Process, term: watch::Sender<()>) {
-    while (process.state.confirmed)().await.is_err() && !term.is_closed() {
+    while process.state.confirmed().await.is_err() && !term.is_closed() {
         sleep(INTERVAL).await;
     }
     let mut ticked = Instant::now();
@@ -110,7 +110,7 @@ fn next_step(world: &World, process: &Process) -> Option<Step> {
 
 /// Mirrors the steps of `gc/unused.rs`, which needs the real handle: one page each of undo, links and blobs.
 async fn collect_garbage(process: &Process) -> Option<()> {
-    let (read, first) = (&process.state.confirmed, Position::default());
+    let (read, first) = (|| process.state.confirmed(), Position::default());
     let take = |command| async { process.propose(command).await.filter(|done| *done == Outcome::Done) };
     let before = due_before(&read().await.ok()?, GC).unwrap()?;
     let undoable = read().await.ok()?.undoable(&first).unwrap().items;

@@ -8,9 +8,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use tokio::sync::watch;
+use trow_raft_consensus::ProposeError;
 use trow_raft_consensus::Unconfirmed;
+use trow_raft_state::StateError;
 use trow_raft_state::{State, View};
+use trow_raft_types::Applied;
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{ClusterId, Command, NodeId, Outcome};
 
@@ -20,6 +24,7 @@ use super::trace::Event;
 use super::world::{GC, PARTITIONS, World};
 use super::{checker, log, network};
 use crate::ClusterState;
+use crate::MetadataSource;
 use crate::removal::Removal;
 use crate::repair::{Repair, simulated};
 use crate::store::Store;
@@ -47,12 +52,12 @@ impl Deref for Process {
 impl Process {
     /// Returns the applied metadata.
     pub fn view(&self) -> View {
-        (self.state.view)().unwrap()
+        self.state.view().unwrap()
     }
 
     /// Proposes a command. Returns `None` if the outcome is unknown.
     pub async fn propose(&self, command: Command) -> Option<Outcome> {
-        (self.state.propose)(SYSTEM, command).await.ok().map(|applied| applied.outcome)
+        self.state.propose(SYSTEM, command).await.ok().map(|applied| applied.outcome)
     }
 }
 
@@ -107,21 +112,41 @@ fn cluster_state(
     state: &Arc<State>,
     applied: &watch::Sender<u64>,
 ) -> ClusterState {
-    let (proposing, here, seq) = (world.clone(), applied.subscribe(), AtomicU64::new(1));
-    let propose = move |_: &str, command| {
-        let envelope = log::envelope(me, boot, seq.fetch_add(1, Ordering::Relaxed), command);
-        let (proposed, here) = (log::propose(proposing.clone(), envelope), here.clone());
-        async move {
-            let applied = proposed.await?;
-            // Like the real handle, return the outcome after a second even if this node is still behind.
-            has_applied(here, applied.index, Duration::from_secs(1)).await;
-            Ok(applied)
-        }
-        .boxed()
+    let source = ProcessMetadata {
+        world: world.clone(),
+        me,
+        boot,
+        sequence: AtomicU64::new(1),
+        state: state.clone(),
+        applied: applied.subscribe(),
     };
-    let (reading, here, read) = (world.clone(), applied.subscribe(), state.clone());
-    let confirmed = move || {
-        let (world, here, state) = (reading.clone(), here.clone(), read.clone());
+    ClusterState {
+        me,
+        source: Arc::new(source),
+        applied: applied.subscribe(),
+        changes: Arc::default(),
+        collected: Arc::default(),
+    }
+}
+
+/// The metadata as one process sees it.
+struct ProcessMetadata {
+    world: Arc<World>,
+    me: NodeId,
+    boot: u64,
+    sequence: AtomicU64,
+    state: Arc<State>,
+    applied: watch::Receiver<u64>,
+}
+
+impl MetadataSource for ProcessMetadata {
+    fn view(&self) -> Result<View, StateError> {
+        self.state.view()
+    }
+
+    fn confirmed(&self) -> BoxFuture<'static, Result<View, Unconfirmed>> {
+        let (world, me, here, state) =
+            (self.world.clone(), self.me, self.applied.clone(), self.state.clone());
         async move {
             if !world.reaches_log(me) {
                 return Err(Unconfirmed::NoQuorum { since: SystemTime::UNIX_EPOCH });
@@ -131,16 +156,19 @@ fn cluster_state(
             is_there.then(|| state.view().unwrap()).ok_or(Unconfirmed::Behind)
         }
         .boxed()
-    };
-    let state = state.clone();
-    ClusterState {
-        me,
-        view: Arc::new(move || state.view()),
-        confirmed: Arc::new(confirmed),
-        propose: Arc::new(propose),
-        applied: applied.subscribe(),
-        changes: Arc::default(),
-        collected: Arc::default(),
+    }
+
+    fn propose(&self, _: &str, command: Command) -> BoxFuture<'static, Result<Applied, ProposeError>> {
+        let envelope =
+            log::envelope(self.me, self.boot, self.sequence.fetch_add(1, Ordering::Relaxed), command);
+        let (proposed, here) = (log::propose(self.world.clone(), envelope), self.applied.clone());
+        async move {
+            let applied = proposed.await?;
+            // Like the real handle, return the outcome after a second even if this node is still behind.
+            has_applied(here, applied.index, Duration::from_secs(1)).await;
+            Ok(applied)
+        }
+        .boxed()
     }
 }
 

@@ -10,10 +10,14 @@ use std::time::Duration;
 
 use axum::Router;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::sync::watch;
 use trow_api_oci::{Blobs as _, ByteStream, UploadError, UploadToken};
 use trow_raft_consensus::PeerId;
+use trow_raft_consensus::ProposeError;
+use trow_raft_consensus::Unconfirmed;
+use trow_raft_state::StateError;
 use trow_raft_state::{ApplyEntry, State, View};
 use trow_raft_types::command::LEVEL;
 use trow_raft_types::{
@@ -21,6 +25,7 @@ use trow_raft_types::{
 };
 
 use super::net::{Net, peers};
+use crate::MetadataSource;
 use crate::peers::PeerBlobs;
 use crate::store::Store;
 use crate::{ClusterBlobs, ClusterState, UploadLimits};
@@ -119,21 +124,26 @@ impl Ledger {
 }
 
 pub fn agreed_state(ledger: &Arc<Ledger>) -> ClusterState {
-    let (local, confirmed, proposed) = (ledger.clone(), ledger.clone(), ledger.clone());
     ClusterState {
         me: NodeId(1),
-        view: Arc::new(move || Ok(local.view())),
-        confirmed: Arc::new(move || {
-            let view = confirmed.view();
-            async move { Ok(view) }.boxed()
-        }),
-        propose: Arc::new(move |_, command| {
-            let applied = proposed.propose(command);
-            async move { Ok(applied) }.boxed()
-        }),
+        source: ledger.clone(),
         applied: watch::Sender::new(0).subscribe(),
         changes: Arc::default(),
         collected: Arc::default(),
+    }
+}
+
+impl MetadataSource for Ledger {
+    fn view(&self) -> Result<View, StateError> {
+        Ok(Ledger::view(self))
+    }
+
+    fn confirmed(&self) -> BoxFuture<'static, Result<View, Unconfirmed>> {
+        std::future::ready(Ok(Ledger::view(self))).boxed()
+    }
+
+    fn propose(&self, _: &str, command: Command) -> BoxFuture<'static, Result<Applied, ProposeError>> {
+        std::future::ready(Ok(Ledger::propose(self, command))).boxed()
     }
 }
 

@@ -9,10 +9,13 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use tokio::sync::watch;
+use trow_raft_consensus::Unconfirmed;
 use trow_raft_consensus::collected::Collected;
 use trow_raft_consensus::{Changes, ProposeError};
+use trow_raft_state::StateError;
 use trow_raft_state::{ApplyEntry, State, View};
 use trow_raft_types::command::{LEVEL, SYSTEM};
 use trow_raft_types::{
@@ -21,6 +24,7 @@ use trow_raft_types::{
 };
 
 use crate::ClusterState;
+use crate::MetadataSource;
 use crate::peer_ops::PeerOps;
 use crate::store::{PersistedBlob, Store};
 
@@ -168,27 +172,9 @@ impl Sim {
     /// Returns the node's metadata handle.
     pub fn cluster_state(&self, number: u64) -> ClusterState {
         let node = self.node(number);
-        let (sim, id) = (self.me.clone(), node.id);
-        let view = move || sim.upgrade().unwrap().node(id.0).state.view();
-        let (sim, id) = (self.me.clone(), node.id);
-        let propose = move |_: &str, command| {
-            let sim = sim.clone();
-            async move {
-                let sim = sim.upgrade().ok_or(ProposeError::NoLeader)?;
-                sim.commit_as(id, command).ok_or(ProposeError::NoLeader)
-            }
-            .boxed()
-        };
-        let (sim, id) = (self.me.clone(), node.id);
-        let confirmed = move || {
-            let view = sim.upgrade().unwrap().view(id.0);
-            async move { Ok(view) }.boxed()
-        };
         ClusterState {
             me: node.id,
-            view: Arc::new(view),
-            confirmed: Arc::new(confirmed),
-            propose: Arc::new(propose),
+            source: Arc::new(NodeMetadata { sim: self.me.clone(), id: node.id }),
             applied: node.applied.subscribe(),
             changes: Arc::clone(&node.changes),
             collected: Arc::clone(&node.collected),
@@ -318,5 +304,30 @@ pub async fn until(what: &str, limit: Duration, mut holds: impl FnMut() -> bool)
     while !holds() {
         assert!(tokio::time::Instant::now() < deadline, "not within {limit:?}: {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// The metadata as one node sees it.
+struct NodeMetadata {
+    sim: Weak<Sim>,
+    id: NodeId,
+}
+
+impl MetadataSource for NodeMetadata {
+    fn view(&self) -> Result<View, StateError> {
+        self.sim.upgrade().unwrap().node(self.id.0).state.view()
+    }
+
+    fn confirmed(&self) -> BoxFuture<'static, Result<View, Unconfirmed>> {
+        std::future::ready(Ok(self.sim.upgrade().unwrap().view(self.id.0))).boxed()
+    }
+
+    fn propose(&self, _: &str, command: Command) -> BoxFuture<'static, Result<Applied, ProposeError>> {
+        let (sim, id) = (self.sim.clone(), self.id);
+        async move {
+            let sim = sim.upgrade().ok_or(ProposeError::NoLeader)?;
+            sim.commit_as(id, command).ok_or(ProposeError::NoLeader)
+        }
+        .boxed()
     }
 }

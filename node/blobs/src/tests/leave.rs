@@ -5,11 +5,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use trow_api_oci::Blobs as _;
+use trow_raft_consensus::ProposeError;
+use trow_raft_consensus::Unconfirmed;
+use trow_raft_state::StateError;
+use trow_raft_state::View;
 use trow_raft_types::{Applied, Command, Digest, MemberState, NodeId, Outcome, Rejection};
 
 use super::super::ClusterState;
 use super::uploads::gated;
+use crate::MetadataSource;
+use crate::testing::harness::Ledger;
 use crate::testing::harness::*;
 use crate::uploads::replica::client;
 use crate::uploads::request::UploadRef;
@@ -149,21 +156,39 @@ async fn an_upload_ends_on_members_that_stay_and_none_begins_on_those_that_leave
 #[tokio::test(flavor = "multi_thread")]
 async fn holders_that_the_state_wanted_before_members_left_are_not_waited_for() {
     let nodes = Nodes::new(3).await;
-    let (ledger, calm, first) = (nodes.ledger.clone(), agreed_state(&nodes.ledger), AtomicBool::new(true));
-    let propose = calm.propose.clone();
-    let refusing = move |actor: &str, command| {
-        if !first.swap(false, Ordering::Relaxed) {
-            return propose(actor, command);
-        }
-        let drain = |node| ledger.propose(Command::SetMemberState { node, state: MemberState::Draining });
-        let index = [id(2), id(3)].map(drain)[0].index;
-        let outcome = Outcome::Rejected(Rejection::StaleEvidence { needed: 2 });
-        async move { Ok(Applied { index, outcome }) }.boxed()
-    };
-    let blobs = nodes.stranger_with(9, ClusterState { propose: Arc::new(refusing), ..calm });
+    let source =
+        Arc::new(DrainsAtFirstProposal { ledger: nodes.ledger.clone(), is_first: AtomicBool::new(true) });
+    let blobs = nodes.stranger_with(9, ClusterState { source, ..agreed_state(&nodes.ledger) });
     let bytes = content(47, 1000);
     let digest = Digest::sha256(&bytes);
     let token = blobs.start(&repo(), None).await.unwrap();
     soon(blobs.finish(&repo(), &token, &digest, None, body(&bytes), "test")).await.unwrap();
     assert!(nodes.is_linked(&digest) && nodes.store(1).size_of(&digest).is_some());
+}
+
+/// Rejects the first proposal as stale, and starts to drain two members at the same moment.
+struct DrainsAtFirstProposal {
+    ledger: Arc<Ledger>,
+    is_first: AtomicBool,
+}
+
+impl MetadataSource for DrainsAtFirstProposal {
+    fn view(&self) -> Result<View, StateError> {
+        Ok(self.ledger.view())
+    }
+
+    fn confirmed(&self) -> BoxFuture<'static, Result<View, Unconfirmed>> {
+        self.ledger.confirmed()
+    }
+
+    fn propose(&self, _: &str, command: Command) -> BoxFuture<'static, Result<Applied, ProposeError>> {
+        if !self.is_first.swap(false, Ordering::Relaxed) {
+            return std::future::ready(Ok(self.ledger.propose(command))).boxed();
+        }
+        let drain =
+            |node| self.ledger.propose(Command::SetMemberState { node, state: MemberState::Draining });
+        let index = [id(2), id(3)].map(drain)[0].index;
+        let outcome = Outcome::Rejected(Rejection::StaleEvidence { needed: 2 });
+        std::future::ready(Ok(Applied { index, outcome })).boxed()
+    }
 }

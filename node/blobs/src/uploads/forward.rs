@@ -39,7 +39,7 @@ impl Forwarder {
     /// Starts an upload. This node coordinates it, unless it is joining or leaving and its replica would not count.
     /// If this node is shutting down or its disk is slow, another node is preferred.
     pub async fn begin(&self, repo: &RepoName, hint: Option<Algorithm>) -> Result<UploadStatus, Fault> {
-        let view = (self.state.view)().map_err(Fault::unavailable)?;
+        let view = self.state.view().map_err(Fault::unavailable)?;
         let members = Members::from_view(&view).map_err(Fault::unavailable)?;
         drop(view);
         let me = self.coordinators.me;

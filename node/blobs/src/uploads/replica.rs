@@ -165,7 +165,7 @@ impl UploadReplica {
                 session.update(|status| status.closed = true);
                 self.sessions.record_closed(session.id);
                 // A coordinator that did not wait for this disk has already committed the blob, so notify removal.
-                if (self.state.view)().and_then(|view| view.blob(digest)).is_ok_and(|row| row.is_some()) {
+                if self.state.view().and_then(|view| view.blob(digest)).is_ok_and(|row| row.is_some()) {
                     self.state.changes.touch_blob(digest);
                 }
                 held

@@ -124,7 +124,7 @@ impl UpstreamBlobs {
         let rules = RepoRules::of(&self.registries, name)?;
         // The upstream may not have a foreign layer even though its manifest lists it.
         let is_foreign = || {
-            let view = (self.agreed.view)();
+            let view = self.agreed.view();
             view.and_then(|view| trow_api_spec::image::is_listed_as_foreign(&view, name.as_stored(), digest))
                 .unwrap_or(false)
         };
@@ -202,7 +202,7 @@ impl UpstreamBlobs {
 
     /// Returns whether the cluster already stores the blob durably.
     fn is_durable(&self, digest: &Digest, size: u64) -> bool {
-        let row = (self.agreed.view)().and_then(|view| view.blob(digest));
+        let row = self.agreed.view().and_then(|view| view.blob(digest));
         matches!(row, Ok(Some(row)) if !row.lost && row.size == size)
     }
 }

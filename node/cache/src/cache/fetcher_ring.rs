@@ -77,7 +77,7 @@ impl FetcherRing {
 
     /// Returns the healthy, active members, which may include this node.
     fn healthy(&self) -> Vec<NodeId> {
-        let members = match (self.agreed.view)().and_then(|view| view.members()) {
+        let members = match self.agreed.view().and_then(|view| view.members()) {
             Ok(members) => members,
             Err(error) => {
                 tracing::error!(cause = %error, "failed to read cluster members, fetching from upstreams directly");

@@ -72,7 +72,7 @@ impl LocalManifests {
 
     /// Returns a view of this node's applied metadata.
     pub fn state(&self) -> Result<View, PullError> {
-        (self.agreed.view)().map_err(errors::from_state)
+        self.agreed.view().map_err(errors::from_state)
     }
 
     /// Returns this node's applied log index.

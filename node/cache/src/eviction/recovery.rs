@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) async fn complete_list(store: &Store, state: &ClusterState) {
     store.indexed().await;
     loop {
-        let member = (state.view)().and_then(|view| view.member(state.me));
+        let member = state.view().and_then(|view| view.member(state.me));
         if member.is_ok_and(|member| member.is_some()) {
             let (store, state) = (store.clone(), state.clone());
             match blocking(move || recover(&store, &state)).await {
@@ -80,11 +80,11 @@ fn recover(store: &Store, state: &ClusterState) -> Result<u64, EvictError> {
 /// file.
 fn join_cluster(store: &Store, state: &ClusterState) -> Result<(), EvictError> {
     let previous = store.unknown().cluster();
-    let Some(cluster) = (state.view)()?.cluster()?.filter(|cluster| Some(*cluster) != previous) else {
+    let Some(cluster) = state.view()?.cluster()?.filter(|cluster| Some(*cluster) != previous) else {
         return Ok(());
     };
     let marked = if store.was_empty() { HashSet::new() } else { store.cached().all().into_iter().collect() };
-    let (unlisted, view, mut files) = (unreferenced(state, marked)?, (state.view)()?, Vec::new());
+    let (unlisted, view, mut files) = (unreferenced(state, marked)?, state.view()?, Vec::new());
     for digest in unlisted {
         if view.blob(&digest)?.is_none() {
             files.extend(store.size_of(&digest).map(|size| (digest, size)));
@@ -131,7 +131,7 @@ pub(super) async fn follow_changes(store: &Store, state: &ClusterState, position
 /// Removes from the list the `digests` that the metadata lists as durable.
 fn remove_durable(store: &Store, state: &ClusterState, digests: &[Digest]) -> Result<(), EvictError> {
     for digests in digests.chunks(PAGE) {
-        let view = (state.view)()?;
+        let view = state.view()?;
         for digest in digests {
             if view.blob(digest)?.is_some() {
                 store.cached().unmark(digest);
@@ -160,7 +160,7 @@ fn for_each_referenced(
 ) -> Result<(), StateError> {
     let mut after = None;
     loop {
-        let view = (state.view)()?;
+        let view = state.view()?;
         let start = after.as_ref().map(|(repo, digest)| (repo, digest));
         let page = view.cached(CACHED_PREFIX, start, PAGE)?;
         for cached in &page {

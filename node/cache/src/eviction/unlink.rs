@@ -53,7 +53,7 @@ impl Unlinker {
         }
         let state = self.state.clone();
         // Reread for each batch, because pins change and tags move.
-        let pinned = Arc::new(blocking(move || trow_blobs::pins::pinned_blobs(&(state.view)()?)).await?);
+        let pinned = Arc::new(blocking(move || trow_blobs::pins::pinned_blobs(&state.view()?)).await?);
         for blob in batch {
             if evicted.bytes >= goal {
                 break;
@@ -85,7 +85,7 @@ impl Unlinker {
         let (said, verdict) = std::sync::mpsc::channel();
         let deleted = self.store.delete(&digest, move |blob| {
             let cached = store.cached().contains(&digest);
-            let view = (state.view)().ok()?;
+            let view = state.view().ok()?;
             let decided = rule::decide(&view, &digest, blob.acknowledged(), cached, &pinned);
             let proof = blob.cache_entry(&view).filter(|_| matches!(decided, Ok(Decision::Evict)));
             let _ = said.send(decided);

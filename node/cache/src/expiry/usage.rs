@@ -35,7 +35,7 @@ impl UsageRecorder {
 
     /// Records a pull, unless the manifest is not cached or a pull was recorded within the last day.
     pub fn record(&self, repo: &RepoName, digest: &Digest) {
-        let is_due = (self.state.view)().and_then(|view| is_due(&view, repo, digest));
+        let is_due = self.state.view().and_then(|view| is_due(&view, repo, digest));
         if is_due.unwrap_or(false) {
             let _ = self.pulls.try_send((repo.clone(), *digest));
         }
@@ -58,14 +58,14 @@ async fn propose(state: ClusterState, mut pulled: mpsc::Receiver<(RepoName, Dige
             manifests.insert(more);
         }
         // Another node, or this node's previous batch, may have recorded them in the meantime.
-        let Ok(view) = (state.view)() else { continue };
+        let Ok(view) = state.view() else { continue };
         manifests.retain(|(repo, digest)| is_due(&view, repo, digest).unwrap_or(false));
         drop(view);
         if manifests.is_empty() {
             continue;
         }
         let command = Command::WantCached { manifests: manifests.into_iter().collect() };
-        if let Err(error) = (state.propose)(SYSTEM, command).await {
+        if let Err(error) = state.propose(SYSTEM, command).await {
             tracing::debug!(cause = %error, "failed to record pulls of cached manifests");
         }
     }

@@ -20,7 +20,7 @@ use trow_raft_types::{Member, MemberState, NodeId};
 use super::error::AdminError;
 use super::metadata::{PROPAGATION_TIMEOUT, READ_TIMEOUT};
 use super::status::is_settled;
-use super::survey::{MemberReport, SURVEY_TIMEOUT, Survey, SurveyKind};
+use super::survey::{MemberReport, Members, SURVEY_TIMEOUT, SurveyKind};
 
 /// How long to wait for in-flight replicas before reporting failure.
 const WAIT: Duration = Duration::from_secs(1);
@@ -56,7 +56,7 @@ impl Problem {
 /// Checks the condition in the query.
 pub(super) async fn get(
     metadata: &Metadata,
-    survey: &Survey,
+    cluster: &dyn Members,
     query: &str,
 ) -> Result<HealthResponse, AdminError> {
     let HealthQuery { settled, since } = parse(query).ok_or_else(|| {
@@ -69,7 +69,7 @@ pub(super) async fn get(
     let question = if settled { SurveyKind::Counts } else { SurveyKind::Alive };
     let end = Instant::now() + WAIT;
     let problem = loop {
-        let answers = survey(question, SURVEY_TIMEOUT).await;
+        let answers = cluster.survey(question, SURVEY_TIMEOUT).await;
         // Check the latest metadata, in which no partition may be about to move.
         let problem = problem(&metadata.local(), &metadata.voters(), settled, index, since, &answers)?;
         match problem {

@@ -8,7 +8,7 @@ use trow_raft_types::{Command, Member, MemberState, NodeId};
 
 use super::error::AdminError;
 use super::metadata::{PROPAGATION_TIMEOUT, READ_BEFORE_WRITE_TIMEOUT, commit, commit_response};
-use super::survey::{SURVEY_TIMEOUT, Survey, SurveyKind};
+use super::survey::{Members, SURVEY_TIMEOUT, SurveyKind};
 use crate::admin::metadata::Committed;
 
 /// Drains a member: its partitions are reassigned, then it leaves the cluster.
@@ -29,25 +29,25 @@ pub(super) async fn drain(
 pub(super) async fn remove(
     metadata: &Metadata,
     actor: &str,
-    survey: &Survey,
+    cluster: &dyn Members,
     node: &str,
 ) -> Result<Committed<MemberChange>, AdminError> {
     let member = find(metadata, node).await?;
-    check_quorum_without(metadata, survey, &member).await?;
+    check_quorum_without(metadata, cluster, &member).await?;
     change_member(metadata, actor, &member, Command::RemoveMember { node: member.id }).await
 }
 
 /// Rejects removing `member` if the remaining reachable voters would not form a quorum.
 async fn check_quorum_without(
     metadata: &Metadata,
-    survey: &Survey,
+    cluster: &dyn Members,
     member: &Member,
 ) -> Result<(), AdminError> {
     let voters = metadata.voters();
     if !voters.contains(&member.id) {
         return Ok(());
     }
-    let answers = survey(SurveyKind::Alive, SURVEY_TIMEOUT).await;
+    let answers = cluster.survey(SurveyKind::Alive, SURVEY_TIMEOUT).await;
     let answered = |voter: &NodeId| answers.iter().any(|a| a.node == *voter && a.latest_status().is_some());
     let stay: Vec<NodeId> = voters.into_iter().filter(|voter| *voter != member.id).collect();
     if stay.is_empty() {

@@ -1,5 +1,6 @@
 //! `GET partitions`: partition placement according to the local metadata. No peers are queried.
 
+use std::sync::Arc;
 use trow_api_admin::types::cluster::{
     COPYING, MISSING, NOT_ASSIGNED, NodePartitions, PartitionPlacement, STORED,
 };
@@ -8,17 +9,18 @@ use trow_raft_consensus::Metadata;
 use trow_raft_types::{Member, Partition};
 
 use super::error::AdminError;
-use super::survey::IsReachable;
+use super::survey::Members;
 
 pub(super) async fn get(
     metadata: &Metadata,
-    is_heard: &IsReachable,
+    cluster: Arc<dyn Members>,
 ) -> Result<PartitionPlacement, AdminError> {
-    let (view, stale, is_heard) = (metadata.local(), !metadata.leadership().quorum, is_heard.clone());
+    let (view, stale) = (metadata.local(), !metadata.leadership().quorum);
     let read = move || {
         let (mut members, partitions) = (view.members()?, view.partitions()?);
         members.sort_by(|a, b| a.name.cmp(&b.name));
-        let nodes = members.iter().map(|member| of_member(member, is_heard(member.id), &partitions));
+        let nodes =
+            members.iter().map(|member| of_member(member, cluster.is_reachable(member.id), &partitions));
         Ok(PartitionPlacement { total: partitions.len(), rf: view.rf()?, nodes: nodes.collect(), stale })
     };
     blocking(read).await

@@ -56,16 +56,16 @@ fn cluster(routes: &mut Routes) {
     routes.tag("Cluster");
     routes.add(async |r: Request<GetStatus>| status::get(&r.admin, r.parameters()?).await);
     routes.add(async |r: Request<GetPartitions>| {
-        partitions::get(&r.admin.metadata, &r.admin.is_reachable).await
+        partitions::get(&r.admin.metadata, r.admin.members.clone()).await
     });
     routes.add(async |r: Request<CheckHealth>| {
-        health::get(&r.admin.metadata, &r.admin.survey, r.query()).await
+        health::get(&r.admin.metadata, &*r.admin.members, r.query()).await
     });
     routes.add(async |r: Request<DrainMember>| {
         members::drain(&r.admin.metadata, r.actor(), &r.parameters()?.node).await
     });
     routes.add(async |r: Request<RemoveMember>| {
-        members::remove(&r.admin.metadata, r.actor(), &r.admin.survey, &r.parameters()?.node).await
+        members::remove(&r.admin.metadata, r.actor(), &*r.admin.members, &r.parameters()?.node).await
     });
     routes.add(async |r: Request<LocateBlob>| {
         blob::locate(&r.admin.metadata, &r.admin.blobs, &r.parameters()?.digest).await
@@ -154,7 +154,7 @@ fn images(routes: &mut Routes) {
 fn pull_through_cache(routes: &mut Routes) {
     routes.tag("Pull-through cache");
     routes.add(async |r: Request<ListCachedImages>| {
-        cache::list(&r.admin.metadata, &r.admin.locate_blobs, r.parameters()?).await
+        cache::list(&r.admin.metadata, &*r.admin.members, r.parameters()?).await
     });
     routes.add(async |r: Request<ListUpstreams>| cache::registries(&r.admin.observer).await);
     routes.add(async |r: Request<PurgeCache>| {

@@ -24,7 +24,7 @@ use super::blob::rfc3339;
 use super::distinct::distinct;
 use super::error::AdminError;
 use super::metadata::READ_TIMEOUT;
-use super::survey::{CountBlobs, MemberReport, SURVEY_TIMEOUT, SurveyKind};
+use super::survey::{MemberReport, Members, SURVEY_TIMEOUT, SurveyKind};
 
 /// The time for which a shared status is cached.
 const CACHE_TTL: Duration = Duration::from_secs(2);
@@ -50,15 +50,15 @@ pub(super) async fn get(admin: &Admin, query: GetStatus) -> Result<ClusterStatus
 
 /// Queries all members and combines their reports with the metadata.
 async fn collect(admin: &Admin) -> Result<ClusterStatus, AdminError> {
-    let Admin { metadata, survey, count_blobs: blobs_in, stateful_set, .. } = admin;
+    let Admin { metadata, members: cluster, stateful_set, .. } = admin;
     let asked_at = SystemTime::now();
     let (confirmed, answers) =
-        tokio::join!(metadata.read(READ_TIMEOUT), survey(SurveyKind::Counts, SURVEY_TIMEOUT));
+        tokio::join!(metadata.read(READ_TIMEOUT), cluster.survey(SurveyKind::Counts, SURVEY_TIMEOUT));
     // A slow read alone does not mean that the quorum is lost.
     let quorum = confirmed.is_ok() || metadata.leadership().quorum;
     let confirmed_index = confirmed.as_ref().ok().map(View::applied).transpose()?;
     let view = confirmed.unwrap_or_else(|_| metadata.local());
-    let lagging = lag::find(survey, &answers, confirmed_index).await;
+    let lagging = lag::find(&**cluster, &answers, confirmed_index).await;
     let cluster = ClusterView {
         lagging,
         quorum,
@@ -68,7 +68,7 @@ async fn collect(admin: &Admin) -> Result<ClusterStatus, AdminError> {
         reports: answers.into_iter().map(|answer| (answer.node, answer)).collect(),
         me: metadata.id(),
         grace: metadata.repair_grace(),
-        blobs_in: blobs_in.clone(),
+        cluster: cluster.clone(),
         stateful_set: stateful_set(),
         asked_at,
     };
@@ -95,7 +95,7 @@ struct ClusterView {
     lagging: BTreeMap<NodeId, Lag>,
     me: NodeId,
     grace: Duration,
-    blobs_in: CountBlobs,
+    cluster: Arc<dyn Members>,
     stateful_set: Option<StatefulSetInfo>,
     asked_at: SystemTime,
 }
@@ -261,7 +261,7 @@ impl ClusterView {
         for (partition, id) in partitions.iter().zip(PartitionId::all()) {
             let alive = partition.owners.iter().filter(|owner| self.is_live(owner.node)).count();
             if alive < goal {
-                add((self.blobs_in)(id));
+                add(self.cluster.count_blobs(id));
             }
         }
         Ok((count, is_complete))

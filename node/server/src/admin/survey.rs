@@ -1,9 +1,8 @@
 //! Status queries to cluster members, and their responses.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use async_trait::async_trait;
 use trow_cluster::peers::{PeerAudit, PeerStatus};
 use trow_raft_types::{Digest, NodeId, PartitionId};
 
@@ -18,17 +17,21 @@ pub enum SurveyKind {
     Counts,
 }
 
-/// Queries every member, including this node, with the given timeout.
-pub type Survey = Arc<dyn Fn(SurveyKind, Duration) -> BoxFuture<'static, Vec<MemberReport>> + Send + Sync>;
+/// What the admin API needs to know about the cluster's members.
+#[async_trait]
+pub trait Members: Send + Sync {
+    /// Queries every member, including this node, with the given timeout.
+    async fn survey(&self, kind: SurveyKind, timeout: Duration) -> Vec<MemberReport>;
 
-/// Returns whether a member responded recently, without contacting it.
-pub type IsReachable = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
+    /// Returns whether a member responded recently, without contacting it.
+    fn is_reachable(&self, node: NodeId) -> bool;
 
-/// Returns the number of durable blobs in a partition, or `None` until they are counted.
-pub type CountBlobs = Arc<dyn Fn(PartitionId) -> Option<u64> + Send + Sync>;
+    /// Returns the number of durable blobs in a partition, or `None` until they are counted.
+    fn count_blobs(&self, partition: PartitionId) -> Option<u64>;
 
-/// Queries which of these blobs each member stores, in order. Omits members that time out.
-pub type LocateBlobs = Arc<dyn Fn(Vec<Digest>) -> BoxFuture<'static, Vec<(NodeId, Vec<bool>)>> + Send + Sync>;
+    /// Queries which of these blobs each member stores, in order. Omits members that time out.
+    async fn locate_blobs(&self, digests: &[Digest]) -> Vec<(NodeId, Vec<bool>)>;
+}
 
 /// The response of one member, which may be this node.
 #[derive(Clone, Debug)]

@@ -27,6 +27,7 @@ use trow_kubernetes::Origin;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{Command, Digest, Generation, Member, MemberState, NodeId, Outcome, Planted};
 
+use super::survey::{MemberReport, Members, SurveyKind};
 use super::{Admin, router};
 use crate::webhook_tls::Trust;
 
@@ -126,7 +127,6 @@ impl Node {
         let held = Held::default();
         let asked = Arc::new(Mutex::new(Origin::Commands));
         let origin = asked.clone();
-        let answers = held.clone();
         let upstreams = Arc::new(trow_api_oci::proxy::fake::FakeUpstreams::default());
         let explainer = trow_api_admission::Explainer::new(
             metadata.clone(),
@@ -156,19 +156,9 @@ impl Node {
                 replacer: founder,
                 allow_bootstrap: Arc::new(|| Box::pin(async { Ok(()) })),
             },
-            survey: Arc::new(|_, _| Box::pin(async { Vec::new() })),
-            is_reachable: Arc::new(|_| true),
+            members: Arc::new(FakeMembers { held: held.clone(), reports: Vec::new() }),
             status_cache: Default::default(),
-            count_blobs: Arc::new(|_| Some(0)),
             scrub: Arc::new(|_| Box::pin(async { Ok(Default::default()) })),
-            locate_blobs: Arc::new(move |digests| {
-                let held = answers.lock().unwrap().clone();
-                let answers = held
-                    .into_iter()
-                    .map(|(node, has)| (node, digests.iter().map(|digest| has.contains(digest)).collect()));
-                let answers = answers.collect();
-                Box::pin(async move { answers })
-            }),
             prefixes: Default::default(),
             audit: super::audit::AuditQueries {
                 logs: no_audit_logs(),
@@ -223,5 +213,34 @@ fn no_audit_logs() -> AuditClient {
     AuditClient {
         scope: Arc::new(move || Ok(scope.clone())),
         send: Arc::new(|_, _| Box::pin(async { Err(AuditPeerError::Unreachable) })),
+    }
+}
+
+/// Members that are all reachable, and whose responses the test sets.
+#[derive(Default)]
+pub(super) struct FakeMembers {
+    pub(super) reports: Vec<MemberReport>,
+    pub(super) held: Held,
+}
+
+#[async_trait::async_trait]
+impl Members for FakeMembers {
+    async fn survey(&self, _: SurveyKind, _: Duration) -> Vec<MemberReport> {
+        self.reports.clone()
+    }
+
+    fn is_reachable(&self, _: NodeId) -> bool {
+        true
+    }
+
+    fn count_blobs(&self, _: trow_raft_types::PartitionId) -> Option<u64> {
+        Some(0)
+    }
+
+    async fn locate_blobs(&self, digests: &[Digest]) -> Vec<(NodeId, Vec<bool>)> {
+        let held = self.held.lock().unwrap();
+        held.iter()
+            .map(|(node, has)| (*node, digests.iter().map(|digest| has.contains(digest)).collect()))
+            .collect()
     }
 }

@@ -22,7 +22,8 @@ use trow_raft_consensus::Metadata;
 use super::cluster::Cluster;
 use super::content::Content;
 use super::health::ApiMetrics;
-use super::{kubernetes, ready, wiring};
+use super::members::ClusterMembers;
+use super::{kubernetes, ready};
 use crate::admin::{self, Admin};
 use crate::listener::{self, Limits};
 use crate::recovery::restore::Restore;
@@ -47,15 +48,8 @@ pub(super) fn router(
     let admin = Admin {
         metadata: cluster.metadata.clone(),
         blobs: content.blobs.clone(),
-        survey: wiring::survey(&cluster.peers, content.status.clone()),
-        is_reachable: wiring::is_reachable(&cluster.peers),
+        members: Arc::new(ClusterMembers::new(cluster, content)),
         status_cache: admin::status::StatusCache::default(),
-        count_blobs: wiring::blobs_in(&content.counts),
-        locate_blobs: wiring::locate_replicas(
-            &cluster.peers,
-            cluster.metadata.clone(),
-            content.store.clone(),
-        ),
         scrub: scrub::peers::collect_passes(content.scrub.clone(), PeerBlobs::from_peers(&cluster.peers)),
         auth: auth.clone(),
         prefixes: settings.prefixes.clone(),

@@ -140,7 +140,7 @@ impl InitialSync {
         let (agreed, silence, grace, planted) =
             (self.agreed.clone(), self.since_contact.clone(), self.grace, self.planted);
         blocking(move || {
-            let view = (agreed.view)()?;
+            let view = agreed.view()?;
             let (members, partitions, rf) = (view.members()?, view.partitions()?, view.rf()?);
             drop(view);
             let silent_for = |node| silence(node).unwrap_or_else(|| started.elapsed());
@@ -169,7 +169,7 @@ impl InitialSync {
     /// Returns the number and total size of the missing blobs.
     async fn missing(&self) -> Result<(u64, u64), StateError> {
         let (store, agreed) = (self.store.clone(), self.agreed.clone());
-        blocking(move || repair::missing(&store, &(agreed.view)()?, agreed.me)).await
+        blocking(move || repair::missing(&store, &agreed.view()?, agreed.me)).await
     }
 }
 

@@ -3,9 +3,8 @@
 //! The closures only forward calls and convert types. They contain no logic.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use futures::future::join_all;
 use trow_api_admin::types::node::PeerInodes;
 use trow_api_oci::ManifestCache;
 use trow_blobs::ClusterBlobs;
@@ -17,17 +16,14 @@ use trow_blobs::scrub::Scrub;
 use trow_blobs::slow_disks::SlowDisks;
 use trow_blobs::store::{Store, blocking};
 use trow_cache::cache::Cache;
-use trow_cluster::peers::{
-    PeerAudit, PeerCounts, PeerDisk, PeerHealth, PeerStatus, PeerUploads, Peers, StatusFn, poll,
-};
+use trow_cluster::peers::{PeerAudit, PeerCounts, PeerDisk, PeerHealth, PeerStatus, PeerUploads, StatusFn};
 use trow_cluster::previous;
 use trow_raft_consensus::Metadata;
+use trow_raft_types::Member;
 use trow_raft_types::command::max_level;
-use trow_raft_types::{Digest, Member};
 
 use super::cluster::Cluster;
 use crate::admin::distinct;
-use crate::admin::survey::{CountBlobs, IsReachable, LocateBlobs, MemberReport, Survey, SurveyKind};
 
 /// Returns the interface to other nodes that repair and removal use.
 pub(super) fn other_nodes(peers: &PeerBlobs) -> PeerOps {
@@ -82,9 +78,6 @@ pub(super) fn erase_purged(
 
 /// The time that a status request waits for up-to-date counts. The caller's timeout is one second.
 const COUNT_TIMEOUT: Duration = Duration::from_millis(300);
-/// The maximum age of a member's last status for it to count as slow rather than unreachable.
-const STATUS_AGE_MAX: Duration = Duration::from_secs(2);
-
 /// Returns the function that reports this node's status to peers and administrators.
 pub(super) fn status(
     me: Member,
@@ -171,67 +164,4 @@ fn peer_counts(counted: &ReplicaCounts) -> PeerCounts {
         oldest: sum.oldest,
         done_in_ms: done_in.map(|rest| u64::try_from(rest.as_millis()).unwrap_or(u64::MAX)),
     }
-}
-
-/// Returns a function that requests the status of every member, including this node.
-pub(super) fn survey(peers: &Peers, status: StatusFn) -> Survey {
-    let (peers, started) = (peers.clone(), Instant::now());
-    Arc::new(move |question, limit: Duration| {
-        let (peers, status) = (peers.clone(), status.clone());
-        Box::pin(async move {
-            let with_counts = question == SurveyKind::Counts;
-            let theirs = poll::status_all(&peers, with_counts, limit);
-            let (mine, theirs) = tokio::join!(status(with_counts), theirs);
-            let me = MemberReport {
-                node: peers.id(),
-                report: Some(mine),
-                late: None,
-                since_last_contact: Some(Duration::ZERO),
-                unreachable_for: Duration::ZERO,
-            };
-            let others = theirs.into_iter().map(|(node, report)| {
-                let late = if report.is_none() { peers.last_status(node, STATUS_AGE_MAX) } else { None };
-                let silent_for = peers.since_contact(node);
-                let quiet_for = silent_for.unwrap_or_else(|| started.elapsed());
-                MemberReport {
-                    node,
-                    report,
-                    late,
-                    since_last_contact: silent_for,
-                    unreachable_for: quiet_for,
-                }
-            });
-            std::iter::once(me).chain(others).collect()
-        })
-    })
-}
-
-/// Returns a function that checks whether a member responded recently, without sending a request.
-pub(super) fn is_reachable(peers: &Peers) -> IsReachable {
-    let peers = peers.clone();
-    Arc::new(move |node| node == peers.id() || peers.last_status(node, STATUS_AGE_MAX).is_some())
-}
-
-/// Returns a function that counts the durable blobs in a partition.
-pub(super) fn blobs_in(counts: &ReplicaCounter) -> CountBlobs {
-    let counts = counts.clone();
-    Arc::new(move |id| counts.blobs_in(id))
-}
-
-/// Returns a function that queries every member, including this node, for the blobs on its disk.
-pub(super) fn locate_replicas(peers: &Peers, metadata: Metadata, store: Store) -> LocateBlobs {
-    let (me, peers) = (peers.id(), PeerBlobs::from_peers(peers));
-    Arc::new(move |digests: Vec<Digest>| {
-        let (peers, store, metadata) = (peers.clone(), store.clone(), metadata.clone());
-        Box::pin(async move {
-            let members = metadata.local().members().unwrap_or_default();
-            let others = members.iter().map(|member| member.id).filter(|id| *id != me);
-            let (peers, asked) = (&peers, &digests);
-            let asked = others.map(|node| async move { (node, peers.has(node, asked, None, false).await) });
-            let answered = join_all(asked).await.into_iter();
-            let answered = answered.filter_map(|(node, has)| Some((node, has.ok()?)));
-            let here = digests.iter().map(|digest| store.size_of(digest).is_some()).collect();
-            std::iter::once((me, here)).chain(answered).collect()
-        })
-    })
 }

@@ -84,7 +84,7 @@ impl Keyring {
         actor: &str,
         now: OffsetDateTime,
     ) -> Result<Option<u64>, WebhookCaError> {
-        let base = (self.state.view)()?.sealed(NAME)?.map_or(0, |row| row.index);
+        let base = self.state.view()?.sealed(NAME)?.map_or(0, |row| row.index);
         self.put(actor, &Authorities::default().with_new_authority(now)?, base).await
     }
 
@@ -97,9 +97,9 @@ impl Keyring {
         base: u64,
     ) -> Result<Option<u64>, WebhookCaError> {
         // The view is dropped before the proposal, since it holds memory as long as it lives.
-        let ciphertext = self.sealer(&(self.state.view)()?)?.seal(&authorities.encode())?;
+        let ciphertext = self.sealer(&self.state.view()?)?.seal(&authorities.encode())?;
         let command = Command::PutSealed { name: NAME.to_owned(), base, ciphertext: ciphertext.into() };
-        let applied = (self.state.propose)(actor, command).await?;
+        let applied = self.state.propose(actor, command).await?;
         match applied.outcome {
             Outcome::Done => Ok(Some(applied.index)),
             Outcome::Rejected(Rejection::RevisionDiffers { .. }) => Ok(None),

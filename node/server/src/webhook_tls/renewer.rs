@@ -70,7 +70,7 @@ impl Renewer {
 
     /// Reads the CAs from the metadata, unless the cached ones are current.
     fn read(&mut self) -> Result<&StoredAuthorities, WebhookCaError> {
-        let view = (self.keyring.state.view)()?;
+        let view = self.keyring.state.view()?;
         let index = view.sealed(NAME)?.map_or(0, |row| row.index);
         let stored = self.stored.take().filter(|stored| stored.index == index && index > 0);
         let stored = stored.map_or_else(|| self.keyring.read(&view), Ok)?;
@@ -79,7 +79,7 @@ impl Renewer {
 
     /// Creates a CA, unless another node does so first, and reads the committed result.
     async fn create_authority(&mut self, now: OffsetDateTime) -> Result<(), WebhookCaError> {
-        let stored = self.keyring.read(&(self.keyring.state.view)()?)?;
+        let stored = self.keyring.read(&self.keyring.state.view()?)?;
         let (base, with_another) = (stored.index, stored.authorities.with_new_authority(now)?);
         if self.keyring.put(SYSTEM, &with_another, base).await?.is_some() {
             tracing::info!("created webhook CA");
@@ -89,7 +89,7 @@ impl Renewer {
 
     /// Issues a new certificate if one is due. Does nothing without a signing CA.
     fn renew_leaf(&mut self, now: OffsetDateTime) -> Result<(), WebhookCaError> {
-        let names = self.names.all(&(self.keyring.state.view)()?)?;
+        let names = self.names.all(&self.keyring.state.view()?)?;
         let Some(authority) = self.stored.as_ref().and_then(|stored| stored.authorities.signing(now)) else {
             return Ok(());
         };

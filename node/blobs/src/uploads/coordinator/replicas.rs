@@ -125,7 +125,7 @@ impl ReplicaManager {
 
     /// Returns the write quorum and the members.
     fn quorum_and_members(&self) -> Result<(usize, Members), Fault> {
-        let view = (self.state.view)().map_err(Fault::unavailable)?;
+        let view = self.state.view().map_err(Fault::unavailable)?;
         let quorum = view.write_quorum().map_err(Fault::unavailable)?;
         Ok((quorum, Members::from_view(&view).map_err(Fault::unavailable)?))
     }

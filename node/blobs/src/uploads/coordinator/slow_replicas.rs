@@ -63,7 +63,7 @@ impl SlowReplicas {
         if !is_slow(mirror) {
             return false;
         }
-        let Ok(members) = (self.state.view)().and_then(|view| Members::from_view(&view)) else {
+        let Ok(members) = self.state.view().and_then(|view| Members::from_view(&view)) else {
             return false;
         };
         let others = session.status().replicas.into_iter().filter(|other| *other != mirror);

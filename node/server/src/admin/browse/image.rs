@@ -59,8 +59,7 @@ pub(super) async fn get(
         .filter_map(|part| part.config)
         .chain(earlier.iter().filter_map(PlatformManifest::config_for_platform));
     let configs = platforms::configs(&admin.blobs, wanted.collect(), LAYERS_MAX);
-    let nodes =
-        async { if has_name { owners.query_replicas(&admin.locate_blobs).await } else { Vec::new() } };
+    let nodes = async { if has_name { owners.query_replicas(&*admin.members).await } else { Vec::new() } };
     let (configs, nodes) = tokio::join!(configs, nodes);
     let platform = |part: &PlatformManifest| PlatformImage {
         inside: layers::details(part, &earlier, &configs, &repos),

@@ -15,7 +15,7 @@ use super::recent;
 use crate::admin::blob::rfc3339;
 use crate::admin::error::AdminError;
 use crate::admin::metadata::{READ_TIMEOUT, read_or_stale};
-use crate::admin::survey::LocateBlobs;
+use crate::admin::survey::Members;
 
 /// The default and maximum page size.
 const PAGE: usize = 100;
@@ -43,7 +43,7 @@ struct Page {
 /// Returns a page of cached manifests.
 pub(in crate::admin) async fn list(
     metadata: &Metadata,
-    holds: &LocateBlobs,
+    cluster: &dyn Members,
     ListCachedImages { host, n, after, order }: ListCachedImages,
 ) -> Result<CachedImageList, AdminError> {
     let (prefix, n) = (prefix(host.as_deref())?, n.unwrap_or(PAGE).clamp(1, PAGE_MAX));
@@ -64,7 +64,7 @@ pub(in crate::admin) async fn list(
     let blobs: Vec<Digest> = blobs.into_iter().collect();
     let held = match blobs.is_empty() {
         true => Vec::new(),
-        false => holds(blobs.clone()).await,
+        false => cluster.locate_blobs(&blobs).await,
     };
     let held: Vec<(NodeId, BTreeSet<Digest>)> = held
         .into_iter()

@@ -111,7 +111,7 @@ fn plan(view: &View, rules: &AccessRules, query: &PurgeImages) -> Result<Purge, 
 
 /// Returns the manifests and blobs of the image, even if it has already been deleted.
 fn resolve_target(view: &View, image: &Target) -> Result<Purge, StateError> {
-    let (repo, mut next) = (image.repo, super::target::manifests(image, view)?);
+    let (repo, mut next) = (&image.repo, super::target::manifests(image, view)?);
     match &image.reference {
         None => next.extend(view.deleted_in(repo)?.into_iter().map(|(digest, _)| digest)),
         Some(Reference::Digest(digest)) => next.push(*digest),

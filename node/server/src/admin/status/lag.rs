@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use trow_api_admin::types::status::Lag;
 use trow_raft_types::NodeId;
 
-use crate::admin::survey::{MemberReport, Survey, SurveyKind};
+use crate::admin::survey::{MemberReport, Members, SurveyKind};
 
 const CATCH_UP: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(50);
@@ -19,7 +19,7 @@ const SURVEY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Returns the members in `reports` that do not apply the entry `confirmed` in time. If this node could not
 /// confirm a read, it may be stalled itself, so the leader's commit index is used instead.
 pub(super) async fn find(
-    survey: &Survey,
+    cluster: &dyn Members,
     reports: &[MemberReport],
     confirmed: Option<u64>,
 ) -> BTreeMap<NodeId, Lag> {
@@ -36,7 +36,8 @@ pub(super) async fn find(
     behind.retain(|_, applied| *applied < committed);
     while !behind.is_empty() && Instant::now() < deadline {
         sleep(POLL).await;
-        for (node, now) in survey(SurveyKind::Alive, SURVEY_TIMEOUT).await.iter().filter_map(applied) {
+        for (node, now) in cluster.survey(SurveyKind::Alive, SURVEY_TIMEOUT).await.iter().filter_map(applied)
+        {
             behind.entry(node).and_modify(|applied| *applied = now);
         }
         behind.retain(|_, applied| *applied < committed);
@@ -47,11 +48,11 @@ pub(super) async fn find(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
 
     use trow_cluster::peers::PeerStatus;
 
     use super::*;
+    use crate::admin::tests::FakeMembers;
 
     fn reports(applied: [u64; 4]) -> Vec<MemberReport> {
         let report = |(node, applied)| MemberReport {
@@ -71,9 +72,9 @@ mod tests {
 
     #[tokio::test]
     async fn only_members_that_stay_behind_lag_and_one_without_progress_is_stalled() {
-        let survey: Survey = Arc::new(|_, _| Box::pin(async { reports([12, 10, 9, 8]) }));
+        let cluster = FakeMembers { reports: reports([12, 10, 9, 8]), ..FakeMembers::default() };
         for confirmed in [Some(10), None] {
-            let lagging = find(&survey, &reports([10, 8, 8, 8]), confirmed).await;
+            let lagging = find(&cluster, &reports([10, 8, 8, 8]), confirmed).await;
             assert_eq!(lagging, [(NodeId(3), Lag::CatchingUp), (NodeId(4), Lag::Stalled)].into());
         }
     }

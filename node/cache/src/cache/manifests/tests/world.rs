@@ -9,15 +9,19 @@ use axum::Router;
 use axum::body::Body;
 use bytes::Bytes;
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use http::{Request, Response};
 use tokio::sync::{oneshot, watch};
 use tower::ServiceExt as _;
 use trow_api_oci::upstreams::{PullError, PulledManifest};
 use trow_api_spec::UpstreamName;
 use trow_blobs::ClusterState;
+use trow_blobs::MetadataSource;
 use trow_blobs::peers::{PeerBlobs, Transport};
 use trow_blobs::store::Store;
+use trow_raft_consensus::Unconfirmed;
 use trow_raft_consensus::{PeerId, ProposeError};
+use trow_raft_state::StateError;
 use trow_raft_state::limits::CACHED_MAX;
 use trow_raft_state::{ApplyEntry, State, View};
 use trow_raft_types::command::LEVEL;
@@ -103,33 +107,36 @@ impl Ledger {
 }
 
 fn agreed_state(ledger: &Arc<Ledger>) -> ClusterState {
-    let (local, confirmed, proposed) = (ledger.clone(), ledger.clone(), ledger.clone());
     ClusterState {
         me: NodeId(1),
-        view: Arc::new(move || Ok(local.view())),
-        confirmed: Arc::new(move || {
-            let view = confirmed.view();
-            async move { Ok(view) }.boxed()
-        }),
-        propose: Arc::new(move |_, command| {
-            let quorum = proposed.quorum.load(Ordering::SeqCst);
-            let full = proposed.full.load(Ordering::SeqCst) && matches!(command, Command::PutCached { .. });
-            let applied = match quorum {
-                true if full => {
-                    let refusal = Rejection::TooMany { limit: CACHED_MAX };
-                    Ok(Applied {
-                        index: *proposed.index.lock().unwrap(),
-                        outcome: Outcome::Rejected(refusal),
-                    })
-                }
-                true => Ok(proposed.propose(command)),
-                false => Err(ProposeError::NoLeader),
-            };
-            async move { applied }.boxed()
-        }),
+        source: ledger.clone(),
         applied: watch::Sender::new(0).subscribe(),
         changes: Arc::default(),
         collected: Arc::default(),
+    }
+}
+
+impl MetadataSource for Ledger {
+    fn view(&self) -> Result<View, StateError> {
+        Ok(Ledger::view(self))
+    }
+
+    fn confirmed(&self) -> BoxFuture<'static, Result<View, Unconfirmed>> {
+        std::future::ready(Ok(Ledger::view(self))).boxed()
+    }
+
+    fn propose(&self, _: &str, command: Command) -> BoxFuture<'static, Result<Applied, ProposeError>> {
+        let quorum = self.quorum.load(Ordering::SeqCst);
+        let full = self.full.load(Ordering::SeqCst) && matches!(command, Command::PutCached { .. });
+        let applied = match quorum {
+            true if full => {
+                let refusal = Rejection::TooMany { limit: CACHED_MAX };
+                Ok(Applied { index: *self.index.lock().unwrap(), outcome: Outcome::Rejected(refusal) })
+            }
+            true => Ok(Ledger::propose(self, command)),
+            false => Err(ProposeError::NoLeader),
+        };
+        std::future::ready(applied).boxed()
     }
 }
 

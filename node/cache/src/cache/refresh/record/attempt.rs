@@ -53,7 +53,7 @@ impl Proposer {
             }
             Err(error) => return unreadable(&error),
         };
-        match (self.agreed.propose)(SYSTEM, command).await {
+        match self.agreed.propose(SYSTEM, command).await {
             Ok(applied) => match applied.outcome {
                 Outcome::Done => {
                     self.meter.count_record(RecordResult::Stored);
@@ -99,7 +99,7 @@ impl Proposer {
         repo: &RepoName,
         record: &NewRecord,
     ) -> Result<Option<AttemptOutcome>, StateError> {
-        let state = (self.agreed.view)()?;
+        let state = self.agreed.view()?;
         let Some((tag, seen)) = &record.tag else {
             let row = state.manifest(repo, &record.digest)?;
             return Ok(row.map(|row| AttemptOutcome::Done(row.index)));
@@ -124,7 +124,7 @@ impl Proposer {
         record: &NewRecord,
         manifest: &NewManifest,
     ) -> Result<Option<Command>, StateError> {
-        let state = (self.agreed.view)()?;
+        let state = self.agreed.view()?;
         let (repo, digest) = (repo.clone(), record.digest);
         if record.tag.is_some() && state.tag_count(&repo, &digest)? >= CACHED_TAGS_MAX {
             return Ok(None);
@@ -145,7 +145,7 @@ impl Proposer {
     pub async fn delete_tag(&self, repo: RepoName, tag: Tag, manifest: Digest) {
         let condition = Some(TagCondition::Is(manifest));
         let command = Command::DeleteTag { repo: repo.clone(), tag: tag.clone(), condition };
-        if let Err(error) = (self.agreed.propose)(SYSTEM, command).await {
+        if let Err(error) = self.agreed.propose(SYSTEM, command).await {
             debug!(%repo, %tag, %error, "postponed deleting cached tag");
         }
     }

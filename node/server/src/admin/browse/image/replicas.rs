@@ -8,7 +8,7 @@ use trow_raft_state::StateError;
 use trow_raft_types::{Digest, NodeId};
 
 use crate::admin::browse::manifests::{Manifest, ManifestReader};
-use crate::admin::survey::{LocateBlobs, SURVEY_TIMEOUT};
+use crate::admin::survey::{Members, SURVEY_TIMEOUT};
 
 /// Members are not queried for an image with more manifests or blobs than this.
 const MANIFESTS_MAX: usize = 256;
@@ -61,11 +61,12 @@ impl Owners {
         Ok(owners)
     }
 
-    pub(super) async fn query_replicas(self, holds: &LocateBlobs) -> Vec<ImageReplicaStatus> {
+    pub(super) async fn query_replicas(self, cluster: &dyn Members) -> Vec<ImageReplicaStatus> {
         if self.blobs.is_empty() {
             return Vec::new();
         }
-        let answers = tokio::time::timeout(SURVEY_TIMEOUT, holds(self.blobs)).await.unwrap_or_default();
+        let answers =
+            tokio::time::timeout(SURVEY_TIMEOUT, cluster.locate_blobs(&self.blobs)).await.unwrap_or_default();
         let document = |((node, id), owned): ((String, NodeId), Vec<usize>)| {
             let has = answers.iter().find(|(other, _)| *other == id).map(|(_, has)| has);
             ImageReplicaStatus {

@@ -1,0 +1,84 @@
+//! Queries the cluster's members for the admin API.
+
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use futures::future::join_all;
+use trow_blobs::peers::PeerBlobs;
+use trow_blobs::replica_counts::ReplicaCounter;
+use trow_blobs::store::Store;
+use trow_cluster::peers::{Peers, StatusFn, poll};
+use trow_raft_consensus::Metadata;
+use trow_raft_types::{Digest, NodeId, PartitionId};
+
+use super::cluster::Cluster;
+use super::content::Content;
+use crate::admin::survey::{MemberReport, Members, SurveyKind};
+
+/// The maximum age of a member's last status for it to count as slow rather than unreachable.
+const STATUS_AGE_MAX: Duration = Duration::from_secs(2);
+
+pub(super) struct ClusterMembers {
+    metadata: Metadata,
+    peers: Peers,
+    peer_blobs: PeerBlobs,
+    own_status: StatusFn,
+    store: Store,
+    counts: ReplicaCounter,
+    started: Instant,
+}
+
+impl ClusterMembers {
+    pub(super) fn new(cluster: &Cluster, content: &Content) -> ClusterMembers {
+        ClusterMembers {
+            metadata: cluster.metadata.clone(),
+            peers: cluster.peers.clone(),
+            peer_blobs: PeerBlobs::from_peers(&cluster.peers),
+            own_status: content.status.clone(),
+            store: content.store.clone(),
+            counts: content.counts.clone(),
+            started: Instant::now(),
+        }
+    }
+}
+
+#[async_trait]
+impl Members for ClusterMembers {
+    async fn survey(&self, kind: SurveyKind, timeout: Duration) -> Vec<MemberReport> {
+        let (peers, with_counts) = (&self.peers, kind == SurveyKind::Counts);
+        let (own, others) =
+            tokio::join!((self.own_status)(with_counts), poll::status_all(peers, with_counts, timeout));
+        let own = MemberReport {
+            node: peers.id(),
+            report: Some(own),
+            late: None,
+            since_last_contact: Some(Duration::ZERO),
+            unreachable_for: Duration::ZERO,
+        };
+        let others = others.into_iter().map(|(node, report)| {
+            let late = if report.is_none() { peers.last_status(node, STATUS_AGE_MAX) } else { None };
+            let since_last_contact = peers.since_contact(node);
+            let unreachable_for = since_last_contact.unwrap_or_else(|| self.started.elapsed());
+            MemberReport { node, report, late, since_last_contact, unreachable_for }
+        });
+        std::iter::once(own).chain(others).collect()
+    }
+
+    fn is_reachable(&self, node: NodeId) -> bool {
+        node == self.peers.id() || self.peers.last_status(node, STATUS_AGE_MAX).is_some()
+    }
+
+    fn count_blobs(&self, partition: PartitionId) -> Option<u64> {
+        self.counts.blobs_in(partition)
+    }
+
+    async fn locate_blobs(&self, digests: &[Digest]) -> Vec<(NodeId, Vec<bool>)> {
+        let (me, members) = (self.peers.id(), self.metadata.local().members().unwrap_or_default());
+        let query =
+            |node| async move { Some((node, self.peer_blobs.has(node, digests, None, false).await.ok()?)) };
+        let others: Vec<NodeId> = members.iter().map(|member| member.id).filter(|id| *id != me).collect();
+        let others = join_all(others.into_iter().map(query)).await;
+        let own = digests.iter().map(|digest| self.store.size_of(digest).is_some()).collect();
+        std::iter::once((me, own)).chain(others.into_iter().flatten()).collect()
+    }
+}
