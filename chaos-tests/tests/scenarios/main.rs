@@ -32,6 +32,7 @@ mod machines;
 mod memory;
 mod model;
 mod no_quorum;
+mod openapi;
 mod pauses;
 mod placement;
 mod power_cut;
