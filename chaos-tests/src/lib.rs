@@ -73,6 +73,7 @@ pub mod powered;
 pub mod steps;
 pub mod strace;
 
+pub mod chart;
 pub mod kubernetes;
 
 pub mod release;

@@ -79,3 +79,9 @@ pub fn median_and_worst(mut times: Vec<Duration>) -> Option<(Duration, Duration)
     times.sort();
     Some((*times.get(times.len() / 2)?, *times.last()?))
 }
+
+/// Returns Cargo's target directory, where tests leave screenshots and fixtures.
+pub fn target_dir() -> std::path::PathBuf {
+    let default = || std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../target");
+    std::env::var_os("CARGO_TARGET_DIR").map_or_else(default, Into::into)
+}

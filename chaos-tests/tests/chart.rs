@@ -1,82 +1,34 @@
 //! The Helm chart: it gives the same objects each time, its settings are ones that nodes accept, wrong values are
 //! refused by name, and what is made from something else is as that is.
-//!
-//! With `TROW_WRITE_DOCS` set, version, renderings, table, copies and schema are written in place of being compared.
 
 #[path = "chart/backup.rs"]
 mod backup;
-#[path = "chart/policy.rs"]
-mod policy;
 #[path = "chart/rendering.rs"]
 mod rendering;
 #[path = "chart/upgrade.rs"]
 mod upgrade;
-#[path = "chart/values.rs"]
-mod values;
 
-use std::env;
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::sync::Once;
+use std::path::PathBuf;
 
-use rendering::{Helm, text_of};
+use chaos_tests::chart::helm::{Helm, text_of};
+use chaos_tests::chart::{self, Generated, chart, examples};
 
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().unwrap()
-}
-
-/// The chart, with the program's version. Renderings contain it, so it is written before the first of them.
-fn chart() -> PathBuf {
-    static VERSION: Once = Once::new();
-    let chart = root().join("charts/trow");
-    VERSION.call_once(|| {
-        if env::var_os("TROW_WRITE_DOCS").is_some() {
-            write_version(&chart.join("Chart.yaml"));
-        }
-    });
-    chart
-}
-
-fn write_version(file: &Path) {
-    let text = fs::read_to_string(file).unwrap();
-    let lines = text.lines().map(|line| match line.split_once(": ") {
-        Some((key @ ("version" | "appVersion"), _)) => format!("{key}: {}\n", env!("CARGO_PKG_VERSION")),
-        _ => format!("{line}\n"),
-    });
-    // Tests in other processes read and write it concurrently.
-    let new = tempfile::NamedTempFile::new_in(root().join("charts")).unwrap();
-    fs::set_permissions(&new, file.metadata().unwrap().permissions()).unwrap();
-    fs::write(&new, lines.collect::<String>()).unwrap();
-    new.persist(file).unwrap();
-}
-
-/// The files of values in `ci/`, each with its name.
-fn examples() -> Vec<(String, PathBuf)> {
-    let files = fs::read_dir(chart().join("ci")).unwrap().map(|entry| entry.unwrap().path());
-    let files = files.filter(|path| path.extension().is_some_and(|extension| extension == "yaml"));
-    let name = |path: &PathBuf| path.file_stem().unwrap().to_str().unwrap().to_owned();
-    let mut examples: Vec<_> = files.map(|path| (name(&path), path)).collect();
-    examples.sort();
-    assert!(examples.len() > 5, "only {} files of values were found", examples.len());
-    examples
-}
-
-/// Compares a file with what it should be, or writes it.
-fn is_made_of(file: &Path, expected: &str, from: &str) {
-    if env::var_os("TROW_WRITE_DOCS").is_some() {
-        return fs::write(file, expected).unwrap();
+/// Asserts that each file has the generated content.
+fn assert_current(files: Generated) {
+    for (file, expected) in files {
+        let found = fs::read_to_string(&file).unwrap_or_default();
+        let line =
+            found.lines().zip(expected.lines()).take_while(|(found, expected)| found == expected).count();
+        assert!(
+            found == expected,
+            "{} is out of date: line {} is {:?} instead of {:?}. Run `cargo xtask generate`",
+            file.display(),
+            line + 1,
+            found.lines().nth(line),
+            expected.lines().nth(line),
+        );
     }
-    let found = fs::read_to_string(file).unwrap_or_default();
-    let differs = found.lines().zip(expected.lines()).position(|(found, expected)| found != expected);
-    let line = differs.unwrap_or_else(|| found.lines().count().min(expected.lines().count()));
-    assert!(
-        found == expected,
-        "{} is no longer as {from}: line {} is {:?} in place of {:?}. TROW_WRITE_DOCS=1 writes it anew",
-        file.display(),
-        line + 1,
-        found.lines().nth(line),
-        expected.lines().nth(line),
-    );
 }
 
 #[test]
@@ -91,12 +43,9 @@ fn helm_finds_nothing_wrong_with_the_chart() {
 #[test]
 fn the_same_values_always_give_the_same_objects() {
     let Some(helm) = Helm::new() else { return };
-    for (name, values) in examples() {
-        let rendering = helm.template(&chart(), &values);
-        assert_eq!(rendering, helm.template(&chart(), &values), "{name}: the second time it is another");
-        let stored = chart().join("ci/rendered").join(&name).with_extension("yaml");
-        is_made_of(&stored, &rendering, "the chart renders ci/");
-    }
+    // Twice, because a template could use the time or random values.
+    assert_current(chart::renderings(&helm));
+    assert_current(chart::renderings(&helm));
 }
 
 #[test]
@@ -155,30 +104,17 @@ fn wrong_values_are_refused_by_name() {
 
 #[test]
 fn the_table_of_values_is_made_from_their_comments() {
-    let table = values::table(&fs::read_to_string(chart().join("values.yaml")).unwrap());
-    let (begin, end) = ("<!-- made from values.yaml -->\n", "<!-- up to here -->\n");
-    for page in [chart().join("README.md"), root().join("docs/reference/chart-values.md")] {
-        let text = fs::read_to_string(&page).unwrap();
-        let (head, rest) = text.split_once(begin).expect("the page marks the start of the table");
-        let (_, tail) = rest.split_once(end).expect("the page marks the end of the table");
-        is_made_of(&page, &format!("{head}{begin}{table}{end}{tail}"), "values.yaml says");
-    }
+    assert_current(chart::value_tables());
 }
 
 #[test]
 fn alerts_and_dashboard_are_those_of_the_documentation() {
-    for name in ["alerts.yml", "grafana-dashboard.json"] {
-        let original = fs::read_to_string(root().join("docs/operations").join(name)).unwrap();
-        is_made_of(&chart().join("files").join(name), &original, "docs/operations/");
-    }
+    assert_current(chart::monitoring());
 }
 
 #[test]
 fn the_kubernetes_object_takes_the_language_of_policies() {
-    let schema = fs::read_to_string(root().join("docs/policy.schema.json")).unwrap();
-    let schema = policy::structural(&serde_json::from_str(&schema).unwrap());
-    let text = serde_json::to_string_pretty(&schema).unwrap() + "\n";
-    is_made_of(&chart().join("files/policy.json"), &text, "docs/policy.schema.json");
+    assert_current(chart::policy_schema());
 }
 
 #[test]

@@ -8,8 +8,6 @@ mod dev;
 mod discard;
 mod node_config;
 mod node_files;
-#[cfg(test)]
-mod reference;
 mod salvage;
 mod serve;
 

@@ -47,3 +47,8 @@ fn end_on_panic() {
         std::process::exit(1);
     }));
 }
+
+/// Returns the definition of the command line.
+pub fn command() -> clap::Command {
+    <Cli as clap::CommandFactory>::command()
+}

@@ -1,6 +1,7 @@
 //! Development tasks, run with `cargo xtask`.
 
 mod binaries;
+mod generate;
 mod nextest;
 mod report;
 mod runner;
@@ -19,6 +20,10 @@ Usage:
   cargo xtask list [SUITE] [FILTER]... [NEXTEST OPTIONS]   list tests
   cargo xtask lint                                         run all lints
   cargo xtask docs                                         build the manual and check its links
+  cargo xtask generate                                     write the reference pages and the chart's files
+  cargo xtask generate screenshot                          write the README's screenshot
+  cargo xtask generate fixture NAME                        add a data fixture of the previous version
+  cargo xtask package [--program FILE]                     build the release artifacts
   cargo xtask setup                                        install test tools and linters (root, Debian)
 
 Suites:
@@ -53,6 +58,17 @@ fn main() -> ExitCode {
             workspace::exit_code(&mut workspace::script(&task)).map(ExitCode::from)
         }
         ("docs" | "lint" | "setup", _) => return usage_error(&format!("`{task}` takes no arguments")),
+        ("generate", []) => generate::docs().map(|()| ExitCode::SUCCESS),
+        ("generate", [what]) if what == "screenshot" => generate::screenshot().map(|()| ExitCode::SUCCESS),
+        ("generate", [what, name]) if what == "fixture" => {
+            generate::fixture(name.as_ref()).map(|()| ExitCode::SUCCESS)
+        }
+        ("generate", _) => {
+            return usage_error("`generate` takes no arguments, `screenshot` or `fixture NAME`");
+        }
+        ("package", _) => {
+            workspace::exit_code(workspace::script("release").args(arguments)).map(ExitCode::from)
+        }
         ("provide", [variable]) => binaries::provide(&variable.to_string_lossy()).map(|()| ExitCode::SUCCESS),
         _ => return usage_error(&format!("unknown task `{task}`")),
     };

@@ -20,14 +20,14 @@ const QUICK_SCENARIOS: &str = "
 /// Other tests that need root, strace or docker-registry.
 const NEED_TOOLS: &str = "
     package(trow-raft-consensus) & test(/^tests::full_disk::/)
-    | test(/^blobs::store::tests::crash::/)
-    | test(=blobs::store::tests::a_full_disk_refuses_writes_serves_reads_and_recovers)
-    | test(=server::listener::close::tests::nobody_is_connected_who_is_not_accepted)
+    | package(trow-blobs) & test(/^store::tests::crash::/)
+    | test(=store::tests::a_full_disk_refuses_writes_serves_reads_and_recovers)
+    | test(=listener::close::tests::nobody_is_connected_who_is_not_accepted)
     | test(=upstream::tests::without_rules_it_answers_as_docker_registry_does)";
 
 /// Other tests that are too slow for the default suite.
 const SLOW: &str = "
-    test(/^(blobs::simulation::|blobs::store::tests::large::|schedules::c7_)/)
+    package(trow-blobs) & test(/^(simulation|store::tests::large)::/) | test(/^schedules::c7_/)
     | test(=run::tests::pods_found_a_cluster_and_those_that_are_scaled_away_leave_it)
     | binary_id(trow_blobs)
     | binary_id(trow::program) & test(/^(moved|webhook)::/)";
@@ -35,8 +35,8 @@ const SLOW: &str = "
 /// The Kubernetes stories, and unit tests whose subject is elapsed time.
 const RELEASE_ONLY: &str = "
     binary(stories)
-    | test(=blobs::replica_counts::tests::asking_takes_less_than_a_second_whatever_there_is)
-    | test(=blobs::tests::takeover::a_node_that_hangs_is_waited_for_two_seconds)";
+    | test(=replica_counts::tests::asking_takes_less_than_a_second_whatever_there_is)
+    | test(=tests::takeover::a_node_that_hangs_is_waited_for_two_seconds)";
 
 /// A test suite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

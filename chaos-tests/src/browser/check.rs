@@ -8,6 +8,7 @@ use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
 
 use super::Browser;
+use crate::report::target_dir;
 
 /// The screen that a page is shown on.
 #[derive(Clone, Copy, Debug)]
@@ -52,8 +53,8 @@ impl Browser {
     pub async fn screenshot(&self, name: &str) -> Result<PathBuf> {
         let whole = "const { clientWidth, offsetHeight } = document.documentElement;
             return { x: 0, y: 0, width: clientWidth, height: Math.min(Math.max(offsetHeight, 500), 4000), scale: 1 }";
-        let file = target().join("console").join(format!("{name}.png"));
-        std::fs::create_dir_all(target().join("console"))?;
+        let file = target_dir().join("console").join(format!("{name}.png"));
+        std::fs::create_dir_all(target_dir().join("console"))?;
         self.picture(self.run(whole).await?, &file).await?;
         Ok(file)
     }
@@ -92,15 +93,10 @@ impl Browser {
     }
 
     async fn load_axe(&self) -> Result<bool> {
-        let Ok(axe) = std::fs::read_to_string(target().join("axe/axe.min.js")) else {
+        let Ok(axe) = std::fs::read_to_string(target_dir().join("axe/axe.min.js")) else {
             crate::require::not_run("axe-core is not in target/axe (`cargo xtask setup` installs it)");
             return Ok(false);
         };
         self.run(&axe).await.map(|_| true)
     }
-}
-
-fn target() -> PathBuf {
-    let beside = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../target");
-    std::env::var_os("CARGO_TARGET_DIR").map_or_else(beside, PathBuf::from)
 }

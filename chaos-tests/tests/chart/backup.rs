@@ -1,7 +1,7 @@
 //! What must hold for the objects of `backup`, whatever else changes in the stored renderings.
 
-use crate::chart;
-use crate::rendering::{Helm, text_of};
+use chaos_tests::chart::chart;
+use chaos_tests::chart::helm::{Helm, text_of};
 
 /// The objects that the template of backups gives with further values.
 fn objects(helm: &Helm, values: &str) -> Vec<String> {

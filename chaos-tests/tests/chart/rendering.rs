@@ -1,49 +1,11 @@
-//! Runs Helm, and puts the files that a rendering mounts where a node can check them.
+//! Puts the files that a rendering mounts where a node can check them.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::path::Path;
+use std::process::Command;
 
-use chaos_tests::{binary, require};
-
-/// Where Helm is, and a home for it that nobody else has.
-pub struct Helm {
-    program: PathBuf,
-    home: tempfile::TempDir,
-}
-
-/// A path for a command line.
-pub fn text_of(path: &Path) -> &str {
-    path.to_str().expect("paths here are UTF-8")
-}
-
-impl Helm {
-    /// Says `not run` when it is not installed.
-    pub fn new() -> Option<Helm> {
-        let program = require::go_tool("helm", "helm.sh/helm/v4/cmd/helm@v4.3.1")?;
-        Some(Helm { program, home: tempfile::tempdir().unwrap() })
-    }
-
-    /// What it prints, or why it fails.
-    pub fn run(&self, words: &[&str]) -> Result<String, String> {
-        let mut command = Command::new(&self.program);
-        command.args(words).env("HOME", self.home.path()).env("KUBECONFIG", self.home.path().join("none"));
-        finished(command.output().unwrap())
-    }
-
-    /// All objects that a file of values gives, in the namespace `trow`.
-    pub fn template(&self, chart: &Path, values: &Path) -> String {
-        let words = ["template", "trow", text_of(chart), "--namespace=trow", "--values", text_of(values)];
-        let text = self.run(&words).unwrap_or_else(|why| panic!("{}: {why}", values.display()));
-        // Versions of Helm differ in the empty lines between objects.
-        text.split("\n---\n").map(str::trim_end).collect::<Vec<_>>().join("\n---\n") + "\n"
-    }
-}
-
-fn finished(output: Output) -> Result<String, String> {
-    let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
-}
+use chaos_tests::binary;
+use chaos_tests::chart::helm::{finished, text_of};
 
 /// Makes the folders of a node's Pod below `machine`: the rendered configuration, and Secrets such as users have.
 pub fn lay_out(rendering: &str, machine: &Path) {

@@ -1,7 +1,9 @@
 //! Settings are part of the Pod template, and a hook validates them before a rollout.
 
-use crate::chart;
-use crate::rendering::{Helm, block, text_of};
+use chaos_tests::chart::chart;
+use chaos_tests::chart::helm::{Helm, text_of};
+
+use crate::rendering::block;
 
 /// The object that a template renders with these values, if any.
 fn object(helm: &Helm, template: &str, values: &str) -> Option<String> {

@@ -92,17 +92,16 @@ async fn letters(site: &Site) -> Result<Vec<String>> {
     Ok(nodes.map(|node| node["state"].as_str().unwrap_or_default().to_owned()).collect())
 }
 
-/// The README shows this page, and has its headline for those who cannot see it.
+/// The README shows this page, with its headline as the alternative text. `cargo xtask generate screenshot` copies it.
 async fn picture_of_the_readme(browser: &Browser) -> Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     browser.screenshot("cluster-repairing").await?;
-    if std::env::var_os("TROW_WRITE_DOCS").is_some() {
-        // The font of a machine without a desktop is not what people will see. Debian has this one as fonts-inter.
-        browser.run("document.body.style.fontFamily = 'Inter, var(--sans)'").await?;
-        let height = browser.run("return figures.getBoundingClientRect().bottom + 16").await?;
-        let clip = json!({ "x": 0, "y": 0, "width": 1360, "height": height, "scale": 1 });
-        browser.picture(clip, &root.join("docs/console.png")).await?;
-    }
+    // The font of a machine without a desktop is not what people will see. Debian has this one as fonts-inter.
+    browser.run("document.body.style.fontFamily = 'Inter, var(--sans)'").await?;
+    let height = browser.run("return figures.getBoundingClientRect().bottom + 16").await?;
+    let clip = json!({ "x": 0, "y": 0, "width": 1360, "height": height, "scale": 1 });
+    browser.picture(clip, &chaos_tests::report::target_dir().join("console/readme.png")).await?;
+    browser.run("document.body.style.fontFamily = ''").await?;
     ensure!(
         std::fs::read_to_string(root.join("README.md"))?.contains(&format!("{REPAIRING}](docs/console.png)"))
     );

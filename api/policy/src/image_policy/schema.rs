@@ -171,7 +171,7 @@ mod tests {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/policy.schema.json");
         let published: serde_json::Value =
             serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
-        assert_eq!(published, schema(), "write it anew: trow policy schema > docs/policy.schema.json");
+        assert_eq!(published, schema(), "run `cargo xtask generate`");
     }
 
     #[test]

@@ -10,9 +10,6 @@ use chaos_tests::cluster::Cluster;
 
 use super::record::Record;
 
-/// Names the folder into which the data directories of the previous version are packed.
-const PACK: &str = "TROW_PACK_RELEASED";
-
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("released")
 }
@@ -42,10 +39,9 @@ fn tar(arguments: &[&str], archive: &Path, root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Packs the directories of a cluster that does not run, if that is asked for.
+/// Packs the directories of a stopped cluster into `target/fixture`, from where `cargo xtask generate fixture` copies them.
 pub fn pack(cluster: &Cluster, name: &str, record: &Record) -> Result<()> {
-    let Some(release) = std::env::var_os(PACK).filter(|release| !release.is_empty()) else { return Ok(()) };
-    let folder = folder().join(release);
+    let folder = chaos_tests::report::target_dir().join("fixture");
     std::fs::create_dir_all(&folder)?;
     let options = [
         "--create",

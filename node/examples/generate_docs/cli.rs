@@ -1,17 +1,8 @@
-//! The page of commands, `docs/reference/cli.md`, made from the command line itself.
-//!
-//! Always holds: the page has every command, flag, default and variable that help shows, in the same words. Never
-//! does: end up in the program; it is compiled for tests alone.
+//! Generates the CLI reference from the command line, in the same words as `--help`.
 
 use std::fmt::Write as _;
 
-use clap::{Arg, Command, CommandFactory as _};
-
-use super::Cli;
-
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cli.md");
-/// When it is set, the page is written instead of compared.
-const WRITE: &str = "TROW_WRITE_DOCS";
+use clap::{Arg, Command};
 
 const HEAD: &str = "\
 # CLI reference
@@ -20,9 +11,9 @@ This page lists every `trow` command with its flags, defaults and environment va
 It is generated from the `--help` output.
 ";
 
-/// The whole page.
-fn page() -> String {
-    let mut root = Cli::command();
+/// Returns the whole page.
+pub fn page() -> String {
+    let mut root = trow::command();
     root.build();
     let mut page = HEAD.to_owned();
     page.push_str("\n| Command | Description |\n|---|---|\n");
@@ -138,23 +129,6 @@ fn markdown(text: &str) -> String {
     let parts = text.split('`').enumerate();
     let parts = parts.map(|(at, part)| if at % 2 == 0 { escaped(part) } else { part.to_owned() });
     parts.collect::<Vec<_>>().join("`")
-}
-
-#[test]
-fn the_page_of_commands_is_what_the_program_says() {
-    let page = page();
-    if std::env::var_os(WRITE).is_some_and(|value| !value.is_empty()) {
-        std::fs::write(PAGE, &page).unwrap();
-        return;
-    }
-    let published = std::fs::read_to_string(PAGE).unwrap_or_default();
-    let same = page.lines().zip(published.lines()).take_while(|(made, there)| made == there).count();
-    assert!(
-        page == published,
-        "docs/reference/cli.md is out of date from line {}; regenerate it: {WRITE}=1 cargo test --workspace --lib \
-         cli::reference",
-        same + 1
-    );
 }
 
 #[test]
