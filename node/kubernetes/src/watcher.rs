@@ -1,7 +1,8 @@
 //! Lists and watches Kubernetes objects with `kube-runtime`.
 //!
-//! Its watcher reconnects without reporting that, and has no timeouts. Retention must know how recent its list of
-//! workloads is, so the watcher's requests pass through [`Transport`].
+//! Its watcher reconnects silently when a connection stalls, and does not limit the time of a list. Retention, Roles
+//! and namespace labels must not rely on outdated objects, so its requests pass through [`Transport`], and its
+//! stream fails unless each watch request is followed by the next one in time.
 
 use std::fmt::Debug;
 use std::pin::pin;
@@ -16,7 +17,7 @@ use kube::runtime::watcher::{self, Event};
 use kube::{Api, Client, Resource};
 use serde::de::DeserializeOwned;
 use tokio::sync::{Mutex, mpsc};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use trow_raft_consensus::Metadata;
 
@@ -25,8 +26,9 @@ use super::{ApiError, Kubernetes, is_leader};
 
 /// The API ends each watch request after this many seconds. The next request shows that it is still reachable.
 const WATCH_TIMEOUT_SECS: u32 = 30;
-/// How long the objects count as current after a watch request has started.
-const FRESH: Duration = Duration::from_secs(WATCH_TIMEOUT_SECS as u64 + 10);
+/// How long the objects count as current after a watch has started. This must be less than the watcher's idle
+/// timeout, which is 5 seconds longer than the watch, or a stalled watch would be renewed.
+const FRESH: Duration = Duration::from_secs(WATCH_TIMEOUT_SECS as u64 + 4);
 /// The minimum time between watch requests, in case the API ends each one immediately.
 const WATCH_INTERVAL_MIN: Duration = Duration::from_secs(5);
 /// The number of objects in a page of a list.
@@ -72,7 +74,7 @@ impl Kubernetes {
         // The watcher starts its first watch request only after it has yielded the whole list.
         let sync_times =
             UnboundedReceiverStream::new(sync_times).map(|time| Ok(WatchUpdate::SyncedUntil(time)));
-        stream::select(updates, sync_times).take_while(|update| {
+        fail_when_stale(stream::select(updates, sync_times)).take_while(|update| {
             std::future::ready(!matches!(update, Err(ApiError::Rejected { code: 410, .. })))
         })
     }
@@ -99,6 +101,25 @@ impl Kubernetes {
     }
 }
 
+/// Yields an error if the time of the last [`WatchUpdate::SyncedUntil`] passes before the next one arrives.
+fn fail_when_stale<K>(
+    updates: impl Stream<Item = Result<WatchUpdate<K>, ApiError>>,
+) -> impl Stream<Item = Result<WatchUpdate<K>, ApiError>> {
+    stream::unfold((Box::pin(updates), None), |(mut updates, mut deadline)| async move {
+        let stale = || Some(Err(ApiError::Unreachable("a watch timed out".to_owned())));
+        let update = match deadline {
+            None => updates.next().await,
+            // After the process was suspended, an update may be waiting although the deadline has passed.
+            Some(deadline) if deadline <= Instant::now() => stale(),
+            Some(deadline) => timeout_at(deadline, updates.next()).await.unwrap_or_else(|_| stale()),
+        }?;
+        if let Ok(WatchUpdate::SyncedUntil(time)) = update {
+            deadline = Some(time);
+        }
+        Some((update, (updates, deadline)))
+    })
+}
+
 /// Sends one watcher's requests through the node's client, which retries each page of a list that is throttled.
 struct Transport {
     api: Arc<KubernetesApi>,
@@ -121,11 +142,10 @@ impl Transport {
         }
         let mut next_watch = self.next_watch.lock().await;
         sleep_until(*next_watch).await;
-        let began = Instant::now();
-        *next_watch = began + WATCH_INTERVAL_MIN;
+        *next_watch = Instant::now() + WATCH_INTERVAL_MIN;
         let response = self.api.request(client.send(request)).await?;
         if response.status().is_success() {
-            let _ = self.synced.send(began + FRESH);
+            let _ = self.synced.send(Instant::now() + FRESH);
         }
         Ok(response)
     }
@@ -142,5 +162,33 @@ fn api_error(error: watcher::Error) -> ApiError {
         },
         WatchError(status) => ApiError::from_kube(kube::Error::Api(status)),
         NoResourceVersion => ApiError::Unreachable(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns whether each of the first `count` results of a watch that stalls after `updates` is an error.
+    async fn failures(updates: Vec<WatchUpdate<()>>, count: usize) -> Vec<bool> {
+        let stalling = stream::iter(updates).map(Ok).chain(stream::pending());
+        let results = fail_when_stale(stalling).take(count).map(|result| result.is_err()).collect();
+        tokio::time::timeout(Duration::from_secs(60), results).await.expect("the stall was not noticed")
+    }
+
+    #[tokio::test]
+    async fn a_watch_that_stalls_fails_at_its_latest_deadline() {
+        let (far, soon) =
+            (Instant::now() + Duration::from_secs(3600), Instant::now() + Duration::from_millis(50));
+        let updates =
+            vec![WatchUpdate::SyncedUntil(far), WatchUpdate::Applied(()), WatchUpdate::SyncedUntil(soon)];
+        assert_eq!(failures(updates, 4).await, [false, false, false, true]);
+    }
+
+    #[tokio::test]
+    async fn a_renewal_after_the_deadline_does_not_make_the_objects_current_again() {
+        let (past, far) = (Instant::now(), Instant::now() + Duration::from_secs(3600));
+        let updates = vec![WatchUpdate::SyncedUntil(past), WatchUpdate::SyncedUntil(far)];
+        assert_eq!(failures(updates, 2).await, [false, true]);
     }
 }
