@@ -19,6 +19,7 @@ mod health;
 mod initial_sync;
 mod keep_quorum;
 mod kubernetes;
+mod leader_jobs;
 mod leave;
 mod members;
 mod oidc;
@@ -43,7 +44,6 @@ use std::time::Duration;
 use anyhow::Context as _;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use trow_blobs::gc as reclaim;
 use trow_cluster::former_members;
 use trow_cluster::peers::probe;
 use trow_kubernetes::{Kubernetes, is_scaled_down};
@@ -179,7 +179,12 @@ async fn run_once(
     ));
     upkeep.start(&cluster, &content, &mut tasks);
     let workloads = kubernetes::workloads(config, kubernetes, &cluster.metadata, &mut tasks);
-    tasks.spawn(reclaim::run(cluster.metadata.clone(), content.gc, content.gc_metrics.clone(), workloads));
+    tasks.spawn(leader_jobs::run(
+        cluster.metadata.clone(),
+        content.gc,
+        content.gc_metrics.clone(),
+        workloads,
+    ));
     if let Some(kubernetes) = kubernetes {
         let webhook = (trust, startup.webhook_open);
         kubernetes::start(config, kubernetes, &cluster, &content, webhook, &mut tasks)?;

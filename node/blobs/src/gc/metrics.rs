@@ -63,7 +63,7 @@ impl GcMetrics {
     }
 
     /// Periodically counts unreferenced blobs while this node is the leader. Never returns.
-    pub(super) async fn count_unused(&self, metadata: &Metadata, settings: Settings) {
+    pub async fn count_unused(&self, metadata: &Metadata, settings: Settings) {
         let every =
             if settings.interval.is_zero() { COUNT_INTERVAL } else { settings.interval.min(COUNT_INTERVAL) };
         let mut next = Instant::now();

@@ -31,7 +31,7 @@ pub async fn run(steps: &StepRunner) -> Result<bool, GcError> {
 }
 
 /// The leader's task: runs the migration as soon as the feature level allows it.
-pub(super) async fn run_when_possible(steps: &StepRunner) -> Result<(), GcError> {
+pub async fn run_when_possible(steps: &StepRunner) -> Result<(), GcError> {
     if steps.metadata.check_level(DATA_SAFETY_LEVEL).is_ok()
         && !steps.metadata.local().are_layers_migrated()?
     {

@@ -14,7 +14,7 @@ use super::in_use::{self, ListWorkloads};
 use super::steps::{GcError, StepRunner};
 
 /// Makes one pass over all repositories.
-pub(super) async fn run(
+pub async fn run(
     steps: &StepRunner,
     settings: Settings,
     workloads: Option<&ListWorkloads>,

@@ -10,7 +10,7 @@ use super::steps::{GcError, StepRunner};
 use super::{GcMetrics, Settings, migration};
 
 /// Indexes the links and blobs that became unreferenced at a lower feature level, unless already done.
-pub(super) async fn index(steps: &StepRunner) -> Result<(), GcError> {
+pub async fn index(steps: &StepRunner) -> Result<(), GcError> {
     if steps.metadata.local().indexed_at()?.is_some() {
         return Ok(());
     }

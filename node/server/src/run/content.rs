@@ -15,7 +15,7 @@ use trow_blobs::scrub::Scrub;
 use trow_blobs::scrub::state::StateScrub;
 use trow_blobs::slow_disks::{DiskWatch, SlowDisks};
 use trow_blobs::store::Store;
-use trow_blobs::{ClusterBlobs, ClusterState, gc as reclaim, store_health};
+use trow_blobs::{ClusterBlobs, ClusterState, gc, store_health};
 use trow_cache::cache::{self, Cache};
 use trow_cache::eviction::Evictor;
 use trow_cache::expiry;
@@ -47,7 +47,7 @@ pub(super) struct Content {
     /// Collects statistics from this node and its peers.
     pub stats: StatsCollector,
     /// The garbage collection settings.
-    pub gc: reclaim::Settings,
+    pub gc: gc::Settings,
     /// Deletes the files that this node no longer needs, and reports on them.
     pub removal: Removal,
     /// Checks this node's data for corruption.
@@ -59,7 +59,7 @@ pub(super) struct Content {
     /// The in-memory manifest cache.
     pub manifest_cache: ManifestCache,
     /// The garbage collection metrics.
-    pub gc_metrics: reclaim::GcMetrics,
+    pub gc_metrics: gc::GcMetrics,
 }
 
 /// The components that fetch and delete blobs in the background, once [`Maintenance::start`] is called.
@@ -172,7 +172,7 @@ pub(super) fn build(
             survivors,
             disks,
             manifest_cache,
-            gc_metrics: reclaim::GcMetrics::default(),
+            gc_metrics: gc::GcMetrics::default(),
             gc: settings::gc(config),
         },
         Maintenance { repair, evictor, data_dir: disk.data.path().to_owned() },
