@@ -29,7 +29,7 @@ async fn run() -> Result<()> {
     let pushed = image.push(&cluster.nodes[0].client(), "shop/web", "v1").await?;
     ensure!(pushed.status == 201, "the push: {pushed}");
 
-    // Generated names match nothing, so a first run names the image to get successful responses too.
+    // Generated names match nothing, so the first runs name the image to get successful responses too.
     let existing = format!(
         "{PARAMETERS}\"query.name\" = \"shop/web:v1\"\n\"query.image\" = \"shop/web:v1\"\n\
          \"query.repo\" = \"shop/web\"\n\"query.q\" = \"web\"\n\"path.digest\" = \"{}\"\n",
@@ -37,6 +37,8 @@ async fn run() -> Result<()> {
     );
     schemathesis(&cluster, &existing, &["--include-method=GET", "--mode=positive"]).await?;
     // A recovery would replace the cluster in the middle of the run.
+    let changes = ["--exclude-method=GET", "--exclude-operation-id=Recover", "--mode=positive"];
+    schemathesis(&cluster, &existing, &changes).await?;
     schemathesis(&cluster, PARAMETERS, &["--exclude-operation-id=Recover", "--mode=all"]).await?;
     ensure!(cluster.nodes[0].is_running(), "the node has exited");
     cluster.done();
