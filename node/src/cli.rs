@@ -193,7 +193,7 @@ mod tests {
         for (typed, passed_on) in [
             (&[][..], &[][..]),
             (&["--log", "info", "--log-format", "text"], &[]),
-            (&["--log", "info,trow::access=off"], &["--log", "info,crate::access=off"]),
+            (&["--log", "info,trow::access=off"], &["--log", "info,trow::access=off"]),
             (&["--log-format", "json"], &["--log-format", "json"]),
         ] {
             let cli = Cli::try_parse_from([&["trow", "dev"], typed].concat()).unwrap();

@@ -29,7 +29,7 @@ const NEED_TOOLS: &str = "
 const SLOW: &str = "
     package(trow-blobs) & test(/^(simulation|store::tests::large)::/) | test(/^schedules::c7_/)
     | test(=run::tests::pods_found_a_cluster_and_those_that_are_scaled_away_leave_it)
-    | binary_id(trow_blobs)
+    | binary_id(trow::blobs)
     | binary_id(trow::program) & test(/^(moved|webhook)::/)";
 
 /// The Kubernetes stories, and unit tests whose subject is elapsed time.

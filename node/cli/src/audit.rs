@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use clap::Args;
-use trow_api_admin::audit::filter::{RepoFilter, parse_since, parse_types as types};
+use trow_api_admin::audit::filter::{RepoFilter, parse_since, parse_types};
 use trow_api_admin::audit::record::{AuditRecord, PREFIX, RecordData};
 use trow_api_admin::endpoints::audit::QueryAudit;
 
@@ -25,7 +25,7 @@ pub struct Audit {
     #[arg(long, value_name = "PATTERN", value_parser = |text: &str| RepoFilter::try_from(text.to_owned()))]
     repo: Option<RepoFilter>,
     /// Filter by record type, such as image.deleted or login.* (repeatable)
-    #[arg(long = "type", value_name = "TYPE", value_parser = |text: &str| types(text).map(|_| text.to_owned()))]
+    #[arg(long = "type", value_name = "TYPE", value_parser = |text: &str| parse_types(text).map(|_| text.to_owned()))]
     types: Vec<String>,
     /// Stream new records until interrupted
     #[arg(long)]

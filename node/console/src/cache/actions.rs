@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use trow_api_admin::client::Call;
 use trow_api_admin::endpoints::cache::{PinImage, PurgeCache, UnpinImage, WarmCache};
-use trow_api_admin::types::warm::{self as event, WarmEvent};
+use trow_api_admin::types::warm::{WarmEvent, WarmRequest};
 use trow_api_policy::access::ClusterPermission;
 
 use crate::markup::{self, State};
@@ -70,7 +70,7 @@ pub(super) fn fetch_form(visit: &PageRequest) -> Markup {
 /// Returns a streamed page that starts immediately and completes when the prefetch does.
 fn prefetch_page(visit: &PageRequest, image: &str, list: String) -> Page {
     let platform = visit.field("platform").unwrap_or(PLATFORMS[0]);
-    let request = event::WarmRequest {
+    let request = WarmRequest {
         images: vec![image.to_owned()],
         platforms: Vec::from_iter((platform != ALL).then(|| platform.to_owned())),
         all_platforms: platform == ALL,
@@ -89,7 +89,7 @@ fn prefetch_page(visit: &PageRequest, image: &str, list: String) -> Page {
     page.json(&WarmCache {}).defer(result)
 }
 
-async fn fetch(visit: &PageRequest, asked: &event::WarmRequest) -> Markup {
+async fn fetch(visit: &PageRequest, asked: &WarmRequest) -> Markup {
     let lines = match visit.call_raw(Call::json(WarmCache {}, asked)).await {
         Ok(lines) => lines,
         Err(error) => return markup::remark(State::Bad, &error.message),
