@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use trow_raft_state::{StateError, View};
 use trow_raft_types::member::write_quorum_members;
-use trow_raft_types::{Member, MemberState, NodeId, Partition};
+use trow_raft_types::{Digest, Member, MemberState, NodeId, Partition};
 
 /// A peer is healthy if it was in contact within this time. Status is polled every 500 ms.
 pub const HEALTHY_WITHIN: Duration = Duration::from_millis(1600);
@@ -70,6 +70,28 @@ pub fn read_order(
         order.into_iter().partition(|node| is_healthy(silence, *node));
     healthy.extend(silent);
     healthy
+}
+
+/// Reorders the healthy, ready owners at the start of a [`read_order`], and returns their number. Those in the zone
+/// of `me` come first. Otherwise the order differs between readers and blobs, which spreads the load.
+pub fn spread_owners(
+    order: &mut [NodeId],
+    me: NodeId,
+    digest: &Digest,
+    (partition, members): (&Partition, &[Member]),
+    silence: SinceContactRef<'_>,
+) -> usize {
+    let is_ready = |node: &NodeId| partition.owners.iter().any(|owner| owner.node == *node && owner.ready);
+    let count = order.iter().take_while(|node| is_ready(node) && is_healthy(silence, **node)).count();
+    let zone_of = |node: NodeId| members.iter().find(|member| member.id == node).map(|member| &member.zone);
+    order[..count].sort_by_key(|node| (zone_of(*node) != zone_of(me), rendezvous_rank(digest, *node, me.0)));
+    count
+}
+
+/// Returns a node's rank for a blob. Each `salt` gives an independent order, on which all nodes agree.
+pub fn rendezvous_rank(digest: &Digest, node: NodeId, salt: u64) -> u64 {
+    let suffix = digest.as_bytes().last_chunk().copied().map_or(0, u64::from_le_bytes);
+    mix(mix(suffix ^ salt) ^ node.0)
 }
 
 /// Moves the nodes with slow disks behind the other healthy ones.
@@ -159,6 +181,27 @@ mod tests {
         let order = |dead| ids(&read_order(NodeId(1), &partition, &away, &members, &silent(dead)));
         assert_eq!(order(&[]), [2, 5, 4, 6, 3, 7]);
         assert_eq!(order(&[2, 6]), [5, 4, 3, 7, 2, 6]);
+    }
+
+    #[test]
+    fn readers_prefer_an_owner_in_their_zone_and_otherwise_use_all_owners() {
+        let owners = (1..=3).map(|id| Owner { node: NodeId(id), added_at: 1, ready: true }).collect();
+        let partition = Partition { owners, sources: Vec::new() };
+        let zones = (1u64..).zip(["a", "b", "c", "b", "d"]);
+        let members: Vec<_> = zones.map(|(id, zone)| member(id, zone, MemberState::Active)).collect();
+        let firsts = |me| -> BTreeSet<u64> {
+            let first = |blob| {
+                let mut order = read_order(NodeId(me), &partition, &[], &members, &silent(&[]));
+                let digest = Digest::sha256(&[blob]);
+                assert_eq!(
+                    spread_owners(&mut order, NodeId(me), &digest, (&partition, &members), &silent(&[])),
+                    3
+                );
+                order[0].0
+            };
+            (0..50).map(first).collect()
+        };
+        assert_eq!((firsts(4), firsts(5)), ([2].into(), [1, 2, 3].into()));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Replicated blob storage: reads from any node that has a blob, and uploads to a write quorum.
 //!
 //! - `read` streams a blob from this node or a peer. It verifies the data and stores no local replica.
+//! - `read_cache` keeps copies of blobs from peers. `fill` lets clients read a blob while it is downloaded.
 //! - `uploads` receives data and replicates it. `durability` commits the blob before it is acknowledged.
 //! - `repair` fetches missing replicas, `removal` deletes unneeded ones, and `replica_counts` counts both.
 //! - `store` manages this node's files. `peers` and `serve_peers` implement the blob protocol between nodes.
@@ -8,6 +9,7 @@
 //! - `slow_disks` identifies members with slow disks, which are tried last.
 
 pub mod failpoint;
+pub mod fill;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 pub mod gc;
@@ -31,6 +33,7 @@ mod cluster_state;
 mod durability;
 mod fault;
 pub mod read;
+pub mod read_cache;
 mod serve_peers;
 #[cfg(test)]
 mod tests;
@@ -54,6 +57,7 @@ use crate::store::Store;
 pub use cluster_state::{ClusterState, MetadataSource};
 use durability::{LocalReplicas, QuorumReplicator, already_committed, commit};
 use fault::upload_error;
+use read_cache::ReadCache;
 use uploads::Uploads;
 pub use uploads::{UploadLimits, UploadStats};
 
@@ -68,6 +72,7 @@ struct Inner {
     state: ClusterState,
     uploads: Arc<Uploads>,
     replicator: QuorumReplicator,
+    read_cache: ReadCache,
 }
 
 /// A replica of a blob, as reported by the node that stores it.
@@ -93,6 +98,7 @@ impl ClusterBlobs {
     ) -> ClusterBlobs {
         let local = LocalReplicas { me, store: store.clone(), peers: peers.clone() };
         let missing_holders = QuorumReplicator::new(agreed.clone(), local.clone());
+        let read_cache = ReadCache::new(me, store.clone(), agreed.clone(), peers.clone());
         let uploads = Uploads::new(me, store, agreed.clone(), peers, secret, limits, planted);
         ClusterBlobs {
             inner: Arc::new(Inner {
@@ -100,13 +106,23 @@ impl ClusterBlobs {
                 state: agreed,
                 uploads: Arc::new(uploads),
                 replicator: missing_holders,
+                read_cache,
             }),
         }
     }
 
     /// Returns the routes for blob requests from peers, for the HTTP/1.1 side of the peer listener.
     pub fn peer_router(&self) -> Router {
-        serve_peers::router(self.inner.local.clone(), self.inner.uploads.clone())
+        serve_peers::router(
+            self.inner.local.clone(),
+            self.inner.read_cache.clone(),
+            self.inner.uploads.clone(),
+        )
+    }
+
+    /// Returns this node's read cache.
+    pub fn read_cache(&self) -> &ReadCache {
+        &self.inner.read_cache
     }
 
     /// Returns the open uploads and staged bytes on this node.
@@ -154,8 +170,7 @@ impl ClusterBlobs {
 #[async_trait]
 impl Blobs for ClusterBlobs {
     async fn open(&self, digest: &Digest, size: u64, range: Range<u64>) -> Result<ByteStream, ReadBlobError> {
-        let Inner { local: LocalReplicas { me, store, peers }, state, .. } = &*self.inner;
-        read::open((*me, store, state, peers), digest, size, range).await
+        read::open(self, digest, size, range).await
     }
 
     async fn locate_replicas(&self, digest: &Digest) -> Result<BlobReplicas, StateError> {

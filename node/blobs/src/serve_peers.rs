@@ -10,24 +10,30 @@ use axum::body::Body;
 use axum::extract::{DefaultBodyLimit, Path, State};
 use axum::response::Response;
 use axum::routing::{get, post};
-use axum::{Json, Router, middleware};
+use axum::{Extension, Json, Router, middleware};
 use futures::StreamExt as _;
 use http::{HeaderMap, StatusCode, header};
-use trow_raft_types::Digest;
+use trow_api_oci::ByteStream;
+use trow_raft_consensus::PeerId;
+use trow_raft_types::{Digest, NodeId};
 
 use super::durability::LocalReplicas;
 use super::uploads::{self, Uploads};
 use crate::peers::handler::{FaultResponse, JsonReply, require_peer};
-use crate::peers::wire::{self, ConfirmRequest, ConfirmResponse, Fault, ReplicateRequest, StoredBlob};
+use crate::peers::wire::{
+    self, Announcement, ConfirmRequest, ConfirmResponse, Fault, ReplicateRequest, StoredBlob,
+};
 use crate::peers::{range, streaming_body};
-use crate::store::ReadError;
+use crate::read_cache::{FillKey, ReadCache};
+use crate::store::{ReadError, Store};
 
 const OCTETS: &str = "application/octet-stream";
 
 /// Returns the router for the peer listener's HTTP/1.1 side.
-pub fn router(blobs: LocalReplicas, uploads: Arc<Uploads>) -> Router {
+pub fn router(blobs: LocalReplicas, cache: ReadCache, uploads: Arc<Uploads>) -> Router {
     Router::new()
-        .route("/blob/{digest}", get(blob))
+        .route("/blob/{digest}", get(blob).with_state((blobs.store.clone(), cache.clone())))
+        .route("/blob/{digest}/announce", post(announce).with_state(cache))
         .route("/blob/{digest}/hold", post(replicate))
         .route("/blob/{digest}/verify/{max_age_s}", post(verify))
         .route("/confirm", post(confirm))
@@ -39,12 +45,16 @@ pub fn router(blobs: LocalReplicas, uploads: Arc<Uploads>) -> Router {
 
 /// Handles `GET` and `HEAD`. Only `HEAD` returns the time of the last verification.
 async fn blob(
-    State(LocalReplicas { store, .. }): State<LocalReplicas>,
+    State((store, cache)): State<(Store, ReadCache)>,
     Path(digest): Path<Digest>,
     method: http::Method,
     headers: HeaderMap,
 ) -> Result<Response, FaultResponse> {
     let Some(size) = store.size_of(&digest) else {
+        if let Some((size, body)) = from_read_cache(&cache, digest, &headers).await {
+            let reply = Response::builder().status(StatusCode::PARTIAL_CONTENT).header(wire::SIZE, size);
+            return reply.body(streaming_body(body)).map_err(|error| Fault::unavailable(error).into());
+        }
         // A client's pull expects the blob here.
         if headers.contains_key(header::RANGE) {
             store.report_missing(&digest);
@@ -79,6 +89,32 @@ async fn blob(
     })?;
     let body = streaming_body(body.map(|item| item.map_err(std::io::Error::other)));
     reply.header(header::CONTENT_LENGTH, length).body(body).map_err(|error| Fault::unavailable(error).into())
+}
+
+/// Opens the requested range in the read cache, if the request allows it. Also returns the blob's size.
+async fn from_read_cache(
+    cache: &ReadCache,
+    digest: Digest,
+    headers: &HeaderMap,
+) -> Option<(u64, ByteStream)> {
+    headers.get(wire::READ_CACHE)?;
+    let size = headers.get(wire::SIZE)?.to_str().ok()?.parse().ok()?;
+    let range = range::parse(headers.get(header::RANGE)?.to_str().ok()?, size)?;
+    let key = FillKey::pushed(digest, size);
+    // A fill adds its copy before it ends, so this order misses neither.
+    match cache.follow_now(&key, range.clone()) {
+        Some(body) => Some((size, body)),
+        None => Some((size, cache.open_copy(&key, range).await?.body)),
+    }
+}
+
+async fn announce(
+    State(cache): State<ReadCache>,
+    Extension(PeerId(node)): Extension<PeerId>,
+    Path(digest): Path<Digest>,
+    Json(announcement): Json<Announcement>,
+) -> Json<Option<NodeId>> {
+    Json(cache.announce(node, digest, announcement))
 }
 
 async fn confirm(

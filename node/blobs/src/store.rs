@@ -4,7 +4,8 @@
 //! `store.gen`, `unknown.*` and `index.sled`. Other modules decide which blobs it should contain.
 //!
 //! A blob arrives as a [`Staged`] file. It is *persisted* if this node has promised to keep it (`persist.rs`,
-//! `ledger.rs`), and *cached* if it came from an upstream registry and may be evicted (`cached.rs`).
+//! `ledger.rs`), and *cached* if it came from an upstream registry and may be evicted (`cached.rs`). The
+//! read cache keeps its *copies* apart from both (`copies.rs`).
 //!
 //! Invariants:
 //!
@@ -19,6 +20,7 @@ mod byte_count;
 mod cached;
 mod check;
 mod checksum;
+mod copies;
 mod delete;
 mod error;
 mod hash;
@@ -62,6 +64,7 @@ use trow_raft_types::{Algorithm, Digest, Generation, Planted};
 pub use blocking::blocking;
 pub use cached::CachedTotals;
 pub use cached::{CachedBlob, CachedBlobs};
+pub use copies::{Copies, CopyStats, Demand};
 pub use delete::{Deleted, LockedBlob, Proof, Purged, is_needed};
 pub use error::{PersistError, ReadError, StoreError};
 pub use hot_chunks::HotChunks;
@@ -72,7 +75,7 @@ pub use quarantine::Quarantine;
 pub use read::BlobBody;
 pub use small::{SMALL, SmallBlobs};
 pub use space::headroom;
-pub use space::{DiskUsage, ReserveSpace, Space, SpaceReservation};
+pub use space::{DiskUsage, Eviction, ReserveSpace, Space, SpaceReservation};
 pub use staged::{Staged, StagedReader};
 pub use unknown::UnknownFiles;
 pub use unreadable::Unreadable;
@@ -96,6 +99,7 @@ struct Inner {
     dirs: sync::Directories,
     ledger: Ledger,
     cached: CachedBlobs,
+    copies: Arc<Copies>,
     small: SmallBlobs,
     hot_chunks: HotChunks,
     bytes: byte_count::ByteCount,
@@ -145,7 +149,8 @@ impl Store {
         let is_empty = !layout.index().exists() && layout.is_empty().map_err(listed)?;
         let ledger = Ledger::open(dir, &layout.generation())?;
         let locks = Arc::new(locks::Locks::new());
-        let space = Arc::new(Space::new(dir));
+        let copies = Arc::new(Copies::default());
+        let space = Arc::new(Space::new(dir, copies.clone()));
         let index = Arc::new(index::Index::begin(&layout.index(), space.clone()));
         let inner = Inner {
             ledger,
@@ -164,6 +169,7 @@ impl Store {
             deletions_suspended: AtomicBool::new(false),
             keeps_collected: AtomicBool::new(false),
             write_times: WriteTimes::default(),
+            copies,
             layout,
             locks,
             space,
@@ -367,17 +373,20 @@ impl Store {
         Ok(deleted.blob.is_some())
     }
 
-    /// Evicts a blob from memory and makes the deletion of its files durable. Returns whether no file remains.
+    /// Evicts a blob from memory and the read cache, and makes the deletion of its files durable. Returns whether no file remains.
     ///
     /// # Errors
     /// A directory cannot be read.
     pub async fn finish_purge(&self, digest: &Digest) -> Result<bool, StoreError> {
         let (inner, digest) = (Arc::clone(&self.inner), *digest);
         blocking(move || {
+            inner.copies.remove(&digest);
             inner.small.remove(&digest);
             inner.hot_chunks.remove(&digest);
             let (algorithm, bucket) = (digest.algorithm(), layout::bucket(&digest));
-            let dirs = [inner.layout.blob_dir(algorithm, bucket), inner.layout.quarantine_dir(algorithm)];
+            let layout = &inner.layout;
+            let dirs =
+                [layout.blob_dir(algorithm, bucket), layout.quarantine_dir(algorithm), layout.staging()];
             dirs.iter().filter(|dir| dir.exists()).try_for_each(|dir| sync::directory(dir))?;
             let file = inner.layout.blob(&digest);
             let exists = file.try_exists().map_err(|err| StoreError::io("stat", &file, err))?;

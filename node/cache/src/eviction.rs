@@ -1,6 +1,6 @@
 //! Evicts cached blobs when the disk is full, least recently read first.
 //!
-//! Above the high watermark, blobs are evicted until usage reaches the low watermark (`watermarks.rs`). Durable
+//! Above the high watermark, the read cache yields first. If that is not enough, blobs are evicted until usage reaches the low watermark (`watermarks.rs`). Durable
 //! blobs are never evicted. If they alone fill the disk, new upstream blobs are streamed without being cached.
 //!
 //! Eviction does not wait for reads. An open file remains readable, and its space is freed when it is closed.
@@ -31,7 +31,7 @@ pub use space::DiskUsageFn;
 use tokio::time::{Instant, sleep, timeout};
 use trow_blobs::ClusterState;
 use trow_blobs::removal::{Fence, RemovalError};
-use trow_blobs::store::{ReserveSpace, SpaceReservation, Store, StoreError, blocking};
+use trow_blobs::store::{Eviction, ReserveSpace, SpaceReservation, Store, StoreError, blocking};
 use trow_raft_state::StateError;
 use unlink::Unlinker;
 pub use watermarks::Watermarks;
@@ -123,9 +123,14 @@ impl Evictor {
         });
         // Use a weak reference, because the store must close when all other handles are dropped.
         let weak = Arc::downgrade(&inner);
-        let make: ReserveSpace = Arc::new(move |bytes| {
+        let make: ReserveSpace = Arc::new(move |bytes, eviction| {
             let evictor = weak.upgrade().map(|inner| Evictor { inner });
-            Box::pin(async move { evictor?.reserve(bytes).await })
+            Box::pin(async move {
+                match eviction {
+                    Eviction::Allowed => evictor?.reserve(bytes).await,
+                    Eviction::Forbidden => evictor?.inner.space.reserve(bytes),
+                }
+            })
         });
         inner.store.space().set_reserve_space(make);
         Evictor { inner }
@@ -152,6 +157,7 @@ impl Evictor {
                 report("unreferenced", self.evict_orphans(orphans::MIN_AGE).await);
                 orphans_at = Instant::now() + ORPHAN_SCAN_INTERVAL;
             }
+            self.evict_copies(0).await;
             let is_over = room.excess(0) > 0;
             if is_over && store.cached().totals().blobs > 0 && !self.is_backing_off() {
                 let _turn = turn.lock().await;
@@ -181,14 +187,31 @@ impl Evictor {
                 return Some(reserved);
             }
             // Do not evict anything for a blob that cannot fit anyway.
-            if self.is_backing_off() || room.excess(bytes) > store.cached().totals().bytes {
+            if room.excess(bytes) > store.cached().totals().bytes + store.copies().stats().bytes {
                 return None;
+            }
+            self.evict_copies(bytes).await;
+            let reserved = room.reserve(bytes);
+            if reserved.is_some()
+                || self.is_backing_off()
+                || room.excess(bytes) > store.cached().totals().bytes
+            {
+                return reserved;
             }
             report("to free space for another blob", self.free_space(bytes).await);
             room.reserve(bytes)
         });
         // After a timeout, another task may have freed space.
         made.await.unwrap_or_else(|_| room.reserve(bytes))
+    }
+
+    /// Evicts copies from the read cache until `bytes` fit below the high watermark.
+    async fn evict_copies(&self, bytes: u64) {
+        let inner = Arc::clone(&self.inner);
+        let is_short = move |space: &CacheSpace| space.excess(bytes.saturating_add(space.reserved())) > 0;
+        if inner.store.copies().stats().blobs > 0 && is_short(&inner.space) {
+            blocking(move || inner.store.copies().evict_unused_while(|| is_short(&inner.space))).await;
+        }
     }
 
     /// Evicts down to the low watermark, or further if needed to fit `bytes`. The caller must hold `pass_lock`.
@@ -208,7 +231,11 @@ impl Evictor {
     async fn evict_orphans(&self, age: Duration) -> Result<Evicted, EvictError> {
         let Inner { store, state, unlinker, pass_lock: turn, .. } = &*self.inner;
         let (store, state) = (store.clone(), state.clone());
-        let orphans = blocking(move || orphans::find(&store, &state, age)).await?;
+        let orphans = blocking(move || {
+            orphans::remove_copies(&store, &state, age)?;
+            orphans::find(&store, &state, age)
+        });
+        let orphans = orphans.await?;
         let mut evicted = Evicted::default();
         if !orphans.is_empty() {
             let _turn = turn.lock().await;

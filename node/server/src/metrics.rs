@@ -77,7 +77,9 @@ impl Collector for NodeMetrics {
         self.uploads(&mut out)?;
         self.certificate(&mut out)?;
         self.memory(&mut out)?;
-        self.traffic(&mut out)
+        self.traffic(&mut out)?;
+        self.zone_traffic(&mut out)?;
+        self.blobs.read_cache().encode(out)
     }
 }
 
@@ -141,8 +143,13 @@ impl NodeMetrics {
         labelled(out, "trow_disk_inodes", help, "kind", &[("total", total), ("free", free)])?;
         let help = "1 if this node's disk is much slower than the majority's";
         gauge(out, "trow_disk_slow", help, self.disks.is_slow(self.metadata.id()).into())?;
-        let cached = self.store.cached().totals().bytes;
-        gauge(out, "trow_cache_bytes", "Bytes of cached blobs on this node's disk", cached)
+        let cached = self.store.cached().totals().bytes + self.store.copies().stats().bytes;
+        gauge(
+            out,
+            "trow_cache_bytes",
+            "Bytes in the pull-through cache and the read cache on this node",
+            cached,
+        )
     }
 
     fn data_safety(&self, out: &mut DescriptorEncoder) -> fmt::Result {
@@ -219,6 +226,19 @@ impl NodeMetrics {
                 let labels = [("kind", kind.as_str()), ("direction", name)];
                 let bytes = ConstCounter::new(self.peers.traffic().bytes(kind, direction));
                 bytes.encode(encoder.encode_family(&labels)?)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn zone_traffic(&self, out: &mut DescriptorEncoder) -> fmt::Result {
+        let members = self.metadata.local().members().unwrap_or_default();
+        let help = "Bytes exchanged with other nodes, by the zone of the other node";
+        let mut encoder = out.encode_descriptor("trow_peer_zone_bytes", help, None, MetricType::Counter)?;
+        for (zone, [received, sent]) in self.peers.traffic().by_zone(&members) {
+            for (direction, bytes) in [("in", received), ("out", sent)] {
+                let labels = [("zone", zone.as_str()), ("direction", direction)];
+                ConstCounter::new(bytes).encode(encoder.encode_family(&labels)?)?;
             }
         }
         Ok(())

@@ -125,7 +125,7 @@ pub struct DiskStats {
     pub free: u64,
     /// Blobs pushed to the cluster.
     pub pushed: u64,
-    /// Blobs cached from upstream registries.
+    /// Blobs in the pull-through cache and the read cache.
     pub cached: u64,
     /// Incomplete uploads.
     pub uploads: u64,
@@ -141,6 +141,7 @@ impl NodeStats for DiskStats {
         let unknown = observer.store.count_unknown().0.bytes;
         let (pushed, uploads) =
             (disk.blobs.saturating_sub(cached).saturating_sub(unknown), observer.blobs.stats().bytes);
+        let cached = cached + observer.store.copies().stats().bytes;
         DiskStats { total: disk.total, free: disk.free, pushed, cached, uploads, unknown }
     }
 }

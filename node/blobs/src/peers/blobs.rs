@@ -12,7 +12,8 @@ use super::client::{
     LONG_TIMEOUT, SHORT_TIMEOUT, STALL_TIMEOUT, header_u64, invalid_response, json, post_json,
 };
 use super::wire::{
-    self, ConfirmRequest, ConfirmResponse, Fault, HasRequest, HasResponse, ReplicateRequest, StoredBlob,
+    self, Announcement, ConfirmRequest, ConfirmResponse, Fault, HasRequest, HasResponse, ReplicateRequest,
+    StoredBlob,
 };
 use super::{PeerBlobs, PeerError, range};
 
@@ -46,7 +47,44 @@ impl PeerBlobs {
         digest: &Digest,
         wanted: Option<Range<u64>>,
     ) -> Result<FetchedBlob, PeerError> {
-        let mut request = Request::get(format!("/blob/{digest}"));
+        self.get_blob(node, Request::get(format!("/blob/{digest}")), wanted).await
+    }
+
+    /// Like [`PeerBlobs::fetch`], but `node` may also serve the blob of `size` bytes from its read cache.
+    ///
+    /// # Errors
+    /// [`Fault::Unknown`] if the node neither has the blob nor is receiving it.
+    pub async fn fetch_any(
+        &self,
+        node: NodeId,
+        digest: &Digest,
+        size: u64,
+        wanted: Range<u64>,
+    ) -> Result<FetchedBlob, PeerError> {
+        let request = Request::get(format!("/blob/{digest}")).header(wire::READ_CACHE, "1");
+        self.get_blob(node, request.header(wire::SIZE, size), Some(wanted)).await
+    }
+
+    /// Sends an announcement to the blob's tracker. Returns the source that it assigns, if any.
+    ///
+    /// # Errors
+    /// The node is unreachable or runs an earlier version.
+    pub async fn announce(
+        &self,
+        tracker: NodeId,
+        digest: &Digest,
+        announcement: &Announcement,
+    ) -> Result<Option<NodeId>, PeerError> {
+        let request = post_json(&format!("/blob/{digest}/announce"));
+        self.request_json(tracker, SHORT_TIMEOUT, request, json(announcement)).await
+    }
+
+    async fn get_blob(
+        &self,
+        node: NodeId,
+        mut request: http::request::Builder,
+        wanted: Option<Range<u64>>,
+    ) -> Result<FetchedBlob, PeerError> {
         if let Some(wanted) = wanted.filter(|wanted| !wanted.is_empty()) {
             request = request.header(header::RANGE, range::format(&wanted));
         }

@@ -27,6 +27,8 @@ pub struct CachedBlobRequest<'a> {
     pub range: Range<u64>,
     /// Serve only a blob that the node has or is already fetching, without contacting the upstream or other nodes.
     pub only_if_cached: bool,
+    /// The node may also serve the blob from its read cache.
+    pub read_cache: bool,
     /// This node knows that the repository requires authentication, and has authenticated its client. A node that
     /// fetches the repository with credentials responds only if this is set.
     pub for_user: bool,
@@ -53,12 +55,16 @@ impl PeerBlobs {
         node: NodeId,
         wanted: CachedBlobRequest<'_>,
     ) -> Result<FetchedBlob, PeerError> {
-        let CachedBlobRequest { repo, digest, size, range, only_if_cached: only_there, for_user } = wanted;
+        let CachedBlobRequest { repo, digest, size, range, only_if_cached: only_there, read_cache, for_user } =
+            wanted;
         let mut request = Request::get(format!("/cache/blob/{digest}"))
             .header(wire::REPO, repo.as_str())
             .header(wire::SIZE, size);
         if only_there {
             request = request.header(wire::ONLY_IF_CACHED, "1");
+        }
+        if read_cache {
+            request = request.header(wire::READ_CACHE, "1");
         }
         if for_user {
             request = request.header(wire::FOR_USER, "1");

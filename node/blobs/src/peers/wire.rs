@@ -8,6 +8,7 @@
 //! HEAD /blob/<digest>                               its size and the time of its last verification
 //! POST /blob/<digest>/hold       {sources}          store it, fetching it if needed  → StoredBlob
 //! POST /blob/<digest>/verify/<age>                  verify it, unless that was done within <age>
+//! POST /blob/<digest>/announce   {scope,event}      report a fill to its tracker     → its source
 //! POST /confirm                  {digests}          evidence for each stored blob    → ConfirmResponse
 //! GET  /cache/blob/<digest>      Range: bytes=a-b   a cached blob, as it arrives from its upstream
 //! HEAD /cache/blob/<digest>                         its size, and whether it is still downloading
@@ -50,6 +51,8 @@ pub const REPO: &str = "trow-repo";
 pub const SIZE: &str = "trow-size";
 /// Request header for a cached blob: serve it only if it is present, and fetch nothing.
 pub const ONLY_IF_CACHED: &str = "trow-only-there";
+/// Request header: the blob may also be served from the read cache.
+pub const READ_CACHE: &str = "trow-read-cache";
 /// Request header for a cached blob: the sender knows that the repository requires authentication.
 pub const FOR_USER: &str = "trow-for-user";
 /// `HEAD` response header for a cached blob: it is still being fetched from the upstream.
@@ -84,6 +87,32 @@ pub struct ConfirmResponse {
 pub struct ReplicateRequest {
     /// The nodes that store the blob, in order of preference.
     pub sources: Vec<NodeId>,
+}
+
+/// `POST /blob/<digest>/announce`: reports a fill of the sender's read cache to the blob's tracker.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Announcement {
+    /// See [`FillKey::scope`](crate::read_cache::FillKey::scope).
+    pub scope: String,
+    /// What happened.
+    pub event: FillEvent,
+}
+
+/// A change in the state of a fill.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FillEvent {
+    /// The fill has started, or its source has failed. The response names a source, or is `null`.
+    NeedsSource {
+        /// The nodes in the sender's zone that store the blob, in order of preference.
+        seeds: Vec<NodeId>,
+        /// The sources that have failed.
+        failed: Vec<NodeId>,
+    },
+    /// The sender has a complete copy.
+    Completed,
+    /// The sender has no copy.
+    Failed,
 }
 
 /// `POST /cache/blob/<digest>/keep`: requests a cached replica.

@@ -25,7 +25,7 @@ pub struct Source {
     /// Whether the data is already verified, or its end is withheld until all of it is.
     pub is_verified: bool,
     /// Whether another source may continue after an error. False if the error can mean that earlier bytes were
-    /// corrupt and this reader does not hash them.
+    /// corrupt and this reader does not hash them. An error of kind `InvalidData` always means that.
     pub may_resume: bool,
 }
 
@@ -128,7 +128,11 @@ impl<S: Sources> ResumingReader<S> {
                     return Ok(Some(bytes));
                 }
                 Some(Ok(_)) => "the peer sent more data than requested".to_owned(),
-                Some(Err(error)) if !current.source.may_resume => return Err(error),
+                Some(Err(error))
+                    if !current.source.may_resume || error.kind() == io::ErrorKind::InvalidData =>
+                {
+                    return Err(error);
+                }
                 Some(Err(error)) => error.to_string(),
                 None => "unexpected end of data".to_owned(),
             };

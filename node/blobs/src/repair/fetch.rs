@@ -56,7 +56,8 @@ pub(super) async fn fetch(
     {
         return FetchOutcome::Done;
     }
-    for node in &order {
+    let has_copy = store.copies().contains(&digest);
+    for node in has_copy.then_some(&agreed.me).into_iter().chain(&order) {
         match fetch_from(store, agreed, others, limit, *node, digest).await {
             Ok(()) => {
                 tracing::debug!(%digest, source = %node, "fetched a missing blob");
@@ -85,6 +86,7 @@ enum Failure {
     Source(String),
 }
 
+/// Fetches the blob from `node`, or from the read cache if that is this node.
 async fn fetch_from(
     store: &Store,
     agreed: &ClusterState,
@@ -97,7 +99,12 @@ async fn fetch_from(
         PersistError::Store(crate::store::StoreError::NoSpace) => Failure::NoSpace,
         err => Failure::Source(err.to_string()),
     };
-    let mut body = (others.fetch)(node, digest).await.map_err(Failure::Source)?;
+    let mut body = match node == agreed.me {
+        true => {
+            store.open_whole_copy(&digest).await.ok_or(Failure::Source("the copy was evicted".to_owned()))?.1
+        }
+        false => (others.fetch)(node, digest).await.map_err(Failure::Source)?,
+    };
     let mut staged = store.stage(Some(digest.algorithm())).map_err(|err| store_failed(err.into()))?;
     while let Some(bytes) = body.next().await {
         let bytes = bytes.map_err(|err| Failure::Source(err.to_string()))?;

@@ -65,6 +65,10 @@ impl BlobScrub {
         }
         let missing = self.find_missing(number).await;
         self.wait_for_repair(number, missing).await;
+        // A corrupt copy is only deleted, so it is not part of the pass's results.
+        for digest in self.store.copies().all() {
+            self.store.verify_copy(&digest, |bytes| self.limit.take(bytes)).await;
+        }
     }
 
     /// Reports to repair the blobs that should have a local file but do not. Returns up to [`LISTED_MAX`] of them.

@@ -1,6 +1,10 @@
 //! A pool of buffers for sending chunks from a file to a socket. Fresh memory would cost a page fault and
 //! zeroing for every 4 KiB.
+//!
+//! A download keeps its buffer until the client has received the data. With many slow clients, downloads
+//! therefore switch to smaller pieces.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -9,8 +13,17 @@ use super::CHUNK;
 
 /// The maximum number of pooled buffers, 4 MiB in total.
 const POOL_SIZE: usize = 16;
+/// The number of buffers in use, 32 MiB in total, above which downloads use pieces of [`SMALL_PIECE`] bytes.
+const IN_USE_MAX: usize = 128;
+pub(super) const SMALL_PIECE: usize = 64 << 10;
 
 static UNUSED: Mutex<Vec<Box<[u8]>>> = Mutex::new(Vec::new());
+static IN_USE: AtomicUsize = AtomicUsize::new(0);
+
+/// Returns the maximum size of the next piece of a download.
+pub(super) fn piece_max() -> usize {
+    if IN_USE.load(Ordering::Relaxed) > IN_USE_MAX { SMALL_PIECE } else { CHUNK }
+}
 
 /// A buffer for one chunk. It may contain data from an earlier use.
 pub(super) struct Buffer {
@@ -23,6 +36,7 @@ impl Buffer {
     pub(super) fn take(len: usize) -> Buffer {
         // The most recently returned buffer is the most likely to be in the CPU cache.
         let unused = unused().pop();
+        IN_USE.fetch_add(1, Ordering::Relaxed);
         Buffer { memory: unused.unwrap_or_else(|| vec![0; CHUNK].into()), len }
     }
 
@@ -46,6 +60,7 @@ impl AsMut<[u8]> for Buffer {
 
 impl Drop for Buffer {
     fn drop(&mut self) {
+        IN_USE.fetch_sub(1, Ordering::Relaxed);
         let mut unused = unused();
         if unused.len() < POOL_SIZE {
             unused.push(std::mem::take(&mut self.memory));

@@ -10,6 +10,7 @@ use std::sync::{Mutex, PoisonError};
 
 use tokio::sync::watch;
 
+use super::copies::is_copy;
 use super::{Inner, StoreError, sync};
 
 /// The progress of opening the store.
@@ -46,11 +47,8 @@ impl Opening {
 pub(super) fn finish(inner: &Inner) {
     let opening = &inner.opening;
     let leftovers = std::mem::take(&mut *opening.leftovers.lock().unwrap_or_else(PoisonError::into_inner));
-    for path in leftovers {
-        if let Err(err) = fs::remove_file(&path) {
-            tracing::warn!(path = %path.display(), cause = %err, "failed to delete leftover temporary file");
-        }
-    }
+    let (copies, uploads): (Vec<_>, Vec<_>) = leftovers.into_iter().partition(|path| is_copy(path));
+    delete_all(&uploads);
     // Sync after the removal, so that deleted files are not written out. This also makes the index's in-use
     // marker durable.
     sync::file_system(inner.layout.root());
@@ -62,6 +60,16 @@ pub(super) fn finish(inner: &Inner) {
     }
     inner.unknown.load();
     opening.stage.send_replace(OpeningStage::Indexed);
+    // The read cache may be large, and nothing needs to wait for its deletion.
+    delete_all(&copies);
+}
+
+fn delete_all(leftovers: &[PathBuf]) {
+    for path in leftovers {
+        if let Err(err) = fs::remove_file(path) {
+            tracing::warn!(path = %path.display(), cause = %err, "failed to delete leftover temporary file");
+        }
+    }
 }
 
 /// Returns the files in `staging`, and a number greater than all their names.
@@ -73,7 +81,7 @@ pub(super) fn leftovers(staging: &Path) -> Result<(Vec<PathBuf>, u64), StoreErro
     let (mut leftovers, mut next) = (Vec::new(), 0);
     for entry in fs::read_dir(staging).map_err(failed)? {
         let path = entry.map_err(failed)?.path();
-        let number = path.file_name().and_then(|name| name.to_str()?.parse::<u64>().ok());
+        let number = path.file_stem().and_then(|name| name.to_str()?.parse::<u64>().ok());
         next = next.max(number.map_or(0, |number| number.saturating_add(1)));
         leftovers.push(path);
     }

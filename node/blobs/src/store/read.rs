@@ -17,11 +17,13 @@ use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
 use rustix::fs::{Advice, fadvise};
+use trow_api_oci::ByteStream;
 use trow_raft_types::Digest;
 
-use super::buffer::Buffer;
+use super::buffer::{self, Buffer};
 use super::check::{Opened, open_locked, open_nonblocking};
 use super::checksum::Checksums;
+use super::copies::CopyFile;
 use super::error::ReadError;
 use super::hot_chunks::{self, FileVersion};
 use super::quarantine::quarantine;
@@ -41,6 +43,13 @@ pub struct BlobBody {
     chunks: BoxStream<'static, Result<Bytes, ReadError>>,
 }
 
+impl BlobBody {
+    /// Converts the errors to I/O errors.
+    pub fn into_byte_stream(self) -> ByteStream {
+        Box::pin(self.map(|item| item.map_err(io::Error::other)))
+    }
+}
+
 impl Stream for BlobBody {
     type Item = Result<Bytes, ReadError>;
 
@@ -56,6 +65,8 @@ pub(super) enum Purpose {
     Pull,
     /// Replication to another node. Data read from disk for it is not kept in the page cache.
     Replication,
+    /// Like replication, but the page cache is bypassed from the start.
+    Scrub,
 }
 
 /// Opens `range` of a blob, clamped to its size, or the whole blob.
@@ -88,12 +99,44 @@ pub(super) async fn open(
         }
         Opened::Chunked(file, version, sums) => {
             let range = cut(sums.length());
-            let blob =
-                OpenBlob { inner, digest, file, version, sums, purpose, was_cold: AtomicBool::new(false) };
+            let (sums, was_cold) = (Arc::new(sums), AtomicBool::new(false));
+            let blob = OpenBlob { inner, digest, file, version, sums, purpose, was_cold, copy: None };
             stream::try_unfold((Arc::new(blob), range), next).boxed()
         }
     };
     Ok(BlobBody { chunks })
+}
+
+/// Opens `range` of a copy in the read cache. A copy that cannot be opened is deleted.
+pub(super) async fn open_copy(
+    inner: Arc<Inner>,
+    copy: Arc<CopyFile>,
+    sums: Arc<Checksums>,
+    range: Range<u64>,
+    purpose: Purpose,
+) -> Option<BlobBody> {
+    let file = match nonblocking::open(&copy.path).filter(|_| purpose == Purpose::Pull) {
+        Some(file) => file,
+        None => {
+            let (inner, copy) = (Arc::clone(&inner), Arc::clone(&copy));
+            blocking(move || open_copy_file(&inner, &copy, purpose)).await?
+        }
+    };
+    let (version, was_cold) = (FileVersion::of(&file.metadata().ok()?), AtomicBool::new(false));
+    let range = range.start..range.end.min(copy.size);
+    let blob =
+        OpenBlob { inner, digest: copy.digest, file, version, sums, purpose, was_cold, copy: Some(copy) };
+    Some(BlobBody { chunks: stream::try_unfold((Arc::new(blob), range), next).boxed() })
+}
+
+fn open_copy_file(inner: &Inner, copy: &Arc<CopyFile>, purpose: Purpose) -> Option<File> {
+    let file = File::open(&copy.path)
+        .inspect_err(|err| inner.copies.discard_corrupt(copy, &err.to_string()))
+        .ok()?;
+    if purpose == Purpose::Scrub {
+        let _ = fadvise(&file, 0, None, Advice::DontNeed);
+    }
+    Some(file)
 }
 
 /// Reads a small blob of `size` bytes and caches it in memory. Blocks.
@@ -121,13 +164,20 @@ async fn next((blob, left): Reading) -> Result<Option<(Bytes, Reading)>, ReadErr
         tokio::task::yield_now().await;
     }
     let chunk = blob.chunk_range(number);
-    let bytes = match blob.hot_chunk(number) {
-        Some(bytes) => bytes,
-        None => from_file(&blob, number, left.end).await?,
+    let wanted = (left.start - chunk.start) as usize..(left.end.min(chunk.end) - chunk.start) as usize;
+    let part = match blob.hot_chunk(number) {
+        Some(bytes) => bytes.slice(wanted),
+        None => {
+            let part = from_file(&blob, number, left.end).await?.slice(wanted);
+            // A small piece frees the buffer immediately, at the cost of reading the chunk again for the next one.
+            match buffer::piece_max() {
+                CHUNK => part,
+                max => Bytes::copy_from_slice(&part[..max.min(part.len())]),
+            }
+        }
     };
-    let end = left.end.min(chunk.end);
-    let part = bytes.slice((left.start - chunk.start) as usize..(end - chunk.start) as usize);
-    Ok(Some((part, (blob, end..left.end))))
+    let at = left.start + part.len() as u64;
+    Ok(Some((part, (blob, at..left.end))))
 }
 
 /// Reads and verifies chunk `number`. `until` is the end of the requested range.
@@ -141,7 +191,7 @@ async fn from_file(blob: &Arc<OpenBlob>, number: u64, until: u64) -> Result<Byte
         }
     };
     if chunk.end.is_multiple_of(RELEASE_STEP)
-        && blob.purpose == Purpose::Replication
+        && blob.purpose != Purpose::Pull
         && blob.was_cold.load(Ordering::Relaxed)
     {
         let blob = Arc::clone(blob);
@@ -158,7 +208,9 @@ struct OpenBlob {
     digest: Digest,
     file: File,
     version: FileVersion,
-    sums: Checksums,
+    sums: Arc<Checksums>,
+    /// Set if the file belongs to the read cache.
+    copy: Option<Arc<CopyFile>>,
     purpose: Purpose,
     /// Whether a read has blocked. It stays set, because later chunks may be cached only due to read-ahead.
     ///
@@ -202,12 +254,17 @@ impl OpenBlob {
             Err(err) if err.kind() == io::ErrorKind::UnexpectedEof => {
                 Err(self.on_corrupt(start, "the file is truncated"))
             }
+            Err(err) if self.copy.is_some() => Err(self.on_corrupt(start, &err.to_string())),
             Err(err) => Err(unreadable::record_error(&self.inner, &self.digest, "read", err).into()),
         }
     }
 
-    /// Quarantines the blob and returns the error for the reader.
+    /// Quarantines a blob or deletes a copy, and returns the error for the reader.
     fn on_corrupt(&self, offset: u64, why: &str) -> ReadError {
+        if let Some(copy) = &self.copy {
+            self.inner.copies.discard_corrupt(copy, why);
+            return ReadError::NotFound;
+        }
         match quarantine(&self.inner, &self.digest, self.version.inode(), why) {
             Ok(()) => ReadError::Corrupt { digest: self.digest, offset },
             Err(err) => ReadError::Store(err),

@@ -1,7 +1,8 @@
 //! Manages the free space on the disk.
 //!
 //! Blob writes stop before the disk is full, leaving headroom so that the node can still write its log while
-//! pushes are rejected with 507. Cached blobs stop earlier, and eviction frees space for them.
+//! pushes are rejected with 507. Cached blobs stop earlier, and eviction frees space for them. The read
+//! cache yields its space to any write.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,6 +14,7 @@ use tokio::sync::Notify;
 use trow_api_admin::types::file_count::FileCount;
 use trow_api_admin::types::node::RESERVED_INODES;
 
+use super::copies::Copies;
 use super::error::StoreError;
 
 /// The headroom as a divisor of the disk size.
@@ -27,7 +29,17 @@ const FEW_INODES: std::ops::Range<u64> = 1..RESERVED_INODES;
 const RESERVED_MAX: u64 = 64 << 20;
 
 /// Frees and reserves space for this many bytes of a cached blob. Returns `None` if it cannot.
-pub type ReserveSpace = Arc<dyn Fn(u64) -> BoxFuture<'static, Option<SpaceReservation>> + Send + Sync>;
+pub type ReserveSpace =
+    Arc<dyn Fn(u64, Eviction) -> BoxFuture<'static, Option<SpaceReservation>> + Send + Sync>;
+
+/// Whether other blobs may be evicted for a reservation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Eviction {
+    /// Other blobs are evicted if necessary.
+    Allowed,
+    /// Only free space is reserved.
+    Forbidden,
+}
 
 /// Drops abandoned uploads for as long as the condition holds, and counts them.
 type DropUploads = Box<dyn Fn(&dyn Fn() -> bool) -> FileCount + Send + Sync>;
@@ -46,6 +58,7 @@ pub struct DiskUsage {
 /// The free space manager of the store's disk.
 pub struct Space {
     root: PathBuf,
+    copies: Arc<Copies>,
     /// Notified when a write finds too little free space.
     full: Notify,
     reserve_space: OnceLock<ReserveSpace>,
@@ -55,9 +68,10 @@ pub struct Space {
 }
 
 impl Space {
-    pub(super) fn new(root: &Path) -> Space {
+    pub(super) fn new(root: &Path, copies: Arc<Copies>) -> Space {
         Space {
             root: root.to_owned(),
+            copies,
             full: Notify::new(),
             reserve_space: OnceLock::new(),
             drop_uploads: OnceLock::new(),
@@ -79,11 +93,13 @@ impl Space {
         statvfs(&self.root).map_err(|err| StoreError::io("stat file system of", &self.root, err.into()))
     }
 
-    /// Fails if writing `bytes` would use the headroom, even after dropping abandoned uploads.
+    /// Fails if writing `bytes` would use the headroom, even after evicting copies and dropping abandoned uploads.
     pub(super) fn require(&self, bytes: u64) -> Result<(), StoreError> {
         if self.is_short(bytes)? {
             self.full.notify_one();
-            self.drop_abandoned_uploads(&|| self.is_short(bytes).unwrap_or(false));
+            let is_short = || self.is_short(bytes).unwrap_or(false);
+            self.copies.evict_while(is_short);
+            self.drop_abandoned_uploads(&is_short);
             if self.is_short(bytes)? {
                 return Err(StoreError::NoSpace);
             }
@@ -128,9 +144,17 @@ impl Space {
 
     /// Reserves space for a cached blob of `size` bytes, if the size is known.
     pub(super) async fn reserve(&self, size: Option<u64>) -> Result<Option<SpaceReservation>, StoreError> {
+        self.reserve_exact(size.unwrap_or(0).min(RESERVED_MAX), Eviction::Allowed).await
+    }
+
+    /// Reserves `bytes` below the cache's high watermark.
+    pub(super) async fn reserve_exact(
+        &self,
+        bytes: u64,
+        eviction: Eviction,
+    ) -> Result<Option<SpaceReservation>, StoreError> {
         let Some(make) = self.reserve_space.get() else { return Ok(None) };
-        let reserved = make(size.unwrap_or(0).min(RESERVED_MAX)).await;
-        reserved.ok_or(StoreError::NoSpace).map(Some)
+        make(bytes, eviction).await.ok_or(StoreError::NoSpace).map(Some)
     }
 }
 

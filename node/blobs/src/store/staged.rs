@@ -19,6 +19,7 @@ use trow_raft_types::{Algorithm, Digest, RepoName};
 use super::Inner;
 use super::blocking::{blocking, join_blocking};
 use super::checksum::Checksums;
+use super::copies::{CopyFile, PendingCopy};
 use super::error::{PersistError, StoreError};
 use super::hash::{StreamHasher, hash_file};
 use super::opening::OpeningStage;
@@ -54,6 +55,8 @@ pub struct Staged {
     has_reader: bool,
     reserved: Option<SpaceReservation>,
     origin: Option<RepoName>,
+    /// Set if the data is for the read cache.
+    copy: Option<PendingCopy>,
 }
 
 /// The running hashes, which are either idle or owned by the batch in progress.
@@ -86,7 +89,13 @@ impl Staged {
             has_reader: false,
             reserved,
             origin: None,
+            copy: None,
         })
+    }
+
+    /// Directs the data to the file of `copy`.
+    pub(super) fn for_copy(self, copy: PendingCopy) -> Staged {
+        Staged { copy: Some(copy), ..self }
     }
 
     /// Sets the upstream repository that all the data came from, for a blob that will be cached.
@@ -190,8 +199,9 @@ impl Staged {
         let file = match self.file.take() {
             Some(file) => file,
             None => {
-                let inner = Arc::clone(&self.inner);
-                blocking(move || create_file(&inner)).await?
+                let (inner, copy) =
+                    (Arc::clone(&self.inner), self.copy.as_ref().map(|copy| copy.file.clone()));
+                blocking(move || create_file(&inner, copy)).await?
             }
         };
         Ok(self.file.insert(file))
@@ -253,6 +263,16 @@ impl Staged {
         self.install(digest, install).await
     }
 
+    /// Completes a copy from [`Store::stage_copy`](super::Store::stage_copy). Discards the data unless all of it is
+    /// flushed and matches the copy's digest.
+    pub fn keep_copy(self) {
+        if let (State::Idle(hasher), Some(copy)) = (self.state, self.copy)
+            && hasher.digest(copy.file.digest.algorithm()) == Some(copy.file.digest)
+        {
+            copy.complete(hasher.checksums(), self.origin);
+        }
+    }
+
     /// Writes the last batch and verifies the digest, then calls `install`, all on one thread.
     async fn install<T: Send + 'static>(
         mut self,
@@ -268,7 +288,7 @@ impl Staged {
         #[allow(clippy::result_large_err, reason = "two digests, once per blob")]
         let work = move || {
             inner.space.require(gathered_len as u64)?;
-            let file = file.map_or_else(|| create_file(&inner), Ok)?;
+            let file = file.map_or_else(|| create_file(&inner, None), Ok)?;
             let failed = |error: &StoreError| inner.write_failures.record(error);
             file::append(&file.file, &gathered)
                 .map_err(|err| StoreError::io("write", &file.path, err))
@@ -298,6 +318,9 @@ impl Staged {
             return Err(self.broken());
         };
         self.inner.space.require(self.buffered_len as u64)?;
+        if self.copy.as_ref().is_some_and(|copy| copy.file.is_revoked()) {
+            return Err(StoreError::NoSpace);
+        }
         if let Some(reserved) = &mut self.reserved {
             reserved.wrote(self.buffered_len as u64);
         }
@@ -343,8 +366,9 @@ impl Staged {
 }
 
 /// Creates a new staged file. Blocks.
-fn create_file(inner: &Inner) -> Result<StagedFile, StoreError> {
-    let created = inner.write_times.time(|| StagedFile::create(inner.layout.new_staged()));
+fn create_file(inner: &Inner, copy: Option<Arc<CopyFile>>) -> Result<StagedFile, StoreError> {
+    let path = copy.as_ref().map_or_else(|| inner.layout.new_staged(), |copy| copy.path.clone());
+    let created = inner.write_times.time(|| StagedFile::create(path, copy));
     created.inspect_err(|error| inner.write_failures.record(error))
 }
 

@@ -173,7 +173,9 @@ impl Nodes {
             .map(|n| {
                 let path = dir.path().join(format!("n{n}"));
                 std::fs::create_dir(&path).unwrap();
-                (NodeId(n), Store::open(&path, Planted::NONE).unwrap())
+                let store = Store::open(&path, Planted::NONE).unwrap();
+                store.copies().set_capacity(1 << 30);
+                (NodeId(n), store)
             })
             .collect();
         let state = State::open(&dir.path().join("state.redb"), Planted::NONE).unwrap();

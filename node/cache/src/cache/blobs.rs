@@ -39,6 +39,7 @@ use crate::upstream::Registries;
 use fetcher::BlobFetcher;
 use fill::sources::Sources;
 use fills::Fills;
+use read::Fetchers;
 use replica::ReplicaWriter;
 use stats::{BlobMetrics, ReadCounts, ReadSource};
 use upstream::Upstream;
@@ -95,8 +96,10 @@ impl UpstreamBlobs {
         let upstream = Upstream::new(registries.clone());
         let sources = Sources { ring: ring.clone(), peers: peers.clone(), upstream: upstream.clone() };
         let fills = Fills::new(me, local.clone(), sources);
-        let fetcher = BlobFetcher { me, local: local.clone(), fills, upstream, reads: ReadCounts::default() };
-        let copies = ReplicaWriter::new(me, local.clone(), peers.clone(), registries.clone());
+        let (read_cache, reads) = (cluster_blobs.read_cache().clone(), ReadCounts::default());
+        let fetcher =
+            BlobFetcher { me, local: local.clone(), fills, read_cache: read_cache.clone(), upstream, reads };
+        let copies = ReplicaWriter::new(me, local.clone(), read_cache, peers.clone(), registries.clone());
         UpstreamBlobs {
             agreed,
             cluster_blobs,
@@ -166,8 +169,11 @@ impl UpstreamBlobs {
             return Ok(content(body));
         }
         let request = BlobRequest { name: name.clone(), digest: *digest, size, range: range.clone() };
-        let (fetcher, ring, peers) = (self.fetcher.clone(), self.ring.clone(), self.peers.clone());
-        Ok(content(read::open(fetcher, ring, peers, request).await?))
+        Ok(content(self.fetchers(request).into_stream(true).await?))
+    }
+
+    fn fetchers(&self, request: BlobRequest) -> Fetchers {
+        Fetchers::new(self.fetcher.clone(), self.ring.clone(), self.peers.clone(), request)
     }
 
     /// Stores a cached blob durably on a write quorum, if it may be served under `name`. Returns its size and

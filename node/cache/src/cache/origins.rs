@@ -50,6 +50,25 @@ impl Origins {
     /// Returns whether the local replica may be served under `name`. The caller must have checked that the
     /// repository has the blob.
     pub(super) fn may_serve(&self, name: &UpstreamName, digest: &Digest) -> bool {
+        self.allows(name, digest, || self.get(digest))
+    }
+
+    /// Like [`Origins::may_serve`], for a copy in the read cache that came from `origin`.
+    pub(super) fn may_serve_copy(
+        &self,
+        name: &UpstreamName,
+        digest: &Digest,
+        origin: Option<RepoName>,
+    ) -> bool {
+        self.allows(name, digest, || origin)
+    }
+
+    fn allows(
+        &self,
+        name: &UpstreamName,
+        digest: &Digest,
+        origin: impl FnOnce() -> Option<RepoName>,
+    ) -> bool {
         let needs_user = self.registries.is_private(name);
         let by_document =
             self.rules.as_ref().filter(|rules| !rules.get().is_ok_and(|rules| rules.revision().is_none()));
@@ -57,7 +76,7 @@ impl Origins {
         if needs_user && by_document.is_none() {
             return true;
         }
-        let origin = self.get(digest);
+        let origin = origin();
         // A blob without an origin that is not a cache entry was pushed, possibly to a since deleted repository.
         let is_for_everybody =
             self.is_public(origin.as_ref()) && (origin.is_some() || self.store.cached().contains(digest));
@@ -77,7 +96,24 @@ impl Origins {
 
     /// Records that the whole blob was received for `repo`, from its upstream or from a node allowed to serve it.
     pub(super) fn record_fetch(&self, digest: &Digest, repo: &RepoName) {
-        let Some(before) = self.get(digest).filter(|before| before != repo) else { return };
+        self.record_extra(digest, self.get(digest), repo);
+    }
+
+    /// Records that the read cache received the whole blob for `repo`, from nodes that reported `origin`. Returns
+    /// the origin to store with the copy.
+    pub(super) fn record_copy(
+        &self,
+        digest: &Digest,
+        repo: &RepoName,
+        origin: Option<RepoName>,
+    ) -> Option<RepoName> {
+        let before = self.store.copies().origin(digest);
+        self.record_extra(digest, before.clone(), repo);
+        before.filter(|before| self.is_public(Some(before))).or(origin)
+    }
+
+    fn record_extra(&self, digest: &Digest, before: Option<RepoName>, repo: &RepoName) {
+        let Some(before) = before.filter(|before| before != repo) else { return };
         let mut also_from = self.extra_origins();
         if also_from.len() >= ENTRIES_MAX {
             also_from.clear();

@@ -27,3 +27,12 @@ pub(super) fn find(
     let is_still_old = |blob: &CachedBlob| store.cached().accessed(&blob.digest) == Some(blob.accessed);
     Ok(old.into_iter().filter(|blob| orphans.contains(&blob.digest) && is_still_old(blob)).collect())
 }
+
+/// Deletes the read cache's copies of such blobs. Blocks.
+pub(super) fn remove_copies(store: &Store, state: &ClusterState, age: Duration) -> Result<(), EvictError> {
+    let idle: HashSet<_> = store.copies().idle_upstream_copies(age).into_iter().collect();
+    if !idle.is_empty() {
+        unreferenced(state, idle)?.iter().for_each(|digest| store.copies().remove_unused(digest));
+    }
+    Ok(())
+}

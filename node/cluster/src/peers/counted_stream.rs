@@ -8,7 +8,7 @@ use hyper_util::client::legacy::connect::{Connected, Connection};
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio::net::TcpStream;
 
-use super::traffic::{Direction, Kind, Traffic};
+use super::traffic::{Direction, Meter};
 
 /// The socket under TLS.
 pub(super) type Socket = BufReader<TcpStream>;
@@ -24,16 +24,15 @@ pub(super) trait PeerIo: AsyncBufRead + AsyncWrite + Unpin {}
 
 impl<S: AsyncBufRead + AsyncWrite + Unpin> PeerIo for S {}
 
-/// Counts the bytes of `S` as `kind`.
+/// Counts the bytes of `S`.
 pub(super) struct CountedStream<S> {
     stream: S,
-    kind: Kind,
-    traffic: Traffic,
+    meter: Meter,
 }
 
 impl<S> CountedStream<S> {
-    pub(super) fn new(stream: S, kind: Kind, traffic: Traffic) -> Self {
-        CountedStream { stream, kind, traffic }
+    pub(super) fn new(stream: S, meter: Meter) -> Self {
+        CountedStream { stream, meter }
     }
 }
 
@@ -45,7 +44,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for CountedStream<S> {
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         let result = Pin::new(&mut self.stream).poll_read(cx, buf);
-        self.traffic.add(self.kind, Direction::In, buf.filled().len() - before);
+        self.meter.add(Direction::In, buf.filled().len() - before);
         result
     }
 }
@@ -56,7 +55,7 @@ impl<S: AsyncBufRead + Unpin> AsyncBufRead for CountedStream<S> {
     }
 
     fn consume(mut self: Pin<&mut Self>, bytes: usize) {
-        self.traffic.add(self.kind, Direction::In, bytes);
+        self.meter.add(Direction::In, bytes);
         Pin::new(&mut self.stream).consume(bytes);
     }
 }
@@ -65,7 +64,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CountedStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let result = Pin::new(&mut self.stream).poll_write(cx, buf);
         if let Poll::Ready(Ok(written)) = &result {
-            self.traffic.add(self.kind, Direction::Out, *written);
+            self.meter.add(Direction::Out, *written);
         }
         result
     }
@@ -77,7 +76,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CountedStream<S> {
     ) -> Poll<io::Result<usize>> {
         let result = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
         if let Poll::Ready(Ok(written)) = &result {
-            self.traffic.add(self.kind, Direction::Out, *written);
+            self.meter.add(Direction::Out, *written);
         }
         result
     }

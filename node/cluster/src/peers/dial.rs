@@ -178,7 +178,7 @@ async fn open(
     greeted.map_err(|source| DialError::Handshake { address: at(), source })?;
     Ok(PeerConnection {
         node: found,
-        stream: CountedStream::new(stream, greeting.kind, local.traffic.clone()),
+        stream: CountedStream::new(stream, local.traffic.meter(greeting.kind, found)),
     })
 }
 

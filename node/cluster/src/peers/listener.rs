@@ -99,7 +99,7 @@ pub async fn serve(listener: TcpListener, peers: Peers, routes: PeerRoutes, clos
             drop(permit);
             match proven {
                 Ok((stream, node, greeting)) => {
-                    let stream = CountedStream::new(stream, greeting.kind, local.traffic.clone());
+                    let stream = CountedStream::new(stream, local.traffic.meter(greeting.kind, node));
                     let caller = Caller { local, node, greeting, from, refusals };
                     caller.serve(stream, &services, blobs, closing).await;
                 }

@@ -60,7 +60,7 @@ pub struct Config {
     pub audit: AuditSettings,
     /// The event sinks.
     pub events: Vec<EventSinkSettings>,
-    /// The cache's disk usage watermarks.
+    /// The disk space limits of the caches.
     pub cache: CacheSettings,
     /// The Kubernetes cluster that this node runs in.
     pub kubernetes: trow_kubernetes::Settings,
@@ -190,6 +190,8 @@ pub struct CacheSettings {
     pub high: Percent,
     /// The usage at which eviction stops.
     pub low: Percent,
+    /// The size limit of the read cache, as a share of the disk.
+    pub read_cache_size: Percent,
 }
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -291,6 +293,7 @@ impl Config {
             cache: CacheSettings {
                 high: r.or("cache.high_watermark", Percent(90)),
                 low: r.or("cache.low_watermark", Percent(80)),
+                read_cache_size: r.or("cache.read_cache_size", Percent(25)),
             },
             kubernetes,
             upstream: upstream::read(r),

@@ -67,6 +67,7 @@ pub(super) struct Maintenance {
     pub repair: Repair,
     pub evictor: Evictor,
     data_dir: PathBuf,
+    read_cache_percent: u8,
 }
 
 /// Builds all components on top of `store`.
@@ -175,7 +176,12 @@ pub(super) fn build(
             gc_metrics: gc::GcMetrics::default(),
             gc: settings::gc(config),
         },
-        Maintenance { repair, evictor, data_dir: disk.data.path().to_owned() },
+        Maintenance {
+            repair,
+            evictor,
+            data_dir: disk.data.path().to_owned(),
+            read_cache_percent: config.cache.read_cache_size.0,
+        },
     )
 }
 
@@ -193,6 +199,7 @@ impl Maintenance {
         tasks.spawn(unrecovered::protect(content.store.clone(), self.data_dir));
         tasks.spawn(content.removal.clone().run());
         tasks.spawn(self.evictor.run());
+        tasks.spawn(content.blobs.read_cache().clone().run(self.read_cache_percent));
         tasks.spawn(expiry::run(cluster.metadata.clone()));
         tasks.spawn(content.cache.credential_sync.clone().run());
     }

@@ -8,26 +8,29 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::store::blocking;
+use crate::store::buffer::{self, Buffer};
+use crate::store::copies::CopyFile;
 use crate::store::error::StoreError;
+use crate::store::{blocking, nonblocking};
 
-/// A staged file, which is deleted on drop unless it was renamed.
+/// A staged file, which is deleted on drop unless it was renamed or belongs to the read cache.
 pub(super) struct StagedFile {
     pub(super) path: PathBuf,
     /// Kept open from the first write to the last fsync, because the kernel reports a write-back error only to
     /// descriptors that were open at the time.
     pub(super) file: Arc<File>,
+    copy: Option<Arc<CopyFile>>,
 }
 
 impl StagedFile {
-    pub(super) fn create(path: PathBuf) -> Result<StagedFile, StoreError> {
+    pub(super) fn create(path: PathBuf, copy: Option<Arc<CopyFile>>) -> Result<StagedFile, StoreError> {
         let file = File::options().read(true).write(true).create_new(true).open(&path);
         let file = file.map_err(|err| StoreError::io("create", &path, err))?;
-        Ok(StagedFile { path, file: Arc::new(file) })
+        Ok(StagedFile { path, file: Arc::new(file), copy })
     }
 
     pub(super) fn reader(&self) -> StagedReader {
-        StagedReader { file: Arc::clone(&self.file), path: self.path.clone() }
+        StagedReader { file: Arc::clone(&self.file), path: self.path.clone(), copy: self.copy.clone() }
     }
 
     /// Marks the file as renamed, so that it is not deleted on drop.
@@ -54,7 +57,7 @@ pub(super) fn append(mut file: &File, pieces: &[Bytes]) -> io::Result<()> {
 impl Drop for StagedFile {
     fn drop(&mut self) {
         let path = std::mem::take(&mut self.path);
-        if path.as_os_str().is_empty() {
+        if path.as_os_str().is_empty() || self.copy.is_some() {
             return;
         }
         // Deleting a large file is slow, so use a blocking thread if there is a runtime.
@@ -70,20 +73,45 @@ impl Drop for StagedFile {
 pub struct StagedReader {
     file: Arc<File>,
     path: PathBuf,
+    copy: Option<Arc<CopyFile>>,
 }
 
 impl StagedReader {
     /// Reads `len` bytes at `offset`. They must already be written, see [`Staged::written`](super::Staged::written).
     ///
     /// # Errors
-    /// The file cannot be read.
+    /// The file cannot be read. [`StoreError::NoSpace`] if it is a copy that was evicted.
     pub async fn read(&self, offset: u64, len: usize) -> Result<Bytes, StoreError> {
-        let (file, path) = (Arc::clone(&self.file), self.path.clone());
-        blocking(move || {
-            let mut bytes = vec![0; len];
-            file.read_exact_at(&mut bytes, offset).map_err(|err| StoreError::io("read", &path, err))?;
-            Ok(Bytes::from(bytes))
-        })
-        .await
+        Ok(self.read_into(vec![0; len], offset).await?.into())
+    }
+
+    /// Like [`StagedReader::read`], but may return fewer than `max` bytes, to limit the memory of many downloads.
+    ///
+    /// # Errors
+    /// See [`StagedReader::read`].
+    pub async fn read_piece(&self, offset: u64, max: usize) -> Result<Bytes, StoreError> {
+        match max.min(buffer::piece_max()) {
+            len @ ..=buffer::SMALL_PIECE => self.read(offset, len).await,
+            len => Ok(self.read_into(Buffer::take(len), offset).await?.into_bytes()),
+        }
+    }
+
+    async fn read_into<B: AsMut<[u8]> + Send + 'static>(
+        &self,
+        mut into: B,
+        offset: u64,
+    ) -> Result<B, StoreError> {
+        let read = match nonblocking::read(&self.file, into.as_mut(), offset) {
+            Some(()) => Ok(into),
+            None => {
+                let file = Arc::clone(&self.file);
+                blocking(move || file.read_exact_at(into.as_mut(), offset).map(|()| into)).await
+            }
+        };
+        // A write after the truncation leaves a hole, which reads as zeros.
+        if self.copy.as_ref().is_some_and(|copy| copy.is_revoked()) {
+            return Err(StoreError::NoSpace);
+        }
+        read.map_err(|err| StoreError::io("read", &self.path, err))
     }
 }

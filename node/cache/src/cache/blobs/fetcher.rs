@@ -7,10 +7,11 @@ use std::io;
 use futures::{StreamExt as _, stream};
 use trow_api_oci::ByteStream;
 use trow_api_oci::upstreams::PullError;
+use trow_blobs::fill::{FillReadError, Reader};
 use trow_blobs::read::resuming::Source;
+use trow_blobs::read_cache::{CachedRead, ReadCache};
 use trow_raft_types::{NodeId, RepoName};
 
-use super::fill::{FillReadError, Reader};
 use super::fills::{Fills, Joined};
 use super::stats::{ReadCounts, ReadSource};
 use super::upstream::Upstream;
@@ -25,6 +26,7 @@ pub struct BlobFetcher {
     pub me: NodeId,
     pub local: LocalBlobs,
     pub fills: Fills,
+    pub read_cache: ReadCache,
     pub upstream: Upstream,
     pub reads: ReadCounts,
 }
@@ -45,14 +47,14 @@ impl BlobFetcher {
                 return Ok(opened);
             }
             attempts += 1;
-            let mut reader = match self.fills.join(request) {
-                Joined::Shared(reader) => {
+            let (mut reader, name) = match self.fills.join(request) {
+                Joined::Shared(reader, name) => {
                     self.reads.count(ReadSource::Shared);
-                    reader
+                    (reader, name)
                 }
                 Joined::Started(reader) => {
                     self.reads.count(ReadSource::Fill);
-                    reader
+                    (reader, request.name.clone())
                 }
                 // The blob was stored after the check above. If it is still unreadable, the file is corrupt and
                 // will soon be removed.
@@ -65,17 +67,16 @@ impl BlobFetcher {
                     // The last bytes are withheld until the digest is verified. After an error, earlier bytes
                     // may be wrong, so the read must not be resumed.
                     let source = Source { node: self.me, body, is_verified: is_kept, may_resume: !is_kept };
-                    return Ok(OpenedBlob { source, origin: None });
+                    return Ok(OpenedBlob { source, origin: Some(name.as_stored().clone()) });
                 }
                 Err(FillReadError::OutsideWindow) => {
                     let body = self.upstream.open_direct(request).await?;
                     self.reads.count(ReadSource::Direct);
                     let source = Source { node: self.me, body, is_verified: false, may_resume: true };
-                    return Ok(OpenedBlob { source, origin: None });
+                    return Ok(OpenedBlob { source, origin: Some(request.name.as_stored().clone()) });
                 }
                 // The shared fill failed for another repository. Try again for this one.
-                Err(FillReadError::Failed(_))
-                    if *reader.name() != request.name && attempts < ATTEMPTS_MAX => {}
+                Err(FillReadError::Failed(_)) if name != request.name && attempts < ATTEMPTS_MAX => {}
                 Err(FillReadError::Failed(error)) => return Err(error),
             }
         }
@@ -86,12 +87,34 @@ impl BlobFetcher {
         if let Some(opened) = self.in_store(request).await? {
             return Ok(Some(opened));
         }
-        Ok(self.fills.join_in_flight(request).map(|reader| {
+        Ok(self.fills.join_in_flight(request).map(|(reader, name)| {
             // The fill is for this repository, or for one that is equally public or private.
-            let origin = Some(reader.name().as_stored().clone());
+            let origin = Some(name.as_stored().clone());
             let body = self.follow(reader, request.clone());
             OpenedBlob { source: Source { node: self.me, body, is_verified: true, may_resume: true }, origin }
         }))
+    }
+
+    /// Reads the blob from the read cache for another node, including from a running fill.
+    pub async fn open_in_read_cache(&self, request: &BlobRequest) -> Option<OpenedBlob> {
+        let (key, range) = (self.fills.read_cache_key(request), &request.range);
+        let read = match self.read_cache.follow_for_peer(&key, range.clone()).await {
+            Some(read) => read,
+            None if self.may_serve_copy(request) => self.read_cache.open_copy(&key, range.clone()).await?,
+            None => return None,
+        };
+        Some(self.opened(read))
+    }
+
+    /// Returns whether the read cache has a complete copy that may be served under the request's name.
+    pub fn may_serve_copy(&self, BlobRequest { name, digest, .. }: &BlobRequest) -> bool {
+        let copies = self.local.store.copies();
+        copies.contains(digest) && self.local.origins.may_serve_copy(name, digest, copies.origin(digest))
+    }
+
+    /// Converts a read from the read cache.
+    pub fn opened(&self, CachedRead { body, origin }: CachedRead) -> OpenedBlob {
+        OpenedBlob { source: Source { node: self.me, body, is_verified: true, may_resume: true }, origin }
     }
 
     /// Reads the blob from the store, and counts the read.

@@ -13,11 +13,13 @@ use tokio::sync::Semaphore;
 use trow_api_oci::http::task;
 use trow_api_oci::upstreams::PullError;
 use trow_api_spec::{Host, UpstreamName};
+use trow_blobs::fill::Reader;
+use trow_blobs::read_cache::FillKey;
 use trow_raft_types::{Digest, NodeId};
 
+use super::fill::UpstreamFill;
 use super::fill::run::{FillOutcome, run};
 use super::fill::sources::Sources;
-use super::fill::{Fill, Reader};
 use super::replication::ReplicationQueue;
 use crate::cache::local_blobs::{BlobRequest, LocalBlobs};
 
@@ -37,7 +39,7 @@ pub struct Fills {
 struct Inner {
     local: LocalBlobs,
     sources: Sources,
-    running: Mutex<HashMap<Key, Arc<Fill>>>,
+    running: Mutex<HashMap<Key, Arc<UpstreamFill>>>,
     permits: Semaphore,
     /// The permits of each registry.
     host_permits: Mutex<HashMap<Host, Arc<Semaphore>>>,
@@ -71,8 +73,8 @@ struct EndedFills {
 pub enum Joined {
     /// The blob is in the store.
     Stored,
-    /// The reader joined a running fill.
-    Shared(Reader),
+    /// The reader joined a running fill, which fetches from this repository.
+    Shared(Reader, UpstreamName),
     /// The reader started a new fill.
     Started(Reader),
 }
@@ -100,16 +102,16 @@ impl Fills {
         let key = self.key(name, digest, *size);
         let mut running = self.running();
         if let Some(fill) = running.get(&key)
-            && (!fill.has_failed() || fill.name == *name)
+            && (!fill.data.has_failed() || fill.name == *name)
         {
-            return Joined::Shared(fill.reader(range.clone()));
+            return Joined::Shared(fill.data.reader(range.clone()), fill.name.clone());
         }
         // A blob is in the store before its fill leaves the table.
         if self.inner.local.size(name, digest) == Some(*size) {
             return Joined::Stored;
         }
-        let fill = Fill::new(name.clone(), *digest, *size);
-        let reader = fill.reader(range.clone());
+        let fill = UpstreamFill::new(name.clone(), *digest, *size);
+        let reader = fill.data.reader(range.clone());
         running.insert(key.clone(), Arc::clone(&fill));
         drop(running);
         let fills = self.clone();
@@ -118,11 +120,12 @@ impl Fills {
         Joined::Started(reader)
     }
 
-    /// Joins a running fill, but only one that reads from the upstream itself.
-    pub fn join_in_flight(&self, request: &BlobRequest) -> Option<Reader> {
+    /// Joins a running fill, but only one that reads from the upstream itself. Also returns its repository.
+    pub fn join_in_flight(&self, request: &BlobRequest) -> Option<(Reader, UpstreamName)> {
         let key = self.key(&request.name, &request.digest, request.size);
         let running = self.running();
-        running.get(&key).filter(|fill| fill.is_source()).map(|fill| fill.reader(request.range.clone()))
+        let fill = running.get(&key).filter(|fill| fill.is_source())?;
+        Some((fill.data.reader(request.range.clone()), fill.name.clone()))
     }
 
     /// Returns the size of a blob being downloaded from the upstream, if readers of this repository may join
@@ -133,6 +136,16 @@ impl Fills {
         let fits = |key: &Key| (&key.0, key.1) == (&sharers, digest);
         let mut arriving = running.iter().filter(|(key, fill)| fits(key) && fill.is_source());
         arriving.next().map(|((.., size), _)| *size)
+    }
+
+    /// Returns the key of the request's fill in the read cache, which is shared under the same rules.
+    pub fn read_cache_key(&self, request: &BlobRequest) -> FillKey {
+        let (scope, digest, size) = self.key(&request.name, &request.digest, request.size);
+        let scope = match scope {
+            SharingScope::Registry { host, private } => format!("{host} private={private}"),
+            SharingScope::Repository(name) => name.as_stored().to_string(),
+        };
+        FillKey { digest, size, scope }
     }
 
     fn key(&self, name: &UpstreamName, digest: &Digest, size: u64) -> Key {
@@ -148,7 +161,7 @@ impl Fills {
 
     /// Returns the number of running fills.
     pub fn in_flight(&self) -> u64 {
-        self.running().values().filter(|fill| !fill.has_ended()).count() as u64
+        self.running().values().filter(|fill| !fill.data.has_ended()).count() as u64
     }
 
     /// Returns the number of ended fills by outcome, with their metric labels.
@@ -158,7 +171,7 @@ impl Fills {
         counts.map(|(label, count)| (label, count.load(Ordering::Relaxed)))
     }
 
-    async fn run(&self, key: Key, fill: Arc<Fill>) {
+    async fn run(&self, key: Key, fill: Arc<UpstreamFill>) {
         let ended = self.run_with_permits(&fill).await;
         let EndedFills { kept, passed, failed } = &self.inner.ended;
         let count = match ended {
@@ -177,12 +190,12 @@ impl Fills {
         }
         drop(running);
         if ended == (FillOutcome::Stored { from_node: false }) {
-            self.inner.replication.push(fill.digest);
+            self.inner.replication.push(fill.data.digest);
         }
     }
 
     /// Acquires the concurrency permits, then runs the fill.
-    async fn run_with_permits(&self, fill: &Fill) -> FillOutcome {
+    async fn run_with_permits(&self, fill: &UpstreamFill) -> FillOutcome {
         let Inner { local, sources, permits, .. } = &*self.inner;
         let host = fill.name.host();
         let new = || Arc::new(Semaphore::new(PER_HOST));
@@ -190,10 +203,10 @@ impl Fills {
         // Take the registry's permit first, so that waiting for it does not block other registries.
         let permit = async { (turn.acquire().await, permits.acquire().await) };
         let ended = match permit.await {
-            (Ok(_turn), Ok(_permit)) if fill.has_readers() => run(fill, sources, local).await,
+            (Ok(_turn), Ok(_permit)) if fill.data.has_readers() => run(fill, sources, local).await,
             // All readers have disconnected.
             _ => {
-                fill.fail(PullError::Failed);
+                fill.data.fail(PullError::Failed);
                 FillOutcome::Failed
             }
         };
@@ -205,7 +218,7 @@ impl Fills {
         ended
     }
 
-    fn running(&self) -> MutexGuard<'_, HashMap<Key, Arc<Fill>>> {
+    fn running(&self) -> MutexGuard<'_, HashMap<Key, Arc<UpstreamFill>>> {
         self.inner.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

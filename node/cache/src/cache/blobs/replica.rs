@@ -5,9 +5,11 @@ use std::error::Error;
 
 use futures::TryStreamExt as _;
 use tokio::sync::Semaphore;
+use trow_api_oci::ByteStream;
 use trow_api_spec::UpstreamName;
 use trow_blobs::peers::PeerBlobs;
 use trow_blobs::peers::wire::{Fault, ReplicateCachedRequest};
+use trow_blobs::read_cache::ReadCache;
 use trow_blobs::store::{PersistError, StoreError};
 use trow_raft_types::{Digest, NodeId, RepoName};
 
@@ -21,6 +23,7 @@ const CONCURRENCY: usize = 4;
 pub struct ReplicaWriter {
     me: NodeId,
     local: LocalBlobs,
+    read_cache: ReadCache,
     peers: PeerBlobs,
     registries: Registries,
     permits: Semaphore,
@@ -28,8 +31,14 @@ pub struct ReplicaWriter {
 
 impl ReplicaWriter {
     /// Creates a writer that copies blobs from `peers` to `local`.
-    pub fn new(me: NodeId, local: LocalBlobs, peers: PeerBlobs, registries: Registries) -> ReplicaWriter {
-        ReplicaWriter { me, local, peers, registries, permits: Semaphore::new(CONCURRENCY) }
+    pub fn new(
+        me: NodeId,
+        local: LocalBlobs,
+        read_cache: ReadCache,
+        peers: PeerBlobs,
+        registries: Registries,
+    ) -> ReplicaWriter {
+        ReplicaWriter { me, local, read_cache, peers, registries, permits: Semaphore::new(CONCURRENCY) }
     }
 
     /// Fetches the blob from another node and caches it, unless this node already has it.
@@ -41,6 +50,8 @@ impl ReplicaWriter {
             // anonymous clients.
             return Err(Fault::unavailable("the node has not yet learned that the repository is private"));
         }
+        // If clients are pulling the blob through this node, it need not be transferred again.
+        self.read_cache.wait_for_fills(digest).await;
         let _permit = self.permits.acquire().await.map_err(Fault::unavailable)?;
         let origin = self.local.origins.preferred(digest, origin);
         if self.local.store.size_of(digest).is_some() {
@@ -50,6 +61,11 @@ impl ReplicaWriter {
                 let noted = tokio::task::spawn_blocking(move || store.cached().set_origin(&digest, origin));
                 noted.await.map_err(Fault::unavailable)?;
             }
+            return Ok(());
+        }
+        if let Some((size, body)) = self.local.store.open_whole_copy(digest).await
+            && self.write(digest, size, body, origin.clone()).await.is_ok()
+        {
             return Ok(());
         }
         let mut last = Fault::Unknown;
@@ -64,8 +80,17 @@ impl ReplicaWriter {
 
     async fn copy(&self, source: NodeId, digest: &Digest, origin: Option<RepoName>) -> Result<(), Fault> {
         let fetched = self.peers.fetch(source, digest, None).await.map_err(Fault::unavailable)?;
-        let (size, mut body) = (Some(fetched.size), fetched.body);
-        let staged = self.local.store.stage_cached(Some(digest.algorithm()), size).await;
+        self.write(digest, fetched.size, fetched.body, origin).await
+    }
+
+    async fn write(
+        &self,
+        digest: &Digest,
+        size: u64,
+        mut body: ByteStream,
+        origin: Option<RepoName>,
+    ) -> Result<(), Fault> {
+        let staged = self.local.store.stage_cached(Some(digest.algorithm()), Some(size)).await;
         let mut staged = staged.map_err(store_fault)?;
         staged.set_origin(origin);
         while let Some(bytes) = body.try_next().await.map_err(Fault::unavailable)? {

@@ -4,7 +4,6 @@ mod arrive;
 mod cluster;
 mod durable;
 mod fail;
-mod grow;
 mod private;
 mod space;
 mod upstream;

@@ -10,14 +10,13 @@ use tokio::sync::Semaphore;
 use trow_api_oci::ByteStream;
 use trow_api_oci::upstreams::PullError;
 use trow_api_spec::UpstreamName;
+use trow_blobs::fill::STALL_TIMEOUT;
 use trow_raft_types::Digest;
 
 use crate::cache::errors;
 use crate::cache::local_blobs::BlobRequest;
 use crate::upstream::{Registries, UpstreamError};
 
-/// The idle time after which an upstream transfer is aborted.
-pub const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of concurrent readers that stream directly from an upstream.
 const DIRECT_READERS_MAX: usize = 16;
 /// The `Retry-After` for readers beyond that limit.

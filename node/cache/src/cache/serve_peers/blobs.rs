@@ -66,7 +66,13 @@ async fn blob(
     let length = range.end - range.start;
     let request = BlobRequest { name, digest, size, range };
     let opened = match headers.contains_key(wire::ONLY_IF_CACHED) {
-        true => fetcher.open_present(&request).await.map_err(errors::to_peer)?.ok_or(Fault::Unknown)?,
+        true => match fetcher.open_present(&request).await.map_err(errors::to_peer)? {
+            Some(opened) => opened,
+            None if headers.contains_key(wire::READ_CACHE) => {
+                fetcher.open_in_read_cache(&request).await.ok_or(Fault::Unknown)?
+            }
+            None => return Err(Fault::Unknown.into()),
+        },
         false => fetcher.open(&request).await.map_err(errors::to_peer)?,
     };
     if let Some(origin) = opened.origin {

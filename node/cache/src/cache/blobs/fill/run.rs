@@ -1,34 +1,29 @@
 //! Runs a fill by copying data from its sources to the sink.
 //!
-//! If the source pauses, buffered data is flushed to readers within [`FLUSH_DELAY`]. An interrupted transfer
-//! resumes at the same offset, and the fill fails after a few attempts without progress. A fill continues
-//! without readers, unless the source has stalled or the blob cannot be stored.
+//! An interrupted transfer resumes at the same offset, and the fill fails after a few attempts without progress.
+//! A fill continues without readers, unless the source has stalled or the blob cannot be stored. The blob is
+//! stored only if it matches its digest.
 
 use std::collections::VecDeque;
-use std::io;
+use std::error::Error;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::StreamExt as _;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{sleep, timeout};
 use trow_api_oci::ByteStream;
 use trow_api_oci::upstreams::PullError;
-use trow_raft_types::NodeId;
+use trow_blobs::fill::{Fill, MIN_PROGRESS, Sink, SinkError, TransferError};
+use trow_blobs::store::{PersistError, StoreError};
+use trow_raft_types::{NodeId, RepoName};
 
-use super::Fill;
-pub use super::sink::FillOutcome;
-use super::sink::{Sink, SinkError};
+use super::UpstreamFill;
 use super::sources::{OpenedSource, SentBy, Sources};
-use crate::cache::blobs::upstream::{OpenError, STALL_TIMEOUT};
+use crate::cache::blobs::upstream::OpenError;
 use crate::cache::local_blobs::LocalBlobs;
 
-/// How long received bytes may stay in the buffer.
-const FLUSH_DELAY: Duration = Duration::from_millis(20);
 /// The maximum number of consecutive attempts that yield fewer than [`MIN_PROGRESS`] bytes.
 const ATTEMPTS_MAX: u32 = 5;
-const MIN_PROGRESS: u64 = 64 << 10;
-/// A fill without readers releases its slot unless it receives [`MIN_PROGRESS`] bytes in this interval.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 /// The delay before the first retry, which doubles with each further one.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 /// The longest `Retry-After` that a fill waits for, since its readers wait too.
@@ -36,57 +31,47 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(5);
 /// How long to wait for the end of a body that had no `Content-Length`.
 const EOF_TIMEOUT: Duration = Duration::from_millis(200);
 
+/// The outcome of a fill.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FillOutcome {
+    /// The blob is stored. `from_node` is set if some of its bytes came from another node.
+    Stored { from_node: bool },
+    /// All bytes were forwarded, and the blob is not stored.
+    PassedThrough,
+    /// The fill failed, and its readers received the error.
+    Failed,
+}
+
 /// Fetches the blob for all readers, and stores it in `local`.
-pub async fn run(fill: &Fill, sources: &Sources, local: &LocalBlobs) -> FillOutcome {
-    // Notify readers that the fill has ended, even if this task is dropped.
-    let _guard = Guard(fill);
+pub async fn run(fill: &UpstreamFill, sources: &Sources, local: &LocalBlobs) -> FillOutcome {
+    let (data, sink) = (&*fill.data, Sink::new(&fill.data));
     let nodes = sources.nodes_with(fill).await;
-    let mut transfer = Transfer { fill, sources, nodes, sink: Sink::new(fill, local) };
-    match transfer.copy_all().await {
-        Ok(()) => transfer.sink.finish().await,
-        Err(error) => {
-            fill.fail(error);
-            FillOutcome::Failed
-        }
-    }
+    let mut download = Download { fill, data, sources, local, nodes, sink, from_node: false, origin: None };
+    let outcome = match download.copy_all().await {
+        Ok(()) => download.store().await,
+        Err(error) => Err(error),
+    };
+    outcome.unwrap_or_else(|error| {
+        data.fail(error);
+        FillOutcome::Failed
+    })
 }
 
-struct Guard<'a>(&'a Fill);
-
-impl Drop for Guard<'_> {
-    fn drop(&mut self) {
-        self.0.fail(PullError::Failed);
-    }
-}
-
-struct Transfer<'a> {
-    fill: &'a Fill,
+struct Download<'a> {
+    fill: &'a UpstreamFill,
+    data: &'a Fill,
     sources: &'a Sources,
+    local: &'a LocalBlobs,
     /// Other nodes that have the blob and were not tried yet.
     nodes: VecDeque<NodeId>,
     sink: Sink<'a>,
+    /// Whether some of the data came from another node.
+    from_node: bool,
+    /// The repository that the data was fetched from, according to the first node that reported one.
+    origin: Option<RepoName>,
 }
 
-/// The reason why reading a response body stopped early.
-enum TransferError {
-    /// The transfer was interrupted, and can be resumed from this or another source.
-    Interrupted(String),
-    /// There is no disk space to extend the file.
-    Full,
-    /// The fill has failed permanently.
-    Failed(PullError),
-}
-
-impl From<SinkError> for TransferError {
-    fn from(error: SinkError) -> TransferError {
-        match error {
-            SinkError::Full => TransferError::Full,
-            SinkError::Failed(error) => TransferError::Failed(error),
-        }
-    }
-}
-
-impl Transfer<'_> {
+impl Download<'_> {
     /// Copies the whole blob, opening another source whenever a transfer is interrupted.
     async fn copy_all(&mut self) -> Result<(), PullError> {
         let (mut tries, mut progress) = (0, 0);
@@ -97,18 +82,25 @@ impl Transfer<'_> {
                     let is_node = matches!(opened.sent_by, SentBy::Node { .. });
                     match self.copy_body(opened).await {
                         Ok(()) => return Ok(()),
-                        Err(TransferError::Failed(error)) => return Err(error),
                         // A failed node is never retried, so this loop terminates.
                         Err(TransferError::Interrupted(why)) if is_node => {
-                            tracing::debug!(digest = %self.fill.digest, at = self.sink.offset(), why, "blob transfer from peer interrupted");
+                            tracing::debug!(digest = %self.data.digest, at = self.sink.offset(), %why, "blob transfer from peer interrupted");
                             continue;
                         }
-                        Err(TransferError::Full) => {
-                            self.sink.switch_to_window().await?;
+                        Err(TransferError::Interrupted(why)) => self.unavailable(&format!(
+                            "transfer of blob {} interrupted: {why}",
+                            self.data.digest
+                        )),
+                        Err(TransferError::Sink(SinkError::Store(StoreError::NoSpace))) => {
+                            self.switch_to_window().await.map_err(|error| self.store_failed(&error))?;
                             continue;
                         }
-                        Err(TransferError::Interrupted(why)) => {
-                            PullError::Unavailable { why, retry: RETRY_AFTER_MAX }
+                        Err(TransferError::Sink(error)) => return Err(self.sink_failed(error)),
+                        Err(TransferError::TooLong) => {
+                            return Err(self.invalid("sent too much data for blob"));
+                        }
+                        Err(TransferError::TooSlow) => {
+                            return Err(self.unavailable("the blob transfer is too slow"));
                         }
                     }
                 }
@@ -121,8 +113,8 @@ impl Transfer<'_> {
                 (tries, progress) = (0, at);
             }
             tries += 1;
-            tracing::debug!(digest = %self.fill.digest, name = %self.fill.name, at, tries, why = %broke, "blob transfer from upstream interrupted");
-            if tries > ATTEMPTS_MAX || !self.fill.has_readers() && tries > 1 {
+            tracing::debug!(digest = %self.data.digest, name = %self.fill.name, at, tries, why = %broke, "blob transfer from upstream interrupted");
+            if tries > ATTEMPTS_MAX || !self.data.has_readers() && tries > 1 {
                 return Err(broke);
             }
             let pause = match &broke {
@@ -136,62 +128,85 @@ impl Transfer<'_> {
     /// Copies one response body to the sink.
     async fn copy_body(&mut self, opened: OpenedSource) -> Result<(), TransferError> {
         let OpenedSource { mut bytes, sent_by, has_length } = opened;
-        self.sink.begin(sent_by).await?;
-        let mut unwritten = None;
-        let (mut since, mut from) = (Instant::now(), self.sink.offset());
-        while self.sink.offset() < self.fill.size {
-            if since.elapsed() >= PROGRESS_INTERVAL {
-                if self.sink.offset() - from < MIN_PROGRESS && !self.fill.has_readers() {
-                    return Err(TransferError::Failed(PullError::Unavailable {
-                        why: format!("upstream {}: the blob transfer is too slow", self.fill.name.host()),
-                        retry: RETRY_AFTER_MAX,
-                    }));
-                }
-                (since, from) = (Instant::now(), self.sink.offset());
-            }
-            let piece = match self.next_chunk(&mut bytes, &mut unwritten).await? {
-                Some(Ok(piece)) => piece,
-                Some(Err(error)) => return Err(self.interrupted(error)),
-                None => return Err(self.interrupted("unexpected end of data")),
-            };
-            if piece.len() as u64 > self.fill.size - self.sink.offset() {
-                return Err(self.too_long());
-            }
-            self.sink.write(piece).await?;
-            unwritten.get_or_insert_with(|| Instant::now() + FLUSH_DELAY);
+        self.fill.from_upstream.store(matches!(sent_by, SentBy::Upstream), Ordering::Relaxed);
+        if let SentBy::Node { origin } = sent_by {
+            self.from_node = true;
+            self.origin = self.origin.take().or(origin);
         }
-        self.sink.flush().await?;
+        if !self.sink.is_open() {
+            self.open_sink().await.map_err(SinkError::Store)?;
+        }
+        self.sink.copy_from(&mut bytes).await?;
         if !has_length && matches!(timeout(EOF_TIMEOUT, has_trailing_data(&mut bytes)).await, Ok(true)) {
-            return Err(self.too_long());
+            return Err(TransferError::TooLong);
         }
         Ok(())
     }
 
-    /// Returns the next chunk. Flushes the buffer while waiting, so that readers can continue.
-    async fn next_chunk(
-        &mut self,
-        bytes: &mut ByteStream,
-        unwritten: &mut Option<Instant>,
-    ) -> Result<Option<io::Result<Bytes>>, TransferError> {
-        if let Some(by) = *unwritten {
-            if let Ok(next) = timeout_at(by, bytes.next()).await {
-                return Ok(next);
-            }
-            *unwritten = None;
-            self.sink.flush().await?;
+    /// Opens the staged file, or the window if there is no disk space.
+    async fn open_sink(&mut self) -> Result<(), StoreError> {
+        let Fill { digest, size, .. } = self.data;
+        let opened = match self.local.store.stage_cached(Some(digest.algorithm()), Some(*size)).await {
+            Ok(staged) => self.sink.open_file(staged).await,
+            Err(error) => Err(error),
+        };
+        match opened {
+            Err(StoreError::NoSpace) => self.switch_to_window().await,
+            opened => opened,
         }
-        timeout(STALL_TIMEOUT, bytes.next())
-            .await
-            .map_err(|_| self.interrupted("no data received for a minute"))
     }
 
-    fn interrupted(&self, why: impl std::fmt::Display) -> TransferError {
-        let (host, digest) = (self.fill.name.host(), &self.fill.digest);
-        TransferError::Interrupted(format!("upstream {host}: transfer of blob {digest} interrupted: {why}"))
+    async fn switch_to_window(&mut self) -> Result<(), StoreError> {
+        tracing::warn!(digest = %self.data.digest, name = %self.fill.name, "no space to cache upstream blob, streaming it uncached");
+        self.sink.switch_to_window().await
     }
 
-    fn too_long(&self) -> TransferError {
-        TransferError::Failed(self.fill.invalid_data("sent too much data for blob"))
+    /// Verifies the digest, releases the withheld bytes to readers, and stores the blob.
+    async fn store(&mut self) -> Result<FillOutcome, PullError> {
+        let finished = self.sink.finish().await.map_err(|error| self.sink_failed(error))?;
+        let Some(mut staged) = finished else { return Ok(FillOutcome::PassedThrough) };
+        let (digest, repo) = (&self.data.digest, self.fill.name.as_stored());
+        // This repository counts as the origin only if its upstream sent every byte.
+        let origin = if self.from_node { self.origin.take() } else { Some(repo.clone()) };
+        self.local.origins.record_fetch(digest, repo);
+        staged.set_origin(self.local.origins.preferred(digest, origin));
+        match staged.cache(digest).await {
+            Ok(_) => Ok(FillOutcome::Stored { from_node: self.from_node }),
+            Err(PersistError::DigestMismatch { .. }) => Err(self.sink_failed(SinkError::DigestMismatch)),
+            Err(PersistError::Store(error)) => {
+                self.store_failed(&error);
+                Ok(FillOutcome::PassedThrough)
+            }
+        }
+    }
+
+    fn sink_failed(&self, error: SinkError) -> PullError {
+        match error {
+            SinkError::Store(error) => self.store_failed(&error),
+            SinkError::Discarded => PullError::Failed,
+            SinkError::DigestMismatch => {
+                tracing::warn!(digest = %self.data.digest, name = %self.fill.name, "upstream blob does not match its digest, pulls aborted");
+                self.invalid("sent content that does not match the digest")
+            }
+        }
+    }
+
+    fn store_failed(&self, error: &StoreError) -> PullError {
+        let digest = &self.data.digest;
+        match error {
+            StoreError::NoSpace => tracing::warn!(%digest, "no space to cache upstream blob"),
+            error => tracing::error!(%digest, cause = error as &dyn Error, "failed to store upstream blob"),
+        }
+        PullError::Failed
+    }
+
+    fn unavailable(&self, why: &str) -> PullError {
+        let why = format!("upstream {}: {why}", self.fill.name.host());
+        PullError::Unavailable { why, retry: RETRY_AFTER_MAX }
+    }
+
+    fn invalid(&self, why: &str) -> PullError {
+        PullError::Bad(format!("upstream {}: {why} {}", self.fill.name.host(), self.data.digest))
     }
 }
 

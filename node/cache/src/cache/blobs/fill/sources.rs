@@ -10,7 +10,7 @@ use trow_api_oci::ByteStream;
 use trow_blobs::peers::{CachedBlobRequest, PeerBlobs};
 use trow_raft_types::{NodeId, RepoName};
 
-use super::Fill;
+use super::UpstreamFill;
 use crate::cache::blobs::upstream::{OpenError, Upstream, UpstreamBody};
 use crate::cache::fetcher_ring::FetcherRing;
 
@@ -43,11 +43,12 @@ pub enum SentBy {
 impl Sources {
     /// Returns the other nodes that have the blob. Nodes with a complete replica come before those that are
     /// still fetching it.
-    pub async fn nodes_with(&self, fill: &Fill) -> VecDeque<NodeId> {
+    pub async fn nodes_with(&self, fill: &UpstreamFill) -> VecDeque<NodeId> {
         let for_user = self.upstream.registries.is_private(&fill.name);
         let asked = self.ring.others().into_iter().map(|node| async move {
-            let there = self.peers.stat_cached(node, fill.name.as_stored(), &fill.digest, for_user).await;
-            let there = there.ok().flatten().filter(|there| there.size == fill.size)?;
+            let there =
+                self.peers.stat_cached(node, fill.name.as_stored(), &fill.data.digest, for_user).await;
+            let there = there.ok().flatten().filter(|there| there.size == fill.data.size)?;
             Some((there.is_downloading, node))
         });
         let mut nodes: Vec<(bool, NodeId)> = join_all(asked).await.into_iter().flatten().collect();
@@ -59,14 +60,21 @@ impl Sources {
     pub async fn open(
         &self,
         nodes: &mut VecDeque<NodeId>,
-        fill: &Fill,
+        fill: &UpstreamFill,
         at: u64,
     ) -> Result<OpenedSource, OpenError> {
-        let (repo, digest, size) = (fill.name.as_stored(), &fill.digest, fill.size);
+        let (repo, digest, size) = (fill.name.as_stored(), &fill.data.digest, fill.data.size);
         while let Some(node) = nodes.pop_front() {
             let for_user = self.upstream.registries.is_private(&fill.name);
-            let wanted =
-                CachedBlobRequest { repo, digest, size, range: at..size, only_if_cached: true, for_user };
+            let wanted = CachedBlobRequest {
+                repo,
+                digest,
+                size,
+                range: at..size,
+                only_if_cached: true,
+                read_cache: false,
+                for_user,
+            };
             match self.peers.fetch_cached(node, wanted).await {
                 Ok(fetched) if fetched.size == size => {
                     let sent_by = SentBy::Node { origin: fetched.origin };

@@ -157,6 +157,7 @@ async fn a_node_that_is_taken_for_the_fetcher_asks_no_third_one_and_the_fetcher_
         size,
         range,
         only_if_cached: false,
+        read_cache: false,
         for_user: false,
     };
     let mut there = soon(cluster.peers[&from].fetch_cached(taken, wanted)).await.unwrap().body;

@@ -2,12 +2,11 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use trow_blobs::store::Store;
-use trow_blobs::testing::harness::content;
 use trow_raft_types::Planted;
 
-use super::cluster::name;
-use crate::cache::blobs::fill::Fill;
+use super::Fill;
+use crate::store::Store;
+use crate::testing::harness::{BOUND, content};
 
 /// What happens to a blob that arrives, and to those who read it.
 #[derive(Clone, Debug)]
@@ -39,7 +38,7 @@ async fn run(size: usize, steps: Vec<Step>) {
     let store = Store::open(dir.path(), Planted::NONE).unwrap();
     let bytes: Bytes = content(size as u64, size);
     let digest = trow_raft_types::Digest::sha256(&bytes);
-    let fill = Fill::new(name("app"), digest, size as u64);
+    let fill = Fill::new(digest, size as u64);
     let mut staged = store.stage(None).unwrap();
     fill.publish_file(staged.reader().await.unwrap());
     let (mut came, mut paused) = (0, 0);
@@ -118,6 +117,6 @@ proptest! {
         steps in proptest::collection::vec(step(), 1..60),
     ) {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-        runtime.block_on(async { tokio::time::timeout(trow_blobs::testing::harness::BOUND, run(size, steps)).await.unwrap() });
+        runtime.block_on(async { tokio::time::timeout(BOUND, run(size, steps)).await.unwrap() });
     }
 }
