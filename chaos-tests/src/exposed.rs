@@ -25,6 +25,8 @@ pub enum Values {
     Robot,
     /// The name of an issuer in the access document.
     Issuer,
+    /// The zone of a member.
+    Zone,
 }
 
 /// Whether a metric must be seen to change.
@@ -53,7 +55,7 @@ pub struct Metric {
 }
 
 use Changes::{Elsewhere, Here, Never};
-use Values::{Build, Host, Issuer, Number, OneOf, Receiver, Robot, Rule};
+use Values::{Build, Host, Issuer, Number, OneOf, Receiver, Robot, Rule, Zone};
 
 const fn metric(
     kind: &'static str,
@@ -217,6 +219,17 @@ pub const METRICS: &[Metric] = &[
         &[("kind", OneOf(&["raft", "control", "blob"])), ("direction", WAYS)],
         Here,
     ),
+    metric("counter", "trow_peer_zone_bytes", &[("zone", Zone), ("direction", WAYS)], Here),
+    metric(
+        "counter",
+        "trow_read_cache_requests",
+        &[("result", OneOf(&["hit", "shared", "miss", "bypass"]))],
+        Elsewhere,
+    ),
+    metric("counter", "trow_read_cache_evictions", &[("reason", OneOf(&["space", "corrupt"]))], Elsewhere),
+    metric("gauge", "trow_read_cache_bytes", &[], Elsewhere),
+    metric("gauge", "trow_read_cache_capacity_bytes", &[], Never),
+    metric("gauge", "trow_read_cache_fills_in_flight", &[], Elsewhere),
     metric("gauge", "trow_issuer_keys", &[("issuer", Issuer)], Here),
     metric("gauge", "trow_issuer_keys_age_seconds", &[("issuer", Issuer)], Here),
     metric("counter", "trow_issuer_fetch_failures", &[("issuer", Issuer)], Here),
@@ -271,6 +284,7 @@ impl Metric {
             Some(OneOf(values)) => !values.contains(&value.as_str()),
             Some(Number) => value.parse::<f64>().is_err(),
             Some(Build | Host | Issuer | Receiver) => value.is_empty(),
+            Some(Zone) => false,
             Some(Rule) => !is_rule(value),
             Some(Robot) => !value.starts_with("robot+"),
             None => true,

@@ -251,7 +251,18 @@ impl Node {
 
     /// The files under `staging/` of the data directory: uploads that are not finished.
     pub fn staged(&self) -> Vec<PathBuf> {
-        entries(&self.data_dir.join("staging"))
+        self.staging().1
+    }
+
+    /// The files of the read cache, complete or not.
+    pub fn copies(&self) -> Vec<PathBuf> {
+        self.staging().0
+    }
+
+    fn staging(&self) -> (Vec<PathBuf>, Vec<PathBuf>) {
+        let is_copy =
+            |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().contains(".copy-"));
+        entries(&self.data_dir.join("staging")).into_iter().partition(is_copy)
     }
 
     /// Where the blob is, if the node has it.

@@ -16,7 +16,8 @@ async fn a_pull_survives_the_kill_of_its_source() {
 }
 
 async fn run() -> Result<()> {
-    let mut cluster = Cluster::start(Plan::of(4)).await?;
+    // The read cache would finish the transfer while the client stands still.
+    let mut cluster = Cluster::start(Plan::of(4).config("cache.read_cache_size = \"0%\"\n")).await?;
     let (content, nodes) = (Content::random(LEN), cluster.clients());
     let digest = content.digest();
     let pushed = nodes[0].push_blob("big/one", content, &digest).await?;

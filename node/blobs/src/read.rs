@@ -127,7 +127,12 @@ impl Sources for ReplicaSources {
         &mut self,
         Interruption { node, at, made_progress: gave_bytes, why }: Interruption,
     ) -> io::Result<()> {
-        warn!(%node, digest = %self.digest, at, error = why, "blob transfer from peer interrupted, resuming from another replica");
+        if node == self.blobs.inner.local.me {
+            // The store logs corruption and disk errors, and an eviction from the read cache is routine.
+            debug!(digest = %self.digest, at, error = why, "local blob read interrupted, resuming from another replica");
+        } else {
+            warn!(%node, digest = %self.digest, at, error = why, "blob transfer from peer interrupted, resuming from another replica");
+        }
         if gave_bytes {
             // Progress resets the round counter.
             self.round = 0;

@@ -10,7 +10,7 @@
 mod follow;
 mod metrics;
 mod sweep;
-pub(crate) mod tracker;
+mod tracker;
 mod transfer;
 
 use std::collections::HashMap;
@@ -110,7 +110,7 @@ struct RunningFill {
 
 impl ReadCache {
     pub(crate) fn new(me: NodeId, store: Store, state: ClusterState, peers: PeerBlobs) -> ReadCache {
-        let (tracker, lookups) = (Tracker::new(peers.clone()), Lookups::default());
+        let (tracker, lookups) = (Tracker::default(), Lookups::default());
         let (fills, fill_ended) = (Mutex::default(), watch::Sender::default());
         ReadCache { inner: Arc::new(Inner { me, store, state, peers, tracker, fills, fill_ended, lookups }) }
     }

@@ -4,6 +4,7 @@
 mod abandoned;
 mod hostile;
 mod leave;
+mod read_cache;
 mod reads;
 mod short_cut;
 mod slow;

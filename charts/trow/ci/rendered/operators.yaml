@@ -905,6 +905,93 @@ data:
           }
         },
         {
+          "id": 37,
+          "type": "timeseries",
+          "title": "Read cache hit ratio",
+          "description": "Of the requests for large blobs that a node does not store, the share that needed no new transfer from another node.",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 7,
+            "w": 12,
+            "x": 0,
+            "y": 20
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "sum by (instance) (rate(trow_read_cache_requests_total{job=~\"$job\",instance=~\"$instance\",result=~\"hit|shared\"}[$__rate_interval])) / sum by (instance) (rate(trow_read_cache_requests_total{job=~\"$job\",instance=~\"$instance\"}[$__rate_interval]))",
+              "legendFormat": "{{instance}}"
+            }
+          ],
+          "fieldConfig": {
+            "defaults": {
+              "unit": "percentunit",
+              "min": 0,
+              "max": 1
+            },
+            "overrides": []
+          },
+          "options": {
+            "legend": {
+              "displayMode": "list",
+              "placement": "bottom"
+            },
+            "tooltip": {
+              "mode": "multi"
+            }
+          }
+        },
+        {
+          "id": 38,
+          "type": "timeseries",
+          "title": "Peer traffic by zone",
+          "description": "Bytes that each node sends to other nodes, by the zone of the receiver. This includes traffic within a zone.",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 7,
+            "w": 12,
+            "x": 12,
+            "y": 20
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "sum by (instance, zone) (rate(trow_peer_zone_bytes_total{job=~\"$job\",instance=~\"$instance\",direction=\"out\"}[$__rate_interval]))",
+              "legendFormat": "{{instance}} to {{zone}}"
+            }
+          ],
+          "fieldConfig": {
+            "defaults": {
+              "unit": "Bps",
+              "min": 0
+            },
+            "overrides": []
+          },
+          "options": {
+            "legend": {
+              "displayMode": "list",
+              "placement": "bottom"
+            },
+            "tooltip": {
+              "mode": "multi"
+            }
+          }
+        },
+        {
           "id": 15,
           "type": "row",
           "title": "Raft consensus",
@@ -913,7 +1000,7 @@ data:
             "h": 1,
             "w": 24,
             "x": 0,
-            "y": 20
+            "y": 27
           },
           "panels": []
         },
@@ -930,7 +1017,7 @@ data:
             "h": 7,
             "w": 8,
             "x": 0,
-            "y": 21
+            "y": 28
           },
           "targets": [
             {
@@ -973,7 +1060,7 @@ data:
             "h": 7,
             "w": 8,
             "x": 8,
-            "y": 21
+            "y": 28
           },
           "targets": [
             {
@@ -1016,7 +1103,7 @@ data:
             "h": 7,
             "w": 8,
             "x": 16,
-            "y": 21
+            "y": 28
           },
           "targets": [
             {
@@ -1058,7 +1145,7 @@ data:
             "h": 7,
             "w": 8,
             "x": 0,
-            "y": 28
+            "y": 35
           },
           "targets": [
             {
@@ -1101,7 +1188,7 @@ data:
             "h": 7,
             "w": 8,
             "x": 8,
-            "y": 28
+            "y": 35
           },
           "targets": [
             {
@@ -1153,7 +1240,7 @@ data:
             "h": 7,
             "w": 8,
             "x": 16,
-            "y": 28
+            "y": 35
           },
           "targets": [
             {
@@ -1196,7 +1283,7 @@ data:
             "h": 7,
             "w": 8,
             "x": 0,
-            "y": 35
+            "y": 42
           },
           "targets": [
             {
@@ -1239,7 +1326,7 @@ data:
             "h": 7,
             "w": 8,
             "x": 8,
-            "y": 35
+            "y": 42
           },
           "targets": [
             {
@@ -1282,7 +1369,7 @@ data:
             "h": 7,
             "w": 8,
             "x": 16,
-            "y": 35
+            "y": 42
           },
           "targets": [
             {
@@ -1321,7 +1408,7 @@ data:
             "h": 1,
             "w": 24,
             "x": 0,
-            "y": 42
+            "y": 49
           },
           "panels": []
         },
@@ -1338,7 +1425,7 @@ data:
             "h": 7,
             "w": 8,
             "x": 0,
-            "y": 43
+            "y": 50
           },
           "targets": [
             {
@@ -1381,7 +1468,7 @@ data:
             "h": 7,
             "w": 8,
             "x": 8,
-            "y": 43
+            "y": 50
           },
           "targets": [
             {
@@ -1424,7 +1511,7 @@ data:
             "h": 7,
             "w": 8,
             "x": 16,
-            "y": 43
+            "y": 50
           },
           "targets": [
             {
@@ -1467,7 +1554,7 @@ data:
             "h": 7,
             "w": 8,
             "x": 0,
-            "y": 50
+            "y": 57
           },
           "targets": [
             {
@@ -1510,7 +1597,7 @@ data:
             "h": 7,
             "w": 8,
             "x": 8,
-            "y": 50
+            "y": 57
           },
           "targets": [
             {
@@ -1553,7 +1640,7 @@ data:
             "h": 7,
             "w": 8,
             "x": 16,
-            "y": 50
+            "y": 57
           },
           "targets": [
             {
@@ -1592,7 +1679,7 @@ data:
             "h": 1,
             "w": 24,
             "x": 0,
-            "y": 57
+            "y": 64
           },
           "panels": []
         },
@@ -1609,7 +1696,7 @@ data:
             "h": 7,
             "w": 8,
             "x": 0,
-            "y": 58
+            "y": 65
           },
           "targets": [
             {
@@ -1652,7 +1739,7 @@ data:
             "h": 7,
             "w": 8,
             "x": 8,
-            "y": 58
+            "y": 65
           },
           "targets": [
             {
@@ -1695,7 +1782,7 @@ data:
             "h": 7,
             "w": 8,
             "x": 16,
-            "y": 58
+            "y": 65
           },
           "targets": [
             {
@@ -1738,7 +1825,7 @@ data:
             "h": 6,
             "w": 24,
             "x": 0,
-            "y": 65
+            "y": 72
           },
           "targets": [
             {

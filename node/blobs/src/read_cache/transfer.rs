@@ -27,7 +27,7 @@ const RETRY: Duration = Duration::from_secs(2);
 
 /// Fills the cache, then removes the fill from the table and reports the result to the tracker.
 pub(super) async fn run<S: FillSources>(cache: ReadCache, key: FillKey, fill: Arc<RunningFill>, sources: S) {
-    let announcer = Announcer::new(cache.clone(), key.clone(), &sources.seeds());
+    let announcer = Announcer::new(cache.clone(), key.clone());
     let mut sources =
         Assigned { sources, announcer, fill: Arc::clone(&fill), assigned: None, failed: Vec::new() };
     let mut sink = Sink::new(&fill.data);
@@ -46,7 +46,8 @@ async fn fill_cache<S: FillSources>(
     sink: &mut Sink<'_>,
     sources: &mut Assigned<S>,
 ) -> Result<(), PullError> {
-    let failed = |error: SinkError| sink_failed(key, error);
+    let failed = |error: SinkError| sink_failed(key, error, &[]);
+    let mut senders = Vec::new();
     let staged = cache.inner.store.stage_copy(&key.digest, key.size).await;
     sink.open_file(staged.map_err(|error| failed(error.into()))?)
         .await
@@ -54,6 +55,7 @@ async fn fill_cache<S: FillSources>(
     while sink.offset() < key.size {
         let at = sink.offset();
         let mut source = sources.open(at..key.size).await.map_err(source_failed)?;
+        senders.push(source.node);
         match sink.copy_from(&mut source.body).await {
             Ok(()) => {}
             Err(TransferError::Interrupted(error)) if !source.may_resume => return Err(source_failed(error)),
@@ -63,22 +65,23 @@ async fn fill_cache<S: FillSources>(
                     Interruption { node, at: sink.offset(), made_progress, why: error.to_string() };
                 sources.on_interrupted(interruption).map_err(source_failed)?;
             }
-            Err(TransferError::TooLong) => return Err(failed(SinkError::DigestMismatch)),
+            Err(TransferError::TooLong) => return Err(sink_failed(key, SinkError::DigestMismatch, &senders)),
             Err(TransferError::TooSlow) => return Err(PullError::Failed),
             Err(TransferError::Sink(error)) => return Err(failed(error)),
         }
     }
-    let mut staged = sink.finish().await.map_err(failed)?.ok_or(PullError::Failed)?;
+    let mut staged =
+        sink.finish().await.map_err(|error| sink_failed(key, error, &senders))?.ok_or(PullError::Failed)?;
     staged.set_origin(sources.sources.on_verified());
     staged.keep_copy();
     Ok(())
 }
 
-fn sink_failed(key: &FillKey, error: SinkError) -> PullError {
+fn sink_failed(key: &FillKey, error: SinkError, senders: &[NodeId]) -> PullError {
     let digest = &key.digest;
     match error {
         SinkError::DigestMismatch => {
-            tracing::error!(%digest, "blob from peers does not match its digest, download aborted");
+            tracing::error!(%digest, ?senders, "blob from peers does not match its digest, download aborted");
             return PullError::Bad(format!(
                 "the content from other nodes does not match the digest {digest}"
             ));
@@ -126,7 +129,7 @@ impl<S: FillSources> Assigned<S> {
 
     async fn open_assigned(&mut self, range: &Range<u64>) -> Option<Source> {
         while self.failed.len() < FAILURES_MAX {
-            let node = self.announcer.request_source(&self.failed).await?;
+            let node = self.announcer.request_source(self.sources.seeds(), self.failed.clone()).await?;
             if let Ok(Some(source)) = timeout(OPEN_TIMEOUT, self.sources.open_peer(node, range.clone())).await
             {
                 self.assigned = Some(node);

@@ -229,6 +229,20 @@ impl Nodes {
         &self.nodes[&NodeId(node)].store
     }
 
+    /// Moves a node to a zone.
+    pub fn set_zone(&self, node: u64, zone: &str) {
+        let member =
+            Member { zone: zone.to_owned(), ..self.ledger.view().member(id(node)).unwrap().unwrap() };
+        assert_eq!(self.ledger.propose(Command::ChangeMember { member }).outcome, Outcome::Done);
+    }
+
+    /// The files of the node's read cache.
+    pub fn copy_files(&self, node: u64) -> Vec<std::path::PathBuf> {
+        let files =
+            std::fs::read_dir(self.dir(node).join("staging")).unwrap().map(|file| file.unwrap().path());
+        files.filter(|path| path.to_string_lossy().contains(".copy-")).collect()
+    }
+
     pub fn is_linked(&self, digest: &Digest) -> bool {
         self.ledger.view().link(&repo(), digest).unwrap().is_some()
     }

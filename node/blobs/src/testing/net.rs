@@ -40,6 +40,8 @@ struct Faults {
     liars: BTreeSet<NodeId>,
     /// Nodes whose next reply is lost.
     unheard: BTreeSet<NodeId>,
+    /// Whether blob downloads wait before their first byte.
+    holds_blobs: bool,
 }
 
 impl Net {
@@ -82,6 +84,11 @@ impl Net {
 
     pub fn lose_next_reply(&self, node: u64) {
         self.set(|faults| faults.unheard.extend([NodeId(node)]));
+    }
+
+    /// Pauses new blob downloads after their response headers, or releases them.
+    pub fn hold_blobs(&self, hold: bool) {
+        self.set(|faults| faults.holds_blobs = hold);
     }
 
     /// Takes the node down once it has sent `bytes` more of blobs.
@@ -138,6 +145,15 @@ impl Net {
         }))
     }
 
+    fn held(&self, body: Body) -> Body {
+        let mut faults = self.faults.subscribe();
+        let released = async move {
+            let _ = faults.wait_for(|faults| !faults.holds_blobs).await;
+            body.into_data_stream()
+        };
+        Body::from_stream(released.flatten_stream())
+    }
+
     async fn call(
         self: Arc<Self>,
         from: NodeId,
@@ -151,6 +167,7 @@ impl Net {
         if self.faults.borrow().slow.contains(&to) {
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
+        let is_download = request.method() == http::Method::GET && request.uri().path().contains("/blob/");
         let (parts, body) = request.into_parts();
         let mut request = Request::from_parts(parts, self.carry(body, from, to));
         if let Some(addresses) = self.addresses.get() {
@@ -172,6 +189,7 @@ impl Net {
             return Err("the connection was reset".into());
         }
         let (parts, body) = reply.into_parts();
+        let body = if is_download { self.held(body) } else { body };
         // As HTTP/1.1 does, a length that was promised is insisted on.
         Ok(Response::from_parts(parts, self.carry(body, to, from)))
     }

@@ -14,7 +14,7 @@ async fn pull(nodes: &Nodes, node: u64, bytes: &bytes::Bytes) -> (Vec<u8>, Optio
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_node_serves_a_blob_and_keeps_no_copy_of_it() {
+async fn any_node_serves_a_blob_and_stores_no_replica_of_it() {
     let nodes = Nodes::new(5).await;
     let bytes = content(1, 3 * MIB + 17);
     let digest = nodes.place(&bytes, &[2, 3]).await;
@@ -91,8 +91,16 @@ async fn relayed_bytes_that_are_not_the_blob_never_end_cleanly() {
     nodes.place(&bytes, &[2, 3]).await;
     nodes.net.lies(2);
     nodes.net.lies(3);
-    let (got, error) = pull(&nodes, 1, &bytes).await;
-    assert!(error.is_some() && got.len() < bytes.len());
+    let (digest, size) = (trow_raft_types::Digest::sha256(&bytes), bytes.len() as u64);
+    for capacity in [1 << 30, 0] {
+        nodes.store(1).copies().set_capacity(capacity);
+        // The read cache may detect the mismatch before the response starts.
+        if let Ok(body) = soon(nodes.blobs(1).open(&digest, size, 0..size)).await {
+            let (got, error) = read(body).await;
+            assert!(error.is_some() && got.len() < bytes.len());
+        }
+        assert!(!nodes.store(1).copies().contains(&digest));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

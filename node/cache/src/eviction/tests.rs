@@ -40,7 +40,14 @@ impl Node {
         let others = Arc::new(AtomicU64::new(0));
         let (store, taken) = (sim.store(1), others.clone());
         let files = store.clone();
-        let disk = move || (TOTAL, TOTAL.saturating_sub(files.disk().blobs + taken.load(Ordering::Relaxed)));
+        let disk = move || {
+            (
+                TOTAL,
+                TOTAL.saturating_sub(
+                    files.disk().blobs + files.copies().stats().bytes + taken.load(Ordering::Relaxed),
+                ),
+            )
+        };
         let removal =
             Removal::new(store.clone(), sim.cluster_state(1), sim.peer_ops(), Duration::ZERO, Planted::NONE);
         let evictor = Evictor::with_disk(store, sim.cluster_state(1), MARKS, Arc::new(disk));
@@ -66,6 +73,21 @@ impl Node {
         staged.write(bytes).await.unwrap();
         staged.cache(&digest).await.unwrap();
         tick().await;
+        digest
+    }
+
+    /// Requests a blob `requests` times, and adds it to the read cache if it is admitted.
+    async fn copy(&self, number: u64, requests: u64) -> Digest {
+        let (bytes, store) = (content(number), self.store());
+        let digest = Digest::sha256(&bytes);
+        store.copies().set_capacity(TOTAL);
+        store.copies().record_request(&digest, FILE, requests * FILE);
+        if let Ok(mut staged) = store.stage_copy(&digest, FILE).await {
+            staged.write(bytes).await.unwrap();
+            staged.flush().await.unwrap();
+            staged.set_origin(Some(repo()));
+            staged.keep_copy();
+        }
         digest
     }
 
@@ -352,4 +374,29 @@ async fn a_cache_mark_from_another_cluster_counts_only_if_a_cached_manifest_name
     node.evictor.inner.unlinker.evict(u64::MAX).await.unwrap();
     assert_eq!(node.here(&files), [false, true]);
     assert_eq!(node.store().count_unknown().0.bytes, FILE);
+}
+
+#[tokio::test]
+async fn copies_are_evicted_first_and_only_a_popular_copy_evicts_anything() {
+    let node = Node::new();
+    let (cached, copy) = (node.keep(1).await, node.copy(2, 2).await);
+    node.others.store(MARKS.bytes(TOTAL).0 - 2 * FILE, Ordering::Relaxed);
+    node.copy(3, 1).await;
+    assert_eq!(node.store().copies().all(), [copy]);
+    let popular = node.copy(4, 2).await;
+    assert_eq!(node.store().copies().all(), [popular]);
+    assert!(node.evictor.reserve(FILE).await.is_some());
+    assert_eq!((node.store().copies().all(), node.store().cached().all()), (vec![], vec![cached]));
+}
+
+#[tokio::test]
+async fn an_idle_copy_of_an_upstream_blob_is_deleted_unless_a_manifest_references_it() {
+    let node = Node::new();
+    let referenced = node.copy(1, 1).await;
+    node.copy(2, 1).await;
+    node.record("v1", &[referenced], &[]);
+    node.evictor.evict_orphans(super::orphans::MIN_AGE).await.unwrap();
+    assert_eq!(node.store().copies().all().len(), 2);
+    node.evictor.evict_orphans(Duration::ZERO).await.unwrap();
+    assert_eq!(node.store().copies().all(), [referenced]);
 }

@@ -1,6 +1,7 @@
-//! The nodes of one zone that have or are receiving a blob, and the choice of a source among them.
+//! The nodes that have or are receiving a blob, and the choice of a source among them.
 //!
-//! The source is the node that sends the blob to the fewest others. Transfers therefore form chains, in which each
+//! The source is in the receiver's zone if possible, so that a blob enters a zone once. Among those candidates, it
+//! is the one that sends the blob to the fewest others. Transfers therefore form chains, in which each
 //! node forwards the data as it arrives and spends only one transfer of its link on peers. Each hop adds latency,
 //! so a chain has at most [`DEPTH_MAX`] hops. Beyond that, the chains branch into a tree.
 
@@ -10,6 +11,9 @@ use trow_raft_types::NodeId;
 
 /// With this many hops, a binary tree reaches about 500 nodes.
 const DEPTH_MAX: usize = 8;
+
+/// The zone of each node that is usable as a source.
+pub(super) type Nodes<'a> = BTreeMap<NodeId, &'a str>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Peer {
@@ -29,16 +33,17 @@ impl Swarm {
         node: NodeId,
         seeds: &[NodeId],
         failed: &[NodeId],
-        is_usable: &dyn Fn(NodeId) -> bool,
+        usable: &Nodes<'_>,
     ) -> Option<NodeId> {
-        self.0.retain(|peer, _| *peer != node && !failed.contains(peer) && is_usable(*peer));
-        let seeds = seeds.iter().filter(|seed| !failed.contains(seed) && is_usable(**seed));
+        let is_usable = |peer: &NodeId| !failed.contains(peer) && usable.contains_key(peer);
+        self.0.retain(|peer, _| *peer != node && is_usable(peer));
+        let seeds = seeds.iter().filter(|seed| is_usable(seed));
         let costs = seeds.chain(self.0.keys()).filter_map(|source| {
             let depth = self.depth(*source, node).filter(|depth| *depth < DEPTH_MAX)?;
-            Some((self.load(*source), depth, *source))
+            Some(((usable.get(source) != usable.get(&node), self.load(*source), depth), *source))
         });
         // The first of several equal candidates wins, which prefers seeds in their order.
-        let source = costs.min_by_key(|(load, depth, _)| (*load, *depth)).map(|(.., source)| source);
+        let source = costs.min_by_key(|(cost, _)| *cost).map(|(_, source)| source);
         self.0.insert(node, Peer::Receiving(source));
         source
     }
@@ -74,9 +79,13 @@ impl Swarm {
 mod tests {
     use super::*;
 
+    /// Node 999 is unreachable, and the thousands of an ID are its zone.
     fn assign(swarm: &mut Swarm, node: u64, seeds: &[u64], failed: &[u64]) -> Option<u64> {
         let ids = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect::<Vec<_>>();
-        swarm.assign(NodeId(node), &ids(seeds), &ids(failed), &|node| node.0 != 999).map(|source| source.0)
+        let zone = |node| ["a", "b", "c", "d", "e"][(node / 1000) as usize];
+        let usable = (0..=300).chain((1..=4).flat_map(|zone| zone * 1000..zone * 1000 + 3));
+        let usable = usable.map(|node| (NodeId(node), zone(node))).collect();
+        swarm.assign(NodeId(node), &ids(seeds), &ids(failed), &usable).map(|source| source.0)
     }
 
     #[test]
@@ -87,10 +96,17 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_node_of_a_zone_without_seeds_gets_no_source() {
+    fn only_the_first_node_of_a_zone_reads_from_another_zone() {
         let mut swarm = Swarm::default();
-        let sources: Vec<_> = (1..=3).map(|node| assign(&mut swarm, node, &[], &[])).collect();
-        assert_eq!(sources, [None, Some(1), Some(2)]);
+        let sources = [1000, 1001, 3, 1002].map(|node| assign(&mut swarm, node, &[1, 2], &[]));
+        assert_eq!(sources, [1, 1000, 2, 1001].map(Some));
+    }
+
+    #[test]
+    fn nodes_in_separate_zones_form_a_chain_too() {
+        let mut swarm = Swarm::default();
+        let sources = [1000, 2000, 3000, 4000].map(|node| assign(&mut swarm, node, &[1], &[]));
+        assert_eq!(sources, [1, 1000, 2000, 3000].map(Some));
     }
 
     #[test]

@@ -175,3 +175,27 @@ async fn a_node_that_is_taken_for_the_fetcher_asks_no_third_one_and_the_fetcher_
     let asked = |from: u64, to: u64| format!("{} {} GET /cache/blob/{digest}", node(from), node(to));
     assert_eq!(gets, [asked(from, others[0]), asked(fetcher, others[0])]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cold_blob_is_transferred_to_each_node_once_including_its_second_replica() {
+    let cluster = Cluster::new(5).await;
+    let bytes = content(7, 3 * MIB);
+    let gate = cluster.upstream.has(&bytes, |_| ());
+    let digest = cluster.list(&bytes, bytes.len());
+    gate.send(MIB).unwrap();
+    let bodies = join_all((1..=5).chain(1..=5).map(|node| cluster.open(node, &digest))).await;
+    gate.send(usize::MAX).unwrap();
+    for body in bodies {
+        assert!(read(body.unwrap()).await.0 == bytes);
+    }
+    cluster.until_held_by(&digest, 2).await;
+    for node in 1..=5 {
+        assert!(read(cluster.open(node, &digest).await.unwrap()).await.0 == bytes);
+    }
+    let requests = cluster.nodes.net.requests.lock().unwrap().clone();
+    let senders: Vec<_> =
+        requests.iter().filter(|line| line.contains(" GET /")).map(|line| line.split(' ').nth(1)).collect();
+    assert_eq!(senders.len(), 4, "{requests:?}");
+    assert_eq!(senders.iter().collect::<std::collections::BTreeSet<_>>().len(), 4, "{requests:?}");
+    assert_eq!(cluster.upstream.gets(&bytes), [0]);
+}
