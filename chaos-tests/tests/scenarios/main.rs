@@ -43,6 +43,7 @@ mod recover;
 mod release_run;
 mod released;
 mod rolling;
+mod rollout;
 mod scrub;
 mod skopeo;
 mod slow_transfers;

@@ -38,6 +38,7 @@ use trow_api_oci::current_rules::CurrentRules;
 use trow_api_oci::upstreams::{PullError, PulledBlob, PulledManifest, UpstreamList, Upstreams};
 use trow_api_spec::UpstreamName;
 use trow_blobs::peers::PeerBlobs;
+use trow_blobs::peers::wire::WarmBlobRequest;
 use trow_blobs::store::Store;
 use trow_blobs::{ClusterBlobs, ClusterState};
 use trow_raft_types::{Digest, Evidence, NodeId, Reference};
@@ -64,6 +65,7 @@ pub struct Cache {
     manifests: Arc<Manifests>,
     lists: Arc<Lists>,
     blobs: Arc<UpstreamBlobs>,
+    use_read_cache: bool,
     /// The task that learns from other nodes which repositories have ever had credentials.
     pub credential_sync: CredentialSync,
 }
@@ -129,7 +131,30 @@ impl Cache {
         });
         let logins = CredentialSync { me, agreed, peers, registries: registries.clone() };
         let (lists, blobs) = (Arc::new(lists), Arc::new(blobs));
-        Cache { registries, local_manifests, local_blobs, manifests, lists, blobs, credential_sync: logins }
+        Cache {
+            registries,
+            local_manifests,
+            local_blobs,
+            manifests,
+            lists,
+            blobs,
+            use_read_cache: true,
+            credential_sync: logins,
+        }
+    }
+
+    /// Returns a handle whose reads bypass the read cache, and therefore always leave the blob in this cache.
+    pub fn without_read_cache(&self) -> Cache {
+        Cache { use_read_cache: false, ..self.clone() }
+    }
+
+    /// Puts a pushed or upstream blob on every node.
+    ///
+    /// # Errors
+    /// A message that names the nodes that failed.
+    pub async fn warm_all_nodes(&self, digest: &Digest, blob: &WarmBlobRequest) -> Result<(), String> {
+        self.wait_for_index().await.map_err(|error| error.to_string())?;
+        self.blobs.warm_all_nodes(digest, blob).await
     }
 
     /// Returns the routes for the HTTP/1.1 side of the peer listener.
@@ -195,7 +220,7 @@ impl Upstreams for Cache {
         range: &(dyn for<'s> Fn(u64) -> Option<Range<u64>> + Send + Sync),
     ) -> Result<PulledBlob, PullError> {
         self.wait_for_index().await?;
-        self.blobs.blob(name, digest, range).await
+        self.blobs.open(name, digest, range, self.use_read_cache).await
     }
 
     async fn tags(

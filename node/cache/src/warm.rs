@@ -1,7 +1,8 @@
-//! Cache warming: pulls upstream images before they are needed.
+//! Cache warming: pulls upstream images before they are needed, or puts images on every node.
 //!
 //! A failed image does not stop the others. The work is cancelled when the client disconnects.
 
+mod all_nodes;
 mod platform;
 #[cfg(test)]
 mod tests;
@@ -16,11 +17,11 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 use trow_api_oci::upstreams::{PullError, PulledManifest, Upstreams};
-use trow_api_spec::UpstreamImage;
-use trow_api_spec::UpstreamName;
 use trow_api_spec::manifest::parse::parse;
+use trow_api_spec::{Repository, UpstreamImage, UpstreamName};
 use trow_raft_types::{Digest, Reference};
 
+pub use all_nodes::AllNodes;
 pub use platform::Platforms;
 pub use trow_api_admin::types::warm::WarmEvent;
 
@@ -35,11 +36,34 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum number of events queued for the client. Beyond that, progress reports are dropped.
 const EVENT_QUEUE_MAX: usize = 256;
 
+/// An image to warm.
+#[derive(Clone, Debug)]
+pub struct WarmImage {
+    /// The image's name in events.
+    pub label: String,
+    /// The pushed or upstream repository.
+    pub repository: Repository,
+    /// The tag or digest.
+    pub reference: Reference,
+}
+
+impl From<UpstreamImage> for WarmImage {
+    fn from(image: UpstreamImage) -> WarmImage {
+        WarmImage {
+            label: image.to_string(),
+            repository: Repository::Upstream(image.name),
+            reference: image.reference,
+        }
+    }
+}
+
 /// Pulls images. Cheap to clone.
 #[derive(Clone)]
 pub struct Warmer {
     upstreams: Arc<dyn Upstreams>,
     blobs: Arc<Semaphore>,
+    /// Set if images are put on every node.
+    all_nodes: Option<AllNodes>,
 }
 
 /// A failure to pull an image.
@@ -55,18 +79,27 @@ enum WarmError {
     TooDeep,
     #[error("transfer of blob {0} interrupted: {1}")]
     Interrupted(Digest, std::io::Error),
+    #[error("a pushed image can only be warmed on all nodes")]
+    Pushed,
+    #[error("{0}")]
+    Nodes(String),
 }
 
 impl Warmer {
     /// Creates a warmer that pulls through `upstreams`.
     pub fn new(upstreams: Arc<dyn Upstreams>) -> Self {
-        Warmer { upstreams, blobs: Arc::new(Semaphore::new(BLOB_CONCURRENCY)) }
+        Warmer { upstreams, blobs: Arc::new(Semaphore::new(BLOB_CONCURRENCY)), all_nodes: None }
+    }
+
+    /// Returns a warmer that puts images on every node. It shares this one's concurrency limit.
+    pub fn on_all_nodes(&self, nodes: AllNodes) -> Warmer {
+        Warmer { all_nodes: Some(nodes), ..self.clone() }
     }
 
     /// Pulls `images`, and returns a stream of events that ends when all have completed or failed.
     pub fn warm(
         &self,
-        images: Vec<UpstreamImage>,
+        images: Vec<WarmImage>,
         platforms: Platforms,
     ) -> impl Stream<Item = WarmEvent> + Send + 'static {
         let (events, received) = mpsc::channel(EVENT_QUEUE_MAX);
@@ -82,8 +115,8 @@ impl Warmer {
         })
     }
 
-    async fn image(&self, image: UpstreamImage, platforms: &Platforms, events: &mpsc::Sender<WarmEvent>) {
-        let (name, arrived) = (image.to_string(), AtomicU64::new(0));
+    async fn image(&self, image: WarmImage, platforms: &Platforms, events: &mpsc::Sender<WarmEvent>) {
+        let (name, arrived) = (image.label.clone(), AtomicU64::new(0));
         let mut ticks = interval(PROGRESS_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let pull = self.pull(&image, platforms, &arrived, events);
@@ -113,12 +146,12 @@ impl Warmer {
     /// Pulls an image. Returns its digest, its number of blobs, and the reason why it may be stale.
     async fn pull(
         &self,
-        image: &UpstreamImage,
+        image: &WarmImage,
         platforms: &Platforms,
         arrived: &AtomicU64,
         events: &mpsc::Sender<WarmEvent>,
     ) -> Result<(Digest, u64, Option<String>), WarmError> {
-        let mut top = self.upstreams.manifest(&image.name, &image.reference, false).await?;
+        let mut top = self.manifest(&image.repository, &image.reference).await?;
         // Only the tag can be out of date: everything below is fetched by digest.
         let stale = top.stale.take();
         let (digest, mut blobs) = (top.digest, BTreeMap::new());
@@ -134,30 +167,73 @@ impl Warmer {
                 if !seen.insert(child) {
                     continue;
                 }
-                let child = self.upstreams.manifest(&image.name, &Reference::Digest(child), false).await?;
+                let child = self.manifest(&image.repository, &Reference::Digest(child)).await?;
                 manifests.push((child, depth + 1));
             }
         }
         let found = WarmEvent::Found {
-            image: image.to_string(),
+            image: image.label.clone(),
             digest: digest.to_string(),
             blobs: blobs.len() as u64,
             bytes: blobs.values().sum(),
         };
         let _ = events.send(found).await;
         let count = blobs.len() as u64;
-        let each = |(blob, _)| self.blob(&image.name, blob, arrived);
-        let mut pulls = stream::iter(blobs).map(each).buffer_unordered(BLOB_CONCURRENCY);
+        let each = |(blob, size)| self.blob(&image.repository, blob, size, arrived);
+        let mut pulls = stream::iter(blobs.clone()).map(each).buffer_unordered(BLOB_CONCURRENCY);
         while let Some(pulled) = pulls.next().await {
             pulled?;
+        }
+        // In a small read cache, the last blobs may have evicted the first.
+        if let Some(nodes) = &self.all_nodes {
+            for blob in blobs {
+                nodes.warm_blob(&image.repository, blob, true).await.map_err(WarmError::Nodes)?;
+            }
         }
         Ok((digest, count, stale))
     }
 
-    /// Reads a whole blob so that it is cached. The stream ends successfully only if the digest matches.
-    async fn blob(&self, name: &UpstreamName, digest: Digest, arrived: &AtomicU64) -> Result<(), WarmError> {
+    async fn manifest(
+        &self,
+        repository: &Repository,
+        reference: &Reference,
+    ) -> Result<PulledManifest, WarmError> {
+        match (repository, &self.all_nodes) {
+            (Repository::Upstream(name), _) => Ok(self.upstreams.manifest(name, reference, false).await?),
+            (Repository::Local(repo), Some(nodes)) => {
+                nodes.pushed_manifest(repo, reference).await.map_err(WarmError::Nodes)
+            }
+            (Repository::Local(_), None) => Err(WarmError::Pushed),
+        }
+    }
+
+    async fn blob(
+        &self,
+        repository: &Repository,
+        digest: Digest,
+        size: u64,
+        arrived: &AtomicU64,
+    ) -> Result<(), WarmError> {
         // This cannot fail, because the semaphore is never closed.
         let _permit = self.blobs.acquire().await.ok();
+        match (repository, &self.all_nodes) {
+            (_, Some(nodes)) => {
+                nodes.warm_blob(repository, (digest, size), false).await.map_err(WarmError::Nodes)?;
+                arrived.fetch_add(size, Ordering::Relaxed);
+                Ok(())
+            }
+            (Repository::Upstream(name), None) => self.read_blob(name, digest, arrived).await,
+            (Repository::Local(_), None) => Err(WarmError::Pushed),
+        }
+    }
+
+    /// Reads a whole blob so that it is cached. The stream ends successfully only if the digest matches.
+    async fn read_blob(
+        &self,
+        name: &UpstreamName,
+        digest: Digest,
+        arrived: &AtomicU64,
+    ) -> Result<(), WarmError> {
         let mut content = self.upstreams.blob(name, &digest, &|size| Some(0..size)).await?;
         while let Some(piece) = content.body.next().await {
             let piece = piece.map_err(|error| WarmError::Interrupted(digest, error))?;

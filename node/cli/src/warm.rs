@@ -1,6 +1,7 @@
-//! `trow warm`: prefetches images into the pull-through cache.
+//! `trow warm`: prefetches images into the pull-through cache, or onto every node.
 
 use std::collections::BTreeMap;
+use std::str::FromStr;
 use std::time::Duration;
 
 use clap::Args;
@@ -11,7 +12,7 @@ use trow_api_admin::endpoints::cache::WarmCache;
 use trow_api_admin::text::{human_bytes, pluralize};
 use trow_api_admin::types::platform::Platform;
 use trow_api_admin::types::warm::{WarmEvent, WarmRequest};
-use trow_api_spec::UpstreamImage;
+use trow_api_spec::{InvalidImage, UpstreamImage};
 
 use super::client::{Server, block_on};
 use super::failure::Failure;
@@ -23,6 +24,7 @@ Examples:
 
   trow warm nginx:1.29 quay.io/org/app:v1
   trow warm --platform linux/amd64 --platform linux/arm64 registry.k8s.io/pause:3.10
+  trow warm --all-nodes team/app:v2 nginx:1.29
 
 If an image fails, the others are still cached and the exit code is 1. Use `trow cache list` to see cached images \
 and `trow cache pin` to protect them from eviction.";
@@ -33,18 +35,37 @@ and `trow cache pin` to protect them from eviction.";
 pub struct Warm {
     /// Image reference, such as nginx, quay.io/org/app:1.2 or registry.k8s.io/pause@sha256:…
     #[arg(required = true, value_name = "IMAGE")]
-    images: Vec<UpstreamImage>,
+    images: Vec<Image>,
     /// Platform to fetch from a multi-platform image (repeatable) [default: the server's platform]
     #[arg(long, value_name = "OS/ARCH", conflicts_with = "all_platforms")]
     platform: Vec<Platform>,
     /// Fetch all platforms
     #[arg(long)]
     all_platforms: bool,
+    /// Put the images on every Trow node ahead of a rollout; also accepts pushed images, such as team/app:v2
+    #[arg(long)]
+    all_nodes: bool,
     /// Output format
     #[arg(long, default_value = "table")]
     output: Output,
     #[command(flatten)]
     server: Server,
+}
+
+/// A valid image reference.
+#[derive(Clone, Debug)]
+struct Image {
+    /// The reference as written. Only the server knows whether it names a pushed image.
+    written: String,
+    upstream: UpstreamImage,
+}
+
+impl FromStr for Image {
+    type Err = InvalidImage;
+
+    fn from_str(text: &str) -> Result<Image, InvalidImage> {
+        Ok(Image { written: text.to_owned(), upstream: text.parse()? })
+    }
 }
 
 /// The result for one image.
@@ -98,8 +119,11 @@ impl Progress {
 
 impl Warm {
     pub(crate) fn run(self) -> Result<(), Failure> {
+        let name =
+            |image: &Image| if self.all_nodes { image.written.clone() } else { image.upstream.to_string() };
         let request = WarmRequest {
-            images: self.images.iter().map(ToString::to_string).collect(),
+            images: self.images.iter().map(name).collect(),
+            all_nodes: self.all_nodes,
             platforms: self.platform.iter().map(ToString::to_string).collect(),
             all_platforms: self.all_platforms,
         };

@@ -1,7 +1,8 @@
-//! The cache page: cached images and upstream traffic.
+//! The cache page: cached images, upstream traffic and the read cache.
 
 mod actions;
 mod images;
+mod read_cache;
 mod registries;
 
 use maud::html;
@@ -44,6 +45,7 @@ async fn page(visit: &PageRequest) -> Result<Page, Failure> {
         (registries::table(visit, &all))
         (images::table(visit, &cached, total))
         (actions::fetch_form(visit))
+        (read_cache::table(&all.read_caches))
     };
     let page = Page::new(TITLE, main).command("trow cache list").json(&ListUpstreams {});
     Ok(page.stale(all.stale || cached.stale))

@@ -28,7 +28,7 @@ pub mod survey;
 mod tests;
 mod upgrade;
 pub mod usage;
-mod warm;
+pub mod warm;
 mod webhook;
 
 use std::sync::Arc;
@@ -38,7 +38,6 @@ use trow_api_admission::Explainer;
 use trow_api_oci::Auth;
 use trow_blobs::ClusterBlobs;
 use trow_blobs::scrub::peers::CollectPasses;
-use trow_cache::warm::Warmer;
 use trow_raft_consensus::Metadata;
 
 use crate::recovery::restore::Restore;
@@ -63,8 +62,8 @@ pub struct Admin {
     pub members: Arc<dyn Members>,
     /// The cached cluster status.
     pub status_cache: status::StatusCache,
-    /// Prefetches images from upstream registries.
-    pub warmer: Warmer,
+    /// Prefetches images.
+    pub warming: warm::Warming,
     /// Evaluates the image policy as the admission webhook does.
     pub explainer: Explainer,
     /// Collects statistics from all members.

@@ -13,6 +13,7 @@ use http::Request;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use trow_api_admin::clock::now;
+use trow_api_admin::types::cache::ReadCacheSummary;
 use trow_api_admission::{SeenImages, SeenList};
 use trow_api_spec::UpstreamName;
 use trow_blobs::ClusterBlobs;
@@ -146,13 +147,15 @@ impl NodeStats for DiskStats {
     }
 }
 
-/// A node's traffic with upstream registries, by host.
+/// A node's traffic with upstream registries by host, and through its read cache.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UpstreamTraffic {
     pub hosts: HashMap<String, HostReport>,
     /// The number of bytes cached on the node's disk.
     pub kept: HashMap<String, u64>,
+    /// The read cache, without the node's name. Earlier versions have none.
+    pub read_cache: Option<ReadCacheSummary>,
 }
 
 impl NodeStats for UpstreamTraffic {
@@ -165,7 +168,15 @@ impl NodeStats for UpstreamTraffic {
                 *kept.entry(name.host().to_string()).or_default() += bytes;
             }
         }
-        UpstreamTraffic { hosts: observer.tally.report(), kept }
+        let stats = observer.blobs.read_cache().stats();
+        let read_cache = ReadCacheSummary {
+            node: String::new(),
+            requests: stats.hits + stats.shared + stats.misses + stats.bypassed,
+            hits: stats.hits + stats.shared,
+            bytes: stats.copies.bytes,
+            capacity_bytes: stats.copies.capacity,
+        };
+        UpstreamTraffic { hosts: observer.tally.report(), kept, read_cache: Some(read_cache) }
     }
 }
 

@@ -89,6 +89,24 @@ pub struct UpstreamList {
     pub silent: Vec<String>,
     /// Whether the image counts may be outdated because no quorum confirmed them.
     pub stale: bool,
+    /// The read cache of each responding member that has one.
+    #[serde(default)]
+    pub read_caches: Vec<ReadCacheSummary>,
+}
+
+/// The statistics of a node's read cache, which keeps copies of large blobs that the node does not store.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ReadCacheSummary {
+    /// The node's name.
+    pub node: String,
+    /// The number of requests for such blobs since the node started.
+    pub requests: u64,
+    /// The number of those requests that needed no new transfer from another node.
+    pub hits: u64,
+    /// The size of the copies in bytes.
+    pub bytes: u64,
+    /// The size limit in bytes.
+    pub capacity_bytes: u64,
 }
 
 /// The cache statistics of an upstream registry.

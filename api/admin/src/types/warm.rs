@@ -15,6 +15,10 @@ pub struct WarmRequest {
     /// Whether to pull the images for all platforms.
     #[serde(default)]
     pub all_platforms: bool,
+    /// Whether to put the images on every node. They may then also be images that were pushed to this registry: a
+    /// name without a registry host is looked up here before it is looked up on Docker Hub.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all_nodes: bool,
 }
 
 /// A progress event from warming the cache.

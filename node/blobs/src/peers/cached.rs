@@ -8,11 +8,14 @@ use http::{Request, header};
 use trow_raft_types::{Digest, NodeId, RepoName};
 
 use super::client::{LONG_TIMEOUT, header_u64, invalid_response, json, post_json};
-use super::wire::{self, Fault, ReplicateCachedRequest};
+use super::wire::{self, Fault, ReplicateCachedRequest, WarmBlobRequest};
 use super::{FetchedBlob, PeerBlobs, PeerError, range};
 
 /// The timeout for asking whether a node has a blob. A client is waiting for the first byte meanwhile.
 const STAT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The timeout for warming one blob on a live node.
+const WARM_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// A request for bytes of a cached blob.
 #[derive(Clone, Debug)]
@@ -111,6 +114,15 @@ impl PeerBlobs {
             header_u64(reply.headers(), wire::SIZE).ok_or_else(|| invalid_response(node, "no size"))?;
         let is_arriving = reply.headers().contains_key(wire::DOWNLOADING);
         Ok(Some(CachedBlobStat { size, is_downloading: is_arriving }))
+    }
+
+    /// Asks `node` to fetch the blob, so that it can serve it without its peers.
+    ///
+    /// # Errors
+    /// The node cannot get or keep the blob, or did not respond. [`Fault::Unknown`] if it runs an earlier version.
+    pub async fn warm(&self, node: NodeId, digest: &Digest, blob: &WarmBlobRequest) -> Result<(), PeerError> {
+        self.request_json(node, WARM_TIMEOUT, post_json(&format!("/cache/blob/{digest}/warm")), json(blob))
+            .await
     }
 
     /// Asks `node` to cache the blob, fetching it from `sources` if necessary. The replica may be evicted at any

@@ -13,6 +13,7 @@
 //! GET  /cache/blob/<digest>      Range: bytes=a-b   a cached blob, as it arrives from its upstream
 //! HEAD /cache/blob/<digest>                         its size, and whether it is still downloading
 //! POST /cache/blob/<digest>/keep {sources,origin}   cache it, fetching it if needed
+//! POST /cache/blob/<digest>/warm {size,repo}        keep a pushed or upstream blob ready to serve
 //! POST /cache/manifest           {repo,reference}   fetch an upstream manifest → ManifestResponse, bytes
 //! POST /cache/list               {repo,list}        fetch an upstream list     → ListResponse, bytes
 //! POST /cache/lists              {repo,blob}        does a recently served manifest list it?
@@ -104,7 +105,7 @@ pub struct Announcement {
 pub enum FillEvent {
     /// The fill has started, or its source has failed. The response names a source, or is `null`.
     NeedsSource {
-        /// The nodes in the sender's zone that store the blob, in order of preference.
+        /// The nodes that store the blob, in order of preference.
         seeds: Vec<NodeId>,
         /// The sources that have failed.
         failed: Vec<NodeId>,
@@ -126,6 +127,17 @@ pub struct ReplicateCachedRequest {
     /// Whether that repository requires authentication. If so, a node that treats it as public caches nothing.
     #[serde(default)]
     pub for_user: bool,
+}
+
+/// `POST /cache/blob/<digest>/warm`: requests that the node can serve the blob without its peers.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct WarmBlobRequest {
+    /// The blob's size in bytes.
+    pub size: u64,
+    /// The upstream repository, or `None` for a pushed blob.
+    pub repo: Option<RepoName>,
+    /// Whether to only check that the node has the blob.
+    pub check_only: bool,
 }
 
 /// The status of an upload, as reported by its coordinator.

@@ -14,6 +14,7 @@ mod stats;
 #[cfg(test)]
 mod tests;
 mod upstream;
+mod warm;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -151,11 +152,12 @@ impl UpstreamBlobs {
     ///
     /// # Errors
     /// Returns the upstream's error if it occurs before the first byte.
-    pub async fn blob(
+    pub async fn open(
         &self,
         name: &UpstreamName,
         digest: &Digest,
         range: &(dyn for<'s> Fn(u64) -> Option<Range<u64>> + Send + Sync),
+        use_read_cache: bool,
     ) -> Result<PulledBlob, PullError> {
         let size = self.blob_size(name, digest).await?;
         let range = range(size).filter(|range| range.start <= range.end && range.end <= size);
@@ -169,11 +171,22 @@ impl UpstreamBlobs {
             return Ok(content(body));
         }
         let request = BlobRequest { name: name.clone(), digest: *digest, size, range: range.clone() };
-        Ok(content(self.fetchers(request).into_stream(true).await?))
+        Ok(content(self.fetchers(request).into_stream(use_read_cache).await?))
     }
 
     fn fetchers(&self, request: BlobRequest) -> Fetchers {
         Fetchers::new(self.fetcher.clone(), self.ring.clone(), self.peers.clone(), request)
+    }
+
+    /// Streams a blob as for a client.
+    #[cfg(test)]
+    async fn blob(
+        &self,
+        name: &UpstreamName,
+        digest: &Digest,
+        range: &(dyn for<'s> Fn(u64) -> Option<Range<u64>> + Send + Sync),
+    ) -> Result<PulledBlob, PullError> {
+        self.open(name, digest, range, true).await
     }
 
     /// Stores a cached blob durably on a write quorum, if it may be served under `name`. Returns its size and

@@ -152,7 +152,7 @@ impl Upstreams for FakeUpstreams {
 
 /// The last event for each image.
 async fn warmed(fake: FakeUpstreams, images: &[&str], wanted: Platforms) -> BTreeMap<String, WarmEvent> {
-    let images = images.iter().map(|image| image.parse().unwrap()).collect();
+    let images = images.iter().map(|image| image.parse::<UpstreamImage>().unwrap().into()).collect();
     let said: Vec<WarmEvent> = Warmer::new(Arc::new(fake)).warm(images, wanted).collect().await;
     let last = said.into_iter().filter_map(|event| match &event {
         WarmEvent::Done { image, .. } | WarmEvent::Failed { image, .. } => Some((image.clone(), event)),

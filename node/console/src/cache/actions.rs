@@ -74,6 +74,7 @@ fn prefetch_page(visit: &PageRequest, image: &str, list: String) -> Page {
         images: vec![image.to_owned()],
         platforms: Vec::from_iter((platform != ALL).then(|| platform.to_owned())),
         all_platforms: platform == ALL,
+        all_nodes: false,
     };
     let main = html! {
         p.trail { a href=(list) { "Cache" } }

@@ -166,7 +166,7 @@ fn pull_through_cache(routes: &mut Routes) {
     routes.add(async |r: Request<UnpinImage>| {
         cache::unpin(&r.admin.metadata, r.actor(), &r.parameters()?.image).await
     });
-    routes.add(async |r: Request<WarmCache>| warm::warm(&r.admin.warmer, r.body()).await);
+    routes.add(async |r: Request<WarmCache>| warm::warm(&r.admin, &r.head, r.body()).await);
 }
 
 fn storage(routes: &mut Routes) {

@@ -22,7 +22,7 @@ use trow_audit::peers::{AuditClient, AuditPeerError, QueryScope};
 use trow_blobs::peers::PeerBlobs;
 use trow_blobs::store::Store;
 use trow_blobs::{ClusterBlobs, UploadLimits};
-use trow_cache::warm::Warmer;
+use trow_cache::warm::{AllNodes, Warmer};
 use trow_kubernetes::Origin;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{Command, Digest, Generation, Member, MemberState, NodeId, Outcome, Planted};
@@ -114,6 +114,16 @@ impl Node {
         let agreed = (&metadata).into();
         let blobs =
             ClusterBlobs::new(ME, store.clone(), agreed, peers.clone(), b"secret", limits, Planted::NONE);
+        let cache = trow_cache::cache::Cache::new(trow_cache::cache::CacheParts {
+            me: ME,
+            store: store.clone(),
+            state: (&metadata).into(),
+            peers: peers.clone(),
+            blobs: blobs.clone(),
+            registries: trow_cache::upstream::Registries::new(Default::default()),
+            rules: trow_api_oci::AuthSettings::default().rules(metadata.clone()),
+        });
+        let all_nodes = AllNodes { state: (&metadata).into(), cache };
         let observer = crate::stats::StatsCollector {
             metadata: metadata.clone(),
             peers,
@@ -165,7 +175,11 @@ impl Node {
                 closing: Default::default(),
                 records_pulls: true,
             },
-            warmer: Warmer::new(upstreams),
+            warming: super::warm::Warming {
+                warmer: Warmer::new(upstreams),
+                all_nodes,
+                hostnames: Vec::new(),
+            },
             auth: Auth::new(trow_api_oci::auth::AuthParts {
                 metadata: metadata.clone(),
                 rules: trow_api_oci::AuthSettings::default().rules(metadata.clone()),

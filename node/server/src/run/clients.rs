@@ -12,7 +12,7 @@ use trow_api_oci::upstreams::Upstreams;
 use trow_api_oci::{Api, Auth};
 use trow_blobs::peers::PeerBlobs;
 use trow_blobs::{removal, scrub};
-use trow_cache::warm::Warmer;
+use trow_cache::warm::{AllNodes, Warmer};
 use trow_cluster::trace_context;
 use trow_console as console;
 use trow_console::Node;
@@ -54,7 +54,11 @@ pub(super) fn router(
         auth: auth.clone(),
         prefixes: settings.prefixes.clone(),
         audit,
-        warmer: Warmer::new(Arc::clone(&upstreams)),
+        warming: admin::warm::Warming {
+            warmer: Warmer::new(Arc::new(content.cache.without_read_cache())),
+            all_nodes: AllNodes { state: (&cluster.metadata).into(), cache: content.cache.clone() },
+            hostnames: settings.hostnames.clone(),
+        },
         trust,
         images: admin::images::Images::new(
             cluster.metadata.clone(),

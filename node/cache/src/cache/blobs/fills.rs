@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use trow_api_oci::http::task;
 use trow_api_oci::upstreams::PullError;
 use trow_api_spec::{Host, UpstreamName};
@@ -40,6 +40,8 @@ struct Inner {
     local: LocalBlobs,
     sources: Sources,
     running: Mutex<HashMap<Key, Arc<UpstreamFill>>>,
+    /// Notified after a fill has left `running`.
+    removed: watch::Sender<()>,
     permits: Semaphore,
     /// The permits of each registry.
     host_permits: Mutex<HashMap<Host, Arc<Semaphore>>>,
@@ -88,6 +90,7 @@ impl Fills {
             local,
             sources,
             running: Mutex::default(),
+            removed: watch::Sender::default(),
             permits: Semaphore::new(CONCURRENCY),
             host_permits: Mutex::default(),
             replication: second_copies,
@@ -159,6 +162,15 @@ impl Fills {
         (sharers, *digest, size)
     }
 
+    /// Waits until the complete downloads of a blob are stored. Readers receive their last byte earlier.
+    pub async fn wait_until_stored(&self, digest: &Digest) {
+        let is_storing =
+            |(key, fill): (&Key, &Arc<UpstreamFill>)| key.1 == *digest && fill.data.readable() == key.2;
+        let is_done = |(): &()| !self.running().iter().any(is_storing);
+        // This cannot fail, since the sender lives as long as `self`.
+        let _ = self.inner.removed.subscribe().wait_for(is_done).await;
+    }
+
     /// Returns the number of running fills.
     pub fn in_flight(&self) -> u64 {
         self.running().values().filter(|fill| !fill.data.has_ended()).count() as u64
@@ -189,6 +201,7 @@ impl Fills {
             running.remove(&key);
         }
         drop(running);
+        self.inner.removed.send_replace(());
         if ended == (FillOutcome::Stored { from_node: false }) {
             self.inner.replication.push(fill.data.digest);
         }

@@ -1,4 +1,4 @@
-//! Peer endpoints to read a cached blob, check for its presence, or store a replica.
+//! Peer endpoints to read a cached blob, check for its presence, store a replica, or warm a blob.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use axum::{Json, Router};
 use http::{HeaderMap, StatusCode, header};
 use trow_api_spec::UpstreamName;
 use trow_blobs::peers::handler::{FaultResponse, JsonReply, repo_from_headers};
-use trow_blobs::peers::wire::{self, Fault, ReplicateCachedRequest};
+use trow_blobs::peers::wire::{self, Fault, ReplicateCachedRequest, WarmBlobRequest};
 use trow_blobs::peers::{range, streaming_body};
 use trow_raft_types::Digest;
 
@@ -26,6 +26,7 @@ pub fn routes(blobs: Arc<UpstreamBlobs>) -> Router {
     Router::new()
         .route("/cache/blob/{digest}", get(blob))
         .route("/cache/blob/{digest}/keep", post(keep))
+        .route("/cache/blob/{digest}/warm", post(warm))
         .with_state(blobs)
 }
 
@@ -90,4 +91,14 @@ async fn keep(
 ) -> JsonReply<()> {
     blobs.fetcher.local.store.indexed().await;
     Ok(Json(blobs.replicas.store(&digest, from).await?))
+}
+
+/// Fetches the blob, so that this node can serve it without its peers.
+async fn warm(
+    State(blobs): State<Arc<UpstreamBlobs>>,
+    Path(digest): Path<Digest>,
+    Json(blob): Json<WarmBlobRequest>,
+) -> JsonReply<()> {
+    blobs.fetcher.local.store.indexed().await;
+    Ok(Json(blobs.warm(&digest, &blob).await?))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use trow_api_admin::clock::{now, timestamp};
 use trow_api_admin::types::cache::{
-    UpstreamFailureStatus, UpstreamList, UpstreamOutage, UpstreamRateLimit, UpstreamSummary,
+    ReadCacheSummary, UpstreamFailureStatus, UpstreamList, UpstreamOutage, UpstreamRateLimit, UpstreamSummary,
 };
 use trow_api_spec::UpstreamName;
 use trow_blobs::store::blocking;
@@ -33,7 +33,16 @@ pub(in crate::admin) async fn registries(observer: &StatsCollector) -> Result<Up
     let mut registries: Vec<_> =
         images.into_iter().map(|(host, images)| registry(host, images, &answers.members)).collect();
     registries.sort_by_key(|registry| std::cmp::Reverse(registry.given_bytes));
-    Ok(UpstreamList { since: timestamp(answers.since), registries, silent: answers.unreachable, stale })
+    let named =
+        |(node, traffic): (String, UpstreamTraffic)| Some(ReadCacheSummary { node, ..traffic.read_cache? });
+    let read_caches = answers.members.into_iter().filter_map(named).collect();
+    Ok(UpstreamList {
+        since: timestamp(answers.since),
+        registries,
+        silent: answers.unreachable,
+        stale,
+        read_caches,
+    })
 }
 
 fn images_by_host(view: &View) -> Result<BTreeMap<String, u64>, StateError> {
