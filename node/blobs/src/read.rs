@@ -21,7 +21,7 @@ use trow_raft_types::{Digest, NodeId};
 use super::{ClusterBlobs, candidates};
 use crate::durability::LocalReplicas;
 use crate::peers::{FetchedBlob, PeerError};
-use crate::read_cache::{FillKey, FillSources};
+use crate::read_cache::{CachedRead, FillKey, FillSources};
 use crate::store::{ReadError, SMALL, Store};
 use resuming::{Interruption, ResumingReader, Source, Sources};
 
@@ -103,12 +103,15 @@ impl Sources for ReplicaSources {
         let me = self.blobs.inner.local.me;
         loop {
             while let Some(node) = self.queue.pop_front() {
-                let mut body = self.open_on(node, range.clone()).await;
-                if body.is_none() && node == me && std::mem::take(&mut self.may_use_cache) {
-                    body = self.open_in_cache(range.clone()).await?;
-                }
-                if let Some(body) = body {
+                if let Some(body) = self.open_on(node, range.clone()).await {
                     return Ok(Source { node, body, is_verified: node == me, may_resume: true });
+                }
+                if node == me
+                    && std::mem::take(&mut self.may_use_cache)
+                    && let Some(CachedRead { body, is_verified, .. }) =
+                        self.open_in_cache(range.clone()).await?
+                {
+                    return Ok(Source { node, body, is_verified, may_resume: true });
                 }
             }
             if self.round == MAX_ROUNDS {
@@ -194,14 +197,13 @@ impl ReplicaSources {
     }
 
     /// Opens `range` in the read cache. Fails if its fill has already tried all replicas.
-    async fn open_in_cache(&self, range: Range<u64>) -> io::Result<Option<ByteStream>> {
+    async fn open_in_cache(&self, range: Range<u64>) -> io::Result<Option<CachedRead>> {
         let (cache, key) = (self.blobs.read_cache(), FillKey::pushed(self.digest, self.size));
         if let Some(read) = cache.open_complete(&key, range.clone()).await {
-            return Ok(Some(read.body));
+            return Ok(Some(read));
         }
         let sources = || ReplicaSources::new(&self.blobs, self.digest, self.size);
-        let read = cache.open_fill(&key, range, sources).await.map_err(|_| no_replica())?;
-        Ok(read.map(|read| read.body))
+        cache.open_fill(&key, range, sources).await.map_err(|_| no_replica())
     }
 
     /// Returns the body of a peer's response, if it has the blob.

@@ -15,7 +15,9 @@ mod transfer;
 
 use std::collections::HashMap;
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use tokio::sync::watch;
 use trow_api_oci::ByteStream;
@@ -34,6 +36,8 @@ use tracker::Tracker;
 
 /// The maximum number of concurrent fills. Each uses a connection and about 1 MiB of memory.
 const FILLS_MAX: usize = 64;
+/// How long a client waits for a fill's first bytes. The local disk may have stalled.
+const START_TIMEOUT_SECS: u32 = 5;
 /// A range may always wait for this many earlier bytes of a fill, or for this multiple of its own length.
 const LOOKAHEAD: u64 = 4 << 20;
 const LOOKAHEAD_FACTOR: u64 = 8;
@@ -77,9 +81,11 @@ pub trait FillSources: Sources {
 
 /// Data from the read cache.
 pub struct CachedRead {
-    /// The requested bytes. After an error of kind [`std::io::ErrorKind::InvalidData`], earlier bytes may be wrong.
+    /// The requested bytes. An error of kind [`std::io::ErrorKind::InvalidData`] means that the blob is corrupt.
     /// After any other, the caller can continue from another source.
     pub body: ByteStream,
+    /// Whether the data is from a complete copy. A fill may end without ever verifying the bytes that it served.
+    pub is_verified: bool,
     /// The upstream repository that the data came from.
     pub origin: Option<RepoName>,
 }
@@ -106,6 +112,24 @@ struct RunningFill {
     data: Arc<Fill>,
     /// The origin that the first source reported.
     origin: OnceLock<Option<RepoName>>,
+    /// Whether the fill is waiting for a source to respond, which has its own timeouts.
+    is_opening_source: AtomicBool,
+}
+
+impl RunningFill {
+    fn new(key: &FillKey) -> RunningFill {
+        let data = Fill::new(key.digest, key.size);
+        RunningFill { data, origin: OnceLock::new(), is_opening_source: AtomicBool::new(false) }
+    }
+
+    /// Waits for [`START_TIMEOUT_SECS`], not counting the time that a source takes to respond.
+    async fn until_stuck(&self) {
+        let mut waited = 0;
+        while waited < START_TIMEOUT_SECS {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            waited += u32::from(!self.is_opening_source.load(Ordering::Relaxed));
+        }
+    }
 }
 
 impl ReadCache {
@@ -145,6 +169,10 @@ impl ReadCache {
         let joined = self.join(key, is_wanted.then_some(sources));
         let joined = joined.filter(|(fill, _)| is_within_reach(&fill.data, &range));
         let (read, lookup) = match joined {
+            // The error of a shared fill may apply only to the repository that started it.
+            Some((fill, Lookup::Shared)) => {
+                (self.wait_and_follow(&fill, range).await.unwrap_or(None), Lookup::Shared)
+            }
             Some((fill, lookup)) => (self.wait_and_follow(&fill, range).await?, lookup),
             None => (None, Lookup::Bypass),
         };
@@ -158,7 +186,7 @@ impl ReadCache {
             return None;
         }
         let body = self.inner.store.open_copy(&key.digest, key.size, range).await?;
-        Some(CachedRead { body, origin: self.inner.store.copies().origin(&key.digest) })
+        Some(CachedRead { body, is_verified: true, origin: self.inner.store.copies().origin(&key.digest) })
     }
 
     /// Reads from the blob's fill for another node, if one is running. Waits for its first bytes.
@@ -194,7 +222,7 @@ impl ReadCache {
             return Some((Arc::clone(fill), Lookup::Shared));
         }
         let sources = sources.filter(|_| fills.len() < FILLS_MAX)?();
-        let fill = Arc::new(RunningFill { data: Fill::new(key.digest, key.size), origin: OnceLock::new() });
+        let fill = Arc::new(RunningFill::new(key));
         fills.insert(key.clone(), Arc::clone(&fill));
         drop(fills);
         // The fill continues if its clients disconnect, because they are likely to retry.
@@ -212,6 +240,7 @@ impl ReadCache {
             biased;
             started = reader.wait_for_start() => started,
             () = self.inner.peers.disks().until_slow(self.inner.me) => return Ok(None),
+            () = fill.until_stuck() => return Ok(None),
         };
         match started {
             Ok(_) => {}
@@ -219,7 +248,7 @@ impl ReadCache {
             Err(FillReadError::Failed(error)) => return Err(error),
         }
         let body = follow::stream(self.clone(), reader);
-        Ok(Some(CachedRead { body, origin: fill.origin.get().cloned().flatten() }))
+        Ok(Some(CachedRead { body, is_verified: false, origin: fill.origin.get().cloned().flatten() }))
     }
 
     fn has_slow_disk(&self) -> bool {

@@ -57,10 +57,7 @@ async fn next(cache: &ReadCache, reader: &mut Reader) -> io::Result<Option<Bytes
         () = cache.inner.peers.disks().until_slow(cache.inner.me) => return Err(io::Error::other("the disk is slow")),
     };
     next.map_err(|error| match error {
-        FillReadError::Failed(PullError::Failed) | FillReadError::OutsideWindow => {
-            io::Error::other("the read cache dropped the blob")
-        }
-        // The digest did not match, or the transfer ended before it could be checked.
-        FillReadError::Failed(error) => io::Error::new(io::ErrorKind::InvalidData, error),
+        FillReadError::Failed(error @ PullError::Bad(_)) => io::Error::new(io::ErrorKind::InvalidData, error),
+        _ => io::Error::other("the read cache dropped the blob"),
     })
 }

@@ -6,6 +6,7 @@
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::timeout;
@@ -119,10 +120,12 @@ struct Assigned<S> {
 
 impl<S: FillSources> Assigned<S> {
     async fn open(&mut self, range: Range<u64>) -> io::Result<Source> {
+        self.fill.is_opening_source.store(true, Ordering::Relaxed);
         let source = match self.open_assigned(&range).await {
             Some(source) => source,
             None => self.sources.open(range).await?,
         };
+        self.fill.is_opening_source.store(false, Ordering::Relaxed);
         self.fill.origin.get_or_init(|| self.sources.origin());
         Ok(source)
     }

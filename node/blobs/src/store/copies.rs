@@ -30,6 +30,8 @@ use table::Table;
 #[derive(Default)]
 pub struct Copies {
     table: Mutex<Table>,
+    /// Held while evicting for disk space. A writer must not give up while another is still freeing it.
+    eviction: Mutex<()>,
     evicted: AtomicU64,
     corrupt: AtomicU64,
 }
@@ -104,6 +106,7 @@ impl Copies {
 
     /// Evicts copies that are not being read, for as long as `is_needed`. Blocks.
     pub fn evict_unused_while(&self, is_needed: impl Fn() -> bool) {
+        let _turn = self.eviction.lock().unwrap_or_else(PoisonError::into_inner);
         while is_needed() {
             let Some(file) = self.table().pop_unused(Instant::now()) else { return };
             self.evict(&file);
@@ -113,6 +116,7 @@ impl Copies {
     /// Like [`Copies::evict_unused_while`], but finally also evicts copies that are being read or written. Blocks.
     pub(super) fn evict_while(&self, is_needed: impl Fn() -> bool) {
         self.evict_unused_while(&is_needed);
+        let _turn = self.eviction.lock().unwrap_or_else(PoisonError::into_inner);
         while is_needed() {
             let Some(file) = self.table().pop_any(Instant::now()) else { return };
             self.evict(&file);

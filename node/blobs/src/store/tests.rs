@@ -371,6 +371,25 @@ async fn a_full_disk_refuses_writes_serves_reads_and_recovers() {
 }
 
 #[tokio::test]
+async fn a_push_takes_the_space_of_a_copy_that_is_being_read() {
+    let Ok(disk) =
+        SmallDisk::mount("24m").inspect_err(|why| println!("not run: a tmpfs cannot be mounted: {why}"))
+    else {
+        return;
+    };
+    let (store, bytes) = (open(&disk.0.path().join("data")), content(10 << 20));
+    let (digest, size) = (Digest::sha256(&bytes), bytes.len() as u64);
+    store.copies().set_capacity(size);
+    let mut staged = store.stage_copy(&digest, size).await.unwrap();
+    staged.write(bytes).await.unwrap();
+    staged.flush().await.unwrap();
+    staged.keep_copy();
+    let _reader = store.open_copy(&digest, size, 0..size).await.unwrap();
+    put(&store, &content(12 << 20)).await;
+    assert_eq!(store.copies().stats().evicted, 1);
+}
+
+#[tokio::test]
 async fn holds_of_one_digest_at_once_leave_one_sound_blob() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());

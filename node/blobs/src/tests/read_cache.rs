@@ -115,6 +115,29 @@ async fn the_loss_of_a_node_in_the_middle_of_a_chain_fails_no_pull_elsewhere() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_pull_fails_if_a_fill_served_wrong_bytes_and_ended_before_verifying_them() {
+    let (nodes, bytes, digest) = with_blob(3, 4 * MIB).await;
+    nodes.net.lies(1);
+    nodes.net.down_after(1, 2 * MIB as u64);
+    nodes.net.hang(2);
+    let mut body = open(&nodes, 3, &bytes, 0..bytes.len()).await;
+    let first = body.next().await.unwrap().unwrap();
+    assert_ne!(first, bytes[..first.len()]);
+    nodes.store(3).copies().remove(&digest);
+    nodes.net.up(2);
+    let (rest, error) = read(body).await;
+    assert!(error.is_some() && first.len() + rest.len() < bytes.len());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_does_not_wait_for_a_fill_that_never_starts() {
+    let (nodes, bytes, _) = with_blob(3, MIB).await;
+    nodes.store(3).space().set_reserve_space(std::sync::Arc::new(|_, _| Box::pin(std::future::pending())));
+    pull_range(&nodes, 3, &bytes, 0..bytes.len()).await;
+    assert_eq!(nodes.blobs(3).read_cache().stats().bypassed, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_copy_is_not_a_replica() {
     let (nodes, bytes, digest) = with_blob(3, MIB).await;
     pull(&nodes, 3, &bytes).await;

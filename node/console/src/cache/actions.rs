@@ -62,6 +62,7 @@ pub(super) fn fetch_form(visit: &PageRequest) -> Markup {
             input name="image" placeholder="quay.io/org/app:v1" required spellcheck="false" autocapitalize="off";
         }
         label { "Platform " select name="platform" { @for platform in PLATFORMS { option { (platform) } } } }
+        label { "Nodes " select name="nodes" { option value="" { "default" } option { (ALL) } } }
         (visit.change_button("Fetch", ""))
     };
     html! { @if may_change(visit) { (visit.form(&visit.link("cache/", &[("do", "fetch")]), "row", fields)) } }
@@ -74,8 +75,9 @@ fn prefetch_page(visit: &PageRequest, image: &str, list: String) -> Page {
         images: vec![image.to_owned()],
         platforms: Vec::from_iter((platform != ALL).then(|| platform.to_owned())),
         all_platforms: platform == ALL,
-        all_nodes: false,
+        all_nodes: visit.field("nodes") == Some(ALL),
     };
+    let flag = if request.all_nodes { " --all-nodes" } else { "" };
     let main = html! {
         p.trail { a href=(list) { "Cache" } }
         h1.wrap { "Fetching " (image) }
@@ -86,7 +88,8 @@ fn prefetch_page(visit: &PageRequest, image: &str, list: String) -> Page {
         let result = fetch(&visit, &request).await;
         html! { div #result { (result) } p.acts { a.button href=(list) { "Back to the cache" } } }
     };
-    let page = Page::new("Fetch an image", main).command(format!("trow warm {}", markup::shell_word(image)));
+    let page =
+        Page::new("Fetch an image", main).command(format!("trow warm{flag} {}", markup::shell_word(image)));
     page.json(&WarmCache {}).defer(result)
 }
 

@@ -113,8 +113,8 @@ impl BlobFetcher {
     }
 
     /// Converts a read from the read cache.
-    pub fn opened(&self, CachedRead { body, origin }: CachedRead) -> OpenedBlob {
-        OpenedBlob { source: Source { node: self.me, body, is_verified: true, may_resume: true }, origin }
+    pub fn opened(&self, CachedRead { body, is_verified, origin }: CachedRead) -> OpenedBlob {
+        OpenedBlob { source: Source { node: self.me, body, is_verified, may_resume: true }, origin }
     }
 
     /// Reads the blob from the store, and counts the read.
