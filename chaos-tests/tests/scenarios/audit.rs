@@ -87,7 +87,7 @@ async fn images(site: &Site) -> Result<()> {
     site.pulls("team/app", "v1", &image).await?;
     site.ends(0, &format!("delete team/app@{}", image.digest)).await?;
     site.ends(0, &format!("undelete team/app@{}", image.digest)).await?;
-    let lines = trail(site, "--repo team/*").await?;
+    let mut lines = trail(site, "--repo team/*").await?;
     let expected = [
         &["image.pushed team/app:v1", "image.pushed team/app:v2"][..],
         &["image.pulled team/app:v1"; 3],
@@ -95,6 +95,8 @@ async fn images(site: &Site) -> Result<()> {
         &["image.pushed team/app:v1 restored", "image.pushed team/app:v2 restored"],
     ];
     ensure!(told(&lines) == expected.concat(), "{:#?}", told(&lines));
+    // Pulls through different nodes in the same millisecond have no defined order.
+    lines[2..5].sort_by_key(|line| (line["time"].to_string(), line["data"]["node"].to_string()));
     for (line, node) in lines.iter().zip(["n1", "n3", "n1", "n2", "n3", "n1", "n1", "n1", "n1"]) {
         let data = &line["data"];
         ensure!(data["node"] == node && data["from"] == "127.0.0.1" && data["request"].is_string(), "{line}");
