@@ -95,6 +95,7 @@ async fn images(site: &Site) -> Result<()> {
         &["image.pushed team/app:v1 restored", "image.pushed team/app:v2 restored"],
     ];
     ensure!(told(&lines) == expected.concat(), "{:#?}", told(&lines));
+    ensure!(lines[2..5].is_sorted_by_key(|line| line["time"].as_str()), "{lines:#?}");
     // Pulls through different nodes in the same millisecond have no defined order.
     lines[2..5].sort_by_key(|line| (line["time"].to_string(), line["data"]["node"].to_string()));
     for (line, node) in lines.iter().zip(["n1", "n3", "n1", "n2", "n3", "n1", "n1", "n1", "n1"]) {

@@ -94,10 +94,13 @@ async fn relayed_bytes_that_are_not_the_blob_never_end_cleanly() {
     let (digest, size) = (trow_raft_types::Digest::sha256(&bytes), bytes.len() as u64);
     for capacity in [1 << 30, 0] {
         nodes.store(1).copies().set_capacity(capacity);
-        // The read cache may detect the mismatch before the response starts.
-        if let Ok(body) = soon(nodes.blobs(1).open(&digest, size, 0..size)).await {
-            let (got, error) = read(body).await;
-            assert!(error.is_some() && got.len() < bytes.len());
+        match soon(nodes.blobs(1).open(&digest, size, 0..size)).await {
+            Ok(body) => {
+                let (got, error) = read(body).await;
+                assert!(error.is_some() && got.len() < bytes.len());
+            }
+            // Only the read cache can detect the mismatch before the response starts.
+            Err(error) => assert!(capacity > 0, "{error:?}"),
         }
         assert!(!nodes.store(1).copies().contains(&digest));
     }

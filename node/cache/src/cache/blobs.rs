@@ -178,17 +178,6 @@ impl UpstreamBlobs {
         Fetchers::new(self.fetcher.clone(), self.ring.clone(), self.peers.clone(), request)
     }
 
-    /// Streams a blob as for a client.
-    #[cfg(test)]
-    async fn blob(
-        &self,
-        name: &UpstreamName,
-        digest: &Digest,
-        range: &(dyn for<'s> Fn(u64) -> Option<Range<u64>> + Send + Sync),
-    ) -> Result<PulledBlob, PullError> {
-        self.open(name, digest, range, true).await
-    }
-
     /// Stores a cached blob durably on a write quorum, if it may be served under `name`. Returns its size and
     /// the members' evidence. `None` if it is not cached, or too few members have stored it.
     pub async fn make_durable(&self, name: &UpstreamName, digest: &Digest) -> Option<(u64, Vec<Evidence>)> {

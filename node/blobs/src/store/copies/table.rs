@@ -69,7 +69,7 @@ impl Entry {
 /// The permission to add a copy.
 pub(super) struct Admission {
     pub is_popular: bool,
-    /// The copies that were removed from the table to make room. The caller deletes their files.
+    /// The copies that were removed from the table to free space. The caller deletes their files.
     pub victims: Vec<Arc<CopyFile>>,
 }
 
@@ -125,15 +125,15 @@ impl Table {
         demand
     }
 
-    /// Adds an incomplete copy if there is room, or if room can be made. Copies in use are not evicted for it.
+    /// Adds an incomplete copy if it fits, evicting others if necessary. Copies in use are not evicted for it.
     pub fn admit(&mut self, file: &Arc<CopyFile>, now: Instant) -> Option<Admission> {
         let is_popular = self.past_demand(&file.digest, now).is_popular;
         let pending: u64 = self.pending.iter().map(|file| file.size).sum();
-        let room = self.capacity.checked_sub(pending)?.checked_sub(file.size)?;
+        let available = self.capacity.checked_sub(pending)?.checked_sub(file.size)?;
         let (mut bytes, mut count) = (self.bytes, self.entries.len() + self.pending.len());
         let mut candidates = self.eviction_order(is_popular, now).filter(|entry| !entry.is_in_use());
         let mut victims = Vec::new();
-        while bytes > room || count >= ENTRIES_MAX {
+        while bytes > available || count >= ENTRIES_MAX {
             let victim = &candidates.next()?.file;
             (bytes, count) = (bytes - victim.size, count - 1);
             victims.push(victim.digest);

@@ -84,7 +84,7 @@ fn a_copy_in_use_is_evicted_only_for_disk_space() {
 }
 
 #[test]
-fn an_incomplete_copy_takes_up_room_and_is_not_completed_after_its_eviction() {
+fn an_incomplete_copy_takes_up_space_and_is_not_completed_after_its_eviction() {
     let mut cache = Cache::new(100);
     let file = Arc::new(CopyFile::new("0".into(), digest(1), 60));
     assert!(cache.table.admit(&file, cache.now).is_some());

@@ -159,13 +159,13 @@ impl Cluster {
         name: &UpstreamName,
         digest: &Digest,
     ) -> Result<ByteStream, PullError> {
-        Ok(soon(self.caches[&node].blob(name, digest, &|size| Some(0..size))).await?.body)
+        Ok(soon(self.caches[&node].open(name, digest, &|size| Some(0..size), true)).await?.body)
     }
 
     /// Reads a range of the blob through a node.
     pub async fn part(&self, node: u64, digest: &Digest, range: Range<u64>) -> ByteStream {
         let range = move |_| Some(range.clone());
-        soon(self.caches[&node].blob(&name("app"), digest, &range)).await.unwrap().body
+        soon(self.caches[&node].open(&name("app"), digest, &range, true)).await.unwrap().body
     }
 
     /// Waits until exactly these nodes have the blob.

@@ -153,11 +153,11 @@ async fn bytes_that_are_here_are_given_only_under_a_name_that_has_them() {
     for node in [1, 2] {
         let cache = &cluster.caches[&node];
         // No manifest of it lists the blob, and the upstream does not have it there.
-        let refused = soon(cache.blob(&name("other"), &digest, &all)).await.err();
+        let refused = soon(cache.open(&name("other"), &digest, &all, true)).await.err();
         assert!(matches!(refused, Some(PullError::NotFound)), "{refused:?}");
         assert!(matches!(soon(cache.blob_size(&name("other"), &digest)).await, Err(PullError::NotFound)));
         // No manifest lists it, but the upstream says that it has it there.
-        let given = soon(cache.blob(&name("too"), &digest, &all)).await.unwrap();
+        let given = soon(cache.open(&name("too"), &digest, &all, true)).await.unwrap();
         assert_eq!(read(given.body).await.0, bytes);
     }
     assert_eq!(cluster.upstream.gets(&bytes), [0], "and nothing is fetched again");
@@ -174,7 +174,7 @@ async fn a_registry_gives_nothing_to_the_readers_of_another() {
     gate.send(2 * MIB).unwrap();
     let open = |node: u64| {
         let cache = cluster.caches[&node].clone();
-        async move { cache.blob(&other("app"), &digest, &|size| Some(0..size)).await.unwrap().body }
+        async move { cache.open(&other("app"), &digest, &|size| Some(0..size), true).await.unwrap().body }
     };
     let (mut here, mut there) = (soon(open(1)).await, soon(open(2)).await);
     for body in [&mut here, &mut there] {
@@ -203,7 +203,8 @@ async fn what_another_name_cannot_have_is_fetched_under_the_own_one() {
     // A manifest of `app` lists it, where it is not; the failure is remembered for that name only.
     let refused = cluster.open(1, &digest).await.err();
     assert!(matches!(refused, Some(PullError::NotFound)), "{refused:?}");
-    let given = soon(cluster.caches[&2].blob(&name("too"), &digest, &|size| Some(0..size))).await.unwrap();
+    let given =
+        soon(cluster.caches[&2].open(&name("too"), &digest, &|size| Some(0..size), true)).await.unwrap();
     assert_eq!(read(given.body).await.0, bytes);
 }
 
@@ -231,7 +232,7 @@ async fn ranges_outside_and_blobs_of_nothing() {
     let cluster = Cluster::new(2).await;
     let bytes = content(24, 1000);
     let digest = cluster.has(&bytes);
-    let outside = soon(cluster.caches[&1].blob(&name("app"), &digest, &|_| None)).await.err();
+    let outside = soon(cluster.caches[&1].open(&name("app"), &digest, &|_| None, true)).await.err();
     assert!(matches!(outside, Some(PullError::Range { size: 1000 })), "{outside:?}");
     let nothing = cluster.has(&bytes::Bytes::new());
     for node in [1, 2, 1, 2] {

@@ -14,7 +14,7 @@ async fn is_not_there(cluster: &Cluster, name: &UpstreamName, digest: &Digest) {
     for node in cluster.caches.keys() {
         let whole = cluster.open_as(*node, name, digest).await.err();
         assert!(matches!(whole, Some(PullError::NotFound)), "through node {node}: {whole:?}");
-        let part = cluster.caches[node].blob(name, digest, &|_| Some(3..9));
+        let part = cluster.caches[node].open(name, digest, &|_| Some(3..9), true);
         assert!(matches!(soon(part).await.err(), Some(PullError::NotFound)), "a part through node {node}");
         assert_eq!(
             soon(cluster.caches[node].make_durable(name, digest)).await,
