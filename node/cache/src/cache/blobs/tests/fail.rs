@@ -133,10 +133,15 @@ async fn the_death_of_the_fetcher_in_the_middle_is_survived_by_those_who_wait_el
 async fn a_node_that_gives_wrong_bytes_is_found_out() {
     let cluster = Cluster::new(2).await;
     let bytes = content(19, MIB);
-    let digest = cluster.has(&bytes);
+    let gate = cluster.upstream.has(&bytes, |_| ());
+    let digest = cluster.list(&bytes, bytes.len());
     let (fetcher, others) = cluster.fetcher(&digest);
     cluster.nodes.net.lies(fetcher);
-    let (got, error) = read(cluster.open(others[0], &digest).await.unwrap()).await;
+    // The response must start before the transfer ends. Otherwise `open` reports the mismatch, not the body.
+    gate.send(MIB / 2).unwrap();
+    let body = cluster.open(others[0], &digest).await.unwrap();
+    gate.send(usize::MAX).unwrap();
+    let (got, error) = read(body).await;
     assert!(error.is_some() && got.len() < bytes.len());
 }
 
