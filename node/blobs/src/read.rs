@@ -158,6 +158,10 @@ impl FillSources for ReplicaSources {
         let fetched = self.blobs.inner.local.peers.fetch_any(node, &self.digest, self.size, range).await;
         Some(Source { node, body: self.check(node, fetched)?, is_verified: false, may_resume: true })
     }
+
+    fn may_serve_copy(&self) -> bool {
+        true
+    }
 }
 
 impl ReplicaSources {

@@ -68,6 +68,9 @@ pub trait FillSources: Sources {
     /// Opens `range` on `node`, which is a seed or has the blob in its read cache.
     fn open_peer(&mut self, node: NodeId, range: Range<u64>) -> impl Future<Output = Option<Source>> + Send;
 
+    /// Returns whether the client may read the blob's complete copy instead.
+    fn may_serve_copy(&self) -> bool;
+
     /// Returns the upstream repository that the data so far came from.
     fn origin(&self) -> Option<RepoName> {
         None
@@ -114,6 +117,14 @@ struct RunningFill {
     origin: OnceLock<Option<RepoName>>,
     /// Whether the fill is waiting for a source to respond, which has its own timeouts.
     is_opening_source: AtomicBool,
+}
+
+/// The result of looking up a blob's fill.
+enum Joined {
+    Shared(Arc<RunningFill>),
+    Started(Arc<RunningFill>),
+    /// A fill completed after the caller looked for a copy.
+    Complete,
 }
 
 impl RunningFill {
@@ -166,15 +177,16 @@ impl ReadCache {
         let demand = self.inner.store.copies().record_request(&key.digest, key.size, range.end - range.start);
         // A client that reads a few ranges of a large blob does not need the rest.
         let is_wanted = range.start == 0 || demand.bytes >= key.size / 4;
-        let joined = self.join(key, is_wanted.then_some(sources));
-        let joined = joined.filter(|(fill, _)| is_within_reach(&fill.data, &range));
-        let (read, lookup) = match joined {
+        let (read, lookup) = match self.join(key, is_wanted.then_some(sources)) {
             // The error of a shared fill may apply only to the repository that started it.
-            Some((fill, Lookup::Shared)) => {
+            Some(Joined::Shared(fill)) if is_within_reach(&fill.data, &range) => {
                 (self.wait_and_follow(&fill, range).await.unwrap_or(None), Lookup::Shared)
             }
-            Some((fill, lookup)) => (self.wait_and_follow(&fill, range).await?, lookup),
-            None => (None, Lookup::Bypass),
+            Some(Joined::Started(fill)) if is_within_reach(&fill.data, &range) => {
+                (self.wait_and_follow(&fill, range).await?, Lookup::Miss)
+            }
+            Some(Joined::Complete) => (self.open_copy(key, range).await, Lookup::Hit),
+            _ => (None, Lookup::Bypass),
         };
         self.inner.lookups.count(if read.is_some() { lookup } else { Lookup::Bypass });
         Ok(read)
@@ -208,26 +220,26 @@ impl ReadCache {
         let _ = self.inner.fill_ended.subscribe().wait_for(is_done).await;
     }
 
-    /// Returns the running fill, or starts one if there are `sources`.
-    fn join<S: FillSources>(
-        &self,
-        key: &FillKey,
-        sources: Option<impl FnOnce() -> S>,
-    ) -> Option<(Arc<RunningFill>, Lookup)> {
+    /// Returns the running fill, or starts one if there are `sources` and no usable copy.
+    fn join<S: FillSources>(&self, key: &FillKey, sources: Option<impl FnOnce() -> S>) -> Option<Joined> {
         if self.has_slow_disk() || key.size > self.inner.store.copies().stats().capacity {
             return None;
         }
         let mut fills = self.fills();
         if let Some(fill) = fills.get(key) {
-            return Some((Arc::clone(fill), Lookup::Shared));
+            return Some(Joined::Shared(Arc::clone(fill)));
         }
         let sources = sources.filter(|_| fills.len() < FILLS_MAX)?();
+        // A fill adds its copy before it leaves `fills`, so checking under the lock cannot miss both.
+        if self.inner.store.copies().contains(&key.digest) && sources.may_serve_copy() {
+            return Some(Joined::Complete);
+        }
         let fill = Arc::new(RunningFill::new(key));
         fills.insert(key.clone(), Arc::clone(&fill));
         drop(fills);
         // The fill continues if its clients disconnect, because they are likely to retry.
         task::spawn(transfer::run(self.clone(), key.clone(), Arc::clone(&fill), sources));
-        Some((fill, Lookup::Miss))
+        Some(Joined::Started(fill))
     }
 
     async fn wait_and_follow(

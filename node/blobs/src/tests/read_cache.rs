@@ -9,6 +9,8 @@ use futures::future::join_all;
 use trow_api_oci::{Blobs as _, ByteStream};
 use trow_raft_types::{Digest, Planted};
 
+use crate::read::ReplicaSources;
+use crate::read_cache::FillKey;
 use crate::store::Store;
 use crate::testing::harness::*;
 
@@ -65,6 +67,19 @@ async fn concurrent_pulls_and_ranges_share_one_transfer_and_later_ones_need_none
     let stats = nodes.blobs(3).read_cache().stats();
     assert_eq!((stats.misses, stats.hits + stats.shared, stats.bypassed), (1, 8, 0));
     assert_eq!(stats.copies.bytes, bytes.len() as u64);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_just_missed_the_copy_of_a_finishing_fill_starts_no_second_transfer() {
+    let (nodes, bytes, digest) = with_blob(3, MIB).await;
+    let (cache, size) = (nodes.blobs(3).read_cache(), MIB as u64);
+    let key = FillKey::pushed(digest, size);
+    assert!(cache.open_complete(&key, 0..size).await.is_none());
+    pull(&nodes, 3, &bytes).await;
+    let sources = || ReplicaSources::new(nodes.blobs(3), digest, size);
+    let opened = soon(cache.open_fill(&key, 0..size, sources)).await.unwrap().unwrap();
+    assert!(read(opened.body).await.0 == bytes);
+    assert_eq!((transfers(&nodes).len(), cache.stats().hits), (1, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]

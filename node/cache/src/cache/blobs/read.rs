@@ -203,6 +203,10 @@ impl FillSources for Fetchers {
         Some(self.record_origin(opened))
     }
 
+    fn may_serve_copy(&self) -> bool {
+        self.fetcher.may_serve_copy(&self.request)
+    }
+
     fn origin(&self) -> Option<RepoName> {
         self.origin.clone()
     }
