@@ -14,7 +14,7 @@ mod hashes;
 mod journal;
 mod replace;
 
-use backpressure::PENDING_MAX;
+use backpressure::{PENDING_MAX, WriteThrottle};
 pub(super) use replace::replay;
 
 use std::io;
@@ -57,6 +57,7 @@ struct Inner {
     changing: Mutex<()>,
     /// Held while the state is checkpointed or replaced. Must be acquired before `changing`.
     saving: Arc<Mutex<()>>,
+    throttle: WriteThrottle,
     applied: watch::Sender<u64>,
     installed: watch::Sender<u64>,
     changes: Arc<Changes>,
@@ -108,6 +109,7 @@ impl Machine {
             planted,
             changing: Mutex::new(()),
             saving: Arc::default(),
+            throttle: WriteThrottle::default(),
             applied,
             installed: watch::Sender::new(0),
             changes: Arc::default(),

@@ -18,6 +18,7 @@ use trow_raft_types::{ClientRequest, Command, NodeId, codec};
 
 use super::sequence::SequenceAllocator;
 use crate::Raft;
+use crate::state_machine::Machine;
 use crate::types::{Encoded, LogId, Membership, Payload, TypeConfig, Vote};
 
 /// How long the leader waits for an entry to be committed and applied.
@@ -53,20 +54,22 @@ type WriteResult =
 /// The leader's operations. Raft rejects all of them if this node is not the leader.
 pub(super) struct LeaderRole {
     raft: Raft,
+    machine: Machine,
     sequence: Arc<SequenceAllocator>,
     /// Limits the total size in bytes of in-flight entries from all nodes.
     byte_budget: Semaphore,
 }
 
 impl LeaderRole {
-    pub(super) fn new(raft: Raft, numbers: Arc<SequenceAllocator>) -> LeaderRole {
-        LeaderRole { raft, sequence: numbers, byte_budget: Semaphore::new(PROPOSALS_IN_FLIGHT) }
+    pub(super) fn new(raft: Raft, machine: Machine, numbers: Arc<SequenceAllocator>) -> LeaderRole {
+        LeaderRole { raft, machine, sequence: numbers, byte_budget: Semaphore::new(PROPOSALS_IN_FLIGHT) }
     }
 
     /// Appends an envelope to the log and waits for the outcome.
     pub(super) async fn write(&self, envelope: Bytes) -> ProposalResult {
         let bytes = envelope.len().min(PROPOSALS_IN_FLIGHT) as u32;
         let Ok(_room) = self.byte_budget.try_acquire_many(bytes) else { return ProposalResult::Busy };
+        self.machine.throttle_write().await;
         await_commit(self.raft.client_write(Encoded(envelope))).await
     }
 

@@ -72,7 +72,7 @@ pub(super) async fn open(settings: Settings) -> Result<Metadata, OpenError> {
     let quorum = Arc::new(QuorumWatch::new(settings.election.end * 2));
     let members = MemberWatch::new(me, raft.clone(), settings.since_contact.clone());
     let numbers = Arc::new(SequenceAllocator::new(me, boot));
-    let leader = Arc::new(LeaderRole::new(raft.clone(), numbers.clone()));
+    let leader = Arc::new(LeaderRole::new(raft.clone(), machine.clone(), numbers.clone()));
     let newcomers = Arc::new(JoinHandler {
         me,
         status: status.clone(),

@@ -70,7 +70,7 @@ impl Machine {
         } else {
             self.apply_on_blocking_thread(move || decode(entries)).await
         };
-        let after = self.pending_bytes();
+        self.charge_batch(before, self.pending_bytes());
         drop(changing);
         self.0.applied.send_replace(last);
         for (responder, outcome) in responders.into_iter().zip(outcomes) {
@@ -78,7 +78,6 @@ impl Machine {
                 responder.send(outcome);
             }
         }
-        self.throttle(before, after).await;
     }
 
     async fn apply_on_blocking_thread(

@@ -1,30 +1,68 @@
 //! Applies backpressure when changes arrive faster than checkpoints can write them.
 //!
-//! Checkpointing a large state takes many seconds, especially if the file is not in the page cache.
-//! Applying at full speed up to the limit would then stall every write until the checkpoint ends. Instead,
-//! applying slows down as the limit approaches, which delays each write slightly.
+//! Checkpointing a large state takes many seconds. Accepting writes at full speed up to the memory limit would then
+//! stall all of them until the checkpoint ends. Instead, the leader delays each new write slightly.
 //!
-//! A batch waits only while a checkpoint is running, and waits indefinitely only above [`PENDING_MAX`].
+//! Committed entries are applied without delay, because reads wait for them. The only exception is a node with more
+//! than [`PENDING_MAX`] of pending changes.
 
-use std::time::Duration;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::Machine;
 
 /// The size of pending changes above which the next batch waits for a checkpoint to start. The changes of
 /// a running checkpoint use additional memory.
 pub(super) const PENDING_MAX: usize = 32 << 20;
-/// The size of pending changes above which batches are throttled.
-const THROTTLE_THRESHOLD: usize = 12 << 20;
-/// Throttled changes are applied at the rate that would use up the remaining capacity in this time.
+/// The size of pending changes above which writes are delayed.
+const THROTTLE_THRESHOLD: usize = 8 << 20;
+/// The size of pending changes at which writes are delayed the most. The distance to [`PENDING_MAX`] is for
+/// followers whose checkpoints are slower than the leader's.
+const THROTTLE_LIMIT: usize = 20 << 20;
+/// Writes are accepted at the rate that would reach [`THROTTLE_LIMIT`] in this time.
 const HORIZON: Duration = Duration::from_secs(8);
-/// The longest pause after one batch.
-const MAX_PAUSE: Duration = Duration::from_secs(1);
+/// The longest delay of a write.
+const MAX_DELAY: Duration = Duration::from_secs(1);
 /// How often a blocked batch checks for capacity.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The time until which new writes wait. Each applied batch moves it forward by the batch's cost.
+#[derive(Default)]
+pub(super) struct WriteThrottle(Mutex<Option<Instant>>);
+
+impl WriteThrottle {
+    fn resume_at(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records a batch that grew the pending changes from `before` to `after` bytes.
+    fn charge(&self, now: Instant, before: usize, after: usize) {
+        if after <= THROTTLE_THRESHOLD {
+            return;
+        }
+        let (added, remaining) = (after.saturating_sub(before), THROTTLE_LIMIT.saturating_sub(after).max(1));
+        let cost = HORIZON.mul_f64(added as f64 / remaining as f64);
+        let mut resume_at = self.resume_at();
+        *resume_at = Some((resume_at.unwrap_or(now).max(now) + cost).min(now + MAX_DELAY));
+    }
+
+    /// Returns how long a write that arrives at `now` must wait.
+    fn delay(&self, now: Instant) -> Duration {
+        self.resume_at().map_or(Duration::ZERO, |resume_at| resume_at.saturating_duration_since(now))
+    }
+}
+
 impl Machine {
+    /// Delays a new write if checkpoints are falling behind. The leader calls this before it appends an entry.
+    pub(crate) async fn throttle_write(&self) {
+        let delay = self.0.throttle.delay(Instant::now());
+        if !delay.is_zero() {
+            sleep(delay).await;
+        }
+    }
+
     /// Waits until the pending changes are within the limit. Must be called before each batch.
     pub(super) async fn wait_for_capacity(&self) {
         // Another task may start a checkpoint first. The timeout avoids waiting for it to finish.
@@ -33,41 +71,51 @@ impl Machine {
         {}
     }
 
-    /// Pauses after a batch, given the pending bytes `before` and `after` it. The pause lasts only as long as a
-    /// checkpoint is running.
-    pub(super) async fn throttle(&self, before: usize, after: usize) {
-        if let Some(pause) = pause(before, after) {
-            let _ = timeout(pause, self.0.saving.lock()).await;
+    /// Records the pending bytes `before` and `after` a batch. It delays later writes only if a checkpoint is
+    /// running, because otherwise the next one is about to take these changes.
+    pub(super) fn charge_batch(&self, before: usize, after: usize) {
+        if self.0.saving.try_lock().is_err() {
+            self.0.throttle.charge(Instant::now(), before, after);
         }
     }
-}
-
-fn pause(before: usize, after: usize) -> Option<Duration> {
-    let (added, room) = (after.saturating_sub(before), PENDING_MAX.saturating_sub(after).max(1));
-    (after > THROTTLE_THRESHOLD && added > 0)
-        .then(|| HORIZON.mul_f64(added as f64 / room as f64).min(MAX_PAUSE))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// The changes of 64 concurrent manifest pushes.
+    const BATCH: usize = 128 << 10;
+
     #[test]
-    fn a_usual_load_never_waits() {
-        assert_eq!(pause(0, THROTTLE_THRESHOLD), None);
-        assert_eq!(pause(PENDING_MAX, PENDING_MAX), None);
+    fn writes_are_not_delayed_below_the_threshold() {
+        let (throttle, now) = (WriteThrottle::default(), Instant::now());
+        throttle.charge(now, 0, THROTTLE_THRESHOLD);
+        assert_eq!(throttle.delay(now), Duration::ZERO);
     }
 
     #[test]
-    fn the_room_lasts_for_a_checkpoint_of_half_a_minute_and_no_write_waits_long() {
-        // What 64 clients add with a manifest each.
-        let batch = 128 << 10;
-        let (mut pending, mut waited) = (0, Duration::ZERO);
-        while pending <= PENDING_MAX {
-            let pause = pause(pending, pending + batch).unwrap_or_default();
-            assert!(pause <= MAX_PAUSE);
-            (pending, waited) = (pending + batch, waited + pause);
+    fn the_costs_of_concurrent_batches_add_up_and_idle_time_earns_no_credit() {
+        let (throttle, now) = (WriteThrottle::default(), Instant::now());
+        let charge = |at| {
+            throttle.charge(at, THROTTLE_THRESHOLD, THROTTLE_THRESHOLD + BATCH);
+            throttle.delay(at)
+        };
+        let one = charge(now);
+        assert!(one > Duration::ZERO);
+        assert_eq!(charge(now), 2 * one);
+        assert_eq!(charge(now + Duration::from_secs(60)), one);
+    }
+
+    #[test]
+    fn capacity_lasts_for_a_checkpoint_of_a_minute_and_no_write_waits_long() {
+        let (throttle, began) = (WriteThrottle::default(), Instant::now());
+        let mut now = began;
+        for pending in (0..PENDING_MAX).step_by(BATCH) {
+            throttle.charge(now, pending, pending + BATCH);
+            assert!(throttle.delay(now) <= MAX_DELAY);
+            now += throttle.delay(now);
         }
-        assert!(waited >= Duration::from_secs(30), "{waited:?}");
+        assert!(now - began >= Duration::from_secs(60), "{:?}", now - began);
     }
 }

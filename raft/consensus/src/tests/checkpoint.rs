@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures::poll;
+use futures::{FutureExt as _, poll};
 use tempfile::TempDir;
 
 use super::*;
@@ -76,4 +76,24 @@ async fn a_checkpoint_is_made_on_a_disk_that_never_catches_up() {
         let saved = tokio::time::timeout(Duration::from_secs(10), checkpoint).await.expect("in time");
         assert_eq!(saved.unwrap().applied().unwrap(), index);
     }
+}
+
+#[tokio::test]
+async fn many_changes_delay_new_writes_only_during_a_checkpoint() {
+    let dir = TempDir::new().unwrap();
+    let flushed = tokio::sync::watch::Sender::new(0);
+    let machine = Machine::open(dir.path(), flushed.subscribe(), Planted::NONE, Default::default()).unwrap();
+    apply(&mut machine.clone(), [membership(0)]).await;
+    let mut indexes = 1..400_000;
+    let mut is_delayed_at = async |bytes: usize| {
+        while machine.pending_bytes() < bytes && !indexes.is_empty() {
+            apply(&mut machine.clone(), indexes.by_ref().take(2000).map(|index| entry(1, index, 10))).await;
+        }
+        machine.throttle_write().now_or_never().is_none()
+    };
+    assert!(!is_delayed_at(10 << 20).await);
+    let mut checkpoint = std::pin::pin!(machine.checkpoint());
+    assert!(poll!(&mut checkpoint).is_pending(), "the log is never flushed");
+    assert!(!is_delayed_at(4 << 20).await);
+    assert!(is_delayed_at(20 << 20).await);
 }
