@@ -88,6 +88,20 @@ pub fn spread_owners(
     count
 }
 
+/// Reorders the healthy nodes at the start of a [`read_order`] that may store the blob, so that those with the
+/// fewest uploads come first. An upload's coordinator needs its outgoing link to replicate the client's next layers.
+pub fn move_coordinators_last(
+    order: &mut [NodeId],
+    (partition, away): (&Partition, &[NodeId]),
+    silence: SinceContactRef<'_>,
+    upload_count: &dyn Fn(NodeId) -> u64,
+) {
+    let may_store =
+        |node: NodeId| partition.owned_by(node) || partition.sources.contains(&node) || away.contains(&node);
+    let count = order.iter().take_while(|node| may_store(**node) && is_healthy(silence, **node)).count();
+    order[..count].sort_by_cached_key(|node| upload_count(*node));
+}
+
 /// Returns a node's rank for a blob. Each `salt` gives an independent order, on which all nodes agree.
 pub fn rendezvous_rank(digest: &Digest, node: NodeId, salt: u64) -> u64 {
     let suffix = digest.as_bytes().last_chunk().copied().map_or(0, u64::from_le_bytes);

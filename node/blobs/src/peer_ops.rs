@@ -25,6 +25,9 @@ pub type ConfirmFn = Arc<
 pub type VerifyFn =
     Arc<dyn Fn(NodeId, Digest, Duration) -> BoxFuture<'static, Result<bool, String>> + Send + Sync>;
 
+/// Returns the number of uploads that a node coordinates according to its last status, or 0 if that is unknown.
+pub type UploadCountFn = Arc<dyn Fn(NodeId) -> u64 + Send + Sync>;
+
 /// Operations on peers. Every call completes within a bounded time.
 #[derive(Clone)]
 pub struct PeerOps {
@@ -36,6 +39,8 @@ pub struct PeerOps {
     pub verify: VerifyFn,
     /// Returns the time since the last contact with a peer.
     pub since_contact: SinceContact,
+    /// Returns the number of uploads that a peer coordinates.
+    pub upload_count: UploadCountFn,
 }
 
 impl PeerOps {

@@ -2,7 +2,7 @@
 //!
 //! The node compares the partitions that it owns with its files: all of them at startup and every hour, and
 //! those affected by each metadata change in between. A new blob therefore gets its remaining replicas right
-//! after its commit, and a lost node's replicas are restored as soon as its partitions have new owners.
+//! after its push, and a lost node's replicas are restored as soon as its partitions have new owners.
 //!
 //! Repair reports three things to the cluster: that a partition is complete on this node, that a blob has
 //! reached its owners so that other nodes need not keep it (*settling*), and that no member has a blob (*lost*).
@@ -106,9 +106,12 @@ impl Repair {
             }
             if compare_at <= Instant::now() {
                 applied.mark_unchanged();
-                self.queue_changes();
+                let has_changed_blobs = self.queue_changes();
                 let has_blobs = !self.work.blobs.is_empty();
                 self.compare().await;
+                if has_changed_blobs {
+                    self.work.yield_to_push(Instant::now());
+                }
                 if has_blobs && self.work.partitions.is_empty() {
                     compare_at = Instant::now() + BATCH_DELAY;
                 }
@@ -143,16 +146,18 @@ impl Repair {
         }
     }
 
-    /// Queues the blobs and partitions affected by recent metadata changes.
-    fn queue_changes(&mut self) {
+    /// Queues the blobs and partitions affected by recent metadata changes. Returns whether a blob was among them.
+    fn queue_changes(&mut self) -> bool {
         let (touched, position) = self.state.changes.since(self.work.position);
         self.work.position = position;
+        let has_blobs = touched.iter().any(|touched| matches!(touched, Touched::Blob(_)));
         for touched in touched {
             match touched {
                 Touched::Blob(digest) => self.work.blobs.insert(digest),
                 Touched::Partition(id) => self.work.partitions.insert(id),
             };
         }
+        has_blobs
     }
 
     /// Compares the queued blobs, and then the queued partitions.

@@ -125,7 +125,7 @@ async fn fetch_from(
     Ok(())
 }
 
-/// Returns the other members in read order and the applied index, or `None` if this node does not need the blob.
+/// Returns the other members in order of preference and the applied index, or `None` if this node does not need the blob.
 fn sources(
     view: &View,
     me: NodeId,
@@ -133,7 +133,9 @@ fn sources(
     others: &PeerOps,
 ) -> Result<Option<(Vec<NodeId>, u64)>, StateError> {
     let Some((partition, row)) = wanted(view, me, digest)? else { return Ok(None) };
-    let order = candidates::read_order(me, &partition, &row.away, &view.members()?, &*others.since_contact);
+    let silence = &*others.since_contact;
+    let mut order = candidates::read_order(me, &partition, &row.away, &view.members()?, silence);
+    candidates::move_coordinators_last(&mut order, (&partition, &row.away), silence, &*others.upload_count);
     Ok(Some((order, view.applied()?)))
 }
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -52,14 +52,39 @@ fn ready(sim: &Sim) -> bool {
 }
 
 #[tokio::test]
-async fn the_copies_a_commit_lacks_are_made_right_after_it() {
+async fn a_new_blob_gets_its_remaining_replicas_after_the_push() {
     let sim = Sim::new(3, 3, &[1, 2, 3], Planted::NONE);
     let _running = run(&sim, &[1, 2, 3]);
     until("all are ready", LIMIT, || ready(&sim)).await;
     let (bytes, digest) = blobs(1).remove(0);
+    let began = std::time::Instant::now();
     sim.push(&bytes, &[1, 2]).await;
     until("the third copy", Duration::from_secs(20), || sim.replicas(&digest).len() == 3).await;
+    assert!(began.elapsed() >= super::work::PUSH_GAP, "the client may have more layers to push");
     assert_eq!(audit(&sim, 3), Audit::default());
+}
+
+#[tokio::test]
+async fn a_node_that_coordinates_uploads_is_the_last_replica_to_be_asked() {
+    for (stored_on, expected) in [([1, 2], vec![2]), ([1, 5], vec![2, 5])] {
+        let sim = Sim::new(5, 3, &[1, 2, 3], Planted::NONE);
+        let (bytes, digest) = blobs(1).remove(0);
+        sim.push(&bytes, &stored_on).await;
+        let (fetch, asked) = (sim.peer_ops().fetch, Arc::new(Mutex::new(Vec::new())));
+        let record = asked.clone();
+        let others = PeerOps {
+            fetch: Arc::new(move |node, digest| {
+                record.lock().unwrap().push(node.0);
+                fetch(node, digest)
+            }),
+            upload_count: Arc::new(|node| u64::from(node == NodeId(1))),
+            ..sim.peer_ops()
+        };
+        let repair = Repair::new(sim.store(3), sim.cluster_state(3), others, 0);
+        let _running = Running(vec![tokio::spawn(repair.run())]);
+        until("the new replica", LIMIT, || sim.replicas(&digest).contains(&3)).await;
+        assert_eq!(*asked.lock().unwrap(), expected);
+    }
 }
 
 #[tokio::test]

@@ -21,6 +21,10 @@ const MISSING_MAX: usize = 4096;
 const SETTLE_BATCH: usize = 256;
 /// The number of consecutive times that no member must have a blob before it is marked as lost.
 const LOST_AFTER_MISSES: u32 = 4;
+/// A push counts as in progress for this long after a blob was committed.
+pub(super) const PUSH_GAP: Duration = Duration::from_millis(250);
+/// The longest time for which a fetch yields to pushes.
+const YIELD_MAX: Duration = Duration::from_secs(2);
 
 /// The outstanding repair work.
 #[derive(Default)]
@@ -53,6 +57,7 @@ pub(super) struct Attempt {
     /// The number of consecutive times that no other member had the blob.
     found_nowhere: u32,
     pub(super) at: Instant,
+    queued_at: Instant,
     busy: bool,
     /// The blob was queued again during a running attempt, so that attempt may be insufficient.
     found_again: bool,
@@ -62,7 +67,15 @@ pub(super) struct Attempt {
 
 impl Attempt {
     fn at(at: Instant) -> Attempt {
-        Attempt { tries: 0, found_nowhere: 0, at, busy: false, found_again: false, single: false }
+        Attempt {
+            tries: 0,
+            found_nowhere: 0,
+            at,
+            queued_at: at,
+            busy: false,
+            found_again: false,
+            single: false,
+        }
     }
 
     /// Records a failure and schedules a retry with exponential backoff.
@@ -109,6 +122,14 @@ impl WorkQueue {
             self.unready.remove(id);
         }
         self.unready.extend(found.unready);
+    }
+
+    /// Postpones the remaining replicas of new blobs, because a blob was committed at `now`. The client is probably
+    /// waiting for more layers, which need the same links and disks. Retries and rebuilds are not postponed.
+    pub(super) fn yield_to_push(&mut self, now: Instant) {
+        for attempt in self.missing.values_mut().filter(|attempt| attempt.single && attempt.tries == 0) {
+            attempt.at = (now + PUSH_GAP).min(attempt.queued_at + YIELD_MAX);
+        }
     }
 
     /// Returns the blobs to fetch now, and marks them as in progress.
@@ -240,6 +261,12 @@ impl WorkQueue {
 mod tests {
     use super::*;
 
+    /// Queues a missing blob that was found by comparing `partitions`, or individually if there are none.
+    fn queue(work: &mut WorkQueue, partitions: &[PartitionId], digest: Digest) {
+        let found = Differences { missing: vec![digest], ..Differences::default() };
+        work.compared(partitions, found, |_| Duration::ZERO);
+    }
+
     #[test]
     fn a_blob_that_its_proposal_left_unsettled_is_tried_again() {
         let (mut work, digests) =
@@ -251,6 +278,34 @@ mod tests {
         work.compared(&[], found(&digests[..1]), |_| Duration::ZERO);
         work.settled(asked, &[]);
         assert_eq!(work.unsettled.keys().collect::<Vec<_>>(), [&digests[0]]);
+    }
+
+    #[test]
+    fn each_commit_postpones_a_new_blob_but_only_for_a_limited_time() {
+        let (mut work, digest) = (WorkQueue::default(), Digest::sha256(b"new"));
+        queue(&mut work, &[], digest);
+        let queued = work.next_due().unwrap();
+        for committed in [queued, queued + PUSH_GAP / 2, queued + PUSH_GAP] {
+            work.yield_to_push(committed);
+            assert_eq!(work.next_due(), Some(committed + PUSH_GAP));
+        }
+        // A change to the blob's own row does not restart its wait.
+        queue(&mut work, &[], digest);
+        work.yield_to_push(queued + YIELD_MAX);
+        assert_eq!(work.next_due(), Some(queued + YIELD_MAX));
+    }
+
+    #[test]
+    fn a_commit_changes_neither_a_rebuild_nor_a_backoff() {
+        let (mut work, failed, rebuilt) = (WorkQueue::default(), Digest::sha256(b"a"), Digest::sha256(b"b"));
+        queue(&mut work, &[], failed);
+        work.start_fetches();
+        work.fetched(failed, FetchOutcome::Failed);
+        queue(&mut work, &[rebuilt.partition()], rebuilt);
+        let due = |work: &WorkQueue| [failed, rebuilt].map(|digest| work.missing[&digest].at);
+        let before = due(&work);
+        work.yield_to_push(Instant::now());
+        assert_eq!(due(&work), before);
     }
 
     #[test]

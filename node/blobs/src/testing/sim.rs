@@ -218,6 +218,7 @@ impl Sim {
             confirm: Arc::new(confirm),
             verify: Arc::new(verify),
             since_contact: Arc::new(silence),
+            upload_count: Arc::new(|_| 0),
         }
     }
 

@@ -98,6 +98,8 @@ pub struct PeerUploads {
     pub sessions: u64,
     /// Staged bytes.
     pub bytes: u64,
+    /// The open sessions that it coordinates; 0 from a node of an earlier version.
+    pub coordinated: u64,
 }
 
 /// Cache statistics, and the replica counts in the form that earlier versions use.

@@ -156,7 +156,11 @@ pub(super) fn encode_status(status: PeerStatus, removed: bool) -> pb::StatusRepl
         }),
         removed,
         health: status.health.map(encode_health),
-        uploads: status.uploads.map(|up| pb::Uploads { sessions: up.sessions, bytes: up.bytes }),
+        uploads: status.uploads.map(|up| pb::Uploads {
+            sessions: up.sessions,
+            bytes: up.bytes,
+            coordinated: up.coordinated,
+        }),
         scrub: status.scrub.map(|scrub| pb::Scrub {
             ended_at_ms: scrub.ended_at_ms,
             too_slow_ms: scrub.too_slow_ms,
@@ -191,7 +195,11 @@ pub(super) fn decode_status(reply: pb::StatusReply) -> PeerStatus {
         max_level: reply.max_level,
         disk: decode_disk(reply.disk.unwrap_or_default()),
         health: reply.health.map(decode_health),
-        uploads: reply.uploads.map(|up| PeerUploads { sessions: up.sessions, bytes: up.bytes }),
+        uploads: reply.uploads.map(|up| PeerUploads {
+            sessions: up.sessions,
+            bytes: up.bytes,
+            coordinated: up.coordinated,
+        }),
         scrub: reply.scrub.map(|scrub| PeerScrub {
             ended_at_ms: scrub.ended_at_ms,
             too_slow_ms: scrub.too_slow_ms,

@@ -85,7 +85,7 @@ pub(super) fn build(
     let counts = ReplicaCounter::new(store.clone(), agreed.clone());
     let peer_blobs = PeerBlobs::from_peers(&cluster.peers);
     let disks = peer_blobs.disks().clone();
-    let others = wiring::other_nodes(&peer_blobs);
+    let others = wiring::other_nodes(&peer_blobs, cluster.peers.clone());
     let state_scrub = StateScrub::open(
         &disk.data.path().join("raft"),
         metadata.clone(),

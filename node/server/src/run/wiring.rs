@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use trow_api_admin::types::node::PeerInodes;
 use trow_api_oci::ManifestCache;
-use trow_blobs::ClusterBlobs;
+use trow_blobs::candidates::HEALTHY_WITHIN;
 use trow_blobs::peer_ops::PeerOps;
 use trow_blobs::peers::PeerBlobs;
 use trow_blobs::removal::PurgeHook;
@@ -15,8 +15,11 @@ use trow_blobs::replica_counts::{ReplicaCounter, ReplicaCounts};
 use trow_blobs::scrub::Scrub;
 use trow_blobs::slow_disks::SlowDisks;
 use trow_blobs::store::{Store, blocking};
+use trow_blobs::{ClusterBlobs, UploadStats};
 use trow_cache::cache::Cache;
-use trow_cluster::peers::{PeerAudit, PeerCounts, PeerDisk, PeerHealth, PeerStatus, PeerUploads, StatusFn};
+use trow_cluster::peers::{
+    PeerAudit, PeerCounts, PeerDisk, PeerHealth, PeerStatus, PeerUploads, Peers, StatusFn,
+};
 use trow_cluster::previous;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::Member;
@@ -26,7 +29,7 @@ use super::cluster::Cluster;
 use crate::admin::distinct;
 
 /// Returns the interface to other nodes that repair and removal use.
-pub(super) fn other_nodes(peers: &PeerBlobs) -> PeerOps {
+pub(super) fn other_nodes(peers: &PeerBlobs, statuses: Peers) -> PeerOps {
     let (fetch, confirm, verify) = (peers.clone(), peers.clone(), peers.clone());
     PeerOps {
         fetch: Arc::new(move |node, digest| {
@@ -47,6 +50,10 @@ pub(super) fn other_nodes(peers: &PeerBlobs) -> PeerOps {
             )
         }),
         since_contact: peers.since_contact_fn(),
+        upload_count: Arc::new(move |node| {
+            let uploads = statuses.last_status(node, HEALTHY_WITHIN).and_then(|status| status.uploads);
+            uploads.map_or(0, |uploads| uploads.coordinated)
+        }),
     }
 }
 
@@ -93,9 +100,8 @@ pub(super) fn status(
     Arc::new(move |with_audit| {
         let (readiness, problems) = (readiness.clone(), problems.clone());
         let (me, metadata, store, counts) = (me.clone(), metadata.clone(), store.clone(), counts.clone());
-        let uploads = blobs.stats();
-        let uploads =
-            PeerUploads { sessions: uploads.coordinated + uploads.replicated, bytes: uploads.bytes };
+        let UploadStats { coordinated, replicated, bytes } = blobs.stats();
+        let uploads = PeerUploads { sessions: coordinated + replicated, bytes, coordinated };
         let (asked, scrub) = (store.clone(), scrub.clone());
         let speed = disks.speed(me.id);
         let work = move || {
