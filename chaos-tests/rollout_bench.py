@@ -13,7 +13,8 @@ Workloads:
   pushed  One layer that was pushed to Trow.
   cached  One layer from an upstream registry, pulled once through one node beforehand.
   image   A pushed image of 12 layers. Each client gets the manifest, then three layers at a time.
-  push    The time to push one layer, divided by the time that its bytes need on one link.
+  push    The time to push one layer, divided by the time that its bytes need on one link. Then the same for the
+          12 layers, four at a time.
   memory  Peak memory of the node with the fewest replicas, during 1,000 concurrent pulls of the 12 layers.
   kill    Like `pushed`, but the node that has sent the most to peers is killed once clients have a third of the bytes.
           Only the clients of that node may retry. The second wave uses the remaining nodes.
@@ -54,6 +55,7 @@ LAYER_WEIGHTS = [20, 12, 0.25, 8, 1, 6, 0.125, 4, 8, 2, 0.625, 2]
 MANIFEST_TYPE = "application/vnd.oci.image.manifest.v1+json"
 MIB = 1 << 20
 MEMORY_PULLS = 1000
+PARALLEL_UPLOADS = 4
 # Time limit for one request, in seconds.
 TIMEOUT = 600
 PULL_ERRORS = (OSError, http.client.HTTPException)
@@ -286,23 +288,24 @@ def memory(cluster: Cluster, image: Image, seconds: float) -> Result:
     return result | {"failures": [client.error for client in clients if client.error]}
 
 
-def push(cluster: Cluster, size: int) -> Result:
-    data = os.urandom(size)
-    blob = describe(data)
-    start, cpu = time.monotonic(), cpu_meter()
-    push_blob(cluster.nodes[0].port, "bench/push", blob, data)
-    seconds = time.monotonic() - start
-    return {"seconds": seconds, "cpu": cpu(), "link_times": seconds / (size / cluster.cap), "failures": []}
+def push(cluster: Cluster, sizes: list[int]) -> Result:
+    layers = [(describe(data), data) for data in map(os.urandom, sizes)]
+    cluster.settle()
+    with cluster.capped(), ThreadPoolExecutor(PARALLEL_UPLOADS) as pool:
+        start, cpu = time.monotonic(), cpu_meter()
+        list(pool.map(lambda layer: push_blob(cluster.nodes[0].port, "bench/push", *layer), layers))
+        seconds = time.monotonic() - start
+    link_times = seconds / (sum(sizes) / cluster.cap)
+    return {"seconds": seconds, "cpu": cpu(), "layers": len(sizes), "link_times": link_times, "failures": []}
 
 
 def measure(cluster: Cluster, workload: str, args: argparse.Namespace) -> list[Result]:
     sizes, first = [int(args.layer_mib * MIB)], cluster.nodes[0]
+    image_sizes = [int(args.image_mib * MIB * weight / sum(LAYER_WEIGHTS)) for weight in LAYER_WEIGHTS]
     if workload == "push":
-        cluster.settle()
-        with cluster.capped():
-            return [push(cluster, sizes[0])]
+        return [push(cluster, sizes), push(cluster, image_sizes)]
     if workload in ("image", "memory"):
-        sizes = [int(args.image_mib * MIB * weight / sum(LAYER_WEIGHTS)) for weight in LAYER_WEIGHTS]
+        sizes = image_sizes
     image = push_image(UPSTREAM_PORT if workload == "cached" else first.port, f"bench/{workload}", sizes)
     if workload == "cached":
         get(first.port, f"/v2/{image.repo}/manifests/1{image.query}")
@@ -328,7 +331,7 @@ COLUMNS = [
     ("copies", "max_copies", ".2f"),
 ]
 NOTES = {
-    "link_times": "{link_times:.2f} x the time on one link",
+    "link_times": "{layers} layers, {link_times:.2f} x the time on one link",
     "rss_peak_mib": "RSS {rss_before_mib:.0f} MiB, peak {rss_peak_mib:.0f} MiB ({anon_peak_mib:.0f} anonymous), "
     "{local_layers} local layers, {responses} clients got a response",
     "killed": "killed {killed}, {retries} retries",
