@@ -18,9 +18,11 @@ use super::Machine;
 pub(super) const PENDING_MAX: usize = 32 << 20;
 /// The size of pending changes above which writes are delayed.
 const THROTTLE_THRESHOLD: usize = 8 << 20;
-/// The size of pending changes at which writes are delayed the most. The distance to [`PENDING_MAX`] is for
+/// The size of pending changes at which writes are slowest. The distance to [`PENDING_MAX`] is for
 /// followers whose checkpoints are slower than the leader's.
 const THROTTLE_LIMIT: usize = 20 << 20;
+/// The smallest distance to [`THROTTLE_LIMIT`] that is assumed, so that a single small write is never delayed long.
+const REMAINING_MIN: usize = 1 << 20;
 /// Writes are accepted at the rate that would reach [`THROTTLE_LIMIT`] in this time.
 const HORIZON: Duration = Duration::from_secs(8);
 /// The longest delay of a write.
@@ -42,7 +44,8 @@ impl WriteThrottle {
         if after <= THROTTLE_THRESHOLD {
             return;
         }
-        let (added, remaining) = (after.saturating_sub(before), THROTTLE_LIMIT.saturating_sub(after).max(1));
+        let (added, remaining) =
+            (after.saturating_sub(before), THROTTLE_LIMIT.saturating_sub(after).max(REMAINING_MIN));
         let cost = HORIZON.mul_f64(added as f64 / remaining as f64);
         let mut resume_at = self.resume_at();
         *resume_at = Some((resume_at.unwrap_or(now).max(now) + cost).min(now + MAX_DELAY));
@@ -105,6 +108,13 @@ mod tests {
         assert!(one > Duration::ZERO);
         assert_eq!(charge(now), 2 * one);
         assert_eq!(charge(now + Duration::from_secs(60)), one);
+    }
+
+    #[test]
+    fn a_single_client_is_hardly_delayed_after_a_burst() {
+        let (throttle, now) = (WriteThrottle::default(), Instant::now());
+        throttle.charge(now, THROTTLE_LIMIT, THROTTLE_LIMIT + 2048);
+        assert!(throttle.delay(now) < Duration::from_millis(20));
     }
 
     #[test]
