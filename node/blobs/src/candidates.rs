@@ -34,6 +34,15 @@ impl Members {
     }
 }
 
+/// A peer's load. The lowest value is the best source of a blob.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PeerLoad {
+    /// Whether its disk is slower than the others. This outweighs uploads, which avoid such a node.
+    pub is_slow: bool,
+    /// The number of uploads that it coordinates. They need its outgoing link for their replicas.
+    pub uploads: u64,
+}
+
 /// Returns the time since the last contact with a peer, or `None` if there was none.
 pub type SinceContactRef<'a> = &'a dyn Fn(NodeId) -> Option<Duration>;
 
@@ -88,18 +97,17 @@ pub fn spread_owners(
     count
 }
 
-/// Reorders the healthy nodes at the start of a [`read_order`] that may store the blob, so that those with the
-/// fewest uploads come first. An upload's coordinator needs its outgoing link to replicate the client's next layers.
-pub fn move_coordinators_last(
+/// Sorts the healthy nodes at the start of a [`read_order`] that may store the blob by their load.
+pub fn sort_by_load(
     order: &mut [NodeId],
     (partition, away): (&Partition, &[NodeId]),
     silence: SinceContactRef<'_>,
-    upload_count: &dyn Fn(NodeId) -> u64,
+    load: &dyn Fn(NodeId) -> PeerLoad,
 ) {
     let may_store =
         |node: NodeId| partition.owned_by(node) || partition.sources.contains(&node) || away.contains(&node);
     let count = order.iter().take_while(|node| may_store(**node) && is_healthy(silence, **node)).count();
-    order[..count].sort_by_cached_key(|node| upload_count(*node));
+    order[..count].sort_by_cached_key(|node| load(*node));
 }
 
 /// Returns a node's rank for a blob. Each `salt` gives an independent order, on which all nodes agree.

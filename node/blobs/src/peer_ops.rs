@@ -10,6 +10,8 @@ use trow_api_oci::ByteStream;
 use trow_raft_consensus::SinceContact;
 use trow_raft_types::{Digest, Evidence, NodeId};
 
+use crate::candidates::PeerLoad;
+
 /// Fetches a whole blob from a node. The caller must verify it.
 pub type FetchFn =
     Arc<dyn Fn(NodeId, Digest) -> BoxFuture<'static, Result<ByteStream, String>> + Send + Sync>;
@@ -25,8 +27,8 @@ pub type ConfirmFn = Arc<
 pub type VerifyFn =
     Arc<dyn Fn(NodeId, Digest, Duration) -> BoxFuture<'static, Result<bool, String>> + Send + Sync>;
 
-/// Returns the number of uploads that a node coordinates according to its last status, or 0 if that is unknown.
-pub type UploadCountFn = Arc<dyn Fn(NodeId) -> u64 + Send + Sync>;
+/// Returns a node's load according to its last status.
+pub type LoadFn = Arc<dyn Fn(NodeId) -> PeerLoad + Send + Sync>;
 
 /// Operations on peers. Every call completes within a bounded time.
 #[derive(Clone)]
@@ -39,8 +41,8 @@ pub struct PeerOps {
     pub verify: VerifyFn,
     /// Returns the time since the last contact with a peer.
     pub since_contact: SinceContact,
-    /// Returns the number of uploads that a peer coordinates.
-    pub upload_count: UploadCountFn,
+    /// Returns a peer's load.
+    pub load: LoadFn,
 }
 
 impl PeerOps {

@@ -106,12 +106,11 @@ impl Repair {
             }
             if compare_at <= Instant::now() {
                 applied.mark_unchanged();
-                let has_changed_blobs = self.queue_changes();
+                let pushes = self.state.changes.pushes();
+                self.queue_changes();
                 let has_blobs = !self.work.blobs.is_empty();
                 self.compare().await;
-                if has_changed_blobs {
-                    self.work.yield_to_push(Instant::now());
-                }
+                self.work.observe_pushes(pushes, Instant::now());
                 if has_blobs && self.work.partitions.is_empty() {
                     compare_at = Instant::now() + BATCH_DELAY;
                 }
@@ -146,18 +145,16 @@ impl Repair {
         }
     }
 
-    /// Queues the blobs and partitions affected by recent metadata changes. Returns whether a blob was among them.
-    fn queue_changes(&mut self) -> bool {
+    /// Queues the blobs and partitions affected by recent metadata changes.
+    fn queue_changes(&mut self) {
         let (touched, position) = self.state.changes.since(self.work.position);
         self.work.position = position;
-        let has_blobs = touched.iter().any(|touched| matches!(touched, Touched::Blob(_)));
         for touched in touched {
             match touched {
                 Touched::Blob(digest) => self.work.blobs.insert(digest),
                 Touched::Partition(id) => self.work.partitions.insert(id),
             };
         }
-        has_blobs
     }
 
     /// Compares the queued blobs, and then the queued partitions.

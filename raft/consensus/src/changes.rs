@@ -36,6 +36,15 @@ pub struct ChangeSet {
     pub partitions: BTreeSet<PartitionId>,
 }
 
+/// Counters that advance when pushes are applied. Only a difference between two values is meaningful.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PushCounters {
+    /// Advances with each blob commit.
+    pub blobs: u64,
+    /// Advances with each pushed manifest.
+    pub manifests: u64,
+}
+
 /// A bounded log of recent changes. See the module documentation.
 #[derive(Debug)]
 pub struct Changes {
@@ -56,6 +65,7 @@ struct Inner {
     blobs: Vec<u64>,
     /// Position after the last snapshot, which may have changed everything.
     last_snapshot: u64,
+    pushes: PushCounters,
 }
 
 impl Default for Changes {
@@ -71,6 +81,7 @@ impl Default for Changes {
                 partitions,
                 blobs,
                 last_snapshot: 0,
+                pushes: PushCounters::default(),
             }),
         }
     }
@@ -129,6 +140,11 @@ impl Changes {
         self.lock().position
     }
 
+    /// Returns the counters of applied pushes.
+    pub fn pushes(&self) -> PushCounters {
+        self.lock().pushes
+    }
+
     /// Returns the position after the last change to the partition or one of its blobs.
     pub fn partition(&self, id: PartitionId) -> u64 {
         self.lock().partitions[usize::from(id.index())]
@@ -177,7 +193,11 @@ impl Changes {
 impl Inner {
     fn record(&mut self, command: &Command) {
         match command {
-            Command::CommitBlob { digest, .. } => self.touch(Touched::Blob(*digest)),
+            Command::CommitBlob { digest, .. } => {
+                self.pushes.blobs += 1;
+                self.touch(Touched::Blob(*digest));
+            }
+            Command::PutManifest { .. } => self.pushes.manifests += 1,
             Command::Reclaim { blobs, .. } | Command::Purge { blobs, .. } => self.touch_blobs(blobs.iter()),
             Command::SettleBlobs { blobs } => self.touch_blobs(blobs.iter().map(|(digest, _)| digest)),
             Command::SetLost { digests, .. } => self.touch_blobs(digests.iter()),
@@ -197,7 +217,6 @@ impl Inner {
             | Command::MountBlob { .. }
             | Command::WantLinks { .. }
             | Command::DeleteLink { .. }
-            | Command::PutManifest { .. }
             | Command::DeleteManifest { .. }
             | Command::DeleteTag { .. }
             | Command::Tick { .. }

@@ -37,7 +37,7 @@ mod version_check;
 mod wire;
 
 pub use background::CHECKING_THREAD;
-pub use changes::{ChangeSet, Changes, Touched};
+pub use changes::{ChangeSet, Changes, PushCounters, Touched};
 pub use metadata::{
     Connect, ConnectError, InitializeError, JoinError, Leadership, Metadata, Metrics, OpenError, PeerId,
     ProposeError, Settings, SinceContact, Unconfirmed,

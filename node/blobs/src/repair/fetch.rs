@@ -135,7 +135,7 @@ fn sources(
     let Some((partition, row)) = wanted(view, me, digest)? else { return Ok(None) };
     let silence = &*others.since_contact;
     let mut order = candidates::read_order(me, &partition, &row.away, &view.members()?, silence);
-    candidates::move_coordinators_last(&mut order, (&partition, &row.away), silence, &*others.upload_count);
+    candidates::sort_by_load(&mut order, (&partition, &row.away), silence, &*others.load);
     Ok(Some((order, view.applied()?)))
 }
 

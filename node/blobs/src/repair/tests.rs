@@ -12,6 +12,7 @@ use tokio::task::JoinHandle;
 use trow_raft_types::{Digest, NodeId, PartitionId, Planted};
 
 use super::Repair;
+use crate::candidates::PeerLoad;
 use crate::peer_ops::PeerOps;
 use crate::replica_counts::audit::{Audit, Auditor};
 use crate::testing::sim::{Sim, until};
@@ -56,17 +57,22 @@ async fn a_new_blob_gets_its_remaining_replicas_after_the_push() {
     let sim = Sim::new(3, 3, &[1, 2, 3], Planted::NONE);
     let _running = run(&sim, &[1, 2, 3]);
     until("all are ready", LIMIT, || ready(&sim)).await;
-    let (bytes, digest) = blobs(1).remove(0);
-    let began = std::time::Instant::now();
-    sim.push(&bytes, &[1, 2]).await;
-    until("the third copy", Duration::from_secs(20), || sim.replicas(&digest).len() == 3).await;
-    assert!(began.elapsed() >= super::work::PUSH_GAP, "the client may have more layers to push");
+    // A comparison of whole partitions may still be running, and fetches the blobs that it finds immediately.
+    let mut longest = Duration::ZERO;
+    for (bytes, digest) in blobs(4) {
+        let began = std::time::Instant::now();
+        sim.push(&bytes, &[1, 2]).await;
+        until("the third copy", Duration::from_secs(20), || sim.replicas(&digest).len() == 3).await;
+        longest = longest.max(began.elapsed());
+    }
+    assert!(longest >= super::work::PUSH_GAP, "the client may have more layers to push");
     assert_eq!(audit(&sim, 3), Audit::default());
 }
 
 #[tokio::test]
-async fn a_node_that_coordinates_uploads_is_the_last_replica_to_be_asked() {
-    for (stored_on, expected) in [([1, 2], vec![2]), ([1, 5], vec![2, 5])] {
+async fn a_coordinator_of_uploads_is_asked_after_other_replicas_unless_they_are_slow() {
+    let cases = [([1, 2], None, vec![2]), ([1, 5], None, vec![2, 5]), ([1, 2], Some(NodeId(2)), vec![1])];
+    for (stored_on, slow, expected) in cases {
         let sim = Sim::new(5, 3, &[1, 2, 3], Planted::NONE);
         let (bytes, digest) = blobs(1).remove(0);
         sim.push(&bytes, &stored_on).await;
@@ -77,7 +83,10 @@ async fn a_node_that_coordinates_uploads_is_the_last_replica_to_be_asked() {
                 record.lock().unwrap().push(node.0);
                 fetch(node, digest)
             }),
-            upload_count: Arc::new(|node| u64::from(node == NodeId(1))),
+            load: Arc::new(move |node| PeerLoad {
+                is_slow: slow == Some(node),
+                uploads: u64::from(node == NodeId(1)),
+            }),
             ..sim.peer_ops()
         };
         let repair = Repair::new(sim.store(3), sim.cluster_state(3), others, 0);

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use trow_raft_consensus::PushCounters;
 use trow_raft_types::{Digest, NodeId, PartitionId};
 
 use super::compare::Differences;
@@ -45,6 +46,8 @@ pub(super) struct WorkQueue {
     pub(super) unready: HashMap<PartitionId, u64>,
     /// The earliest time of the next report.
     pub(super) report_after: Option<Instant>,
+    /// The pushes that were last observed.
+    pushes: PushCounters,
     fetching: usize,
     settling: bool,
     reporting: bool,
@@ -57,7 +60,8 @@ pub(super) struct Attempt {
     /// The number of consecutive times that no other member had the blob.
     found_nowhere: u32,
     pub(super) at: Instant,
-    queued_at: Instant,
+    /// Until this time, the first fetch of a new blob may be postponed for a push.
+    yields_until: Option<Instant>,
     busy: bool,
     /// The blob was queued again during a running attempt, so that attempt may be insufficient.
     found_again: bool,
@@ -71,7 +75,7 @@ impl Attempt {
             tries: 0,
             found_nowhere: 0,
             at,
-            queued_at: at,
+            yields_until: None,
             busy: false,
             found_again: false,
             single: false,
@@ -82,6 +86,7 @@ impl Attempt {
     fn schedule_retry(&mut self) {
         let pause = RETRY.0.saturating_mul(1 << self.tries.min(10)).min(RETRY.1);
         self.tries += 1;
+        self.yields_until = None;
         (self.busy, self.found_again) = (false, false);
         self.at = Instant::now() + pause;
     }
@@ -109,7 +114,8 @@ impl WorkQueue {
         let single = partitions.is_empty();
         let now = Instant::now();
         for digest in found.missing {
-            let attempt = self.missing.entry(digest).or_insert(Attempt { single, ..Attempt::at(now) });
+            let new = Attempt { single, yields_until: single.then(|| now + YIELD_MAX), ..Attempt::at(now) };
+            let attempt = self.missing.entry(digest).or_insert(new);
             attempt.single &= single;
         }
         for digest in found.unsettled {
@@ -124,11 +130,22 @@ impl WorkQueue {
         self.unready.extend(found.unready);
     }
 
-    /// Postpones the remaining replicas of new blobs, because a blob was committed at `now`. The client is probably
-    /// waiting for more layers, which need the same links and disks. Retries and rebuilds are not postponed.
-    pub(super) fn yield_to_push(&mut self, now: Instant) {
-        for attempt in self.missing.values_mut().filter(|attempt| attempt.single && attempt.tries == 0) {
-            attempt.at = (now + PUSH_GAP).min(attempt.queued_at + YIELD_MAX);
+    /// Schedules the remaining replicas of new blobs around the pushes up to `now`.
+    ///
+    /// After a blob commit, a client is probably waiting for more layers, which need the same links and disks. A
+    /// manifest ends a push, and its image may be deployed immediately. Retries and rebuilds are never postponed.
+    pub(super) fn observe_pushes(&mut self, pushes: PushCounters, now: Instant) {
+        let before = std::mem::replace(&mut self.pushes, pushes);
+        if pushes == before {
+            return;
+        }
+        for attempt in self.missing.values_mut() {
+            let Some(deadline) = attempt.yields_until else { continue };
+            if pushes.manifests == before.manifests {
+                attempt.at = deadline.min(now + PUSH_GAP);
+            } else {
+                (attempt.at, attempt.yields_until) = (attempt.at.min(now), None);
+            }
         }
     }
 
@@ -280,19 +297,35 @@ mod tests {
         assert_eq!(work.unsettled.keys().collect::<Vec<_>>(), [&digests[0]]);
     }
 
+    fn commit_blob(work: &mut WorkQueue, now: Instant) {
+        work.observe_pushes(PushCounters { blobs: work.pushes.blobs + 1, ..work.pushes }, now);
+    }
+
     #[test]
     fn each_commit_postpones_a_new_blob_but_only_for_a_limited_time() {
         let (mut work, digest) = (WorkQueue::default(), Digest::sha256(b"new"));
         queue(&mut work, &[], digest);
         let queued = work.next_due().unwrap();
+        work.observe_pushes(work.pushes, queued);
+        assert_eq!(work.next_due(), Some(queued), "nothing was pushed");
         for committed in [queued, queued + PUSH_GAP / 2, queued + PUSH_GAP] {
-            work.yield_to_push(committed);
+            commit_blob(&mut work, committed);
             assert_eq!(work.next_due(), Some(committed + PUSH_GAP));
         }
         // A change to the blob's own row does not restart its wait.
         queue(&mut work, &[], digest);
-        work.yield_to_push(queued + YIELD_MAX);
+        commit_blob(&mut work, queued + YIELD_MAX);
         assert_eq!(work.next_due(), Some(queued + YIELD_MAX));
+    }
+
+    #[test]
+    fn a_manifest_ends_the_wait_even_if_other_pushes_continue() {
+        let (mut work, digest) = (WorkQueue::default(), Digest::sha256(b"new"));
+        queue(&mut work, &[], digest);
+        commit_blob(&mut work, Instant::now());
+        work.observe_pushes(PushCounters { blobs: 2, manifests: 1 }, Instant::now());
+        commit_blob(&mut work, Instant::now());
+        assert_eq!(work.start_fetches(), [digest]);
     }
 
     #[test]
@@ -304,7 +337,7 @@ mod tests {
         queue(&mut work, &[rebuilt.partition()], rebuilt);
         let due = |work: &WorkQueue| [failed, rebuilt].map(|digest| work.missing[&digest].at);
         let before = due(&work);
-        work.yield_to_push(Instant::now());
+        commit_blob(&mut work, Instant::now());
         assert_eq!(due(&work), before);
     }
 

@@ -109,6 +109,6 @@ pub fn peer_ops(world: &Arc<World>, me: NodeId) -> PeerOps {
         // All simulated blobs are small, so their confirmations verify them.
         verify: Arc::new(|_, _, _| async { Err::<bool, String>("not simulated".to_owned()) }.boxed()),
         since_contact: Arc::new(move |node| listening.since_contact(node)),
-        upload_count: Arc::new(|_| 0),
+        load: Arc::new(|_| Default::default()),
     }
 }

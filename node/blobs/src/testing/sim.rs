@@ -218,7 +218,7 @@ impl Sim {
             confirm: Arc::new(confirm),
             verify: Arc::new(verify),
             since_contact: Arc::new(silence),
-            upload_count: Arc::new(|_| 0),
+            load: Arc::new(|_| Default::default()),
         }
     }
 

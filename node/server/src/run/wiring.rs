@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use trow_api_admin::types::node::PeerInodes;
 use trow_api_oci::ManifestCache;
-use trow_blobs::candidates::HEALTHY_WITHIN;
+use trow_blobs::candidates::{HEALTHY_WITHIN, PeerLoad};
 use trow_blobs::peer_ops::PeerOps;
 use trow_blobs::peers::PeerBlobs;
 use trow_blobs::removal::PurgeHook;
@@ -31,6 +31,7 @@ use crate::admin::distinct;
 /// Returns the interface to other nodes that repair and removal use.
 pub(super) fn other_nodes(peers: &PeerBlobs, statuses: Peers) -> PeerOps {
     let (fetch, confirm, verify) = (peers.clone(), peers.clone(), peers.clone());
+    let disks = peers.disks().clone();
     PeerOps {
         fetch: Arc::new(move |node, digest| {
             let peers = fetch.clone();
@@ -50,9 +51,12 @@ pub(super) fn other_nodes(peers: &PeerBlobs, statuses: Peers) -> PeerOps {
             )
         }),
         since_contact: peers.since_contact_fn(),
-        upload_count: Arc::new(move |node| {
+        load: Arc::new(move |node| {
             let uploads = statuses.last_status(node, HEALTHY_WITHIN).and_then(|status| status.uploads);
-            uploads.map_or(0, |uploads| uploads.coordinated)
+            PeerLoad {
+                is_slow: disks.is_behind(node),
+                uploads: uploads.map_or(0, |uploads| uploads.coordinated),
+            }
         }),
     }
 }
