@@ -13,6 +13,7 @@ Workloads:
   16 rebuilds  Sixteen different rebuilds at the same time, spread over the nodes.
   pull         The whole image, through the node that received the first push.
 
+The time ends when crane exits. The registry's CPU time includes later work, such as Trow's third replica.
 The disk's time is for writing 190 MiB with dd and syncing it once.
 With --requests, the script then runs `trow bench run` against the same registries.
 """
@@ -41,6 +42,11 @@ MIB = 1 << 20
 BASE_LAYERS = [int(size * MIB) for size in (60, 36, 0.75, 24, 3, 18, 0.25, 12, 24, 9.5)]
 TOP_LAYERS = [2 * MIB, MIB // 2]
 CONCURRENT_REBUILDS = 16
+# Concurrent blob pushes are left out: a round of one second would end before Trow creates their third replicas.
+REQUESTS = [
+    *["get-manifest-by-tag", "get-manifest-by-digest", "get-blob-4kib", "get-blob-1mib-4-clients", "pull-big-blob"],
+    *["push-big-blob", "put-manifest", "put-manifest-1-client", "push-blob-4kib-1-client"],
+]
 OCI = "application/vnd.oci.image"
 
 Descriptor = dict[str, object]
@@ -119,6 +125,7 @@ def client_cpu_seconds() -> float:
 def measure(registry: Registry, commands: Commands) -> Sample:
     server, client = registry.cpu_seconds(), client_cpu_seconds()
     seconds = run_together(commands)
+    wait_until_idle(registry)
     return Sample(seconds, registry.cpu_seconds() - server, client_cpu_seconds() - client)
 
 
@@ -159,7 +166,6 @@ def compare_clients(crane: str, registries: list[Registry], directory: Path, rou
             for registry in random.sample(registries, len(registries)):
                 for workload, commands in workloads(crane, registry, number, images, pulled).items():
                     samples[workload][registry.name].append(measure(registry, commands))
-                    wait_until_idle(registry)
                 shutil.rmtree(pulled)
             disk.append(measure_disk(blobs, directory, number))
     print(f"{'workload':12} {'registry':13} {'median time (range)':26} {'registry CPU':>12} {'crane CPU':>10}")
@@ -176,6 +182,7 @@ def compare_requests(binary: str, registries: list[Registry], directory: Path, r
     first, *peers = registries
     command = [binary, "bench", "run", "--name", first.name, "--server", urls(first.ports), "--keep"]
     command += ["--rounds", str(rounds), "--round", "1s", "--big-blob", "256MiB", "--disk", str(directory)]
+    command += ["--only", ",".join(REQUESTS)]
     command += [f"--ops={urls([port])}" for port in first.ops_ports]
     command += [f"--peer={peer.name}={urls(peer.ports)}" for peer in peers]
     command += [f"--peer-ops={peer.name}={urls(peer.ops_ports)}" for peer in peers if peer.ops_ports]

@@ -70,7 +70,8 @@ def start_zot(name: str, binary: str, directory: Path, port: int, commit: bool) 
 def start_distribution(name: str, binary: str, directory: Path, port: int) -> Iterator[Registry]:
     config = {
         "version": "0.1",
-        "storage": {"filesystem": {"rootdirectory": str(directory / name)}},
+        # The official image enables this cache.
+        "storage": {"filesystem": {"rootdirectory": str(directory / name)}, "cache": {"blobdescriptor": "inmemory"}},
         "http": {"addr": f"127.0.0.1:{port}"},
     }
     # Version 3 exports traces unless this is set.

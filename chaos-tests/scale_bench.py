@@ -115,6 +115,8 @@ def fill_with_probes(binary: str, registry: Registry, manifests: int) -> None:
         raise RuntimeError("the fill failed or timed out")
     elections = max(registry.metric("trow_raft_term")) - term
     print(f"{elections:.0f} elections, {probes.failures} failed probes, peak memory {peak_memory(registry):.0f} MiB")
+    if probes.failures:
+        raise RuntimeError("probes failed, so the latencies above are too low")
 
 
 def read_once(binary: str, registry: Registry, manifests: int) -> dict[str, Any]:
