@@ -6,7 +6,4 @@ version: 1.0.0
 appVersion: 1.0.0
 # Required for the preStop sleep action and webhook matchConditions.
 kubeVersion: ">=1.30.0-0"
-home: https://github.com/trow-registry/trow
-sources:
-  - https://github.com/trow-registry/trow
 keywords: [registry, oci, docker, images, cache, mirror, admission]

@@ -1,10 +1,13 @@
 # Default values. The tables in README.md and the manual are generated from these comments.
 
+enabled: true                # For `condition: trow.enabled` in a parent chart's dependencies. It has no other effect.
+global: {}                   # Values shared by a parent chart. Trow reads `imagePullSecrets` and `compatibility.openshift.adaptSecurityContext`.
+
 replicas: 3                  # Number of Trow nodes. Use 1 for a trial, and 3 or more for high availability.
 
 image:
-  repository: ghcr.io/trow-registry/trow # Repository of Trow's own image. It must be reachable while Trow is down.
-  tag: ""                    # Image tag. Defaults to the chart's `appVersion`.
+  repository: ghcr.io/trow-registry/trow # Repository of Trow's own image. Always set it, because the default belongs to a different project. It must be reachable while Trow is down.
+  tag: ""                    # Image tag. Defaults to the chart's `appVersion`. In a values file, quote tags such as `"1.0"` and `"007"`.
   digest: ""                 # Image digest (`sha256:…`). Overrides the tag.
   pullPolicy: IfNotPresent   # Image pull policy: `IfNotPresent`, `Always` or `Never`.
   pullSecrets: []            # Names of the imagePullSecrets for Trow's own image.
@@ -51,10 +54,20 @@ persistence:
   size: 20Gi                 # Size of each Trow node's volume. To change it later, follow "Resize volumes" in the manual.
   storageClass: ""           # StorageClass of the data volumes. If empty, the default StorageClass is used.
   accessModes: [ReadWriteOnce] # Access modes of the data volumes.
+  labels: {}                 # Labels for the data volume claims. Immutable after the installation.
+  annotations: {}            # Annotations for the data volume claims. Immutable after the installation.
 
 service:
   type: ClusterIP            # Type of the client Service: `ClusterIP`, `LoadBalancer` or `NodePort`.
   port: 5000                 # Port of the client Service.
+  nodePort: ""               # Node port for the types `NodePort` and `LoadBalancer`. If empty, Kubernetes allocates one.
+  externalTrafficPolicy: ""  # `Cluster` or `Local`, for the types `NodePort` and `LoadBalancer`. `Local` preserves client IP addresses.
+  loadBalancerSourceRanges: [] # CIDR ranges that may connect, for the type `LoadBalancer`.
+  loadBalancerClass: ""      # Load balancer implementation, for the type `LoadBalancer`.
+  loadBalancerIP: ""         # Requested IP address, for the type `LoadBalancer`.
+  ipFamilyPolicy: ""         # IP family policy of all Services: `SingleStack`, `PreferDualStack` or `RequireDualStack`. With dual stack, Trow also listens on IPv6.
+  ipFamilies: []             # IP families of all Services. If they include `IPv6`, Trow also listens on IPv6.
+  labels: {}                 # Labels for the client Service.
   annotations: {}            # Annotations for the client Service.
   trafficDistribution: PreferSameZone # Routing preference: `PreferSameZone`, `PreferSameNode` (Kubernetes 1.34 or later), or empty for none.
 
@@ -90,6 +103,16 @@ mirror:
   namespace: ""              # Existing namespace for the DaemonSet, if Trow's namespace forbids `hostPath` volumes.
   existingSecret: ""         # Secret of type `kubernetes.io/basic-auth` with the credentials that containerd uses for Trow.
   caSecret: ""               # Secret with `ca.crt`, if the Kubernetes nodes do not trust the certificate of `mirror.url`.
+  trafficDistribution: auto  # Routing preference of the mirror's Service. `auto` is `PreferSameNode` on Kubernetes 1.34 or later. On earlier versions, or if `service.trafficDistribution` is empty, it follows that value.
+  nodeSelector: {}           # Node selector for the mirror Pods, in addition to `kubernetes.io/os: linux`.
+  tolerations: [{ operator: Exists }] # Tolerations for the mirror Pods. The default tolerates every taint.
+  affinity: {}               # Affinity rules for the mirror Pods.
+  priorityClassName: ""      # PriorityClass of the mirror Pods. Defaults to `priorityClassName`.
+  resources: { requests: { cpu: 5m, memory: 16Mi }, limits: { memory: 64Mi } } # Resource requests and limits of each mirror Pod.
+  podLabels: {}              # Labels for the mirror Pods. They override `podLabels`.
+  podAnnotations: {}         # Annotations for the mirror Pods. They override `podAnnotations`.
+  podSecurityContext: { runAsUser: 0, runAsGroup: 0, seccompProfile: { type: RuntimeDefault } } # Security context of the mirror Pods, which write to a directory that root owns. On SELinux hosts, add `seLinuxOptions: { type: spc_t }`, which is the default on OpenShift.
+  securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } } # Security context of the mirror container.
 
 gc:
   grace: ""                  # How long deleted images can be restored and unused blobs are kept. Defaults to `24h`.
@@ -113,18 +136,21 @@ backup:
   storageClass: ""           # StorageClass of the backup volume, if not the default. Choose storage that is independent of the data volumes.
   existingClaim: ""          # Existing PersistentVolumeClaim to use for backups.
   resources: { requests: { cpu: 100m, memory: 128Mi }, limits: { memory: 1Gi } } # Resource requests and limits of the backup and restore Pods.
+  podLabels: {}              # Labels for the backup and restore Pods. They override `podLabels`.
+  podAnnotations: {}         # Annotations for the backup and restore Pods. They override `podAnnotations`.
 
 kubernetes:
   enabled: true              # Let Trow use the Kubernetes API. If `false`, you must provide the cluster Secret (`existingSecret` under `cluster`).
   expect: 3                  # Number of Trow nodes needed to bootstrap a cluster without the Kubernetes API.
 
-zone: machine                # Failure domain for blob replicas: `machine` (Kubernetes node) or `topology` (availability zone, Kubernetes 1.35 or later).
+zone: machine                # Failure domain for blob replicas and Pod spreading: `machine` (Kubernetes node) or `topology` (availability zone, Kubernetes 1.35 or later).
 
 resources: { requests: { cpu: 100m, memory: 256Mi }, limits: { memory: 1Gi } } # Resource requests and limits of each Trow Pod.
 
 metrics:
   serviceMonitor: false      # Create a ServiceMonitor for the Prometheus Operator.
   rules: false               # Create a PrometheusRule with the alerts.
+  runbookUrl: ""             # URL at which you publish the manual's "Alert runbooks" page. If set, each alert has a `runbook_url` annotation.
   dashboard: false           # Create a ConfigMap with the Grafana dashboard.
   labels: {}                 # Labels for the ServiceMonitor, PrometheusRule and dashboard, to match your selectors.
 
@@ -134,6 +160,17 @@ networkPolicy:
 crds:
   install: true              # Install the ImagePolicy CRD. Set to `false` if a release with another name or namespace installed it.
 
+openshift: auto              # Adapt the security contexts to OpenShift: `true`, `false`, or `auto` to detect the API `security.openshift.io/v1`.
+# For all Pods except the mirror's. You can add any other field, and remove one with null.
+podSecurityContext:
+  runAsUser: auto            # User ID of all Pods except the mirror's. `auto` is 65532, or unset on OpenShift. `null` or `""` removes the field.
+  runAsGroup: auto           # Group ID. Accepts the same values as the user ID.
+  fsGroup: auto              # Group that owns the volumes. Accepts the same values as the user ID.
+  fsGroupChangePolicy: OnRootMismatch # Avoids changing the owner of every blob at each start.
+  runAsNonRoot: true         # Require a user other than root.
+  seccompProfile: { type: RuntimeDefault } # Seccomp profile. You can also add any other field of a Pod security context.
+securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } } # Security context of Trow's container in all Pods except the mirror's.
+
 priorityClassName: ""        # PriorityClass of the Trow and mirror Pods. Use `system-cluster-critical` if the namespace allows it.
 serviceAccount:
   create: true               # Create a ServiceAccount for the Trow Pods.
@@ -141,12 +178,19 @@ serviceAccount:
   annotations: {}            # Annotations for the ServiceAccount.
 nameOverride: ""             # Overrides the chart name in labels and object names.
 fullnameOverride: ""         # Overrides the prefix of all object names.
-podAnnotations: {}           # Annotations for the StatefulSet's Pods.
-podLabels: {}                # Labels for the StatefulSet's Pods.
+commonLabels: {}             # Labels for all objects and Pods, except the data volume claims. Selectors do not use them.
+commonAnnotations: {}        # Annotations for all objects, except Pod templates and the data volume claims.
+updateStrategy: { type: RollingUpdate } # Update strategy of the StatefulSet: `RollingUpdate`, optionally with a `partition` under `rollingUpdate`, or `OnDelete`.
+podAnnotations: {}           # Annotations for all Pods.
+podLabels: {}                # Labels for all Pods.
 nodeSelector: {}             # Node selector for the Trow Pods and Jobs.
 tolerations: []              # Tolerations for the Trow Pods and Jobs.
 affinity: {}                 # Affinity rules for the Trow Pods.
-topologySpreadConstraints: [] # Replaces the default constraint, which prefers separate Kubernetes nodes.
+topologySpreadConstraints: [] # Replaces the default constraints, which prefer separate Kubernetes nodes and, with `zone: topology`, separate zones.
 extraEnv: []                 # Additional environment variables.
+extraEnvFrom: []             # Secrets and ConfigMaps with additional environment variables, in the format of `envFrom`.
 extraVolumes: []             # Additional volumes, for example with CA certificates that `config` refers to.
 extraVolumeMounts: []        # Mounts for the additional volumes.
+extraInitContainers: []      # Init containers for the Trow Pods and the configuration check, for example to install a credential helper.
+extraContainers: []          # Sidecar containers for the Trow Pods.
+extraObjects: []             # Additional Kubernetes objects. An entry that is a string is rendered as a Helm template.

@@ -2,6 +2,8 @@
 #
 # The `instance` label identifies a node, and the `namespace` label a cluster.
 # Outside Kubernetes, add a `namespace` label if one Prometheus scrapes several clusters.
+#
+# Each `runbook_url` points to the manual in the Debian package. Replace it if you publish the manual on a web server.
 groups:
   - name: trow
     rules:
@@ -15,7 +17,7 @@ groups:
           description: >-
             Check that the node is running, and that `ops.listen` and the firewall allow Prometheus to connect.
             While no node is scraped, no other Trow alert can fire.
-          runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trownotscraped
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trownotscraped
 
       - alert: TrowNoQuorum
         expr: trow_raft_quorum == 0
@@ -27,7 +29,7 @@ groups:
           description: >-
             The node rejects writes and may serve stale tags. Pulls by digest still work.
             Run `trow cluster status` on it to find the unreachable nodes, then start them or fix the network.
-          runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trownoquorum
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trownoquorum
 
       - alert: TrowNodeDown
         expr: max by (namespace) (trow_members{state="down"}) > 0
@@ -39,7 +41,7 @@ groups:
           description: >-
             Run `trow cluster status` to identify the nodes, and restart them.
             Remove a node only if its disk is permanently lost, because it may store the last replica of a blob.
-          runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trownodedown
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trownodedown
 
       - alert: TrowLostBlobs
         expr: max by (namespace) (trow_lost_blobs) > 0
@@ -50,7 +52,7 @@ groups:
           description: >-
             Run `trow lost list` to find the images that cannot be pulled.
             Start a node that still stores the blobs, or run `trow lost repair BACKUP_DIR`.
-          runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowlostblobs
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowlostblobs
 
       - alert: TrowNodeProblem
         expr: trow_node_problem > 0
@@ -61,7 +63,7 @@ groups:
           summary: "{{ $labels.instance }} reports a problem: {{ $labels.kind }}"
           description: >-
             The node needs operator attention. Run `trow cluster status` for details and the recommended fix.
-          runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trownodeproblem
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trownodeproblem
 
       - alert: TrowBackupOverdue
         # For nightly backups. It cannot fire before the first successful one.
@@ -73,7 +75,7 @@ groups:
           description: >-
             Check the output of the last `trow backup`, or the backup Job's log on Kubernetes.
             Exit code 4 means that the backup is incomplete because of lost blobs. Run `trow lost list`.
-          runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowbackupoverdue
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowbackupoverdue
 
       - alert: TrowUnderReplicated
         expr: sum by (namespace) (trow_under_replicated_blobs) > 0
@@ -85,7 +87,7 @@ groups:
           description: >-
             Blobs have been under-replicated for 20 minutes. Check `trow cluster status` for full disks.
             If trow_repair_bytes_total is increasing, repair is making progress, and you can raise `repair.rate`.
-          runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowunderreplicated
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowunderreplicated
 
       - alert: TrowDamagedBlobs
         expr: increase(trow_damaged_blobs_total[1h]) > 0
@@ -96,7 +98,7 @@ groups:
           description: >-
             Trow quarantines corrupt files and fetches intact replicas from other nodes.
             If the alert recurs, replace the disk.
-          runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowdamagedblobs
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowdamagedblobs
 
       - alert: TrowWrongMetadata
         expr: trow_scrub_state_wrong > 0
@@ -108,7 +110,7 @@ groups:
           description: >-
             The scrub could not repair the metadata automatically.
             Run `trow cluster status` to see whether to start other nodes or replace this one.
-          runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowwrongmetadata
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowwrongmetadata
 
       - alert: TrowDiskNearlyFull
         # The cache counts as free space, because it is evicted when space is needed.
@@ -121,7 +123,7 @@ groups:
           description: >-
             Pushes fail with HTTP 507 when the disk is full.
             Free up space, expand the disk or add a node.
-          runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowdisknearlyfull
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowdisknearlyfull
 
       - alert: TrowUploadsNearLimit
         expr: trow_uploads_used_ratio > 0.8
@@ -133,7 +135,7 @@ groups:
           description: >-
             At the limit, new uploads are rejected with HTTP 429.
             Raise `uploads.max_sessions` and `uploads.max_bytes`, or lower `uploads.expiry` if clients abandon uploads.
-          runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowuploadsnearlimit
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowuploadsnearlimit
 
       - alert: TrowServerErrors
         expr: >-
@@ -147,7 +149,7 @@ groups:
           description: >-
             Search the node's log for status=5, then for the request_id of a failed request.
             503 usually means too few reachable nodes, 507 a full disk, and 500 an internal error.
-          runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowservererrors
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowservererrors
 
       - alert: TrowFsyncSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(trow_raft_log_fsync_seconds_bucket[5m]))) > 0.1
@@ -159,7 +161,7 @@ groups:
           description: >-
             Every write waits for an fsync on a majority of the voters.
             Move the data directory to a faster or dedicated disk, or reduce other I/O on it.
-          runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowfsyncslow
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowfsyncslow
 
       - alert: TrowElections
         expr: increase(trow_raft_elections_total[15m]) > 3
@@ -170,7 +172,7 @@ groups:
           description: >-
             Check for restarts, slow disks, CPU overload and packet loss.
             On high-latency networks, raise `raft.heartbeat` and `raft.election`.
-          runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowelections
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowelections
 
       - alert: TrowCertificateExpires
         expr: trow_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
@@ -180,7 +182,7 @@ groups:
           summary: "The TLS certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: >-
             Replace the files in `server.tls.cert` and `server.tls.key`. Trow reloads them without a restart.
-          runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowcertificateexpires
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowcertificateexpires
 
       - alert: TrowWebhookCertificateExpires
         expr: trow_webhook_certificate_expiry_timestamp_seconds - time() < 14 * 86400 or trow_webhook_ca_expiry_timestamp_seconds - time() < 45 * 86400
@@ -191,7 +193,7 @@ groups:
           description: >-
             If the CA is expiring, make sure that caBundle contains the output of `trow webhook ca`.
             If a certificate that you provided is expiring, replace it. Otherwise, check the node's log for renewal errors.
-          runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowwebhookcertificateexpires
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowwebhookcertificateexpires
 
       - alert: TrowRobotExpires
         expr: max by (namespace, robot) (trow_robot_expiry_timestamp_seconds) - time() < 14 * 86400
@@ -202,7 +204,7 @@ groups:
           description: >-
             Run `trow robot rotate NAME` and update the clients within a day.
             If the account is unused, run `trow robot delete NAME`.
-          runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowrobotexpires
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowrobotexpires
 
       - alert: TrowKubernetesSilent
         # The metric is 0 while the API is reachable.
@@ -214,7 +216,7 @@ groups:
           description: >-
             Pulls and admission continue, but scaling, PodDisruptionBudget updates and ImagePolicy changes are delayed.
             Check the node's log, the API server, and any NetworkPolicy that restricts egress from Trow's Pods.
-          runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowkubernetessilent
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowkubernetessilent
 
       - alert: TrowPeerCertificateNotRenewed
         expr: trow_peer_certificate_expiry_timestamp_seconds - time() < 20 * 86400
@@ -225,4 +227,4 @@ groups:
           description: >-
             The certificate is normally renewed a month before it expires. Check the node's log for the cause.
             Restarting the node issues a new certificate.
-          runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowpeercertificatenotrenewed
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowpeercertificatenotrenewed

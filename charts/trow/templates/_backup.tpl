@@ -16,37 +16,16 @@ With `server` it calls that as the administrator.
 {{- $tls := and .server $values.tls.existingSecret -}}
 metadata:
   # These labels must not match the Services or the PodDisruptionBudget.
-  labels:
-    app.kubernetes.io/name: {{ default .root.Chart.Name $values.nameOverride }}
-    app.kubernetes.io/instance: {{ .root.Release.Name }}
-    app.kubernetes.io/component: {{ .component }}
+  {{- include "trow.podMetadata" (dict "root" .root "component" .component "values" $values.backup) | nindent 2 }}
 spec:
   # Each attempt keeps its log.
   restartPolicy: Never
   automountServiceAccountToken: false
   enableServiceLinks: false
-  {{- with $values.nodeSelector }}
-  nodeSelector:
-    {{- toYaml . | nindent 4 }}
+  {{- with include "trow.podDefaults" .root }}
+  {{- . | nindent 2 }}
   {{- end }}
-  {{- with $values.tolerations }}
-  tolerations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with $values.image.pullSecrets }}
-  imagePullSecrets:
-    {{- range . }}
-    - name: {{ . }}
-    {{- end }}
-  {{- end }}
-  securityContext:
-    runAsNonRoot: true
-    runAsUser: 65532
-    runAsGroup: 65532
-    fsGroup: 65532
-    fsGroupChangePolicy: OnRootMismatch
-    seccompProfile:
-      type: RuntimeDefault
+  {{- include "trow.podSecurityContext" .root | nindent 2 }}
   containers:
     - name: {{ .component }}
       image: {{ include "trow.image" .root }}
@@ -66,11 +45,7 @@ spec:
         {{- end }}
       {{- end }}
       terminationMessagePolicy: FallbackToLogsOnError
-      securityContext:
-        allowPrivilegeEscalation: false
-        readOnlyRootFilesystem: true
-        capabilities:
-          drop: [ALL]
+      {{- include "trow.securityContext" .root | nindent 6 }}
       {{- with $values.backup.resources }}
       resources:
         {{- toYaml . | nindent 8 }}

@@ -18,30 +18,31 @@
 
 {{/* By these the nodes' Pods are found. They can never change. */}}
 {{- define "trow.selector" -}}
-app.kubernetes.io/name: {{ default .Chart.Name .Values.nameOverride }}
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/name: {{ default .Chart.Name .Values.nameOverride | toYaml }}
+app.kubernetes.io/instance: {{ .Release.Name | toYaml }}
 app.kubernetes.io/component: node
 {{- end }}
 
 {{- define "trow.mirrorSelector" -}}
-app.kubernetes.io/name: {{ default .Chart.Name .Values.nameOverride }}
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/name: {{ default .Chart.Name .Values.nameOverride | toYaml }}
+app.kubernetes.io/instance: {{ .Release.Name | toYaml }}
 app.kubernetes.io/component: mirror
-{{- end }}
-
-{{/* Labels of objects. Templates of Pods do not have them: the version of the chart would restart all nodes. */}}
-{{- define "trow.labels" -}}
-app.kubernetes.io/name: {{ default .Chart.Name .Values.nameOverride }}
-app.kubernetes.io/instance: {{ .Release.Name }}
-app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
-app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end }}
 
 {{- define "trow.image" -}}
 {{- with .Values.image -}}
-{{ .repository }}{{ if .digest }}@{{ .digest }}{{ else }}:{{ default $.Chart.AppVersion .tag }}{{ end }}
+{{ .repository }}{{ if .digest }}@{{ .digest }}{{ else }}:{{ include "trow.tag" $ }}{{ end }}
 {{- end }}
+{{- end }}
+
+{{/* Helm reads every number in a values file as a float, which drops the 0 of 1.10 and rounds beyond 15 digits. */}}
+{{- define "trow.tag" -}}
+{{- $tag := .Values.image.tag -}}
+{{- $text := ternary "" (include "trow.string" $tag) (kindIs "invalid" $tag) -}}
+{{- if and (kindIs "float64" $tag) (not (regexMatch "^[0-9]{1,15}$" $text)) -}}
+  {{- fail (printf "image.tag: YAML read the tag as the number %s, which may differ from what you wrote. Put it in quotes, or use --set-string" $text) -}}
+{{- end -}}
+{{- default .Chart.AppVersion $text -}}
 {{- end }}
 
 {{/* The Secret that opens the cluster: `admin.token` in it is the administrator's password. */}}
@@ -68,11 +69,30 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- if and .Values.kubernetes.enabled .Values.webhook.enabled .Values.webhook.managed }}true{{ end -}}
 {{- end }}
 
-{{/* Two names for the same: the first is all that Kubernetes knows before 1.34, and later versions warn about it. */}}
+{{/*
+The `trafficDistribution` field for `root` and the preference `wanted`.
+Kubernetes knows only the name PreferClose before 1.34, and later versions warn that it is now PreferSameZone.
+*/}}
 {{- define "trow.trafficDistribution" -}}
-{{- $wanted := .Values.service.trafficDistribution -}}
+{{- $wanted := .wanted | default "" -}}
 {{- if has $wanted (list "PreferClose" "PreferSameZone") -}}
-{{- $wanted = ternary "PreferSameZone" "PreferClose" (semverCompare ">=1.34.0-0" .Capabilities.KubeVersion.Version) -}}
+{{- $wanted = ternary "PreferSameZone" "PreferClose" (semverCompare ">=1.34.0-0" .root.Capabilities.KubeVersion.Version) -}}
 {{- end -}}
 {{- with $wanted }}trafficDistribution: {{ . }}{{ end -}}
+{{- end }}
+
+{{/* The IP family fields of every Service. */}}
+{{- define "trow.ipFamilies" -}}
+{{- $fields := dict -}}
+{{- range $key, $value := pick .Values.service "ipFamilyPolicy" "ipFamilies" -}}
+  {{- if $value }}{{ $_ := set $fields $key $value }}{{ end -}}
+{{- end -}}
+{{- with $fields }}{{ toYaml . }}{{ end -}}
+{{- end }}
+
+{{/* The address that the nodes listen on. `[::]` accepts IPv4 too. */}}
+{{- define "trow.listenAddress" -}}
+{{- $service := .Values.service -}}
+{{- $ipv6 := or (has "IPv6" ($service.ipFamilies | default list)) (hasSuffix "DualStack" ($service.ipFamilyPolicy | default "")) -}}
+{{- ternary "[::]" "0.0.0.0" $ipv6 -}}
 {{- end }}

@@ -6,36 +6,17 @@ enableServiceLinks: false
 {{- with .Values.priorityClassName }}
 priorityClassName: {{ . }}
 {{- end }}
-{{- with .Values.image.pullSecrets }}
-imagePullSecrets:
-  {{- range . }}
-  - name: {{ . }}
-  {{- end }}
+{{- with include "trow.podDefaults" . }}
+{{ . }}
 {{- end }}
 # Allows a node to hand over its blobs during a scale-down, or to wait while the quorum depends on it.
 terminationGracePeriodSeconds: 21600
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 65532
-  runAsGroup: 65532
-  fsGroup: 65532
-  # Otherwise each start changes the owner of every blob.
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile:
-    type: RuntimeDefault
+{{ include "trow.podSecurityContext" . }}
 {{- if .Values.tls.existingSecret }}
 # Lets the CLI in this Pod connect with a hostname that the certificate covers.
 hostAliases:
   - ip: 127.0.0.1
     hostnames: [{{ include "trow.certificateName" . }}]
-{{- end }}
-{{- with .Values.nodeSelector }}
-nodeSelector:
-  {{- toYaml . | nindent 2 }}
-{{- end }}
-{{- with .Values.tolerations }}
-tolerations:
-  {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- with .Values.affinity }}
 affinity:
@@ -45,15 +26,23 @@ topologySpreadConstraints:
   {{- if .Values.topologySpreadConstraints }}
   {{- toYaml .Values.topologySpreadConstraints | nindent 2 }}
   {{- else }}
-  - topologyKey: kubernetes.io/hostname
+  {{- $keys := list "kubernetes.io/hostname" }}
+  {{- if eq .Values.zone "topology" }}{{ $keys = append $keys "topology.kubernetes.io/zone" }}{{ end }}
+  {{- range $keys }}
+  - topologyKey: {{ . }}
     maxSkew: 1
     # DoNotSchedule could keep a Pod away from the Kubernetes node that has its local volume.
     whenUnsatisfiable: ScheduleAnyway
     nodeTaintsPolicy: Honor
     labelSelector:
       matchLabels:
-        {{- include "trow.selector" . | nindent 8 }}
+        {{- include "trow.selector" $ | nindent 8 }}
   {{- end }}
+  {{- end }}
+{{- with .Values.extraInitContainers }}
+initContainers:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
 containers:
   - name: trow
     image: {{ include "trow.image" . }}
@@ -61,6 +50,10 @@ containers:
     args: [serve]
     env:
       {{- include "trow.env" . | nindent 6 }}
+    {{- with .Values.extraEnvFrom }}
+    envFrom:
+      {{- toYaml . | nindent 6 }}
+    {{- end }}
     ports:
       - name: clients
         containerPort: 5000
@@ -92,22 +85,39 @@ containers:
         # Keep serving until the endpoint's removal has reached every Kubernetes node.
         sleep:
           seconds: 10
-    securityContext:
-      allowPrivilegeEscalation: false
-      readOnlyRootFilesystem: true
-      capabilities:
-        drop: [ALL]
+    {{- include "trow.securityContext" . | nindent 4 }}
     {{- with .Values.resources }}
     resources:
       {{- toYaml . | nindent 6 }}
     {{- end }}
     volumeMounts:
       {{- include "trow.volumeMounts" . | nindent 6 }}
+  {{- with .Values.extraContainers }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
 volumes:
   - name: config
     configMap:
       name: {{ include "trow.name" . }}
   {{- include "trow.volumes" . | nindent 2 }}
+{{- end }}
+
+{{/* The node selector, tolerations and pull secrets of all Pods except the mirror's. */}}
+{{- define "trow.podDefaults" -}}
+{{- $fields := include "trow.pullSecrets" . | fromYaml -}}
+{{- with include "trow.stringMap" (list .Values.nodeSelector) }}{{ $_ := set $fields "nodeSelector" (fromYaml .) }}{{ end -}}
+{{- with .Values.tolerations }}{{ $_ := set $fields "tolerations" (include "trow.stringValues" . | fromYamlArray) }}{{ end -}}
+{{- with $fields }}{{ toYaml . }}{{ end -}}
+{{- end }}
+
+{{/* Parent charts list `global.imagePullSecrets` either as names or as objects with a `name`. */}}
+{{- define "trow.pullSecrets" -}}
+{{- $secrets := list -}}
+{{- $global := (.Values.global).imagePullSecrets -}}
+{{- range concat (.Values.image.pullSecrets | default list) (ternary $global list (kindIs "slice" $global)) -}}
+  {{- $secrets = append $secrets (ternary . (dict "name" .) (kindIs "map" .)) -}}
+{{- end -}}
+{{- with $secrets }}{{ dict "imagePullSecrets" (uniq .) | toYaml }}{{ end -}}
 {{- end }}
 
 {{/* The nodes and the configuration check share the environment, mounts and volumes below. */}}
@@ -140,7 +150,7 @@ volumes:
   value: /tls/tls.crt
 {{- end }}
 {{- with .Values.extraEnv }}
-{{ toYaml . }}
+{{ include "trow.stringValues" . }}
 {{- end }}
 {{- end }}
 

@@ -7,13 +7,14 @@ Settings that have two names use the older one, which every version of the image
 {{- define "trow.settings" -}}
 {{- $name := include "trow.name" .root -}}
 {{- $namespace := .root.Release.Namespace -}}
+{{- $any := include "trow.listenAddress" .root -}}
 {{- with .root.Values -}}
-{{- $server := dict "listen" "0.0.0.0:5000" "stop_within" "10m" "hostnames" (include "trow.hostnames" $.root | fromJsonArray) -}}
-{{- $cluster := dict "peer_listen" "0.0.0.0:5001" "join" (list (printf "%s-peers:5001" $name)) "level_delay" "24h" -}}
+{{- $server := dict "listen" (print $any ":5000") "stop_within" "10m" "hostnames" (include "trow.hostnames" $.root | fromJsonArray) -}}
+{{- $cluster := dict "peer_listen" (print $any ":5001") "join" (list (printf "%s-peers:5001" $name)) "level_delay" "24h" -}}
 {{- $auth := dict "htpasswd" "/config/htpasswd" "anonymous_pull" .auth.anonymousPull -}}
 {{- /* A volume may be a directory of the machine's disk, and at 85 % the machine removes images and Pods. */ -}}
 {{- $cache := dict "high" "75%" "low" "65%" -}}
-{{- $settings := dict "server" $server "ops" (dict "listen" "0.0.0.0:5002") "cluster" $cluster "auth" $auth "cache" $cache -}}
+{{- $settings := dict "server" $server "ops" (dict "listen" (print $any ":5002")) "cluster" $cluster "auth" $auth "cache" $cache -}}
 {{- if eq (toString (.console).enabled) "false" }}{{ $_ := set $server "console" false }}{{ end -}}
 {{- if .tls.existingSecret }}{{ $_ := set $server "tls" (dict "cert" "/tls/tls.crt" "key" "/tls/tls.key") }}{{ end -}}
 {{- if .auth.existingSecret }}{{ $_ := set $auth "htpasswd" "/users/htpasswd" }}{{ end -}}
@@ -22,7 +23,7 @@ Settings that have two names use the older one, which every version of the image
 {{- if .upstreams.existingSecret }}{{ $_ := set $settings "upstream" (dict "auth_file" "/upstreams/config.json") }}{{ end -}}
 {{- if .webhook.enabled -}}
   {{- /* Private control planes reach machines on 443 and 10250 alone. */ -}}
-  {{- $webhook := dict "listen" "0.0.0.0:10250" "service" (printf "%s-webhook.%s" $name $namespace) -}}
+  {{- $webhook := dict "listen" (print $any ":10250") "service" (printf "%s-webhook.%s" $name $namespace) -}}
   {{- if .webhook.tls.existingSecret }}{{ $_ := set $webhook "tls" (dict "cert" "/webhook/tls.crt" "key" "/webhook/tls.key") }}{{ end -}}
   {{- $_ := set $settings "webhook" $webhook -}}
 {{- end -}}

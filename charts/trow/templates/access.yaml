@@ -5,8 +5,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ $name }}.roles
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 rules:
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [roles, clusterroles, rolebindings, clusterrolebindings]
@@ -16,8 +15,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: {{ $name }}.roles
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -33,8 +31,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ $name }}.{{ $verb }}
-  labels:
-    {{- include "trow.labels" $ | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" $) | nindent 2 }}
 rules:
   - apiGroups: [trow.io]
     resources: [repositories]
@@ -48,8 +45,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ $name }}.audience
-  labels:
-    {{- include "trow.labels" $ | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" $) | nindent 2 }}
 rules:
   - apiGroups: [""]
     resources: [{{ quote . }}]
@@ -59,8 +55,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: {{ $name }}.audience
-  labels:
-    {{- include "trow.labels" $ | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" $) | nindent 2 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole

@@ -12,8 +12,7 @@ kind: CronJob
 metadata:
   name: {{ include "trow.jobName" . }}-backup
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 spec:
   schedule: {{ quote $backup.schedule }}
   {{- with $backup.timeZone }}
@@ -21,6 +20,11 @@ spec:
   {{- end }}
   concurrencyPolicy: Forbid
   jobTemplate:
+    {{- with include "trow.stringMap" (list .Values.commonLabels) }}
+    metadata:
+      labels:
+        {{- . | nindent 8 }}
+    {{- end }}
     spec:
       backoffLimit: 3
       # Exit code 4 is an incomplete backup: the cluster has lost blobs, which a retry cannot change.
@@ -40,13 +44,17 @@ kind: CronJob
 metadata:
   name: {{ include "trow.jobName" . }}-restore
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 spec:
   suspend: true
   # 31 February: the CronJob never runs, even if it is resumed.
   schedule: "0 0 31 2 *"
   jobTemplate:
+    {{- with include "trow.stringMap" (list .Values.commonLabels) }}
+    metadata:
+      labels:
+        {{- . | nindent 8 }}
+    {{- end }}
     spec:
       # Do not retry, so that the operator sees the first error.
       backoffLimit: 0
@@ -60,12 +68,8 @@ metadata:
   name: {{ include "trow.backupClaim" . }}
   namespace: {{ .Release.Namespace }}
   # Omits the `instance` label, which the manual uses to delete and resize the data volumes.
-  labels:
-    {{- omit (include "trow.labels" . | fromYaml) "app.kubernetes.io/instance" | toYaml | nindent 4 }}
-    app.kubernetes.io/component: backup
-  annotations:
-    helm.sh/resource-policy: keep
-    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+  {{- $keep := dict "helm.sh/resource-policy" "keep" "argocd.argoproj.io/sync-options" "Prune=false,Delete=false" }}
+  {{- include "trow.metadata" (dict "root" . "component" "backup" "overrides" (dict "app.kubernetes.io/instance" nil) "annotations" $keep) | nindent 2 }}
 spec:
   accessModes: [ReadWriteOnce]
   {{- with $backup.storageClass }}
@@ -83,8 +87,7 @@ metadata:
   # A Job's template is immutable, so the name includes its hash.
   name: {{ include "trow.jobName" . }}-bind-{{ sha256sum $pod | trunc 8 }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 spec:
   template:
     {{- $pod | nindent 4 }}

@@ -11,13 +11,9 @@ kind: Job
 metadata:
   name: {{ include "trow.name" . }}-config-check
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
-    app.kubernetes.io/component: config-check
-  annotations:
-    helm.sh/hook: pre-upgrade
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-    {{- /* No helm.sh/hook-output-log-policy: it crashes Flux's helm-controller 1.6.3. */}}
+  {{- /* No helm.sh/hook-output-log-policy: it crashes Flux's helm-controller 1.6.3. */}}
+  {{- $hook := dict "helm.sh/hook" "pre-upgrade" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+  {{- include "trow.metadata" (dict "root" . "component" "config-check" "annotations" $hook) | nindent 2 }}
 spec:
   backoffLimit: 0
   activeDeadlineSeconds: {{ $check.deadlineSeconds | default 120 | int }}
@@ -25,17 +21,15 @@ spec:
   ttlSecondsAfterFinished: 86400
   template:
     metadata:
-      # No label in common with the nodes, so that their selectors and anti-affinity rules do not match.
+      # The selectors and anti-affinity rules of the nodes must not match this Pod.
+      # Sidecar injection is disabled, because a service mesh sidecar would keep the Job from completing.
+      {{- $labels := dict "app.kubernetes.io/name" "trow-config-check" "app.kubernetes.io/component" "config-check" "sidecar.istio.io/inject" "false" }}
       labels:
-        app.kubernetes.io/name: trow-config-check
-        app.kubernetes.io/component: config-check
-        # A service mesh sidecar would keep the Job from completing.
-        sidecar.istio.io/inject: "false"
+        {{- include "trow.stringMap" (list (include "trow.sharedPodLabels" . | fromJson) $labels) | nindent 8 }}
+      # trow.io/htpasswd and trow.io/webhooks.yaml are placeholders for the files of the ConfigMap.
+      {{- $annotations := dict "linkerd.io/inject" "disabled" "trow.io/htpasswd" "" "trow.io/webhooks.yaml" "validating: []" }}
       annotations:
-        linkerd.io/inject: disabled
-        # Placeholders for the files of the ConfigMap.
-        trow.io/htpasswd: ""
-        trow.io/webhooks.yaml: "validating: []"
+        {{- include "trow.stringMap" (list (include "trow.sharedPodAnnotations" . | fromJson) $annotations) | nindent 8 }}
         {{- include "trow.settingsAnnotation" . | nindent 8 }}
     spec:
       restartPolicy: Never
@@ -45,28 +39,21 @@ spec:
       {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
-      {{- range $key, $value := pick .Values "priorityClassName" "nodeSelector" "tolerations" }}
-      {{- if $value }}
-      {{ $key }}: {{ toJson $value }}
-      {{- end }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ . }}
       {{- end }}
       {{- with (.Values.affinity).nodeAffinity }}
       affinity:
         nodeAffinity: {{ toJson . }}
       {{- end }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ . }}
-        {{- end }}
+      {{- with include "trow.podDefaults" . }}
+      {{- . | nindent 6 }}
       {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        seccompProfile:
-          type: RuntimeDefault
+      {{- include "trow.podSecurityContext" . | nindent 6 }}
+      {{- with .Values.extraInitContainers }}
+      initContainers:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
       containers:
         - name: trow
           image: {{ include "trow.image" . }}
@@ -74,12 +61,12 @@ spec:
           args: [serve, --check]
           env:
             {{- include "trow.env" . | nindent 12 }}
+          {{- with .Values.extraEnvFrom }}
+          envFrom:
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
           terminationMessagePolicy: FallbackToLogsOnError
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
+          {{- include "trow.securityContext" . | nindent 10 }}
           resources:
             requests: { cpu: 10m, memory: 32Mi }
             limits: { cpu: 500m, memory: 128Mi }

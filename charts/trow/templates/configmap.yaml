@@ -3,8 +3,7 @@ kind: ConfigMap
 metadata:
   name: {{ include "trow.name" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 data:
   # Read only by Pods of earlier charts that restart during the upgrade. Other Pods use their trow.io/settings annotation.
   trow.toml: |

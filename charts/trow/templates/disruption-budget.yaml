@@ -3,8 +3,7 @@ kind: PodDisruptionBudget
 metadata:
   name: {{ include "trow.name" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 spec:
   {{- if not .Values.kubernetes.enabled }}
   maxUnavailable: 1

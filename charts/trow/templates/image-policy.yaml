@@ -4,11 +4,8 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   name: imagepolicies.trow.io
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
-  annotations:
-    # Deleting the CRD would delete every ImagePolicy.
-    helm.sh/resource-policy: keep
+  # Kept on uninstall, because deleting the CRD would delete every ImagePolicy.
+  {{- include "trow.metadata" (dict "root" . "annotations" (dict "helm.sh/resource-policy" "keep")) | nindent 2 }}
 spec:
   group: trow.io
   scope: Namespaced

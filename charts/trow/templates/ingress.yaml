@@ -4,12 +4,7 @@ kind: Ingress
 metadata:
   name: {{ include "trow.name" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
-  {{- with .Values.ingress.annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "trow.metadata" (dict "root" . "annotations" .Values.ingress.annotations) | nindent 2 }}
 spec:
   {{- with .Values.ingress.className }}
   ingressClassName: {{ . }}
@@ -38,8 +33,7 @@ kind: HTTPRoute
 metadata:
   name: {{ include "trow.name" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 spec:
   {{- if not .Values.httpRoute.parentRefs }}
   {{- fail "httpRoute.parentRefs: at least one Gateway is required when httpRoute.enabled is true" }}

@@ -4,8 +4,7 @@ kind: ServiceMonitor
 metadata:
   name: {{ include "trow.name" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- merge (deepCopy .Values.metrics.labels) (include "trow.labels" . | fromYaml) | toYaml | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" . "overrides" .Values.metrics.labels) | nindent 2 }}
 spec:
   selector:
     matchLabels:
@@ -26,10 +25,13 @@ kind: PrometheusRule
 metadata:
   name: {{ include "trow.name" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- merge (deepCopy .Values.metrics.labels) (include "trow.labels" . | fromYaml) | toYaml | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" . "overrides" .Values.metrics.labels) | nindent 2 }}
 spec:
-  {{- regexReplaceAll "(?m) +$" (.Files.Get "files/alerts.yml" | trim | nindent 2) "" }}
+  {{- /* The file links to the Debian package's copy of the runbooks. */}}
+  {{- $runbooks := "runbook: docs/troubleshooting/alerts.md" }}
+  {{- with .Values.metrics.runbookUrl }}{{ $runbooks = print "runbook_url: " . }}{{ end }}
+  {{- $rules := regexReplaceAllLiteral "runbook_url: [^#]*" (.Files.Get "files/alerts.yml") $runbooks }}
+  {{- regexReplaceAll "(?m) +$" ($rules | trim | nindent 2) "" }}
 {{- end }}
 {{- if .Values.metrics.dashboard }}
 ---
@@ -38,10 +40,8 @@ kind: ConfigMap
 metadata:
   name: {{ include "trow.name" . }}-dashboard
   namespace: {{ .Release.Namespace }}
-  labels:
-    # Grafana's dashboard sidecar selects this label.
-    grafana_dashboard: "1"
-    {{- merge (deepCopy .Values.metrics.labels) (include "trow.labels" . | fromYaml) | toYaml | nindent 4 }}
+  # Grafana's dashboard sidecar selects the label grafana_dashboard.
+  {{- include "trow.metadata" (dict "root" . "labels" (dict "grafana_dashboard" "1") "overrides" .Values.metrics.labels) | nindent 2 }}
 data:
   trow.json: |
     {{- .Files.Get "files/grafana-dashboard.json" | trim | nindent 4 }}

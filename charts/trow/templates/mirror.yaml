@@ -7,6 +7,7 @@
 {{- end }}
 {{- $name := printf "%s-mirror" (include "trow.name" .) }}
 {{- $namespace := default .Release.Namespace .Values.mirror.namespace }}
+{{- $missing := (include "trow.missingDefaults" . | fromYaml).mirror | default dict }}
 {{- $path := .Values.mirror.path }}
 {{- if and (eq .Values.mirror.runtime "crio") (eq $path "/etc/containerd/certs.d") }}{{ $path = "/etc/containers" }}{{ end }}
 apiVersion: v1
@@ -14,21 +15,23 @@ kind: ServiceAccount
 metadata:
   name: {{ $name }}
   namespace: {{ $namespace }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 ---
-# A terminating Pod removes its files from the host only if the DaemonSet was deleted.
+# A terminating Pod removes its files from the host only if the DaemonSet or its namespace is being deleted.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $name }}
   namespace: {{ $namespace }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 rules:
   - apiGroups: [apps]
     resources: [daemonsets]
     resourceNames: [{{ $name }}]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [namespaces]
+    resourceNames: [{{ quote $namespace }}]
     verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -36,8 +39,7 @@ kind: RoleBinding
 metadata:
   name: {{ $name }}
   namespace: {{ $namespace }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -52,8 +54,7 @@ kind: DaemonSet
 metadata:
   name: {{ $name }}
   namespace: {{ $namespace }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 spec:
   selector:
     matchLabels:
@@ -63,31 +64,29 @@ spec:
       maxUnavailable: 100%
   template:
     metadata:
-      labels:
-        {{- include "trow.mirrorSelector" . | nindent 8 }}
+      {{- include "trow.podMetadata" (dict "root" . "component" "mirror" "values" .Values.mirror) | nindent 6 }}
     spec:
       serviceAccountName: {{ $name }}
       enableServiceLinks: false
-      # Run on every Kubernetes node.
+      {{- with dig "tolerations" $missing.tolerations .Values.mirror }}
       tolerations:
-        - operator: Exists
+        {{- include "trow.stringValues" . | nindent 8 }}
+      {{- end }}
       nodeSelector:
-        kubernetes.io/os: linux
-      {{- with .Values.priorityClassName }}
+        {{- include "trow.stringMap" (list (dict "kubernetes.io/os" "linux") .Values.mirror.nodeSelector) | nindent 8 }}
+      {{- with .Values.mirror.affinity }}
+      affinity:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.mirror.priorityClassName | default .Values.priorityClassName }}
       priorityClassName: {{ . }}
       {{- end }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ . }}
-        {{- end }}
+      {{- with include "trow.pullSecrets" . }}
+      {{- . | nindent 6 }}
       {{- end }}
-      # The host directory is owned by root.
-      securityContext:
-        runAsUser: 0
-        runAsGroup: 0
-        seccompProfile:
-          type: RuntimeDefault
+      {{- /* Kubernetes does not relabel hostPath volumes, so SELinux denies writes by the default container type. */}}
+      {{- $selinux := ternary (dict "seLinuxOptions" (dict "type" "spc_t")) dict (not (empty (include "trow.openshift" .))) }}
+      {{- include "trow.renderSecurityContext" (dict "root" . "layers" (list $missing.podSecurityContext $selinux .Values.mirror.podSecurityContext)) | nindent 6 }}
       containers:
         - name: node-config
           image: {{ include "trow.image" . }}
@@ -125,14 +124,11 @@ spec:
               valueFrom:
                 secretKeyRef: { name: {{ . }}, key: username }
             {{- end }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
+          {{- include "trow.renderSecurityContext" (dict "root" . "layers" (list $missing.securityContext .Values.mirror.securityContext)) | nindent 10 }}
+          {{- with dig "resources" $missing.resources .Values.mirror }}
           resources:
-            requests: { cpu: 5m, memory: 16Mi }
-            limits: { memory: 64Mi }
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
           volumeMounts:
             - name: machine
               mountPath: /machine

@@ -4,8 +4,7 @@ kind: NetworkPolicy
 metadata:
   name: {{ include "trow.name" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 spec:
   podSelector:
     matchLabels:

@@ -5,12 +5,7 @@ kind: ServiceAccount
 metadata:
   name: {{ include "trow.serviceAccount" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
-  {{- with .Values.serviceAccount.annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "trow.metadata" (dict "root" . "annotations" .Values.serviceAccount.annotations) | nindent 2 }}
 {{- end }}
 {{- if .Values.kubernetes.enabled }}
 ---
@@ -20,8 +15,7 @@ kind: Role
 metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 rules:
   # Distinguishes a restart from a scale-down.
   - apiGroups: [apps]
@@ -59,8 +53,7 @@ kind: RoleBinding
 metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -76,8 +69,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ include "trow.wideName" . }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [validatingwebhookconfigurations, mutatingwebhookconfigurations]
@@ -92,8 +84,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: {{ include "trow.wideName" . }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -110,8 +101,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ include "trow.wideName" . }}.running
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 rules:
   - apiGroups: [""]
     resources: [pods]
@@ -127,8 +117,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: {{ include "trow.wideName" . }}.running
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole

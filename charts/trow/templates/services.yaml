@@ -1,26 +1,40 @@
+{{- $service := .Values.service -}}
+{{- $external := has $service.type (list "NodePort" "LoadBalancer") -}}
+{{- if and $external $service.nodePort .Values.mirror.enabled (eq (int $service.nodePort) (int .Values.mirror.nodePort)) -}}
+{{- fail "service.nodePort: must differ from mirror.nodePort" -}}
+{{- end -}}
 # For clients.
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "trow.name" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
-  {{- with .Values.service.annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "trow.metadata" (dict "root" . "labels" $service.labels "annotations" $service.annotations) | nindent 2 }}
 spec:
-  type: {{ .Values.service.type }}
-  {{- with include "trow.trafficDistribution" . }}
+  type: {{ $service.type }}
+  {{- if and $external $service.externalTrafficPolicy }}
+  externalTrafficPolicy: {{ $service.externalTrafficPolicy }}
+  {{- end }}
+  {{- range $key, $value := pick $service "loadBalancerClass" "loadBalancerIP" "loadBalancerSourceRanges" }}
+  {{- if and $value (eq $service.type "LoadBalancer") }}
+  {{ $key }}: {{ toJson $value }}
+  {{- end }}
+  {{- end }}
+  {{- with include "trow.trafficDistribution" (dict "root" . "wanted" $service.trafficDistribution) }}
   {{ . }}
+  {{- end }}
+  {{- with include "trow.ipFamilies" . }}
+  {{- . | nindent 2 }}
   {{- end }}
   selector:
     {{- include "trow.selector" . | nindent 4 }}
   ports:
     - name: {{ include "trow.scheme" . }}
-      port: {{ .Values.service.port }}
+      port: {{ $service.port }}
       targetPort: clients
+      {{- if and $external $service.nodePort }}
+      nodePort: {{ int $service.nodePort }}
+      {{- end }}
 ---
 # For peer traffic. Pods need DNS records while they join or shut down.
 apiVersion: v1
@@ -28,12 +42,13 @@ kind: Service
 metadata:
   name: {{ include "trow.name" . }}-peers
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
-    app.kubernetes.io/component: node
+  {{- include "trow.metadata" (dict "root" . "component" "node") | nindent 2 }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
+  {{- with include "trow.ipFamilies" . }}
+  {{- . | nindent 2 }}
+  {{- end }}
   selector:
     {{- include "trow.selector" . | nindent 4 }}
   ports:
@@ -51,9 +66,11 @@ kind: Service
 metadata:
   name: {{ include "trow.name" . }}-webhook
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 spec:
+  {{- with include "trow.ipFamilies" . }}
+  {{- . | nindent 2 }}
+  {{- end }}
   selector:
     {{- include "trow.selector" . | nindent 4 }}
   ports:
@@ -69,12 +86,20 @@ kind: Service
 metadata:
   name: {{ include "trow.name" . }}-mirror
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 spec:
   type: NodePort
-  {{- with include "trow.trafficDistribution" . }}
+  {{- /* A Kubernetes node that runs a Trow Pod is then unaffected by the failure of another node. The others fall back to their zone. */}}
+  {{- $wanted := dig "trafficDistribution" "auto" .Values.mirror }}
+  {{- if eq $wanted "auto" }}
+  {{- $wanted = $service.trafficDistribution }}
+  {{- if and $wanted (semverCompare ">=1.34.0-0" .Capabilities.KubeVersion.Version) }}{{ $wanted = "PreferSameNode" }}{{ end }}
+  {{- end }}
+  {{- with include "trow.trafficDistribution" (dict "root" . "wanted" $wanted) }}
   {{ . }}
+  {{- end }}
+  {{- with include "trow.ipFamilies" . }}
+  {{- . | nindent 2 }}
   {{- end }}
   selector:
     {{- include "trow.selector" . | nindent 4 }}

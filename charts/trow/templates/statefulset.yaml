@@ -6,15 +6,19 @@ kind: StatefulSet
 metadata:
   name: {{ include "trow.name" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 spec:
   replicas: {{ required "replicas: required, because Kubernetes would default to 1 and scale the cluster down" .Values.replicas }}
   serviceName: {{ include "trow.name" . }}-peers
   # OrderedReady would deadlock, because the first Pod cannot form a quorum alone.
   podManagementPolicy: Parallel
+  {{- $strategy := .Values.updateStrategy | default dict }}
   updateStrategy:
-    type: RollingUpdate
+    type: {{ $strategy.type | default "RollingUpdate" }}
+    {{- if and $strategy.rollingUpdate (ne (toString $strategy.type) "OnDelete") }}
+    rollingUpdate:
+      {{- toYaml $strategy.rollingUpdate | nindent 6 }}
+    {{- end }}
   minReadySeconds: 10
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
@@ -25,14 +29,13 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "trow.selector" . | nindent 8 }}
-        {{- with .Values.podLabels }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+        {{- include "trow.stringMap" (list .Values.commonLabels .Values.podLabels (include "trow.selector" . | fromYaml)) | nindent 8 }}
       annotations:
         {{- include "trow.settingsAnnotation" . | nindent 8 }}
-        {{- with .Values.podAnnotations }}
-        {{- toYaml . | nindent 8 }}
+        {{- $container := dict }}
+        {{- if or .Values.extraContainers .Values.extraInitContainers }}{{ $container = dict "kubectl.kubernetes.io/default-container" "trow" }}{{ end }}
+        {{- with include "trow.stringMap" (list $container .Values.podAnnotations) }}
+        {{- . | nindent 8 }}
         {{- end }}
     spec:
       {{- include "trow.pod" . | nindent 6 }}
@@ -41,8 +44,13 @@ spec:
       kind: PersistentVolumeClaim
       metadata:
         name: data
+        {{- /* No commonLabels or commonAnnotations: this template is immutable, so changing them would fail the upgrade. */}}
         labels:
-          {{- include "trow.selector" . | nindent 10 }}
+          {{- include "trow.stringMap" (list .Values.persistence.labels (include "trow.selector" . | fromYaml)) | nindent 10 }}
+        {{- with include "trow.stringMap" (list .Values.persistence.annotations) }}
+        annotations:
+          {{- . | nindent 10 }}
+        {{- end }}
       spec:
         accessModes: {{ toJson .Values.persistence.accessModes }}
         {{- with .Values.persistence.storageClass }}

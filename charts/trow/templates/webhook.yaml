@@ -4,15 +4,13 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration
 metadata:
   name: {{ include "trow.wideName" . }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 {{- if .Values.webhook.mutate }}
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata:
   name: {{ include "trow.wideName" . }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
 {{- end }}
 {{- end }}

@@ -6,11 +6,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   # The leader sets `maxUnavailable` to 0 while blobs are under-replicated, otherwise to 1. Until it is set, ready Pods cannot be evicted.
   # An unready Pod must not block a drain.
@@ -28,11 +29,12 @@ metadata:
   name: trow-mirror
   namespace: trow-machines
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 ---
 # Source: trow/templates/rights.yaml
 apiVersion: v1
@@ -41,11 +43,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 ---
 # Source: trow/templates/configmap.yaml
 apiVersion: v1
@@ -54,11 +57,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 data:
   # Read only by Pods of earlier charts that restart during the upgrade. Other Pods use their trow.io/settings annotation.
   trow.toml: |
@@ -197,11 +201,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.roles
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [roles, clusterroles, rolebindings, clusterrolebindings]
@@ -214,11 +219,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.pull
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [trow.io]
     resources: [repositories]
@@ -231,11 +237,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.push
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [trow.io]
     resources: [repositories]
@@ -248,11 +255,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.audience
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [""]
     resources: ["trow"]
@@ -265,11 +273,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.running
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [""]
     resources: [pods]
@@ -287,11 +296,12 @@ kind: ClusterRoleBinding
 metadata:
   name: trow.trow.roles
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -307,11 +317,12 @@ kind: ClusterRoleBinding
 metadata:
   name: trow.trow.audience
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -327,11 +338,12 @@ kind: ClusterRoleBinding
 metadata:
   name: trow.trow.running
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -342,22 +354,27 @@ subjects:
     namespace: trow
 ---
 # Source: trow/templates/mirror.yaml
-# A terminating Pod removes its files from the host only if the DaemonSet was deleted.
+# A terminating Pod removes its files from the host only if the DaemonSet or its namespace is being deleted.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: trow-mirror
   namespace: trow-machines
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [apps]
     resources: [daemonsets]
     resourceNames: [trow-mirror]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [namespaces]
+    resourceNames: ["trow-machines"]
     verbs: [get]
 ---
 # Source: trow/templates/rights.yaml
@@ -368,11 +385,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   # Distinguishes a restart from a scale-down.
   - apiGroups: [apps]
@@ -412,11 +430,12 @@ metadata:
   name: trow-mirror
   namespace: trow-machines
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -433,11 +452,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -455,11 +475,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   type: ClusterIP
   trafficDistribution: PreferSameZone
@@ -480,12 +501,13 @@ metadata:
   name: trow-peers
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
-    app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trow-1.0.0
     app.kubernetes.io/component: node
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -509,14 +531,15 @@ metadata:
   name: trow-mirror
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   type: NodePort
-  trafficDistribution: PreferSameZone
+  trafficDistribution: PreferSameNode
   selector:
     app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
@@ -534,11 +557,12 @@ metadata:
   name: trow-mirror
   namespace: trow-machines
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   selector:
     matchLabels:
@@ -551,21 +575,19 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: trow
-        app.kubernetes.io/instance: trow
         app.kubernetes.io/component: mirror
+        app.kubernetes.io/instance: trow
+        app.kubernetes.io/name: trow
     spec:
       serviceAccountName: trow-mirror
       enableServiceLinks: false
-      # Run on every Kubernetes node.
       tolerations:
         - operator: Exists
       nodeSelector:
         kubernetes.io/os: linux
-      # The host directory is owned by root.
       securityContext:
-        runAsUser: 0
         runAsGroup: 0
+        runAsUser: 0
         seccompProfile:
           type: RuntimeDefault
       containers:
@@ -588,12 +610,16 @@ spec:
                   fieldPath: status.hostIP
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           resources:
-            requests: { cpu: 5m, memory: 16Mi }
-            limits: { memory: 64Mi }
+            limits:
+              memory: 64Mi
+            requests:
+              cpu: 5m
+              memory: 16Mi
           volumeMounts:
             - name: machine
               mountPath: /machine
@@ -610,11 +636,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   replicas: 3
   serviceName: trow-peers
@@ -634,9 +661,9 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: trow
-        app.kubernetes.io/instance: trow
         app.kubernetes.io/component: node
+        app.kubernetes.io/instance: trow
+        app.kubernetes.io/name: trow
       annotations:
         trow.io/settings: |
           [auth]
@@ -670,12 +697,11 @@ spec:
       # Allows a node to hand over its blobs during a scale-down, or to wait while the quorum depends on it.
       terminationGracePeriodSeconds: 21600
       securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        # Otherwise each start changes the owner of every blob.
-        fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
       # Lets the CLI in this Pod connect with a hostname that the certificate covers.
@@ -749,9 +775,10 @@ spec:
                 seconds: 10
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           resources:
             limits:
               memory: 1Gi
@@ -796,9 +823,9 @@ spec:
       metadata:
         name: data
         labels:
-          app.kubernetes.io/name: trow
-          app.kubernetes.io/instance: trow
           app.kubernetes.io/component: node
+          app.kubernetes.io/instance: trow
+          app.kubernetes.io/name: trow
       spec:
         accessModes: ["ReadWriteOnce"]
         resources:
@@ -813,12 +840,13 @@ metadata:
   name: trow-test
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
-    app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trow-1.0.0
     app.kubernetes.io/component: test
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -827,10 +855,11 @@ spec:
   automountServiceAccountToken: false
   enableServiceLinks: false
   securityContext:
+    fsGroup: 65532
+    fsGroupChangePolicy: OnRootMismatch
+    runAsGroup: 65532
     runAsNonRoot: true
     runAsUser: 65532
-    runAsGroup: 65532
-    fsGroup: 65532
     seccompProfile:
       type: RuntimeDefault
   containers:
@@ -847,9 +876,10 @@ spec:
           value: /tls/tls.crt
       securityContext:
         allowPrivilegeEscalation: false
-        readOnlyRootFilesystem: true
         capabilities:
-          drop: [ALL]
+          drop:
+          - ALL
+        readOnlyRootFilesystem: true
       resources:
         requests: { cpu: 10m, memory: 32Mi }
         limits: { cpu: 500m, memory: 128Mi }
@@ -883,12 +913,13 @@ metadata:
   name: trow-config-check
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
-    app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trow-1.0.0
     app.kubernetes.io/component: config-check
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
   annotations:
     helm.sh/hook: pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -899,17 +930,17 @@ spec:
   ttlSecondsAfterFinished: 86400
   template:
     metadata:
-      # No label in common with the nodes, so that their selectors and anti-affinity rules do not match.
+      # The selectors and anti-affinity rules of the nodes must not match this Pod.
+      # Sidecar injection is disabled, because a service mesh sidecar would keep the Job from completing.
       labels:
-        app.kubernetes.io/name: trow-config-check
         app.kubernetes.io/component: config-check
-        # A service mesh sidecar would keep the Job from completing.
+        app.kubernetes.io/name: trow-config-check
         sidecar.istio.io/inject: "false"
+      # trow.io/htpasswd and trow.io/webhooks.yaml are placeholders for the files of the ConfigMap.
       annotations:
         linkerd.io/inject: disabled
-        # Placeholders for the files of the ConfigMap.
         trow.io/htpasswd: ""
-        trow.io/webhooks.yaml: "validating: []"
+        trow.io/webhooks.yaml: 'validating: []'
         trow.io/settings: |
           [auth]
             anonymous_pull = true
@@ -939,10 +970,11 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       containers:
@@ -975,9 +1007,10 @@ spec:
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           resources:
             requests: { cpu: 10m, memory: 32Mi }
             limits: { cpu: 500m, memory: 128Mi }

@@ -6,11 +6,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   # The leader sets `maxUnavailable` to 0 while blobs are under-replicated, otherwise to 1. Until it is set, ready Pods cannot be evicted.
   # An unready Pod must not block a drain.
@@ -28,11 +29,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 ---
 # Source: trow/templates/configmap.yaml
 apiVersion: v1
@@ -41,11 +43,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 data:
   # Read only by Pods of earlier charts that restart during the upgrade. Other Pods use their trow.io/settings annotation.
   trow.toml: |
@@ -185,14 +188,15 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   name: imagepolicies.trow.io
+  # Kept on uninstall, because deleting the CRD would delete every ImagePolicy.
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
   annotations:
-    # Deleting the CRD would delete every ImagePolicy.
     helm.sh/resource-policy: keep
 spec:
   group: trow.io
@@ -530,11 +534,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.roles
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [roles, clusterroles, rolebindings, clusterrolebindings]
@@ -547,11 +552,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.pull
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [trow.io]
     resources: [repositories]
@@ -564,11 +570,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.push
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [trow.io]
     resources: [repositories]
@@ -581,11 +588,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.audience
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [""]
     resources: ["trow"]
@@ -597,11 +605,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [validatingwebhookconfigurations, mutatingwebhookconfigurations]
@@ -619,11 +628,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.running
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [""]
     resources: [pods]
@@ -641,11 +651,12 @@ kind: ClusterRoleBinding
 metadata:
   name: trow.trow.roles
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -661,11 +672,12 @@ kind: ClusterRoleBinding
 metadata:
   name: trow.trow.audience
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -681,11 +693,12 @@ kind: ClusterRoleBinding
 metadata:
   name: trow.trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -701,11 +714,12 @@ kind: ClusterRoleBinding
 metadata:
   name: trow.trow.running
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -723,11 +737,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   # Distinguishes a restart from a scale-down.
   - apiGroups: [apps]
@@ -767,11 +782,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -789,11 +805,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   type: ClusterIP
   trafficDistribution: PreferSameZone
@@ -814,12 +831,13 @@ metadata:
   name: trow-peers
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
-    app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trow-1.0.0
     app.kubernetes.io/component: node
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -843,11 +861,12 @@ metadata:
   name: trow-webhook
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   selector:
     app.kubernetes.io/name: trow
@@ -865,11 +884,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   replicas: 3
   serviceName: trow-peers
@@ -889,9 +909,9 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: trow
-        app.kubernetes.io/instance: trow
         app.kubernetes.io/component: node
+        app.kubernetes.io/instance: trow
+        app.kubernetes.io/name: trow
       annotations:
         trow.io/settings: |
           [auth]
@@ -926,12 +946,11 @@ spec:
       # Allows a node to hand over its blobs during a scale-down, or to wait while the quorum depends on it.
       terminationGracePeriodSeconds: 21600
       securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        # Otherwise each start changes the owner of every blob.
-        fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
       topologySpreadConstraints:
@@ -999,9 +1018,10 @@ spec:
                 seconds: 10
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           resources:
             limits:
               memory: 1Gi
@@ -1034,9 +1054,9 @@ spec:
       metadata:
         name: data
         labels:
-          app.kubernetes.io/name: trow
-          app.kubernetes.io/instance: trow
           app.kubernetes.io/component: node
+          app.kubernetes.io/instance: trow
+          app.kubernetes.io/name: trow
       spec:
         accessModes: ["ReadWriteOnce"]
         resources:
@@ -1050,11 +1070,12 @@ kind: ValidatingWebhookConfiguration
 metadata:
   name: trow.trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 ---
 # Source: trow/templates/tests/healthy.yaml
 # `helm test`: every node is up and has caught up.
@@ -1064,12 +1085,13 @@ metadata:
   name: trow-test
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
-    app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trow-1.0.0
     app.kubernetes.io/component: test
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -1078,10 +1100,11 @@ spec:
   automountServiceAccountToken: false
   enableServiceLinks: false
   securityContext:
+    fsGroup: 65532
+    fsGroupChangePolicy: OnRootMismatch
+    runAsGroup: 65532
     runAsNonRoot: true
     runAsUser: 65532
-    runAsGroup: 65532
-    fsGroup: 65532
     seccompProfile:
       type: RuntimeDefault
   containers:
@@ -1096,9 +1119,10 @@ spec:
           value: /cluster/admin.token
       securityContext:
         allowPrivilegeEscalation: false
-        readOnlyRootFilesystem: true
         capabilities:
-          drop: [ALL]
+          drop:
+          - ALL
+        readOnlyRootFilesystem: true
       resources:
         requests: { cpu: 10m, memory: 32Mi }
         limits: { cpu: 500m, memory: 128Mi }
@@ -1123,12 +1147,13 @@ metadata:
   name: trow-config-check
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
-    app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trow-1.0.0
     app.kubernetes.io/component: config-check
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
   annotations:
     helm.sh/hook: pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -1139,17 +1164,17 @@ spec:
   ttlSecondsAfterFinished: 86400
   template:
     metadata:
-      # No label in common with the nodes, so that their selectors and anti-affinity rules do not match.
+      # The selectors and anti-affinity rules of the nodes must not match this Pod.
+      # Sidecar injection is disabled, because a service mesh sidecar would keep the Job from completing.
       labels:
-        app.kubernetes.io/name: trow-config-check
         app.kubernetes.io/component: config-check
-        # A service mesh sidecar would keep the Job from completing.
+        app.kubernetes.io/name: trow-config-check
         sidecar.istio.io/inject: "false"
+      # trow.io/htpasswd and trow.io/webhooks.yaml are placeholders for the files of the ConfigMap.
       annotations:
         linkerd.io/inject: disabled
-        # Placeholders for the files of the ConfigMap.
         trow.io/htpasswd: ""
-        trow.io/webhooks.yaml: "validating: []"
+        trow.io/webhooks.yaml: 'validating: []'
         trow.io/settings: |
           [auth]
             anonymous_pull = true
@@ -1180,10 +1205,11 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       containers:
@@ -1212,9 +1238,10 @@ spec:
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           resources:
             requests: { cpu: 10m, memory: 32Mi }
             limits: { cpu: 500m, memory: 128Mi }

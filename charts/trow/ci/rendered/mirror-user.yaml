@@ -6,11 +6,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   # The leader sets `maxUnavailable` to 0 while blobs are under-replicated, otherwise to 1. Until it is set, ready Pods cannot be evicted.
   # An unready Pod must not block a drain.
@@ -28,11 +29,12 @@ metadata:
   name: trow-mirror
   namespace: trow-machines
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 ---
 # Source: trow/templates/rights.yaml
 apiVersion: v1
@@ -41,11 +43,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 ---
 # Source: trow/templates/configmap.yaml
 apiVersion: v1
@@ -54,11 +57,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 data:
   # Read only by Pods of earlier charts that restart during the upgrade. Other Pods use their trow.io/settings annotation.
   trow.toml: |
@@ -199,11 +203,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.roles
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [roles, clusterroles, rolebindings, clusterrolebindings]
@@ -216,11 +221,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.pull
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [trow.io]
     resources: [repositories]
@@ -233,11 +239,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.push
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [trow.io]
     resources: [repositories]
@@ -250,11 +257,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.audience
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [""]
     resources: ["trow"]
@@ -266,11 +274,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [validatingwebhookconfigurations, mutatingwebhookconfigurations]
@@ -288,11 +297,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.running
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [""]
     resources: [pods]
@@ -310,11 +320,12 @@ kind: ClusterRoleBinding
 metadata:
   name: trow.trow.roles
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -330,11 +341,12 @@ kind: ClusterRoleBinding
 metadata:
   name: trow.trow.audience
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -350,11 +362,12 @@ kind: ClusterRoleBinding
 metadata:
   name: trow.trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -370,11 +383,12 @@ kind: ClusterRoleBinding
 metadata:
   name: trow.trow.running
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -385,22 +399,27 @@ subjects:
     namespace: trow
 ---
 # Source: trow/templates/mirror.yaml
-# A terminating Pod removes its files from the host only if the DaemonSet was deleted.
+# A terminating Pod removes its files from the host only if the DaemonSet or its namespace is being deleted.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: trow-mirror
   namespace: trow-machines
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [apps]
     resources: [daemonsets]
     resourceNames: [trow-mirror]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [namespaces]
+    resourceNames: ["trow-machines"]
     verbs: [get]
 ---
 # Source: trow/templates/rights.yaml
@@ -411,11 +430,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   # Distinguishes a restart from a scale-down.
   - apiGroups: [apps]
@@ -455,11 +475,12 @@ metadata:
   name: trow-mirror
   namespace: trow-machines
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -476,11 +497,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -498,11 +520,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   type: ClusterIP
   trafficDistribution: PreferSameZone
@@ -523,12 +546,13 @@ metadata:
   name: trow-peers
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
-    app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trow-1.0.0
     app.kubernetes.io/component: node
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -552,11 +576,12 @@ metadata:
   name: trow-webhook
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   selector:
     app.kubernetes.io/name: trow
@@ -575,14 +600,15 @@ metadata:
   name: trow-mirror
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   type: NodePort
-  trafficDistribution: PreferSameZone
+  trafficDistribution: PreferSameNode
   selector:
     app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
@@ -600,11 +626,12 @@ metadata:
   name: trow-mirror
   namespace: trow-machines
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   selector:
     matchLabels:
@@ -617,21 +644,19 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: trow
-        app.kubernetes.io/instance: trow
         app.kubernetes.io/component: mirror
+        app.kubernetes.io/instance: trow
+        app.kubernetes.io/name: trow
     spec:
       serviceAccountName: trow-mirror
       enableServiceLinks: false
-      # Run on every Kubernetes node.
       tolerations:
         - operator: Exists
       nodeSelector:
         kubernetes.io/os: linux
-      # The host directory is owned by root.
       securityContext:
-        runAsUser: 0
         runAsGroup: 0
+        runAsUser: 0
         seccompProfile:
           type: RuntimeDefault
       containers:
@@ -667,12 +692,16 @@ spec:
                 secretKeyRef: { name: trow-machines, key: username }
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           resources:
-            requests: { cpu: 5m, memory: 16Mi }
-            limits: { memory: 64Mi }
+            limits:
+              memory: 64Mi
+            requests:
+              cpu: 5m
+              memory: 16Mi
           volumeMounts:
             - name: machine
               mountPath: /machine
@@ -702,11 +731,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   replicas: 3
   serviceName: trow-peers
@@ -726,9 +756,9 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: trow
-        app.kubernetes.io/instance: trow
         app.kubernetes.io/component: node
+        app.kubernetes.io/instance: trow
+        app.kubernetes.io/name: trow
       annotations:
         trow.io/settings: |
           [auth]
@@ -763,12 +793,11 @@ spec:
       # Allows a node to hand over its blobs during a scale-down, or to wait while the quorum depends on it.
       terminationGracePeriodSeconds: 21600
       securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        # Otherwise each start changes the owner of every blob.
-        fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
       topologySpreadConstraints:
@@ -836,9 +865,10 @@ spec:
                 seconds: 10
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           resources:
             limits:
               memory: 1Gi
@@ -881,9 +911,9 @@ spec:
       metadata:
         name: data
         labels:
-          app.kubernetes.io/name: trow
-          app.kubernetes.io/instance: trow
           app.kubernetes.io/component: node
+          app.kubernetes.io/instance: trow
+          app.kubernetes.io/name: trow
       spec:
         accessModes: ["ReadWriteOnce"]
         resources:
@@ -897,11 +927,12 @@ kind: ValidatingWebhookConfiguration
 metadata:
   name: trow.trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 ---
 # Source: trow/templates/tests/healthy.yaml
 # `helm test`: every node is up and has caught up.
@@ -911,12 +942,13 @@ metadata:
   name: trow-test
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
-    app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trow-1.0.0
     app.kubernetes.io/component: test
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -925,10 +957,11 @@ spec:
   automountServiceAccountToken: false
   enableServiceLinks: false
   securityContext:
+    fsGroup: 65532
+    fsGroupChangePolicy: OnRootMismatch
+    runAsGroup: 65532
     runAsNonRoot: true
     runAsUser: 65532
-    runAsGroup: 65532
-    fsGroup: 65532
     seccompProfile:
       type: RuntimeDefault
   containers:
@@ -943,9 +976,10 @@ spec:
           value: /cluster/admin.token
       securityContext:
         allowPrivilegeEscalation: false
-        readOnlyRootFilesystem: true
         capabilities:
-          drop: [ALL]
+          drop:
+          - ALL
+        readOnlyRootFilesystem: true
       resources:
         requests: { cpu: 10m, memory: 32Mi }
         limits: { cpu: 500m, memory: 128Mi }
@@ -970,12 +1004,13 @@ metadata:
   name: trow-config-check
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
-    app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trow-1.0.0
     app.kubernetes.io/component: config-check
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
   annotations:
     helm.sh/hook: pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -986,17 +1021,17 @@ spec:
   ttlSecondsAfterFinished: 86400
   template:
     metadata:
-      # No label in common with the nodes, so that their selectors and anti-affinity rules do not match.
+      # The selectors and anti-affinity rules of the nodes must not match this Pod.
+      # Sidecar injection is disabled, because a service mesh sidecar would keep the Job from completing.
       labels:
-        app.kubernetes.io/name: trow-config-check
         app.kubernetes.io/component: config-check
-        # A service mesh sidecar would keep the Job from completing.
+        app.kubernetes.io/name: trow-config-check
         sidecar.istio.io/inject: "false"
+      # trow.io/htpasswd and trow.io/webhooks.yaml are placeholders for the files of the ConfigMap.
       annotations:
         linkerd.io/inject: disabled
-        # Placeholders for the files of the ConfigMap.
         trow.io/htpasswd: ""
-        trow.io/webhooks.yaml: "validating: []"
+        trow.io/webhooks.yaml: 'validating: []'
         trow.io/settings: |
           [auth]
             anonymous_pull = false
@@ -1027,10 +1062,11 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       containers:
@@ -1059,9 +1095,10 @@ spec:
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           resources:
             requests: { cpu: 10m, memory: 32Mi }
             limits: { cpu: 500m, memory: 128Mi }

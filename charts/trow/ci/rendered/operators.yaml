@@ -6,11 +6,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   # The leader sets `maxUnavailable` to 0 while blobs are under-replicated, otherwise to 1. Until it is set, ready Pods cannot be evicted.
   # An unready Pod must not block a drain.
@@ -28,11 +29,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 ---
 # Source: trow/templates/configmap.yaml
 apiVersion: v1
@@ -41,11 +43,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 data:
   # Read only by Pods of earlier charts that restart during the upgrade. Other Pods use their trow.io/settings annotation.
   trow.toml: |
@@ -185,15 +188,16 @@ kind: ConfigMap
 metadata:
   name: trow-dashboard
   namespace: trow
+  # Grafana's dashboard sidecar selects the label grafana_dashboard.
   labels:
-    # Grafana's dashboard sidecar selects this label.
-    grafana_dashboard: "1"
     app.kubernetes.io/instance: trow
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: trow
     app.kubernetes.io/version: 1.0.0
+    grafana_dashboard: "1"
     helm.sh/chart: trow-1.0.0
     release: monitoring
+    trow.io/namespace: trow
 data:
   trow.json: |
     {
@@ -1869,11 +1873,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.roles
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [roles, clusterroles, rolebindings, clusterrolebindings]
@@ -1886,11 +1891,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.pull
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [trow.io]
     resources: [repositories]
@@ -1903,11 +1909,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.push
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [trow.io]
     resources: [repositories]
@@ -1920,11 +1927,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.audience
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [""]
     resources: ["trow"]
@@ -1936,11 +1944,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [validatingwebhookconfigurations, mutatingwebhookconfigurations]
@@ -1958,11 +1967,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.running
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [""]
     resources: [pods]
@@ -1980,11 +1990,12 @@ kind: ClusterRoleBinding
 metadata:
   name: trow.trow.roles
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -2000,11 +2011,12 @@ kind: ClusterRoleBinding
 metadata:
   name: trow.trow.audience
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -2020,11 +2032,12 @@ kind: ClusterRoleBinding
 metadata:
   name: trow.trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -2040,11 +2053,12 @@ kind: ClusterRoleBinding
 metadata:
   name: trow.trow.running
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -2062,11 +2076,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   # Distinguishes a restart from a scale-down.
   - apiGroups: [apps]
@@ -2106,11 +2121,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -2128,11 +2144,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   type: ClusterIP
   trafficDistribution: PreferSameZone
@@ -2153,12 +2170,13 @@ metadata:
   name: trow-peers
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
-    app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trow-1.0.0
     app.kubernetes.io/component: node
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -2182,11 +2200,12 @@ metadata:
   name: trow-webhook
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   selector:
     app.kubernetes.io/name: trow
@@ -2204,11 +2223,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   replicas: 3
   serviceName: trow-peers
@@ -2228,9 +2248,9 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: trow
-        app.kubernetes.io/instance: trow
         app.kubernetes.io/component: node
+        app.kubernetes.io/instance: trow
+        app.kubernetes.io/name: trow
       annotations:
         trow.io/settings: |
           [auth]
@@ -2265,12 +2285,11 @@ spec:
       # Allows a node to hand over its blobs during a scale-down, or to wait while the quorum depends on it.
       terminationGracePeriodSeconds: 21600
       securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        # Otherwise each start changes the owner of every blob.
-        fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
       topologySpreadConstraints:
@@ -2338,9 +2357,10 @@ spec:
                 seconds: 10
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           resources:
             limits:
               memory: 1Gi
@@ -2373,9 +2393,9 @@ spec:
       metadata:
         name: data
         labels:
-          app.kubernetes.io/name: trow
-          app.kubernetes.io/instance: trow
           app.kubernetes.io/component: node
+          app.kubernetes.io/instance: trow
+          app.kubernetes.io/name: trow
       spec:
         accessModes: ["ReadWriteOnce"]
         resources:
@@ -2389,11 +2409,12 @@ kind: ValidatingWebhookConfiguration
 metadata:
   name: trow.trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 ---
 # Source: trow/templates/ingress.yaml
 apiVersion: gateway.networking.k8s.io/v1
@@ -2402,11 +2423,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   parentRefs:
     - name: public
@@ -2433,11 +2455,14 @@ metadata:
     app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
     release: monitoring
+    trow.io/namespace: trow
 spec:
   # Prometheus alerting rules for Trow. Add this file to `rule_files`.
   #
   # The `instance` label identifies a node, and the `namespace` label a cluster.
   # Outside Kubernetes, add a `namespace` label if one Prometheus scrapes several clusters.
+  #
+  # Each `runbook_url` points to the manual in the Debian package. Replace it if you publish the manual on a web server.
   groups:
     - name: trow
       rules:
@@ -2451,7 +2476,7 @@ spec:
             description: >-
               Check that the node is running, and that `ops.listen` and the firewall allow Prometheus to connect.
               While no node is scraped, no other Trow alert can fire.
-            runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trownotscraped
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trownotscraped
 
         - alert: TrowNoQuorum
           expr: trow_raft_quorum == 0
@@ -2463,7 +2488,7 @@ spec:
             description: >-
               The node rejects writes and may serve stale tags. Pulls by digest still work.
               Run `trow cluster status` on it to find the unreachable nodes, then start them or fix the network.
-            runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trownoquorum
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trownoquorum
 
         - alert: TrowNodeDown
           expr: max by (namespace) (trow_members{state="down"}) > 0
@@ -2475,7 +2500,7 @@ spec:
             description: >-
               Run `trow cluster status` to identify the nodes, and restart them.
               Remove a node only if its disk is permanently lost, because it may store the last replica of a blob.
-            runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trownodedown
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trownodedown
 
         - alert: TrowLostBlobs
           expr: max by (namespace) (trow_lost_blobs) > 0
@@ -2486,7 +2511,7 @@ spec:
             description: >-
               Run `trow lost list` to find the images that cannot be pulled.
               Start a node that still stores the blobs, or run `trow lost repair BACKUP_DIR`.
-            runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowlostblobs
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowlostblobs
 
         - alert: TrowNodeProblem
           expr: trow_node_problem > 0
@@ -2497,7 +2522,7 @@ spec:
             summary: "{{ $labels.instance }} reports a problem: {{ $labels.kind }}"
             description: >-
               The node needs operator attention. Run `trow cluster status` for details and the recommended fix.
-            runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trownodeproblem
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trownodeproblem
 
         - alert: TrowBackupOverdue
           # For nightly backups. It cannot fire before the first successful one.
@@ -2509,7 +2534,7 @@ spec:
             description: >-
               Check the output of the last `trow backup`, or the backup Job's log on Kubernetes.
               Exit code 4 means that the backup is incomplete because of lost blobs. Run `trow lost list`.
-            runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowbackupoverdue
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowbackupoverdue
 
         - alert: TrowUnderReplicated
           expr: sum by (namespace) (trow_under_replicated_blobs) > 0
@@ -2521,7 +2546,7 @@ spec:
             description: >-
               Blobs have been under-replicated for 20 minutes. Check `trow cluster status` for full disks.
               If trow_repair_bytes_total is increasing, repair is making progress, and you can raise `repair.rate`.
-            runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowunderreplicated
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowunderreplicated
 
         - alert: TrowDamagedBlobs
           expr: increase(trow_damaged_blobs_total[1h]) > 0
@@ -2532,7 +2557,7 @@ spec:
             description: >-
               Trow quarantines corrupt files and fetches intact replicas from other nodes.
               If the alert recurs, replace the disk.
-            runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowdamagedblobs
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowdamagedblobs
 
         - alert: TrowWrongMetadata
           expr: trow_scrub_state_wrong > 0
@@ -2544,7 +2569,7 @@ spec:
             description: >-
               The scrub could not repair the metadata automatically.
               Run `trow cluster status` to see whether to start other nodes or replace this one.
-            runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowwrongmetadata
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowwrongmetadata
 
         - alert: TrowDiskNearlyFull
           # The cache counts as free space, because it is evicted when space is needed.
@@ -2557,7 +2582,7 @@ spec:
             description: >-
               Pushes fail with HTTP 507 when the disk is full.
               Free up space, expand the disk or add a node.
-            runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowdisknearlyfull
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowdisknearlyfull
 
         - alert: TrowUploadsNearLimit
           expr: trow_uploads_used_ratio > 0.8
@@ -2569,7 +2594,7 @@ spec:
             description: >-
               At the limit, new uploads are rejected with HTTP 429.
               Raise `uploads.max_sessions` and `uploads.max_bytes`, or lower `uploads.expiry` if clients abandon uploads.
-            runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowuploadsnearlimit
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowuploadsnearlimit
 
         - alert: TrowServerErrors
           expr: >-
@@ -2583,7 +2608,7 @@ spec:
             description: >-
               Search the node's log for status=5, then for the request_id of a failed request.
               503 usually means too few reachable nodes, 507 a full disk, and 500 an internal error.
-            runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowservererrors
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowservererrors
 
         - alert: TrowFsyncSlow
           expr: histogram_quantile(0.99, sum by (instance, le) (rate(trow_raft_log_fsync_seconds_bucket[5m]))) > 0.1
@@ -2595,7 +2620,7 @@ spec:
             description: >-
               Every write waits for an fsync on a majority of the voters.
               Move the data directory to a faster or dedicated disk, or reduce other I/O on it.
-            runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowfsyncslow
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowfsyncslow
 
         - alert: TrowElections
           expr: increase(trow_raft_elections_total[15m]) > 3
@@ -2606,7 +2631,7 @@ spec:
             description: >-
               Check for restarts, slow disks, CPU overload and packet loss.
               On high-latency networks, raise `raft.heartbeat` and `raft.election`.
-            runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowelections
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowelections
 
         - alert: TrowCertificateExpires
           expr: trow_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
@@ -2616,7 +2641,7 @@ spec:
             summary: "The TLS certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
             description: >-
               Replace the files in `server.tls.cert` and `server.tls.key`. Trow reloads them without a restart.
-            runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowcertificateexpires
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowcertificateexpires
 
         - alert: TrowWebhookCertificateExpires
           expr: trow_webhook_certificate_expiry_timestamp_seconds - time() < 14 * 86400 or trow_webhook_ca_expiry_timestamp_seconds - time() < 45 * 86400
@@ -2627,7 +2652,7 @@ spec:
             description: >-
               If the CA is expiring, make sure that caBundle contains the output of `trow webhook ca`.
               If a certificate that you provided is expiring, replace it. Otherwise, check the node's log for renewal errors.
-            runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowwebhookcertificateexpires
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowwebhookcertificateexpires
 
         - alert: TrowRobotExpires
           expr: max by (namespace, robot) (trow_robot_expiry_timestamp_seconds) - time() < 14 * 86400
@@ -2638,7 +2663,7 @@ spec:
             description: >-
               Run `trow robot rotate NAME` and update the clients within a day.
               If the account is unused, run `trow robot delete NAME`.
-            runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowrobotexpires
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowrobotexpires
 
         - alert: TrowKubernetesSilent
           # The metric is 0 while the API is reachable.
@@ -2650,7 +2675,7 @@ spec:
             description: >-
               Pulls and admission continue, but scaling, PodDisruptionBudget updates and ImagePolicy changes are delayed.
               Check the node's log, the API server, and any NetworkPolicy that restricts egress from Trow's Pods.
-            runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowkubernetessilent
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowkubernetessilent
 
         - alert: TrowPeerCertificateNotRenewed
           expr: trow_peer_certificate_expiry_timestamp_seconds - time() < 20 * 86400
@@ -2661,7 +2686,7 @@ spec:
             description: >-
               The certificate is normally renewed a month before it expires. Check the node's log for the cause.
               Restarting the node issues a new certificate.
-            runbook_url: https://github.com/trow-registry/trow/blob/main/docs/troubleshooting/alerts.md#trowpeercertificatenotrenewed
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowpeercertificatenotrenewed
 ---
 # Source: trow/templates/metrics.yaml
 apiVersion: monitoring.coreos.com/v1
@@ -2676,6 +2701,7 @@ metadata:
     app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
     release: monitoring
+    trow.io/namespace: trow
 spec:
   selector:
     matchLabels:
@@ -2699,12 +2725,13 @@ metadata:
   name: trow-test
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
-    app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trow-1.0.0
     app.kubernetes.io/component: test
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -2713,10 +2740,11 @@ spec:
   automountServiceAccountToken: false
   enableServiceLinks: false
   securityContext:
+    fsGroup: 65532
+    fsGroupChangePolicy: OnRootMismatch
+    runAsGroup: 65532
     runAsNonRoot: true
     runAsUser: 65532
-    runAsGroup: 65532
-    fsGroup: 65532
     seccompProfile:
       type: RuntimeDefault
   containers:
@@ -2731,9 +2759,10 @@ spec:
           value: /cluster/admin.token
       securityContext:
         allowPrivilegeEscalation: false
-        readOnlyRootFilesystem: true
         capabilities:
-          drop: [ALL]
+          drop:
+          - ALL
+        readOnlyRootFilesystem: true
       resources:
         requests: { cpu: 10m, memory: 32Mi }
         limits: { cpu: 500m, memory: 128Mi }
@@ -2758,12 +2787,13 @@ metadata:
   name: trow-config-check
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
-    app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trow-1.0.0
     app.kubernetes.io/component: config-check
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
   annotations:
     helm.sh/hook: pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -2774,17 +2804,17 @@ spec:
   ttlSecondsAfterFinished: 86400
   template:
     metadata:
-      # No label in common with the nodes, so that their selectors and anti-affinity rules do not match.
+      # The selectors and anti-affinity rules of the nodes must not match this Pod.
+      # Sidecar injection is disabled, because a service mesh sidecar would keep the Job from completing.
       labels:
-        app.kubernetes.io/name: trow-config-check
         app.kubernetes.io/component: config-check
-        # A service mesh sidecar would keep the Job from completing.
+        app.kubernetes.io/name: trow-config-check
         sidecar.istio.io/inject: "false"
+      # trow.io/htpasswd and trow.io/webhooks.yaml are placeholders for the files of the ConfigMap.
       annotations:
         linkerd.io/inject: disabled
-        # Placeholders for the files of the ConfigMap.
         trow.io/htpasswd: ""
-        trow.io/webhooks.yaml: "validating: []"
+        trow.io/webhooks.yaml: 'validating: []'
         trow.io/settings: |
           [auth]
             anonymous_pull = true
@@ -2815,10 +2845,11 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       containers:
@@ -2847,9 +2878,10 @@ spec:
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           resources:
             requests: { cpu: 10m, memory: 32Mi }
             limits: { cpu: 500m, memory: 128Mi }

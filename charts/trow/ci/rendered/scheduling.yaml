@@ -6,11 +6,12 @@ metadata:
   name: images
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   # The leader sets `maxUnavailable` to 0 while blobs are under-replicated, otherwise to 1. Until it is set, ready Pods cannot be evicted.
   # An unready Pod must not block a drain.
@@ -28,11 +29,12 @@ metadata:
   name: images
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 data:
   # Read only by Pods of earlier charts that restart during the upgrade. Other Pods use their trow.io/settings annotation.
   trow.toml: |
@@ -173,11 +175,12 @@ kind: ClusterRole
 metadata:
   name: images.trow.roles
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [roles, clusterroles, rolebindings, clusterrolebindings]
@@ -190,11 +193,12 @@ kind: ClusterRole
 metadata:
   name: images.trow.pull
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [trow.io]
     resources: [repositories]
@@ -207,11 +211,12 @@ kind: ClusterRole
 metadata:
   name: images.trow.push
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [trow.io]
     resources: [repositories]
@@ -224,11 +229,12 @@ kind: ClusterRole
 metadata:
   name: images.trow.audience
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [""]
     resources: ["trow"]
@@ -240,11 +246,12 @@ kind: ClusterRole
 metadata:
   name: images.trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [validatingwebhookconfigurations, mutatingwebhookconfigurations]
@@ -262,11 +269,12 @@ kind: ClusterRole
 metadata:
   name: images.trow.running
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [""]
     resources: [pods]
@@ -284,11 +292,12 @@ kind: ClusterRoleBinding
 metadata:
   name: images.trow.roles
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -304,11 +313,12 @@ kind: ClusterRoleBinding
 metadata:
   name: images.trow.audience
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -324,11 +334,12 @@ kind: ClusterRoleBinding
 metadata:
   name: images.trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -344,11 +355,12 @@ kind: ClusterRoleBinding
 metadata:
   name: images.trow.running
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -366,11 +378,12 @@ metadata:
   name: images
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   # Distinguishes a restart from a scale-down.
   - apiGroups: [apps]
@@ -410,11 +423,12 @@ metadata:
   name: images
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -432,11 +446,12 @@ metadata:
   name: images
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   type: ClusterIP
   trafficDistribution: PreferSameZone
@@ -457,12 +472,13 @@ metadata:
   name: images-peers
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
-    app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trow-1.0.0
     app.kubernetes.io/component: node
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -486,11 +502,12 @@ metadata:
   name: images-webhook
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   selector:
     app.kubernetes.io/name: trow
@@ -508,11 +525,12 @@ metadata:
   name: images
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   replicas: 5
   serviceName: images-peers
@@ -532,9 +550,9 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: trow
-        app.kubernetes.io/instance: trow
         app.kubernetes.io/component: node
+        app.kubernetes.io/instance: trow
+        app.kubernetes.io/name: trow
         team: platform
       annotations:
         trow.io/settings: |
@@ -569,22 +587,21 @@ spec:
       # A Service named trow would give Pods TROW_PORT and others, which look like settings.
       enableServiceLinks: false
       priorityClassName: system-cluster-critical
-      # Allows a node to hand over its blobs during a scale-down, or to wait while the quorum depends on it.
-      terminationGracePeriodSeconds: 21600
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        # Otherwise each start changes the owner of every blob.
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
       nodeSelector:
         disk: ssd
       tolerations:
-        - key: storage
-          operator: Exists
+      - key: storage
+        operator: Exists
+      # Allows a node to hand over its blobs during a scale-down, or to wait while the quorum depends on it.
+      terminationGracePeriodSeconds: 21600
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
       affinity:
         podAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -657,9 +674,10 @@ spec:
                 seconds: 10
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           resources:
             limits:
               memory: 1Gi
@@ -697,9 +715,9 @@ spec:
       metadata:
         name: data
         labels:
-          app.kubernetes.io/name: trow
-          app.kubernetes.io/instance: trow
           app.kubernetes.io/component: node
+          app.kubernetes.io/instance: trow
+          app.kubernetes.io/name: trow
       spec:
         accessModes: ["ReadWriteOncePod"]
         storageClassName: fast
@@ -714,11 +732,12 @@ kind: ValidatingWebhookConfiguration
 metadata:
   name: images.trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 ---
 # Source: trow/templates/tests/healthy.yaml
 # `helm test`: every node is up and has caught up.
@@ -728,13 +747,16 @@ metadata:
   name: images-test
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
-    app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trow-1.0.0
     app.kubernetes.io/component: test
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    team: platform
+    trow.io/namespace: trow
   annotations:
+    example.com/team: platform
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
@@ -744,13 +766,14 @@ spec:
   nodeSelector:
     disk: ssd
   tolerations:
-    - key: storage
-      operator: Exists
+  - key: storage
+    operator: Exists
   securityContext:
+    fsGroup: 65532
+    fsGroupChangePolicy: OnRootMismatch
+    runAsGroup: 65532
     runAsNonRoot: true
     runAsUser: 65532
-    runAsGroup: 65532
-    fsGroup: 65532
     seccompProfile:
       type: RuntimeDefault
   containers:
@@ -765,9 +788,10 @@ spec:
           value: /cluster/admin.token
       securityContext:
         allowPrivilegeEscalation: false
-        readOnlyRootFilesystem: true
         capabilities:
-          drop: [ALL]
+          drop:
+          - ALL
+        readOnlyRootFilesystem: true
       resources:
         requests: { cpu: 10m, memory: 32Mi }
         limits: { cpu: 500m, memory: 128Mi }
@@ -792,12 +816,13 @@ metadata:
   name: images-config-check
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
-    app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trow-1.0.0
     app.kubernetes.io/component: config-check
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
   annotations:
     helm.sh/hook: pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -808,17 +833,19 @@ spec:
   ttlSecondsAfterFinished: 86400
   template:
     metadata:
-      # No label in common with the nodes, so that their selectors and anti-affinity rules do not match.
+      # The selectors and anti-affinity rules of the nodes must not match this Pod.
+      # Sidecar injection is disabled, because a service mesh sidecar would keep the Job from completing.
       labels:
-        app.kubernetes.io/name: trow-config-check
         app.kubernetes.io/component: config-check
-        # A service mesh sidecar would keep the Job from completing.
+        app.kubernetes.io/name: trow-config-check
         sidecar.istio.io/inject: "false"
+        team: platform
+      # trow.io/htpasswd and trow.io/webhooks.yaml are placeholders for the files of the ConfigMap.
       annotations:
+        example.com/team: platform
         linkerd.io/inject: disabled
-        # Placeholders for the files of the ConfigMap.
         trow.io/htpasswd: ""
-        trow.io/webhooks.yaml: "validating: []"
+        trow.io/webhooks.yaml: 'validating: []'
         trow.io/settings: |
           [auth]
             anonymous_pull = true
@@ -850,14 +877,18 @@ spec:
       serviceAccountName: images
       automountServiceAccountToken: false
       enableServiceLinks: false
-      nodeSelector: {"disk":"ssd"}
-      priorityClassName: "system-cluster-critical"
-      tolerations: [{"key":"storage","operator":"Exists"}]
+      priorityClassName: system-cluster-critical
+      nodeSelector:
+        disk: ssd
+      tolerations:
+      - key: storage
+        operator: Exists
       securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       containers:
@@ -888,9 +919,10 @@ spec:
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           resources:
             requests: { cpu: 10m, memory: 32Mi }
             limits: { cpu: 500m, memory: 128Mi }

@@ -6,11 +6,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   podSelector:
     matchLabels:
@@ -40,11 +41,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   # The leader sets `maxUnavailable` to 0 while blobs are under-replicated, otherwise to 1. Until it is set, ready Pods cannot be evicted.
   # An unready Pod must not block a drain.
@@ -62,11 +64,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 ---
 # Source: trow/templates/configmap.yaml
 apiVersion: v1
@@ -75,11 +78,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 data:
   # Read only by Pods of earlier charts that restart during the upgrade. Other Pods use their trow.io/settings annotation.
   trow.toml: |
@@ -278,11 +282,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.roles
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [roles, clusterroles, rolebindings, clusterrolebindings]
@@ -295,11 +300,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.pull
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [trow.io]
     resources: [repositories]
@@ -312,11 +318,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.push
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [trow.io]
     resources: [repositories]
@@ -329,11 +336,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.audience
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [""]
     resources: ["trow"]
@@ -345,11 +353,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [validatingwebhookconfigurations, mutatingwebhookconfigurations]
@@ -367,11 +376,12 @@ kind: ClusterRole
 metadata:
   name: trow.trow.running
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   - apiGroups: [""]
     resources: [pods]
@@ -389,11 +399,12 @@ kind: ClusterRoleBinding
 metadata:
   name: trow.trow.roles
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -409,11 +420,12 @@ kind: ClusterRoleBinding
 metadata:
   name: trow.trow.audience
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -429,11 +441,12 @@ kind: ClusterRoleBinding
 metadata:
   name: trow.trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -449,11 +462,12 @@ kind: ClusterRoleBinding
 metadata:
   name: trow.trow.running
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -471,11 +485,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 rules:
   # Distinguishes a restart from a scale-down.
   - apiGroups: [apps]
@@ -515,11 +530,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -537,11 +553,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   type: ClusterIP
   trafficDistribution: PreferSameZone
@@ -562,12 +579,13 @@ metadata:
   name: trow-peers
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
-    app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trow-1.0.0
     app.kubernetes.io/component: node
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -591,11 +609,12 @@ metadata:
   name: trow-webhook
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   selector:
     app.kubernetes.io/name: trow
@@ -613,11 +632,12 @@ metadata:
   name: trow
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 spec:
   replicas: 3
   serviceName: trow-peers
@@ -637,9 +657,9 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: trow
-        app.kubernetes.io/instance: trow
         app.kubernetes.io/component: node
+        app.kubernetes.io/instance: trow
+        app.kubernetes.io/name: trow
       annotations:
         trow.io/settings: |
           [auth]
@@ -689,16 +709,15 @@ spec:
       # A Service named trow would give Pods TROW_PORT and others, which look like settings.
       enableServiceLinks: false
       imagePullSecrets:
-        - name: pull
+      - name: pull
       # Allows a node to hand over its blobs during a scale-down, or to wait while the quorum depends on it.
       terminationGracePeriodSeconds: 21600
       securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        # Otherwise each start changes the owner of every blob.
-        fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
       # Lets the CLI in this Pod connect with a hostname that the certificate covers.
@@ -774,9 +793,10 @@ spec:
                 seconds: 10
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           resources:
             limits:
               memory: 1Gi
@@ -855,9 +875,9 @@ spec:
       metadata:
         name: data
         labels:
-          app.kubernetes.io/name: trow
-          app.kubernetes.io/instance: trow
           app.kubernetes.io/component: node
+          app.kubernetes.io/instance: trow
+          app.kubernetes.io/name: trow
       spec:
         accessModes: ["ReadWriteOnce"]
         resources:
@@ -870,11 +890,12 @@ kind: MutatingWebhookConfiguration
 metadata:
   name: trow.trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 ---
 # Source: trow/templates/webhook.yaml
 # Initially empty, so that a failed installation blocks no Pods. The leader adds `webhooks` while a policy is in force.
@@ -883,11 +904,12 @@ kind: ValidatingWebhookConfiguration
 metadata:
   name: trow.trow
   labels:
-    app.kubernetes.io/name: trow
     app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 ---
 # Source: trow/templates/tests/healthy.yaml
 # `helm test`: every node is up and has caught up.
@@ -897,12 +919,13 @@ metadata:
   name: trow-test
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
-    app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trow-1.0.0
     app.kubernetes.io/component: test
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -911,12 +934,13 @@ spec:
   automountServiceAccountToken: false
   enableServiceLinks: false
   imagePullSecrets:
-    - name: pull
+  - name: pull
   securityContext:
+    fsGroup: 65532
+    fsGroupChangePolicy: OnRootMismatch
+    runAsGroup: 65532
     runAsNonRoot: true
     runAsUser: 65532
-    runAsGroup: 65532
-    fsGroup: 65532
     seccompProfile:
       type: RuntimeDefault
   containers:
@@ -933,9 +957,10 @@ spec:
           value: /tls/tls.crt
       securityContext:
         allowPrivilegeEscalation: false
-        readOnlyRootFilesystem: true
         capabilities:
-          drop: [ALL]
+          drop:
+          - ALL
+        readOnlyRootFilesystem: true
       resources:
         requests: { cpu: 10m, memory: 32Mi }
         limits: { cpu: 500m, memory: 128Mi }
@@ -969,12 +994,13 @@ metadata:
   name: trow-config-check
   namespace: trow
   labels:
-    app.kubernetes.io/name: trow
-    app.kubernetes.io/instance: trow
-    app.kubernetes.io/version: "1.0.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trow-1.0.0
     app.kubernetes.io/component: config-check
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
   annotations:
     helm.sh/hook: pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -985,17 +1011,17 @@ spec:
   ttlSecondsAfterFinished: 86400
   template:
     metadata:
-      # No label in common with the nodes, so that their selectors and anti-affinity rules do not match.
+      # The selectors and anti-affinity rules of the nodes must not match this Pod.
+      # Sidecar injection is disabled, because a service mesh sidecar would keep the Job from completing.
       labels:
-        app.kubernetes.io/name: trow-config-check
         app.kubernetes.io/component: config-check
-        # A service mesh sidecar would keep the Job from completing.
+        app.kubernetes.io/name: trow-config-check
         sidecar.istio.io/inject: "false"
+      # trow.io/htpasswd and trow.io/webhooks.yaml are placeholders for the files of the ConfigMap.
       annotations:
         linkerd.io/inject: disabled
-        # Placeholders for the files of the ConfigMap.
         trow.io/htpasswd: ""
-        trow.io/webhooks.yaml: "validating: []"
+        trow.io/webhooks.yaml: 'validating: []'
         trow.io/settings: |
           [auth]
             anonymous_pull = false
@@ -1043,12 +1069,13 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       imagePullSecrets:
-        - name: pull
+      - name: pull
       securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       containers:
@@ -1081,9 +1108,10 @@ spec:
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           resources:
             requests: { cpu: 10m, memory: 32Mi }
             limits: { cpu: 500m, memory: 128Mi }

@@ -4,37 +4,17 @@ kind: Pod
 metadata:
   name: {{ include "trow.name" . }}-test
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trow.labels" . | nindent 4 }}
-    app.kubernetes.io/component: test
-  annotations:
-    helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+  {{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+  {{- $annotations := include "trow.stringMap" (list (include "trow.sharedPodAnnotations" . | fromJson) $hook) | fromYaml }}
+  {{- include "trow.metadata" (dict "root" . "component" "test" "labels" (include "trow.sharedPodLabels" . | fromJson) "annotations" $annotations) | nindent 2 }}
 spec:
   restartPolicy: Never
   automountServiceAccountToken: false
   enableServiceLinks: false
-  {{- with .Values.nodeSelector }}
-  nodeSelector:
-    {{- toYaml . | nindent 4 }}
+  {{- with include "trow.podDefaults" . }}
+  {{- . | nindent 2 }}
   {{- end }}
-  {{- with .Values.tolerations }}
-  tolerations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with .Values.image.pullSecrets }}
-  imagePullSecrets:
-    {{- range . }}
-    - name: {{ . }}
-    {{- end }}
-  {{- end }}
-  securityContext:
-    runAsNonRoot: true
-    runAsUser: 65532
-    runAsGroup: 65532
-    fsGroup: 65532
-    seccompProfile:
-      type: RuntimeDefault
+  {{- include "trow.podSecurityContext" . | nindent 2 }}
   containers:
     - name: wait
       image: {{ include "trow.image" . }}
@@ -49,11 +29,7 @@ spec:
         - name: TROW_CA_FILE
           value: /tls/tls.crt
         {{- end }}
-      securityContext:
-        allowPrivilegeEscalation: false
-        readOnlyRootFilesystem: true
-        capabilities:
-          drop: [ALL]
+      {{- include "trow.securityContext" . | nindent 6 }}
       resources:
         requests: { cpu: 10m, memory: 32Mi }
         limits: { cpu: 500m, memory: 128Mi }
