@@ -139,17 +139,21 @@ impl Server {
             .timeout(Duration::from_secs(30))
             .redirect(reqwest::redirect::Policy::none())
             .no_proxy();
-        if self.ca_file.is_some() || self.tls_server_name.is_some() {
+        if self.ca_file.is_some() || self.tls_server_name.is_some() || base.scheme() == "https" {
             let unusable = |why: &dyn std::fmt::Display| usage(format!("--ca-file: {why}"));
             let named = self.ca_file.as_deref().map(trusted_certificates::read).transpose();
             let named = named.map_err(|why| unusable(&why))?.unwrap_or_default();
             let tls = match self.tls_server_name.clone() {
                 Some(name) => server_certificate::with_server_name(name, named),
+                None if named.is_empty() => server_certificate::with_extra_roots(named),
                 None => server_certificate::with_only_roots(named),
             };
             let mut tls = tls.map_err(|why| unusable(&why))?;
             tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
             builder = builder.tls_backend_preconfigured(tls);
+        } else {
+            // The system may have no CA certificates.
+            builder = builder.tls_certs_only([]);
         }
         let http =
             builder.build().map_err(|error| Failure::Failed(format!("create the HTTP client: {error}")))?;

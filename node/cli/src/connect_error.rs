@@ -3,19 +3,20 @@
 //! The error itself is always shown. Advice is added only where the cause is almost certain.
 
 use std::error::Error;
-use std::io;
 
 use reqwest::Url;
 use rustls::{CertificateError, InvalidMessage};
+use trow_tls::handshake_error;
 
 /// Describes why a request to `base` received no response.
 pub(crate) fn describe(base: &Url, error: &(dyn Error + 'static)) -> String {
     let cause = chain(error).last().map(ToString::to_string).unwrap_or_default();
-    let advice = match chain(error).find_map(tls) {
+    let advice = match handshake_error::find(error) {
         Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
             Some(format!("the server does not use TLS: try {}", with_scheme(base, "http")))
         }
         Some(rustls::Error::InvalidCertificate(what)) => Some(certificate(base, what)),
+        Some(error @ rustls::Error::AlertReceived(_)) => Some(handshake_error::describe(error)),
         _ if base.scheme() == "http" && chain(error).any(is_not_http) => Some(format!(
             "the response is not HTTP; if the node has server.tls set, try {}",
             with_scheme(base, "https")
@@ -36,15 +37,6 @@ fn chain<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn 
         next = now.source();
         Some(now)
     })
-}
-
-/// Finds the TLS error in `error`. An [`io::Error`] does not expose its inner error as its source, and may be
-/// nested.
-fn tls<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
-    match error.downcast_ref::<io::Error>() {
-        Some(outer) => tls(outer.get_ref()?),
-        None => error.downcast_ref(),
-    }
 }
 
 fn is_not_http(error: &(dyn Error + 'static)) -> bool {
@@ -68,12 +60,17 @@ fn certificate(base: &Url, what: &CertificateError) -> String {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
             "the certificate has expired: renew it on the server".to_owned()
         }
-        _ => "the certificate was rejected: check server.tls.cert on the server, and --ca-file".to_owned(),
+        other => format!(
+            "{}; check server.tls.cert on the server, and --ca-file",
+            handshake_error::describe(&other.clone().into())
+        ),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io;
+
     use super::*;
 
     fn explained(base: &str, error: impl Error + 'static) -> String {

@@ -149,7 +149,8 @@ impl Signals {
 
 /// Waits until all nodes are ready. Fails if one exits first.
 async fn until_ready(nodes: &mut [Process]) -> Result<(), Failure> {
-    let http = reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(2)).build();
+    let http =
+        reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(Duration::from_secs(2)).build();
     let http = http.map_err(|error| Failure::Failed(format!("create the HTTP client: {error}")))?;
     let bar = ProgressBar::new_spinner();
     bar.enable_steady_tick(POLL);

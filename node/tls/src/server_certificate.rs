@@ -55,7 +55,60 @@ pub fn with_server_name(
 }
 
 fn system_verifier(named: Vec<CertificateDer<'static>>) -> Result<Arc<dyn ServerCertVerifier>, Error> {
-    Ok(Arc::new(Verifier::new_with_extra_roots(named, provider())?))
+    let is_system_only = named.is_empty();
+    match Verifier::new_with_extra_roots(named, provider()) {
+        Ok(verifier) => Ok(Arc::new(verifier)),
+        // A client that uses only plain HTTP must work on a machine without CAs.
+        Err(_) if is_system_only => Ok(Arc::new(NoSystemRoots)),
+        Err(error) => Err(error),
+    }
+}
+
+/// Rejects every certificate, and says why.
+#[derive(Debug)]
+struct NoSystemRoots;
+
+impl NoSystemRoots {
+    fn reject<T>() -> Result<T, Error> {
+        Err(Error::General(
+            "this machine has no CA certificates: install ca-certificates, or name a CA file".to_owned(),
+        ))
+    }
+}
+
+impl ServerCertVerifier for NoSystemRoots {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        NoSystemRoots::reject()
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        NoSystemRoots::reject()
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        NoSystemRoots::reject()
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        provider().signature_verification_algorithms.supported_schemes()
+    }
 }
 
 fn roots_verifier(named: Vec<CertificateDer<'static>>) -> Result<Arc<dyn ServerCertVerifier>, Error> {

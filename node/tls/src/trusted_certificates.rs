@@ -6,8 +6,8 @@ use std::path::Path;
 
 use rustls::RootCertStore;
 use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject as _;
 
+use crate::pem;
 use crate::watch::{self, Content};
 
 /// Reads the certificates in a file.
@@ -26,14 +26,14 @@ pub fn parse(path: &Path, content: &Content) -> Result<Vec<CertificateDer<'stati
     let path = path.display();
     let bytes = content.as_ref().map_err(|why| format!("{path} {why}"))?;
     let invalid = |why: &dyn std::fmt::Display| format!("{path} has an invalid certificate: {why}");
-    let mut certificates = Vec::new();
-    for der in CertificateDer::pem_slice_iter(bytes) {
-        let der = der.map_err(|error| invalid(&error))?;
+    let certificates = pem::certificates(bytes).map_err(|error| invalid(&error))?;
+    for der in &certificates {
         RootCertStore::empty().add(der.clone()).map_err(|error| invalid(&error))?;
-        certificates.push(der);
     }
     if certificates.is_empty() {
-        return Err(format!("{path} has no certificate"));
+        return Err(format!(
+            "{path} has no certificate: expected UTF-8 text with -----BEGIN CERTIFICATE-----"
+        ));
     }
     Ok(certificates)
 }

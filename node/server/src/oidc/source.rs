@@ -4,7 +4,6 @@ use std::fmt;
 
 use rustls::RootCertStore;
 use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject as _;
 use trow_api_policy::access::oidc::OidcProvider;
 
 use super::key_set::KeySet;
@@ -74,8 +73,7 @@ impl ProviderKeys {
 /// Parses a provider's `ca`.
 pub(super) fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let is_usable = |der: &CertificateDer<'_>| RootCertStore::empty().add(der.clone()).is_ok();
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
-    all.ok().filter(|all| !all.is_empty() && all.iter().all(is_usable)).ok_or_else(|| {
+    trow_tls::pem::certificates(pem.as_bytes()).ok().filter(|all| !all.is_empty() && all.iter().all(is_usable)).ok_or_else(|| {
         "ca is not a certificate: after `ca: |`, paste the PEM block that starts with -----BEGIN CERTIFICATE-----"
             .to_owned()
     })

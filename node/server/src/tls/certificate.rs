@@ -16,9 +16,9 @@ use rustls::ServerConfig;
 use rustls::crypto::ring::default_provider;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_util::sync::CancellationToken;
+use trow_tls::pem;
 use trow_tls::watch::{self, Content};
 
 use crate::tls::files::{CertificateFiles, TlsListener};
@@ -144,13 +144,25 @@ fn parse(files: &CertificateFiles, [cert, key]: &[Content; 2]) -> Result<Certifi
         (Ok(chain), Ok(key)) => (chain, key),
         (cert, key) => return Err(CertificateError(cert.err().into_iter().chain(key.err()).collect())),
     };
-    let key = CertifiedKey::from_der(chain, key, &default_provider()).map_err(|error| {
-        let key = files.key.display();
-        let why = match error {
-            rustls::Error::InconsistentKeys(_) => format!("{key} does not match {}", files.cert.display()),
-            error => format!("{key} cannot be used: {error}"),
+    let pair = |chain: &[CertificateDer<'static>]| {
+        CertifiedKey::from_der(chain.to_vec(), key.clone_key(), &default_provider())
+    };
+    let key = pair(&chain).map_err(|error| {
+        let (of, cert, key) = (files.listener, files.cert.display(), files.key.display());
+        let (setting, why) = match error {
+            rustls::Error::InconsistentKeys(_) if (1..chain.len()).any(|at| pair(&chain[at..]).is_ok()) => (
+                of.cert_setting(),
+                format!("{cert} is in the wrong order: put the server's certificate first"),
+            ),
+            rustls::Error::InconsistentKeys(_) => (of.key_setting(), format!("{key} does not match {cert}")),
+            error => (
+                of.key_setting(),
+                format!(
+                    "{key} cannot be used: {error}; use RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519"
+                ),
+            ),
         };
-        CertificateError(vec![FileProblem { setting: files.listener.key_setting(), why }])
+        CertificateError(vec![FileProblem { setting, why }])
     })?;
     Ok(CertificatePair { key: Arc::new(key), expiry })
 }
@@ -164,8 +176,7 @@ fn chain(
         why: format!("{} {why}", files.cert.display()),
     };
     let bytes = content.as_ref().map_err(|why| bad(why.clone()))?;
-    let chain = CertificateDer::pem_slice_iter(bytes).collect::<Result<Vec<_>, _>>();
-    let chain = chain.map_err(|error| bad(format!("is not PEM: {error}")))?;
+    let chain = pem::certificates(bytes).map_err(|error| bad(format!("is not PEM: {error}")))?;
     let leaf = chain.first().ok_or_else(|| bad("contains no PEM certificate".to_owned()))?;
     let expiry = Validity::from_der(leaf).ok_or_else(|| bad("contains no X.509 certificate".to_owned()))?;
     Ok((chain, expiry))
@@ -177,5 +188,5 @@ fn private_key(files: &CertificateFiles, content: &Content) -> Result<PrivateKey
         why: format!("{} {why}", files.key.display()),
     };
     let bytes = content.as_ref().map_err(|why| bad(why))?;
-    PrivateKeyDer::from_pem_slice(bytes).map_err(|_| bad("contains no unencrypted PEM private key"))
+    pem::private_key(bytes).map_err(|_| bad("contains no unencrypted PEM private key"))
 }

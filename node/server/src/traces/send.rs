@@ -131,6 +131,9 @@ fn http(
         let mut tls = tls.clone();
         tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         client = client.tls_backend_preconfigured(tls);
+    } else {
+        // The system may have no CA certificates.
+        client = client.tls_certs_only([]);
     }
     let client = client.build().map_err(|error| with_causes(&error))?;
     let mut headers = settings.headers.clone();

@@ -9,8 +9,7 @@ use rustls::ClientConfig;
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::ring::default_provider;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls_pki_types::{CertificateDer, ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -36,7 +35,8 @@ pub(super) fn client(cas: Option<Certificates>) -> Result<ClientConfig, String> 
 /// The certificate for a collector that asks for one, with the key in a PEM file.
 pub(super) fn identity(chain: Certificates, key: &Path) -> Result<Arc<dyn ResolvesClientCert>, String> {
     let wrong = |error: &dyn std::fmt::Display| format!("{}: {error}", key.display());
-    let key = PrivateKeyDer::from_pem_file(key).map_err(|error| wrong(&error))?;
+    let key = std::fs::read(key).map_err(|error| wrong(&error))?;
+    let key = trow_tls::pem::private_key(&key).map_err(|error| wrong(&error))?;
     let identity = CertifiedKey::from_der(chain, key, &default_provider()).map_err(|error| wrong(&error))?;
     Ok(Arc::new(SingleCertAndKey::from(identity)))
 }

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
 use rustls::{CertificateError, Error, OtherError, RootCertStore};
 use tokio_util::sync::CancellationToken;
 use trow_tls::client_certificate::{ClientCas, ClientVerifier};
@@ -62,8 +61,9 @@ fn cas(path: &Path, content: &Content) -> Result<ClientCas, String> {
     let bad = |why: &dyn std::fmt::Display| format!("{} {why}", path.display());
     let bytes = content.as_ref().map_err(|why| bad(why))?;
     let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(bytes) {
-        let certificate = certificate.map_err(|error| bad(&format!("is not PEM: {error}")))?;
+    for certificate in
+        trow_tls::pem::certificates(bytes).map_err(|error| bad(&format!("is not PEM: {error}")))?
+    {
         roots.add(certificate).map_err(|error| bad(&format!("contains no CA certificate: {error}")))?;
     }
     if roots.is_empty() {

@@ -8,7 +8,6 @@ use rustls::RootCertStore;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::ring::default_provider;
 use rustls::server::ParsedCertificate;
-use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, UnixTime};
 use time::OffsetDateTime;
 use trow_blobs::ClusterState;
@@ -115,8 +114,7 @@ impl Trust {
 pub(super) fn of_files(tls: &CertificateFiles) -> Result<Bundle, TrustError> {
     let unknown = || TrustError::Files(tls.cert.display().to_string());
     let bytes = watch::read(&tls.cert).map_err(|_| unknown())?;
-    let chain =
-        CertificateDer::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>().map_err(|_| unknown())?;
+    let chain = trow_tls::pem::certificates(&bytes).map_err(|_| unknown())?;
     let last = chain.last().ok_or_else(unknown)?;
     if !parse(last).is_some_and(|parsed| parsed.is_ca()) && !is_self_signed(last) {
         return Err(unknown());

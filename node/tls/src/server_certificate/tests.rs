@@ -113,3 +113,35 @@ fn a_name_that_is_expected_counts_in_place_of_the_one_that_is_dialled() {
     meet(wanting("registry.test"), &server, "pod.test").unwrap();
     meet(wanting("other.test"), &server, "registry.test").unwrap_err();
 }
+
+#[test]
+fn a_failed_handshake_is_described_by_its_cause() {
+    let (ca, stranger) = (usual(|_| ()), usual(|params| params.is_ca = IsCa::NoCa));
+    let signed = |key: KeyPair, params: CertificateParams| {
+        let der = params.signed_by(&key, &Issuer::from_params(&ca.params, &ca.key)).unwrap().der().clone();
+        Made { der, key, params }
+    };
+    let server = || {
+        signed(KeyPair::generate().unwrap(), CertificateParams::new(["registry.test".to_owned()]).unwrap())
+    };
+    // The verifier rejects the algorithm before it checks the signature, so relabelling SHA-256 is enough.
+    let (mut sha512, oid) = (server(), [0x2a, 0x86, 0x48, 0xce, 0x3d, 0x04, 0x03, 0x02]);
+    let mut der = sha512.der.to_vec();
+    for at in 0..der.len() - oid.len() {
+        if der[at..].starts_with(&oid) {
+            der[at + 7] = 0x04;
+        }
+    }
+    sha512.der = der.into();
+    for (server, name, expected) in [
+        (&sha512, "registry.test", "unsupported signature algorithm"),
+        (&server(), "other.test", "no subject alternative name"),
+        (&usual(|_| ()), "registry.test", "is marked as a CA certificate"),
+        (&stranger, "registry.test", "invalid signature"),
+    ] {
+        let error = meet(with_only_roots(vec![ca.der.clone()]), server, name).unwrap_err();
+        let error = std::io::Error::other(std::io::Error::other(error));
+        let why = crate::handshake_error::find(&error).map(crate::handshake_error::describe).unwrap();
+        assert!(why.contains(expected), "{expected}: {why}");
+    }
+}

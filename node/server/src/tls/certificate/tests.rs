@@ -219,6 +219,7 @@ fn files_that_are_no_pair_are_told_apart() {
     assert_eq!(setting(&format!("{}{}", one.cert, two.cert), &one.key), Ok(""));
     for (cert, key, expected) in [
         (one.cert.as_str(), two.key.as_str(), ("server.tls.key", "does not match")),
+        (&format!("{}{}", one.cert.trim(), two.cert), &two.key, ("server.tls.cert", "is in the wrong order")),
         ("", &one.key, ("server.tls.cert", "contains no PEM certificate")),
         (&one.key, &one.key, ("server.tls.cert", "contains no PEM certificate")),
         (
