@@ -31,7 +31,7 @@ pub use permissions::{Grant, Permissions};
 pub use rules::{AccessRules, AnonymousLimits};
 
 use crate::yaml::reader::Invalid;
-use crate::yaml::{self, Position};
+use crate::yaml::{self, Position, Syntax};
 use pattern::RepoPattern;
 use principal::Principal;
 
@@ -103,7 +103,15 @@ impl AccessPolicy {
     /// # Errors
     /// Returns all validation errors, each with its position.
     pub fn parse(text: &str) -> Result<AccessPolicy, Vec<Invalid>> {
-        parse::document(&yaml::parse_document(text)?)
+        AccessPolicy::parse_as(text, Syntax::Relaxed)
+    }
+
+    /// Like [`AccessPolicy::parse`], but accepts only `syntax`.
+    ///
+    /// # Errors
+    /// Returns all validation errors, each with its position.
+    pub fn parse_as(text: &str, syntax: Syntax) -> Result<AccessPolicy, Vec<Invalid>> {
+        parse::document(&yaml::parse_document(text, syntax)?, syntax)
     }
 }
 

@@ -41,7 +41,7 @@ pub use scope::{EffectivePolicy, Scope};
 pub use source_map::SourceMap;
 
 use crate::signature::PublicKey;
-use crate::yaml::parse_document;
+use crate::yaml::{Syntax, parse_document};
 use namespace::{NamespacePolicy, PolicySettings};
 use parse::Document;
 use selectors::Selectors;
@@ -71,7 +71,7 @@ pub struct Policy {
 /// # Errors
 /// Fails if the block is invalid or the text is not YAML.
 pub fn convert(text: &str) -> Result<Option<String>, Vec<Invalid>> {
-    convert::converted(&parse_document(text)?).transpose()
+    convert::converted(&parse_document(text, Syntax::Relaxed)?, Syntax::Relaxed).transpose()
 }
 
 impl Policy {
@@ -80,11 +80,19 @@ impl Policy {
     /// # Errors
     /// Returns all validation errors.
     pub fn parse(text: &str) -> Result<Policy, Vec<Invalid>> {
-        let written = parse_document(text)?;
-        match convert::converted(&written) {
-            Some(converted) => Ok(Policy::from_document(parse::document(&parse_document(&converted?)?)?)),
-            None => Ok(Policy::from_document(parse::document(&written)?)),
+        Policy::parse_as(text, Syntax::Relaxed)
+    }
+
+    /// Like [`Policy::parse`], but accepts only `syntax`.
+    ///
+    /// # Errors
+    /// Returns all validation errors.
+    pub fn parse_as(text: &str, syntax: Syntax) -> Result<Policy, Vec<Invalid>> {
+        let mut root = parse_document(text, syntax)?;
+        if let Some(converted) = convert::converted(&root, syntax) {
+            root = parse_document(&converted?, syntax)?;
         }
+        Ok(Policy::from_document(parse::document(&root, syntax)?))
     }
 
     /// Returns the default policy, which allows every image until a policy is set.

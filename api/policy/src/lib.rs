@@ -4,6 +4,7 @@
 //! the facts that a decision needs, or a view of the metadata.
 
 pub mod access;
+pub mod duration;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 pub mod image_policy;
@@ -11,3 +12,5 @@ pub mod retention;
 pub mod signature;
 pub mod size;
 mod yaml;
+
+pub use yaml::Syntax;

@@ -15,6 +15,7 @@ use trow_api_spec::pattern::{Pattern, wildcard_match};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{RepoName, Tag};
 
+use crate::Syntax;
 use crate::image_policy::Invalid;
 
 /// A parsed retention policy. The default has no rules.
@@ -79,7 +80,15 @@ impl RetentionPolicy {
     /// # Errors
     /// Returns all validation errors.
     pub fn parse(text: &str) -> Result<RetentionPolicy, Vec<Invalid>> {
-        parse::rules(&crate::yaml::parse_document(text)?)
+        RetentionPolicy::parse_as(text, Syntax::Relaxed)
+    }
+
+    /// Like [`RetentionPolicy::parse`], but accepts only `syntax`.
+    ///
+    /// # Errors
+    /// Returns all validation errors.
+    pub fn parse_as(text: &str, syntax: Syntax) -> Result<RetentionPolicy, Vec<Invalid>> {
+        parse::rules(&crate::yaml::parse_document(text, syntax)?, syntax)
     }
 
     /// Loads the current policy. A policy that this version cannot parse is treated as empty, and deletes nothing.

@@ -2,14 +2,14 @@
 //!
 //! Time and memory are bounded by the length of the input, even if aliases repeat parts of it.
 
+mod errors;
 pub(crate) mod reader;
 
 use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde_saphyr::budget::BudgetBreach;
 use serde_saphyr::options::{DuplicateKeyPolicy, MergeKeyPolicy};
-use serde_saphyr::{Error, Location, Options, Spanned};
+use serde_saphyr::{Location, Options, Spanned};
 
 use reader::Invalid;
 
@@ -20,9 +20,22 @@ pub const LENGTH_MAX: usize = 1024 * 1024;
 const DEPTH_MAX: usize = 16;
 /// The maximum number of nodes.
 const NODES_MAX: usize = 200_000;
-/// The maximum number of aliases, and of nodes that they expand to.
-const ALIASES_MAX: usize = 100;
-const REPEATED_MAX: usize = 10_000;
+/// The maximum number of anchors.
+const ANCHORS_MAX: usize = 1_000;
+/// The maximum number of aliases in [`Syntax::Strict`], and of nodes that they expand to.
+const STRICT_ALIASES_MAX: usize = 100;
+const STRICT_REPEATED_MAX: usize = 10_000;
+
+/// The spellings that a policy may use. Policies are stored as written, so every node must be able to parse them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Syntax {
+    /// The syntax of versions before [`SYNTAX_LEVEL`](trow_raft_types::command::SYNTAX_LEVEL).
+    Strict,
+    /// Adds merge keys, empty documents, more aliases, a single value in place of a list, and more spellings of
+    /// sizes and durations.
+    #[default]
+    Relaxed,
+}
 
 /// A one-based position in the text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,102 +98,58 @@ impl Value {
 }
 
 /// Parses a document of at most [`LENGTH_MAX`] bytes.
-pub(crate) fn parse_document(text: &str) -> Result<Node, Vec<Invalid>> {
+pub(crate) fn parse_document(text: &str, syntax: Syntax) -> Result<Node, Vec<Invalid>> {
     let document = |why: String, line, column| vec![Invalid { field: String::new(), line, column, why }];
     if text.len() > LENGTH_MAX {
         return Err(document(format!("a policy must not exceed {LENGTH_MAX} bytes"), 1, 1));
     }
-    read(text).map_err(|(at, why)| document(why, at.line, at.column))
+    read(text, syntax).map_err(|(at, why)| document(why, at.line, at.column))
 }
 
 /// Parses one document.
 ///
 /// # Errors
 /// Returns the position and a message if the text is not valid YAML or exceeds a limit.
-pub(crate) fn read(text: &str) -> Result<Node, (Position, String)> {
-    let options = serde_saphyr::options! {
-        budget: serde_saphyr::budget! {
-            max_documents: 1,
-            max_depth: DEPTH_MAX,
-            max_nodes: NODES_MAX,
-            max_aliases: ALIASES_MAX,
-            max_anchors: ALIASES_MAX,
-            max_total_scalar_bytes: LENGTH_MAX,
-        },
-        alias_limits: serde_saphyr::alias_limits! {
-            max_total_replayed_events: REPEATED_MAX,
-        },
-        duplicate_keys: DuplicateKeyPolicy::PassThrough,
-        merge_keys: MergeKeyPolicy::Error,
-        strict_booleans: true,
-        reject_unsupported_tags: true,
-        with_snippet: false,
-    };
-    parse(text, options).map_err(|error| {
-        let at = error.location().map(Position::from).unwrap_or_default();
-        tab_error(text, at, &error).unwrap_or_else(|| (at, message(&error)))
-    })
-}
-
-/// Returns the error message without the position, which is reported separately.
-fn message(error: &Error) -> String {
-    let repeated = || format!("aliases expand to more than {REPEATED_MAX} YAML nodes: write the values out");
-    let deep = || format!("nested deeper than {DEPTH_MAX} levels");
-    match error.without_snippet() {
-        Error::AliasError { error, .. } => message(error),
-        Error::MultipleDocuments { .. } => TOO_MANY_DOCUMENTS.to_owned(),
-        Error::UnknownAnchor { .. } => "the alias refers to an undefined anchor".to_owned(),
-        Error::MergeKeyNotAllowed { .. } => {
-            "merge keys (<<) are not supported: write the values out".to_owned()
-        }
-        Error::RecursiveReferencesRequireWeakTypes { .. } => "the alias is recursive".to_owned(),
-        Error::AliasReplayLimitExceeded { .. }
-        | Error::AliasExpansionLimitExceeded { .. }
-        | Error::AliasReplayStackDepthExceeded { .. }
-        | Error::AliasReplayCounterOverflow { .. } => repeated(),
-        Error::Budget { breach, .. } => match breach {
-            BudgetBreach::Documents { .. } => TOO_MANY_DOCUMENTS.to_owned(),
-            BudgetBreach::Depth { .. } => deep(),
-            BudgetBreach::Nodes { .. } | BudgetBreach::Events { .. } => {
-                format!("more than {NODES_MAX} YAML nodes")
-            }
-            BudgetBreach::Aliases { .. } | BudgetBreach::Anchors { .. } => {
-                format!("more than {ALIASES_MAX} aliases or anchors: write the values out")
-            }
-            BudgetBreach::AliasAnchorRatio { .. } => repeated(),
-            _ => "too large for a policy".to_owned(),
-        },
-        other => {
-            let text = other.to_string();
-            if text.contains("recursion limit") {
-                return deep();
-            }
-            let placed = text.rfind(" at line ").filter(|at| text[*at..].contains(", column "));
-            text[..placed.unwrap_or(text.len())].to_owned()
-        }
+fn read(text: &str, syntax: Syntax) -> Result<Node, (Position, String)> {
+    // Trying the strict syntax first guarantees that a stored policy keeps its meaning.
+    match serde_saphyr::from_str_with_options(text, options(Syntax::Strict)) {
+        Ok(node) => return Ok(node),
+        Err(error) if syntax == Syntax::Strict => return Err(errors::explain(text, &error)),
+        Err(_) => {}
+    }
+    // This skips empty documents, such as the one after a closing `---`.
+    let documents: Vec<Node> = serde_saphyr::from_str_multiple_with_options(text, options(Syntax::Relaxed))
+        .map_err(|error| errors::explain(text, &error))?;
+    let mut documents = documents.into_iter();
+    match (documents.next(), documents.next()) {
+        (_, Some(second)) => Err((second.at, errors::TOO_MANY_DOCUMENTS.to_owned())),
+        (Some(first), None) => Ok(first),
+        (None, None) => Ok(Node { at: Position { line: 1, column: 1 }, value: Value::Null }),
     }
 }
 
-const TOO_MANY_DOCUMENTS: &str = "the file has more than one YAML document";
-
-/// Finds a line near the error that is indented with a tab. YAML forbids this, but the parser reports it as a
-/// different error.
-fn tab_error(text: &str, at: Position, error: &Error) -> Option<(Position, String)> {
-    let blank = |line: &str| line.bytes().take_while(|b| b" \t".contains(b)).position(|b| b == b'\t');
-    let met = usize::try_from(at.line).ok()?;
-    let flow = text.trim_start().starts_with(['{', '[']);
-    let told = error.without_snippet().to_string().contains("tab");
-    // The parser reports either that line or an adjacent one.
-    let lines = text.lines().enumerate().map(|(number, line)| (number + 1, line));
-    let near = lines.filter(|(number, _)| *number == met || told && number.abs_diff(met) == 1);
-    let (line, column) =
-        near.filter(|_| told || !flow).find_map(|(number, line)| Some((number, blank(line)? + 1)))?;
-    let at = Position { line: line as u64, column: column as u64 };
-    Some((at, "the line begins with a tab: indent with spaces".to_owned()))
-}
-
-fn parse(text: &str, options: Options) -> Result<Node, serde_saphyr::Error> {
-    serde_saphyr::from_str_with_options(text, options)
+fn options(syntax: Syntax) -> Options {
+    let is_strict = syntax == Syntax::Strict;
+    serde_saphyr::options! {
+        // The node and byte limits also count what aliases expand to.
+        budget: serde_saphyr::budget! {
+            max_documents: if is_strict { 1 } else { 8 },
+            max_depth: DEPTH_MAX,
+            max_nodes: NODES_MAX,
+            max_aliases: if is_strict { STRICT_ALIASES_MAX } else { NODES_MAX },
+            max_anchors: if is_strict { STRICT_ALIASES_MAX } else { ANCHORS_MAX },
+            max_total_scalar_bytes: LENGTH_MAX,
+            enforce_alias_anchor_ratio: is_strict,
+        },
+        alias_limits: serde_saphyr::alias_limits! {
+            max_total_replayed_events: if is_strict { STRICT_REPEATED_MAX } else { NODES_MAX },
+        },
+        duplicate_keys: DuplicateKeyPolicy::PassThrough,
+        merge_keys: if is_strict { MergeKeyPolicy::Error } else { MergeKeyPolicy::Merge },
+        strict_booleans: true,
+        reject_unsupported_tags: true,
+        with_snippet: false,
+    }
 }
 
 impl From<Location> for Position {

@@ -227,10 +227,10 @@ fn ask(
 }
 
 fn read_valid_policy(path: &Path, common: &Common) -> Result<(AccessPolicy, String), Failure> {
-    let text = file::read(path)?;
-    let document =
-        AccessPolicy::parse(&text).map_err(|mistakes| errors::invalid(path, &mistakes, common.output))?;
-    Ok((document, text))
+    let file = file::PolicyFile::read(path)?;
+    let document = AccessPolicy::parse(&file.numbered())
+        .map_err(|mistakes| errors::invalid(path, &mistakes, common.output))?;
+    Ok((document, file.text))
 }
 
 fn test(answer: &AccessExplainResponse, verb: Verb, common: &Common) -> Result<(), Failure> {

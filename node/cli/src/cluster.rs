@@ -28,7 +28,7 @@ pub enum Cluster {
     /// Show the health of the cluster, its nodes and replication
     Status {
         /// Refresh at this interval until interrupted
-        #[arg(long, value_name = "INTERVAL", num_args = 0..=1, default_missing_value = "2s", value_parser = humantime::parse_duration)]
+        #[arg(long, value_name = "INTERVAL", num_args = 0..=1, default_missing_value = "2s", value_parser = trow_api_policy::duration::parse)]
         watch: Option<Duration>,
         /// Output format
         #[arg(long, default_value = "table")]
@@ -42,7 +42,7 @@ pub enum Cluster {
         #[arg(long = "for", value_name = "CONDITION")]
         condition: Condition,
         /// Exit with code 1 after this time, such as 60s or 5m
-        #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
+        #[arg(long, default_value = "60s", value_parser = trow_api_policy::duration::parse)]
         timeout: Duration,
         /// Output format
         #[arg(long, default_value = "table")]
@@ -55,7 +55,7 @@ pub enum Cluster {
         /// Node name or ID
         node: String,
         /// Exit with code 1 after this time, such as 30m; the drain continues
-        #[arg(long, default_value = "1h", value_parser = humantime::parse_duration)]
+        #[arg(long, default_value = "1h", value_parser = trow_api_policy::duration::parse)]
         timeout: Duration,
         /// Output format
         #[arg(long, default_value = "table")]

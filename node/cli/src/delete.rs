@@ -42,7 +42,7 @@ pub struct Delete {
     #[arg(long = "include-shared", alias = "with-shared", requires = "purge")]
     with_shared: bool,
     /// How long to wait for all nodes to erase the files
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = trow_api_policy::duration::parse)]
     timeout: Duration,
     #[command(flatten)]
     common: Common,

@@ -162,11 +162,11 @@ impl Policy {
 }
 
 fn difference(path: &Path, common: &Common) -> Result<(), Failure> {
-    let text = file::read(path)?;
+    let file = file::PolicyFile::read(path)?;
     let invalid = |problems: Vec<Invalid>| errors::invalid(path, &problems, common.output);
+    Rules::parse(&file.numbered()).map_err(invalid)?;
     // `set` would convert an old configuration too.
-    let text = language::convert(&text).map_err(invalid)?.unwrap_or(text);
-    Rules::parse(&text).map_err(invalid)?;
+    let text = language::convert(&file.text).map_err(invalid)?.unwrap_or(file.text);
     POLICY.diff(&text, common)
 }
 
@@ -193,7 +193,7 @@ fn test(
     let decided = match file {
         Some(path) => {
             let invalid = |problems: Vec<Invalid>| errors::invalid(path, &problems, common.output);
-            let policy = Rules::parse(&file::read(path)?).map_err(invalid)?;
+            let policy = Rules::parse(&file::PolicyFile::read(path)?.numbered()).map_err(invalid)?;
             policy.warnings().iter().for_each(|warning| note(&format!("warning: {warning}")));
             let labels = namespace.labels();
             let assumed = labels.is_none();
@@ -273,7 +273,7 @@ fn explanation(decided: &ExplainResponse, decision: &ImageDecision) -> String {
 }
 
 fn convert(path: &Path) -> Result<(), Failure> {
-    let text = file::read(path)?;
+    let text = file::PolicyFile::read(path)?.numbered();
     match language::convert(&text).map_err(|problems| errors::invalid(path, &problems, Output::Table))? {
         Some(converted) => print(converted.as_bytes()),
         None => Err(Failure::Failed(format!("{}: no image_validation block found", file::name(path)))),

@@ -14,7 +14,7 @@ use super::client::{ClientError, block_on};
 use super::common::Common;
 use super::failure::Failure;
 use super::output::{Output, note, print, print_json, print_line};
-use file::REVISION;
+use file::{PolicyFile, REVISION};
 
 /// The route and messages of one kind of policy.
 pub(crate) struct PolicyKind {
@@ -58,13 +58,17 @@ impl PolicyKind {
         request: impl FnOnce(String) -> Call<Json<SetPolicyResponse>>,
         common: &Common,
     ) -> Result<(), Failure> {
-        let text = file::read(path)?;
+        let file = PolicyFile::read(path)?;
         let client = common.server.client()?;
-        let set = block_on(async { Ok(client.call(request(text)).await) })?;
-        let set = set.map_err(|error| match error {
-            ClientError::Invalid(problems) => errors::rejected(path, &problems, common.output),
+        let set = block_on(async { Ok(client.call(request(file.text.clone())).await) })?;
+        let mut set = set.map_err(|error| match error {
+            ClientError::Invalid(problems) => {
+                let problems: Vec<_> = problems.iter().map(|problem| file.locate(problem)).collect();
+                errors::rejected(path, &problems, common.output)
+            }
             other => errors::other(other, common.output),
         })?;
+        set.warnings.iter_mut().for_each(|warning| *warning = file.renumber(warning));
         match common.output {
             Output::Json => print_json(&set),
             Output::Table => {

@@ -88,9 +88,10 @@ impl Retention {
 }
 
 fn read_valid_policy(path: &Path, common: &Common) -> Result<String, Failure> {
-    let text = file::read(path)?;
-    RetentionPolicy::parse(&text).map_err(|mistakes| errors::invalid(path, &mistakes, common.output))?;
-    Ok(text)
+    let file = file::PolicyFile::read(path)?;
+    RetentionPolicy::parse(&file.numbered())
+        .map_err(|mistakes| errors::invalid(path, &mistakes, common.output))?;
+    Ok(file.text)
 }
 
 fn plan(rules: Option<&str>, common: &Common) -> Result<RetentionPlan, Failure> {

@@ -198,7 +198,7 @@ impl PolicyController {
     pub async fn origin(&self) -> Origin {
         let names = &self.0.names;
         let object = names.display_policy();
-        let edit = format!("kubectl -n {} edit imagepolicy {}", names.namespace, names.set);
+        let edit = format!("kubectl -n {} edit imagepolicies.trow.io {}", names.namespace, names.set);
         match timeout(ORIGIN_TIMEOUT, self.0.api.get::<ImagePolicy>(&names.set)).await {
             Ok(Ok(found)) if found.is_live() => Origin::Object { object, edit },
             Ok(Ok(_)) => Origin::Commands,

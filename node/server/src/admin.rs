@@ -24,6 +24,7 @@ mod router;
 mod routes;
 pub mod status;
 pub mod survey;
+mod syntax;
 #[cfg(test)]
 mod tests;
 mod upgrade;

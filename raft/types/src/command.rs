@@ -15,9 +15,9 @@ use crate::push_order::SourceOrder;
 use crate::request::ClientRequest;
 use crate::robot::Robot;
 
-/// The highest feature level that this version supports. Levels 5 and 9 add no commands. Level 5 introduced
+/// The highest feature level that this version supports. Levels 5, 9 and 11 add no commands. Level 5 introduced
 /// policies that match namespace labels.
-pub const LEVEL: u32 = 10;
+pub const LEVEL: u32 = 11;
 
 /// The feature level that introduced garbage collection, undo and retention.
 pub const RECLAIM_LEVEL: u32 = 6;
@@ -34,6 +34,9 @@ pub const WAL_LEVEL: u32 = 9;
 /// The feature level that introduced references to all layers of a manifest, the push order, and the time of
 /// the last successful backup.
 pub const DATA_SAFETY_LEVEL: u32 = 10;
+
+/// The feature level that introduced the relaxed syntax of policies.
+pub const SYNTAX_LEVEL: u32 = 11;
 
 /// Returns the highest feature level that this process supports.
 ///

@@ -93,7 +93,8 @@ pub fn parse_types(written: &str) -> Result<Vec<String>, String> {
 
 /// Parses a duration before now, or a timestamp, into Unix milliseconds.
 pub fn parse_since(text: &str) -> Result<u64, String> {
-    let ago = humantime::parse_duration(text).map(|ago| SystemTime::now().checked_sub(ago).map_or(0, millis));
+    let ago = trow_api_policy::duration::parse(text)
+        .map(|ago| SystemTime::now().checked_sub(ago).map_or(0, millis));
     let at = || [text, &format!("{text}T00:00:00Z")].iter().find_map(|at| humantime::parse_rfc3339(at).ok());
     ago.ok().or_else(|| at().map(millis)).ok_or_else(|| {
         format!("expected a duration such as 24h, or a time in UTC such as 2026-12-18 or 2026-12-18T18:00:00Z, not {text:?}")

@@ -6,15 +6,15 @@ use super::{
     AccessPolicy, ClusterPermission, Group, ImmutabilityRule, OidcProvider, Rule, Verb, is_valid_name,
 };
 use crate::yaml::reader::{FieldValue, Fields, Invalid, Reader};
-use crate::yaml::{Field, Node, Value};
+use crate::yaml::{Field, Node, Syntax, Value};
 
 const EMPTY: &str = "is empty: set a value or omit the field";
 const NAME: &str = "the name must be at most 64 lower-case letters, digits, '.', '_' and '-'";
 /// The maximum number of OIDC providers. Every node fetches the keys of each one.
 const PROVIDERS_MAX: usize = 64;
 
-pub(super) fn document(root: &Node) -> Result<AccessPolicy, Vec<Invalid>> {
-    let mut r = Reader::default();
+pub(super) fn document(root: &Node, syntax: Syntax) -> Result<AccessPolicy, Vec<Invalid>> {
+    let mut r = Reader::new(syntax);
     let Some(top) =
         r.fields(&FieldValue::new("", root), &["version", "issuers", "groups", "rules", "immutable"])
     else {

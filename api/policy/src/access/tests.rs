@@ -181,7 +181,7 @@ fn a_mistake_is_one_sentence_with_its_line() {
         ("rules: [{who: [a], can: [read], repos: [a]}]", "is not one of pull, create, push, delete"),
         ("rules: [{who: [a], can: [pull]}]", "repos: is missing"),
         ("rules: [{who: [], can: [pull], repos: [a]}]", "who: is empty"),
-        ("rules: [{who: a, can: [pull], repos: [a]}]", "expected a list"),
+        ("rules: [{who: a b, can: [pull], repos: [a]}]", "expected a list"),
         ("rules: [{who: ['*'], can: [pull], repos: [a]}]", "use `users`, `anyone` or a group"),
         ("rules: [{who: ['gh:x'], can: [pull], repos: [a]}]", "unknown issuer \"gh\""),
         ("rules: [{who: [a], can: [pull], repos: ['a:v1']}]", "without a tag"),

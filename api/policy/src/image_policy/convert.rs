@@ -8,7 +8,7 @@ use trow_api_spec::Host;
 
 use super::pattern::ImagePattern;
 use crate::yaml::reader::{FieldValue, Invalid, Reader};
-use crate::yaml::{Node, Value};
+use crate::yaml::{Node, Syntax, Value};
 
 const BLOCK: &str = "image_validation";
 const FIELDS: &[&str] = &["default", "allow", "deny"];
@@ -17,9 +17,9 @@ const FIELDS: &[&str] = &["default", "allow", "deny"];
 ///
 /// # Errors
 /// Returns the validation errors in the block.
-pub(super) fn converted(root: &Node) -> Option<Result<String, Vec<Invalid>>> {
+pub(super) fn converted(root: &Node, syntax: Syntax) -> Option<Result<String, Vec<Invalid>>> {
     let place = block(root)?;
-    let mut reader = Reader::default();
+    let mut reader = Reader::new(syntax);
     let text = policy(&mut reader, &place);
     Some(reader.finish(text))
 }

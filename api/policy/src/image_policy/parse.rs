@@ -14,7 +14,7 @@ use super::rules::{Requirements, Rule};
 use super::selector::Selector;
 use crate::signature::PublicKey;
 use crate::yaml::reader::{FieldValue, Fields, Invalid, Reader};
-use crate::yaml::{Node, Position, Value};
+use crate::yaml::{Node, Position, Syntax, Value};
 
 /// The valid fields of each section. A test compares them with the published schema.
 pub(super) const TOP: &[&str] = &[
@@ -76,8 +76,8 @@ type Signer = (String, Position, String);
 ///
 /// # Errors
 /// Returns all validation errors.
-pub(super) fn document(root: &Node) -> Result<Document, Vec<Invalid>> {
-    let mut reader = Reader::default();
+pub(super) fn document(root: &Node, syntax: Syntax) -> Result<Document, Vec<Invalid>> {
+    let mut reader = Reader::new(syntax);
     let document = sections(&mut reader, root).unwrap_or_default();
     reader.finish(document)
 }

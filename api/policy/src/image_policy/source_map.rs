@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use super::decision::{DecidedBy, RuleRef};
 use super::facts::Fact;
-use crate::yaml::{Field, Node, Value, parse_document};
+use crate::yaml::{Field, Node, Syntax, Value, parse_document};
 
 /// The parsed text of a policy, used to look up line numbers.
 pub struct SourceMap(Option<Node>);
@@ -12,7 +12,7 @@ pub struct SourceMap(Option<Node>);
 impl SourceMap {
     /// Parses `text`. If it is not valid YAML, every lookup returns `None`.
     pub fn new(text: &str) -> SourceMap {
-        SourceMap(parse_document(text).ok())
+        SourceMap(parse_document(text, Syntax::Relaxed).ok())
     }
 
     /// Returns the one-based line range of the rule or setting that determined a decision. `entry` is the index of
@@ -48,8 +48,10 @@ fn field<'n>(node: &'n Node, key: &str) -> Option<&'n Field> {
 }
 
 fn item(node: &Node, at: usize) -> Option<&Node> {
-    let Value::List(items) = &node.value else { return None };
-    items.get(at)
+    match &node.value {
+        Value::List(items) => items.get(at),
+        _ => (at == 0).then_some(node),
+    }
 }
 
 fn last_line(node: &Node) -> u64 {

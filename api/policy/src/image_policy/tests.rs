@@ -159,7 +159,7 @@ allow:
   - {}
   - just-text
 deny:
-  image: x
+  x, y
 deny: []
 keys:
   broken: |

@@ -6,14 +6,15 @@ use trow_api_spec::pattern::Pattern;
 
 use super::{DeleteRule, KeepRule, Quota, RepoPatterns, RetentionPolicy, Tags, Unless};
 use crate::yaml::reader::{FieldValue, Fields, Invalid, Reader};
-use crate::yaml::{Node, Value};
+use crate::yaml::{Node, Syntax, Value};
+use crate::{duration, size};
 
 /// The notice period of a rule that does not set one.
 const DEFAULT_NOTICE: Duration = Duration::from_secs(7 * 24 * 3600);
 const EMPTY: &str = "is empty: set a value or omit the field";
 
-pub(super) fn rules(root: &Node) -> Result<RetentionPolicy, Vec<Invalid>> {
-    let mut r = Reader::default();
+pub(super) fn rules(root: &Node, syntax: Syntax) -> Result<RetentionPolicy, Vec<Invalid>> {
+    let mut r = Reader::new(syntax);
     let Some(top) = r.fields(&FieldValue::new("", root), &["version", "mode", "delete", "keep", "limits"])
     else {
         return r.finish(RetentionPolicy::default());
@@ -128,16 +129,21 @@ fn patterns<T>(
 }
 
 fn duration(r: &mut Reader, fields: &Fields<'_>, key: &str) -> Option<Duration> {
-    // Reject `6m`: a user who means months would lose everything older than six minutes.
-    value(r, fields, key, "a duration such as 14d, 12h or 30min", |value| match value {
-        Value::Text(text) if !text.trim_end().ends_with('m') => humantime::parse_duration(text).ok(),
-        _ => None,
-    })
+    let place = r.not_empty(fields, key, EMPTY)?;
+    let parsed = match &place.node.value {
+        Value::Text(text) if r.is_strict() && !duration::is_strict(text) => {
+            Err("expected a duration such as 14d, 12h or 30min".to_owned())
+        }
+        Value::Text(text) => duration::parse_period(text).map_err(|error| error.to_string()),
+        _ => Err(duration::InvalidDuration::Syntax.to_string()),
+    };
+    parsed.map_err(|why| r.error(&place.field, place.node.at, why)).ok()
 }
 
 fn size(r: &mut Reader, fields: &Fields<'_>) -> Option<u64> {
+    let is_strict = r.is_strict();
     value(r, fields, "size", "a size such as 50GiB", |value| match value {
-        Value::Text(text) => crate::size::bytes(text),
+        Value::Text(text) if !is_strict || size::is_strict(text) => size::bytes(text),
         _ => None,
     })
 }
@@ -186,7 +192,8 @@ mod tests {
             ("{repos: [a]}", "selects nothing"),
             ("{repos: [a], tags: [a], unless: {puled: 3d}}", "unless.puled: unknown field"),
             ("{repos: [a], tags: [a], unless: {pulled: }}", "unless.pulled: is empty"),
-            ("{repos: [a], tags: [a], unless: {pulled: 6m}}", "expected a duration"),
+            ("{repos: [a], tags: [a], unless: {pulled: 6m}}", "expected a duration with `min` or `months`"),
+            ("{repos: [a], tags: 'a, b'}", "put the values in brackets"),
             ("{repos: [a], tags: [a], unless: {pushed: 30}}", "expected a duration"),
             ("{repos: [a], tags: [a], unless: {newest: -1}}", "expected an integer"),
             ("{repos: [a], tags: ['^pr-.+$']}", "tags[0]: expected a tag"),
@@ -199,5 +206,25 @@ mod tests {
             RetentionPolicy::parse("").is_err()
                 && !RetentionPolicy::parse("version: 1").unwrap().deletion_enabled
         );
+    }
+
+    #[test]
+    fn relaxed_spellings_mean_the_same_and_are_rejected_by_the_strict_syntax() {
+        let clean = "version: 1\ndelete: [{repos: [a], tags: [b], unless: {pushed: 90min, size: 1536MiB}}]\n";
+        let expected = RetentionPolicy::parse_as(clean, crate::Syntax::Strict).unwrap();
+        for text in [
+            clean.replace("90min", "1h30m"),
+            clean.replace("90min", "90 Minutes"),
+            clean.replace("1536MiB", "1.5GiB"),
+            clean.replace("1536MiB", "1536Mi"),
+            clean.replace("1536MiB", "1536mib"),
+            clean.replace("[a]", "a"),
+            clean.replace("[{", "{").replace("}]", "}"),
+            clean.replace("repos: [a]", "<<: {repos: [a], tags: [other]}"),
+            format!("{clean}---\n"),
+        ] {
+            assert_eq!(RetentionPolicy::parse(&text).as_ref(), Ok(&expected), "{text}");
+            assert!(RetentionPolicy::parse_as(&text, crate::Syntax::Strict).is_err(), "{text}");
+        }
     }
 }

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::str::FromStr;
 
-use super::{Field, Node, Position, Value};
+use super::{Field, Node, Position, Syntax, Value};
 
 /// The maximum number of errors reported.
 const ERRORS_MAX: usize = 100;
@@ -71,12 +71,20 @@ impl<'n> Fields<'n> {
 }
 
 /// Reads values and collects validation errors.
-#[derive(Default)]
 pub(crate) struct Reader {
+    syntax: Syntax,
     errors: Vec<Invalid>,
 }
 
 impl Reader {
+    pub(crate) fn new(syntax: Syntax) -> Reader {
+        Reader { syntax, errors: Vec::new() }
+    }
+
+    pub(crate) fn is_strict(&self) -> bool {
+        self.syntax == Syntax::Strict
+    }
+
     /// Returns `read` if there were no errors, and otherwise the errors in source order.
     pub(crate) fn finish<T>(mut self, read: T) -> Result<T, Vec<Invalid>> {
         if self.errors.is_empty() {
@@ -151,18 +159,23 @@ impl Reader {
         self.text(place)?.parse().map_err(|why| self.error(&place.field, place.node.at, why)).ok()
     }
 
-    /// Reads each item of a list with `read`.
+    /// Reads each item of a list with `read`. A single value counts as a list of one.
     pub(crate) fn items<'n, T>(
         &mut self,
         list: Option<FieldValue<'n>>,
         mut read: impl FnMut(&mut Self, FieldValue<'n>) -> Option<T>,
     ) -> Vec<T> {
         let Some(place) = list else { return Vec::new() };
-        let Value::List(items) = &place.node.value else {
-            let why = format!("found {}, expected a list", place.node.value.kind());
-            self.error(&place.field, place.node.at, why);
-            return Vec::new();
+        let items = match &place.node.value {
+            Value::List(items) => Ok(items.as_slice()),
+            other if self.is_strict() => Err(format!("found {}, expected a list", other.kind())),
+            // This is probably several values, and would match nothing as a single one.
+            Value::Text(text) if text.contains(|c: char| c == ',' || c.is_whitespace()) => {
+                Err("found text, expected a list: put the values in brackets, such as [a, b]".to_owned())
+            }
+            _ => Ok(std::slice::from_ref(place.node)),
         };
+        let items = items.map_err(|why| self.error(&place.field, place.node.at, why)).unwrap_or_default();
         items.iter().enumerate().filter_map(|(at, node)| read(self, place.item(at, node))).collect()
     }
 

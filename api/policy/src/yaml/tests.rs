@@ -2,6 +2,10 @@
 
 use super::*;
 
+fn read(text: &str) -> Result<Node, (Position, String)> {
+    super::read(text, Syntax::Relaxed)
+}
+
 fn fields(node: &Node) -> &[Field] {
     let Value::Mapping(fields) = &node.value else { panic!("{node:?}") };
     fields
@@ -34,17 +38,22 @@ fn what_is_more_than_a_policy_is_refused() {
         format!("{text}l{level}: &l{level} [{below}]\n")
     });
     let deep = "[".repeat(100_000);
-    let merged = "a: &a {x: 1}\nb:\n  <<: *a\n";
-    for bad in [&*bomb, &deep, merged, "a: 1\n---\nb: 2\n", "a: [", "a: !!binary x", "a: *b", "? [a]\n: b"] {
+    let long = format!("a: &a {}\nb: [{}]", "x".repeat(100_000), ["*a"; 10_000].join(", "));
+    for bad in [&*bomb, &deep, &long, "a: 1\n---\nb: 2\n", "a: [", "a: !!binary x", "a: *b", "? [a]\n: b"] {
         let shown: String = bad.chars().take(40).collect();
         assert!(read(bad).is_err(), "{shown}");
     }
     let nested = format!("{}{}", "[".repeat(40), "]".repeat(40));
     for (bad, line, why) in [
         (&*bomb, 0, "aliases"),
+        (&long, 2, "too large for a policy"),
+        ("a: [**]", 1, "a pattern that starts with * must be in quotes"),
+        ("a:\n  - */app", 2, "a pattern that starts with * must be in quotes"),
+        ("a: [b, *]", 1, "a pattern that starts with * must be in quotes"),
+        ("a: *.io/**", 1, "a pattern that starts with * must be in quotes"),
+        ("a:\n  - b:\u{a0}[c]\n    d: e\n", 2, "found a no-break space"),
         (&deep, 1, "nested deeper than 16 levels"),
-        (merged, 3, "merge keys (<<) are not supported"),
-        ("a: 1\n---\nb: 2\n", 2, "the file has more than one YAML document"),
+        ("a: 1\n---\nb: 2\n", 3, "the file has more than one YAML document"),
         ("a: 1\nb: *b", 2, "the alias refers to an undefined anchor"),
         ("a:\n\t- b: 1\n", 2, "the line begins with a tab: indent with spaces"),
         ("a:\n  - b: 1\n\t  c: 2\n", 3, "the line begins with a tab: indent with spaces"),
@@ -61,4 +70,23 @@ fn what_is_more_than_a_policy_is_refused() {
     }
     let (at, why) = read("a: 1\nb: [1,\n").unwrap_err();
     assert!(at.line >= 2 && !why.is_empty() && !why.contains('\n'), "{at:?} {why}");
+}
+
+#[test]
+fn merge_keys_empty_documents_and_many_aliases_need_the_relaxed_syntax() {
+    let many = format!("a: &a x\nb: [{}]", ["*a"; 5_000].join(", "));
+    for (text, expected) in [
+        ("a: &a {x: a, y: a}\nb:\n  <<: *a\n  y: b\n", serde_json::json!({"x": "a", "y": "b"})),
+        ("a: &a {x: a, y: a}\nb:\n  y: b\n  <<: *a\n", serde_json::json!({"x": "a", "y": "b"})),
+        ("a: [&a {x: a}, &c {x: c, y: c}]\nb: {<<: [*a, *c]}\n", serde_json::json!({"x": "a", "y": "c"})),
+        ("b: x\n---\n", "x".into()),
+        ("\u{feff}---\r\n# A comment\r\n---\r\nb: x\r\n...\r\n---\r\n# Another\r\n", "x".into()),
+        (&many, vec!["x"; 5_000].into()),
+    ] {
+        let root = read(text).unwrap();
+        let value = &fields(&root).iter().find(|field| field.key == "b").unwrap().node.value;
+        assert_eq!(value.to_json(), expected, "{text:?}");
+        assert!(!matches!(value, Value::Mapping(fields) if fields.len() != 2), "{value:?}");
+        assert!(super::read(text, Syntax::Strict).is_err(), "{text:?}");
+    }
 }

@@ -27,7 +27,10 @@ impl Writer {
             ],
         });
         let file = cluster.root().join("policy.log");
-        std::fs::write(&file, policy.to_string())?;
+        // From this level, the stored policy has a closing `---`, which earlier versions cannot parse.
+        let level = cluster.admin.status(&cluster.nodes[0].client()).await?["level"].as_u64();
+        let end = if level >= Some(trow_raft_types::command::SYNTAX_LEVEL.into()) { "\n---\n" } else { "" };
+        std::fs::write(&file, format!("{policy}{end}"))?;
         let file = file.to_str().context("a path of text")?;
         let (code, _, error) = cluster.admin.run(&cluster.nodes[0].client, &["policy", "set", file]).await?;
         ensure!(code == 0, "trow policy set: {error}");

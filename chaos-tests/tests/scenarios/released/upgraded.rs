@@ -23,6 +23,9 @@ use super::{archive, review};
 const CLIENTS: usize = 8;
 const LIMIT: Duration = Duration::from_secs(30);
 const LEVEL_DELAY: &str = "TROW_CLUSTER_LEVEL_DELAY";
+/// Policies that need feature levels 5 and 11.
+const LABELS: &str = "version: 1\nnamespaces: [{match: {labels: {a: b}}, mode: warn}]\n";
+const RELAXED: &str = "version: 1\nforbidTags: latest\n---\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_node_is_upgraded_with_all_that_it_has() {
@@ -98,8 +101,9 @@ async fn three(released: &Path, fixture: Option<&str>) -> Result<()> {
     ensure!(status["level"] == record.level, "the level does not wait for the last member: {status}");
     // Versions from this level on know labels.
     if record.level < 5 {
-        set_labels(&cluster, 1, "for the nodes to upgrade").await?;
+        set_policy(&cluster, LABELS, 1, "for the nodes to upgrade").await?;
     }
+    set_policy(&cluster, RELAXED, 1, "the previous version cannot parse it").await?;
     for index in 0..3 {
         stop(&mut cluster, index)?;
     }
@@ -118,7 +122,7 @@ async fn three(released: &Path, fixture: Option<&str>) -> Result<()> {
     rises_later(&mut cluster, record.level).await?;
     // Versions from this level on know labels.
     if record.level < 5 {
-        set_labels(&cluster, 1, "or immediately with `trow cluster upgrade --finish`").await?;
+        set_policy(&cluster, LABELS, 1, "or immediately with `trow cluster upgrade --finish`").await?;
     }
     for index in 0..3 {
         // There is a way back after a crash too.
@@ -161,18 +165,19 @@ async fn three(released: &Path, fixture: Option<&str>) -> Result<()> {
     audit::tags(&nodes, &shared.history.events()).await?;
     audit::same_state(&cluster.admin, &nodes).await?;
     record.read_back(&mut cluster).await.context("by the present version")?;
-    set_labels(&cluster, 0, "").await?;
+    set_policy(&cluster, LABELS, 0, "").await?;
+    set_policy(&cluster, RELAXED, 0, "").await?;
     cluster.done();
     Ok(())
 }
 
-/// Sets a policy that released versions cannot read, and expects this exit code and message.
-async fn set_labels(cluster: &Cluster, expected: i32, why: &str) -> Result<()> {
-    let file = cluster.root().join("labels.log");
-    std::fs::write(&file, "version: 1\nnamespaces: [{match: {labels: {a: b}}, mode: warn}]\n")?;
+/// Sets an image policy, and expects this exit code and message.
+async fn set_policy(cluster: &Cluster, text: &str, expected: i32, why: &str) -> Result<()> {
+    let file = cluster.root().join("policy.log");
+    std::fs::write(&file, text)?;
     let file = file.to_str().context("a path of text")?;
     let (code, _, said) = cluster.admin.run(&cluster.nodes[0].client, &["policy", "set", file]).await?;
-    ensure!(code == expected && said.contains(why), "a policy with labels: exit {code}, {said}");
+    ensure!(code == expected && said.contains(why), "{text:?}: exit {code}, {said}");
     Ok(())
 }
 

@@ -56,7 +56,7 @@ pub struct Rounds {
     #[arg(long, value_name = "NAME=PID", value_parser = named::processes)]
     process: Vec<Named<u32>>,
     /// Duration of each round
-    #[arg(long, default_value = "4s", value_parser = humantime::parse_duration)]
+    #[arg(long, default_value = "4s", value_parser = trow_api_policy::duration::parse)]
     round: Duration,
     /// Number of rounds for each case
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000))]

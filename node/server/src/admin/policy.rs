@@ -76,7 +76,7 @@ pub async fn commit_policy(
     document: String,
     policy: &Policy,
 ) -> Result<(Applied, Vec<String>), AdminError> {
-    check_level(metadata, policy)?;
+    check_level(metadata, &document, policy)?;
     // Compute warnings first, so that an error means that the policy was not set.
     let warnings = explainer.warnings(policy)?;
     let command = Command::SetPolicy { base, document: document.into() };
@@ -111,7 +111,8 @@ fn check_source(origin: Origin) -> Result<Option<String>, AdminError> {
 ///
 /// # Errors
 /// Fails if the policy requires a higher feature level. The message says when that will be active.
-pub fn check_level(metadata: &Metadata, policy: &Policy) -> Result<(), AdminError> {
+pub fn check_level(metadata: &Metadata, document: &str, policy: &Policy) -> Result<(), AdminError> {
+    super::syntax::check(metadata, "policy", |syntax| Policy::parse_as(document, syntax))?;
     metadata.check_level(policy.level()).map_err(|error| {
         AdminError::Conflict(format!("the policy was not set, because `match` uses a selector: {error}"))
     })

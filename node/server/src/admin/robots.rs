@@ -181,10 +181,7 @@ fn parse_lifetime(text: &str) -> Result<Option<u64>, AdminError> {
 }
 
 fn milliseconds(field: &str, text: &str) -> Result<u64, AdminError> {
-    // Reject `6m`: a user who means months would get six minutes.
-    let time = humantime::parse_duration(text)
-        .ok()
-        .filter(|time| *time <= TIME_MAX && !text.trim_end().ends_with('m'));
+    let time = trow_api_policy::duration::parse_period(text).ok().filter(|time| *time <= TIME_MAX);
     let why = || {
         format!("{field}: expected a duration of at most 100 years, such as 90d, 12h or 30min, not {text:?}")
     };

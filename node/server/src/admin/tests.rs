@@ -31,7 +31,7 @@ use super::survey::{MemberReport, Members, SurveyKind};
 use super::{Admin, router};
 use crate::webhook_tls::Trust;
 
-const TOKEN: &str = "the-admin-token";
+pub(super) const TOKEN: &str = "the-admin-token";
 const ME: NodeId = NodeId(1);
 /// No step of a test takes longer than this.
 const BOUND: Duration = Duration::from_secs(60);

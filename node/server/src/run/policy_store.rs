@@ -23,7 +23,8 @@ impl PolicyStore for ClusterPolicyStore {
         text: String,
         policy: &Policy,
     ) -> Result<(u64, Vec<String>), CommitError> {
-        check_level(&self.metadata, policy).map_err(|error| CommitError::Rejected(error.to_string()))?;
+        check_level(&self.metadata, &text, policy)
+            .map_err(|error| CommitError::Rejected(error.to_string()))?;
         match commit_policy(&self.metadata, &self.explainer, actor, base, text, policy).await {
             Ok((applied, warnings)) => Ok((applied.index, warnings)),
             Err(error @ (AdminError::Unavailable(_) | AdminError::State(_) | AdminError::Conflict(_))) => {

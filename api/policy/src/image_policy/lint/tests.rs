@@ -71,7 +71,11 @@ fn many(overrides: usize, of_each: &str, rules: &str) -> String {
 #[test]
 fn what_is_looked_at_and_said_is_bounded() {
     let searched = |text: &str| {
-        let document = parse::document(&super::super::parse_document(text).unwrap()).unwrap();
+        let document = parse::document(
+            &super::super::parse_document(text, Default::default()).unwrap(),
+            Default::default(),
+        )
+        .unwrap();
         let mut search = Linter::default();
         search.check_document(&document);
         assert!(search.steps <= STEPS_MAX, "{}", search.steps);

@@ -123,7 +123,7 @@ fn what_match_asks_for_is_checked() {
     };
     for (of_match, mistake) in [
         ("{}", "line 4, column 12: namespaces[0].match: is empty: specify names, labels or both"),
-        ("7", "line 4, column 12: namespaces[0].match: found a number, expected a list"),
+        ("a, b", "line 4, column 12: namespaces[0].match: found text, expected a list"),
         (
             "{name: [a]}",
             "line 4, column 13: namespaces[0].match.name: unknown field; expected one of names, labels",

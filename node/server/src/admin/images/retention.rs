@@ -48,6 +48,9 @@ pub(in crate::admin) async fn set(
     body: Body,
 ) -> Result<Committed<SetPolicyResponse>, AdminError> {
     let (rules, text) = read(body).await?;
+    crate::admin::syntax::check(metadata, "retention policy", |syntax| {
+        RetentionPolicy::parse_as(&text, syntax)
+    })?;
     let applied = metadata
         .propose(actor, Command::SetRetention { base: query.revision, document: text.into() })
         .await?;

@@ -8,7 +8,7 @@ const POLICY: &str = "version: 1\ndefault: allow\n";
 async fn a_policy_that_comes_from_an_object_is_set_nowhere_else() {
     let node = Node::start().await;
     let (object, edit) =
-        ("ImagePolicy apps/trow".to_owned(), "kubectl -n apps edit imagepolicy trow".to_owned());
+        ("ImagePolicy apps/trow".to_owned(), "kubectl -n apps edit imagepolicies.trow.io trow".to_owned());
     let set = async || node.send("PUT", "policy", Some(TOKEN), POLICY).await;
 
     *node.origin.lock().unwrap() = Origin::Object { object: object.clone(), edit: edit.clone() };

@@ -60,7 +60,8 @@ async fn the_policy_is_what_its_object_says_until_that_is_deleted() {
     assert_eq!(refused.status(), 409);
     let why = refused.text().await.unwrap();
     assert!(
-        why.contains("ImagePolicy apps/trow") && why.contains("kubectl -n apps edit imagepolicy trow"),
+        why.contains("ImagePolicy apps/trow")
+            && why.contains("kubectl -n apps edit imagepolicies.trow.io trow"),
         "{why}"
     );
 
