@@ -41,11 +41,26 @@ pub struct EventSinkSettings {
     pub send_secret: bool,
     /// The CA certificates to trust instead of the system's.
     pub ca_file: Option<PathBuf>,
+    /// The forward proxy through which events are sent.
+    pub proxy: Option<SecretUrl>,
 }
 
 /// A URL whose `Debug` output shows only its scheme, host and port.
 #[derive(Clone, PartialEq)]
 pub struct SecretUrl(Url);
+
+impl SecretUrl {
+    /// Returns the URL, which must not be logged.
+    pub fn expose(&self) -> &Url {
+        &self.0
+    }
+}
+
+impl From<Url> for SecretUrl {
+    fn from(url: Url) -> Self {
+        SecretUrl(url)
+    }
+}
 
 impl FromStr for SecretUrl {
     type Err = ();
@@ -176,8 +191,12 @@ impl LoadedFiles {
         if let Some(client) = &self.client {
             return Ok(client.clone());
         }
-        // Disable redirects and proxies, so that the secret is sent only to the configured URL.
-        let builder = Client::builder().redirect(reqwest::redirect::Policy::none()).no_proxy();
+        // Disable redirects and the default proxies, so that the secret is sent only where it was configured to go.
+        let mut builder = Client::builder().redirect(reqwest::redirect::Policy::none()).no_proxy();
+        if let Some(proxy) = &settings.proxy {
+            builder = builder
+                .proxy(reqwest::Proxy::all(proxy.0.clone()).map_err(|_| "the proxy's URL is invalid")?);
+        }
         let builder =
             builder.timeout(REQUEST_TIMEOUT).user_agent(concat!("trow/", env!("CARGO_PKG_VERSION")));
         let builder = match self.cas.clone() {
@@ -186,9 +205,11 @@ impl LoadedFiles {
                     server_certificate::with_only_roots(cas).map_err(|error| format!("ca_file: {error}"))?;
                 builder.tls_backend_preconfigured(tls)
             }
-            // The system may have no CA certificates.
-            None if settings.url.0.scheme() == "http" => builder.tls_certs_only([]),
-            None => builder,
+            None => {
+                let tls =
+                    server_certificate::with_extra_roots(Vec::new()).map_err(|error| error.to_string())?;
+                builder.tls_backend_preconfigured(tls)
+            }
         };
         Ok(self.client.insert(builder.build().map_err(|error| with_causes(&error))?).clone())
     }

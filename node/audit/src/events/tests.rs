@@ -52,6 +52,7 @@ impl Hook {
             repos: vec!["**".to_owned().try_into().unwrap()],
             secret_file: secret_file.map(Path::to_owned),
             send_secret: false,
+            proxy: None,
             ca_file: None,
         }
     }

@@ -35,6 +35,7 @@ pub(super) struct ActiveConfig {
 #[derive(PartialEq, Eq, Hash)]
 struct ClientKey {
     allow_private: bool,
+    allow_unresolved: bool,
     ca: Option<PathBuf>,
     timeout: Duration,
 }
@@ -136,12 +137,12 @@ impl ActiveConfig {
     }
 
     fn clients(&self, settings: &HostSettings) -> Arc<Clients> {
-        let HostSettings { allow_private, timeout, .. } = *settings;
-        let key = ClientKey { allow_private, ca: settings.ca.clone(), timeout };
+        let HostSettings { allow_private, allow_unresolved, timeout, .. } = *settings;
+        let key = ClientKey { allow_private, allow_unresolved, ca: settings.ca.clone(), timeout };
         let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
         let new = || {
             let certificates = settings.ca.as_ref().map(|path| self.files.certificates(path));
-            let guard = AddressGuard { lookup: self.shared.lookup.clone(), allow_private };
+            let guard = AddressGuard { lookup: self.shared.lookup.clone(), allow_private, allow_unresolved };
             Clients::new(guard, self.shared.proxies.clone(), certificates.unwrap_or_default(), timeout)
         };
         clients.entry(key).or_insert_with(new).clone()

@@ -9,7 +9,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use reqwest::{Client, ClientBuilder, Url, redirect};
-use rustls::ClientConfig;
 use rustls_pki_types::CertificateDer;
 use trow_tls::server_certificate;
 
@@ -37,8 +36,8 @@ pub(super) struct Clients {
     /// CA or server certificates trusted in addition to the system's.
     certificates: Vec<CertificateDer<'static>>,
     timeout: Duration,
-    /// The clients built so far, by proxy address.
-    built: Mutex<HashMap<Option<String>, Client>>,
+    /// The clients built so far, by proxy.
+    built: Mutex<HashMap<Option<Url>, Client>>,
 }
 
 impl Clients {
@@ -54,23 +53,22 @@ impl Clients {
     /// Returns the client for `url`, and whether it uses a proxy.
     pub(super) fn for_url(&self, url: &Url) -> Result<(Client, bool), ClientError> {
         let proxy = self.proxies.for_url(url);
-        let key = proxy.as_ref().map(|proxy| proxy.address());
         let mut built = self.built.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(client) = built.get(&key) {
+        if let Some(client) = built.get(&proxy) {
             return Ok((client.clone(), proxy.is_some()));
         }
         let builder = match &proxy {
             // The proxy's address is trusted because the operator chose it. The URL is checked before sending.
-            Some(proxy) => self.builder()?.proxy(proxy.build()?),
+            Some(proxy) => self.builder()?.proxy(reqwest::Proxy::all(proxy.clone())?),
             None => self.builder()?.dns_resolver(Arc::new(self.guard.clone())),
         };
         #[cfg(test)]
-        let builder = match proxy {
+        let builder = match &proxy {
             None => super::tests::loopback::on_loopback(builder, self.guard.clone()),
             Some(_) => builder,
         };
         let client = builder.build()?;
-        built.insert(key, client.clone());
+        built.insert(proxy.clone(), client.clone());
         Ok((client, proxy.is_some()))
     }
 
@@ -84,19 +82,8 @@ impl Clients {
             .pool_max_idle_per_host(IDLE_MAX)
             // With HTTP/2, an abandoned body would consume the flow-control window of a shared connection.
             .http1_only();
-        Ok(match self.tls()? {
-            Some(tls) => builder.tls_backend_preconfigured(tls),
-            None => builder,
-        })
-    }
-
-    /// Returns the TLS configuration if extra certificates are configured. Otherwise only system CAs are used.
-    fn tls(&self) -> Result<Option<ClientConfig>, ClientError> {
-        if self.certificates.is_empty() {
-            return Ok(None);
-        }
         let mut tls = server_certificate::with_extra_roots(self.certificates.clone())?;
         tls.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Ok(Some(tls))
+        Ok(builder.tls_backend_preconfigured(tls))
     }
 }

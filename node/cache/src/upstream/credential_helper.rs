@@ -23,6 +23,9 @@ const OUTPUT_MAX: u64 = 64 << 10;
 /// How long a helper's result is cached, and how long a failure is.
 const CACHE_TTL: Duration = Duration::from_secs(300);
 const FAILURE_TTL: Duration = Duration::from_secs(10);
+/// How long after a rejection a further one does not run the helper again. Registries also reject requests for
+/// repositories that do not exist, so any client can cause rejections.
+const RENEW_INTERVAL: Duration = Duration::from_secs(10);
 /// The message that helpers print when they have no credentials for a server.
 const NOT_FOUND: &str = "credentials not found";
 /// The user name that marks a refresh token.
@@ -43,6 +46,15 @@ type Slot = tokio::sync::Mutex<Option<HelperOutput>>;
 struct HelperOutput {
     login: Result<Option<Credential>, String>,
     until: Instant,
+    /// Whether the helper ran because of a rejection, and when.
+    renewed_at: Option<Instant>,
+}
+
+impl HelperOutput {
+    fn must_renew(&self, rejected: Option<&Credential>) -> bool {
+        let is_rejected = matches!(&self.login, Ok(Some(login)) if Some(login) == rejected);
+        is_rejected && self.renewed_at.is_none_or(|at| at.elapsed() >= RENEW_INTERVAL)
+    }
 }
 
 #[derive(Deserialize)]
@@ -65,18 +77,26 @@ impl CredentialHelpers {
         self.dir.as_ref().map_or_else(|| PathBuf::from(&name), |dir| dir.join(&name))
     }
 
-    /// Returns the helper's credentials for a server, if it has any.
+    /// Returns the helper's credentials for a server, if it has any. If the cached ones are `rejected`, the helper
+    /// runs again, at most once in [`RENEW_INTERVAL`].
     ///
     /// # Errors
     /// Returns the reason for a failure, without the helper's output.
-    pub(super) async fn get(&self, helper: &str, server: &str) -> Result<Option<Credential>, String> {
+    pub(super) async fn get(
+        &self,
+        helper: &str,
+        server: &str,
+        rejected: Option<&Credential>,
+    ) -> Result<Option<Credential>, String> {
         let key = (helper.to_owned(), server.to_owned());
         let slot =
             self.results.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_default().clone();
         let mut answer = slot.lock().await;
-        if let Some(answer) = answer.as_ref().filter(|answer| answer.until > Instant::now()) {
-            return answer.login.clone();
+        let cached = answer.as_ref().filter(|answer| answer.until > Instant::now());
+        if let Some(cached) = cached.filter(|cached| !cached.must_renew(rejected)) {
+            return cached.login.clone();
         }
+        let previous = cached.map(|cached| (cached.login.clone(), cached.until));
         let login = timeout(TIMEOUT, run_helper(self.program(helper), server))
             .await
             .unwrap_or_else(|_| Err(format!("timed out after {} s", TIMEOUT.as_secs())));
@@ -85,7 +105,10 @@ impl CredentialHelpers {
             tracing::warn!(helper, server, cause = why, "failed to get upstream credentials");
         }
         let until = Instant::now() + if login.is_ok() { CACHE_TTL } else { FAILURE_TTL };
-        *answer = Some(HelperOutput { login: login.clone(), until });
+        // The rejection may have concerned one repository, so a failure does not discard the cached credentials.
+        let (login, until) = previous.filter(|_| login.is_err()).unwrap_or((login, until));
+        *answer =
+            Some(HelperOutput { login: login.clone(), until, renewed_at: rejected.map(|_| Instant::now()) });
         login
     }
 }

@@ -77,6 +77,7 @@ pub(super) enum ProxyCheckError {
 pub(super) struct AddressGuard {
     pub(super) lookup: Arc<dyn Lookup>,
     pub(super) allow_private: bool,
+    pub(super) allow_unresolved: bool,
 }
 
 impl AddressGuard {
@@ -106,7 +107,7 @@ impl AddressGuard {
                 let worst = addresses.into_iter().map(AddressClass::of).max();
                 self.check(worst.unwrap_or(AddressClass::Forbidden)).map_err(ProxyCheckError::Forbidden)
             }
-            _ if self.allow_private => Ok(()),
+            _ if self.allow_private || self.allow_unresolved => Ok(()),
             _ => Err(ProxyCheckError::Unresolved),
         }
     }

@@ -22,6 +22,7 @@ use super::error::{RETRY, UpstreamError};
 use super::limit_headers::retry_after;
 use super::metrics::{InFlight, RequestKind};
 use super::rate_limit::{Permit, RateLimiter, RequestClass};
+use super::token_service;
 use super::tokens::Tokens;
 use super::transport::{Request, Transport};
 use super::via::ViaName;
@@ -129,13 +130,35 @@ impl Registry {
         tally.record_request(host, trouble, sent.as_ref().ok().map(Response::headers));
     }
 
-    /// Sends a request, and retries with a new `Authorization` header if the registry responds with a challenge.
+    /// Sends a request, and repeats it if the credentials are rejected and a helper has new ones.
     async fn send_authorized(
         &self,
         request: &RegistryRequest<'_>,
         class: RequestClass,
     ) -> Result<Response, UpstreamError> {
-        let login = self.credential(request.name).await?;
+        let login = self.credential(request.name, None).await?;
+        let sent = self.send_as(request, class, login.clone()).await;
+        let is_rejected = match &sent {
+            // Amazon ECR responds with 403 to an expired token.
+            Ok(response) => matches!(response.status().as_u16(), 401 | 403),
+            Err(error) => token_service::is_rejection(error),
+        };
+        if !is_rejected || login.is_none() {
+            return sent;
+        }
+        match self.credential(request.name, login.as_ref()).await {
+            Ok(renewed) if renewed != login => Box::pin(self.send_as(request, class, renewed)).await,
+            _ => sent,
+        }
+    }
+
+    /// Sends a request, and retries with a new `Authorization` header if the registry responds with a challenge.
+    async fn send_as(
+        &self,
+        request: &RegistryRequest<'_>,
+        class: RequestClass,
+        login: Option<Credential>,
+    ) -> Result<Response, UpstreamError> {
         let header = self.tokens.header(request.name, login.as_ref()).await?;
         let mut url = self.transport.endpoint.clone();
         let base = url.path().trim_end_matches('/');
@@ -200,7 +223,11 @@ impl Registry {
         Ok(response)
     }
 
-    async fn credential(&self, name: &UpstreamName) -> Result<Option<Credential>, UpstreamError> {
+    async fn credential(
+        &self,
+        name: &UpstreamName,
+        rejected: Option<&Credential>,
+    ) -> Result<Option<Credential>, UpstreamError> {
         let source = self
             .credentials
             .find(name)
@@ -209,7 +236,7 @@ impl Registry {
             None => Ok(None),
             Some(CredentialSource::File(login)) => Ok(Some(login)),
             Some(CredentialSource::Helper { helper, server }) => {
-                let login = self.helpers.get(&helper, &server).await;
+                let login = self.helpers.get(&helper, &server, rejected).await;
                 login.map_err(|why| self.unavailable(why, RETRY))
             }
         }

@@ -44,6 +44,8 @@ pub struct HostSettings {
     pub insecure: bool,
     /// Whether the registry may have a private address, or redirect to one.
     pub allow_private: bool,
+    /// Whether a host name that does not resolve on this node may be sent to the forward proxy.
+    pub allow_unresolved: bool,
     /// A PEM file with certificates to trust in addition to the system CAs.
     pub ca: Option<PathBuf>,
     /// A dockerconfigjson with credentials.
@@ -93,6 +95,7 @@ impl Default for HostSettings {
             endpoint: None,
             insecure: false,
             allow_private: false,
+            allow_unresolved: false,
             ca: None,
             auth_file: None,
             realms: Vec::new(),

@@ -20,6 +20,7 @@ use super::limit_headers::retry_after;
 use super::metrics::RequestKind;
 use super::transport::{Request, Transport, host_port};
 
+const REJECTED: &str = "rejected the request: check the credentials";
 /// Registries whose token service is known to be on another host: the registry's host, and the service's.
 const KNOWN_SERVICES: [(&str, &str); 3] = [
     ("registry-1.docker.io", "auth.docker.io"),
@@ -66,7 +67,7 @@ pub(super) async fn get(
         return Err(match status.as_u16() {
             403 if login.is_none() => UpstreamError::denied(host),
             401 | 403 => {
-                let why = format!("token service {at} rejected the request: check the credentials");
+                let why = format!("token service {at} {REJECTED}");
                 UpstreamError::unavailable(host, why, RETRY)
             }
             300..=399 => UpstreamError::bad(host, format_args!("token service {at} returned a redirect")),
@@ -158,4 +159,9 @@ pub(super) fn basic(login: &Credential) -> Option<HeaderValue> {
     let mut header = HeaderValue::try_from(text).ok()?;
     header.set_sensitive(true);
     Some(header)
+}
+
+/// Returns whether `error` is a token service's rejection of the credentials.
+pub(super) fn is_rejection(error: &UpstreamError) -> bool {
+    matches!(error, UpstreamError::Unavailable { why, .. } if why.ends_with(REJECTED))
 }

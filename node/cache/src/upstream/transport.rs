@@ -7,10 +7,11 @@
 use std::sync::Arc;
 
 use http::header::{AUTHORIZATION, CONTENT_TYPE, LOCATION};
-use http::{HeaderMap, HeaderValue, Method};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use reqwest::{Response, Url};
 use tokio::time::timeout;
 use trow_api_spec::Host;
+use trow_tls::handshake_error;
 
 use super::clients::Clients;
 use super::dns::{ForbiddenAddress, ProxyCheckError};
@@ -20,6 +21,7 @@ use super::settings::HostSettings;
 
 /// The maximum number of redirects to follow.
 const REDIRECTS_MAX: usize = 5;
+const PROXY_LOGIN: &str = "is unreachable: the proxy rejected the credentials, or requires some (407)";
 
 /// The HTTP transport for one upstream.
 pub(super) struct Transport {
@@ -111,7 +113,7 @@ impl Transport {
             self.clients.guard.check_for_proxy(url).await.map_err(|why| match why {
                 ProxyCheckError::Forbidden(why) => forbidden(why),
                 ProxyCheckError::Unresolved => self.bad(format_args!(
-                    "{at} can only be resolved by the proxy, which requires allow_private = true"
+                    "{at} can only be resolved by the proxy, which requires allow_unresolved = true"
                 )),
             })?;
         }
@@ -125,6 +127,11 @@ impl Transport {
             sent = sent.header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form.clone());
         }
         match timeout(limit, sent.send()).await {
+            Ok(Ok(response))
+                if is_proxied && response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED =>
+            {
+                Err(unreachable(PROXY_LOGIN))
+            }
             Ok(Ok(response)) => Ok(response),
             Ok(Err(error)) => {
                 if let Some(why) = forbidden_address(&error) {
@@ -132,7 +139,7 @@ impl Transport {
                 }
                 let error = error.without_url();
                 tracing::debug!(host = at, cause = %all_causes(&error), "upstream unreachable");
-                Err(unreachable(summary(&error)))
+                Err(unreachable(&summary(&error, is_proxied)))
             }
             Err(_) => Err(unreachable("timed out")),
         }
@@ -154,16 +161,30 @@ pub(super) fn host_port(url: &Url) -> String {
 }
 
 /// Returns the description of an error for clients.
-fn summary(error: &reqwest::Error) -> &'static str {
-    let is_tls = || {
-        causes(error).any(|cause| cause.is::<rustls::Error>() || cause.to_string().contains("certificate"))
-    };
+fn summary(error: &reqwest::Error, is_proxied: bool) -> String {
+    if let Some(error) = handshake_error::find(error) {
+        return format!(
+            "failed the TLS handshake or certificate check: {}",
+            handshake_error::describe(error)
+        );
+    }
+    // The HTTP client reports the errors of a proxy only as text.
+    let has = |text: &str| causes(error).any(|cause| cause.to_string().contains(text));
     match () {
         () if error.is_timeout() => "timed out",
-        () if is_tls() => "failed the TLS handshake or certificate check",
+        () if has("proxy authorization required") => PROXY_LOGIN,
+        () if has("tunnel error: unsuccessful") => {
+            "is unreachable: the proxy denied the connection or failed to open it"
+        }
+        () if has("socks proxy") => {
+            let cause = causes(error).last().map(ToString::to_string).unwrap_or_default();
+            return format!("is unreachable through the SOCKS proxy: {cause}");
+        }
+        () if error.is_connect() && is_proxied => "is unreachable: failed to connect to the proxy",
         () if error.is_connect() => "is unreachable",
         () => "closed the connection",
     }
+    .to_owned()
 }
 
 fn causes<'a>(

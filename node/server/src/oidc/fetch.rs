@@ -10,11 +10,12 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use http::StatusCode;
 use http::header::ACCEPT;
-use reqwest::{Client, Url, redirect};
+use reqwest::{Client, Proxy, Url, redirect};
 use serde::Deserialize;
 use trow_api_admin::text::with_causes;
 use trow_blobs::store::blocking;
-use trow_tls::server_certificate;
+use trow_cache::upstream::Proxies;
+use trow_tls::{handshake_error, server_certificate};
 
 use super::key_set::KeySet;
 use super::now;
@@ -119,24 +120,28 @@ fn client(ca: Option<&str>, is_local: bool) -> Result<Client, String> {
         .user_agent(concat!("trow/", env!("CARGO_PKG_VERSION")))
         .redirect(redirects)
         .referer(false)
+        .no_proxy()
         .http1_only();
-    if is_local {
-        // A proxy would resolve loopback to its own host, and the request has no TLS.
-        builder = builder.no_proxy();
+    // A proxy would resolve loopback to its own host, and the request has no TLS.
+    if !is_local {
+        let proxies = Proxies::from_env();
+        builder = builder.proxy(Proxy::custom(move |url| proxies.for_url(url)));
     }
-    if let Some(ca) = ca {
-        let tls = server_certificate::with_only_roots(source::certificates(ca)?);
-        let mut tls = tls.map_err(|error| error.to_string())?;
-        tls.alpn_protocols = vec![b"http/1.1".to_vec()];
-        builder = builder.tls_backend_preconfigured(tls);
-    }
+    let tls = match ca {
+        Some(ca) => server_certificate::with_only_roots(source::certificates(ca)?),
+        None => server_certificate::with_extra_roots(Vec::new()),
+    };
+    let mut tls = tls.map_err(|error| error.to_string())?;
+    tls.alpn_protocols = vec![b"http/1.1".to_vec()];
+    builder = builder.tls_backend_preconfigured(tls);
     builder.build().map_err(|error| with_causes(&error))
 }
 
 async fn get(client: &Client, url: Url) -> Result<String, FetchError> {
     let at = sanitize(url.as_str());
     let unreachable = |error: reqwest::Error| {
-        let why = anyhow::Error::from(error.without_url()).root_cause().to_string();
+        let tls = handshake_error::find(&error).map(handshake_error::describe);
+        let why = tls.unwrap_or_else(|| anyhow::Error::from(error.without_url()).root_cause().to_string());
         let remedy = if why.contains("certificate") { ": set the issuer's `ca`" } else { "" };
         FetchError::Unreachable(format!("{at} is unreachable ({why}){remedy}"))
     };

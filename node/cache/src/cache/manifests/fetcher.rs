@@ -83,7 +83,6 @@ impl ManifestFetcher {
         }
         let memory = self.responses.get(name.as_stored(), reference);
         match decide(None, &memory, rules, self.responses.now()) {
-            TagAction::Serve { stale: None, .. } => self.serve(request, digest, None).await,
             TagAction::Serve { .. } | TagAction::Refresh { .. } => self.refresh_and_serve(request).await,
             TagAction::Missing => Err(PullError::NotFound),
             TagAction::Offline => Err(PullError::Offline),
@@ -92,9 +91,15 @@ impl ManifestFetcher {
     }
 
     async fn by_tag(&self, request: Request<'_>) -> Result<PulledManifest, PullError> {
-        let Request { name, reference, rules, .. } = request;
+        let Request { name, reference, head, rules } = request;
         let (recorded, memory) = self.tags.lookup(name, reference)?;
         match decide(recorded, &memory, rules, self.responses.now()) {
+            // Docker Hub counts a GET as a pull, so a HEAD does not download the manifest.
+            TagAction::Serve { digest, stale: None, .. }
+                if head && !self.local.has(name.as_stored(), &digest) =>
+            {
+                self.refresh_and_serve(request).await
+            }
             TagAction::Serve { digest, stale, refresh } => {
                 if refresh {
                     self.tags.refresh_in_background(name, reference);
@@ -170,8 +175,7 @@ impl ManifestFetcher {
         }
     }
 
-    /// Serves the manifest `digest`, fetching it if it is not cached. It is also fetched for a HEAD, which must
-    /// not succeed where a GET would fail.
+    /// Serves the manifest `digest`, fetching it if it is not cached.
     async fn serve(
         &self,
         request: Request<'_>,

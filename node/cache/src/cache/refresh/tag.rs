@@ -26,6 +26,9 @@ use crate::upstream::{ManifestInfo, Registries, UpstreamError};
 
 /// The retry delay after an upstream failed to serve a manifest that its tag points to.
 const INCONSISTENT_RETRY: Duration = Duration::from_secs(2);
+/// How long a response is reused if its manifest is not cached. A HEAD must fail soon after a GET would, so that
+/// clients try another mirror.
+const UNCACHED_TTL: Duration = Duration::from_secs(5);
 /// The percentage of `freshness` for which a response is trusted. It is randomized for each response, so that
 /// tags refreshed together do not expire together.
 const FRESHNESS_PERCENT: RangeInclusive<u8> = 80..=100;
@@ -52,6 +55,17 @@ struct PriorState {
 impl PriorState {
     fn revision(&self) -> u64 {
         self.tag.map_or(0, |tag| tag.revision)
+    }
+
+    /// Fails with the last error while the upstream is in its backoff period.
+    fn check_backoff(&self) -> Result<(), PullError> {
+        match &self.memory.failure {
+            Some(failure) if self.requested_at < failure.until => {
+                let retry = failure.until.saturating_duration_since(self.requested_at);
+                Err(failure.kind.error(failure.why.clone(), retry))
+            }
+            _ => Ok(()),
+        }
     }
 }
 
@@ -107,7 +121,7 @@ impl TagRefresh {
         let rules = RepoRules::of(&self.registries, name)?;
         let (tag, memory) = self.lookup(name, reference)?;
         let before = PriorState { tag, memory, requested_at: self.responses.now() };
-        if !is_needed(&before, &rules)? {
+        if !is_needed(&before, &rules)? && !self.must_confirm(name, &before)? {
             return Ok(());
         }
         let answered = match self.registries.manifest_info(name, reference).await {
@@ -124,6 +138,16 @@ impl TagRefresh {
             }
             self.responses.record_failure(name, reference, &error)
         })
+    }
+
+    /// Returns whether the last response is for an uncached manifest, and too old to be reused.
+    fn must_confirm(&self, name: &UpstreamName, before: &PriorState) -> Result<bool, PullError> {
+        let is_outdated = before.memory.valid(before.tag).is_some_and(|last| {
+            let is_uncached = |digest| !self.local.has(name.as_stored(), digest);
+            matches!(&last.resolution, Resolution::Found { digest, .. } if is_uncached(digest))
+                && before.requested_at.saturating_duration_since(last.requested_at) >= UNCACHED_TTL
+        });
+        if is_outdated { before.check_backoff().map(|()| true) } else { Ok(false) }
     }
 
     /// Handles a response that resolves the reference to a manifest.
@@ -219,13 +243,7 @@ fn is_needed(before: &PriorState, rules: &RepoRules) -> Result<bool, PullError> 
         TagAction::Serve { refresh: true, .. } | TagAction::Refresh { .. } => Ok(true),
         TagAction::Serve { stale: None, .. } | TagAction::Missing => Ok(false),
         // Only a stale response is available. Do not query an upstream that is in its backoff period.
-        TagAction::Serve { .. } => match &before.memory.failure {
-            Some(failure) if before.requested_at < failure.until => {
-                let retry = failure.until.saturating_duration_since(before.requested_at);
-                Err(failure.kind.error(failure.why.clone(), retry))
-            }
-            _ => Ok(false),
-        },
+        TagAction::Serve { .. } => before.check_backoff().map(|()| false),
         TagAction::Offline => Err(PullError::Offline),
         TagAction::Backoff { kind, why, retry } => Err(kind.error(why, retry)),
     }

@@ -62,3 +62,26 @@ async fn a_helper_is_asked_by_its_protocol_and_not_each_time() {
         assert!(!format!("{error:?}").contains("hunter2"), "{error:?}");
     }
 }
+
+#[tokio::test]
+async fn a_helper_runs_again_after_a_rejection_but_not_after_each() {
+    let dir = tempfile::tempdir().unwrap();
+    let at = dir.path().display();
+    let script = format!(
+        "echo >> {at}/runs; [ $(wc -l < {at}/runs) = 1 ] && secret=old || secret=hunter2; \
+         echo '{{\"Username\":\"user\",\"Secret\":\"'$secret'\"}}'"
+    );
+    program(dir.path(), "rotates", &script);
+    let fake = Fake::start(|seen| match seen.header("authorization") {
+        "Basic dXNlcjpodW50ZXIy" if seen.path.contains("/app/") => manifest("{}"),
+        _ => with(401, &[("www-authenticate", "Basic realm=x")], ""),
+    })
+    .await;
+    let registries = settled(&fake, r#"{"credsStore": "rotates"}"#);
+    registries.helpers_in(dir.path());
+    registries.manifest(&name("app"), &tag("1")).await.unwrap();
+    for repo in ["missing", "absent"] {
+        registries.manifest(&name(repo), &tag("1")).await.unwrap_err();
+    }
+    assert_eq!(std::fs::read_to_string(dir.path().join("runs")).unwrap().lines().count(), 2);
+}

@@ -57,7 +57,7 @@ impl Lookup for Nameless {
 impl Registries {
     /// Without proxies, and with no name but `localhost`.
     pub(crate) fn on_loopback(settings: UpstreamSettings) -> Registries {
-        Registries::with(settings, Arc::new(Nameless), Proxies::none())
+        Registries::with(settings, Arc::new(Nameless), Proxies::default())
     }
 }
 

@@ -125,3 +125,57 @@ async fn what_no_proxy_lists_is_asked_directly() {
     registries.manifest(&name("app"), &tag("1")).await.unwrap();
     assert_eq!(proxy.heads(), Vec::<String>::new());
 }
+
+#[tokio::test]
+async fn allow_unresolved_passes_unknown_names_to_the_proxy_but_no_private_ones() {
+    let fake = Fake::start(|_| manifest("{}")).await;
+    let proxy = Proxy::start(fake.address).await;
+    let names = Names::of(&[("private.test", &["10.0.0.1"])]);
+    for (endpoint, is_allowed) in
+        [("http://unknown.test", true), ("http://private.test", false), ("http://10.0.0.1", false)]
+    {
+        let host = HostSettings { allow_unresolved: true, ..at(endpoint, false, &fake) };
+        let registries = through(Proxies::all(&proxy.address.to_string(), ""), host, names.clone());
+        assert_eq!(registries.manifest(&name("app"), &tag("1")).await.is_ok(), is_allowed, "{endpoint}");
+    }
+    assert_eq!(proxy.heads().len(), 1);
+}
+
+#[tokio::test]
+async fn a_socks_proxy_gets_the_credentials_and_the_host_name() {
+    let fake = Fake::start(|_| manifest("{}")).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let proxies = Proxies::all(&format!("socks5h://C\\bob:word@{}", listener.local_addr().unwrap()), "");
+    let to = fake.address;
+    tokio::spawn(async move {
+        let (mut client, _) = listener.accept().await.unwrap();
+        for (expected, reply) in [
+            (&b"\x05\x01\x02"[..], &b"\x05\x02"[..]),
+            (b"\x01\x05C\\bob\x04word", b"\x01\x00"),
+            (b"\x05\x01\x00\x03\x0cunknown.test\x00\x50", b"\x05\x00\x00\x01\0\0\0\0\0\0"),
+        ] {
+            let mut received = vec![0; expected.len()];
+            client.read_exact(&mut received).await.unwrap();
+            assert_eq!(received, expected);
+            client.write_all(reply).await.unwrap();
+        }
+        let _ = tokio::io::copy_bidirectional(&mut client, &mut TcpStream::connect(to).await.unwrap()).await;
+    });
+    let registries = through(proxies, at("http://unknown.test", true, &fake), Names::of(&[]));
+    registries.manifest(&name("app"), &tag("1")).await.unwrap();
+}
+
+#[tokio::test]
+async fn an_error_of_the_proxy_is_attributed_to_the_proxy() {
+    for (code, endpoint, expected) in [
+        (407, "https://unknown.test", "the proxy rejected the credentials"),
+        (407, "http://unknown.test", "the proxy rejected the credentials"),
+        (403, "https://unknown.test", "the proxy denied the connection"),
+    ] {
+        let proxy = Fake::start(move |_| super::fake::status(code)).await;
+        let proxies = Proxies::all(&format!("http://bob:hunter2@{}", proxy.address), "");
+        let registries = through(proxies, at(endpoint, true, &proxy), Names::of(&[]));
+        let why = registries.manifest(&name("app"), &tag("1")).await.unwrap_err().to_string();
+        assert!(why.contains(expected) && !why.contains("hunter2"), "{endpoint}: {why}");
+    }
+}

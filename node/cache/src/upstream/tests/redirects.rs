@@ -40,7 +40,7 @@ impl Lookup for Names {
 fn with_names(host: HostSettings, names: Arc<Names>) -> Registries {
     let hosts = [(host_named("registry.test"), host)].into();
     let settings = UpstreamSettings { hosts, ..UpstreamSettings::default() };
-    Registries::with(settings, names, Proxies::none())
+    Registries::with(settings, names, Proxies::default())
 }
 
 fn digest() -> Digest {
@@ -58,7 +58,7 @@ fn refused(error: &UpstreamError, why: &str) {
 #[test]
 fn an_address_in_a_url_is_judged_however_it_is_written() {
     let judge = |host: &str, allow_private| {
-        let guard = AddressGuard { lookup: Arc::new(Nameless), allow_private };
+        let guard = AddressGuard { allow_unresolved: false, lookup: Arc::new(Nameless), allow_private };
         guard.check_url(&format!("http://{host}:1/").parse().unwrap())
     };
     for host in ["127.0.0.1", "[::ffff:127.0.0.1]", "2130706433", "0x7f.1"] {

@@ -71,21 +71,25 @@ async fn a_request_succeeds_when_its_tag_is_recorded_concurrently() {
 }
 
 #[tokio::test]
-async fn a_head_costs_a_head_and_further_ones_a_get_between_them() {
+async fn heads_of_an_uncached_manifest_never_cost_a_get() {
     let world = World::new().await;
     let made = image(&["config"]);
     world.upstream.has("app", "1", &made);
     let digest = made.digest.to_string();
-    for (turn, node) in [1, 2, 3, 1].into_iter().enumerate() {
-        let pulled = world.head(node, "app", "1").await.unwrap();
-        assert_eq!((pulled.digest, pulled.bytes, pulled.stale), (made.digest, None, None));
-        let pulled = world.head(node, "app", &digest).await.unwrap();
-        assert_eq!((pulled.digest, pulled.size), (made.digest, made.bytes.len() as u64));
-        let gets = world.upstream.count(&format!("GET app/manifests/{digest}"));
-        assert_eq!(gets, usize::from(turn > 0), "the first of each fetches nothing");
+    // The passing seconds, and the HEADs of each reference by then.
+    for (seconds, heads) in [(0, 1), (1, 1), (5, 2), (400, 3), (4_000, 4)] {
+        world.passes(seconds);
+        for node in [1, 2, 3, 1] {
+            let pulled = world.head(node, "app", "1").await.unwrap();
+            assert_eq!((pulled.digest, pulled.bytes, pulled.stale), (made.digest, None, None));
+            let pulled = world.head(node, "app", &digest).await.unwrap();
+            assert_eq!((pulled.digest, pulled.size), (made.digest, made.bytes.len() as u64));
+        }
+        for reference in ["1", &digest] {
+            assert_eq!(world.upstream.count(&format!("GET app/manifests/{reference}")), 0);
+            assert_eq!(world.upstream.count(&format!("HEAD app/manifests/{reference}")), heads, "{seconds}");
+        }
     }
-    assert_eq!(world.upstream.count("HEAD app/manifests/1"), 1);
-    assert_eq!(world.upstream.count(&format!("HEAD app/manifests/{digest}")), 1);
 }
 
 /// As containerd does it: HEAD of the tag, then GET of its digest.

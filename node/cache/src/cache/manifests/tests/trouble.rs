@@ -135,7 +135,8 @@ async fn a_head_is_answered_as_a_get_when_the_registry_is_gone() {
             world.restart(|_| ());
         }
         world.upstream.mood(Mood::Fails(503));
-        for passes in [0, 1, 300] {
+        // The response for an uncached manifest is reused for 5 seconds.
+        for passes in [5, 1, 300] {
             world.passes(passes);
             for node in [1, 2, 3] {
                 // None of its layers is here, and nobody asks whether they are.
