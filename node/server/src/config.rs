@@ -8,6 +8,7 @@ mod address;
 mod aliases;
 mod audit;
 mod check;
+mod lint;
 mod reader;
 pub mod reload;
 mod tree;
@@ -22,6 +23,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use trow_api_spec::Prefixes;
+use trow_cache::upstream::Proxies;
 
 pub use reader::{ConfigError, FlagValue};
 pub use tree::{Config, host_name};
@@ -33,7 +35,7 @@ use reader::Reader;
 pub struct Sources {
     /// The command-line flags.
     pub flags: Vec<FlagValue>,
-    /// The `TROW_…` variables.
+    /// The `TROW_…` variables, and those for forward proxies.
     pub env: BTreeMap<String, String>,
     /// The file named by `--config`.
     pub file: Option<PathBuf>,
@@ -45,8 +47,10 @@ impl Sources {
         let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
             Some((name.into_string().ok()?, value.to_string_lossy().into_owned()))
         };
-        let env =
-            std::env::vars_os().filter_map(text).filter(|(name, _)| name.starts_with("TROW_")).collect();
+        let env = std::env::vars_os()
+            .filter_map(text)
+            .filter(|(name, _)| name.starts_with("TROW_") || Proxies::is_variable(name))
+            .collect();
         Sources { flags, env, file }
     }
 }
@@ -69,6 +73,13 @@ impl Config {
     /// Returns whether the cluster directory is inside the data directory, and so belongs to this node alone.
     pub fn has_own_cluster_dir(&self) -> bool {
         self.cluster.dir.starts_with(&self.data_dir)
+    }
+
+    /// Logs the settings that are ignored or probably a mistake.
+    pub fn log_warnings(&self) {
+        for ConfigError { setting, why } in &self.warnings {
+            tracing::warn!(%setting, cause = %why, "setting is probably a mistake");
+        }
     }
 
     /// Reads only `server.hostnames` and `[prefixes]`. The configuration may belong to another host, so the files
@@ -97,8 +108,9 @@ impl Config {
     /// Returns every invalid value.
     pub fn load(sources: Sources) -> Result<Config, ConfigErrors> {
         let mut reader = reader(sources)?;
-        let config = Config::read(&mut reader);
+        let mut config = Config::read(&mut reader);
         check::all(&config, &mut reader);
+        config.warnings = lint::warnings(&config, &reader);
         match reader.finish() {
             problems if problems.is_empty() => Ok(config),
             problems => Err(ConfigErrors(problems)),

@@ -17,7 +17,7 @@ changes. By default, deletion and administration require the token in admin.toke
 bearer token or as the password of user admin.
 
 Signals: on SIGTERM or SIGINT, the node transfers leadership, finishes open requests and exits within \
-server.shutdown_timeout (30 s by default).
+server.shutdown_timeout (30 s by default). SIGHUP is ignored, because changed files are reloaded automatically.
 
 Exit codes: 0 stopped by a signal; 1 the node failed, was removed, was left out of a recovery, or is too old for \
 its cluster; 2 invalid configuration.";
@@ -171,6 +171,7 @@ impl Serve {
         let sources = Sources::with_process_env(flags, self.config);
         let config =
             Config::load(sources.clone()).map_err(|problems| Failure::Usage(problems.to_string()))?;
+        config.log_warnings();
         if self.check {
             trow_cache::upstream::log_file_problems(&config.upstream);
             return print_line("the configuration is valid");

@@ -5,7 +5,7 @@ use std::time::Duration;
 use trow_api_admin::audit::filter::{self, RepoFilter};
 use trow_api_admin::audit::record::kind;
 use trow_audit::AuditSettings;
-use trow_audit::events::sink::{EventSinkSettings, read_secret};
+use trow_audit::events::sink::{EventSinkSettings, SecretUrl, read_secret};
 use trow_raft_types::limits::EVENT_SINKS_MAX;
 use trow_tls::trusted_certificates;
 
@@ -50,7 +50,7 @@ fn event_sink(r: &mut Reader, name: String) -> Option<EventSinkSettings> {
         r.problem(format_key(&at("")[..2]), why);
     }
     // The URL may contain a secret, so it is not echoed in the error.
-    let url = r.at::<String>(&at("url")).and_then(|text| text.parse().ok());
+    let url: Option<SecretUrl> = r.at::<String>(&at("url")).and_then(|text| text.parse().ok());
     if url.is_none() {
         r.problem(format_key(&at("url")), "expected the http:// or https:// URL to post events to");
     }
@@ -71,8 +71,11 @@ fn event_sink(r: &mut Reader, name: String) -> Option<EventSinkSettings> {
     let repos = repos.map_err(|why| r.problem(format_key(&at("repos")), why.to_string()));
     let (secret_file, ca_file) = (r.at(&at("secret_file")), r.at(&at("ca_file")));
     let send_secret = r.at(&at("send_secret")).unwrap_or(false);
+    let use_proxy = r.at(&at("use_proxy")).unwrap_or(false);
+    let proxy = url.as_ref().filter(|_| use_proxy).and_then(|url| r.proxies().for_url(url.expose()));
+    let proxy = proxy.map(SecretUrl::from);
     let (types, repos) = (types.ok()?.concat(), repos.ok()?);
-    Some(EventSinkSettings { url: url?, types, repos, secret_file, send_secret, ca_file, name })
+    Some(EventSinkSettings { url: url?, types, repos, secret_file, send_secret, ca_file, proxy, name })
 }
 
 /// Validates the files that the event sinks refer to.

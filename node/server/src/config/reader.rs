@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use toml::Value;
+use trow_cache::upstream::Proxies;
 
 use super::aliases::former_path;
 use super::value::Setting;
@@ -22,7 +23,7 @@ pub struct FlagValue {
     pub values: Vec<String>,
 }
 
-/// An error in the configuration.
+/// An error in the configuration, or a warning about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
     /// The setting, and where it was set.
@@ -63,6 +64,8 @@ pub(super) struct Reader {
     requested: BTreeSet<Vec<String>>,
     /// The source of each requested setting that was set.
     sources: BTreeMap<String, String>,
+    /// The text of each requested setting that was set to a string.
+    texts: BTreeMap<String, String>,
     problems: Vec<ConfigError>,
 }
 
@@ -77,7 +80,17 @@ impl Reader {
         collect_tables(&mut tables, &mut Vec::new(), &table);
         flatten(&mut file, &mut Vec::new(), table);
         let (asked, set) = (BTreeSet::new(), BTreeMap::new());
-        Reader { flags, env, file_name, file, tables, requested: asked, sources: set, problems: Vec::new() }
+        Reader {
+            flags,
+            env,
+            file_name,
+            file,
+            tables,
+            requested: asked,
+            sources: set,
+            texts: BTreeMap::new(),
+            problems: Vec::new(),
+        }
     }
 
     /// Returns the setting's value, or `None` if it is unset or invalid.
@@ -96,6 +109,7 @@ impl Reader {
         self.requested.insert(path.to_vec());
         let key = format_key(path);
         let (source, value) = self.find(path, &key)?;
+        self.texts.extend(value.as_str().map(|text| (key.clone(), text.to_owned())));
         self.sources.insert(key, source.clone());
         match T::read(&value) {
             Ok(value) => Some(value),
@@ -166,9 +180,23 @@ impl Reader {
 
     /// Records an error for a setting, including where it was set.
     pub(super) fn problem(&mut self, setting: impl Into<String>, why: impl Into<String>) {
-        let setting = setting.into();
-        let setting = self.sources.get(&setting).cloned().unwrap_or(setting);
-        self.problems.push(ConfigError { setting, why: why.into() });
+        self.problems.push(self.describe(&setting.into(), why));
+    }
+
+    /// Returns a message about a setting, including where it was set.
+    pub(super) fn describe(&self, setting: &str, why: impl Into<String>) -> ConfigError {
+        let setting = self.sources.get(setting).map_or(setting, String::as_str).to_owned();
+        ConfigError { setting, why: why.into() }
+    }
+
+    /// Returns the forward proxies that the environment variables configure.
+    pub(super) fn proxies(&self) -> Proxies {
+        Proxies::from_variables(|name| self.env.get(name).cloned())
+    }
+
+    /// Returns the settings that were set to a string, with their text.
+    pub(super) fn texts(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.texts.iter().map(|(key, text)| (key.as_str(), text.as_str()))
     }
 
     /// Returns the settings that were looked up.

@@ -19,9 +19,12 @@ pub fn upstream_settings(
         }
         Ok(changed) => {
             let mut others = changed.clone();
-            others.upstream = config.upstream.clone();
+            (others.upstream, others.warnings) = (config.upstream.clone(), config.warnings.clone());
             if others != config {
                 tracing::warn!("changed settings require a restart, only upstream settings were reloaded");
+            }
+            if changed.warnings != config.warnings {
+                changed.log_warnings();
             }
             config = changed;
             Some(config.upstream.clone())

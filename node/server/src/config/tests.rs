@@ -357,3 +357,51 @@ fn mistakes_of_a_receiver_are_named_and_its_address_is_not_repeated() {
         assert!(problems.contains(why) && !problems.contains("a/s3"), "{problems}");
     }
 }
+
+#[test]
+fn a_setting_that_is_ignored_or_probably_a_mistake_is_accepted_with_a_warning() {
+    for (toml, expected) in [
+        ("audit.keep = '6m'", Some("the m in \"6m\" means minutes")),
+        ("scrub.interval = '1m'", Some("means minutes")),
+        ("auth.token_life = '30M'", Some("the M in \"30M\" means months")),
+        ("upstream.'registry.test'.tag_ttl = '5M'", Some("means months")),
+        ("webhook.hostnames = 'trow.test'", Some("is ignored, because webhook.listen is not set")),
+        ("kubernetes.namespace = 'trow'", Some("is ignored, because kubernetes.statefulset is not set")),
+        ("\u{feff}audit = { keep = '6M', max_size = '10M' }\r\ngc.interval = '10m'\r\n", None),
+        ("audit.keep = '1h30m'\nscrub.interval = '6min'", None),
+    ] {
+        let warnings = load(toml, &[], vec![]).unwrap().warnings;
+        assert_eq!(warnings.len(), usize::from(expected.is_some()), "{toml}: {warnings:?}");
+        let is_expected = |why: &str| expected.is_some_and(|expected| why.contains(expected));
+        assert!(
+            warnings.iter().all(|it| is_expected(&it.why) && it.setting.contains("trow.toml")),
+            "{warnings:?}"
+        );
+    }
+}
+
+#[test]
+fn an_ignored_proxy_variable_or_certificate_gets_a_warning() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let pem = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
+    std::fs::write(&file, format!("{pem}{}", pem.replace(" CERTIFICATE", " TRUSTED CERTIFICATE"))).unwrap();
+    let toml = format!("upstream.'registry.test'.ca = {:?}", file.path());
+    let warnings = load(&toml, &[("HTTPS_PROXY", "ftp://proxy.test:1")], vec![]).unwrap().warnings;
+    let [proxy, ca] = warnings.iter().map(ToString::to_string).collect::<Vec<_>>().try_into().unwrap();
+    assert!(proxy.starts_with("HTTPS_PROXY: is ignored") && ca.contains("1 PEM block(s)"), "{proxy}\n{ca}");
+}
+
+#[test]
+fn an_event_sink_uses_the_proxy_only_if_it_asks_to() {
+    for (line, no_proxy, is_proxied) in
+        [("", "", false), ("use_proxy = true", "", true), ("use_proxy = true", "test", false)]
+    {
+        let toml = format!("[events.chat]\nurl = 'https://chat.test/hook'\n{line}");
+        let env = [("https_proxy", "proxy.test:3128"), ("no_proxy", no_proxy)];
+        assert_eq!(
+            load(&toml, &env, vec![]).unwrap().events[0].proxy.is_some(),
+            is_proxied,
+            "{line} {no_proxy}"
+        );
+    }
+}

@@ -14,7 +14,7 @@ use trow_audit::events::sink::EventSinkSettings;
 use trow_blobs::scrub::ScrubSettings;
 use trow_cache::upstream::UpstreamSettings;
 
-use super::reader::Reader;
+use super::reader::{ConfigError, Reader};
 use super::value::{ByteRate, ByteSize, Percent};
 use super::{audit, upstream};
 use crate::tls::files::{CertificateFiles, TlsListener};
@@ -66,6 +66,8 @@ pub struct Config {
     pub kubernetes: trow_kubernetes::Settings,
     /// The upstream registries, and the prefixes that map to them.
     pub upstream: UpstreamSettings,
+    /// The settings that are ignored or probably a mistake.
+    pub warnings: Vec<ConfigError>,
 }
 
 /// The client listener.
@@ -297,6 +299,7 @@ impl Config {
             },
             kubernetes,
             upstream: upstream::read(r),
+            warnings: Vec::new(),
         }
     }
 }

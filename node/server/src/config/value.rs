@@ -124,9 +124,8 @@ impl Setting for Range<Duration> {
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
-    let text = text.trim();
-    let days = humantime::parse_duration(text);
-    days.map_err(|_| format!("expected a duration such as \"10m\", \"2s\" or \"150ms\", not {text:?}"))
+    trow_api_policy::duration::parse(text)
+        .map_err(|_| format!("expected a duration such as \"10m\", \"2s\" or \"150ms\", not {text:?}"))
 }
 
 impl Setting for ByteSize {
@@ -141,10 +140,20 @@ impl Setting for ByteSize {
 impl Setting for ByteRate {
     fn read(value: &Value) -> Result<Self, String> {
         let text = text(value, "a rate such as \"100MiB/s\"")?;
-        let rate = if text == "0" { Some(0) } else { text.strip_suffix("/s").and_then(bytes) };
+        let rate = if text == "0" {
+            Some(0)
+        } else {
+            text.strip_suffix("/s").filter(|size| !is_bits(size)).and_then(bytes)
+        };
         let error = || format!("expected a rate such as \"100MiB/s\", or \"0\" for no limit, not {text:?}");
         rate.map(ByteRate).ok_or_else(error)
     }
+}
+
+/// Returns whether a unit is written like `Mb`, which in a rate usually means megabits.
+fn is_bits(size: &str) -> bool {
+    size.strip_suffix('b')
+        .is_some_and(|size| size.trim_end_matches('i').ends_with(|c: char| c.is_ascii_uppercase()))
 }
 
 impl Setting for Percent {
@@ -252,12 +261,15 @@ mod tests {
         assert_eq!(read("0"), Ok(ByteRate(0)));
         assert_eq!(read("90%"), Ok(Percent(90)));
         assert_eq!(read("150ms"), Ok(Duration::from_millis(150)));
-        for bad in ["64", "MiB", "-1MiB", "99999999999TiB", "1.5GiB", ""] {
+        for bad in ["64", "MiB", "-1MiB", "99999999999TiB", ""] {
             assert!(read::<ByteSize>(bad).is_err(), "{bad:?}");
         }
         assert!(read::<Percent>("101%").is_err());
         assert!(read::<Duration>("10").is_err());
         assert!(read::<ByteRate>("100MiB").is_err());
+        assert_eq!(read("1.5Gi"), Ok(ByteSize(3 << 29)));
+        assert_eq!(read("100mb/s"), Ok(ByteRate(100_000_000)));
+        assert!(read::<ByteRate>("100Mb/s").is_err());
     }
 
     #[test]

@@ -37,12 +37,18 @@ impl Signals {
     pub(super) fn catch() -> anyhow::Result<Signals> {
         let mut terminate = signal(SignalKind::terminate()).context("catch SIGTERM")?;
         let mut interrupt = signal(SignalKind::interrupt()).context("catch SIGINT")?;
+        let mut hangup = signal(SignalKind::hangup()).context("catch SIGHUP")?;
         let (caught, signals) = mpsc::channel(1);
         tokio::spawn(async move {
             loop {
                 tokio::select! {
                     _ = terminate.recv() => {}
                     _ = interrupt.recv() => {}
+                    // Certificate renewal hooks and logrotate send this to ask for a reload.
+                    _ = hangup.recv() => {
+                        tracing::info!("ignoring SIGHUP, changed files are reloaded automatically");
+                        continue;
+                    }
                 }
                 if caught.send(()).await.is_err() {
                     return;

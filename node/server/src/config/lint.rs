@@ -1,0 +1,83 @@
+//! Finds settings that are valid, but are ignored or probably a mistake.
+//!
+//! These are warnings, because a configuration that an earlier version accepted must still start.
+
+use std::path::Path;
+
+use trow_api_policy::duration;
+use trow_tls::{pem, watch};
+
+use super::reader::{ConfigError, Reader, format_key};
+use super::tree::Config;
+
+/// The durations that are usually days or months, so that `m` is probably not meant as minutes.
+const LONG_PERIODS: [&str; 2] = ["audit.keep", "scrub.interval"];
+/// The durations that are usually much shorter than a month, so that `M` is probably meant as minutes.
+const SHORT_PERIODS: [&str; 11] = [
+    "server.shutdown_timeout",
+    "webhook.max_staleness",
+    "cluster.rollback_window",
+    "repair.grace",
+    "gc.grace",
+    "gc.interval",
+    "uploads.expiry",
+    "auth.token_ttl",
+    "auth.session_ttl",
+    ".tag_ttl",
+    ".timeout",
+];
+
+/// The endings of the settings that name a certificate file.
+const CERTIFICATE_FILES: [&str; 4] = [".tls.cert", ".client_ca", ".ca", ".ca_file"];
+
+/// Returns all warnings.
+pub(super) fn warnings(config: &Config, r: &Reader) -> Vec<ConfigError> {
+    let units = r.texts().filter_map(|(key, text)| Some(r.describe(key, unclear_unit(key, text)?)));
+    let ignored =
+        ignored(config).into_iter().map(|(key, why)| r.describe(&key, format!("is ignored, because {why}")));
+    let proxies = r.proxies();
+    let proxies = proxies.warnings().iter().map(|(variable, why)| r.describe(variable, why));
+    let files = r.texts().filter_map(|(key, path)| Some(r.describe(key, skipped_certificates(key, path)?)));
+    units.chain(ignored).chain(proxies).chain(files).collect()
+}
+
+fn skipped_certificates(key: &str, path: &str) -> Option<String> {
+    CERTIFICATE_FILES.iter().find(|suffix| key.ends_with(**suffix))?;
+    let skipped = pem::skipped(&watch::read(Path::new(path)).ok()?);
+    (skipped > 0).then(|| {
+        format!("{skipped} PEM block(s) in {path} are ignored: each must be a complete -----BEGIN CERTIFICATE----- block")
+    })
+}
+
+fn unclear_unit(key: &str, text: &str) -> Option<String> {
+    if LONG_PERIODS.contains(&key) && duration::is_ambiguous(text) {
+        Some(format!("the m in {text:?} means minutes: write `months`, or `min` if that is intended"))
+    } else if SHORT_PERIODS.iter().any(|short| key.ends_with(short)) && text.trim_end().ends_with('M') {
+        Some(format!("the M in {text:?} means months: write `min`, or `months` if that is intended"))
+    } else {
+        None
+    }
+}
+
+/// Returns the settings that have no effect, each with the reason.
+fn ignored(config: &Config) -> Vec<(String, &'static str)> {
+    let (webhook, kubernetes) = (&config.webhook, &config.kubernetes);
+    let mut found = Vec::new();
+    let mut add = |key: &str, is_ignored: bool, why| found.extend(is_ignored.then(|| (key.to_owned(), why)));
+    for (key, is_set) in [
+        ("webhook.tls.cert", webhook.tls.is_some()),
+        ("webhook.client_ca", webhook.client_ca.is_some()),
+        ("webhook.hostnames", !webhook.hostnames.is_empty()),
+    ] {
+        add(key, is_set && webhook.listen.is_none(), "webhook.listen is not set");
+    }
+    for (key, value) in [("kubernetes.pod", &kubernetes.pod), ("kubernetes.namespace", &kubernetes.namespace)]
+    {
+        add(key, !value.is_empty() && kubernetes.statefulset.is_empty(), "kubernetes.statefulset is not set");
+    }
+    for sink in &config.events {
+        let key = format_key(&["events", &sink.name, "ca_file"].map(str::to_owned));
+        add(&key, sink.ca_file.is_some() && sink.url.expose().scheme() == "http", "the URL uses plain HTTP");
+    }
+    found
+}
