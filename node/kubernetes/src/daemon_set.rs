@@ -5,6 +5,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::DaemonSet as Object;
+use k8s_openapi::api::core::v1::Namespace;
 
 use super::api::KubernetesApi;
 use super::{ApiError, client_config};
@@ -67,18 +68,29 @@ impl OwnDaemonSet {
         &self.name
     }
 
-    /// Returns whether the DaemonSet has been deleted or is being deleted.
+    /// Returns whether the DaemonSet has been deleted, or it or its namespace is being deleted.
     ///
     /// # Errors
     /// Fails if the API's response is inconclusive.
     pub async fn is_deleted(&self) -> Result<bool, ApiError> {
         match self.api.retry(CHECK_TIMEOUT, || self.api.get::<Object>(&self.name.name)).await {
             // With foreground deletion, the DaemonSet exists until its Pods are deleted.
-            Ok(found) => Ok(found.metadata.deletion_timestamp.is_some()),
+            Ok(found) => {
+                Ok(found.metadata.deletion_timestamp.is_some() || self.is_namespace_terminating().await)
+            }
             // An uninstall also removes the service account and its permissions, possibly before this Pod.
             Err(ApiError::Rejected { code: 401 | 403 | 404, .. }) => Ok(true),
             Err(error) => Err(error),
         }
+    }
+
+    /// Kubernetes deletes the Pods of a namespace before its other objects. A failure counts as `false`, because
+    /// the permission to read the namespace is optional.
+    async fn is_namespace_terminating(&self) -> bool {
+        let namespaces = self.api.cluster_scoped::<Namespace>();
+        let found =
+            self.api.retry(CHECK_TIMEOUT, || self.api.request(namespaces.get(&self.name.namespace))).await;
+        found.is_ok_and(|namespace| namespace.metadata.deletion_timestamp.is_some())
     }
 }
 

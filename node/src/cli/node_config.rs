@@ -21,10 +21,11 @@ use trow_cli::client::block_on;
 use trow_cli::failure::Failure;
 use trow_cli::output::{Output, note, print, print_json, print_line};
 use trow_kubernetes::{DaemonSetName, OwnDaemonSet};
+use trow_tls::{pem, trusted_certificates};
 
 use arguments::{Mirror, Upstream};
 use config_file::{ConfigFile, Settings};
-use follow::Follow;
+use follow::{ContainerdConfig, Follow};
 use write::{Unmanaged, WrittenFile};
 
 /// The default upstream registries, which most clusters pull from.
@@ -85,6 +86,9 @@ pub struct NodeConfig {
     /// Path of containerd's config.toml, used to warn if config_path is not set correctly
     #[arg(long, value_name = "FILE", requires = "follow")]
     containerd_config: Option<PathBuf>,
+    /// Path of the --write directory on the host, if this command runs in a container; used with --containerd-config
+    #[arg(long, value_name = "DIR", env = "TROW_HOST_DIR")]
+    host_dir: Option<PathBuf>,
     /// Output format
     #[arg(long, default_value = "table")]
     output: Output,
@@ -121,20 +125,24 @@ impl Runtime {
     }
 
     /// Returns the remaining manual steps and caveats.
-    fn manual_steps(self) -> &'static [&'static str] {
+    fn manual_steps(self, settings: &Settings) -> Vec<&'static str> {
         match self {
-            Runtime::Containerd => &containerd::MANUAL_STEPS,
-            Runtime::Crio => &containers::MANUAL_STEPS,
-            Runtime::Docker => &docker::MANUAL_STEPS,
+            Runtime::Containerd => containerd::MANUAL_STEPS.to_vec(),
+            Runtime::Crio => {
+                let credentials =
+                    (!settings.hostnames.is_empty()).then_some(containers::HOSTNAME_CREDENTIALS);
+                containers::MANUAL_STEPS.into_iter().chain(credentials).collect()
+            }
+            Runtime::Docker => docker::MANUAL_STEPS.to_vec(),
         }
     }
 }
 
 /// The JSON output.
 #[derive(Debug, Serialize)]
-struct ConfigReport {
+struct ConfigReport<'a> {
     files: Vec<FileReport>,
-    to_do: &'static [&'static str],
+    to_do: &'a [&'a str],
 }
 
 #[derive(Debug, Serialize)]
@@ -149,11 +157,18 @@ struct FileReport {
 impl NodeConfig {
     pub(super) fn run(self) -> Result<(), Failure> {
         let settings = self.settings()?;
-        let files = self.runtime.files(&settings).map_err(Failure::Usage)?;
-        let to_do = self.runtime.manual_steps();
+        let files = self.runtime.files(&settings).map_err(|why| {
+            // An earlier version may have written a file that breaks the runtime.
+            if let (Some(dir), Some(daemonset)) = (&self.write, &self.daemonset) {
+                follow::remove_all(dir, daemonset);
+            }
+            Failure::Usage(why)
+        })?;
+        let to_do = &self.runtime.manual_steps(&settings);
         match self.write {
             Some(dir) if self.follow => {
-                let containerd_config = self.containerd_config;
+                let containerd_config =
+                    self.containerd_config.map(|file| ContainerdConfig::new(file, &dir, self.host_dir));
                 block_on(async {
                     let daemonset = match self.daemonset {
                         Some(daemonset) => Some(OwnDaemonSet::of_pod(daemonset).await.map_err(|error| {
@@ -162,7 +177,10 @@ impl NodeConfig {
                         })?),
                         None => None,
                     };
-                    to_do.iter().for_each(|what| note(what));
+                    // A readable configuration is checked, and gets a warning only if it needs a change.
+                    if !containerd_config.as_ref().is_some_and(ContainerdConfig::exists) {
+                        to_do.iter().for_each(|what| note(what));
+                    }
                     Follow { dir, files, containerd_config, daemonset }.run().await
                 })
             }
@@ -194,25 +212,21 @@ impl NodeConfig {
         if self.follow && self.runtime == Runtime::Docker {
             return Err(Failure::Usage("--follow requires containerd or CRI-O".to_owned()));
         }
-        let read = |flag: &str, file: &Path| {
-            let text = std::fs::read_to_string(file);
-            text.map_err(|error| Failure::Usage(format!("{flag} {}: {error}", file.display())))
-        };
         let upstreams = match self.upstream.is_empty() {
             true => {
                 UPSTREAMS.iter().map(|host| host.parse()).collect::<Result<_, _>>().map_err(Failure::Usage)?
             }
             false => self.upstream.clone(),
         };
-        let ca = self.ca.as_deref().map(|file| read("--ca", file)).transpose()?;
-        if let (Some(file), Some(pem)) = (&self.ca, &ca)
-            && !reqwest::Certificate::from_pem_bundle(pem.as_bytes()).is_ok_and(|found| !found.is_empty())
-        {
-            return Err(Failure::Usage(format!("--ca {}: no PEM certificate found", file.display())));
-        }
+        // Only the certificates are written, in a form that every runtime parses. The file may also have a key.
+        let ca = self.ca.as_deref().map(trusted_certificates::read).transpose();
+        let ca = ca.map_err(|why| Failure::Usage(format!("--ca {why}")))?.as_deref().map(pem::encode);
         let authorization = match (&self.user, &self.password_file) {
             (Some(user), Some(file)) => {
-                let pair = format!("{user}:{}", read("--password-file", file)?.trim());
+                let password = std::fs::read_to_string(file).map_err(|error| {
+                    Failure::Usage(format!("--password-file {}: {error}", file.display()))
+                })?;
+                let pair = format!("{user}:{}", password.trim_start_matches('\u{feff}').trim());
                 Some(format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(pair)))
             }
             _ => None,
@@ -224,9 +238,22 @@ impl NodeConfig {
         if let Some(Upstream::Named { host, .. }) = upstreams.iter().find(is_own) {
             return Err(Failure::Usage(format!("{host} cannot be passed to both --hostname and --upstream")));
         }
+        let has_twin = |upstream: &&Upstream| match upstream {
+            Upstream::Named { host, plain } => {
+                upstreams.contains(&Upstream::Named { host: host.clone(), plain: !plain })
+            }
+            Upstream::Default => false,
+        };
+        if let Some(Upstream::Named { host, .. }) = upstreams.iter().find(has_twin) {
+            return Err(Failure::Usage(format!(
+                "--upstream: {host} is listed both with and without http://"
+            )));
+        }
         let keeper = self.daemonset.as_ref().map(ToString::to_string);
         let heading = config_file::heading(keeper.as_deref());
-        Ok(Settings { mirrors: self.mirror.clone(), upstreams, hostnames: own, ca, authorization, heading })
+        // containerd ignores a file that lists a mirror twice.
+        let mirrors = deduplicate(self.mirror.clone());
+        Ok(Settings { mirrors, upstreams, hostnames: own, ca, authorization, heading })
     }
 }
 
@@ -251,11 +278,7 @@ fn for_runtime(runtime: Runtime, mut upstreams: Vec<Upstream>, by_default: bool)
 }
 
 /// Prints the files. For a single file, standard output is exactly its content, so that it can be redirected.
-fn show(
-    output: Output,
-    files: Vec<(PathBuf, String, Option<bool>)>,
-    to_do: &'static [&'static str],
-) -> Result<(), Failure> {
+fn show(output: Output, files: Vec<(PathBuf, String, Option<bool>)>, to_do: &[&str]) -> Result<(), Failure> {
     if output == Output::Json {
         let file = |(path, content, written)| FileReport { path, content, written };
         return print_json(&ConfigReport { files: files.into_iter().map(file).collect(), to_do });

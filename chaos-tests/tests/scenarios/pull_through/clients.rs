@@ -32,14 +32,49 @@ async fn containerd_pulls_by_what_node_config_writes_also_without_the_registry()
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn containerd_and_skopeo_accept_the_files_for_unusual_mirror_addresses() {
+    if !rustix::process::geteuid().is_root() {
+        require::not_run("containerd takes root");
+    } else if require::tools(&["containerd", "ctr", "skopeo", "unshare"]) {
+        through_three_nodes("unusual mirror addresses", "", unusual_addresses).await;
+    }
+}
+
+async fn unusual_addresses(site: &mut Site) -> Result<()> {
+    image(site)?;
+    let tagged = format!("{IMAGE}:v1");
+    // An IPv4-mapped address has the syntax of IPv6, and also works on a machine without IPv6.
+    let ipv6 = format!("http://::ffff:{}", site.cluster.nodes[1].client);
+    let hosts = written(site, "containerd", &[ipv6.clone(), ipv6.clone()])?.display().to_string();
+    let containerd = Containerd::start(site.cluster.root())?;
+    let ctr =
+        Tool::new("ctr", site.cluster.root())?.with(&["--address", &containerd.socket.display().to_string()]);
+    containerd.ready(&ctr).await?;
+    ctr.run(&["content", "fetch", "--hosts-dir", &hosts, &tagged]).await?;
+
+    let why =
+        written(site, "crio", &[ipv6]).err().context("an IPv6 mirror was accepted for CRI-O")?.to_string();
+    ensure!(why.contains("IPv6") && !site.cluster.root().join("crio").exists(), "{why}");
+    // The first mirror has neither a dot nor a port. It is unreachable, so skopeo must try the second.
+    let mirrors = ["http://trow".to_owned(), format!("http://{}", site.cluster.nodes[1].client)];
+    let conf = written(site, "crio", &mirrors)?.join("registries.conf.d/50-trow.conf").display().to_string();
+    let skopeo = Tool::new("skopeo", site.cluster.root())?.with(&["--registries-conf", &conf]);
+    skopeo.run(&["inspect", "--no-creds", "--raw", &format!("docker://{tagged}")]).await.map(drop)
+}
+
 /// Lets `trow node-config` write the files for a machine whose mirrors are the second node and the third.
 fn configured(site: &Site, runtime: &str) -> Result<PathBuf> {
+    let mirrors: Vec<_> =
+        site.cluster.nodes[1..].iter().map(|node| format!("http://{}", node.client)).collect();
+    written(site, runtime, &mirrors)
+}
+
+fn written(site: &Site, runtime: &str, mirrors: &[String]) -> Result<PathBuf> {
     let dir = site.cluster.root().join(runtime);
     let mut command = Command::new(binary::trow());
     command.args(["node-config", runtime, "--upstream", "docker.io", "--write"]).arg(&dir);
-    for node in &site.cluster.nodes[1..] {
-        command.args(["--mirror", &format!("http://{}", node.client)]);
-    }
+    command.args(["--mirror", &mirrors.join(",")]);
     let output = command.output().context("run trow node-config")?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(dir)

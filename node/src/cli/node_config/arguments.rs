@@ -24,8 +24,26 @@ impl FromStr for Mirror {
         let nobody = url.username().is_empty() && url.password().is_none();
         let host = url.host_str().filter(|_| matches!(url.scheme(), "http" | "https") && bare && nobody);
         let host = host.ok_or_else(expected)?;
-        let address = url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
+        // Docker does not start with an IPv6 address that has no port.
+        let port = if host.starts_with('[') { url.port_or_known_default() } else { url.port() };
+        let address = port.map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
         Ok(Mirror { address, tls: url.scheme() == "https" })
+    }
+}
+
+impl Mirror {
+    pub(super) fn is_ipv6(&self) -> bool {
+        self.address.starts_with('[')
+    }
+
+    /// Returns whether the address is valid at the start of an image name.
+    pub(super) fn is_registry_host(&self) -> bool {
+        let host = self.address.split(':').next().unwrap_or_default();
+        let is_label = |label: &str| {
+            let is_inner = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
+            !label.is_empty() && label.bytes().all(is_inner) && label.trim_matches('-') == label
+        };
+        host.split('.').all(is_label)
     }
 }
 

@@ -11,13 +11,15 @@ pub(super) const DIRECTORY: &str = "/etc/containerd/certs.d";
 
 /// The manual steps. They name no path, because `--write` can be any directory, and in a Pod it differs from
 /// the host path.
-pub(super) const MANUAL_STEPS: [&str; 4] = [
+pub(super) const MANUAL_STEPS: [&str; 5] = [
     "containerd reads these files on every pull, so no restart is needed",
     "config_path in containerd's config.toml must list only the host's directory for these files: with containerd 2's \
      default of two directories, its transfer service silently ignores mirrors",
     "in containerd 2, set config_path under plugins.\"io.containerd.cri.v1.images\".registry and \
      plugins.\"io.containerd.transfer.v1.local\"; in containerd 1, under \
      plugins.\"io.containerd.grpc.v1.cri\".registry; restart containerd if you changed it",
+    "before you set config_path, remove any registry.mirrors and registry.configs.HOST.tls tables from config.toml: with \
+     both, containerd does not load its CRI plugin",
     "Trow's own image must be available while Trow is down: keep the upstream in these files as a fallback",
 ];
 
@@ -59,9 +61,7 @@ fn upstream_hosts(upstream: &Upstream, settings: &Settings) -> (String, String) 
             "# Applies to every registry without its own directory. The registry itself is the fallback.\n",
         ),
     }
-    for mirror in &settings.mirrors {
-        host(&mut text, mirror, settings, DIAL_TIMEOUT);
-    }
+    hosts(&mut text, settings, DIAL_TIMEOUT);
     (dir, text)
 }
 
@@ -78,9 +78,7 @@ fn own_hosts(settings: &Settings) -> String {
     if let Some(authorization) = &settings.authorization {
         let _ = write!(text, "\n[header]\n  Authorization = {}\n", quoted(authorization));
     }
-    for mirror in &settings.mirrors {
-        host(&mut text, mirror, settings, HOSTED_DIAL_TIMEOUT);
-    }
+    hosts(&mut text, settings, HOSTED_DIAL_TIMEOUT);
     text
 }
 
@@ -95,19 +93,51 @@ fn in_directory(dir: &str, text: String, settings: &Settings) -> Vec<ConfigFile>
     ca.into_iter().chain([hosts]).collect()
 }
 
-fn host(text: &mut String, mirror: &Mirror, settings: &Settings, dial: &str) {
-    let url = quoted(&mirror.to_string());
-    let _ = write!(
-        text,
-        "\n[host.{url}]\n  capabilities = [\"pull\", \"resolve\"]\n  dial_timeout = {}\n",
-        quoted(dial)
-    );
-    if mirror.tls && settings.ca.is_some() {
-        let _ = writeln!(text, "  ca = {}", quoted(CA));
+/// Appends the mirrors.
+fn hosts(text: &mut String, settings: &Settings, dial: &str) {
+    let Settings { mirrors, .. } = settings;
+    if !mirrors.iter().any(Mirror::is_ipv6) {
+        for mirror in mirrors {
+            table(text, &format!("host.{}", quoted(&mirror.to_string())), mirror, settings, dial);
+        }
+        return;
+    }
+    // No single spelling of an IPv6 mirror works with both major versions. containerd 1 rejects brackets in a table
+    // header and does not decode escapes there, and containerd 2 finds mirrors only by their table headers. Each
+    // version therefore gets its own list, which the other one skips. `/v2` is the default path, and keeps the
+    // keys distinct.
+    text.push_str("\n# For containerd 1, which cannot parse an IPv6 address in a table header.\n[host]\n");
+    for mirror in mirrors {
+        let key = quoted(&format!("{mirror}/v2"));
+        let header =
+            settings.authorization.iter().map(|value| format!("header.Authorization = {}", quoted(value)));
+        for line in options(mirror, settings, dial).into_iter().chain(header) {
+            let _ = writeln!(text, "  {key}.{line}");
+        }
+    }
+    text.push_str("\n# The same mirrors for containerd 2. The escapes hide them from containerd 1.");
+    for mirror in mirrors {
+        let url = quoted(&mirror.to_string()).replace('[', "\\u005B").replace(']', "\\u005D");
+        table(text, &format!("\"\\u0068ost\".{url}"), mirror, settings, dial);
+    }
+}
+
+/// Appends the table `key` for a mirror.
+fn table(text: &mut String, key: &str, mirror: &Mirror, settings: &Settings, dial: &str) {
+    let _ = writeln!(text, "\n[{key}]");
+    for line in options(mirror, settings, dial) {
+        let _ = writeln!(text, "  {line}");
     }
     if let Some(authorization) = &settings.authorization {
-        let _ = write!(text, "  [host.{url}.header]\n    Authorization = {}\n", quoted(authorization));
+        let _ = write!(text, "  [{key}.header]\n    Authorization = {}\n", quoted(authorization));
     }
+}
+
+fn options(mirror: &Mirror, settings: &Settings, dial: &str) -> Vec<String> {
+    let always =
+        ["capabilities = [\"pull\", \"resolve\"]".to_owned(), format!("dial_timeout = {}", quoted(dial))];
+    let ca = (mirror.tls && settings.ca.is_some()).then(|| format!("ca = {}", quoted(CA)));
+    always.into_iter().chain(ca).collect()
 }
 
 /// Quotes `text` as a TOML string.

@@ -4,6 +4,7 @@
 
 use serde_json::{Value, json};
 
+use super::arguments::Mirror;
 use super::config_file::{ConfigFile, Existing, Settings};
 use super::containers::cas;
 
@@ -33,6 +34,13 @@ pub(super) fn files(settings: &Settings) -> Result<Vec<ConfigFile>, String> {
     if !settings.upstreams.iter().all(|upstream| upstream.is_docker()) {
         return Err("--upstream: Docker supports mirrors only for docker.io".to_owned());
     }
+    let is_invalid = |mirror: &&Mirror| !mirror.tls && !mirror.is_ipv6() && !mirror.is_registry_host();
+    if let Some(mirror) = settings.mirrors.iter().find(is_invalid) {
+        return Err(format!(
+            "--mirror {mirror}: Docker does not start with this host name in insecure-registries, so nothing was \
+             written: use a DNS name of letters, digits and '-', or an IP address"
+        ));
+    }
     // With its classic image stores, Docker does not otherwise send the registry's name.
     let mirrors: Vec<String> =
         settings.mirrors.iter().map(|mirror| format!("{mirror}/f/docker.io")).collect();
@@ -42,7 +50,7 @@ pub(super) fn files(settings: &Settings) -> Result<Vec<ConfigFile>, String> {
     if !plain.is_empty() {
         document["insecure-registries"] = json!(plain);
     }
-    let cas: Vec<ConfigFile> = cas(settings).collect();
+    let cas: Vec<ConfigFile> = cas(&settings.mirrors, settings).collect();
     let of_all = cas.first().map(|ca| ConfigFile::new(SHARED_CA, ca.content.clone(), Existing::Replace));
     let settings = ConfigFile::new(FILE, pretty(&document), Existing::Merge);
     Ok(cas.into_iter().chain(of_all).chain([settings]).collect())
@@ -58,7 +66,8 @@ pub(super) fn merged(there: &str, ours: &str) -> Result<String, String> {
         Ok(_) => Err("not a JSON object".to_owned()),
         Err(error) => Err(error.to_string()),
     };
-    let (mut all, ours) = (read(there)?, read(ours)?);
+    let there = Some(there.trim_start_matches('\u{feff}').trim()).filter(|text| !text.is_empty());
+    let (mut all, ours) = (read(there.unwrap_or("{}"))?, read(ours)?);
     for (key, value) in ours {
         match (all.get_mut(&key), value) {
             (Some(Value::Array(known)), Value::Array(more)) if key == "insecure-registries" => {

@@ -9,15 +9,17 @@ mod containerd_config;
 mod tests;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::signal::unix::{SignalKind, signal};
 use trow_cli::failure::Failure;
-use trow_kubernetes::OwnDaemonSet;
+use trow_kubernetes::{DaemonSetName, OwnDaemonSet};
 
 use super::config_file::ConfigFile;
 use super::write::{self, Unmanaged};
+
+pub(super) use containerd_config::ContainerdConfig;
 
 /// The interval at which the files are reconciled.
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(60);
@@ -28,7 +30,7 @@ pub(super) struct Follow {
     pub(super) dir: PathBuf,
     pub(super) files: Vec<ConfigFile>,
     /// containerd's `config.toml`, which is only read.
-    pub(super) containerd_config: Option<PathBuf>,
+    pub(super) containerd_config: Option<ContainerdConfig>,
     /// The DaemonSet that runs this command. If `None`, the files are kept on exit.
     pub(super) daemonset: Option<OwnDaemonSet>,
 }
@@ -38,6 +40,11 @@ pub(super) struct Follow {
 struct LoggedWarnings {
     unmanaged: BTreeSet<PathBuf>,
     problem: Option<String>,
+}
+
+/// Removes the configuration files under `dir` that `daemonset` manages.
+pub(super) fn remove_all(dir: &Path, daemonset: &DaemonSetName) {
+    cleanup::remove(dir, &daemonset.to_string(), &BTreeSet::new());
 }
 
 impl Follow {
@@ -83,7 +90,7 @@ impl Follow {
             tracing::warn!(file = %path.display(), "skipping unmanaged file, pulls from this registry may bypass Trow");
         }
         said.unmanaged = written.unmanaged.into_iter().collect();
-        let problem = self.containerd_config.as_deref().and_then(containerd_config::problem);
+        let problem = self.containerd_config.as_ref().and_then(ContainerdConfig::problem);
         if let Some(why) = problem.as_ref().filter(|_| problem != said.problem) {
             tracing::warn!("{why}");
         }
@@ -104,7 +111,7 @@ impl Follow {
         match own.is_deleted().await {
             Ok(true) => {
                 tracing::info!(%daemonset, "DaemonSet was deleted, removing mirror configuration");
-                cleanup::remove(&self.dir, &daemonset.to_string(), &BTreeSet::new());
+                remove_all(&self.dir, daemonset);
                 cleanup::remove_cas(&self.dir, &self.files);
             }
             Ok(false) => tracing::info!(%daemonset, "DaemonSet still exists, keeping mirror configuration"),

@@ -84,7 +84,7 @@ fn images_of_trow_itself_are_looked_for_nowhere_else() {
     let own = &conf["registry"].as_array().unwrap()[1..];
     for (registry, prefix) in own.iter().zip(["trow.internal", "trow.example:5000"]) {
         assert_eq!(registry["prefix"].as_str(), Some(prefix));
-        assert_eq!((registry["location"].as_str(), registry.get("insecure")), (Some("t"), None));
+        assert_eq!((registry["location"].as_str(), registry.get("insecure")), (Some("t:443"), None));
         let mirror = &registry["mirror"].as_array().unwrap()[0];
         assert_eq!(mirror["location"].as_str(), Some("10.0.0.1:30500"));
         assert_eq!(mirror["insecure"].as_bool(), Some(true));
@@ -163,7 +163,7 @@ fn a_ca_is_copied_beside_what_names_it_and_a_password_is_for_the_owner_alone() {
     std::fs::write(&nothing, "x").unwrap();
     let refused = typed(&format!("crio --ca {}", nothing.display())).settings().unwrap_err();
     assert!(
-        matches!(refused, Failure::Usage(_)) && refused.to_string().contains("no PEM certificate"),
+        matches!(refused, Failure::Usage(_)) && refused.to_string().contains("has no certificate"),
         "{refused}"
     );
 }
@@ -200,13 +200,16 @@ fn crio_finds_the_registry_in_the_path_and_the_registry_itself_last() {
                 own("docker.io"),
                 own("docker.io"),
                 false,
-                vec![(own("10.0.0.1:30500/f/docker.io"), true), (own("t/f/docker.io"), false)]
+                vec![(own("10.0.0.1:30500/f/docker.io"), true), (own("t:443/f/docker.io"), false)]
             ),
             (
                 own("127.0.0.1:5001"),
                 own("127.0.0.1:5001"),
                 true,
-                vec![(own("10.0.0.1:30500/f/127.0.0.1__5001"), true), (own("t/f/127.0.0.1__5001"), false)]
+                vec![
+                    (own("10.0.0.1:30500/f/127.0.0.1__5001"), true),
+                    (own("t:443/f/127.0.0.1__5001"), false)
+                ]
             ),
         ]
     );
@@ -278,4 +281,50 @@ fn an_ipv6_address_is_taken_as_kubernetes_fills_it_in() {
     let mirror = |text: &str| text.parse::<super::arguments::Mirror>().map(|mirror| mirror.to_string());
     assert_eq!(mirror("http://fd00::1:30500").as_deref(), Ok("http://[fd00::1]:30500"));
     assert!(mirror("http://fd00::1").is_err() && mirror("http://a:b:30500").is_err());
+}
+
+#[test]
+fn ipv6_mirrors_are_listed_in_order_for_both_versions_of_containerd() {
+    let [file] = made("containerd --upstream quay.io --mirror http://fd00::1:30500,https://t,http://[::1]")
+        .try_into()
+        .unwrap();
+    let hosts = toml(&file);
+    let headers: Vec<&str> = file.content.lines().filter(|line| line.starts_with('[')).collect();
+    assert!(
+        headers.iter().all(|header| header.matches(['[', ']']).count() == 2),
+        "containerd 1: {headers:?}"
+    );
+    let mirrors = ["http://[fd00::1]:30500", "https://t", "http://[::1]:80"];
+    for (mirror, header) in mirrors.iter().zip(&headers[1..]) {
+        let header: Value = toml::from_str(header).unwrap();
+        assert!(header["host"].get(mirror).is_some(), "containerd 2: {header}");
+        assert_eq!(hosts["host"][mirror], hosts["host"][&format!("{mirror}/v2")]);
+    }
+    assert_eq!((headers.len(), hosts["host"].as_table().unwrap().len()), (4, 6));
+}
+
+#[test]
+fn a_mirror_that_would_break_the_runtime_is_rejected() {
+    for (line, why) in [
+        ("crio --mirror http://fd00::1:30500", "do not accept an IPv6 address"),
+        ("crio --mirror https://t.test,http://my_host:5000", "do not accept this host name"),
+        ("crio --mirror https://t.test.", "do not accept this host name"),
+        ("crio --mirror http://t:1 --upstream t:1 --hostname trow.internal", "with another scheme"),
+        ("docker --mirror http://my_host:5000", "Docker does not start"),
+    ] {
+        let typed = typed(line);
+        let rejected = typed.runtime.files(&typed.settings().unwrap()).unwrap_err();
+        assert!(rejected.contains(why), "{line}: {rejected}");
+    }
+    assert!(typed("crio --upstream quay.io,http://quay.io").settings().is_err());
+    let [file] = made("containerd --upstream quay.io --mirror http://t,http://t:80/").try_into().unwrap();
+    assert_eq!(toml(&file)["host"].as_table().unwrap().len(), 1);
+}
+
+#[test]
+fn crio_users_are_told_that_pull_secrets_do_not_reach_a_hostname() {
+    for (line, is_told) in [("crio --hostname trow.internal", true), ("crio", false)] {
+        let steps = Runtime::Crio.manual_steps(&settings(line));
+        assert_eq!(steps.concat().contains("global_auth_file"), is_told, "{line}");
+    }
 }

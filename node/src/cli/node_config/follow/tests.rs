@@ -123,29 +123,16 @@ async fn files_stay_when_nobody_says_that_the_daemonset_is_gone() {
     assert!(file.exists());
 }
 
-#[test]
-fn a_containerd_that_asks_no_mirror_is_noticed() {
-    let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("config.toml");
-    assert_eq!(containerd_config::problem(&file), None, "it cannot be read");
-    for (plugin, path, said) in [
-        ("io.containerd.cri.v1.images", "/etc/containerd/certs.d", None),
-        ("io.containerd.grpc.v1.cri", "/etc/containerd/certs.d", None),
-        ("io.containerd.grpc.v1.cri", "", Some("does not set config_path")),
-        (
-            "io.containerd.cri.v1.images",
-            "/etc/containerd/certs.d:/etc/docker/certs.d",
-            Some("several directories"),
-        ),
-        ("another", "/etc/containerd/certs.d", Some("does not set config_path")),
-    ] {
-        put(&file, &format!("version = 3\n[plugins.\"{plugin}\".registry]\nconfig_path = \"{path}\"\n"));
-        let found = containerd_config::problem(&file);
-        assert_eq!(found.is_some(), said.is_some(), "{plugin}, {path}: {found:?}");
-        assert!(said.is_none_or(|said| found.unwrap().contains(said)));
+#[tokio::test]
+async fn files_are_removed_while_the_namespace_is_being_deleted() {
+    for (metadata, is_kept) in
+        [(json!({}), true), (json!({ "deletionTimestamp": "2026-12-21T18:00:00Z" }), false)]
+    {
+        let (dir, api) = (tempfile::tempdir().unwrap(), FakeApi::start().await);
+        api.put(OBJECT, json!({ "metadata": {} }));
+        api.put("/api/v1/namespaces/trow", json!({ "metadata": metadata }));
+        let file = dir.path().join("quay.io/hosts.toml");
+        run_until(follow(dir.path(), "containerd --upstream quay.io", &api), || file.exists()).await;
+        assert_eq!(file.exists(), is_kept);
     }
-    put(&file, "version = ");
-    assert!(containerd_config::problem(&file).unwrap().contains("is not valid TOML"));
-    put(&file, "imports = [\"/etc/containerd/conf.d/*.toml\"]");
-    assert_eq!(containerd_config::problem(&file), None, "an imported file may name it");
 }
