@@ -14,7 +14,8 @@ use std::process::{Command, Stdio};
 use markdown::Document;
 
 /// Variables that are no settings.
-const OTHER_VARIABLES: [&str; 11] = [
+const OTHER_VARIABLES: [&str; 12] = [
+    "TROW_HOST_DIR",
     "TROW_CA_FILE",
     "TROW_TLS_SERVER_NAME",
     "TROW_CONFIG",

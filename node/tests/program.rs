@@ -4,6 +4,8 @@
 mod cached;
 #[path = "program/dev.rs"]
 mod dev;
+#[path = "program/environment.rs"]
+mod environment;
 #[path = "program/moved.rs"]
 mod moved;
 #[path = "program/node_config.rs"]

@@ -25,7 +25,7 @@ pub trait Upstreams: Send + Sync + 'static {
     fn requires_auth(&self, name: &UpstreamName) -> bool;
 
     /// Returns a manifest. With `head`, the body is omitted and the other fields match what a GET would return at
-    /// that moment. The first such call costs at most one HEAD request to the upstream.
+    /// that moment. For an uncached manifest, it costs at most one HEAD request to the upstream.
     async fn manifest(
         &self,
         name: &UpstreamName,

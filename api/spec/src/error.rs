@@ -54,6 +54,8 @@ problems! {
     ManifestUnknown = 404 "MANIFEST_UNKNOWN";
     /// The manifest is larger than the limit.
     ManifestTooLarge = 413 "SIZE_INVALID";
+    /// The blob is larger than the limit on unfinished uploads.
+    BlobTooLarge = 413 "SIZE_INVALID";
     /// The request has too many tags.
     TooManyTags = 414 "MANIFEST_INVALID";
     /// The tag does not match the precondition.

@@ -15,6 +15,7 @@ mod crane;
 mod docker;
 mod documented;
 mod helm;
+mod nginx;
 mod oras;
 mod podman;
 mod regctl;

@@ -162,7 +162,7 @@ async fn limits() -> Result<()> {
         // Whether the answer is read before the connection closes is the client's luck; a second
         // chunk is answered for certain.
         if let Ok(answer) = &answer {
-            is_too_many(answer)?;
+            is(answer, 413, "SIZE_INVALID")?;
         }
         let asked = node.send("GET", node.request(Method::GET, &at)).await?;
         ensure!(asked.status == 204, "GET of a full upload: {asked}");
@@ -171,7 +171,7 @@ async fn limits() -> Result<()> {
         ensure!(last < 8 * MIB, "the upload has {range}");
         let at = location(&asked).context("a Location")?;
         let more = node.request(Method::PATCH, &at).body(vec![7; MIB as usize]);
-        is_too_many(&node.send("PATCH", more).await?)?;
+        is(&node.send("PATCH", more).await?, 413, "SIZE_INVALID")?;
         for index in 0..3 {
             let bytes = figures(&cluster, index).await?.2;
             ensure!(bytes <= 8 * MIB, "{} has {bytes} bytes staged", cluster.nodes[index].name);

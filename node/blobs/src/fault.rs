@@ -45,6 +45,7 @@ pub(crate) fn upload_error(fault: Fault) -> UploadError {
         Fault::DigestMismatch => UploadError::DigestMismatch,
         Fault::NoSpace => UploadError::NoSpace,
         Fault::TooMany => UploadError::TooMany,
+        Fault::TooLarge { limit } => UploadError::TooLarge { limit },
         Fault::BrokeOff { why } => UploadError::ClientGone(io::Error::other(why)),
         Fault::Unavailable { why } | Fault::Upstream { why, .. } => UploadError::Unavailable(why),
     }

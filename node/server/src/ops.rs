@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{MethodRouter, get};
 use axum::{Json, Router};
 use http::{StatusCode, header};
 use prometheus_client::encoding::text::encode;
@@ -108,6 +108,19 @@ pub fn router(ops: Ops) -> Router {
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
         .with_state(ops)
+}
+
+/// Returns the health checks for the client listener. They need no credentials, so they reveal only the result.
+pub fn public_router(readiness: Readiness) -> Router {
+    Router::new().route("/healthz", get(async || "ok\n")).route("/readyz", public_readiness(readiness))
+}
+
+/// Returns the handler that responds with 200 if this node is ready, and otherwise with 503.
+pub fn public_readiness(readiness: Readiness) -> MethodRouter {
+    get(async move || match readiness.reason() {
+        None => (StatusCode::OK, "ok\n"),
+        Some(_) => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
+    })
 }
 
 async fn readyz(State(ops): State<Ops>) -> Response {

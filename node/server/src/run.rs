@@ -121,6 +121,7 @@ async fn run_once(
     let auth = auth::build(&api.auth, &disk, &cluster, verifier);
     let drain = stop::drain_timeout(config.server.shutdown_timeout);
     let limits = listener::Limits { drain_timeout: drain, ..Default::default() };
+    let limits = listener::Limits { connections: ports::connection_limit(limits.connections), ..limits };
     let webhook = webhook::open(config, ports.webhook, &disk, &cluster, &closing)?;
     let certificates = (tls.as_ref(), webhook.as_ref().map(|webhook| &*webhook.tls));
     let metrics = health.register(config, certificates, &cluster, &content, &upkeep, kubernetes)?;
@@ -149,7 +150,7 @@ async fn run_once(
         (auth, audit),
         &cluster,
         &content,
-        metrics,
+        (metrics, health.readiness.clone()),
         trust.clone(),
         kubernetes,
     );

@@ -250,10 +250,14 @@ impl Node {
         trow(&all.iter().map(String::as_str).collect::<Vec<_>>())
     }
 
+    pub fn signal(&self, signal: rustix::process::Signal) {
+        let pid = rustix::process::Pid::from_raw(i32::try_from(self.child.id()).unwrap()).unwrap();
+        rustix::process::kill_process(pid, signal).unwrap();
+    }
+
     /// Sends SIGTERM; it must end with 0 within `limit`.
     pub fn terminate(mut self, limit: Duration) {
-        let pid = rustix::process::Pid::from_raw(i32::try_from(self.child.id()).unwrap()).unwrap();
-        rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
+        self.signal(rustix::process::Signal::TERM);
         let began = Instant::now();
         let status = until("the node to end", || self.child.try_wait().unwrap());
         assert_eq!(status.code(), Some(0));

@@ -156,7 +156,6 @@ fn users_push_the_administrator_deletes_and_nobody_else_gets_in() {
         ("POST", "/trow.raft.Raft/Vote"),
         ("POST", "/trow.peer.Control/Hello"),
         ("GET", "/metrics"),
-        ("GET", "/healthz"),
         ("GET", "/blobs/sha256/00"),
         ("PUT", "/uploads/0"),
     ] {

@@ -208,7 +208,8 @@ impl Authenticator {
         let agreed = &request.agreed;
         let (caller, proof, scopes) = match Credentials::from_headers(&head.headers) {
             Credentials::Bearer(text) if self.auth.is_scoped(&text) => {
-                let Some((caller, scopes)) = self.auth.read_token(agreed, &text, streams)? else {
+                let Some((caller, scopes)) = self.auth.read_token(agreed, &text, &head.method, streams)?
+                else {
                     let why = "the token is invalid, expired or revoked: log in again";
                     let event = RequestEvent {
                         reason: Some(why),

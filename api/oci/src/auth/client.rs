@@ -1,6 +1,6 @@
 //! Determines a client's address and the URL that it uses to reach the registry, including through proxies.
 //!
-//! `X-Forwarded-For` and `X-Forwarded-Proto` are honored only on connections from a trusted proxy.
+//! The `X-Forwarded-` headers are honored only on connections from a trusted proxy.
 
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
@@ -17,6 +17,8 @@ use crate::http::request_id;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 /// Name prefixes of headers that proxies add.
 const PROXY_HEADERS: [&str; 9] = [
     "x-forwarded-",
@@ -70,6 +72,8 @@ impl Client {
             Some(authority) => HeaderValue::from_str(authority.as_str()).ok(),
             None => head.headers.get(HOST).cloned(),
         };
+        let is_trusted = peer(&head.extensions).is_some_and(|peer| trusts(proxies, peer));
+        let host = is_trusted.then(|| forwarded_host(&head.headers, host.as_ref())).flatten().or(host);
         Client {
             from: client_address(&head.headers, &head.extensions, proxies),
             host: host.filter(|host| is_valid_host(host.as_bytes())),
@@ -127,6 +131,30 @@ fn client_address(headers: &HeaderMap, extensions: &Extensions, proxies: &[Netwo
         client = before;
     }
     Some(client)
+}
+
+/// Returns the host that the client requested from a trusted proxy, if the proxy reports its name or port.
+fn forwarded_host(headers: &HeaderMap, host: Option<&HeaderValue>) -> Option<HeaderValue> {
+    let first = |name| Some(headers.get(name)?.to_str().ok()?.split(',').next()?.trim());
+    let name = first(FORWARDED_HOST).filter(|name| is_valid_host(name.as_bytes()));
+    // A proxy behind a load balancer that terminates TLS reports port 80 for HTTPS.
+    let port = first(FORWARDED_PORT)
+        .and_then(|port| port.parse::<u16>().ok())
+        .filter(|port| ![0, 80, 443].contains(port));
+    if name.is_none() && port.is_none() {
+        return None;
+    }
+    let host = host.and_then(|host| host.to_str().ok());
+    // nginx's `$host` is the `Host` header without its port.
+    let is_longer = |host: &&str| {
+        host.rsplit_once(':').zip(name).is_some_and(|((own, _), name)| own.eq_ignore_ascii_case(name))
+    };
+    let name = host.filter(is_longer).or(name).or(host)?;
+    let has_port = name.rsplit(']').next().is_some_and(|end| end.contains(':'));
+    match port.filter(|_| !has_port) {
+        Some(port) => HeaderValue::try_from(format!("{name}:{port}")).ok(),
+        None => HeaderValue::from_str(name).ok(),
+    }
 }
 
 fn scheme(head: &Parts, proxies: &[Network], tls: bool) -> Option<&'static str> {
@@ -249,7 +277,7 @@ mod tests {
             assert_eq!(url(peer, tls, &headers), expected, "{peer} {tls} {proto:?}");
         }
         // A proxy that ends TLS and does not say so.
-        for by in ["x-forwarded-for", "x-forwarded-host", "x-real-ip", "forwarded", "via"] {
+        for by in ["x-forwarded-for", "x-forwarded-server", "x-real-ip", "forwarded", "via"] {
             assert_eq!(url("10.0.0.1", false, &[host, (by, "192.0.2.7")]), None, "{by}");
             let tls = url("10.0.0.1", true, &[host, (by, "192.0.2.7")]);
             assert_eq!(tls.as_deref(), Some("https://Registry.example:5000/v2/token"), "{by}");
@@ -274,6 +302,23 @@ mod tests {
             request("192.0.2.1", &[host, ("x-forwarded-port", "443")]),
         ] {
             assert_eq!(seen(&head, false).url("/v2/token"), None, "{head:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_trusted_proxy_can_report_the_host_and_port() {
+        for (host, name, port, expected) in [
+            ("10.0.0.8:5000", "trow.test", "", "trow.test"),
+            ("10.0.0.8:5000", "trow.test:8443, inner.test", "9", "trow.test:8443"),
+            ("10.0.0.8:5000", "[fd00::1]", "8443", "[fd00::1]:8443"),
+            ("trow.test", "", "8443", "trow.test:8443"),
+            ("trow.test", "", "80", "trow.test"),
+            ("Trow.test:8443", "trow.test", "443", "Trow.test:8443"),
+            ("trow.test", "a\"b", "x", "trow.test"),
+        ] {
+            let headers = [("host", host), ("x-forwarded-host", name), ("x-forwarded-port", port)];
+            assert_eq!(seen(&request("10.0.0.1", &headers), false).host(), Some(expected), "{headers:?}");
+            assert_eq!(seen(&request("192.0.2.1", &headers), false).host(), Some(host), "{headers:?}");
         }
     }
 

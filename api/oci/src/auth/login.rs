@@ -252,13 +252,16 @@ impl Auth {
         &self,
         agreed: &AuthState,
         text: &str,
+        method: &http::Method,
         streams: bool,
     ) -> Result<Option<(Caller, Vec<Scope>)>, Error> {
-        let Some(token) =
-            agreed.signer.as_ref().and_then(|signer| signer.read(text, streams, SystemTime::now()))
-        else {
-            return Ok(None);
+        let (Some(signer), now) = (&agreed.signer, SystemTime::now()) else { return Ok(None) };
+        let token = if method == http::Method::HEAD {
+            signer.read_for_head(text, now)
+        } else {
+            signer.read(text, streams, now)
         };
+        let Some(token) = token else { return Ok(None) };
         Ok(self.caller_of(agreed, &token)?.map(|caller| (caller, token.scopes)))
     }
 

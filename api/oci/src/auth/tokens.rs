@@ -157,6 +157,16 @@ impl Signer {
         (unix_seconds(now) < token.expires_at().saturating_add(more)).then_some(token)
     }
 
+    /// Like [`Signer::read`], for a HEAD request. Write scopes remain valid as long as for a stream, because a HEAD
+    /// precedes each PUT of a push, and containerd 1 does not recover from a 401 there.
+    pub(super) fn read_for_head(&self, text: &str, now: SystemTime) -> Option<Token> {
+        self.read(text, false, now).or_else(|| {
+            let mut token = self.read(text, true, now)?;
+            token.scopes.retain(Scope::writes);
+            (!token.scopes.is_empty()).then_some(token)
+        })
+    }
+
     /// Returns the payload of an unexpired token from [`Signer::issue_login`].
     pub(super) fn read_login(&self, text: &str, now: SystemTime) -> Option<Token> {
         self.verify(text.strip_prefix(LOGIN_PREFIX)?)

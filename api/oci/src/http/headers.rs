@@ -23,6 +23,9 @@ pub(crate) const FILTERS: HeaderName = HeaderName::from_static("oci-filters-appl
 pub(crate) const NAMESPACE: HeaderName = HeaderName::from_static("oci-namespace");
 /// The ID of an upload session, which Docker clients log.
 pub(crate) const UPLOAD_ID: HeaderName = HeaderName::from_static("docker-upload-uuid");
+/// Tells nginx not to buffer a response. It would delay progress lines, and stop reading a large blob until this node
+/// times out.
+pub(crate) const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 /// The number of headers to preallocate, which is enough for a typical pull response.
 pub(crate) const PULL_HEADER_CAPACITY: usize = 12;

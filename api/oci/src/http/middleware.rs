@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use axum::Router;
+use axum::body::HttpBody as _;
 use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
@@ -14,6 +15,7 @@ use tracing::{Instrument, Span};
 use trow_api_spec::{Error, Problem};
 
 use crate::http::access_log::{AccessLine, LoggedBody, printable};
+use crate::http::headers::ACCEL_BUFFERING;
 use crate::http::metrics::HttpMetrics;
 use crate::http::request_id::{self, RequestId};
 
@@ -81,7 +83,11 @@ async fn observe(State(common): State<Arc<CommonMiddleware>>, request: Request, 
             None => other_label,
         };
         common.metrics.observe(label, &method, status.as_u16(), took);
+        let is_streamed = response.body().size_hint().exact().is_none();
         let headers = response.headers_mut();
+        if is_streamed {
+            headers.insert(ACCEL_BUFFERING, HeaderValue::from_static("no"));
+        }
         headers.insert(NODE, common.node.clone());
         headers.insert(request_id::HEADER, id.to_header());
         headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));

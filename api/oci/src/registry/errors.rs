@@ -107,6 +107,11 @@ impl From<UploadError> for Error {
                 Problem::TooManyRequests,
                 "upload limit reached (uploads.max_sessions or uploads.max_bytes); finish or cancel some uploads",
             ),
+            UploadError::TooLarge { limit } => Error::new(
+                Problem::BlobTooLarge,
+                "the blob is larger than uploads.max_bytes; raise that setting on every node, or split the layer",
+            )
+            .detail(json!({ "limit": limit })),
             UploadError::Unavailable(why) => {
                 tracing::warn!(%why, "upload rejected, too few nodes reachable");
                 Error::new(

@@ -108,6 +108,12 @@ pub enum UploadError {
     /// The node has reached its limit on sessions or on bytes in unfinished uploads.
     #[error("too many concurrent uploads")]
     TooMany,
+    /// The blob is larger than the limit on bytes in unfinished uploads, so no retry can succeed.
+    #[error("the blob exceeds {limit} bytes")]
+    TooLarge {
+        /// The limit in bytes.
+        limit: u64,
+    },
     /// Too few nodes are reachable. Nothing was changed.
     #[error("too few nodes are reachable to store the upload durably: {0}")]
     Unavailable(String),

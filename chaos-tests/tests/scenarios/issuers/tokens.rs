@@ -47,7 +47,7 @@ async fn claims(site: &Site) -> Result<()> {
         (clock_off_by(-305), 200, ""),
         (clock_off_by(400), 401, "check the clocks"),
         (clock_off_by(-340), 401, "expired"),
-        (json!({ "exp": now() + 25 * 3600 }), 401, "24 h"),
+        (json!({ "exp": now() + 26 * 3600 }), 401, "25 h"),
         (json!({ "exp": null }), 401, "missing or invalid exp"),
         (json!({ "aud": "other.example.com" }), 401, "audience trow.example.com"),
         (json!({ "iss": format!("{}/other", site.issuer.url) }), 401, "unknown issuer"),

@@ -196,7 +196,7 @@ async fn a_cancelled_upload_frees_its_bytes_everywhere() {
         let token = nodes.blobs(1).start(&repo(), None).await.unwrap();
         let (token, _) = nodes.blobs(2).append(&repo(), &token, None, body(&bytes)).await.unwrap();
         let more = nodes.blobs(2).append(&repo(), &token, None, body(&bytes)).await;
-        assert!(matches!(more, Err(UploadError::TooMany)), "{more:?}");
+        assert!(matches!(more, Err(UploadError::TooLarge { .. })), "{more:?}");
         let (token, _) = nodes.blobs(2).progress(&repo(), &token).await.unwrap();
         nodes.blobs(2).cancel(&repo(), &token).await.unwrap();
         let gone = nodes.blobs(1).progress(&repo(), &token).await;

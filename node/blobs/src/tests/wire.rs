@@ -51,7 +51,7 @@ async fn a_refusal_in_mid_body_is_heard() {
     for _ in 0..5 {
         let token = nodes.blobs(1).start(&repo(), None).await.unwrap();
         let refused = soon(nodes.blobs(2).append(&repo(), &token, None, body(&bytes))).await;
-        assert!(matches!(refused, Err(UploadError::TooMany)), "{refused:?}");
+        assert!(matches!(refused, Err(UploadError::TooLarge { .. })), "{refused:?}");
         nodes.blobs(3).cancel(&repo(), &token).await.unwrap();
     }
 }

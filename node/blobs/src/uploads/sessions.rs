@@ -82,10 +82,12 @@ impl Sessions {
     /// Appends `bytes` to the staged data.
     ///
     /// # Errors
-    /// [`Fault::TooMany`] if the limit is exceeded. If the file fails, the content becomes [`Content::Gone`].
+    /// [`Fault::TooLarge`] if this upload alone exceeds the limit, and [`Fault::TooMany`] if all uploads do. If the
+    /// file fails, the content becomes [`Content::Gone`].
     pub async fn write(&self, state: &mut SessionState, bytes: Bytes) -> Result<(), Fault> {
         let Content::Open { staged, reservation } = &mut state.content else { return Err(Fault::Unknown) };
         let size = bytes.len() as u64;
+        reservation.check_size(size)?;
         reservation.charge(size).or_else(|_| {
             self.drop_abandoned(Instant::now(), &|| self.usage.is_full(size));
             reservation.charge(size)

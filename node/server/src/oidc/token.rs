@@ -13,8 +13,9 @@ use super::key_set::Algorithm;
 
 /// The size limit. GitHub and Kubernetes tokens are 1 to 2 KiB, and an Entra ID token with 200 groups about 11.
 const LENGTH_MAX: usize = 16 << 10;
-/// The maximum lifetime from `iat` to `exp` in seconds, because tokens cannot be revoked.
-const LIFETIME_MAX: u64 = 24 * 3600;
+/// The maximum lifetime from `iat` to `exp` in seconds, because tokens cannot be revoked. The tokens of Azure
+/// managed identities last 24 hours and 5 minutes.
+const LIFETIME_MAX: u64 = 25 * 3600;
 /// How far the provider's clock may be ahead, in seconds. Tokens are used as soon as they are issued, so this is
 /// the skew that matters.
 const LEEWAY_AT_START: u64 = 300;
@@ -39,7 +40,7 @@ pub(super) enum TokenError {
     UnknownIssuer,
     #[error("wrong audience (aud): request a token with the audience {0}")]
     Audience(String),
-    #[error("the lifetime from iat to exp exceeds 24 h: request a shorter-lived token")]
+    #[error("the lifetime from iat to exp exceeds 25 h: request a shorter-lived token")]
     LongLived,
     #[error("expired {} ago: request a new token", human_duration(.0.saturating_mul(1000)))]
     Expired(u64),

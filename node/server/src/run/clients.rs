@@ -26,6 +26,7 @@ use super::members::ClusterMembers;
 use super::{kubernetes, ready};
 use crate::admin::{self, Admin};
 use crate::listener::{self, Limits};
+use crate::ops::{self, Readiness};
 use crate::recovery::restore::Restore;
 use crate::tls::certificate::ServerTls;
 use crate::webhook_tls::Trust;
@@ -39,7 +40,7 @@ pub(super) fn router(
     (auth, audit): (Auth, admin::audit::AuditQueries),
     cluster: &Cluster,
     content: &Content,
-    metrics: ApiMetrics,
+    (metrics, readiness): (ApiMetrics, Readiness),
     trust: Trust,
     kubernetes: Option<&Kubernetes>,
 ) -> Router {
@@ -96,7 +97,12 @@ pub(super) fn router(
         admin: admin::router(admin),
         link_trace: trace_context::adopt,
     };
-    trow_api_oci::router_with(api, |api| if has_console { console::router(node, api) } else { Router::new() })
+    trow_api_oci::router_with(api, |api| {
+        // Some load balancers always check `/`. The console passes on the requests for it that are not from a browser.
+        let root = Router::new().route("/", ops::public_readiness(readiness.clone()));
+        let pages = if has_console { console::router(node, api.merge(root)) } else { root };
+        pages.merge(ops::public_router(readiness))
+    })
 }
 
 /// Listens from the time this node has caught up until `closing`, and sets `open` when it starts. In-flight

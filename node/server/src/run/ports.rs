@@ -60,6 +60,18 @@ pub(super) fn raise_file_limit() {
     }
 }
 
+/// Returns how many of the `wanted` client connections fit in the open file limit. A quarter of that limit is kept
+/// for blobs, peers and health checks.
+pub(super) fn connection_limit(wanted: usize) -> usize {
+    let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    let connections =
+        files.and_then(|files| usize::try_from(files / 4 * 3).ok()).unwrap_or(wanted).min(wanted);
+    if connections < wanted {
+        tracing::warn!(files, connections, "open file limit is low, accepting fewer connections");
+    }
+    connections
+}
+
 /// Binds a port without listening on it.
 fn reserve(address: SocketAddr) -> std::io::Result<TcpSocket> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };

@@ -136,3 +136,19 @@ async fn a_login_ends_on_time_and_neither_kind_of_token_passes_for_the_other() {
     let after_log_out = keys.signer(1).unwrap();
     assert_eq!((after_log_out.read_login(&login, now), after_log_out.read(&token, false, now)), (None, None));
 }
+
+#[tokio::test]
+async fn a_head_may_use_the_write_scopes_of_a_token_as_long_as_a_push() {
+    let (metadata, _dir) = cluster(LEVEL).await;
+    let (signer, now) = (tokens(&metadata, 1), SystemTime::now());
+    let [push, pull] =
+        ["repository:a:pull,push", "repository:b:pull"].map(|scope| scope.parse::<Scope>().unwrap());
+    let scopes_after = |scopes: &[Scope], minutes: u32| {
+        let token = signer.issue(alice(), scopes, now, HOUR.as_secs());
+        signer.read_for_head(&token, now + HOUR / 60 * minutes).map(|token| token.scopes)
+    };
+    let both = [push.clone(), pull.clone()];
+    assert_eq!(scopes_after(&both, 59).as_deref(), Some(&both[..]));
+    assert_eq!(scopes_after(&both, 119), Some(vec![push]));
+    assert_eq!((scopes_after(&both, 121), scopes_after(&[pull], 70)), (None, None));
+}

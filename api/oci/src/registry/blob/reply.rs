@@ -61,6 +61,7 @@ pub(crate) fn reply(status: StatusCode, digest: &Digest, length: u64, body: Body
     // A browser must not execute the blob, whatever its content.
     all.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     all.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+    all.insert(headers::ACCEL_BUFFERING, HeaderValue::from_static("no"));
     etag::put(&mut response, digest);
     response
 }

@@ -30,6 +30,12 @@ pub enum Fault {
     /// Too many sessions or staged bytes.
     #[error("too many uploads on this node")]
     TooMany,
+    /// This upload alone exceeds the node's limit on staged bytes.
+    #[error("the upload exceeds {limit} bytes")]
+    TooLarge {
+        /// The limit in bytes.
+        limit: u64,
+    },
     /// The sender interrupted the body. The data received so far is kept.
     #[error("the body was interrupted: {why}")]
     BrokeOff {
@@ -88,6 +94,7 @@ impl Fault {
             Fault::DigestMismatch | Fault::BrokeOff { .. } => StatusCode::BAD_REQUEST,
             Fault::NoSpace => StatusCode::INSUFFICIENT_STORAGE,
             Fault::TooMany => StatusCode::TOO_MANY_REQUESTS,
+            Fault::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             // Never 404, which means that the path or the resource does not exist on the peer.
             Fault::Upstream { .. } => StatusCode::BAD_GATEWAY,
             Fault::Unavailable { .. } => StatusCode::SERVICE_UNAVAILABLE,

@@ -149,7 +149,7 @@ impl ReplicaManager {
             Err(fault @ Fault::Stale { .. }) => Err(fault),
             Err(fault) => {
                 info!(%mirror, %fault, upload = %session.id, "peer cannot replicate upload");
-                if matches!(fault, Fault::NoSpace | Fault::TooMany) {
+                if matches!(fault, Fault::NoSpace | Fault::TooMany | Fault::TooLarge { .. }) {
                     *full = Some(fault);
                 }
                 Ok(false)

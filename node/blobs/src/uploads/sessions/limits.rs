@@ -65,6 +65,15 @@ impl Usage {
 }
 
 impl Reservation {
+    /// Checks that the upload with `more` bytes would fit if it were the only one.
+    ///
+    /// # Errors
+    /// [`Fault::TooLarge`].
+    pub(super) fn check_size(&self, more: u64) -> Result<(), Fault> {
+        let limit = self.usage.limits.max_bytes;
+        if self.bytes.saturating_add(more) > limit { Err(Fault::TooLarge { limit }) } else { Ok(()) }
+    }
+
     /// Adds `bytes` to the reservation.
     ///
     /// # Errors

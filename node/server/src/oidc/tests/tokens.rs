@@ -95,7 +95,9 @@ fn clocks_may_differ_by_five_minutes_at_the_start_and_half_a_minute_at_the_end()
         (1000, None, 2000, 2029, Ok(2000)),
         (1000, None, 2000, 2030, Err(TokenError::Expired(30))),
         (1000, None, 87_400, 1000, Ok(87_400)),
-        (1000, None, 87_401, 1000, Err(TokenError::LongLived)),
+        // An Azure managed identity.
+        (1000, None, 87_700, 1000, Ok(87_700)),
+        (1000, None, 91_001, 1000, Err(TokenError::LongLived)),
         (1000, None, 999, 1000, Err(TokenError::Claim("exp"))),
     ] {
         let text = signer.token(json!({ "iat": iat, "nbf": nbf, "exp": exp }));
