@@ -126,9 +126,18 @@ impl KubernetesApi {
         &self,
         question: impl Future<Output = kube::Result<T>>,
     ) -> Result<T, ApiError> {
+        self.request_within(REQUEST_TIMEOUT, question).await
+    }
+
+    /// Like [`Self::request`], with another timeout.
+    pub(crate) async fn request_within<T>(
+        &self,
+        limit: Duration,
+        question: impl Future<Output = kube::Result<T>>,
+    ) -> Result<T, ApiError> {
         let asked = OffsetDateTime::now_utc();
-        let answer = match tokio::time::timeout(REQUEST_TIMEOUT, question).await {
-            Err(_) => Err(ApiError::Unreachable(format!("timed out after {} s", REQUEST_TIMEOUT.as_secs()))),
+        let answer = match tokio::time::timeout(limit, question).await {
+            Err(_) => Err(ApiError::Unreachable(format!("timed out after {} s", limit.as_secs()))),
             Ok(answer) => answer.map_err(ApiError::from_kube),
         };
         self.reachability.record(asked, !matches!(answer, Err(ApiError::Unreachable(_))));

@@ -9,6 +9,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backon::{ExponentialBuilder, Retryable as _};
 use futures::{Stream, StreamExt as _, stream};
 use http::{Request, Response};
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind};
@@ -32,7 +33,11 @@ const FRESH: Duration = Duration::from_secs(WATCH_TIMEOUT_SECS as u64 + 4);
 /// The minimum time between watch requests, in case the API ends each one immediately.
 const WATCH_INTERVAL_MIN: Duration = Duration::from_secs(5);
 /// The number of objects in a page of a list.
-const PAGE: u32 = 200;
+const PAGE: u32 = 500;
+/// The time limit for one page.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often a page is retried. A failure would otherwise discard all earlier pages.
+const PAGE_RETRIES: usize = 5;
 /// How often the leader checks that it is still the leader.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -75,7 +80,11 @@ impl Kubernetes {
         let sync_times =
             UnboundedReceiverStream::new(sync_times).map(|time| Ok(WatchUpdate::SyncedUntil(time)));
         fail_when_stale(stream::select(updates, sync_times)).take_while(|update| {
-            std::future::ready(!matches!(update, Err(ApiError::Rejected { code: 410, .. })))
+            let is_expired = matches!(update, Err(ApiError::Rejected { code: 410, .. }));
+            if is_expired {
+                tracing::info!("Kubernetes watch expired, listing the objects again");
+            }
+            std::future::ready(!is_expired)
         })
     }
 
@@ -132,14 +141,10 @@ impl Transport {
     async fn send(self: Arc<Self>, request: Request<Body>) -> Result<Response<Body>, ApiError> {
         let is_watch =
             request.uri().query().is_some_and(|query| query.split('&').any(|it| it == "watch=true"));
-        let client = self.api.client();
         if !is_watch {
-            let page = async {
-                let (head, body) = client.send(request).await?.into_parts();
-                Ok(Response::from_parts(head, body.collect_bytes().await?.into()))
-            };
-            return self.api.request(page).await;
+            return self.page(request).await;
         }
+        let client = self.api.client();
         let mut next_watch = self.next_watch.lock().await;
         sleep_until(*next_watch).await;
         *next_watch = Instant::now() + WATCH_INTERVAL_MIN;
@@ -148,6 +153,32 @@ impl Transport {
             let _ = self.synced.send(Instant::now() + FRESH);
         }
         Ok(response)
+    }
+
+    /// Requests a page of a list.
+    async fn page(&self, request: Request<Body>) -> Result<Response<Body>, ApiError> {
+        let (head, _) = request.into_parts();
+        let attempt = || async {
+            let page = async {
+                let response =
+                    self.api.client().send(Request::from_parts(head.clone(), Body::empty())).await?;
+                let (head, body) = response.into_parts();
+                Ok((head, body.collect_bytes().await?))
+            };
+            match self.api.request_within(PAGE_TIMEOUT, page).await? {
+                (head, body) if head.status.is_server_error() => {
+                    let status = serde_json::from_slice::<serde_json::Value>(&body).unwrap_or_default();
+                    let why =
+                        status["message"].as_str().map_or_else(|| head.status.to_string(), str::to_owned);
+                    Err(ApiError::Rejected { code: head.status.as_u16(), why })
+                }
+                (head, body) => Ok(Response::from_parts(head, body.into())),
+            }
+        };
+        let is_continued = head.uri.query().is_some_and(|query| query.contains("continue="));
+        let backoff =
+            ExponentialBuilder::new().with_min_delay(Duration::from_millis(200)).with_max_times(PAGE_RETRIES);
+        attempt.retry(backoff).when(|error| is_continued && error.is_transient()).await
     }
 }
 
@@ -167,7 +198,48 @@ fn api_error(error: watcher::Error) -> ApiError {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use axum::extract::Query;
+    use axum::response::IntoResponse as _;
+    use serde_json::json;
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_failed_page_is_requested_again_without_restarting_the_list() {
+        let requests = Arc::new(AtomicUsize::new(0));
+        let counter = requests.clone();
+        let pages = move |Query(query): Query<std::collections::HashMap<String, String>>| async move {
+            let page: usize = query.get("continue").map_or(0, |page| page.parse().unwrap());
+            if counter.fetch_add(1, Ordering::Relaxed) % 2 == 1 {
+                return http::StatusCode::INTERNAL_SERVER_ERROR.into_response();
+            }
+            let metadata = json!({ "resourceVersion": "1", "continue": (page + 1).to_string() });
+            let pod = json!({ "metadata": { "name": page.to_string() } });
+            axum::Json(json!({ "metadata": metadata, "items": [pod] })).into_response()
+        };
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let config = kube::Config::new(format!("http://{}", listener.local_addr().unwrap()).parse().unwrap());
+        tokio::spawn(axum::serve(listener, axum::Router::new().fallback(pages)).into_future());
+
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let api = Arc::new(KubernetesApi::new(config, "trow").unwrap());
+        let transport = Arc::new(Transport {
+            api,
+            synced: mpsc::unbounded_channel().0,
+            next_watch: Mutex::new(Instant::now()),
+        });
+        let client = Client::new(tower::service_fn(move |request| transport.clone().send(request)), "");
+        let events =
+            watcher::watcher(Api::<k8s_openapi::api::core::v1::Pod>::all(client), watcher::Config::default());
+        let names = events.skip(1).take(3).map(|event| match event.unwrap() {
+            Event::InitApply(pod) => pod.metadata.name.unwrap(),
+            other => panic!("{other:?}"),
+        });
+        assert_eq!(names.collect::<Vec<_>>().await, ["0", "1", "2"]);
+        assert_eq!(requests.load(Ordering::Relaxed), 5);
+    }
 
     /// Returns whether each of the first `count` results of a watch that stalls after `updates` is an error.
     async fn failures(updates: Vec<WatchUpdate<()>>, count: usize) -> Vec<bool> {
