@@ -3,6 +3,8 @@
 
 #[path = "chart/backup.rs"]
 mod backup;
+#[path = "chart/platforms.rs"]
+mod platforms;
 #[path = "chart/rendering.rs"]
 mod rendering;
 #[path = "chart/upgrade.rs"]

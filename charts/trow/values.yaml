@@ -39,7 +39,7 @@ audit:
   maxSize: ""                # Maximum size of the audit log on each Trow node. Defaults to `1GiB`.
   stdout: false              # Also write audit records to the Pod log, for log collectors.
 
-events: {}                   # Event sinks (webhook notifications) by name. Each has a `url`, and optionally `types`, `repos`, `existingSecret`, `sendSecret` and `caSecret`.
+events: {}                   # Event sinks (webhook notifications) by name. Each has a `url`, and optionally `types`, `repos`, `existingSecret`, `sendSecret`, `caSecret` and `useProxy`.
 
 tls:
   existingSecret: ""         # Secret of type `kubernetes.io/tls`. Enables HTTPS for clients.

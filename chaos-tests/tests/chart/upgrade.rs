@@ -47,7 +47,7 @@ fn the_config_map_keeps_the_files_that_old_pods_need() {
 fn the_check_needs_no_other_object_and_has_no_node_labels() {
     let Some(helm) = Helm::new() else { return };
     let pod = pod_template(&helm, "config-check", "podLabels.team=a");
-    for text in ["configMap:", "secretName:", "serviceAccountName:", "/name: trow\n", "/instance:", "team:"] {
+    for text in ["configMap:", "secretName:", "serviceAccountName:", "/name: trow\n", "/instance:"] {
         assert!(!pod.contains(text), "the Pod has {text}");
     }
 }

@@ -52,6 +52,7 @@ Settings that have two names use the older one, which every version of the image
   {{- $receiver := pick $values "url" "types" "repos" -}}
   {{- if $values.existingSecret }}{{ $_ := set $receiver "secret_file" (printf "/event-secret-%s/token" $name) }}{{ end -}}
   {{- if $values.caSecret }}{{ $_ := set $receiver "ca_file" (printf "/event-ca-%s/ca.crt" $name) }}{{ end -}}
+  {{- if $values.useProxy }}{{ $_ := set $receiver "use_proxy" true }}{{ end -}}
   {{- if $values.sendSecret -}}
     {{- if not $values.existingSecret }}{{ fail (printf "events.%s.existingSecret: required when sendSecret is true" $name) }}{{ end -}}
     {{- $_ := set $receiver "send_secret" true -}}

@@ -115,6 +115,8 @@ spec:
             - --containerd-config=/containerd/config.toml
             {{- end }}
           env:
+            - name: TROW_HOST_DIR
+              value: {{ $path | quote }}
             - name: MACHINE
               valueFrom:
                 fieldRef:

@@ -604,6 +604,8 @@ spec:
             - --upstream=docker.io
             - --write=/machine
           env:
+            - name: TROW_HOST_DIR
+              value: "/etc/containers"
             - name: MACHINE
               valueFrom:
                 fieldRef:

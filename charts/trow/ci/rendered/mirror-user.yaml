@@ -683,6 +683,8 @@ spec:
             - --write=/machine
             - --containerd-config=/containerd/config.toml
           env:
+            - name: TROW_HOST_DIR
+              value: "/etc/containerd/certs.d"
             - name: MACHINE
               valueFrom:
                 fieldRef:

@@ -704,6 +704,8 @@ spec:
             - --upstream=public.ecr.aws
             - --write=/machine
           env:
+            - name: TROW_HOST_DIR
+              value: "/etc/containers"
             - name: MACHINE
               valueFrom:
                 fieldRef:
