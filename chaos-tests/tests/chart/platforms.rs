@@ -160,3 +160,14 @@ fn only_the_default_image_names_another_project_and_it_gets_a_warning() {
         assert!(!std::fs::read_to_string(chart().join(file)).unwrap().contains("trow-registry"), "{file}");
     }
 }
+
+#[test]
+fn only_trow_nodes_get_a_requested_sidecar_and_all_pods_get_an_opt_out() {
+    let Some(helm) = Helm::new() else { return };
+    let values = r"--set=podAnnotations.vault\.hashicorp\.com/agent-inject=true,podLabels.kuma\.io/sidecar-injection=disabled";
+    for (kind, pod) in pods(&objects(&helm, &[values])) {
+        let is_injected = pod["metadata"]["annotations"]["vault.hashicorp.com/agent-inject"] == "true";
+        assert_eq!(is_injected, kind == "StatefulSet", "{kind}");
+        assert_eq!(pod["metadata"]["labels"]["kuma.io/sidecar-injection"], "disabled", "{kind}");
+    }
+}

@@ -69,7 +69,20 @@ off its host, and the configuration check could not be scheduled next to them.
   {{- range $key, $value := (.labelSelector).matchLabels }}{{ $_ := unset $labels $key }}{{ end -}}
   {{- range (.labelSelector).matchExpressions }}{{ $_ := unset $labels .key }}{{ end -}}
 {{- end -}}
-{{- toJson $labels -}}
+{{- include "trow.withoutInjection" $labels -}}
+{{- end }}
+
+{{/*
+Labels or annotations as JSON, without those that request a sidecar, such as `sidecar.istio.io/inject: "true"`.
+A sidecar that is meant for the Trow nodes would keep a Job from starting or completing. Opt-outs are kept.
+*/}}
+{{- define "trow.withoutInjection" -}}
+{{- $kept := dict -}}
+{{- range $key, $value := . -}}
+  {{- $isSwitch := or (contains "inject" $key) (eq $key "dapr.io/enabled") -}}
+  {{- if or (not $isSwitch) (has $value (list "false" "disabled")) }}{{ $_ := set $kept $key $value }}{{ end -}}
+{{- end -}}
+{{- toJson $kept -}}
 {{- end }}
 
 {{/* `podAnnotations` for Pods other than the Trow nodes, as JSON. An AppArmor annotation is invalid without the container that it names. */}}
@@ -78,7 +91,7 @@ off its host, and the configuration check could not be scheduled next to them.
 {{- range $key, $value := .Values.podAnnotations -}}
   {{- if not (hasPrefix "container.apparmor.security.beta.kubernetes.io/" $key) }}{{ $_ := set $annotations $key $value }}{{ end -}}
 {{- end -}}
-{{- include "trow.stringMap" (list $annotations) | fromYaml | toJson -}}
+{{- include "trow.withoutInjection" (include "trow.stringMap" (list $annotations) | fromYaml) -}}
 {{- end }}
 
 {{/*
