@@ -158,8 +158,9 @@ impl NodeConfig {
     pub(super) fn run(self) -> Result<(), Failure> {
         let settings = self.settings()?;
         let files = self.runtime.files(&settings).map_err(|why| {
-            // An earlier version may have written a file that breaks the runtime.
-            if let (Some(dir), Some(daemonset)) = (&self.write, &self.daemonset) {
+            // Earlier versions wrote such a mirror, which breaks all pulls. After other errors, the file still works.
+            let is_broken = self.runtime == Runtime::Crio && settings.mirrors.iter().any(Mirror::is_ipv6);
+            if let (Some(dir), Some(daemonset), true) = (&self.write, &self.daemonset, is_broken) {
                 follow::remove_all(dir, daemonset);
             }
             Failure::Usage(why)
@@ -231,23 +232,13 @@ impl NodeConfig {
             }
             _ => None,
         };
-        let upstreams = for_runtime(self.runtime, deduplicate(upstreams), self.upstream.is_empty());
+        let upstreams =
+            for_runtime(self.runtime, one_per_host(deduplicate(upstreams)), self.upstream.is_empty());
         let own = deduplicate(self.own.clone());
         let is_own =
             |upstream: &&Upstream| matches!(upstream, Upstream::Named { host, .. } if own.contains(host));
         if let Some(Upstream::Named { host, .. }) = upstreams.iter().find(is_own) {
             return Err(Failure::Usage(format!("{host} cannot be passed to both --hostname and --upstream")));
-        }
-        let has_twin = |upstream: &&Upstream| match upstream {
-            Upstream::Named { host, plain } => {
-                upstreams.contains(&Upstream::Named { host: host.clone(), plain: !plain })
-            }
-            Upstream::Default => false,
-        };
-        if let Some(Upstream::Named { host, .. }) = upstreams.iter().find(has_twin) {
-            return Err(Failure::Usage(format!(
-                "--upstream: {host} is listed both with and without http://"
-            )));
         }
         let keeper = self.daemonset.as_ref().map(ToString::to_string);
         let heading = config_file::heading(keeper.as_deref());
@@ -266,6 +257,21 @@ fn deduplicate<T: PartialEq>(registries: Vec<T>) -> Vec<T> {
         }
     }
     seen
+}
+
+/// Keeps the later entry of a registry that is listed both with and without `http://`. CRI-O rejects both together.
+fn one_per_host(mut upstreams: Vec<Upstream>) -> Vec<Upstream> {
+    for upstream in upstreams.clone().into_iter().rev() {
+        let Upstream::Named { host, plain } = &upstream else { continue };
+        let twin = Upstream::Named { host: host.clone(), plain: !plain };
+        if upstreams.contains(&upstream) && upstreams.contains(&twin) {
+            note(&format_args!(
+                "warning: --upstream lists {host} with and without http://, so the last one is used"
+            ));
+            upstreams.retain(|other| *other != twin);
+        }
+    }
+    upstreams
 }
 
 /// Reduces the default list to docker.io for Docker, which mirrors nothing else. Explicit upstreams are kept,

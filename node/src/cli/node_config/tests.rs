@@ -316,7 +316,10 @@ fn a_mirror_that_would_break_the_runtime_is_rejected() {
         let rejected = typed.runtime.files(&typed.settings().unwrap()).unwrap_err();
         assert!(rejected.contains(why), "{line}: {rejected}");
     }
-    assert!(typed("crio --upstream quay.io,http://quay.io").settings().is_err());
+    assert_eq!(
+        settings("crio --upstream quay.io,http://quay.io").upstreams,
+        ["http://quay.io".parse().unwrap()]
+    );
     let [file] = made("containerd --upstream quay.io --mirror http://t,http://t:80/").try_into().unwrap();
     assert_eq!(toml(&file)["host"].as_table().unwrap().len(), 1);
 }
