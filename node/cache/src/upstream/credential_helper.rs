@@ -40,13 +40,13 @@ pub(super) struct CredentialHelpers {
     results: Mutex<HashMap<(String, String), Arc<Slot>>>,
 }
 
-/// The cached result for one server, locked while the helper runs.
+/// The cached result for one server, locked while the helper runs without one.
 type Slot = tokio::sync::Mutex<Option<HelperOutput>>;
 
 struct HelperOutput {
     login: Result<Option<Credential>, String>,
     until: Instant,
-    /// Whether the helper ran because of a rejection, and when.
+    /// When the helper last ran because of a rejection.
     renewed_at: Option<Instant>,
 }
 
@@ -92,24 +92,35 @@ impl CredentialHelpers {
         let slot =
             self.results.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_default().clone();
         let mut answer = slot.lock().await;
-        let cached = answer.as_ref().filter(|answer| answer.until > Instant::now());
-        if let Some(cached) = cached.filter(|cached| !cached.must_renew(rejected)) {
-            return cached.login.clone();
+        let Some(cached) = answer.as_mut().filter(|answer| answer.until > Instant::now()) else {
+            let login = self.run(helper, server).await;
+            let until = Instant::now() + if login.is_ok() { CACHE_TTL } else { FAILURE_TTL };
+            *answer = Some(HelperOutput { login: login.clone(), until, renewed_at: None });
+            return login;
+        };
+        let previous = cached.login.clone();
+        if !cached.must_renew(rejected) {
+            return previous;
         }
-        let previous = cached.map(|cached| (cached.login.clone(), cached.until));
+        // The rejection may concern only one repository. Other requests therefore keep using the cached
+        // credentials, unless the helper returns new ones.
+        let renewed_at = Some(Instant::now());
+        cached.renewed_at = renewed_at;
+        drop(answer);
+        let login @ Ok(Some(_)) = self.run(helper, server).await else { return previous };
+        *slot.lock().await =
+            Some(HelperOutput { login: login.clone(), until: Instant::now() + CACHE_TTL, renewed_at });
+        login
+    }
+
+    async fn run(&self, helper: &str, server: &str) -> Result<Option<Credential>, String> {
         let login = timeout(TIMEOUT, run_helper(self.program(helper), server))
             .await
             .unwrap_or_else(|_| Err(format!("timed out after {} s", TIMEOUT.as_secs())));
         let login = login.map_err(|why| format!("credential helper docker-credential-{helper} {why}"));
-        if let Err(why) = &login {
-            tracing::warn!(helper, server, cause = why, "failed to get upstream credentials");
-        }
-        let until = Instant::now() + if login.is_ok() { CACHE_TTL } else { FAILURE_TTL };
-        // The rejection may have concerned one repository, so a failure does not discard the cached credentials.
-        let (login, until) = previous.filter(|_| login.is_err()).unwrap_or((login, until));
-        *answer =
-            Some(HelperOutput { login: login.clone(), until, renewed_at: rejected.map(|_| Instant::now()) });
-        login
+        login.inspect_err(|why| {
+            tracing::warn!(helper, server, cause = why, "failed to get upstream credentials")
+        })
     }
 }
 

@@ -85,3 +85,23 @@ async fn a_helper_runs_again_after_a_rejection_but_not_after_each() {
     }
     assert_eq!(std::fs::read_to_string(dir.path().join("runs")).unwrap().lines().count(), 2);
 }
+
+#[tokio::test]
+async fn cached_credentials_are_kept_if_the_helper_has_none_after_a_rejection() {
+    let dir = tempfile::tempdir().unwrap();
+    let ran = dir.path().join("ran");
+    let script = format!(
+        "[ -e {ran:?} ] && echo 'credentials not found' && exit 1; touch {ran:?}; \
+         echo '{{\"Username\":\"user\",\"Secret\":\"hunter2\"}}'"
+    );
+    program(dir.path(), "once", &script);
+    let fake = Fake::start(|seen| match seen.header("authorization") {
+        "Basic dXNlcjpodW50ZXIy" if seen.path.contains("/app/") => manifest("{}"),
+        _ => with(401, &[("www-authenticate", "Basic realm=x")], ""),
+    })
+    .await;
+    let registries = settled(&fake, r#"{"credsStore": "once"}"#);
+    registries.helpers_in(dir.path());
+    registries.manifest(&name("missing"), &tag("1")).await.unwrap_err();
+    registries.manifest(&name("app"), &tag("1")).await.unwrap();
+}
