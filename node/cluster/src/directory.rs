@@ -269,6 +269,8 @@ mod tests {
         assert!(matches!(create(temp.path()), Err(ClusterDirError::Exists(_))));
         let token = open(temp.path()).unwrap().admin_token().to_owned();
         assert_eq!(open_or_create(temp.path()).unwrap().admin_token(), token);
+        std::fs::write(temp.path().join(ADMIN_TOKEN), format!("\u{feff}{token}\r\n")).unwrap();
+        assert_eq!(open(temp.path()).unwrap().admin_token(), token);
     }
 
     #[test]

@@ -23,6 +23,11 @@ pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error>
     parse(normalize(bytes).as_bytes()).or_else(|_| parse(bytes))
 }
 
+/// Returns whether [`certificates`] finds no more than the plain PEM parser, which earlier versions use.
+pub fn is_plain(bytes: &[u8]) -> bool {
+    certificates(bytes).ok() == CertificateDer::pem_slice_iter(bytes).collect::<Result<_, _>>().ok()
+}
+
 /// Returns the number of blocks in a file that look like certificates, but that [`certificates`] does not return.
 pub fn skipped(bytes: &[u8]) -> usize {
     let is_start = |line: &&str| {

@@ -125,6 +125,7 @@ impl Credentials {
     /// # Errors
     /// Returns a description of the problem that includes none of the file's content.
     pub(super) fn parse(bytes: &[u8]) -> Result<Credentials, String> {
+        let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
         let document: DockerConfig = serde_json::from_slice(bytes).map_err(|error| {
             format!("is not a dockerconfigjson (line {}, column {})", error.line(), error.column())
         })?;

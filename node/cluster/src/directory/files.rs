@@ -117,6 +117,8 @@ impl ClusterFiles {
             Ok(text)
         };
         let (join_secret, admin_token) = (secret(JOIN_SECRET)?.into_bytes(), secret(ADMIN_TOKEN)?);
+        // Commands strip a byte order mark from the token file. The join secret must stay as its peers read it.
+        let admin_token = admin_token.trim_start_matches('\u{feff}').to_owned();
         Ok(ClusterDir { ca_cert, ca_key, join_secret, admin_token })
     }
 }

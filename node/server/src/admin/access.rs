@@ -59,7 +59,7 @@ pub(super) async fn set(
     metadata.check_level(ACCESS_LEVEL)?;
     let (document, text) = blocking(move || (AccessPolicy::parse(&text), text)).await;
     let document = document.map_err(AdminError::Policy)?;
-    super::syntax::check(metadata, "access policy", |syntax| AccessPolicy::parse_as(&text, syntax))?;
+    super::syntax::check(metadata, "access policy", |syntax| super::syntax::access_policy(&text, syntax))?;
     let current = metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?.access()?;
     let accounts = auth.accounts()?;
     let check = Validator::new(&document, &accounts);

@@ -1,6 +1,7 @@
 //! Keeps policies with the relaxed syntax out of a cluster whose nodes may be unable to parse them.
 
 use trow_api_policy::Syntax;
+use trow_api_policy::access::AccessPolicy;
 use trow_api_policy::image_policy::Invalid;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::command::SYNTAX_LEVEL;
@@ -20,6 +21,21 @@ pub(super) fn check<T>(
     Err(AdminError::Conflict(format!(
         "the {name} was not set, because the previous version cannot parse it ({first}). As written, {level}"
     )))
+}
+
+/// Parses an access policy as versions with `syntax` do, including the certificates of its providers.
+pub(super) fn access_policy(text: &str, syntax: Syntax) -> Result<(), Vec<Invalid>> {
+    let issuers = AccessPolicy::parse_as(text, syntax)?.issuers;
+    let is_unreadable = |ca: &str| syntax == Syntax::Strict && !trow_tls::pem::is_plain(ca.as_bytes());
+    match issuers.iter().find(|issuer| issuer.ca.as_deref().is_some_and(is_unreadable)) {
+        None => Ok(()),
+        Some(issuer) => Err(vec![Invalid {
+            field: format!("issuers.{}.ca", issuer.name),
+            line: issuer.line,
+            column: 1,
+            why: "start each PEM block on its own line, without indentation".to_owned(),
+        }]),
+    }
 }
 
 #[cfg(test)]
@@ -50,6 +66,16 @@ mod tests {
         for (path, text) in relaxed {
             assert_eq!(node.send("PUT", path, Some(TOKEN), text).await.status, 200, "{path}");
             assert_eq!(node.ask("GET", path).await.body["document"], text);
+        }
+    }
+
+    #[test]
+    fn a_ca_that_earlier_versions_would_misread_needs_the_relaxed_syntax() {
+        let pem = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
+        for (ca, is_strict) in [(format!("{pem}{pem}"), true), (format!("{}{pem}", pem.trim()), false)] {
+            let text =
+                format!("version: 1\nissuers: {{ci: {{url: 'https://ci.test', audience: a, ca: {ca:?}}}}}");
+            assert_eq!(access_policy(&text, Syntax::Strict).is_ok(), is_strict, "{text}");
         }
     }
 }

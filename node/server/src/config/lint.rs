@@ -37,7 +37,9 @@ pub(super) fn warnings(config: &Config, r: &Reader) -> Vec<ConfigError> {
         ignored(config).into_iter().map(|(key, why)| r.describe(&key, format!("is ignored, because {why}")));
     let proxies = r.proxies();
     let proxies = proxies.warnings().iter().map(|(variable, why)| r.describe(variable, why));
-    let files = r.texts().filter_map(|(key, path)| Some(r.describe(key, skipped_certificates(key, path)?)));
+    let files = r.texts().filter_map(|(key, path)| {
+        Some(r.describe(key, skipped_certificates(key, path).or_else(|| secret_with_bom(key, path))?))
+    });
     units.chain(ignored).chain(proxies).chain(files).collect()
 }
 
@@ -46,6 +48,15 @@ fn skipped_certificates(key: &str, path: &str) -> Option<String> {
     let skipped = pem::skipped(&watch::read(Path::new(path)).ok()?);
     (skipped > 0).then(|| {
         format!("{skipped} PEM block(s) in {path} are ignored: each must be a complete -----BEGIN CERTIFICATE----- block")
+    })
+}
+
+/// The mark is not stripped, because that would change the signatures that a sink already accepts.
+fn secret_with_bom(key: &str, path: &str) -> Option<String> {
+    let has_bom = key.ends_with(".secret_file")
+        && watch::read(Path::new(path)).ok()?.starts_with("\u{feff}".as_bytes());
+    has_bom.then(|| {
+        format!("{path} starts with a byte order mark, which becomes part of the secret: save it without one")
     })
 }
 

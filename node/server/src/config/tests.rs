@@ -405,3 +405,13 @@ fn an_event_sink_uses_the_proxy_only_if_it_asks_to() {
         );
     }
 }
+
+#[test]
+fn an_event_secret_with_a_byte_order_mark_gets_a_warning() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let toml = format!("[events.chat]\nurl = 'https://chat.test'\nsecret_file = {:?}", file.path());
+    for (secret, warnings) in [("secret\r\n", 0), ("\u{feff}secret", 1)] {
+        std::fs::write(&file, secret).unwrap();
+        assert_eq!(load(&toml, &[], vec![]).unwrap().warnings.len(), warnings);
+    }
+}

@@ -162,3 +162,10 @@ fn a_file_that_is_none_is_told_so_without_a_secret() {
     let file = parse(r#"{"auths": {"quay.io": {"username": "u", "password": "hunter2"}}}"#).unwrap();
     assert!(!format!("{file:?}").contains("hunter2"));
 }
+
+#[test]
+fn a_byte_order_mark_is_ignored() {
+    let file =
+        parse("\u{feff}{\"auths\": {\"a.test\": {\"username\": \"u\", \"password\": \"p\"}}}\r\n").unwrap();
+    assert_eq!(user(file.find(&name("a.test/app"), false)), "u:p");
+}
