@@ -93,8 +93,13 @@ async fn documented() -> Result<()> {
 
     let https = reqwest::Client::builder().no_proxy().timeout(LIMIT);
     let https = https.tls_certs_only([reqwest::Certificate::from_der(certificate.cert.der())?]).build()?;
-    let challenge =
-        https.get(format!("https://{address}/v2/")).send().await?.headers()["www-authenticate"].clone();
+    let challenge = https
+        .get(format!("https://{address}/v2/"))
+        .header("x-forwarded-host", "other.test")
+        .send()
+        .await?
+        .headers()["www-authenticate"]
+        .clone();
     ensure!(
         challenge.to_str()?.starts_with(&format!("Bearer realm=\"https://{address}/v2/token\"")),
         "{challenge:?}"
