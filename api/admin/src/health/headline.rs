@@ -4,6 +4,7 @@ use super::remedy::Remedies;
 use super::{Severity, nodes};
 use crate::text::join_names;
 use crate::types::status::{ClusterStatus, MemberStatus};
+use crate::zones::SharedZones;
 
 /// The headline of a node without a cluster.
 pub const NO_CLUSTER_HEADLINE: &str =
@@ -32,7 +33,10 @@ fn healthy(status: &ClusterStatus) -> String {
     let count = status.members.len() as u64;
     let are = if count == 1 { "is" } else { "are" };
     let copies = if status.rf == 1 { "1 replica".to_owned() } else { format!("{} replicas", status.rf) };
-    format!("The cluster is healthy: {} {are} up, and every image has {copies}.", nodes(count))
+    let zones = status.members.iter().map(|member| (&*member.name, &*member.zone));
+    let caveat = SharedZones::from_members(zones, status.rf)
+        .map_or("", |_| " However, some nodes share a host or zone, and would fail together.");
+    format!("The cluster is healthy: {} {are} up, and every image has {copies}.{caveat}", nodes(count))
 }
 
 fn too_few(status: &ClusterStatus) -> String {

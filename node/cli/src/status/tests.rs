@@ -343,3 +343,13 @@ fn advice_to_give_up_a_node_warns_if_it_may_have_the_last_replica() {
     let advice = verdict(&ClusterStatus { rf: 1, ..three });
     assert!(advice.contains("keep the disk of n3, which may have the last replica"), "{advice}");
 }
+
+#[test]
+fn the_first_line_of_a_healthy_cluster_says_if_nodes_share_a_zone() {
+    for (zones, is_shared) in [(["a", "b", "c"], false), (["a", "b", "a"], true)] {
+        let members = ["n1", "n2", "n3"].into_iter().zip(zones);
+        let members = members.map(|(name, zone)| MemberStatus { zone: zone.into(), ..member(name) });
+        let report = report(&status(members.collect()));
+        assert_eq!(report.lines().next().unwrap().contains("share a host or zone"), is_shared, "{report}");
+    }
+}
