@@ -37,7 +37,7 @@ async fn serving() -> Result<()> {
     site.push("shop/app", "1", &[100]).await?;
     let get = async |path: &str, headers: &[(&str, &str)]| site.ask(Method::GET, path, headers, "").await;
     ensure!(get("/", &[("accept", "text/html")]).await?.header("location") == Some("./ui/"));
-    ensure!(get("/", &[]).await?.status == 404);
+    ensure!(get("/", &[]).await?.status == 200, "a health check is not redirected");
     ensure!(get("/ui/disk?a=1", &[]).await?.header("location") == Some("./disk/?a=1"));
     ensure!(
         get("/ui/v2/", &[]).await?.header("docker-distribution-api-version").is_some(),
@@ -71,8 +71,11 @@ async fn serving() -> Result<()> {
     site.cluster.nodes[0].kill();
     site.cluster.nodes[0].env.push(("TROW_SERVER_CONSOLE".to_owned(), "false".to_owned()));
     site.cluster.start_all().await?;
-    for path in ["/", "/ui/", "/ui/login"] {
-        ensure!(site.ask(Method::GET, path, &[("accept", "text/html")], "").await?.status == 404, "{path}");
+    for (path, status) in [("/", 200), ("/ui/", 404), ("/ui/login", 404)] {
+        ensure!(
+            site.ask(Method::GET, path, &[("accept", "text/html")], "").await?.status == status,
+            "{path}"
+        );
     }
     site.cluster.done();
     Ok(())

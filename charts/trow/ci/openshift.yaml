@@ -4,6 +4,7 @@ backup: { enabled: true }
 mirror:
   enabled: true
   runtime: crio
+  namespace: trow-machines
   nodeSelector: { node-role.kubernetes.io/worker: "" }
   tolerations: []
   priorityClassName: system-node-critical

@@ -27,7 +27,8 @@ extraInitContainers:
     image: registry.example.com/helpers:1
     command: [cp, /usr/bin/docker-credential-ecr-login, /helpers/]
     volumeMounts: [{ name: helpers, mountPath: /helpers }]
-extraContainers: [{ name: agent, image: "registry.example.com/agent:1" }]
+    securityContext: &restricted { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
+extraContainers: [{ name: agent, image: "registry.example.com/agent:1", securityContext: *restricted }]
 extraObjects:
   - { apiVersion: v1, kind: ConfigMap, metadata: { name: owner }, data: { team: platform } }
 crds: { install: false }

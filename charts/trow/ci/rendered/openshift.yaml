@@ -27,7 +27,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: trow-mirror
-  namespace: trow
+  namespace: trow-machines
   labels:
     app.kubernetes.io/instance: trow
     app.kubernetes.io/managed-by: Helm
@@ -131,7 +131,7 @@ data:
             # Trow's own Pods must be able to start while the webhook is down.
             - key: kubernetes.io/metadata.name
               operator: NotIn
-              values: ["trow","kube-system"]
+              values: ["trow","trow-machines","kube-system"]
         # A real review may record that an image is signed.
         sideEffects: NoneOnDryRun
         failurePolicy: Fail
@@ -169,7 +169,7 @@ data:
             # Trow's own Pods must be able to start while the webhook is down.
             - key: kubernetes.io/metadata.name
               operator: NotIn
-              values: ["trow","kube-system"]
+              values: ["trow","trow-machines","kube-system"]
         sideEffects: NoneOnDryRun
         failurePolicy: Ignore
         matchConditions:
@@ -427,7 +427,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: trow-mirror
-  namespace: trow
+  namespace: trow-machines
   labels:
     app.kubernetes.io/instance: trow
     app.kubernetes.io/managed-by: Helm
@@ -442,7 +442,7 @@ rules:
     verbs: [get]
   - apiGroups: [""]
     resources: [namespaces]
-    resourceNames: ["trow"]
+    resourceNames: ["trow-machines"]
     verbs: [get]
 ---
 # Source: trow/templates/rights.yaml
@@ -496,7 +496,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: trow-mirror
-  namespace: trow
+  namespace: trow-machines
   labels:
     app.kubernetes.io/instance: trow
     app.kubernetes.io/managed-by: Helm
@@ -511,7 +511,7 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: trow-mirror
-    namespace: trow
+    namespace: trow-machines
 ---
 # Source: trow/templates/rights.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -647,7 +647,7 @@ apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: trow-mirror
-  namespace: trow
+  namespace: trow-machines
   labels:
     app.kubernetes.io/instance: trow
     app.kubernetes.io/managed-by: Helm
@@ -692,7 +692,7 @@ spec:
             - node-config
             - crio
             - --follow
-            - --daemonset=trow/trow-mirror
+            - --daemonset=trow-machines/trow-mirror
             - --mirror=http://$(MACHINE):30500
             - --own=trow.internal
             - --upstream=docker.io

@@ -717,6 +717,11 @@ spec:
           - /helpers/
           image: registry.example.com/helpers:1
           name: helpers
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
           volumeMounts:
           - mountPath: /helpers
             name: helpers
@@ -802,6 +807,11 @@ spec:
               readOnly: true
         - image: registry.example.com/agent:1
           name: agent
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
       volumes:
         - name: config
           configMap:
@@ -1002,6 +1012,11 @@ spec:
           - /helpers/
           image: registry.example.com/helpers:1
           name: helpers
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
           volumeMounts:
           - mountPath: /helpers
             name: helpers
