@@ -48,6 +48,11 @@ async fn images_and_settings_survive_an_upgrade_and_images_a_purge() -> Result<(
     machine.run("systemd-analyze verify trow.service").await?;
     // 3.0 of 10, where systemd calls 5 medium and 2 fine.
     machine.run("systemd-analyze security --threshold=30 trow.service").await?;
+    let restricted = machine.run("systemctl show --property=RestrictSUIDSGID --value trow").await?;
+    ensure!(
+        restricted.trim() == "no",
+        "RestrictSUIDSGID blocks openat2, which the fast path for pulls needs"
+    );
     machine.works("trow cluster status").await?;
     let image = "--dest-tls-verify=false oci:/mnt/image:v1 docker://127.0.0.1:5000/app:1";
     machine.run(&format!("skopeo copy --all {image}")).await?;

@@ -63,7 +63,10 @@ pub(super) fn raise_file_limit() {
 /// Returns how many of the `wanted` client connections fit in the open file limit. A quarter of that limit is kept
 /// for blobs, peers and health checks.
 pub(super) fn connection_limit(wanted: usize) -> usize {
-    let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    connections_within(rustix::process::getrlimit(rustix::process::Resource::Nofile).current, wanted)
+}
+
+fn connections_within(files: Option<u64>, wanted: usize) -> usize {
     let connections =
         files.and_then(|files| usize::try_from(files / 4 * 3).ok()).unwrap_or(wanted).min(wanted);
     if connections < wanted {
@@ -92,4 +95,13 @@ fn bind_error(setting: &'static str, address: SocketAddr) -> String {
     format!(
         "{setting}: listen on {address} (if the address is in use, stop the other process or choose another one)"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn connections_leave_a_quarter_of_the_open_file_limit_free() {
+        let limits = [Some(256), Some(1 << 20), None].map(|files| super::connections_within(files, 10_000));
+        assert_eq!(limits, [192, 10_000, 10_000]);
+    }
 }
