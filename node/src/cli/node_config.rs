@@ -158,10 +158,8 @@ impl NodeConfig {
     pub(super) fn run(self) -> Result<(), Failure> {
         let settings = self.settings()?;
         let files = self.runtime.files(&settings).map_err(|why| {
-            // Earlier versions wrote such a mirror, which breaks all pulls. After other errors, the file still works.
-            let is_broken = self.runtime == Runtime::Crio && settings.mirrors.iter().any(Mirror::is_ipv6);
-            if let (Some(dir), Some(daemonset), true) = (&self.write, &self.daemonset, is_broken) {
-                follow::remove_all(dir, daemonset);
+            if let (Some(dir), Some(daemonset)) = (&self.write, &self.daemonset) {
+                follow::remove_broken(dir, daemonset);
             }
             Failure::Usage(why)
         })?;

@@ -16,11 +16,14 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use rustls_platform_verifier::Verifier;
 
+/// The verifier for certificates that a CA signed, or `None` if there are no CAs.
+type CaVerifier = Option<Arc<dyn ServerCertVerifier>>;
+
 /// Accepts the pinned certificates, and those that the CA verifier accepts.
 #[derive(Debug)]
 struct ServerVerifier {
     pinned: Vec<CertificateDer<'static>>,
-    by_ca: Arc<dyn ServerCertVerifier>,
+    by_ca: CaVerifier,
     /// The name that a certificate must have, instead of the dialled name.
     name: Option<ServerName<'static>>,
 }
@@ -54,68 +57,21 @@ pub fn with_server_name(
     client(named, by_ca?, Some(name))
 }
 
-fn system_verifier(named: Vec<CertificateDer<'static>>) -> Result<Arc<dyn ServerCertVerifier>, Error> {
+/// Returns `None` on a machine without CAs, where a client that uses only plain HTTP must still work.
+fn system_verifier(named: Vec<CertificateDer<'static>>) -> Result<CaVerifier, Error> {
     let is_system_only = named.is_empty();
     match Verifier::new_with_extra_roots(named, provider()) {
-        Ok(verifier) => Ok(Arc::new(verifier)),
-        // A client that uses only plain HTTP must work on a machine without CAs.
-        Err(_) if is_system_only => Ok(Arc::new(NoSystemRoots)),
+        Ok(verifier) => Ok(Some(Arc::new(verifier))),
+        Err(_) if is_system_only => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-/// Rejects every certificate, and says why.
-#[derive(Debug)]
-struct NoSystemRoots;
-
-impl NoSystemRoots {
-    fn reject<T>() -> Result<T, Error> {
-        Err(Error::General(
-            "this machine has no CA certificates: install ca-certificates, or name a CA file".to_owned(),
-        ))
-    }
-}
-
-impl ServerCertVerifier for NoSystemRoots {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        NoSystemRoots::reject()
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        NoSystemRoots::reject()
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        NoSystemRoots::reject()
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        provider().signature_verification_algorithms.supported_schemes()
-    }
-}
-
-fn roots_verifier(named: Vec<CertificateDer<'static>>) -> Result<Arc<dyn ServerCertVerifier>, Error> {
+fn roots_verifier(named: Vec<CertificateDer<'static>>) -> Result<CaVerifier, Error> {
     let mut roots = RootCertStore::empty();
     named.into_iter().try_for_each(|certificate| roots.add(certificate))?;
     let by_ca = WebPkiServerVerifier::builder_with_provider(roots.into(), provider()).build();
-    Ok(by_ca.map_err(|error| Error::General(error.to_string()))?)
+    Ok(Some(by_ca.map_err(|error| Error::General(error.to_string()))?))
 }
 
 fn provider() -> Arc<CryptoProvider> {
@@ -124,12 +80,19 @@ fn provider() -> Arc<CryptoProvider> {
 
 fn client(
     named: Vec<CertificateDer<'static>>,
-    by_ca: Arc<dyn ServerCertVerifier>,
+    by_ca: CaVerifier,
     name: Option<ServerName<'static>>,
 ) -> Result<ClientConfig, Error> {
     let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
     let verifier = Arc::new(ServerVerifier { pinned: named, by_ca, name });
     Ok(config.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
+}
+
+impl ServerVerifier {
+    fn by_ca(&self) -> Result<&dyn ServerCertVerifier, Error> {
+        let why = "this machine has no CA certificates: install ca-certificates, or name a CA file";
+        self.by_ca.as_deref().ok_or_else(|| Error::General(why.to_owned()))
+    }
 }
 
 impl ServerCertVerifier for ServerVerifier {
@@ -143,7 +106,7 @@ impl ServerCertVerifier for ServerVerifier {
     ) -> Result<ServerCertVerified, Error> {
         let name = self.name.as_ref().unwrap_or(name);
         if !self.pinned.iter().any(|named| named == certificate) {
-            return self.by_ca.verify_server_cert(certificate, intermediates, name, ocsp, now);
+            return self.by_ca()?.verify_server_cert(certificate, intermediates, name, ocsp, now);
         }
         verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
         check_validity_and_usage(certificate, now)?;
@@ -156,7 +119,7 @@ impl ServerCertVerifier for ServerVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.by_ca.verify_tls12_signature(message, certificate, signed)
+        self.by_ca()?.verify_tls12_signature(message, certificate, signed)
     }
 
     fn verify_tls13_signature(
@@ -165,11 +128,11 @@ impl ServerCertVerifier for ServerVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.by_ca.verify_tls13_signature(message, certificate, signed)
+        self.by_ca()?.verify_tls13_signature(message, certificate, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.by_ca.supported_verify_schemes()
+        provider().signature_verification_algorithms.supported_schemes()
     }
 }
 

@@ -37,7 +37,7 @@ fn message(error: &Error) -> String {
             BudgetBreach::Documents { .. } => TOO_MANY_DOCUMENTS.to_owned(),
             BudgetBreach::Depth { .. } => deep(),
             BudgetBreach::Nodes { .. } | BudgetBreach::Events { .. } => {
-                format!("more than {NODES_MAX} YAML nodes, including those that aliases repeat")
+                format!("more than {NODES_MAX} YAML nodes after expanding aliases")
             }
             BudgetBreach::Aliases { .. } | BudgetBreach::Anchors { .. } => {
                 "too many aliases or anchors: write the values out".to_owned()

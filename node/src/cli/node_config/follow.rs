@@ -42,9 +42,13 @@ struct LoggedWarnings {
     problem: Option<String>,
 }
 
-/// Removes the configuration files under `dir` that `daemonset` manages.
-pub(super) fn remove_all(dir: &Path, daemonset: &DaemonSetName) {
-    cleanup::remove(dir, &daemonset.to_string(), &BTreeSet::new());
+/// Removes the DaemonSet's file for CRI-O if it lists an IPv6 mirror. Earlier versions wrote such files, which break
+/// all pulls. Any other file is kept, because it still works.
+pub(super) fn remove_broken(dir: &Path, daemonset: &DaemonSetName) {
+    let file = std::fs::read_to_string(dir.join("registries.conf.d").join(super::containers::CONF));
+    if file.is_ok_and(|text| text.contains("\nlocation = \"[")) {
+        cleanup::remove(dir, &daemonset.to_string(), &BTreeSet::new());
+    }
 }
 
 impl Follow {
@@ -111,7 +115,7 @@ impl Follow {
         match own.is_deleted().await {
             Ok(true) => {
                 tracing::info!(%daemonset, "DaemonSet was deleted, removing mirror configuration");
-                remove_all(&self.dir, daemonset);
+                cleanup::remove(&self.dir, &daemonset.to_string(), &BTreeSet::new());
                 cleanup::remove_cas(&self.dir, &self.files);
             }
             Ok(false) => tracing::info!(%daemonset, "DaemonSet still exists, keeping mirror configuration"),

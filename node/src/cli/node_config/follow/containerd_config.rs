@@ -69,7 +69,7 @@ impl ContainerdConfig {
         }
     }
 
-    /// Parses the file and those that it imports, in the order in which containerd reads them.
+    /// Parses the file and its imports, in the order in which containerd reads them.
     fn read_all(&self) -> Option<Result<Vec<Table>, String>> {
         let (mut paths, mut files) = (vec![self.file.clone()], Vec::new());
         for next in 0..FILES_MAX {

@@ -136,3 +136,21 @@ async fn files_are_removed_while_the_namespace_is_being_deleted() {
         assert_eq!(file.exists(), is_kept);
     }
 }
+
+#[test]
+fn after_invalid_flags_only_an_own_file_with_an_ipv6_mirror_is_removed() {
+    use crate::cli::node_config::config_file::heading;
+
+    for (owner, mirror, is_kept) in
+        [(OURS, "[fd00::1]:1", false), (OURS, "10.0.0.1:1", true), ("b/mirror", "[fd00::1]:1", true)]
+    {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("registries.conf.d/50-trow.conf");
+        put(
+            &file,
+            &format!("{}[[registry.mirror]]\nlocation = \"{mirror}/f/quay.io\"\n", heading(Some(owner))),
+        );
+        remove_broken(dir.path(), &OURS.parse().unwrap());
+        assert_eq!(file.exists(), is_kept, "{owner} {mirror}");
+    }
+}
