@@ -119,18 +119,22 @@ async fn pull_through(upstream: &Upstream, client: &Client, watch: &Watch) -> Re
         upstream.rule(Rule::new(Twist::Half(1000, hold.clone())).kind(Kind::Blob));
         let repo = "f/docker.io/library/app";
         ensure!(client.manifest(repo, &tag).await?.body == image.manifest, "the manifest of {tag}");
+        // One node fetches all manifests of a repository, and it must be scraped in both rounds. Any node may
+        // fetch the layer, and would then end the wait early by reporting the same values.
+        for (name, value) in [("limit", limit), ("remaining", left)] {
+            let name = format!("trow_upstream_ratelimit_{name}");
+            watch.until(&name, "", |seen| seen == f64::from(value)).await?;
+        }
         let layer = image.blobs[1].0;
         let (pulled, seen) = tokio::join!(client.pull_blob(repo, &layer), async {
-            let seen = watch.until("trow_upstream_requests_in_flight", "", |flying| flying > 0.0).await;
+            let fill = watch.until("trow_cache_fills_in_flight", "", |fills| fills > 0.0);
+            let request = watch.until("trow_upstream_requests_in_flight", "", |requests| requests > 0.0);
+            let seen = tokio::try_join!(fill, request);
             hold.release();
             seen
         });
         ensure!(pulled?.digest == layer, "the layer of {tag}");
         seen?;
-        for (name, value) in [("limit", limit), ("remaining", left)] {
-            let name = format!("trow_upstream_ratelimit_{name}");
-            watch.until(&name, "", |seen| seen == f64::from(value)).await?;
-        }
         watch.once("trow_cache_bytes").await?;
     }
     Ok(())
