@@ -1,11 +1,14 @@
-//! Trow goes and comes again.
+//! Removing Trow, with Helm or by deleting its namespace, and installing it again.
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
-use chaos_tests::kubernetes::{App, Release, Users, story};
+use anyhow::{Context, Result, ensure};
+use chaos_tests::kubernetes::{App, Kubernetes, Release, Users, story, until};
 
 const LIMIT: Duration = Duration::from_secs(600);
+const PAGE: &str = include_str!("../../../docs/kubernetes/uninstall.md");
+const CLUSTER_SCOPED_KINDS: &str =
+    "clusterrole,clusterrolebinding,validatingwebhookconfiguration,mutatingwebhookconfiguration";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_uninstall_leaves_nothing_in_the_way_and_all_images() {
@@ -19,6 +22,11 @@ async fn an_uninstall_by_helm_4_leaves_nothing_in_the_way_and_all_images() {
         gone_and_back(trow).await
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleting_the_namespace_leaves_only_what_the_documented_commands_remove() {
+    story(1, LIMIT, delete_namespace).await;
 }
 
 async fn gone_and_back(trow: Release) -> Result<()> {
@@ -49,6 +57,41 @@ async fn gone_and_back(trow: Release) -> Result<()> {
     kubernetes.run_app("own", "trow.internal/app:1", None).await?;
     kubernetes.pod_is_ready("default", "own", Duration::from_secs(60)).await?;
     let denied = async || Ok(!kubernetes.may_run("evil:1").await?);
-    chaos_tests::kubernetes::until("the policy counts again", Duration::from_secs(30), denied).await?;
+    until("the policy counts again", Duration::from_secs(30), denied).await?;
     Ok(())
+}
+
+async fn delete_namespace(kubernetes: Kubernetes) -> Result<()> {
+    let (trow, values) = (Release::new(&kubernetes)?, "mirror: { enabled: true }");
+    trow.install(values).await?;
+    let are_written = async || Ok(!mirror_files(&kubernetes).await?.is_empty());
+    until("the mirror files are written", Duration::from_secs(60), are_written).await?;
+
+    kubernetes.kubectl("delete namespace trow --wait=false").await?;
+    let is_deleted = async || Ok(kubernetes.api.find("/api/v1/namespaces/trow").await?.is_none());
+    until("the namespace is deleted", Duration::from_secs(200), is_deleted).await?;
+    let files = mirror_files(&kubernetes).await?;
+    ensure!(files.is_empty(), "mirror files are left: {files}");
+
+    ensure!(!cluster_scoped_objects(&kubernetes).await?.is_empty(), "there is nothing to clean up");
+    let section =
+        PAGE.split("\n## ").find(|section| section.starts_with("If the namespace was deleted first"));
+    let lines = section.context("the manual has no section on a deleted namespace")?.lines();
+    for command in lines.filter_map(|line| line.strip_prefix("kubectl ")) {
+        kubernetes.kubectl(command).await?;
+    }
+    let objects = cluster_scoped_objects(&kubernetes).await?;
+    ensure!(objects.is_empty(), "the documented commands left {objects:?}");
+
+    trow.install(values).await.map(drop)
+}
+
+async fn mirror_files(kubernetes: &Kubernetes) -> Result<String> {
+    kubernetes.on("node-1", &["find", "/etc/containerd", "-path", "*/certs.d/*", "-type", "f"]).await
+}
+
+/// Finds the objects by name, so that one without the documented labels is noticed.
+async fn cluster_scoped_objects(kubernetes: &Kubernetes) -> Result<Vec<String>> {
+    let names = kubernetes.kubectl(&format!("get {CLUSTER_SCOPED_KINDS} --output name")).await?;
+    Ok(names.lines().filter(|name| name.contains("trow")).map(str::to_owned).collect())
 }

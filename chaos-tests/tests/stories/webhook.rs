@@ -75,7 +75,7 @@ async fn deleted(kubernetes: Kubernetes) -> Result<()> {
     let began = Instant::now();
     kubernetes.kubectl("delete namespace trow --wait=false").await?;
     let (mut waited, mut judged, mut last) = (Vec::new(), 0, Instant::now());
-    // Until all of Trow has been gone for a while. The namespace itself stays for minutes, whatever was in it.
+    // Until all of Trow's Pods have been gone for a while.
     while last.elapsed() < Duration::from_secs(10) {
         if !kubernetes.api.pods("trow", "").await?.is_empty() {
             last = Instant::now();
