@@ -68,22 +68,28 @@ async fn delete_namespace(kubernetes: Kubernetes) -> Result<()> {
     until("the mirror files are written", Duration::from_secs(60), are_written).await?;
 
     kubernetes.kubectl("delete namespace trow --wait=false").await?;
+    run_documented_commands(&kubernetes, "The namespace stays Terminating").await?;
     let is_deleted = async || Ok(kubernetes.api.find("/api/v1/namespaces/trow").await?.is_none());
-    until("the namespace is deleted", Duration::from_secs(200), is_deleted).await?;
+    until("the namespace is deleted", Duration::from_secs(60), is_deleted).await?;
     let files = mirror_files(&kubernetes).await?;
     ensure!(files.is_empty(), "mirror files are left: {files}");
 
     ensure!(!cluster_scoped_objects(&kubernetes).await?.is_empty(), "there is nothing to clean up");
-    let section =
-        PAGE.split("\n## ").find(|section| section.starts_with("If the namespace was deleted first"));
-    let lines = section.context("the manual has no section on a deleted namespace")?.lines();
-    for command in lines.filter_map(|line| line.strip_prefix("kubectl ")) {
-        kubernetes.kubectl(command).await?;
-    }
+    run_documented_commands(&kubernetes, "If the namespace was deleted first").await?;
     let objects = cluster_scoped_objects(&kubernetes).await?;
     ensure!(objects.is_empty(), "the documented commands left {objects:?}");
 
     trow.install(values).await.map(drop)
+}
+
+/// Runs the `kubectl` commands in a section of the uninstall page.
+async fn run_documented_commands(kubernetes: &Kubernetes, heading: &str) -> Result<()> {
+    let section = PAGE.split("\n## ").find(|section| section.starts_with(heading));
+    let lines = section.with_context(|| format!("the uninstall page has no section {heading:?}"))?.lines();
+    for command in lines.filter_map(|line| line.strip_prefix("kubectl ")) {
+        kubernetes.kubectl(command).await?;
+    }
+    Ok(())
 }
 
 async fn mirror_files(kubernetes: &Kubernetes) -> Result<String> {
