@@ -207,6 +207,7 @@ volumes:
 {{- if and .Values.webhook.enabled .Values.webhook.tls.existingSecret }}{{ $_ := set $secrets "webhook" (dict "name" .Values.webhook.tls.existingSecret "items" (dict "tls.crt" "tls.crt" "tls.key" "tls.key" "ca.crt" "ca.crt")) }}{{ end -}}
 {{- range $name, $receiver := .Values.events -}}
 {{- with $receiver.existingSecret }}{{ $_ := set $secrets (printf "event-secret-%s" $name) (dict "name" . "items" (dict "token" "token")) }}{{ end -}}
+{{- with $receiver.tokenSecret }}{{ $_ := set $secrets (printf "event-token-%s" $name) (dict "name" . "items" (dict "token" "token")) }}{{ end -}}
 {{- with $receiver.caSecret }}{{ $_ := set $secrets (printf "event-ca-%s" $name) (dict "name" . "items" (dict "ca.crt" "ca.crt")) }}{{ end -}}
 {{- end -}}
 {{- toJson $secrets -}}

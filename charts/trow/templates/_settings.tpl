@@ -18,6 +18,7 @@ Settings that have two names use the older one, which every version of the image
 {{- if eq (toString (.console).enabled) "false" }}{{ $_ := set $server "console" false }}{{ end -}}
 {{- if .tls.existingSecret }}{{ $_ := set $server "tls" (dict "cert" "/tls/tls.crt" "key" "/tls/tls.key") }}{{ end -}}
 {{- if .auth.existingSecret }}{{ $_ := set $auth "htpasswd" "/users/htpasswd" }}{{ end -}}
+{{- if .auth.catalogChallenge }}{{ $_ := set $auth "catalog_challenge" true }}{{ end -}}
 {{- with .auth.sessionTTL | default .auth.loginLife }}{{ $_ := set $auth "login_life" . }}{{ end -}}
 {{- if .cluster.existingSecret }}{{ $_ := set $cluster "dir" "/cluster" }}{{ end -}}
 {{- if .upstreams.existingSecret }}{{ $_ := set $settings "upstream" (dict "auth_file" "/upstreams/config.json") }}{{ end -}}
@@ -50,6 +51,11 @@ Settings that have two names use the older one, which every version of the image
 {{- $events := dict -}}
 {{- range $name, $values := .events -}}
   {{- $receiver := pick $values "url" "types" "repos" -}}
+  {{- range $key := list "tags" "mediaTypes" "artifactTypes" "origin" -}}
+    {{- with get $values $key }}{{ $_ := set $receiver (snakecase $key) . }}{{ end -}}
+  {{- end -}}
+  {{- if eq (toString $values.attachments) "false" }}{{ $_ := set $receiver "attachments" false }}{{ end -}}
+  {{- if $values.tokenSecret }}{{ $_ := set $receiver "token_file" (printf "/event-token-%s/token" $name) }}{{ end -}}
   {{- if $values.existingSecret }}{{ $_ := set $receiver "secret_file" (printf "/event-secret-%s/token" $name) }}{{ end -}}
   {{- if $values.caSecret }}{{ $_ := set $receiver "ca_file" (printf "/event-ca-%s/ca.crt" $name) }}{{ end -}}
   {{- if $values.useProxy }}{{ $_ := set $receiver "use_proxy" true }}{{ end -}}
