@@ -239,6 +239,7 @@ pub const METRICS: &[Metric] = &[
     metric("counter", "trow_events_sent", &[("receiver", Receiver)], Elsewhere),
     metric("counter", "trow_events_failures", &[("receiver", Receiver)], Elsewhere),
     metric("counter", "trow_events_gaps", &[("receiver", Receiver)], Elsewhere),
+    metric("gauge", "trow_events_set_aside", &[("receiver", Receiver)], Elsewhere),
     metric("gauge", "trow_events_waiting_since_timestamp_seconds", &[("receiver", Receiver)], Elsewhere),
     metric("gauge", "trow_kubernetes_silent_since_timestamp_seconds", &[], Elsewhere),
     metric("gauge", "trow_robot_expiry_timestamp_seconds", &[("robot", Robot)], Here),

@@ -26,6 +26,7 @@ console:
 auth:
   existingSecret: ""         # Secret with user accounts in the key `htpasswd`. Without it, `admin` is the only user.
   anonymousPull: true        # Allow pulls without authentication. If `false`, Kubernetes nodes need credentials too.
+  catalogChallenge: false    # Ask clients to log in before they list repositories. oras and regctl need this to list private repositories.
   sessionTTL: ""             # Lifetime of a console session or a login with an OIDC token. Defaults to `12h`.
 
 access:
@@ -39,7 +40,7 @@ audit:
   maxSize: ""                # Maximum size of the audit log on each Trow node. Defaults to `1GiB`.
   stdout: false              # Also write audit records to the Pod log, for log collectors.
 
-events: {}                   # Event sinks (webhook notifications) by name. Each has a `url`, and optionally `types`, `repos`, `existingSecret`, `sendSecret`, `caSecret` and `useProxy`.
+events: {}                   # Event sinks (webhook notifications) by name. Each has a `url`, and optionally `types`, `repos`, `tags`, `mediaTypes`, `artifactTypes`, `attachments`, `existingSecret`, `sendSecret`, `tokenSecret`, `origin`, `caSecret` and `useProxy`.
 
 tls:
   existingSecret: ""         # Secret of type `kubernetes.io/tls`. Enables HTTPS for clients.

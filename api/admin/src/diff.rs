@@ -13,8 +13,19 @@ pub fn lines(old: &str, new: &str) -> Vec<String> {
     changed.map(|(tag, line)| format!("{tag}{line}")).collect()
 }
 
+/// Returns the changed lines with `context` unchanged lines around them. `None` stands for omitted lines.
+pub fn with_context<'t>(old: &'t str, new: &'t str, context: usize) -> Vec<Option<(ChangeTag, &'t str)>> {
+    let lines = compare(old, new);
+    let is_shown = |at: usize| {
+        let near = &lines[at.saturating_sub(context)..lines.len().min(at + context + 1)];
+        near.iter().any(|(change, _)| *change != ChangeTag::Equal)
+    };
+    let kept = (0..lines.len()).filter(|at| is_shown(*at) || at.checked_sub(1).is_some_and(is_shown));
+    kept.map(|at| is_shown(at).then_some(lines[at])).collect()
+}
+
 /// Returns all lines of both texts in order. Line endings are ignored.
-pub fn compare<'t>(old: &'t str, new: &'t str) -> Vec<(ChangeTag, &'t str)> {
+fn compare<'t>(old: &'t str, new: &'t str) -> Vec<(ChangeTag, &'t str)> {
     let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
     let ops = capture_diff_slices_deadline(Algorithm::Myers, &old, &new, Some(Instant::now() + TIMEOUT));
     ops.iter().flat_map(|op| op.iter_changes(&old, &new)).map(|line| (line.tag(), line.value())).collect()

@@ -10,4 +10,5 @@ pub mod cache;
 pub mod cluster;
 pub mod images;
 pub mod policy;
+pub mod repository;
 pub mod storage;

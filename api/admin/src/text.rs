@@ -49,6 +49,11 @@ pub fn human_duration(ms: u64) -> String {
     }
 }
 
+/// Returns whether `c` can reorder the text around it, or control a terminal.
+pub fn is_deceptive(c: char) -> bool {
+    matches!(c, '\u{80}'..='\u{9f}' | '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
 /// Truncates client-supplied text to at most `max` bytes.
 pub fn truncate(text: &str, max: usize) -> Cow<'_, str> {
     text[..text.floor_char_boundary(max)].into()

@@ -91,7 +91,14 @@ impl Explainer {
     /// # Errors
     /// Fails if the metadata store cannot be read.
     pub fn warnings(&self, policy: &Policy) -> Result<Vec<String>, StateError> {
-        let about_names = policy_warnings::warnings(&self.0.names, policy, &self.0.other_hosts(policy)?);
+        let (names, hosts) = (&self.0.names, self.0.other_hosts(policy)?);
+        let mut about_names = policy_warnings::warnings(names, policy, &hosts);
+        about_names.extend(policy_warnings::unmatched(
+            names,
+            policy,
+            &hosts,
+            &self.0.sources.metadata.local(),
+        )?);
         let unavailable = self.0.sources.namespaces.unavailable_reason().filter(|_| policy.uses_labels());
         let about_labels = unavailable.map(|why| {
             format!(

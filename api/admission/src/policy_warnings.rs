@@ -1,18 +1,21 @@
-//! Warns about allow rules that have no effect because they match upstream images by their local names.
+//! Warns about rules that name this registry and have no effect.
 //!
-//! An image pulled through this registry is evaluated under its upstream name, so such a rule never applies.
-//! The policy alone cannot detect this, because it does not know this registry's names. Rules with a wildcard
+//! An image pulled through this registry is evaluated under its upstream name, so a rule that allows its local
+//! name never applies. The policy alone cannot detect this, because it knows neither this registry's names nor
+//! its repositories. Rules with a wildcard
 //! in the registry host are not checked.
 
 use trow_api_policy::image_policy::Policy;
+use trow_api_policy::protection::ProtectionCheck;
 use trow_api_spec::{ImageName, Repository};
+use trow_raft_state::{StateError, View};
 
 use crate::image_names::ImageNameResolver;
 
 /// Maximum number of warnings returned.
 const WARNINGS_MAX: usize = 100;
 
-/// Returns a warning for each such `allow` rule. `other_hosts` are additional hostnames of this registry that
+/// Returns a warning for each `allow` rule that matches upstream images by their local names. `other_hosts` are additional hostnames of this registry that
 /// are not in the configuration.
 pub(super) fn warnings(names: &ImageNameResolver, policy: &Policy, other_hosts: &[String]) -> Vec<String> {
     let warnings = policy.allow_rules().filter_map(|listed| {
@@ -28,6 +31,35 @@ pub(super) fn warnings(names: &ImageNameResolver, policy: &Policy, other_hosts: 
         })
     });
     warnings.take(WARNINGS_MAX).collect()
+}
+
+/// Returns a warning for each restricting rule for this registry's own images that matches no repository.
+pub(super) fn unmatched(
+    names: &ImageNameResolver,
+    policy: &Policy,
+    other_hosts: &[String],
+    view: &View,
+) -> Result<Vec<String>, StateError> {
+    let is_local = |sample| {
+        names
+            .resolve(&sample, other_hosts)
+            .is_ok_and(|image| matches!(image.repository, Some(Repository::Local(_))))
+    };
+    let mut rules = policy
+        .restricting_rules()
+        .filter(|rule| example_image(&rule.pattern).is_some_and(is_local))
+        .peekable();
+    if rules.peek().is_none() {
+        return Ok(Vec::new());
+    }
+    let mut check = ProtectionCheck::new(view)?;
+    for rule in rules {
+        let path = rule.pattern.split_once('/').and_then(|(_, path)| path.split([':', '@']).next());
+        // A pattern such as `HOST/**` may be meant for upstream images.
+        let path = path.filter(|path| !path.starts_with('*')).map(str::to_owned);
+        check.repos(&rule.to_string(), path.as_slice());
+    }
+    Ok(check.finish())
 }
 
 /// Returns an example image that matches `pattern`, ignoring the pattern's tag. Returns `None` if the registry

@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 
 use trow_api_policy::image_policy::{Decision, Mode};
+use trow_raft_types::{Reference, RepoName};
 
 /// A sink for request audit events.
 pub trait AuditSink: Send + Sync {
@@ -32,6 +33,39 @@ pub enum RequestKind {
     Denied,
     /// `admission.denied`.
     AdmissionDenied,
+    /// `user.changed`.
+    UserChanged,
+    /// `admin.action`, for an action whose record cannot be replicated.
+    AdminAction {
+        /// False if the action was interrupted, so that it may or may not have taken effect.
+        is_done: bool,
+    },
+}
+
+/// The repository or image that a request names. As an extension of the request, it is added to denials.
+#[derive(Clone, Debug)]
+pub struct RequestTarget {
+    repository: String,
+    tag: Option<String>,
+    digest: Option<String>,
+}
+
+impl RequestTarget {
+    /// Creates the target for a repository, or for an image in it.
+    pub fn new(repo: &RepoName, reference: Option<&Reference>) -> RequestTarget {
+        let (tag, digest) = match reference {
+            Some(Reference::Tag(tag)) => (Some(tag.to_string()), None),
+            Some(Reference::Digest(digest)) => (None, Some(digest.to_string())),
+            None => (None, None),
+        };
+        RequestTarget { repository: repo.to_string(), tag, digest }
+    }
+
+    /// Returns `event` with this target.
+    pub(crate) fn add_to<'a>(&'a self, event: RequestEvent<'a>) -> RequestEvent<'a> {
+        let (tag, digest) = (self.tag.as_deref(), self.digest.as_deref());
+        RequestEvent { repository: Some(&self.repository), tag, digest, ..event }
+    }
 }
 
 /// A request event for the audit log. Its strings are client input, and may be long or contain any characters.
@@ -56,6 +90,8 @@ pub struct RequestEvent<'a> {
     pub digest: Option<&'a str>,
     /// The reason for a denial, as a sentence.
     pub reason: Option<&'a str>,
+    /// The subject and the action of a change.
+    pub change: Option<(&'a str, &'a str)>,
     /// The object of a denied admission review.
     pub denied_object: Option<DeniedObject<'a>>,
 }
@@ -106,6 +142,7 @@ impl RequestEvent<'_> {
             tag: None,
             digest: None,
             reason: None,
+            change: None,
             denied_object: None,
         }
     }

@@ -13,6 +13,7 @@ mod parse;
 mod pattern;
 mod permissions;
 mod principal;
+mod protection;
 pub mod roles;
 mod rules;
 #[cfg(test)]
@@ -93,6 +94,7 @@ struct Rule {
 
 #[derive(Clone, Debug, PartialEq)]
 struct ImmutabilityRule {
+    line: u64,
     repos: Vec<RepoPattern>,
     tags: Vec<String>,
 }

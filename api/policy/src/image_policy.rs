@@ -134,6 +134,15 @@ impl Policy {
         lists.flat_map(|list| list.in_source_order())
     }
 
+    /// Returns the rules that restrict images, each once: `deny` rules, and `allow` rules with requirements.
+    pub fn restricting_rules(&self) -> impl Iterator<Item = &RuleRef> {
+        let mut seen = HashSet::new();
+        let lists = std::iter::once(&self.top)
+            .chain(&self.overrides)
+            .flat_map(|policy| [&policy.deny, &policy.allow]);
+        lists.filter(move |list| seen.insert(Arc::as_ptr(list))).flat_map(|list| list.restricting())
+    }
+
     /// Returns the settings for rewriting image references.
     pub fn mutate(&self) -> &Mutate {
         &self.mutate

@@ -8,6 +8,7 @@ pub mod duration;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 pub mod image_policy;
+pub mod protection;
 pub mod retention;
 pub mod signature;
 pub mod size;

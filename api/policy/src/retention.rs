@@ -8,7 +8,10 @@ mod order;
 mod parse;
 pub mod plan;
 pub mod running;
+pub mod usage;
+mod warnings;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use trow_api_spec::pattern::{Pattern, wildcard_match};
@@ -27,7 +30,13 @@ pub struct RetentionPolicy {
     keep: Vec<KeepRule>,
     /// The quotas.
     pub limits: Vec<Quota>,
+    /// `ignorePullsBy`.
+    pub ignored_pullers: IgnoredPullers,
 }
+
+/// The callers whose requests do not count as pulls: name patterns, and groups as `group:NAME`.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct IgnoredPullers(Vec<String>);
 
 #[derive(Clone, Debug, PartialEq)]
 struct DeleteRule {
@@ -112,6 +121,21 @@ impl RetentionPolicy {
 /// Returns the minimum time between two recorded pulls of a manifest. `grace` is `gc.grace`.
 pub fn pull_resolution(grace: Duration) -> Duration {
     grace.min(Duration::from_secs(24 * 3600))
+}
+
+impl IgnoredPullers {
+    /// Returns whether the list is empty.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns whether the caller `name`, or one of its `groups`, is listed.
+    pub fn contains(&self, name: &str, groups: &BTreeSet<String>) -> bool {
+        self.0.iter().any(|entry| match entry.strip_prefix("group:") {
+            Some(group) => groups.contains(group),
+            None => wildcard_match(entry, name),
+        })
+    }
 }
 
 impl RepoPatterns {

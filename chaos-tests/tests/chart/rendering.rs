@@ -21,7 +21,9 @@ pub fn lay_out(rendering: &str, machine: &Path) {
     }
     for folder in rendering.lines().filter_map(|line| line.trim().strip_prefix("mountPath: /")) {
         let (file, from) = match folder {
-            _ if folder.starts_with("event-secret-") => ("token", "admin.token"),
+            _ if folder.starts_with("event-secret-") || folder.starts_with("event-token-") => {
+                ("token", "admin.token")
+            }
             _ if folder.starts_with("event-ca-") => ("ca.crt", "ca.crt"),
             _ => continue,
         };

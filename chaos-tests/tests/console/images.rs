@@ -6,3 +6,4 @@ mod hostile;
 mod many_tags;
 mod routes;
 mod shop;
+mod team;

@@ -1,6 +1,7 @@
 //! Rights per repository, robots and immutable tags, on real nodes.
 
 mod commands;
+mod history;
 mod robots;
 mod table;
 mod ways_around;

@@ -20,6 +20,7 @@ const PATH: &str = "/hook/the-path";
 #[derive(Default)]
 struct Receiver {
     is_failing: AtomicBool,
+    rejects_candidates: AtomicBool,
     /// The events that it has taken.
     taken: Mutex<Vec<Value>>,
 }
@@ -51,6 +52,11 @@ impl Receiver {
         let mut body = vec![0; length.parse()?];
         stream.read_exact(&mut body).await?;
         let takes = head.contains("x-signature: sha256=") && !self.is_failing.load(Relaxed);
+        if self.rejects_candidates.load(Relaxed) && String::from_utf8_lossy(&body).contains("\"tag\":\"rc") {
+            return Ok(stream
+                .write_all(b"HTTP/1.1 500 Internal Server Error\r\nconnection: close\r\n\r\n")
+                .await?);
+        }
         if takes {
             self.taken.lock().unwrap().push(serde_json::from_slice(&body)?);
         }
@@ -126,5 +132,40 @@ async fn run() -> Result<()> {
         let log = std::fs::read_to_string(&node.log)?;
         ensure!(!log.contains(SECRET) && !log.contains(PATH), "{} logs a secret", node.name);
     }
+    site.done()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_next_leader_retries_events_that_were_set_aside_and_no_others() {
+    scenario("events-aside", LIMIT, set_aside()).await;
+}
+
+async fn set_aside() -> Result<()> {
+    let secret = tempfile::NamedTempFile::new()?;
+    std::fs::write(&secret, SECRET)?;
+    let (sink, settings) = Receiver::start("picky", secret.path()).await?;
+    let mut site = Site::start(Plan::of(3).config(&settings)).await?;
+    sink.rejects_candidates.store(true, Relaxed);
+    for tag in ["rc1", "rc2", "1"] {
+        site.push("app", tag).await?;
+    }
+    sink.until_it_has("1").await?;
+    site.cluster.settled(SOON).await?;
+    let leader = site.cluster.leader(SOON).await?;
+    let read = async |name, labels: &[&str]| metrics::read(&site.cluster.nodes[leader], name, labels).await;
+    ensure!(read("trow_events_set_aside", &["picky"]).await? == 2.0, "the events are not counted");
+    // The next two entries store the events and the position.
+    let applied = read("trow_raft_applied_index", &[]).await?;
+    until("progress is committed", SOON, async || {
+        Ok(read("trow_raft_applied_index", &[]).await? >= applied + 2.0)
+    })
+    .await?;
+
+    site.cluster.nodes[leader].kill();
+    sink.rejects_candidates.store(false, Relaxed);
+    sink.until_it_has("rc2").await?;
+    ensure!(sink.tags() == ["1", "rc1", "rc2"], "{:?}", sink.tags());
+    let event = sink.taken.lock().unwrap()[0].clone();
+    ensure!(event["data"]["media_type"] == chaos_tests::image::MANIFEST, "{event}");
     site.done()
 }

@@ -4,7 +4,9 @@
 use trow_api_admin::audit::record::{AuditRecord, RecordData, kind};
 use trow_api_admin::text::truncate;
 use trow_api_policy::access::ROBOT_PREFIX;
-use trow_raft_state::journal::{Change, Image, ImageAction, MemberAction, PolicyKind, Record, RobotAction};
+use trow_api_spec::image::attachment::Subject;
+use trow_raft_state::PolicyKind;
+use trow_raft_state::journal::{Change, Image, ImageAction, MemberAction, Record, RobotAction};
 use trow_raft_types::{ClusterId, Reference, RepoName};
 
 use crate::queued_pull::NAME_MAX;
@@ -73,13 +75,20 @@ fn describe(change: &Change, index: u64) -> (&'static str, String, RecordData<'_
             (kind, subject.to_owned(), revised("set"))
         }
         Change::LoggedOut => (kind::ACCESS, "tokens".to_owned(), revised("log-out")),
-        Change::Robot(name, action) => {
+        Change::Action(subject, action) => {
+            (kind::ADMIN, subject.clone(), RecordData::of_action(subject.into(), action))
+        }
+        Change::Robot(name, action, groups) => {
             let action = match action {
                 RobotAction::Created => "created",
                 RobotAction::Rotated => "rotated",
                 RobotAction::Deleted => "deleted",
             };
-            (kind::ROBOT, format!("{ROBOT_PREFIX}{name}"), revised(action))
+            (
+                kind::ROBOT,
+                format!("{ROBOT_PREFIX}{name}"),
+                RecordData { groups: groups.clone(), ..revised(action) },
+            )
         }
         Change::Member(id, name, action) => {
             let action = match action {
@@ -93,8 +102,18 @@ fn describe(change: &Change, index: u64) -> (&'static str, String, RecordData<'_
 }
 
 fn image_data<'a>(image: &'a Image, action: &'static str) -> RecordData<'a> {
+    let of_tag = || Subject::of_tag(image.tag.as_ref()?, &image.digest)?.digest();
     RecordData {
         action: action.into(),
+        media_type: truncate(&image.kind.media_type, NAME_MAX),
+        artifact_type: truncate(image.kind.artifact_type.as_deref().unwrap_or_default(), NAME_MAX),
+        subject: image
+            .kind
+            .subject
+            .or_else(of_tag)
+            .map(|digest| digest.to_string())
+            .unwrap_or_default()
+            .into(),
         repository: image.repo.as_str().into(),
         tag: image.tag.as_ref().map_or("", |tag| tag.as_str()).into(),
         digest: image.digest.to_string().into(),

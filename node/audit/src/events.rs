@@ -3,10 +3,14 @@
 //! Each sink has its own task, so that a failing sink does not block the others. Delivery positions are
 //! committed periodically, and the next leader resumes from them.
 //!
-//! - **Invariant:** a position passes an event only after the sink has accepted it or a gap records its loss.
+//! - **Invariant:** a position passes an event only after the sink has accepted it, a gap records its loss, or
+//!   it is stored among the events that are set aside.
 
 mod delivery;
+pub mod filter;
 mod metrics;
+mod position;
+mod queue;
 pub mod sink;
 #[cfg(test)]
 mod tests;
@@ -20,14 +24,15 @@ use futures::future::join_all;
 use prometheus_client::registry::Registry;
 use tokio::time::{Instant, sleep};
 use trow_raft_consensus::{Leadership, Metadata};
-use trow_raft_types::command::{ACCESS_LEVEL, SYSTEM};
-use trow_raft_types::limits::EVENT_SINKS_MAX;
+use trow_raft_types::command::{ACCESS_LEVEL, HISTORY_LEVEL, SYSTEM};
+use trow_raft_types::limits::{EVENT_SINKS_MAX, STEP};
 use trow_raft_types::{Command, Outcome};
 
 use crate::Audit;
 use crate::peers::AuditClient;
-use delivery::{Delivery, Position};
+use delivery::Delivery;
 use metrics::Metrics;
+use position::{Events, Position};
 use sink::{EventSink, EventSinkSettings};
 
 /// The interval at which positions are committed.
@@ -73,7 +78,9 @@ impl EventDispatcher {
         let leads = |now: &Leadership| now.leader == Some(self.metadata.id());
         loop {
             for receiver in &self.receivers {
-                self.meter.for_sink(receiver.name()).waiting.set(0);
+                let meter = self.meter.for_sink(receiver.name());
+                meter.waiting.set(0);
+                meter.set_aside.set(0);
             }
             let Ok(term) = leadership.wait_for(leads).await.map(|now| now.term) else { return };
             let deposed = async { drop(leadership.wait_for(|now| !leads(now) || now.term != term).await) };
@@ -92,8 +99,13 @@ impl EventDispatcher {
             }
             let _ = tokio::time::timeout(RETRY, applied.changed()).await;
         };
-        let at =
-            |receiver: &EventSink| Position::at(agreed.get(receiver.name()).copied().unwrap_or_default());
+        let at = |receiver: &EventSink| {
+            Position::new(
+                agreed.get(receiver.name()).copied().unwrap_or_default(),
+                self.stored_aside(receiver),
+            )
+        };
+        let can_set_aside = &|| self.metadata.check_level(HISTORY_LEVEL).is_ok();
         let positions: Vec<Position> = self.receivers.iter().map(at).collect();
         let deliveries = self.receivers.iter().zip(&positions).map(|(receiver, position)| {
             let (trails, audit, meter) = (&self.trails, &*self.audit, self.meter.for_sink(receiver.name()));
@@ -104,6 +116,7 @@ impl EventDispatcher {
                 audit,
                 meter,
                 member_timeout: self.metadata.repair_grace(),
+                can_set_aside,
             }
             .run(applied.clone())
         });
@@ -138,6 +151,8 @@ impl EventDispatcher {
             for (receiver, position) in self.receivers.iter().zip(positions) {
                 let before = agreed.get(receiver.name()).copied().unwrap_or_default();
                 let passed = position.passed.load(Relaxed);
+                let passed =
+                    if self.commit_aside(receiver, position.aside()).await { passed } else { before };
                 let has_sent = position.last_event.load(Relaxed).min(passed) > before;
                 is_due |= has_sent || passed.saturating_sub(before) >= IDLE_ENTRIES;
                 next.insert(receiver.name().to_owned(), passed);
@@ -148,9 +163,34 @@ impl EventDispatcher {
         }
     }
 
+    fn stored_aside(&self, receiver: &EventSink) -> Events {
+        // An unreadable metadata store terminates the process elsewhere.
+        self.metadata.local().events_aside(receiver.name()).unwrap_or_default().into_iter().collect()
+    }
+
+    /// Commits the changes to the events that are set aside. Returns whether all of `events` are stored.
+    async fn commit_aside(&self, receiver: &EventSink, events: Events) -> bool {
+        let stored = self.stored_aside(receiver);
+        let mut remove: Vec<String> = stored.keys().filter(|id| !events.contains_key(*id)).cloned().collect();
+        let mut new = events.into_iter().filter(|(id, _)| !stored.contains_key(id));
+        loop {
+            let add: Vec<_> = new.by_ref().take(STEP).collect();
+            if add.is_empty() && remove.is_empty() {
+                return true;
+            }
+            let (sink, remove) = (receiver.name().to_owned(), std::mem::take(&mut remove));
+            if !self.commit(Command::SetEventsAside { sink, add, remove }).await {
+                return false;
+            }
+        }
+    }
+
     /// Commits `positions`. A failure can only cause duplicate deliveries.
     async fn commit_positions(&self, positions: &BTreeMap<String, u64>) -> bool {
-        let command = Command::SetDelivered { receivers: positions.clone().into_iter().collect() };
+        self.commit(Command::SetDelivered { receivers: positions.clone().into_iter().collect() }).await
+    }
+
+    async fn commit(&self, command: Command) -> bool {
         self.metadata.propose(SYSTEM, command).await.is_ok_and(|applied| applied.outcome == Outcome::Done)
     }
 }

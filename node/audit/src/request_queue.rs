@@ -66,7 +66,11 @@ impl RequestQueue {
         if let Some(reviewed) = event.denied_object {
             describe_review(&mut line, &reviewed);
         }
-        if event.kind != RequestKind::LoggedIn {
+        if let Some((subject, action)) = event.change {
+            line.subject = truncate(subject, NAME_MAX);
+            let RecordData { action, repository, .. } = RecordData::of_action(line.subject.clone(), action);
+            (line.data.action, line.data.repository) = (action, repository);
+        } else if event.kind != RequestKind::LoggedIn {
             let refusal = AuditRecord { id: "".into(), time: "".into(), ..line.clone() }.to_json();
             if lock(&self.repeats).count(refusal, now) {
                 return false;
@@ -148,6 +152,8 @@ fn describe<'a>(event: &RequestEvent<'a>, node: &'a str) -> (&'static str, Recor
     let (kind, outcome) = match (event.kind, event.denied_object.map(|reviewed| reviewed.mode())) {
         (RequestKind::Pulled, _) => (kind::PULLED, "done"),
         (RequestKind::LoggedIn, _) => (kind::LOGGED_IN, "done"),
+        (RequestKind::UserChanged, _) => (kind::USER, "done"),
+        (RequestKind::AdminAction { is_done }, _) => (kind::ADMIN, if is_done { "done" } else { "unknown" }),
         (RequestKind::LoginFailed, _) => (kind::LOGIN_FAILED, "denied"),
         (RequestKind::Denied, _) => (kind::DENIED, "denied"),
         (RequestKind::AdmissionDenied, None | Some(Mode::Enforce)) => (kind::ADMISSION_DENIED, "denied"),

@@ -73,7 +73,12 @@ impl Node {
 
 /// A push of these tags; of a digest without any.
 pub(crate) fn pushed(index: u64, tags: &[&str]) -> Record {
-    let image = |tag| Image { repo: "team/app".parse().unwrap(), tag, digest: Digest::sha256(b"") };
+    let image = |tag| Image {
+        repo: "team/app".parse().unwrap(),
+        tag,
+        digest: Digest::sha256(b""),
+        kind: Default::default(),
+    };
     let tags = tags.iter().map(|tag| tag.parse().ok()).chain(tags.is_empty().then_some(None));
     Record {
         index,

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use trow_api_admin::client::Call;
 use trow_api_admin::client::IntoCall;
 use trow_api_admin::endpoints::access::RevokeSessions;
-use trow_api_admin::endpoints::access::{ExplainAccess, GetAccessPolicy, SetAccessPolicy};
+use trow_api_admin::endpoints::access::{ExplainAccess, GetAccessHistory, GetAccessPolicy, SetAccessPolicy};
 use trow_api_admin::text::human_duration;
 use trow_api_admin::types::access::{AccessExplainRequest, AccessExplainResponse, RevocationResponse};
 use trow_api_policy::access::{AccessPolicy, AccessRules, AnonymousLimits, Verb, explain};
@@ -19,10 +19,12 @@ use super::client::block_on;
 use super::common::Common;
 use super::failure::Failure;
 use super::output::{Output, note};
-use super::policy_commands::{PolicyKind, errors, file};
+use super::policy_commands::{DiffArguments, PolicyKind, errors, file};
 
 const ACCESS: PolicyKind = PolicyKind {
-    get: || GetAccessPolicy {}.into_call(),
+    get: |revision| GetAccessPolicy { revision }.into_call(),
+    history: || GetAccessHistory {}.into_call(),
+    command: "access",
     name: "the access policy",
     none: "no access policy is set: these defaults follow from the auth settings",
     stale: "no quorum: the result is based on the last known access policy",
@@ -33,6 +35,9 @@ const ACCESS: PolicyKind = PolicyKind {
 pub enum Access {
     /// Print the access policy and its revision
     Get {
+        /// Print this revision instead of the current one
+        #[arg(long, value_name = "N")]
+        revision: Option<u64>,
         #[command(flatten)]
         common: Common,
     },
@@ -49,13 +54,13 @@ pub enum Access {
         #[command(flatten)]
         common: Common,
     },
-    /// Compare a file with the current access policy
-    Diff {
-        /// Access policy in YAML, or - for standard input
-        file: PathBuf,
+    /// List the revisions of the access policy, with the time and author of each
+    History {
         #[command(flatten)]
         common: Common,
     },
+    /// Compare a file with the current access policy, or compare two revisions
+    Diff(DiffArguments),
     /// Check a permission; exit with 0 if it is granted and 1 if not
     Test {
         /// Identity: a user, robot+NAME, ISSUER:SUBJECT, group:NAME or anyone
@@ -155,11 +160,14 @@ impl Access {
             ACCESS.finish(common.print(&answer, text::format_response), answer.stale)
         };
         match self {
-            Access::Get { common } => ACCESS.get(&common),
+            Access::Get { revision, common } => ACCESS.get(revision, &common),
+            Access::History { common } => ACCESS.history(&common),
             Access::Set { file, revision, force, common } => {
                 ACCESS.set(&file, |text| Call::yaml(SetAccessPolicy { revision, force }, text), &common)
             }
-            Access::Diff { file, common } => ACCESS.diff(&read_valid_policy(&file, &common)?.1, &common),
+            Access::Diff(arguments) => {
+                ACCESS.diff(arguments, |path, common| Ok(read_valid_policy(path, common)?.1))
+            }
             Access::Test { who, verb, repo, assumed, common } => {
                 test(&assumed.ask(who, &repo, &common)?, verb, &common)
             }

@@ -4,8 +4,9 @@ use std::borrow::Cow;
 
 use clap::Args;
 use trow_api_admin::audit::filter::{RepoFilter, parse_since, parse_types};
-use trow_api_admin::audit::record::{AuditRecord, PREFIX, RecordData};
+use trow_api_admin::audit::record::{AuditRecord, PREFIX, RecordData, kind};
 use trow_api_admin::endpoints::audit::QueryAudit;
+use trow_api_admin::text::is_deceptive;
 
 use super::client::block_on;
 use super::common::Common;
@@ -15,9 +16,12 @@ use super::output::{Output, note, print};
 /// `trow audit`.
 #[derive(Debug, Args)]
 pub struct Audit {
-    /// Start of the time range: a duration, or a UTC time such as 2026-12-18 or 2026-12-18T18:00:00Z
+    /// Start of the time range: a duration, or a time such as 2026-12-18 (UTC) or 2026-12-18T18:00:00+01:00
     #[arg(long, value_name = "TIME", default_value = "24h", value_parser = |text: &str| parse_since(text).map(|_| text.to_owned()))]
     since: String,
+    /// End of the time range, in the same format as --since; gaps after it are still shown
+    #[arg(long, value_name = "TIME", value_parser = parse_since, conflicts_with = "follow")]
+    until: Option<u64>,
     /// Filter by user, robot account or OIDC identity; * is a wildcard
     #[arg(long = "actor", alias = "who", value_name = "NAME")]
     who: Option<String>,
@@ -50,9 +54,12 @@ impl Audit {
             unread.extend_from_slice(piece);
             let whole = unread.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
             let mut shown = Vec::new();
-            for line in unread[..whole].split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
+            for line in unread[..whole]
+                .split(|byte| *byte == b'\n')
+                .filter(|line| !line.is_empty() && !self.is_too_late(line))
+            {
                 match (self.common.output, std::mem::take(&mut is_first)) {
-                    (Output::Json, _) => shown.extend([line, b"\n"].concat()),
+                    (Output::Json, _) => shown.extend((escape_json(line) + "\n").bytes()),
                     (Output::Table, true) => shown.extend((row(HEAD) + &describe(line)?).bytes()),
                     (Output::Table, false) => shown.extend(describe(line)?.bytes()),
                 }
@@ -69,6 +76,23 @@ impl Audit {
         }
         Ok(())
     }
+
+    /// A gap is recorded after the records that it replaces, so it is never too late.
+    fn is_too_late(&self, line: &[u8]) -> bool {
+        let is_after = |until| {
+            AuditRecord::parse(line).is_some_and(|line| line.kind != kind::GAP && line.millis() > until)
+        };
+        self.until.is_some_and(is_after)
+    }
+}
+
+/// Escapes the characters that JSON allows in strings, but that can control a terminal or reverse text.
+fn escape_json(line: &[u8]) -> String {
+    let mut text = String::with_capacity(line.len());
+    for c in String::from_utf8_lossy(line).chars() {
+        if is_deceptive(c) { text += &format!("\\u{:04x}", u32::from(c)) } else { text.push(c) }
+    }
+    text
 }
 
 const HEAD: [&str; 6] = ["TIME", "TYPE", "ACTOR", "SOURCE", "NODE", "DETAILS"];
@@ -91,6 +115,7 @@ fn describe(text: &[u8]) -> Result<String, Failure> {
         action.to_string(),
         outcome.to_owned(),
         line.data.revision.map(|revision| format!("revision {revision}")).unwrap_or_default(),
+        line.data.groups.as_ref().map(|groups| format!("groups [{}]", groups.join(" "))).unwrap_or_default(),
         entries.map(|(first, last)| format!("log entries {first} to {last}")).unwrap_or_default(),
         reason.to_string(),
         line.data.count.map(|count| format!("({count} more)")).unwrap_or_default(),
@@ -101,7 +126,7 @@ fn describe(text: &[u8]) -> Result<String, Failure> {
 
 /// Escapes everything but printable ASCII. Other characters can control a terminal, reverse text or
 /// impersonate another name.
-fn escape(text: &str) -> Cow<'_, str> {
+pub(crate) fn escape(text: &str) -> Cow<'_, str> {
     let is_plain = |c: char| (' '..='~').contains(&c) && c != '\\';
     if text.chars().all(is_plain) {
         return text.into();

@@ -66,7 +66,8 @@ impl Export {
         let without =
             without.map_err(|why| Failure::Usage(format!("--exclude-blobs: {why}")))?.unwrap_or_default();
         block_on(async {
-            let registry = self.login.connect().await?;
+            let mut registry = self.login.connect().await?;
+            registry.ignores_pulls = self.list.is_some();
             let selection = if self.all { Selection::All } else { Selection::Named(self.names) };
             let found = discover::repositories(&registry, &selection).await?;
             if let Some(file) = &self.list {

@@ -5,6 +5,7 @@ mod files;
 use clap::Subcommand;
 use indicatif::ProgressBar;
 use serde::Serialize;
+use trow_api_admin::endpoints::repository::ListQuotas;
 use trow_api_admin::endpoints::storage::CountUntagged;
 use trow_api_admin::endpoints::storage::GetGcStatus;
 use trow_api_admin::endpoints::storage::RunGc;
@@ -78,6 +79,14 @@ fn run(common: &Common, dry_run: bool, now: bool) -> Result<(), Failure> {
         request.give_up = Some(log_id);
         if !gc.report.undoable.is_empty() {
             note(&format_args!("--now permanently deletes the following:\n{}", undoable(&gc.report)));
+        }
+        // Earlier versions have no such endpoint, and do not free these blobs.
+        let quotas = common.call(ListQuotas::default()).map(|list| list.quotas).unwrap_or_default();
+        for quota in quotas.iter().filter(|quota| quota.unreferenced >= quota.size.max(1)) {
+            let (size, repos) = (human_bytes(quota.unreferenced), quota.repos.join(", "));
+            note(&format_args!(
+                "--now also frees {size} of unfinished pushes that block the quota of {repos}"
+            ));
         }
     }
     let amount = |of: &GcResult| format!("{} ({})", pluralize(of.blobs, "blob"), human_bytes(of.bytes));

@@ -28,6 +28,7 @@ mod new_cluster;
 pub mod output;
 mod policy;
 mod policy_commands;
+mod quota;
 mod recover;
 mod restore;
 mod retention;
@@ -96,6 +97,9 @@ pub enum Command {
     /// Manage the retention policy and quotas
     #[command(subcommand)]
     Retention(retention::Retention),
+    /// Show quota usage and free the blobs of unfinished pushes
+    #[command(subcommand)]
+    Quota(quota::Quota),
     /// List the Kubernetes workloads that use an image
     WhoUses(retention::WhoUses),
     /// Export images and their signatures to an OCI image layout
@@ -147,6 +151,7 @@ impl Command {
             Command::Tag(tag) => tag.run(),
             Command::Gc(gc) => gc.run(),
             Command::Retention(retention) => retention.run(),
+            Command::Quota(quota) => quota.run(),
             Command::WhoUses(who) => who.run(),
             Command::Export(export) => export.run(),
             Command::Import(import) => import.run(),

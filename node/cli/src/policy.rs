@@ -9,7 +9,9 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use trow_api_admin::client::{Call, IntoCall};
-use trow_api_admin::endpoints::policy::{ExplainImages, GetImagePolicy, SetImagePolicy};
+use trow_api_admin::endpoints::policy::{
+    ExplainImages, GetImagePolicy, GetImagePolicyHistory, SetImagePolicy,
+};
 use trow_api_admin::text::pluralize;
 use trow_api_admin::types::policy::{DEFAULT_NAMESPACE, ExplainRequest, ExplainResponse, ImageDecision};
 use trow_api_policy::image_policy::{self as language, Invalid, Label, Labels, Policy as Rules};
@@ -18,13 +20,15 @@ use super::client::{Client, block_on};
 use super::common::Common;
 use super::failure::Failure;
 use super::output::{Output, note, print, print_json, print_line};
-use super::policy_commands::{PolicyKind, errors, file};
+use super::policy_commands::{DiffArguments, PolicyKind, errors, file};
 use super::table::Table;
 use crate::LocalNode;
 use offline::OfflineFlags;
 
 const POLICY: PolicyKind = PolicyKind {
-    get: || GetImagePolicy {}.into_call(),
+    get: |revision| GetImagePolicy { revision }.into_call(),
+    history: || GetImagePolicyHistory {}.into_call(),
+    command: "policy",
     name: "the policy",
     none: "no policy is set: every image is allowed",
     stale: STALE,
@@ -39,6 +43,9 @@ pub enum Policy {
     /// Print the image policy, with its revision in a comment on the first line
     #[command(after_help = WITHOUT_QUORUM)]
     Get {
+        /// Print this revision instead of the current one
+        #[arg(long, value_name = "N")]
+        revision: Option<u64>,
         #[command(flatten)]
         common: Common,
     },
@@ -62,14 +69,14 @@ outcome is unknown. Retrying is safe. With --revision, the retry fails if the fi
         #[command(flatten)]
         common: Common,
     },
-    /// Compare a file with the current image policy
-    #[command(after_help = WITHOUT_QUORUM)]
-    Diff {
-        /// Policy file in YAML or JSON, or - for standard input
-        file: PathBuf,
+    /// List the revisions of the image policy, with the time and author of each
+    History {
         #[command(flatten)]
         common: Common,
     },
+    /// Compare a file with the current image policy, or compare two revisions
+    #[command(after_help = WITHOUT_QUORUM)]
+    Diff(DiffArguments),
     /// Check whether images are allowed; exit with 1 if any is denied
     #[command(after_help = "\
 A denial is reported in every mode, including warn and audit, where the image would still run.
@@ -143,11 +150,12 @@ impl Namespace {
 impl Policy {
     pub(crate) fn run(self, local: &dyn LocalNode) -> Result<(), Failure> {
         match self {
-            Policy::Get { common } => POLICY.get(&common),
+            Policy::Get { revision, common } => POLICY.get(revision, &common),
+            Policy::History { common } => POLICY.history(&common),
             Policy::Set { file, revision, common } => {
                 POLICY.set(&file, |text| Call::yaml(SetImagePolicy { revision }, text), &common)
             }
-            Policy::Diff { file, common } => difference(&file, &common),
+            Policy::Diff(arguments) => POLICY.diff(arguments, read_as_stored),
             Policy::Test { images, file, offline, namespace, common } => {
                 test(images, file.as_deref(), &offline, namespace, &common, local)
             }
@@ -161,13 +169,12 @@ impl Policy {
     }
 }
 
-fn difference(path: &Path, common: &Common) -> Result<(), Failure> {
+fn read_as_stored(path: &Path, common: &Common) -> Result<String, Failure> {
     let file = file::PolicyFile::read(path)?;
     let invalid = |problems: Vec<Invalid>| errors::invalid(path, &problems, common.output);
     Rules::parse(&file.numbered()).map_err(invalid)?;
     // `set` would convert an old configuration too.
-    let text = language::convert(&file.text).map_err(invalid)?.unwrap_or(file.text);
-    POLICY.diff(&text, common)
+    Ok(language::convert(&file.text).map_err(invalid)?.unwrap_or(file.text))
 }
 
 fn request_decisions(

@@ -1,25 +1,30 @@
-//! The `get`, `set` and `diff` commands shared by the image, retention and access policies.
+//! The `get`, `set`, `history` and `diff` commands shared by the image, retention and access policies.
 
 pub(crate) mod errors;
 pub(crate) mod file;
+mod revisions;
 
 use std::path::Path;
 
 use trow_api_admin::client::Call;
-use trow_api_admin::diff;
 use trow_api_admin::endpoint::Json;
-use trow_api_admin::types::policy::{PolicyResponse, SetPolicyResponse};
+use trow_api_admin::types::policy::{PolicyHistory, PolicyResponse, SetPolicyResponse};
 
 use super::client::{ClientError, block_on};
 use super::common::Common;
 use super::failure::Failure;
 use super::output::{Output, note, print, print_json, print_line};
 use file::{PolicyFile, REVISION};
+pub use revisions::DiffArguments;
 
 /// The route and messages of one kind of policy.
 pub(crate) struct PolicyKind {
-    /// Returns the request that gets it.
-    pub get: fn() -> Call<Json<PolicyResponse>>,
+    /// Returns the request that gets a revision, or the current one.
+    pub get: fn(Option<u64>) -> Call<Json<PolicyResponse>>,
+    /// Returns the request that lists the revisions.
+    pub history: fn() -> Call<Json<PolicyHistory>>,
+    /// The command that manages it, such as `access`.
+    pub command: &'static str,
     /// The name used in messages.
     pub name: &'static str,
     /// The message if no policy is set.
@@ -34,8 +39,8 @@ impl PolicyKind {
         if stale { Err(Failure::Unavailable(self.stale.to_owned()).after(printed)) } else { printed }
     }
 
-    pub(crate) fn get(&self, common: &Common) -> Result<(), Failure> {
-        let current: PolicyResponse = common.call((self.get)())?;
+    pub(crate) fn get(&self, revision: Option<u64>, common: &Common) -> Result<(), Failure> {
+        let current = self.fetch(revision, common)?;
         let stale = if current.stale { ", stale: not confirmed by a quorum" } else { "" };
         let printed = match (common.output, &current.document) {
             (Output::Json, _) => print_json(&current),
@@ -60,7 +65,14 @@ impl PolicyKind {
     ) -> Result<(), Failure> {
         let file = PolicyFile::read(path)?;
         let client = common.server.client()?;
-        let set = block_on(async { Ok(client.call(request(file.text.clone())).await) })?;
+        let (before, set) = block_on(async {
+            let before =
+                if file.revision.is_some() { client.call((self.get)(None)).await.ok() } else { None };
+            Ok((
+                before.map(|before| before.revision.unwrap_or(0)),
+                client.call(request(file.text.clone())).await,
+            ))
+        })?;
         let mut set = set.map_err(|error| match error {
             ClientError::Invalid(problems) => {
                 let problems: Vec<_> = problems.iter().map(|problem| file.locate(problem)).collect();
@@ -69,6 +81,17 @@ impl PolicyKind {
             other => errors::other(other, common.output),
         })?;
         set.warnings.iter_mut().for_each(|warning| *warning = file.renumber(warning));
+        if let Some((saved, replaced)) = file.revision.zip(before)
+            && saved != replaced
+            && replaced != set.revision
+        {
+            let command = self.command;
+            set.warnings.push(format!(
+                "the file is based on revision {saved}, but replaced revision {replaced}, so it may have reverted other \
+                 changes: see `trow {command} diff --revision {}`, and use `set --revision` to prevent this",
+                set.revision
+            ));
+        }
         match common.output {
             Output::Json => print_json(&set),
             Output::Table => {
@@ -81,22 +104,5 @@ impl PolicyKind {
                 print_line(&format!("{} is now at revision {}{converted}", self.name, set.revision))
             }
         }
-    }
-
-    /// Prints a diff between the current policy and `text`.
-    pub(crate) fn diff(&self, text: &str, common: &Common) -> Result<(), Failure> {
-        let current: PolicyResponse = common.call((self.get)())?;
-        let lines = diff::lines(current.document.as_deref().unwrap_or_default(), text);
-        let printed = match common.output {
-            Output::Json => print_json(&serde_json::json!({
-                "revision": current.revision,
-                "differs": !lines.is_empty(),
-                "lines": lines,
-                "stale": current.stale,
-            })),
-            Output::Table if lines.is_empty() => Ok(()),
-            Output::Table => print_line(&lines.join("\n")),
-        };
-        self.finish(printed, current.stale)
     }
 }

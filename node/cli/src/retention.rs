@@ -7,21 +7,23 @@ use trow_api_admin::client::Call;
 use trow_api_admin::client::IntoCall;
 use trow_api_admin::endpoints::images::ListImageUsers;
 use trow_api_admin::endpoints::policy::{
-    GetRetentionPlan, GetRetentionPolicy, PreviewRetentionPlan, SetRetentionPolicy,
+    GetRetentionHistory, GetRetentionPlan, GetRetentionPolicy, PreviewRetentionPlan, SetRetentionPolicy,
 };
-use trow_api_admin::text::{human_bytes, human_duration};
+use trow_api_admin::text::human_duration;
 use trow_api_admin::types::images::{InUseTracking, RetentionPlan};
 use trow_api_policy::retention::RetentionPolicy;
 
 use super::client::block_on;
 use super::common::Common;
 use super::failure::Failure;
-use super::policy_commands::{PolicyKind, errors, file};
+use super::policy_commands::{DiffArguments, PolicyKind, errors, file};
 use super::spinner::spinner;
 use super::table::Table;
 
 const RULES: PolicyKind = PolicyKind {
-    get: || GetRetentionPolicy {}.into_call(),
+    get: |revision| GetRetentionPolicy { revision }.into_call(),
+    history: || GetRetentionHistory {}.into_call(),
+    command: "retention",
     name: "the retention policy",
     none: "no retention policy is set: nothing is deleted, and there are no quotas",
     stale: "no quorum: this is the last known retention policy",
@@ -32,6 +34,9 @@ const RULES: PolicyKind = PolicyKind {
 pub enum Retention {
     /// Print the retention policy and its revision
     Get {
+        /// Print this revision instead of the current one
+        #[arg(long, value_name = "N")]
+        revision: Option<u64>,
         #[command(flatten)]
         common: Common,
     },
@@ -45,13 +50,13 @@ pub enum Retention {
         #[command(flatten)]
         common: Common,
     },
-    /// Compare a file with the current retention policy
-    Diff {
-        /// Retention policy in YAML, or - for standard input
-        file: PathBuf,
+    /// List the revisions of the retention policy, with the time and author of each
+    History {
         #[command(flatten)]
         common: Common,
     },
+    /// Compare a file with the current retention policy, or compare two revisions
+    Diff(DiffArguments),
     /// Preview the images that retention would delete, and show quota usage
     Plan {
         /// Use this policy file instead of the current policy, or - for standard input
@@ -74,11 +79,12 @@ pub struct WhoUses {
 impl Retention {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match self {
-            Retention::Get { common } => RULES.get(&common),
+            Retention::Get { revision, common } => RULES.get(revision, &common),
+            Retention::History { common } => RULES.history(&common),
             Retention::Set { file, revision, common } => {
                 RULES.set(&file, |text| Call::yaml(SetRetentionPolicy { revision }, text), &common)
             }
-            Retention::Diff { file, common } => RULES.diff(&read_valid_policy(&file, &common)?, &common),
+            Retention::Diff(arguments) => RULES.diff(arguments, read_valid_policy),
             Retention::Plan { file, common } => {
                 let rules = file.map(|file| read_valid_policy(&file, &common)).transpose()?;
                 common.print(&plan(rules.as_deref(), &common)?, format_plan)
@@ -140,10 +146,7 @@ fn format_plan(plan: &RetentionPlan) -> String {
              be deleted:\n\n{due}"
         ),
     };
-    let mut limits = Table::new(["QUOTA", "USED", "LIMIT"]);
-    for one in &plan.limits {
-        limits.row([one.repos.join(", "), human_bytes(one.used), human_bytes(one.size)]);
-    }
+    let limits = super::quota::table(&plan.limits);
     let limits = if plan.limits.is_empty() { String::new() } else { format!("\n\n{limits}") };
     format!("{}\n{due}{limits}", describe_tracking(plan.running))
 }

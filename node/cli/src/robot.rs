@@ -40,6 +40,12 @@ pub enum Robot {
         /// Lifetime of the new secret, or `never` [default: the same as the previous secret]
         #[arg(long, value_name = "TIME")]
         expires: Option<String>,
+        /// Replace the account's groups (repeatable) [default: keep the groups]
+        #[arg(long, value_name = "NAME")]
+        group: Vec<String>,
+        /// Remove the account from all groups
+        #[arg(long, conflicts_with = "group")]
+        no_groups: bool,
         #[command(flatten)]
         common: Common,
     },
@@ -70,8 +76,9 @@ impl Robot {
                 let request = RobotRequest { expires: Some(expires), groups: Some(group), overlap: None };
                 print_secret(&common.call(Call::json(CreateRobot { name }, &request))?, &common)
             }
-            Robot::Rotate { name, overlap, expires, common } => {
-                let request = RobotRequest { expires, groups: None, overlap: Some(overlap) };
+            Robot::Rotate { name, overlap, expires, group, no_groups, common } => {
+                let groups = Some(group).filter(|groups| no_groups || !groups.is_empty());
+                let request = RobotRequest { expires, groups, overlap: Some(overlap) };
                 print_secret(&common.call(Call::json(RotateRobotSecret { name }, &request))?, &common)
             }
             Robot::List { common } => {

@@ -2,6 +2,7 @@
 
 mod entry;
 mod filter;
+mod revision;
 
 use http::StatusCode;
 use maud::{Markup, html};
@@ -25,6 +26,9 @@ const TOTALS: [(&str, &str, &str); 3] = [
 ];
 
 pub(crate) async fn handle(visit: &PageRequest, rest: &str) -> Result<Reply, Failure> {
+    if rest == "revision" {
+        return revision::page(visit).await.map(Reply::from);
+    }
     if !rest.is_empty() {
         return Err(Failure::no_such_page());
     }
@@ -101,7 +105,7 @@ fn table(visit: &PageRequest, found: &AuditEventList) -> Markup {
                     th scope="col" { "Time" } th scope="col" { "User" } th.wide-only scope="col" { "Action" } th.wide-only scope="col" { "Target" }
                     th.n.wide-only scope="col" { "Count" } th.wide-only scope="col" { "Source" }
                 } }
-                tbody { @for line in &lines { (entry::row(line)) } }
+                tbody { @for line in &lines { (entry::row(visit, line)) } }
             }
         } @else if found.complete {
             p.first { "No matching records in this time range." }

@@ -26,6 +26,7 @@ pub(crate) async fn handle(visit: &PageRequest, rest: &str) -> Result<Reply, Fai
         h1.wrap { (headline(&usage)) }
         p.lede { (growth(&usage)) }
         (nodes(&usage))
+        (super::images::quotas::section(visit, None).await)
         (reclaimable_space(&usage))
         (repositories(visit, &usage))
     };

@@ -2,19 +2,34 @@
 
 mod change;
 mod commands;
+mod deleted;
 mod download;
+mod expiring;
 mod image;
 mod pullers;
+pub(crate) mod quotas;
 mod repos;
 mod repository;
 mod search;
 
+use std::time::Duration;
+
 use maud::{Markup, html};
+use serde::de::DeserializeOwned;
+use trow_api_admin::client::IntoCall;
+use trow_api_admin::endpoint::Json;
 use trow_api_admin::types::browse::ManifestRef;
 use trow_api_admin::types::target::Target;
 use trow_raft_types::{Reference, RepoName};
 
 use super::{Failure, Page, PageRequest, Reply, markup};
+
+/// How long a page waits for a part that is not essential.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// An optional part of a page failed or timed out.
+#[derive(Clone, Copy)]
+struct Unavailable;
 
 /// The name of an image, as used in its page's URL.
 #[derive(Clone)]
@@ -31,15 +46,22 @@ pub(crate) async fn handle(visit: &PageRequest, rest: &str) -> Result<Reply, Fai
     if rest.is_empty() {
         return match visit.field("q").map(str::trim).filter(|text| !text.is_empty()) {
             Some(text) => search::page(visit, text).await,
-            None => repos::page(visit).await,
+            None => repos::page(visit, None).await,
         }
         .map(Reply::from);
     }
     let Target { repo, reference } = rest.parse().map_err(Failure::not_found)?;
-    let Some(reference) = reference else { return repository::page(visit, &repo).await.map(Reply::from) };
+    let Some(reference) = reference else {
+        return match action {
+            Some("free") => quotas::free(visit, &repo).await,
+            _ if visit.is_post() => Err(Failure::no_such_page()),
+            _ => repository::page(visit, &repo).await.map(Reply::from),
+        };
+    };
     let name = ImageName { repo, reference };
     match action {
         None => image::page(visit, &name).await.map(Reply::from),
+        Some("restore") if visit.is_post() => deleted::restore(visit, &name).await,
         Some("save") => download::layer(visit, &name).await,
         Some(action) => change::handle(visit, &name, action).await,
     }
@@ -100,6 +122,34 @@ fn breadcrumbs(visit: &PageRequest, repo: Option<&RepoName>) -> Markup {
             @if let Some(repo) = repo { " / " a href=(repo_link(visit, repo)) { (repo) } }
         }
     }
+}
+
+/// Calls an endpoint for an optional part of a page. Returns `None` unless it `is_wanted`, and for polls.
+async fn optional<T: DeserializeOwned>(
+    visit: &PageRequest,
+    is_wanted: bool,
+    call: impl IntoCall<Response = Json<T>>,
+) -> Option<Result<T, Unavailable>> {
+    if !is_wanted || visit.is_poll() {
+        return None;
+    }
+    Some(
+        tokio::time::timeout(OPTIONAL_TIMEOUT, visit.call(call))
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .ok_or(Unavailable),
+    )
+}
+
+/// Renders the note that `what` could not be loaded.
+fn unavailable(what: &str) -> Markup {
+    html! { p.soft { (what) " could not be loaded. Reload the page to try again." } }
+}
+
+/// Renders the mark of an immutable tag.
+fn immutable_mark() -> Markup {
+    html! { span.badge title="This tag cannot be moved to another image" { "immutable" } }
 }
 
 fn repo_link(visit: &PageRequest, repo: &RepoName) -> String {

@@ -10,6 +10,7 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 use tracing::Instrument as _;
 use trow_api_admin::clock::millis;
 use trow_api_admin::endpoints::cluster::GetPartitions;
+use trow_api_admin::text::is_deceptive;
 use trow_api_admin::types::cluster::PartitionPlacement;
 use trow_api_policy::access::ClusterPermission;
 use trow_raft_types::Member;
@@ -31,7 +32,7 @@ pub(crate) async fn render(visit: &PageRequest, page: Page) -> Response {
     let body = match page.deferred.filter(|_| !visit.is_poll()) {
         None => Body::from(begin + &end),
         Some(later) => {
-            let rest = async move { later.await.into_string() + &end }.in_current_span();
+            let rest = async move { escape_deceptive(later.await.into_string()) + &end }.in_current_span();
             Body::from_stream(stream::iter([begin]).chain(stream::once(rest)).map(Ok::<_, Infallible>))
         }
     };
@@ -85,7 +86,28 @@ fn beginning(
         (PreEscaped("<main id=\"main\">"))
         (page.main)
     };
-    html.into_string()
+    escape_deceptive(html.into_string())
+}
+
+/// Makes characters visible that would reorder the text around them. Attributes and text areas are left as they
+/// are, because forms submit them. In rendered markup, `<` and `>` occur only in tags and in our own style sheet.
+fn escape_deceptive(html: String) -> String {
+    if !html.contains(is_deceptive) {
+        return html;
+    }
+    let mut escaped = String::with_capacity(html.len());
+    for part in html.split_inclusive('<') {
+        let (tag, text) = part.split_at(part.find('>').unwrap_or(0));
+        escaped += tag;
+        for c in text.chars() {
+            if is_deceptive(c) && !tag.starts_with("textarea") {
+                escaped.extend(c.escape_unicode())
+            } else {
+                escaped.push(c)
+            }
+        }
+    }
+    escaped
 }
 
 fn script_config(visit: &PageRequest, page: &Page, others: &[Member]) -> Markup {
@@ -171,5 +193,20 @@ fn ending(visit: &PageRequest, page: &Page) -> String {
         script { (PreEscaped(assets::SCRIPT)) }
         (PreEscaped("</body></html>"))
     };
-    html.into_string()
+    escape_deceptive(html.into_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn direction_controls_are_escaped_in_text_but_kept_in_form_values() {
+        let odd = "a\u{202e}<b>";
+        let page = html! { p { (odd) } input value=(odd); textarea { (odd) } (odd) };
+        let (kept, escaped) = ("a\u{202e}&lt;b&gt;", "a\\u{202e}&lt;b&gt;");
+        let expected =
+            format!("<p>{escaped}</p><input value=\"{kept}\"><textarea>{kept}</textarea>{escaped}");
+        assert_eq!(escape_deceptive(page.into_string()), expected);
+    }
 }

@@ -5,7 +5,7 @@ mod denied;
 mod draft;
 mod effects;
 mod pasted;
-mod text;
+pub(crate) mod text;
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use super::markup::{self, State};
 use super::{ApiError, Failure, Page, PageRequest, Reply};
 use denied::Denials;
 
-const TITLE: &str = "Policy";
+const TITLE: &str = "Admission";
 /// The timeout for searching the audit log for who set the policy.
 const LAST_SET_TIMEOUT: Duration = Duration::from_millis(1500);
 
@@ -49,7 +49,7 @@ async fn page(visit: &PageRequest) -> Result<Page, Failure> {
     };
     let (answered, policy, denials, last_set) = tokio::join!(
         only_if(!images.is_empty(), check::evaluate(visit, question)),
-        only_if(may_view, visit.call(GetImagePolicy {})),
+        only_if(may_view, visit.call(GetImagePolicy::default())),
         only_if(may_audit, Denials::read(visit)),
         only_if(may_view && may_audit, last_set(visit)),
     );
@@ -76,7 +76,7 @@ async fn page(visit: &PageRequest) -> Result<Page, Failure> {
         policy.as_ref().is_some_and(|policy| policy.stale) || explained.is_some_and(|answer| answer.stale);
     let page = Page::new(TITLE, main).stale(stale);
     Ok(match explained.and_then(|explained| explained.decisions.first()) {
-        None if may_view => page.command("trow policy get").json(&GetImagePolicy {}),
+        None if may_view => page.command("trow policy get").json(&GetImagePolicy::default()),
         None => page.command("trow policy explain IMAGE").json(&ExplainImages {}),
         Some(decision) => {
             let (image, namespace) =

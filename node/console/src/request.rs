@@ -7,6 +7,8 @@ use std::sync::Arc;
 use http::Method;
 use http::request::Parts;
 use serde::de::DeserializeOwned;
+use trow_api_admin::types::target::Target;
+use trow_api_oci::audit::RequestTarget;
 use trow_api_oci::auth::{Client, Session};
 use trow_api_policy::access::{ClusterPermission, Permissions};
 use trow_api_spec::Error;
@@ -36,13 +38,18 @@ pub(crate) struct PageRequest(Arc<(RequestHead, Fields)>);
 impl RequestHead {
     /// Authenticates by cookie only. A browser may hold a password for `/v2`, and sends it with requests from any
     /// site.
-    pub(crate) fn new(console: Arc<Console>, head: Parts) -> Result<RequestHead, Error> {
+    pub(crate) fn new(console: Arc<Console>, mut head: Parts) -> Result<RequestHead, Error> {
         let (auth, cluster) = (&console.node.auth, console.node.metadata().local().cluster()?);
         let tokens = cluster.map(|cluster| login::tokens(&head, cluster)).unwrap_or_default();
         let ((rights, session), client) = (auth.session(&tokens)?, auth.client(&head));
         // An undecodable path matches no page.
         let path = head.uri.path().strip_prefix(BASE).and_then(decode).unwrap_or("?".into()).into_owned();
         let query = Fields::parse(head.uri.query().unwrap_or_default().as_bytes());
+        if let Some(Target { repo, reference }) =
+            path.strip_prefix("images/").and_then(|name| name.parse().ok())
+        {
+            head.extensions.insert(RequestTarget::new(&repo, reference.as_ref()));
+        }
         Ok(RequestHead { console, head, session, path, permissions: rights, client, cluster, query })
     }
 

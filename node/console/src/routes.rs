@@ -22,7 +22,7 @@ impl Section {
         (Section::Cluster, "Cluster", ""),
         (Section::Images, "Images", "images/"),
         (Section::Cache, "Cache", "cache/"),
-        (Section::Policy, "Policy", "policy/"),
+        (Section::Policy, "Admission", "policy/"),
         (Section::Activity, "Audit", "activity/"),
         (Section::Disk, "Storage", "disk/"),
     ];

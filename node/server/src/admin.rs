@@ -4,6 +4,7 @@
 //! checks the permission before the handler runs. Information about other nodes is at most two seconds old.
 
 mod access;
+mod actions;
 pub mod audit;
 pub mod backup;
 mod blob;
@@ -19,6 +20,7 @@ mod metadata;
 mod partitions;
 pub mod policy;
 mod request;
+mod revisions;
 mod robots;
 mod router;
 mod routes;

@@ -252,6 +252,9 @@ impl Inner {
             | Command::RemoveRobot { .. }
             | Command::LogOut
             | Command::SetDelivered { .. }
+            | Command::SetEventsAside { .. }
+            | Command::DeleteUnchanged { .. }
+            | Command::RecordAction { .. }
             | Command::Probe => {}
         }
     }

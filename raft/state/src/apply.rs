@@ -33,7 +33,6 @@ use bytes::Bytes;
 use trow_raft_types::command::{BACKUP_LEVEL, DATA_SAFETY_LEVEL, RECLAIM_LEVEL, max_level};
 use trow_raft_types::{Applied, Command, Envelope, Outcome, Planted, PushOrder, Rejection, SourceOrder};
 
-use crate::StateError;
 use crate::journal::Record;
 use crate::key::{Table, meta};
 use crate::overlay::Overlay;
@@ -41,6 +40,7 @@ use crate::pending::Pending;
 use crate::rows::Rows;
 use crate::versions::Versions;
 use crate::writer::Writer;
+use crate::{PolicyKind, StateError};
 
 /// A committed log entry.
 #[derive(Clone, Debug)]
@@ -240,7 +240,7 @@ fn dispatch(writer: &mut Writer<'_>, cx: &Context<'_>, command: &Command) -> Eff
         Command::Purge { manifests, blobs } => purge::purge(writer, cx, manifests, blobs),
         Command::PurgeDone { node, index } => purge::done(writer, cx, *node, *index),
         Command::SetRetention { base, document } => {
-            document::set(writer, cx, document::RETENTION, *base, document)
+            document::set(writer, cx, PolicyKind::Retention, *base, document)
         }
         Command::NotePulls { digests, all } => retention::record_pulls(writer, cx, digests, *all),
         Command::SetRunning { set, remove, is_complete } => {
@@ -252,8 +252,10 @@ fn dispatch(writer: &mut Writer<'_>, cx: &Context<'_>, command: &Command) -> Eff
         Command::RecordBackup => backup::record(writer, cx),
         Command::EndBackup { backup } => backup::end(writer, cx, *backup),
         Command::SetRestoring { node, step } => backup::set_restoring(writer, cx, *node, *step),
-        Command::SetAccess { base, document } => document::set(writer, cx, document::ACCESS, *base, document),
-        Command::SetRoles { document } => document::set(writer, cx, document::ROLES, None, document),
+        Command::SetAccess { base, document } => {
+            document::set(writer, cx, PolicyKind::Access, *base, document)
+        }
+        Command::SetRoles { document } => document::set(writer, cx, PolicyKind::Roles, None, document),
         Command::PutRobot { name, base, robot } => access::put_robot(writer, cx, name, *base, robot),
         Command::RemoveRobot { name } => access::remove_robot(writer, cx, name),
         Command::LogOut => access::log_out(writer, cx),
@@ -261,6 +263,12 @@ fn dispatch(writer: &mut Writer<'_>, cx: &Context<'_>, command: &Command) -> Eff
         Command::AddForeignLayers { manifests, progress } => {
             foreign_layers::add(writer, cx, manifests, progress)
         }
-        Command::Probe => Ok(Ok(cx.index)),
+        Command::SetEventsAside { sink, add, remove } => {
+            access::set_events_aside(writer, cx, sink, add, remove)
+        }
+        Command::DeleteUnchanged { repo, digest, seen } => {
+            manifests::delete_unchanged(writer, cx, repo, digest, *seen)
+        }
+        Command::RecordAction { .. } | Command::Probe => Ok(Ok(cx.index)),
     }
 }

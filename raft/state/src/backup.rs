@@ -45,7 +45,7 @@ pub enum Item<'r> {
     Tag { repo: RepoName, tag: Tag, digest: Digest, order: PushOrder },
     /// A deleted manifest that can be restored.
     Deleted { repo: RepoName, digest: Digest },
-    /// A user-written configuration document, such as `policy`.
+    /// A user-written configuration document, such as `policy`. Its current revision is read last.
     Document { name: &'static str, text: &'r [u8] },
 }
 

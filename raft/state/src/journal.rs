@@ -3,7 +3,11 @@
 //! A [`Record`] depends only on the metadata and the entry, so it is identical on all nodes. Rejected entries,
 //! retries, no-ops and internal bookkeeping produce no record.
 
+use std::collections::BTreeMap;
+
 use trow_raft_types::{ClusterId, Digest, Member, NodeId, Origin, Reference, RepoName, Tag};
+
+use crate::{ManifestRow, PolicyKind};
 
 /// A consumer of applied changes.
 pub trait Journal: Send + Sync {
@@ -64,8 +68,10 @@ pub enum Change {
     Document(PolicyKind),
     /// All tokens were revoked.
     LoggedOut,
-    /// The robot account with this name changed.
-    Robot(String, RobotAction),
+    /// The robot account with this name changed. Unless it was deleted, it is now in these groups.
+    Robot(String, RobotAction, Option<Vec<String>>),
+    /// An administrator performed an action, the second field, on a subject such as `gc`.
+    Action(String, String),
     /// The member with this ID and name changed.
     Member(NodeId, String, MemberAction),
 }
@@ -79,6 +85,29 @@ pub struct Image {
     pub tag: Option<Tag>,
     /// The manifest's digest.
     pub digest: Digest,
+    /// The type of the manifest.
+    pub kind: ManifestKind,
+}
+
+/// The type of a manifest, and the manifest that it is attached to.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ManifestKind {
+    /// The media type.
+    pub media_type: String,
+    /// `artifactType`, or the config's media type.
+    pub artifact_type: Option<String>,
+    /// The digest of the manifest's `subject`.
+    pub subject: Option<Digest>,
+}
+
+impl ManifestKind {
+    pub(crate) fn of(row: &ManifestRow) -> ManifestKind {
+        ManifestKind {
+            media_type: row.media_type.clone(),
+            artifact_type: row.artifact_type.clone(),
+            subject: row.subject,
+        }
+    }
 }
 
 /// The kind of change to an image.
@@ -96,19 +125,6 @@ pub enum ImageAction {
     Expired,
     /// The image was removed irreversibly.
     Purged,
-}
-
-/// The kind of a replicated policy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PolicyKind {
-    /// The access policy.
-    Access,
-    /// The access rules derived from Kubernetes Roles.
-    Roles,
-    /// The admission policy.
-    Policy,
-    /// The retention policy.
-    Retention,
 }
 
 /// The kind of change to a robot account.
@@ -138,12 +154,23 @@ pub enum MemberAction {
 pub(crate) struct EntryChanges {
     /// Tags and manifests that were added or removed. The command determines which.
     pub(crate) images: Vec<Image>,
+    /// The types of the manifests that were added or removed.
+    pub(crate) kinds: BTreeMap<(RepoName, Digest), ManifestKind>,
     pub(crate) others: Vec<Change>,
 }
 
 impl EntryChanges {
     pub(crate) fn image(&mut self, repo: &RepoName, tag: Option<&Tag>, digest: &Digest) {
-        self.images.push(Image { repo: repo.clone(), tag: tag.cloned(), digest: *digest });
+        self.images.push(Image {
+            repo: repo.clone(),
+            tag: tag.cloned(),
+            digest: *digest,
+            kind: ManifestKind::default(),
+        });
+    }
+
+    pub(crate) fn describe(&mut self, repo: &RepoName, digest: &Digest, row: &ManifestRow) {
+        self.kinds.insert((repo.clone(), *digest), ManifestKind::of(row));
     }
 
     pub(crate) fn other(&mut self, change: Change) {

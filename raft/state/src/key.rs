@@ -68,7 +68,7 @@ tables! {
     Cached = "cached",
     /// repository, reference → nothing.
     Pin = "pin",
-    /// revision → the admission policy. Only the current revision is kept.
+    /// revision → the admission policy.
     Policy = "policy",
     /// digest → the keys of the current policy that signed the manifest.
     Verdict = "verdict",
@@ -90,7 +90,7 @@ tables! {
     Undo = "undo",
     /// node, log index, digest → nothing: purged blobs whose files the node may still have.
     Purged = "purged",
-    /// revision → the retention policy. Only the current revision is kept.
+    /// revision → the retention policy.
     Retention = "retention",
     /// digest → time of the last pull. The empty key stores the time until which pulls are unknown.
     Pulled = "pulled",
@@ -100,7 +100,7 @@ tables! {
     Due = "due",
     /// backup → cluster time at which its garbage collection hold expires.
     Backup = "backup",
-    /// revision → the access policy. Only the current revision is kept.
+    /// revision → the access policy.
     Access = "access",
     /// revision → the access rules derived from Kubernetes Roles. Only the current revision is kept.
     Roles = "roles",
@@ -110,6 +110,10 @@ tables! {
     Delivered = "delivered",
     /// Progress of the foreign layer migration: see [`migration`].
     Migration = "migration",
+    /// policy's table number, revision → the time, actor and size of a revision that is kept.
+    Revision = "revision",
+    /// event sink, NUL, event ID → an event that the sink has rejected, as JSON.
+    EventAside = "event_aside",
 }
 
 /// Marks a link that is unreferenced because its manifest was deleted, and has not been requested since.
@@ -128,10 +132,22 @@ impl Table {
 
     /// Returns whether the table is specific to one cluster's nodes. Backups include all other tables.
     pub(super) const fn is_node_state(self) -> bool {
-        use Table::{Away, Backup, Delivered, Member, Partition, Proposer, Purged, Recent, Removed, Sealed};
+        use Table::{
+            Away, Backup, Delivered, EventAside, Member, Partition, Proposer, Purged, Recent, Removed, Sealed,
+        };
         matches!(
             self,
-            Member | Removed | Partition | Away | Proposer | Recent | Sealed | Purged | Backup | Delivered
+            Member
+                | Removed
+                | Partition
+                | Away
+                | Proposer
+                | Recent
+                | Sealed
+                | Purged
+                | Backup
+                | Delivered
+                | EventAside
         )
     }
 }
@@ -350,6 +366,16 @@ pub(super) fn former_tag(name: &RepoName, of: &Tag, until: u64) -> Vec<u8> {
 pub(super) fn tag_of_former(key: &[u8]) -> Option<Tag> {
     let (name, _) = split_repo(key)?.1.split_last_chunk::<9>()?;
     std::str::from_utf8(name).ok()?.parse().ok()
+}
+
+/// Encodes a revision of the policy that is stored in `table`.
+pub(super) fn revision(table: Table, revision: u64) -> Vec<u8> {
+    [&[table as u8][..], &index(revision)].concat()
+}
+
+/// Encodes an event of a sink. With an empty `id`, it is the prefix of all the sink's events.
+pub(super) fn event(sink: &str, id: &str) -> Vec<u8> {
+    [sink, "\0", id].concat().into_bytes()
 }
 
 pub(super) fn running(of: &Digest, via: &str) -> Vec<u8> {

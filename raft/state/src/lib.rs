@@ -30,6 +30,7 @@ pub mod lineage;
 mod overlay;
 mod pending;
 pub mod placement;
+mod policy_kind;
 pub mod prefetch;
 mod row;
 mod rows;
@@ -55,9 +56,10 @@ pub use file::FileOptions;
 pub use import::Import;
 pub use incoming::ImportError;
 pub use level_rise::LevelRise;
+pub use policy_kind::PolicyKind;
 pub use row::{
-    BlobRow, ChangeInfo, DeletedManifest, FormerTag, LinkRow, ManifestRow, Moment, PolicyRow, RobotRow,
-    SealedRow, TagMove, TagRow,
+    BlobRow, ChangeInfo, DeletedManifest, FormerTag, LinkRow, ManifestRow, Moment, PolicyRow, RevisionRow,
+    RobotRow, SealedRow, TagMove, TagRow,
 };
 pub use store::State;
 pub use versions::Stamp;

@@ -10,3 +10,9 @@ pub const CACHED_TAGS_MAX: u64 = if cfg!(test) { 20 } else { 1000 };
 pub const RECLAIMED_TAGS_MAX: u64 = 10 * CACHED_TAGS_MAX;
 /// Maximum number of robot accounts in the cluster.
 pub const ROBOTS_MAX: u64 = if cfg!(test) { 5 } else { 10_000 };
+
+/// The maximum number of revisions that are kept of each policy.
+pub const REVISIONS_MAX: usize = if cfg!(test) { 4 } else { 1000 };
+
+/// The maximum total size of the revisions that are kept of each policy, in bytes.
+pub const REVISION_BYTES_MAX: u64 = if cfg!(test) { 2 << 20 } else { 32 << 20 };

@@ -4,6 +4,7 @@
 
 mod proposer;
 mod retention;
+mod revision;
 mod robot;
 mod undo;
 
@@ -19,6 +20,7 @@ use crate::StateError;
 use crate::proto;
 pub(crate) use proposer::Proposer;
 pub use retention::Moment;
+pub use revision::RevisionRow;
 pub use robot::RobotRow;
 pub use undo::{ChangeInfo, DeletedManifest, FormerTag};
 

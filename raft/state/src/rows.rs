@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use trow_raft_types::member::{write_quorum, write_quorum_members};
 use trow_raft_types::{BackupId, Digest, Member, NodeId, Partition, PartitionId, RepoName, Tag};
 
-use crate::StateError;
 use crate::key::{self, Table, after_prefix, meta};
-use crate::row::{self, BlobRow, LinkRow, ManifestRow, Row, TagRow};
+use crate::row::{self, BlobRow, LinkRow, ManifestRow, RevisionRow, Row, TagRow};
+use crate::{PolicyKind, StateError};
 use trow_raft_types::name::STAGING_REPO;
 
 /// A callback that receives each key and value, and returns whether to continue.
@@ -81,6 +81,25 @@ pub(super) trait Rows {
             users.extend(self.collect(Table::Use, &key::repo_digest(&repo, blob), user)?);
         }
         Ok(users)
+    }
+
+    /// Returns the revisions that are kept of a policy, oldest first. The last one is current.
+    fn revisions(&self, kind: PolicyKind) -> Result<Vec<(u64, RevisionRow)>, StateError>
+    where
+        Self: Sized,
+    {
+        let (table, current) = kind.location();
+        let mut all = self.collect(Table::Revision, &[table as u8], |revision, row| {
+            Some((key::split_number(revision)?.0, RevisionRow::decode(row)?))
+        })?;
+        // A revision that was set at a lower feature level has no row.
+        let current = self.number(Table::Meta, current)?;
+        if all.is_empty()
+            && let Some(text) = self.get(table, &key::index(current))?
+        {
+            all.push((current, RevisionRow { size: text.len() as u64, ..RevisionRow::default() }));
+        }
+        Ok(all)
     }
 
     /// Returns the backups with an active hold.

@@ -6,6 +6,7 @@ mod cached;
 mod commands;
 mod cost;
 mod file;
+mod history;
 mod policy;
 mod random;
 mod reclaim;

@@ -12,8 +12,8 @@ use crate::hash::HashAt;
 use crate::key::{self, Table, meta, migration, only_digest as digest};
 use crate::proto;
 use crate::row::{
-    self, BlobRow, DeletedManifest, FormerTag, LinkRow, ManifestRow, Moment, RobotRow, Row, SealedRow,
-    TagRow, VerdictRow,
+    self, BlobRow, DeletedManifest, FormerTag, LinkRow, ManifestRow, Moment, RevisionRow, RobotRow, Row,
+    SealedRow, TagRow, VerdictRow,
 };
 
 /// Returns whether `key` and `value` form a valid row of `table`. A manifest body must match its digest.
@@ -47,6 +47,8 @@ pub(super) fn row(table: Table, key: &[u8], value: &[u8]) -> bool {
         Table::Policy | Table::Retention | Table::Access | Table::Roles => number(key).is_some(),
         Table::Robot => std::str::from_utf8(key).is_ok() && RobotRow::decode(value).is_some(),
         Table::Delivered => std::str::from_utf8(key).is_ok() && number(value).is_some(),
+        Table::Revision => key.len() == 9 && RevisionRow::decode(value).is_some(),
+        Table::EventAside => std::str::from_utf8(key).is_ok() && std::str::from_utf8(value).is_ok(),
         Table::Verdict => digest(key).is_some() && VerdictRow::decode(value).is_some(),
         Table::VerdictAt => number(key).is_some() && digest(value).is_some(),
         Table::Sealed => std::str::from_utf8(key).is_ok() && SealedRow::decode(value).is_some(),

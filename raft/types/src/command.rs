@@ -17,7 +17,7 @@ use crate::robot::Robot;
 
 /// The highest feature level that this version supports. Levels 5, 9 and 11 add no commands. Level 5 introduced
 /// policies that match namespace labels.
-pub const LEVEL: u32 = 11;
+pub const LEVEL: u32 = 12;
 
 /// The feature level that introduced garbage collection, undo and retention.
 pub const RECLAIM_LEVEL: u32 = 6;
@@ -37,6 +37,10 @@ pub const DATA_SAFETY_LEVEL: u32 = 10;
 
 /// The feature level that introduced the relaxed syntax of policies.
 pub const SYNTAX_LEVEL: u32 = 11;
+
+/// The feature level that introduced the history of policies, records of administrative actions, events that
+/// are set aside, conditional deletion of manifests, and `ignorePullsBy`.
+pub const HISTORY_LEVEL: u32 = 12;
 
 /// Returns the highest feature level that this process supports.
 ///
@@ -287,6 +291,13 @@ pub enum Command {
     LogOut,
     /// Replaces the list of event sinks, each with the log index up to which all events have been delivered.
     SetDelivered { receivers: Vec<(String, u64)> },
+    /// Stores and removes events, by ID, that `sink` has rejected and that are retried out of order.
+    SetEventsAside { sink: String, add: Vec<(String, String)>, remove: Vec<String> },
+    /// Like [`Command::DeleteManifest`], but rejected if a tag or an index has referenced the manifest only since
+    /// after log index `seen`.
+    DeleteUnchanged { repo: RepoName, digest: Digest, seen: u64 },
+    /// Adds an administrative action to the audit log, and changes nothing else.
+    RecordAction { subject: String, action: String },
     /// A no-op at the next feature level, for upgrade tests. See [`max_level`].
     Probe,
 }
@@ -297,6 +308,9 @@ impl Command {
     pub fn level(&self) -> u32 {
         match self {
             Command::Probe => LEVEL + 1,
+            Command::SetEventsAside { .. }
+            | Command::DeleteUnchanged { .. }
+            | Command::RecordAction { .. } => HISTORY_LEVEL,
             Command::RecordBackup | Command::AddForeignLayers { .. } => DATA_SAFETY_LEVEL,
             Command::PutManifest { manifest, .. } | Command::PutCached { manifest, .. }
                 if manifest.foreign_layers.is_some() || manifest.source_order.is_some() =>
@@ -342,7 +356,12 @@ impl Command {
         {
             (manifest.foreign_layers, manifest.source_order) = (None, None);
         }
-        self
+        match self {
+            Command::DeleteUnchanged { repo, digest, .. } if level < HISTORY_LEVEL => {
+                Command::DeleteManifest { repo, digest }
+            }
+            other => other,
+        }
     }
 }
 

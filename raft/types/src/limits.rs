@@ -46,5 +46,8 @@ pub const BACKUP_HOLD: u64 = 10 * 60 * 1000;
 pub const BACKUPS_MAX: u64 = 64;
 /// Maximum number of event sinks.
 pub const EVENT_SINKS_MAX: usize = 256;
+/// Maximum number of events that are set aside for one sink.
+pub const EVENTS_ASIDE_MAX: usize = 1000;
+
 /// Maximum number of voters. Additional members are learners, which also store all metadata.
 pub const VOTERS_MAX: usize = 5;

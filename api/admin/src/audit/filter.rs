@@ -1,8 +1,11 @@
 //! Filters for audit records.
 
+use std::collections::HashSet;
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 use trow_api_spec::pattern::{InvalidPattern, Pattern};
 use trow_raft_types::request::wildcard_match;
 
@@ -76,7 +79,9 @@ pub fn expand_types(written: &str, all: &[&[&str]]) -> Result<Vec<String>, Strin
     fn short(kind: &str) -> &str {
         kind.strip_prefix(PREFIX).unwrap_or(kind)
     }
-    let all = all.concat();
+    let mut all = all.concat();
+    let mut seen = HashSet::new();
+    all.retain(|kind| seen.insert(*kind));
     let named = all.iter().filter(|kind| wildcard_match(short(written), short(kind)));
     let named: Vec<String> = named.map(|kind| (*kind).to_owned()).collect();
     if named.is_empty() {
@@ -96,7 +101,9 @@ pub fn parse_since(text: &str) -> Result<u64, String> {
     let ago = trow_api_policy::duration::parse(text)
         .map(|ago| SystemTime::now().checked_sub(ago).map_or(0, millis));
     let at = || [text, &format!("{text}T00:00:00Z")].iter().find_map(|at| humantime::parse_rfc3339(at).ok());
-    ago.ok().or_else(|| at().map(millis)).ok_or_else(|| {
+    // An unescaped `+` in a query becomes a space.
+    let with_offset = || OffsetDateTime::parse(&text.replace(' ', "+"), &Rfc3339).ok().map(SystemTime::from);
+    ago.ok().or_else(|| at().or_else(with_offset).map(millis)).ok_or_else(|| {
         format!("expected a duration such as 24h, or a time in UTC such as 2026-12-18 or 2026-12-18T18:00:00Z, not {text:?}")
     })
 }

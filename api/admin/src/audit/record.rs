@@ -11,6 +11,9 @@ use crate::clock::{millis, timestamp};
 
 /// The prefix of every record's `type`.
 pub const PREFIX: &str = "io.trow.";
+/// The action that removes the blobs of unfinished pushes. Its subject is a repository.
+pub const FREED: &str = "blobs-freed";
+
 /// Audit record types.
 pub mod kind {
     /// A tag was set, or an untagged manifest was pushed.
@@ -29,6 +32,10 @@ pub mod kind {
     pub const MEMBER: &str = "io.trow.member.changed";
     /// A cached image was pinned, unpinned or purged.
     pub const CACHE: &str = "io.trow.cache.changed";
+    /// An administrator performed an action that no other type covers.
+    pub const ADMIN: &str = "io.trow.admin.action";
+    /// A node loaded an htpasswd file in which a user was added, removed or given another password.
+    pub const USER: &str = "io.trow.user.changed";
     /// A manifest was downloaded.
     pub const PULLED: &str = "io.trow.image.pulled";
     /// A client logged in.
@@ -43,9 +50,10 @@ pub mod kind {
     pub const GAP: &str = "io.trow.audit.gap";
 
     /// The types that every node records.
-    pub const CHANGES: &[&str] = &[PUSHED, DELETED, ACCESS, POLICY, RETENTION, ROBOT, MEMBER, CACHE];
-    /// The types that only the node that served the request records.
-    pub const REQUESTS: &[&str] = &[PULLED, LOGGED_IN, LOGIN_FAILED, DENIED, ADMISSION_DENIED];
+    pub const CHANGES: &[&str] = &[PUSHED, DELETED, ACCESS, POLICY, RETENTION, ROBOT, MEMBER, CACHE, ADMIN];
+    /// The types that only the node that served the request records. [`ADMIN`] is recorded this way if it
+    /// cannot be replicated.
+    pub const REQUESTS: &[&str] = &[PULLED, LOGGED_IN, LOGIN_FAILED, DENIED, ADMISSION_DENIED, USER, ADMIN];
 }
 
 /// An audit record. Unknown fields from later versions are ignored.
@@ -93,7 +101,7 @@ pub struct RecordData<'a> {
     /// The request ID.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub request: Cow<'a, str>,
-    /// `done`, `denied`, `warned` or `audited`.
+    /// `done`, `denied`, `warned`, `audited` or `unknown`.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub outcome: Cow<'a, str>,
     /// The kind of change, such as `untagged`.
@@ -111,6 +119,18 @@ pub struct RecordData<'a> {
     /// The digest of the affected manifest.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub digest: Cow<'a, str>,
+    /// The media type of the affected manifest.
+    #[serde(borrow, skip_serializing_if = "str::is_empty")]
+    pub media_type: Cow<'a, str>,
+    /// The `artifactType` of the affected manifest, or the media type of its config.
+    #[serde(borrow, skip_serializing_if = "str::is_empty")]
+    pub artifact_type: Cow<'a, str>,
+    /// The digest of the image that the affected manifest is attached to, for example as a signature.
+    #[serde(borrow, skip_serializing_if = "str::is_empty")]
+    pub subject: Cow<'a, str>,
+    /// The groups of a robot account after the change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub groups: Option<Vec<String>>,
     /// The image reference in an admission review.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub image: Cow<'a, str>,
@@ -158,7 +178,13 @@ pub struct RecordData<'a> {
     pub parts: Option<u64>,
 }
 
-impl RecordData<'_> {
+impl<'a> RecordData<'a> {
+    /// Returns the details of an `action` on `subject`.
+    pub fn of_action(subject: Cow<'a, str>, action: &'a str) -> Self {
+        let repository = if action == FREED { subject } else { "".into() };
+        RecordData { action: action.into(), repository, ..RecordData::default() }
+    }
+
     /// Returns the repository with its tag, or with its digest if there is no tag.
     fn image_name(&self) -> Option<String> {
         match (&*self.repository, &*self.tag, &*self.digest) {

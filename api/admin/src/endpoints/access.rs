@@ -8,12 +8,20 @@ use crate::types::access::{
     AccessExplainRequest, AccessExplainResponse, RevocationResponse, RobotList, RobotRequest,
     RobotSecretResponse,
 };
-use crate::types::policy::{PolicyResponse, SetPolicyResponse};
+use crate::types::policy::{PolicyHistory, PolicyResponse, SetPolicyResponse};
 
 /// Returns the access policy.
-#[derive(Clone, Debug, Serialize, JsonSchema)]
-pub struct GetAccessPolicy {}
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct GetAccessPolicy {
+    /// Return this revision instead of the current one.
+    pub revision: Option<u64>,
+}
 endpoint!(GetAccessPolicy: GET "access", Access::VIEW, Empty => Json<PolicyResponse>);
+
+/// Lists the revisions of the access policy.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct GetAccessHistory {}
+endpoint!(GetAccessHistory: GET "access/history", Access::VIEW, Empty => Json<PolicyHistory>);
 
 /// Sets the access policy.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]

@@ -84,8 +84,11 @@ pub enum RepositoryOrder {
     Pushed,
     /// By name.
     Name,
-    /// Largest first.
+    /// Largest first, excluding shared blobs.
     Size,
+    /// Largest first, including shared blobs.
+    #[serde(rename = "total_size")]
+    TotalSize,
     /// Most tags first.
     Tags,
     /// Most pulls first.

@@ -6,12 +6,22 @@ use trow_raft_types::RepoName;
 
 use crate::endpoint::{Access, Empty, Json, Yaml, endpoint};
 use crate::types::images::RetentionPlan;
-use crate::types::policy::{ExplainRequest, ExplainResponse, PolicyResponse, SetPolicyResponse};
+use crate::types::policy::{
+    ExplainRequest, ExplainResponse, PolicyHistory, PolicyResponse, SetPolicyResponse,
+};
 
 /// Returns the image policy.
-#[derive(Clone, Debug, Serialize, JsonSchema)]
-pub struct GetImagePolicy {}
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct GetImagePolicy {
+    /// Return this revision instead of the current one.
+    pub revision: Option<u64>,
+}
 endpoint!(GetImagePolicy: GET "policy", Access::VIEW, Empty => Json<PolicyResponse>);
+
+/// Lists the revisions of the image policy.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct GetImagePolicyHistory {}
+endpoint!(GetImagePolicyHistory: GET "policy/history", Access::VIEW, Empty => Json<PolicyHistory>);
 
 /// Sets the image policy.
 ///
@@ -34,9 +44,17 @@ pub struct ExplainImages {}
 endpoint!(ExplainImages: POST "policy/explain", Access::Authenticated, Json<ExplainRequest> => Json<ExplainResponse>);
 
 /// Returns the retention policy.
-#[derive(Clone, Debug, Serialize, JsonSchema)]
-pub struct GetRetentionPolicy {}
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct GetRetentionPolicy {
+    /// Return this revision instead of the current one.
+    pub revision: Option<u64>,
+}
 endpoint!(GetRetentionPolicy: GET "retention", Access::VIEW, Empty => Json<PolicyResponse>);
+
+/// Lists the revisions of the retention policy.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct GetRetentionHistory {}
+endpoint!(GetRetentionHistory: GET "retention/history", Access::VIEW, Empty => Json<PolicyHistory>);
 
 /// Sets the retention policy.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]

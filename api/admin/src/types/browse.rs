@@ -46,6 +46,9 @@ pub struct RepositorySummary {
     pub newest: Option<NewestTag>,
     /// The bytes of blobs not shared with another repository that is visible to the caller.
     pub bytes: Option<u64>,
+    /// The bytes of all its blobs, including shared ones.
+    #[serde(default)]
+    pub total_bytes: Option<u64>,
     /// The number of manifests served in the last 7 days.
     pub pulls_7d: u64,
     /// The caller's permissions on the repository.
@@ -131,6 +134,30 @@ pub struct PlatformDetails {
     pub layers: Vec<ImageLayer>,
     /// The total number of layers.
     pub layer_count: u64,
+    /// The labels and the runtime settings. Null without pull permission, or if the config is currently unreadable.
+    #[serde(default)]
+    pub config: Option<ImageConfig>,
+}
+
+/// The labels of an image and the defaults for its containers. Lists have up to 128 entries of up to 512 bytes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ImageConfig {
+    /// The labels.
+    pub labels: BTreeMap<String, String>,
+    /// The entrypoint.
+    pub entrypoint: Vec<String>,
+    /// The command, or the default arguments of the entrypoint.
+    pub cmd: Vec<String>,
+    /// The environment variables, as `NAME=VALUE`.
+    pub env: Vec<String>,
+    /// The user. Null if none is set, which means root.
+    pub user: Option<String>,
+    /// The working directory.
+    pub working_dir: Option<String>,
+    /// The exposed ports, such as `8080/tcp`.
+    pub ports: Vec<String>,
+    /// Whether entries were omitted.
+    pub truncated: bool,
 }
 
 /// An image layer.

@@ -1,9 +1,10 @@
 //! Types for `gc…`, `images…` and `retention…`. Timestamps are RFC 3339.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use trow_api_policy::retention::usage::Usage;
 use trow_raft_types::{Digest, RepoName, Tag};
 
 /// The result or dry-run result of `DELETE images` and `POST images/undelete`.
@@ -122,6 +123,61 @@ pub struct QuotaUsage {
     pub repos: Vec<String>,
     /// The limit in bytes.
     pub size: u64,
-    /// The bytes that count towards the quota.
+    /// The bytes that count towards the quota: the distinct blobs that manifests reference.
     pub used: u64,
+    /// The bytes of blobs that no manifest references, from unfinished pushes. They have a separate limit of `size`.
+    #[serde(default)]
+    pub unreferenced: u64,
+    /// The size of the unreferenced blobs in each repository that has any and is visible to the caller.
+    #[serde(default)]
+    pub unreferenced_in: BTreeMap<RepoName, u64>,
+}
+
+impl From<Usage> for QuotaUsage {
+    fn from(Usage { quota, used, unreferenced, unreferenced_in }: Usage) -> QuotaUsage {
+        let (repos, unreferenced_in) = (quota.repos.to_strings(), unreferenced_in.into_iter().collect());
+        QuotaUsage { repos, size: quota.size, used, unreferenced, unreferenced_in }
+    }
+}
+
+/// The response to `GET quotas`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct QuotaList {
+    /// The quotas, in the order of the retention policy.
+    pub quotas: Vec<QuotaUsage>,
+    /// Whether the response may be outdated because no quorum confirmed it.
+    pub stale: bool,
+}
+
+/// The response to `GET images/expiring`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ExpiringImages {
+    /// Up to 500 tags and manifests, soonest first. Empty unless the retention policy deletes images.
+    pub due: Vec<PlannedDeletion>,
+    /// The total number.
+    pub total: u64,
+}
+
+/// The response to `GET images/deleted`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct DeletedImages {
+    /// Up to 100 tags and untagged images, most recently deleted first.
+    pub deleted: Vec<DeletedImage>,
+    /// The total number.
+    pub total: u64,
+}
+
+/// A deleted tag or image that can be restored.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct DeletedImage {
+    /// The tag. Null for an untagged image.
+    pub tag: Option<Tag>,
+    /// The manifest digest.
+    pub digest: Digest,
+    /// The time of the deletion (RFC 3339).
+    pub at: Option<String>,
+    /// The user who deleted it, or `system` for the retention policy.
+    pub by: String,
+    /// The time for which it can still be restored, in milliseconds.
+    pub restorable_ms: u64,
 }

@@ -18,6 +18,35 @@ pub struct PolicyResponse {
     pub stale: bool,
 }
 
+/// The response to `GET policy/history`, `GET access/history` and `GET retention/history`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct PolicyHistory {
+    /// The revisions that are kept, newest first. The first one is in effect.
+    pub revisions: Vec<PolicyRevision>,
+    /// Whether the response may be outdated because no quorum confirmed it.
+    pub stale: bool,
+}
+
+/// A revision of a policy.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct PolicyRevision {
+    /// The revision, which is the log index of the change.
+    pub revision: u64,
+    /// The time when it was set (RFC 3339). Null if it was set below feature level 12.
+    pub at: Option<String>,
+    /// The user who set it. Null if it was set below feature level 12.
+    pub by: Option<String>,
+    /// The size of the policy in bytes.
+    pub bytes: u64,
+}
+
+impl PolicyHistory {
+    /// Returns the revision that `revision` replaced, if it is kept.
+    pub fn before(&self, revision: u64) -> Option<u64> {
+        self.revisions.iter().map(|one| one.revision).find(|other| *other < revision)
+    }
+}
+
 /// The response to `PUT policy`, `PUT access` and `PUT retention`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SetPolicyResponse {

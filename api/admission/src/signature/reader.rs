@@ -14,15 +14,13 @@ use trow_api_oci::registry::referrers::{self, ReferrersPage};
 use trow_api_oci::upstreams::{PullError, Upstreams};
 use trow_api_oci::{Blobs, ByteStream};
 use trow_api_policy::signature::bundle::{BUNDLE, is_annotated_as_signature};
-use trow_api_policy::signature::signed::{Descriptor, SIGNATURES_MAX};
+use trow_api_policy::signature::signed::{Descriptor, SIGNATURE_MANIFEST_MAX, SIGNATURES_MAX};
 use trow_api_policy::signature::simple_signing::ARTIFACT;
 use trow_api_spec::UpstreamName;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
-/// Maximum manifest size, in bytes.
-const MANIFEST_MAX: u64 = 1 << 20;
 /// Maximum number of entries examined in a referrers list.
 const REFERRERS_MAX: usize = 1000;
 /// The artifact types of cosign's signatures.
@@ -172,7 +170,7 @@ impl SignatureReader {
 fn own_manifest(metadata: &Metadata, repo: &RepoName, digest: &Digest) -> Result<Option<Bytes>, ReadFailure> {
     let view = metadata.local();
     match view.manifest(repo, digest).map_err(state_failure)? {
-        Some(row) if row.size <= MANIFEST_MAX => view.body(digest).map_err(state_failure),
+        Some(row) if row.size <= SIGNATURE_MANIFEST_MAX => view.body(digest).map_err(state_failure),
         Some(_) => Err(manifest_too_large()),
         None => Ok(None),
     }
@@ -184,7 +182,7 @@ async fn upstream_manifest(
     reference: Reference,
 ) -> Result<Option<Bytes>, ReadFailure> {
     match upstreams.manifest(name, &reference, false).await {
-        Ok(pulled) if pulled.size > MANIFEST_MAX => Err(manifest_too_large()),
+        Ok(pulled) if pulled.size > SIGNATURE_MANIFEST_MAX => Err(manifest_too_large()),
         Ok(pulled) => Ok(pulled.bytes),
         Err(PullError::NotFound) => Ok(None),
         Err(error) => Err(upstream_failure(name, &error)),

@@ -6,14 +6,13 @@
 use std::collections::BTreeSet;
 
 use trow_api_policy::signature::key::PublicKey;
-use trow_api_policy::signature::signed::{Descriptor, NotASignature, SIGNATURES_MAX, UnverifiedSignature};
+use trow_api_policy::signature::signed::{
+    Descriptor, NotASignature, SIGNATURE_BYTES_MAX, SIGNATURES_MAX, UnverifiedSignature,
+};
 use trow_api_policy::signature::{bundle, simple_signing};
 use trow_raft_types::Digest;
 
 use super::reader::{ReadFailure, SignatureReader, too_many_signatures};
-
-/// Maximum total size of the payloads and bundles read from each location, in bytes.
-const BYTES_MAX: u64 = 2 << 20;
 
 /// The named keys to verify against.
 pub(super) type Keys = [(String, PublicKey)];
@@ -49,7 +48,13 @@ struct Search<'a> {
 
 impl<'a> Search<'a> {
     fn new(image: &'a Digest, keys: &'a Keys) -> Self {
-        Search { image, keys, names: BTreeSet::new(), bytes_left: BYTES_MAX, checks_left: SIGNATURES_MAX }
+        Search {
+            image,
+            keys,
+            names: BTreeSet::new(),
+            bytes_left: SIGNATURE_BYTES_MAX,
+            checks_left: SIGNATURES_MAX,
+        }
     }
 
     fn is_complete(&self) -> bool {

@@ -241,6 +241,24 @@ impl Authenticator {
         })
     }
 
+    /// Applies `auth.catalog_challenge`. oras and regctl send credentials only after a 401, so they would otherwise
+    /// list only the public repositories to a user who is logged in.
+    ///
+    /// # Errors
+    /// 401 with a challenge if the request has neither credentials nor a token.
+    pub(crate) fn challenge_for_catalog(
+        &self,
+        request: &AccessRequest,
+        sender: &Sender,
+    ) -> Result<(), Error> {
+        let is_enabled = self.auth.parts().settings.catalog_challenge && request.agreed.has_logins;
+        if is_enabled && sender.method == AuthMethod::None {
+            let why = "authentication required to list repositories: log in, or request an anonymous token";
+            return Err(self.with_challenge(request, None, unauthorized(why)));
+        }
+        Ok(())
+    }
+
     /// Builds the error for a caller that lacks the required permission.
     fn deny(&self, request: &AccessRequest, sender: &Sender) -> Error {
         let why = request.permission.denial_message(&sender.name);

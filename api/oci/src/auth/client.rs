@@ -83,7 +83,7 @@ impl Client {
     }
 
     /// Returns an audit event with the client's address, user agent and requested host.
-    pub(crate) fn audit_event(&self, kind: RequestKind) -> RequestEvent<'_> {
+    pub fn audit_event(&self, kind: RequestKind) -> RequestEvent<'_> {
         fn text(value: Option<&HeaderValue>) -> Option<&str> {
             std::str::from_utf8(value?.as_bytes()).ok()
         }

@@ -11,7 +11,7 @@ use subtle::ConstantTimeEq as _;
 use trow_api_policy::access::check::Accounts;
 use trow_api_policy::access::oidc::{TokenRejection, TokenVerifier};
 use trow_api_policy::access::{
-    AccessRules, Caller, ClusterPermission, OidcCaller, Permissions, ROBOT_PREFIX, RobotCaller,
+    AccessRules, Caller, ClusterPermission, OidcCaller, Permissions, ROBOT_PREFIX, RobotCaller, is_valid_name,
 };
 use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
@@ -27,7 +27,7 @@ use super::robot;
 use super::scope::Scope;
 use super::settings::AuthSettings;
 use super::tokens::{Holder, LOGIN_PREFIX, Signer, SignerCache, Token, TokenKey};
-use crate::audit::{AuditSink, RequestEvent, RequestKind};
+use crate::audit::{AuditSink, RequestEvent, RequestKind, RequestTarget};
 use crate::current_rules::CurrentRules;
 
 /// bcrypt ignores any further bytes of a password, and every signed token is longer than this.
@@ -88,6 +88,9 @@ impl Auth {
     /// Creates an `Auth` from its dependencies.
     pub fn new(parts: AuthParts) -> Auth {
         let tokens = SignerCache::new(parts.metadata.clone(), parts.token_key.clone());
+        if let Some(users) = &parts.settings.users {
+            users.record_changes_in(parts.audit.clone());
+        }
         Auth(Arc::new((parts, tokens)))
     }
 
@@ -148,12 +151,7 @@ impl Auth {
                 "permission denied for {who}: this requires the admin token or a rule with `cluster: [{right}]`"
             ),
         };
-        let reason = format!("{} {}: {why}", head.method, head.uri.path());
-        self.parts().audit.record(&RequestEvent {
-            actor: Some(who),
-            reason: Some(&reason),
-            ..client.audit_event(RequestKind::Denied)
-        });
+        self.record_denial(who, head, client, &why);
         let has_any = ClusterPermission::ALL.iter().any(|(_, other)| rights.decide_cluster(*other).is_some());
         Err(if has_any { Error::new(Problem::Denied, why) } else { unauthorized(why) })
     }
@@ -170,17 +168,23 @@ impl Auth {
 
     /// Records a denial in the audit log, and returns 401 for an anonymous caller or 403 for any other.
     pub fn deny(&self, rights: &Permissions, head: &Parts, client: &Client, why: String) -> Error {
-        let reason = format!("{} {}: {why}", head.method, head.uri.path());
-        self.parts().audit.record(&RequestEvent {
-            actor: Some(rights.caller().name()),
-            reason: Some(&reason),
-            ..client.audit_event(RequestKind::Denied)
-        });
+        self.record_denial(rights.caller().name(), head, client, &why);
         if *rights.caller() == Caller::Anonymous {
             unauthorized(why)
         } else {
             Error::new(Problem::Denied, why)
         }
+    }
+
+    fn record_denial(&self, actor: &str, head: &Parts, client: &Client, why: &str) {
+        let reason = format!("{} {}: {why}", head.method, head.uri.path());
+        let event = RequestEvent {
+            actor: Some(actor),
+            reason: Some(&reason),
+            ..client.audit_event(RequestKind::Denied)
+        };
+        let target = head.extensions.get::<RequestTarget>();
+        self.parts().audit.record(&target.map_or(event, |target| target.add_to(event)));
     }
 
     /// Verifies an OIDC token, and returns its caller and expiry time.
@@ -231,7 +235,11 @@ impl Auth {
             Err(error) if error.problem() == Problem::Unauthorized => {
                 tracing::debug!(from = ?client.from, why = error.message(), "invalid credentials");
                 let who = match &credentials {
-                    Credentials::Basic { user, .. } if self.is_account(user) => Some(user.as_str()),
+                    Credentials::Basic { user, password }
+                        if self.is_account(user) || is_robot_login(user, password) =>
+                    {
+                        Some(user.as_str())
+                    }
                     _ => None,
                 };
                 let event = RequestEvent {
@@ -432,6 +440,12 @@ impl Auth {
 /// Returns the same error for all invalid credentials, to prevent user enumeration.
 pub(super) fn invalid_credentials() -> Error {
     unauthorized("invalid credentials")
+}
+
+/// Returns whether the credentials are those of a robot account, which may have been deleted.
+fn is_robot_login(user: &str, password: &[u8]) -> bool {
+    user.strip_prefix(ROBOT_PREFIX).is_some_and(is_valid_name)
+        && password.starts_with(robot::SECRET_PREFIX.as_bytes())
 }
 
 /// Returns whether `text` looks like a JSON Web Token: three parts, of which the first is a JSON object.

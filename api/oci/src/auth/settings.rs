@@ -18,6 +18,8 @@ pub struct AuthSettings {
     pub anonymous_pull: bool,
     /// `auth.anonymous_push`. Without users, anyone who may pull may also push, regardless of this setting.
     pub anonymous_push: bool,
+    /// `auth.catalog_challenge`: whether a request for the catalog without credentials gets a challenge.
+    pub catalog_challenge: bool,
     /// `auth.token_life`.
     pub token_life: Duration,
     /// `auth.login_life`.
@@ -47,6 +49,7 @@ impl Default for AuthSettings {
             users: None,
             anonymous_pull: true,
             anonymous_push: false,
+            catalog_challenge: false,
             token_life: Duration::from_secs(3600),
             login_life: Duration::from_secs(12 * 3600),
             record_addresses: true,

@@ -8,14 +8,16 @@
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use tokio::sync::{Semaphore, watch};
+use trow_raft_types::command::SYSTEM;
 
 use super::fingerprint::{Fingerprint, RemovedLines};
 use super::htpasswd::Htpasswd;
 use super::password_cache::{CredentialHash, CredentialHasher, PasswordCache};
+use crate::audit::{AuditSink, RequestEvent, RequestKind};
 
 /// Limits on password checks.
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +41,7 @@ struct Inner {
     slots: Semaphore,
     hasher: CredentialHasher,
     limits: Limits,
+    audit: OnceLock<Arc<dyn AuditSink>>,
 }
 
 struct State {
@@ -81,7 +84,13 @@ impl Users {
             pending_from: HashMap::new(),
         };
         let slots = Semaphore::new(limits.running);
-        Users(Arc::new(Inner { state: Mutex::new(state), slots, hasher: CredentialHasher::new(), limits }))
+        Users(Arc::new(Inner {
+            state: Mutex::new(state),
+            slots,
+            hasher: CredentialHasher::new(),
+            limits,
+            audit: OnceLock::new(),
+        }))
     }
 
     /// Replaces the users and clears the cached results.
@@ -94,6 +103,23 @@ impl Users {
         state.checked = PasswordCache::default();
         // Running checks against the old file continue, but new requests no longer join them.
         state.pending.clear();
+        drop(state);
+        let Some(audit) = self.0.audit.get() else { return };
+        for name in before.names().chain(now.names()).collect::<BTreeSet<_>>() {
+            let action = match (before.fingerprint(name), now.fingerprint(name)) {
+                (old, new) if old == new => continue,
+                (None, _) => "added",
+                (_, None) => "removed",
+                _ => "password-changed",
+            };
+            let event = RequestEvent::new(RequestKind::UserChanged);
+            audit.record(&RequestEvent { actor: Some(SYSTEM), change: Some((name, action)), ..event });
+        }
+    }
+
+    /// Records each later change of a user in `audit`.
+    pub(super) fn record_changes_in(&self, audit: Arc<dyn AuditSink>) {
+        self.0.audit.get_or_init(|| audit);
     }
 
     /// Returns whether `password` is the user's password. `from` is the client's address.

@@ -11,6 +11,10 @@ pub const LOG_ID: HeaderName = HeaderName::from_static("trow-log-id");
 pub const PUSH_ORDER: HeaderName = HeaderName::from_static("trow-push-order");
 /// Requests [`PUSH_ORDER`] with a manifest.
 pub const WANT_PUSH_ORDER: HeaderName = HeaderName::from_static("trow-want-push-order");
+/// Asks that a request for a manifest does not count as a pull for retention.
+pub const IGNORE_PULL: HeaderName = HeaderName::from_static("trow-ignore-pull");
+/// Deletes a manifest only if no tag or index has referenced it only since after this log index.
+pub const IF_UNCHANGED_SINCE: HeaderName = HeaderName::from_static("trow-if-unchanged-since");
 /// The digest of the served or stored content.
 pub const CONTENT_DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
 /// Confirms that the `subject` of a pushed manifest was processed.

@@ -69,7 +69,8 @@ impl Endpoints {
         match route {
             Route::Manifest(repo, reference) if is_head || head.method == Method::GET => {
                 let key = ManifestKey { repo: &repo, reference: &reference };
-                manifest::get(reader, &self.manifests, &self.pulls, key, request, is_head).await
+                let pulls = self.pulls.counts(sender, request).then_some(&*self.pulls);
+                manifest::get(reader, &self.manifests, pulls, key, request, is_head).await
             }
             Route::Blob(repo, digest) if is_head => {
                 blob::head(reader, &self.link_grace, (&repo, &digest), request).await
@@ -103,8 +104,15 @@ impl Endpoints {
             Route::Referrers(repo, subject) if reads => referrers::list(reader, &repo, &subject, query).await,
             Route::Manifest(repo, reference) if method == Method::PUT => {
                 let (sparse, memory) = (self.sparse, &self.manifest_memory);
-                let push =
-                    ManifestPush { reader, metadata, sparse, memory, repo: &repo, rights: &sender.rights };
+                let push = ManifestPush {
+                    reader,
+                    metadata,
+                    quotas: &self.quotas,
+                    sparse,
+                    memory,
+                    repo: &repo,
+                    rights: &sender.rights,
+                };
                 push.put(&reference, query, request, body).await
             }
             Route::Manifest(repo, reference) if method == Method::DELETE => {
@@ -116,14 +124,20 @@ impl Endpoints {
                 blob::delete(metadata, actor, repo, digest).await
             }
             Route::Uploads(repo) if method == Method::POST => {
-                if !repairs_lost_blob(metadata, query)? {
-                    self.quotas.check(metadata, &repo, body.length.unwrap_or_default()).await?;
+                let has_space = match repairs_lost_blob(metadata, query)? {
+                    true => Ok(()),
+                    false => self.quotas.check_upload(metadata, &repo, body.length.unwrap_or_default()).await,
+                };
+                // Mounting a blob that the quota already counts adds nothing to it.
+                let mounted = query.get("mount").and_then(|digest| digest.parse().ok());
+                if has_space.is_ok() || self.quotas.already_count(metadata, &repo, mounted)? {
+                    let mount = Mount { reader, metadata, sources: &self.mount_sources, sender, repo: &repo };
+                    if let Some(mounted) = mount.handle(query).await? {
+                        return Ok(mounted);
+                    }
                 }
-                let mount = Mount { reader, metadata, sources: &self.mount_sources, sender, repo: &repo };
-                match mount.handle(query).await? {
-                    Some(mounted) => Ok(mounted),
-                    None => self.upload(&repo, actor).post(query, body).await,
-                }
+                has_space?;
+                self.upload(&repo, actor).post(query, body).await
             }
             Route::Upload(repo, id) if method == Method::GET => {
                 self.upload(&repo, actor).get(&upload::token(&id, query)?).await

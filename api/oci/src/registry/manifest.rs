@@ -1,5 +1,6 @@
 //! Manifest endpoints, by tag and by digest (end-3, end-7, end-9).
 
+mod append;
 pub(crate) mod cache;
 mod condition;
 pub(crate) mod push;
@@ -21,11 +22,11 @@ use crate::registry::propose::{propose_with_immutable_tags, wait_for_propagation
 use crate::registry::pulls::PullRecorder;
 use cache::{ManifestCache, ManifestKey};
 
-/// Handles GET and HEAD.
+/// Handles GET and HEAD. Without `pulls`, the request does not count as a pull.
 pub(crate) async fn get(
     reader: &MetadataReader,
     cache: &ManifestCache,
-    pulls: &PullRecorder,
+    pulls: Option<&PullRecorder>,
     key: ManifestKey<'_>,
     request: &HeaderMap,
     head: bool,
@@ -38,7 +39,9 @@ pub(crate) async fn get(
     };
     let Lookup { value, log_index, warning } = found;
     let Some(manifest) = value else { return Err(unknown(key.repo, key.reference, log_index)) };
-    pulls.record(manifest.digest);
+    if let Some(pulls) = pulls {
+        pulls.record(manifest.digest);
+    }
     let mut response = if etag::is_not_modified(request, &manifest.digest) {
         etag::not_modified(&manifest.digest)
     } else {
@@ -74,12 +77,18 @@ pub(crate) async fn delete(
     let command = match reference {
         Reference::Tag(tag) => Command::DeleteTag { repo: repo.clone(), tag, condition },
         Reference::Digest(_) if condition.is_some() => return Err(condition::tag_required()),
-        Reference::Digest(digest) => Command::DeleteManifest { repo: repo.clone(), digest },
+        Reference::Digest(digest) => match condition::unchanged_since(request)? {
+            Some(seen) => Command::DeleteUnchanged { repo: repo.clone(), digest, seen },
+            None => Command::DeleteManifest { repo: repo.clone(), digest },
+        },
     };
     let (fixed, remedy) = ((&repo, rights.undeletable_tags(&repo)), "only an administrator can delete it");
     let deleted = propose_with_immutable_tags(metadata, rights.caller().name(), command, fixed, remedy).await;
     let index = deleted.map_err(|error| match error.problem() {
         Problem::ManifestUnknown => error.detail(named),
+        Problem::ConditionFailed if condition.is_none() => {
+            Error::new(Problem::ConditionFailed, "a new tag or index references the manifest").detail(named)
+        }
         _ => error,
     })?;
     wait_for_propagation(metadata, index).await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
-use trow_raft_types::{Command, Outcome, Rejection, RepoName, TagPatterns};
+use trow_raft_types::{Command, Digest, Outcome, Rejection, RepoName, Tag, TagPatterns};
 
 use super::errors;
 
@@ -41,12 +41,14 @@ pub(super) async fn propose_with_immutable_tags(
         .await
         .map_err(errors::from_propose_error)?;
     if let Outcome::Rejected(Rejection::TagStays { tag, digest }) = &applied.outcome {
-        return Err(Error::new(
-            Problem::Denied,
-            format!("{repo}:{tag} is immutable and points to {digest}: {remedy}"),
-        ));
+        return Err(immutable(repo, tag, digest, remedy));
     }
     errors::outcome(applied)
+}
+
+/// Returns the error for a change to an immutable tag that points to `digest`.
+pub(super) fn immutable(repo: &RepoName, tag: &Tag, digest: &Digest, remedy: &str) -> Error {
+    Error::new(Problem::Denied, format!("{repo}:{tag} is immutable and points to {digest}: {remedy}"))
 }
 
 /// Waits up to [`PROPAGATION_TIMEOUT`] for every reachable member to apply the entry `index`.

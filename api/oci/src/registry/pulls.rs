@@ -1,16 +1,20 @@
 //! Records manifest pulls in the metadata store, about once a day per manifest. Pulls do not wait for the write.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
+use http::HeaderMap;
 use tokio::time::{Instant, sleep};
-use trow_api_policy::retention::pull_resolution;
+use trow_api_policy::retention::{IgnoredPullers, RetentionPolicy, pull_resolution};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::View;
 use trow_raft_types::command::{RECLAIM_LEVEL, SYSTEM};
 use trow_raft_types::limits::STEP;
 use trow_raft_types::{Command, Digest};
+
+use crate::auth::Sender;
+use crate::http::headers;
 
 /// The batching intervals with and without a retention policy.
 const BATCH_INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
@@ -19,7 +23,11 @@ const PENDING_MAX: usize = 100_000;
 
 /// The manifests that were pulled from this node and are not yet recorded in the metadata store.
 #[derive(Default)]
-pub(crate) struct PullRecorder(Mutex<HashSet<Digest>>);
+pub(crate) struct PullRecorder {
+    pending: Mutex<HashSet<Digest>>,
+    /// `ignorePullsBy` of the retention policy, as of at most one batching interval ago.
+    ignored: RwLock<IgnoredPullers>,
+}
 
 impl PullRecorder {
     /// Spawns the background task, which ends when the recorder is dropped. Requires a Tokio runtime.
@@ -27,6 +35,12 @@ impl PullRecorder {
         let pulls = Arc::<PullRecorder>::default();
         tokio::spawn(run(Arc::downgrade(&pulls), metadata, pull_resolution(grace)));
         pulls
+    }
+
+    /// Returns whether a request for a manifest counts as a pull.
+    pub(crate) fn counts(&self, sender: &Sender, request: &HeaderMap) -> bool {
+        let ignored = self.ignored.read().unwrap_or_else(PoisonError::into_inner);
+        !request.contains_key(headers::IGNORE_PULL) && !ignored.contains(&sender.name, sender.rights.groups())
     }
 
     pub(crate) fn record(&self, digest: Digest) {
@@ -37,16 +51,23 @@ impl PullRecorder {
     }
 
     fn pending(&self) -> MutexGuard<'_, HashSet<Digest>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 async fn run(pulls: Weak<PullRecorder>, metadata: Metadata, resolution: Duration) {
-    let mut told_at = Instant::now();
+    let (mut told_at, mut loaded) = (Instant::now(), 0);
     loop {
         sleep(BATCH_INTERVALS.0).await;
         let Some(pulls) = pulls.upgrade() else { return };
-        let has_rules = metadata.local().retention_revision().is_ok_and(|revision| revision > 0);
+        let revision = metadata.local().retention_revision().unwrap_or_default();
+        if std::mem::replace(&mut loaded, revision) != revision {
+            let view = metadata.local();
+            let policy = tokio::task::spawn_blocking(move || RetentionPolicy::load(&view).ok()).await;
+            let ignored = policy.ok().flatten().unwrap_or_default().ignored_pullers;
+            *pulls.ignored.write().unwrap_or_else(PoisonError::into_inner) = ignored;
+        }
+        let has_rules = revision > 0;
         let count = pulls.pending().len();
         if count == 0 || (!has_rules && told_at.elapsed() < BATCH_INTERVALS.1 && count < PENDING_MAX / 2) {
             continue;

@@ -1,78 +1,133 @@
-//! Rejects uploads to repositories that have reached their quota.
+//! Rejects pushes to repositories that have reached their quota.
 //!
 //! Each node computes usage independently and ignores uploads in progress, so concurrent pushes can exceed a
 //! quota. Exact accounting made concurrent pushes fail in Harbor (goharbor/harbor#19902).
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
-use trow_api_policy::retention::{Quota, RetentionPolicy};
+use trow_api_policy::retention::usage::{self, QuotaReport, Usage};
 use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
-use trow_raft_state::{Page, StateError, View};
-use trow_raft_types::RepoName;
+use trow_raft_state::{StateError, View};
+use trow_raft_types::command::NewManifest;
+use trow_raft_types::{Digest, RepoName};
 
 use super::cached_count::CachedCount;
 
-/// The maximum time that an upload waits for usage to be computed.
+/// The maximum time that a push waits for usage to be computed.
 const USAGE_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// A policy revision and its quotas, each with its usage in bytes.
-type Usage = Arc<(u64, Vec<(Quota, u64)>)>;
-
-/// Checks uploads against the quotas.
-pub(crate) struct Quotas(CachedCount<Usage>);
+/// Checks pushes against the quotas.
+pub(crate) struct Quotas(CachedCount<Arc<QuotaReport>>);
 
 impl Quotas {
     pub(crate) fn new() -> Quotas {
-        Quotas(CachedCount::new(|view| {
-            let limits = RetentionPolicy::load(view)?.limits.into_iter();
-            let usage = limits.map(|limit| used_bytes(view, &limit).map(|used| (limit, used)));
-            Ok(Arc::new((view.retention_revision()?, usage.collect::<Result<_, _>>()?)))
-        }))
+        Quotas(CachedCount::new(|view| QuotaReport::read(view).map(Arc::new)))
     }
 
-    /// Fails with 403 if a quota of the repository is reached, or would be exceeded by `length` more bytes.
-    pub(crate) async fn check(&self, metadata: &Metadata, repo: &RepoName, length: u64) -> Result<(), Error> {
+    /// Fails with 403 if a quota of the repository has no space for a blob of `length` bytes, which may be unknown.
+    pub(crate) async fn check_upload(
+        &self,
+        metadata: &Metadata,
+        repo: &RepoName,
+        length: u64,
+    ) -> Result<(), Error> {
+        let Some(report) = self.report(metadata, repo).await? else { return Ok(()) };
+        for usage in report.of(repo) {
+            let exceeds = |bytes: u64| bytes.saturating_add(length.max(1)) > usage.quota.size;
+            if exceeds(usage.used) {
+                return Err(exceeded(usage, "delete images or ask for a higher limit"));
+            }
+            if exceeds(usage.unreferenced) {
+                let remedy = format!(
+                    "the blobs of unfinished pushes ({} bytes) are also limited to that size: free them in the \
+                     console or with `trow quota free {repo}`, or ask for a higher limit",
+                    usage.unreferenced
+                );
+                return Err(exceeded(usage, &remedy));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails with 403 if the manifest would make a quota of the repository exceed its limit by more than one blob.
+    /// Most clients do not declare the size of an upload, so one blob can always exceed the limit.
+    pub(crate) async fn check_manifest(
+        &self,
+        metadata: &Metadata,
+        repo: &RepoName,
+        manifest: &NewManifest,
+    ) -> Result<(), Error> {
+        let Some(report) = self.report(metadata, repo).await? else { return Ok(()) };
+        let blobs: Vec<Digest> =
+            manifest.blobs.iter().chain(manifest.foreign_layers.iter().flatten()).copied().collect();
+        let (view, repo) = (metadata.local(), repo.clone());
+        let check = move || {
+            for usage in report.of(&repo) {
+                let (total, largest) = added_bytes(&view, usage, &repo, &blobs)?;
+                if total > 0 && usage.used.saturating_add(total - largest) > usage.quota.size {
+                    let remedy =
+                        format!("the image adds {total} bytes: delete images or ask for a higher limit");
+                    return Err(exceeded(usage, &remedy));
+                }
+            }
+            Ok(())
+        };
+        tokio::task::spawn_blocking(check).await.map_err(|cause| Error::internal(&cause))?
+    }
+
+    /// Returns whether `blob` already counts towards all quotas of the repository.
+    pub(crate) fn already_count(
+        &self,
+        metadata: &Metadata,
+        repo: &RepoName,
+        blob: Option<Digest>,
+    ) -> Result<bool, StateError> {
+        let Some((report, blob)) = self.0.last().zip(blob) else { return Ok(false) };
+        let view = metadata.local();
+        report
+            .of(repo)
+            .try_fold(true, |all, usage| Ok(all && usage::is_counted(&view, &usage.quota, repo, &blob)?))
+    }
+
+    /// Returns the usage, unless no quota applies to the repository or the first count is not finished.
+    async fn report(
+        &self,
+        metadata: &Metadata,
+        repo: &RepoName,
+    ) -> Result<Option<Arc<QuotaReport>>, StateError> {
         let revision = metadata.local().retention_revision()?;
         let is_free =
-            |usage: Usage| usage.0 == revision && !usage.1.iter().any(|(limit, _)| limit.repos.matches(repo));
+            |report: Arc<QuotaReport>| report.revision == revision && report.of(repo).next().is_none();
         if revision == 0 || self.0.last().is_some_and(is_free) {
-            return Ok(());
+            return Ok(None);
         }
-        let Some(usage) = self.0.get(metadata, USAGE_TIMEOUT).await else { return Ok(()) };
-        let is_passed = |(limit, used): &&(Quota, u64)| {
-            limit.repos.matches(repo) && used.saturating_add(length.max(1)) > limit.size
-        };
-        let Some((Quota { repos, size }, used)) = usage.1.iter().find(is_passed) else { return Ok(()) };
-        let names = repos.to_strings().join(", ");
-        let why = format!(
-            "quota exceeded for {names}: {used} of {size} bytes used; delete images or ask for a higher limit"
-        );
-        Err(Error::new(Problem::Denied, why)
-            .detail(json!({ "repos": repos.to_strings(), "used": used, "limit": size })))
+        Ok(self.0.get(metadata, USAGE_TIMEOUT).await)
     }
 }
 
-/// Returns the total size of the distinct blobs in the quota's repositories. Blobs that are kept only for
-/// undelete do not count.
-///
-/// # Errors
-/// Fails if the metadata store cannot be read.
-pub fn used_bytes(view: &View, limit: &Quota) -> Result<u64, StateError> {
-    let (mut counted, mut bytes) = (HashSet::new(), 0);
-    for repo in view.repos(None, usize::MAX)?.iter().filter(|repo| limit.repos.matches(repo)) {
-        for link in Page::all(|from| view.links_of(repo, from)) {
-            let (digest, link) = link?;
-            // The first 128 bits are enough to distinguish blobs, and need a quarter of the memory.
-            if !view.is_released(repo, &digest, &link)?
-                && counted.insert(digest.as_bytes().first_chunk::<16>().copied())
-            {
-                bytes += view.blob(&digest)?.map_or(0, |blob| blob.size);
-            }
+/// Returns the total size of the `blobs` in `repo` that the quota does not count yet, and the size of the largest.
+fn added_bytes(
+    view: &View,
+    usage: &Usage,
+    repo: &RepoName,
+    blobs: &[Digest],
+) -> Result<(u64, u64), StateError> {
+    let (mut total, mut largest) = (0_u64, 0);
+    for blob in blobs {
+        if view.link(repo, blob)?.is_some() && !usage::is_counted(view, &usage.quota, repo, blob)? {
+            let size = view.blob(blob)?.map_or(0, |row| row.size);
+            (total, largest) = (total.saturating_add(size), largest.max(size));
         }
     }
-    Ok(bytes)
+    Ok((total, largest))
+}
+
+fn exceeded(usage: &Usage, remedy: &str) -> Error {
+    let (repos, used, size) = (usage.quota.repos.to_strings(), usage.used, usage.quota.size);
+    let why = format!("quota exceeded for {}: {used} of {size} bytes used; {remedy}", repos.join(", "));
+    Error::new(Problem::Denied, why)
+        .detail(json!({ "repos": repos, "used": used, "unreferenced": usage.unreferenced, "limit": size }))
 }

@@ -158,6 +158,9 @@ impl Handler {
         let streams = body.is_some() && [Method::PUT, Method::PATCH, Method::POST].contains(&head.method);
         let sender = self.authenticator.authorize(&access, &head, streams).await?;
         let request = parsed?;
+        if matches!((&request.route, &request.target), (Route::Catalog, Target::Own(_))) {
+            self.authenticator.challenge_for_catalog(&access, &sender)?;
+        }
         if head.method == Method::GET || head.method == Method::HEAD {
             return Ok(self.dispatch(&access, &sender, request, &head, body).await);
         }

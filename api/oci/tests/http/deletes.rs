@@ -123,3 +123,17 @@ async fn a_blob_that_was_deleted_here_stays_so_whatever_happens_to_it_elsewhere(
     let from_a = registry.request(Method::POST, &format!("/v2/e/blobs/uploads/?mount={digest}&from=a"));
     assert_eq!(from_a.send().await.unwrap().status(), 202, "a does not have it to give");
 }
+
+#[tokio::test]
+async fn a_conditional_delete_of_a_manifest_fails_after_a_new_tag() {
+    let registry = Registry::start().await;
+    let digest = crate::retention::digest(&registry.push_image("app", "old", "layer").await);
+    let applied = || registry.metadata.local().applied().unwrap().to_string();
+    let before = applied();
+    registry.push_image("app", "new", "layer").await;
+    for (seen, status) in [("soon".to_owned(), 400), (before, 412), (applied(), 202)] {
+        let request = registry.request(reqwest::Method::DELETE, &format!("/v2/app/manifests/{digest}"));
+        let request = request.bearer_auth(crate::support::TOKEN).header("trow-if-unchanged-since", seen);
+        assert_eq!(request.send().await.unwrap().status(), status);
+    }
+}

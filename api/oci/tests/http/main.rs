@@ -3,6 +3,7 @@
 mod peers;
 mod support;
 
+mod append;
 mod attachments;
 mod blobs;
 mod conditional;
@@ -18,7 +19,10 @@ mod manifests;
 mod model;
 mod names;
 mod pages;
+mod protection;
+mod pulls;
 mod push_order;
+mod quotas;
 mod ranges;
 mod referrers_tag;
 mod retention;

@@ -32,6 +32,12 @@ pub async fn apply(registry: &Registry, command: Command) {
     registry.metadata.propose("test", command).await.unwrap();
 }
 
+/// Sets a retention policy with these fields.
+pub async fn set_retention(registry: &Registry, fields: &str) {
+    apply(registry, Command::SetRetention { base: None, document: format!("version: 1\n{fields}").into() })
+        .await;
+}
+
 pub async fn pass(registry: &Registry, days: u64) {
     apply(registry, Command::Tick { elapsed: days * 86_400_000 }).await;
 }

@@ -309,3 +309,24 @@ async fn changes_are_made_in_the_name_of_the_caller() {
         assert_eq!(row.unwrap().unwrap().by, name);
     }
 }
+
+#[tokio::test]
+async fn the_catalog_challenges_a_caller_without_credentials_only_if_configured() {
+    for (has_users, catalog_challenge, expected) in
+        [(true, false, 200), (false, true, 200), (true, true, 401)]
+    {
+        let auth =
+            AuthSettings { users: has_users.then(|| users(4)), catalog_challenge, ..AuthSettings::default() };
+        let registry = Registry::with(Settings { auth, ..Settings::default() }).await;
+        let response = registry.get("/v2/_catalog").await;
+        assert_eq!(response.status(), expected);
+        if expected == 401 {
+            assert!(header(&response, "www-authenticate").contains("scope=\"registry:catalog:*\""));
+            let token = registry.get("/v2/token?scope=registry:catalog:*").await.text().await.unwrap();
+            let token: serde_json::Value = serde_json::from_str(&token).unwrap();
+            let request =
+                registry.request(Method::GET, "/v2/_catalog").bearer_auth(token["token"].as_str().unwrap());
+            assert_eq!(request.send().await.unwrap().status(), 200);
+        }
+    }
+}

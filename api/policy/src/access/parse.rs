@@ -224,7 +224,7 @@ fn immutable(r: &mut Reader, place: &FieldValue<'_>) -> Option<ImmutabilityRule>
         }
         Some(text.to_owned())
     });
-    Some(ImmutabilityRule { repos, tags })
+    Some(ImmutabilityRule { line: place.node.at.line, repos, tags })
 }
 
 fn list<T>(

@@ -38,6 +38,11 @@ impl Permissions {
         &self.caller
     }
 
+    /// Returns the names of the caller's groups.
+    pub fn groups(&self) -> &BTreeSet<String> {
+        &self.groups
+    }
+
     /// Returns the rules from which these permissions were computed.
     pub fn rules(&self) -> &Arc<AccessRules> {
         &self.rules

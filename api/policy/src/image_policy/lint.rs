@@ -15,11 +15,18 @@ use super::parse::{Document, Override};
 use super::pattern::{Glob, ImagePattern, Segment};
 use super::rules::Rule;
 use super::selector::Selector;
+use crate::protection::is_regex;
 
 /// The maximum number of comparisons of rules, tags and names across all namespaces, and the maximum number of
 /// warnings. They limit the work that a crafted policy can cause.
 const STEPS_MAX: usize = 500_000;
 const WARNINGS_MAX: usize = 1_000;
+
+/// Registries on which every repository name has at least two segments.
+const NESTED_REGISTRIES: [&str; 4] = ["ghcr.io", "gcr.io", "registry.gitlab.com", "public.ecr.aws"];
+
+const REGEX: &str =
+    "matches only a literal dot: patterns are not regular expressions, so use `*` instead of `.*`";
 
 /// Returns the warnings for a policy, in the order of its sections.
 pub(super) fn warnings(document: &Document) -> Vec<String> {
@@ -129,6 +136,12 @@ impl Linter {
             }
             self.warnings.extend(pattern_warning(rule));
         }
+        for tag in slice(&stated.forbid_tags).iter().map(Glob::as_str).filter(|tag| is_regex(tag)) {
+            if !self.try_spend(1) {
+                return;
+            }
+            self.warnings.push(format!("forbidTags {tag:?} {REGEX}"));
+        }
     }
 
     /// Warns about `allow` rules whose tag is denied by `forbidTags`.
@@ -186,6 +199,13 @@ fn pattern_warning(rule: &Rule) -> Option<String> {
     let Rule { pattern, rule_ref: listed, verdict, .. } = rule;
     if let Some(why) = never_matches(pattern) {
         return Some(format!("{listed} never matches: {why}"));
+    }
+    let path = pattern.segments().iter().skip(1).filter_map(|segment| match segment {
+        Segment::One(glob) => Some(glob),
+        _ => None,
+    });
+    if path.chain(pattern.tag()).any(|glob| is_regex(glob.as_str())) {
+        return Some(format!("{listed} {REGEX}"));
     }
     let [Segment::One(host), ..] = pattern.segments() else { return None };
     let bare = host.as_str().strip_suffix(":443")?;
@@ -248,6 +268,12 @@ fn never_matches(pattern: &ImagePattern) -> Option<String> {
     }
     if let ([Segment::One(name)], true) = (path, known.is_docker()) {
         return Some(format!("official Docker Hub images are named docker.io/library/{}", name.as_str()));
+    }
+    if let ([Segment::One(owner)], true) = (path, NESTED_REGISTRIES.contains(&host.as_str())) {
+        return Some(format!(
+            "repositories on {host} have an owner and a name: use {host}/{}/**",
+            owner.as_str()
+        ));
     }
     None
 }

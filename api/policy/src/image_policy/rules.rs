@@ -81,6 +81,12 @@ impl Rules {
         listed.into_iter()
     }
 
+    /// Returns the rules that deny images or have requirements.
+    pub(super) fn restricting(&self) -> impl Iterator<Item = &RuleRef> {
+        let restricts = |rule: &&Rule| rule.verdict == Verdict::Deny || rule.requirements.any();
+        self.ranked.iter().filter(restricts).map(|rule| &rule.rule_ref)
+    }
+
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.ranked.len()

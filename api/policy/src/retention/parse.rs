@@ -4,19 +4,24 @@ use std::time::Duration;
 
 use trow_api_spec::pattern::Pattern;
 
-use super::{DeleteRule, KeepRule, Quota, RepoPatterns, RetentionPolicy, Tags, Unless};
+use super::{DeleteRule, IgnoredPullers, KeepRule, Quota, RepoPatterns, RetentionPolicy, Tags, Unless};
 use crate::yaml::reader::{FieldValue, Fields, Invalid, Reader};
 use crate::yaml::{Node, Syntax, Value};
 use crate::{duration, size};
 
 /// The notice period of a rule that does not set one.
 const DEFAULT_NOTICE: Duration = Duration::from_secs(7 * 24 * 3600);
+/// The maximum length of `ignorePullsBy`, which is searched on every pull.
+const IGNORED_PULLERS_MAX: usize = 100;
+
 const EMPTY: &str = "is empty: set a value or omit the field";
 
 pub(super) fn rules(root: &Node, syntax: Syntax) -> Result<RetentionPolicy, Vec<Invalid>> {
     let mut r = Reader::new(syntax);
-    let Some(top) = r.fields(&FieldValue::new("", root), &["version", "mode", "delete", "keep", "limits"])
-    else {
+    let Some(top) = r.fields(
+        &FieldValue::new("", root),
+        &["version", "mode", "delete", "keep", "limits", "ignorePullsBy"],
+    ) else {
         return r.finish(RetentionPolicy::default());
     };
     match top.get("version") {
@@ -28,6 +33,7 @@ pub(super) fn rules(root: &Node, syntax: Syntax) -> Result<RetentionPolicy, Vec<
         delete: r.items(top.get("delete"), delete_rule),
         keep: r.items(top.get("keep"), keep_rule),
         limits: r.items(top.get("limits"), limit),
+        ignored_pullers: ignored_pullers(&mut r, &top),
     };
     r.finish(rules)
 }
@@ -95,6 +101,24 @@ fn limit(r: &mut Reader, place: FieldValue<'_>) -> Option<Quota> {
     r.require(&fields, "repos", "list the repositories that share the quota");
     r.require(&fields, "size", "specify a size such as 50GiB");
     repos(r, &fields).zip(size(r, &fields)).map(|(repos, size)| Quota { repos, size })
+}
+
+fn ignored_pullers(r: &mut Reader, top: &Fields<'_>) -> IgnoredPullers {
+    let expected = "a user, robot+NAME, ISSUER:SUBJECT, group:NAME or anonymous";
+    let is_valid = |text: &str| match text.strip_prefix("group:") {
+        Some(group) => crate::access::is_valid_name(group),
+        None => text.len() <= 512 && text.contains(|c| c != '*'),
+    };
+    let names = patterns(r, top, "ignorePullsBy", expected, |text| is_valid(text).then(|| text.to_owned()))
+        .unwrap_or_default();
+    if let Some(list) = top.get("ignorePullsBy").filter(|_| names.len() > IGNORED_PULLERS_MAX) {
+        r.error(
+            &list.field,
+            list.node.at,
+            format!("must not have more than {IGNORED_PULLERS_MAX} entries: use a group"),
+        );
+    }
+    IgnoredPullers(names)
 }
 
 fn repos(r: &mut Reader, fields: &Fields<'_>) -> Option<RepoPatterns> {

@@ -60,6 +60,6 @@ pub fn in_use_message(view: &View, repo: &RepoName, digest: &Digest) -> Result<O
     }
     let names = names.into_iter().collect::<Vec<_>>().join(", ");
     Ok((!names.is_empty()).then(|| {
-        format!("{repo}@{digest} is used by {names}; use `trow delete --force` to delete it anyway")
+        format!("{repo}@{digest} is used by {names}; an administrator can delete it anyway with `trow delete --force`")
     }))
 }

@@ -8,6 +8,10 @@ use trow_raft_types::Digest;
 pub const SIGNATURES_MAX: usize = 64;
 /// Maximum size of a base64-encoded signature, in bytes. An 8192-bit RSA signature takes 1,368.
 pub const SIGNATURE_MAX: usize = 2048;
+/// Maximum total size of the payloads and bundles read from each location of an image's signatures, in bytes.
+pub const SIGNATURE_BYTES_MAX: u64 = 2 << 20;
+/// Maximum size of a manifest with signatures, in bytes.
+pub const SIGNATURE_MANIFEST_MAX: u64 = 1 << 20;
 
 /// A signature that refers to the image but has not been verified against a key yet.
 #[derive(Debug, PartialEq, Eq)]

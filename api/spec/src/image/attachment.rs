@@ -88,6 +88,11 @@ impl Subject {
         Subject::from_tag_name(tag).filter(|subject| !subject.matches(target))
     }
 
+    /// Returns the digest, unless it was truncated.
+    pub fn digest(&self) -> Option<Digest> {
+        Digest::new(self.algorithm, &self.bytes).ok()
+    }
+
     /// Returns whether this subject identifies the manifest `digest`.
     pub fn matches(&self, digest: &Digest) -> bool {
         digest.algorithm() == self.algorithm && digest.as_bytes().starts_with(&self.bytes)
@@ -139,7 +144,7 @@ pub fn cosign_tags(digest: &Digest) -> impl Iterator<Item = Tag> + use<> {
 
 /// Returns whether all layers of a manifest are cosign signatures, attestations or SBOMs. Such a manifest has an
 /// image config and no `subject`, so only its layers distinguish it from an image once its tag has moved.
-pub(super) fn has_only_cosign_layers(manifest: &[u8]) -> bool {
+pub fn has_only_cosign_layers(manifest: &[u8]) -> bool {
     let manifest: serde_json::Value = serde_json::from_slice(manifest).unwrap_or_default();
     let is_cosign = |layer: &serde_json::Value| {
         layer["mediaType"]

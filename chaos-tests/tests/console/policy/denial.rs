@@ -36,7 +36,7 @@ pub(super) async fn is_explained(browser: &Browser, site: &Site, webhooks: &[Web
     ensure!(data["revision"] == document(site, "policy").await?["revision"], "{data}");
 
     browser.log_in(&site.url(0), "alice", PASSWORD).await?;
-    browser.press("Policy").await?;
+    browser.press("Admission").await?;
     shows(browser, "h1", &["2 workloads were denied"]).await?;
     shows(browser, ".lede", &["The policy is enforced"]).await?;
     shows(browser, "#denied tbody tr", &["payments", "Pod ledger", CHECKOUT, "a digest is required", "2×"])

@@ -25,7 +25,7 @@ pub(super) async fn names_what_changes(browser: &Browser, site: &Site, webhooks:
     review(&webhooks[1], "ops", "job", "trow.test/other/app:1").await?;
 
     browser.log_in(&site.url(0), "alice", PASSWORD).await?;
-    browser.press("Policy").await?;
+    browser.press("Admission").await?;
     browser.press("Edit policy").await?;
     ensure!(browser.value("textarea").await? == POLICY);
     let (first, second) = (browser.tab().await?, browser.new_tab().await?);

@@ -30,10 +30,14 @@ impl Writer {
         // From this level, the stored policy has a closing `---`, which earlier versions cannot parse.
         let level = cluster.admin.status(&cluster.nodes[0].client()).await?["level"].as_u64();
         let end = if level >= Some(trow_raft_types::command::SYNTAX_LEVEL.into()) { "\n---\n" } else { "" };
-        std::fs::write(&file, format!("{policy}{end}"))?;
         let file = file.to_str().context("a path of text")?;
-        let (code, _, error) = cluster.admin.run(&cluster.nodes[0].client, &["policy", "set", file]).await?;
-        ensure!(code == 0, "trow policy set: {error}");
+        // The first one becomes an earlier revision.
+        for text in ["version: 1\n".to_owned(), format!("{policy}{end}")] {
+            std::fs::write(file, text)?;
+            let (code, _, error) =
+                cluster.admin.run(&cluster.nodes[0].client, &["policy", "set", file]).await?;
+            ensure!(code == 0, "trow policy set: {error}");
+        }
 
         let repo = "team/signed";
         let image = self.image(repo, "signed", 2_000, &["v1"]).await?;

@@ -145,6 +145,14 @@ impl Writer {
         }
         let status = cluster.admin.status(&client).await?;
         self.record.level = status["level"].as_u64().context("a level")?;
+        if self.record.level >= trow_raft_types::command::HISTORY_LEVEL.into() {
+            let history = administered(&client, "/-/trow/v1/policy/history", &self.token).await?;
+            let earlier = format!("/-/trow/v1/policy?revision={}", history["revisions"][1]["revision"]);
+            let document = administered(&client, &earlier, &self.token).await?;
+            self.record
+                .administered
+                .extend([("/-/trow/v1/policy/history".to_owned(), history), (earlier, document)]);
+        }
         self.record.authority = Hooks::of(cluster).await?.bundle;
         Ok(())
     }

@@ -61,6 +61,7 @@ data:
 
     [auth]
       anonymous_pull = true
+      catalog_challenge = true
       htpasswd = "/config/htpasswd"
       login_life = "1h"
 
@@ -82,8 +83,16 @@ data:
       [events.flux]
         repos = ["team-a/**"]
         secret_file = "/event-secret-flux/token"
+        tags = ["*"]
         types = ["image.pushed"]
         url = "http://webhook-receiver.flux-system/hook/0123"
+      [events.scanner]
+        artifact_types = ["", "application/vnd.oci.image.config.v1+json"]
+        attachments = false
+        media_types = ["application/vnd.oci.image.*"]
+        origin = "trow.example.com"
+        token_file = "/event-token-scanner/token"
+        url = "https://scanner.example.com/events"
 
     [kubernetes]
       roles = false
@@ -470,6 +479,7 @@ spec:
             stdout = true
           [auth]
             anonymous_pull = true
+            catalog_challenge = true
             htpasswd = "/config/htpasswd"
             login_life = "1h"
           [cache]
@@ -488,8 +498,16 @@ spec:
             [events.flux]
               repos = ["team-a/**"]
               secret_file = "/event-secret-flux/token"
+              tags = ["*"]
               types = ["image.pushed"]
               url = "http://webhook-receiver.flux-system/hook/0123"
+            [events.scanner]
+              artifact_types = ["", "application/vnd.oci.image.config.v1+json"]
+              attachments = false
+              media_types = ["application/vnd.oci.image.*"]
+              origin = "trow.example.com"
+              token_file = "/event-token-scanner/token"
+              url = "https://scanner.example.com/events"
           [kubernetes]
             roles = false
             set = "trow"
@@ -614,6 +632,9 @@ spec:
             - name: event-secret-flux
               mountPath: /event-secret-flux
               readOnly: true
+            - name: event-token-scanner
+              mountPath: /event-token-scanner
+              readOnly: true
       volumes:
         - name: config
           configMap:
@@ -641,6 +662,13 @@ spec:
         - name: event-secret-flux
           secret:
             secretName: flux-token
+            # With explicit items, a missing key delays the Pod and is reported in an event.
+            items:
+              - key: token
+                path: token
+        - name: event-token-scanner
+          secret:
+            secretName: scanner-token
             # With explicit items, a missing key delays the Pod and is reported in an event.
             items:
               - key: token
@@ -781,6 +809,7 @@ spec:
             stdout = true
           [auth]
             anonymous_pull = true
+            catalog_challenge = true
             htpasswd = "/config/htpasswd"
             login_life = "1h"
           [cache]
@@ -799,8 +828,16 @@ spec:
             [events.flux]
               repos = ["team-a/**"]
               secret_file = "/event-secret-flux/token"
+              tags = ["*"]
               types = ["image.pushed"]
               url = "http://webhook-receiver.flux-system/hook/0123"
+            [events.scanner]
+              artifact_types = ["", "application/vnd.oci.image.config.v1+json"]
+              attachments = false
+              media_types = ["application/vnd.oci.image.*"]
+              origin = "trow.example.com"
+              token_file = "/event-token-scanner/token"
+              url = "https://scanner.example.com/events"
           [kubernetes]
             roles = false
             set = "trow"
@@ -880,6 +917,9 @@ spec:
             - name: event-secret-flux
               mountPath: /event-secret-flux
               readOnly: true
+            - name: event-token-scanner
+              mountPath: /event-token-scanner
+              readOnly: true
       volumes:
         - name: data
           emptyDir: {}
@@ -915,6 +955,13 @@ spec:
         - name: event-secret-flux
           secret:
             secretName: flux-token
+            # With explicit items, a missing key delays the Pod and is reported in an event.
+            items:
+              - key: token
+                path: token
+        - name: event-token-scanner
+          secret:
+            secretName: scanner-token
             # With explicit items, a missing key delays the Pod and is reported in an event.
             items:
               - key: token

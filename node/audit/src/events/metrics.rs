@@ -13,6 +13,7 @@ pub(super) struct Metrics {
     failures: Family<Labels, Counter>,
     gaps: Family<Labels, Counter>,
     waiting: Family<Labels, Gauge>,
+    set_aside: Family<Labels, Gauge>,
 }
 
 /// The metrics of one sink.
@@ -21,6 +22,7 @@ pub(super) struct SinkMetrics {
     pub failures: Counter,
     pub gaps: Counter,
     pub waiting: Gauge,
+    pub set_aside: Gauge,
 }
 
 impl Metrics {
@@ -32,12 +34,15 @@ impl Metrics {
         let help =
             "Timestamp of the oldest undelivered event; 0 if there is none or this node is not the leader";
         registry.register("trow_events_waiting_since_timestamp_seconds", help, self.waiting.clone());
+        let help = "Rejected events that are retried out of order; 0 if this node is not the leader";
+        registry.register("trow_events_set_aside", help, self.set_aside.clone());
     }
 
     pub(super) fn for_sink(&self, receiver: &str) -> SinkMetrics {
         let labels = [("receiver", receiver.to_owned())];
         let counter = |family: &Family<Labels, Counter>| family.get_or_create(&labels).clone();
         let (sent, failures, gaps) = (counter(&self.sent), counter(&self.failures), counter(&self.gaps));
-        SinkMetrics { sent, failures, gaps, waiting: self.waiting.get_or_create(&labels).clone() }
+        let gauge = |family: &Family<Labels, Gauge>| family.get_or_create(&labels).clone();
+        SinkMetrics { sent, failures, gaps, waiting: gauge(&self.waiting), set_aside: gauge(&self.set_aside) }
     }
 }

@@ -1,6 +1,6 @@
 //! An event sink's configuration and HTTP client.
 //!
-//! **Invariant:** the secret, and the path and query of the URL, never appear in a log line or an error.
+//! **Invariant:** the secret, the token, and the path and query of the URL, never appear in a log line or an error.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -8,8 +8,8 @@ use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
-use http::HeaderValue;
-use http::header::{CONTENT_TYPE, RETRY_AFTER};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
+use http::{HeaderValue, StatusCode};
 use reqwest::{Client, Url};
 use rustls::pki_types::CertificateDer;
 use sha2::Sha256;
@@ -20,6 +20,8 @@ use trow_api_admin::audit::filter::RepoFilter;
 use trow_api_admin::text::with_causes;
 use trow_blobs::store::blocking;
 use trow_tls::{server_certificate, trusted_certificates, watch};
+
+use super::filter::ImageFilter;
 
 /// The timeout for a sink's response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,6 +37,12 @@ pub struct EventSinkSettings {
     pub types: Vec<String>,
     /// The repositories whose events are sent.
     pub repos: Vec<RepoFilter>,
+    /// Further conditions on the events of images.
+    pub images: ImageFilter,
+    /// The file with the bearer token.
+    pub token_file: Option<PathBuf>,
+    /// The value of the `WebHook-Request-Origin` header.
+    pub origin: Option<HeaderValue>,
     /// The file with the secret for signing events.
     pub secret_file: Option<PathBuf>,
     /// Whether the secret itself is sent too.
@@ -90,16 +98,44 @@ pub fn read_secret(path: &Path) -> Result<HeaderValue, String> {
     Ok(secret)
 }
 
+/// Reads a bearer token, and returns the value of the `Authorization` header.
+///
+/// # Errors
+/// Returns a message that explains why the file is unusable.
+pub fn read_token(path: &Path) -> Result<HeaderValue, String> {
+    let secret = read_secret(path)?;
+    let token = secret.as_bytes();
+    let token = token.strip_prefix("\u{feff}".as_bytes()).unwrap_or(token).trim_ascii();
+    let header = HeaderValue::from_bytes(&[b"Bearer ", token].concat()).ok();
+    let header = header.filter(|_| !token.is_empty() && token.iter().all(u8::is_ascii_graphic));
+    let mut header =
+        header.ok_or_else(|| format!("{} must contain only the token, without `Bearer`", path.display()))?;
+    header.set_sensitive(true);
+    Ok(header)
+}
+
+/// What a failed delivery attempt says about the sink.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Failure {
+    /// The sink cannot accept any event now.
+    Outage,
+    /// The sink may accept other events. Flux returns 500 if its filter fails for one event.
+    Rejected,
+    /// The sink has been retired, and must not be sent further events.
+    Gone,
+}
+
 /// A failed delivery attempt.
 #[derive(Debug)]
 pub(super) struct DeliveryError {
     pub why: String,
     pub retry_after: Option<Duration>,
+    pub kind: Failure,
 }
 
 impl From<String> for DeliveryError {
     fn from(why: String) -> DeliveryError {
-        DeliveryError { why, retry_after: None }
+        DeliveryError { why, retry_after: None, kind: Failure::Outage }
     }
 }
 
@@ -112,20 +148,25 @@ pub(super) struct EventSink {
 #[derive(Default)]
 struct LoadedFiles {
     secret: Option<HeaderValue>,
+    token: Option<HeaderValue>,
     cas: Option<Vec<CertificateDer<'static>>>,
     client: Option<Client>,
     problem: Option<String>,
 }
 
-/// The results of reading the secret file and the CA file, where configured.
-type FileContents =
-    (Option<Result<HeaderValue, String>>, Option<Result<Vec<CertificateDer<'static>>, String>>);
+/// The results of reading the files that are configured.
+struct FileContents {
+    secret: Option<Result<HeaderValue, String>>,
+    token: Option<Result<HeaderValue, String>>,
+    cas: Option<Result<Vec<CertificateDer<'static>>, String>>,
+}
 
 fn read_files(settings: &EventSinkSettings) -> FileContents {
-    (
-        settings.secret_file.as_deref().map(read_secret),
-        settings.ca_file.as_deref().map(trusted_certificates::read),
-    )
+    FileContents {
+        secret: settings.secret_file.as_deref().map(read_secret),
+        token: settings.token_file.as_deref().map(read_token),
+        cas: settings.ca_file.as_deref().map(trusted_certificates::read),
+    }
 }
 
 impl EventSink {
@@ -152,6 +193,12 @@ impl EventSink {
                 request = request.header("X-Webhook-Secret", secret);
             }
         }
+        if let Some(token) = &kept.token {
+            request = request.header(AUTHORIZATION, token);
+        }
+        if let Some(origin) = &self.settings.origin {
+            request = request.header("WebHook-Request-Origin", origin);
+        }
         // The response body is not read, because it may echo the URL.
         let reply = request.send().await.map_err(|error| with_causes(&error.without_url()))?;
         if reply.status().is_success() {
@@ -159,15 +206,28 @@ impl EventSink {
         }
         let retry_after =
             reply.headers().get(RETRY_AFTER).and_then(|value| parse_retry_after(value.to_str().ok()?));
-        Err(DeliveryError { why: format!("the endpoint returned {}", reply.status()), retry_after })
+        let kind = match reply.status() {
+            StatusCode::GONE => Failure::Gone,
+            status
+                if matches!(status.as_u16(), 0..=399 | 401 | 407 | 408 | 429 | 502..=504)
+                    || retry_after.is_some() =>
+            {
+                Failure::Outage
+            }
+            _ => Failure::Rejected,
+        };
+        Err(DeliveryError { why: format!("the endpoint returned {}", reply.status()), retry_after, kind })
     }
 }
 
 impl LoadedFiles {
-    fn update(&mut self, receiver: &str, (secret, cas): FileContents) {
+    fn update(&mut self, receiver: &str, FileContents { secret, token, cas }: FileContents) {
         let mut problem = None;
         if let Some(Ok(secret)) = secret.map(|read| read.map_err(|why| problem = Some(why))) {
             self.secret = Some(secret);
+        }
+        if let Some(Ok(token)) = token.map(|read| read.map_err(|why| problem = Some(why))) {
+            self.token = Some(token);
         }
         if let Some(Ok(cas)) = cas.map(|read| read.map_err(|why| problem = Some(why)))
             && self.cas.as_ref() != Some(&cas)
@@ -184,6 +244,7 @@ impl LoadedFiles {
     /// or to an untrusted server.
     fn client(&mut self, settings: &EventSinkSettings) -> Result<Client, String> {
         if settings.secret_file.is_some() != self.secret.is_some()
+            || settings.token_file.is_some() != self.token.is_some()
             || settings.ca_file.is_some() != self.cas.is_some()
         {
             return Err(self.problem.clone().unwrap_or_default());

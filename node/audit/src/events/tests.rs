@@ -1,6 +1,7 @@
 //! Deliveries from real trails to a receiver on loopback.
 
 mod consumers;
+mod rejections;
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -50,6 +51,9 @@ impl Hook {
             url: self.url.parse().unwrap(),
             types: vec![kind::PUSHED.to_owned(), kind::GAP.to_owned()],
             repos: vec!["**".to_owned().try_into().unwrap()],
+            images: Default::default(),
+            token_file: None,
+            origin: None,
             secret_file: secret_file.map(Path::to_owned),
             send_secret: false,
             proxy: None,
@@ -70,11 +74,19 @@ impl Hook {
 
 /// Delivers the entries up to `through`, with the first of `nodes` as the leader.
 async fn deliver(settings: EventSinkSettings, nodes: &[Option<&Node>], through: u64) -> metrics::SinkMetrics {
-    let (receiver, position, trails) = (&EventSink::new(settings), &Position::at(0), &trails(nodes));
+    let (receiver, position, trails) =
+        (&EventSink::new(settings), &Position::new(0, Events::new()), &trails(nodes));
     let meters = Metrics::default();
     let (audit, meter) = (&*nodes[0].unwrap().audit, meters.for_sink("hook"));
-    let delivery =
-        Delivery { receiver, position, trails, audit, meter, member_timeout: Duration::from_secs(1) };
+    let delivery = Delivery {
+        receiver,
+        position,
+        trails,
+        audit,
+        meter,
+        member_timeout: Duration::from_secs(1),
+        can_set_aside: &|| true,
+    };
     let applied = watch::channel(through).1;
     tokio::time::timeout(BOUND, delivery.run(applied)).await.unwrap();
     assert_eq!(position.passed.load(Relaxed), through);
@@ -93,7 +105,7 @@ async fn an_event_is_repeated_after_the_pause_that_is_asked_for_and_later_ones_w
 #[test]
 fn pauses_double_from_a_second_to_five_minutes() {
     let pause =
-        |failures, asked: Option<u64>| delivery::backoff(failures, asked.map(Duration::from_secs)).as_secs();
+        |failures, asked: Option<u64>| queue::backoff(failures, asked.map(Duration::from_secs)).as_secs();
     assert_eq!([0, 1, 2, 8, 9, u32::MAX].map(|failures| pause(failures, None)), [1, 2, 4, 256, 300, 300]);
     assert_eq!([0, 900, u64::MAX].map(|asked| pause(0, Some(asked))), [1, 900, 3600]);
     assert!(sink::parse_retry_after("Fri, 31 Dec 9999 23:59:59 GMT").is_some());

@@ -39,6 +39,8 @@ pub struct Login {
 pub struct Registry {
     client: Client,
     user_and_password: Option<(String, String)>,
+    /// Whether the registry is asked not to count requests as pulls for retention.
+    pub ignores_pulls: bool,
 }
 
 impl Login {
@@ -57,8 +59,11 @@ impl Login {
             Err(error) => Err(Failure::Usage(format!("--password-file {}: {error}", file.display()))),
         };
         let password = self.password_file.as_ref().map(read).transpose()?;
-        let registry =
-            Registry { client: self.server.client()?, user_and_password: self.user.clone().zip(password) };
+        let registry = Registry {
+            client: self.server.client()?,
+            user_and_password: self.user.clone().zip(password),
+            ignores_pulls: false,
+        };
         // 401 is not an error here, since a registry that allows anonymous pulls also returns it.
         match registry.with_timeout(registry.request(Method::GET, "").send()).await?.status() {
             StatusCode::NOT_FOUND => Err(registry.client.response_error(StatusCode::NOT_FOUND, b"").into()),
@@ -84,7 +89,10 @@ impl Registry {
     /// Builds a request for `path` under `/v2/`.
     fn request(&self, method: Method, path: &str) -> RequestBuilder {
         let url = format!("{}/v2/{path}", self.client.base.as_str().trim_end_matches('/'));
-        let request = self.client.http.request(method, url).timeout(STREAM_MAX);
+        let mut request = self.client.http.request(method, url).timeout(STREAM_MAX);
+        if self.ignores_pulls {
+            request = request.header(trow_api_oci::http::headers::IGNORE_PULL, "1");
+        }
         match (&self.user_and_password, &self.client.token) {
             (Some((user, password)), _) => request.basic_auth(user, Some(password)),
             (None, Some(token)) => token.authenticate(request),

@@ -16,6 +16,8 @@ const REVISION_LINE_MAX: usize = 256;
 pub(crate) struct PolicyFile {
     /// The text as it is stored, without the revision line.
     pub(crate) text: String,
+    /// The revision that the file was saved from.
+    pub(crate) revision: Option<u64>,
     has_revision: bool,
 }
 
@@ -27,9 +29,11 @@ impl PolicyFile {
     fn new(text: String) -> PolicyFile {
         match text.trim_start_matches('\u{feff}').split_once('\n') {
             Some((first, rest)) if first.starts_with(REVISION) && first.len() < REVISION_LINE_MAX => {
-                PolicyFile { text: rest.to_owned(), has_revision: true }
+                let revision =
+                    first[REVISION.len()..].split(',').next().and_then(|number| number.trim().parse().ok());
+                PolicyFile { text: rest.to_owned(), revision, has_revision: true }
             }
-            _ => PolicyFile { text, has_revision: false },
+            _ => PolicyFile { text, revision: None, has_revision: false },
         }
     }
 

@@ -2,12 +2,14 @@
 
 use maud::{Markup, html};
 use trow_api_admin::audit::record::{AuditRecord, PREFIX, RecordData, kind};
+use trow_api_policy::access::ClusterPermission;
 
+use crate::PageRequest;
 use crate::markup::{self, State};
 
-pub(super) fn row(line: &AuditRecord<'_>) -> Markup {
+pub(super) fn row(visit: &PageRequest, line: &AuditRecord<'_>) -> Markup {
     let RecordData { who, from, node, count, .. } = &line.data;
-    let (did, what) = (action_cell(line), target_cell(line));
+    let (did, what) = (action_cell(line), target_cell(visit, line));
     let times = html! { @if let Some(count) = count { (markup::number(*count)) "× more" } };
     html! {
         tr {
@@ -46,13 +48,14 @@ fn action_cell(line: &AuditRecord<'_>) -> Markup {
         (kind::MEMBER, "joined", _) => "added node",
         (kind::MEMBER, "draining", _) => "started draining",
         (kind::ROBOT, "rotated", _) => "rotated secret of",
+        (kind::ADMIN | kind::USER, action, _) => return html! { (action.replace('-', " ")) },
         (kind, "", _) => kind.strip_prefix(PREFIX).unwrap_or(kind),
         (_, action, _) => action,
     };
     html! { (words) }
 }
 
-fn target_cell(line: &AuditRecord<'_>) -> Markup {
+fn target_cell(visit: &PageRequest, line: &AuditRecord<'_>) -> Markup {
     let RecordData { repository, tag, digest, image, reason, revision, action, .. } = &line.data;
     html! {
         @match &*line.kind {
@@ -60,7 +63,18 @@ fn target_cell(line: &AuditRecord<'_>) -> Markup {
             _ if tag.is_empty() && !digest.is_empty() => { (repository) "@" (markup::short_digest(digest)) },
             _ => bdi { (line.subject) },
         }
-        @if let Some(revision) = revision.filter(|_| action == "set") { span.soft { ", revision " (revision) } }
+        @if let Some(revision) = revision.filter(|_| action == "set") {
+            @if line.subject != "roles" && visit.may_cluster(ClusterPermission::View) {
+                @let link = visit.link("activity/revision", &[("of", &line.subject), ("revision", &revision.to_string())]);
+                ", " a href=(link) { "revision " (revision) }
+            } @else {
+                span.soft { ", revision " (revision) }
+            }
+        }
+        @if let Some(groups) = &line.data.groups {
+            span.soft { @if groups.is_empty() { ", in no group" } @else { ", in " (markup::list(groups)) } }
+        }
+        @if line.data.outcome == "unknown" { span.soft { ", interrupted" } }
         @if action == "retention" { span.soft { ", by a retention rule" } }
         @if image.is_empty() && !reason.is_empty() { " " bdi.soft { (reason) } }
     }

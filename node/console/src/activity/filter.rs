@@ -9,13 +9,17 @@ use crate::{PageRequest, markup};
 type ActionOption = (&'static str, &'static str, &'static [&'static str]);
 
 const ACTION_OPTIONS: [ActionOption; 8] = [
-    ("", "all except pulls", &["image.pushed", "image.deleted", "*.changed", "login.*", "*.denied"]),
+    (
+        "",
+        "all except pulls",
+        &["image.pushed", "image.deleted", "*.changed", "admin.*", "login.*", "*.denied"],
+    ),
     ("pulls", "pulls", &["image.pulled"]),
     ("pushes", "pushes", &["image.pushed"]),
     ("deletions", "deletions", &["image.deleted"]),
     ("logins", "logins and access denials", &["login.*", "access.denied"]),
     ("admission", "admission denials", &["admission.denied"]),
-    ("cluster", "configuration changes", &["*.changed"]),
+    ("cluster", "configuration changes", &["*.changed", "admin.*"]),
     ("all", "everything", &[]),
 ];
 const SINCE: [(&str, &str); 3] = [("24h", "24 hours"), ("7d", "7 days"), ("90d", "90 days")];

@@ -9,10 +9,11 @@ use http::{Request, Response, StatusCode, header};
 use maud::{Markup, html};
 use trow_api_admin::endpoints::browse::GetImage;
 use trow_api_admin::types::browse::ImageDetails;
+use trow_api_oci::http::headers::IF_UNCHANGED_SINCE;
 use trow_api_policy::access::ClusterPermission;
 use trow_raft_types::{Digest, Reference};
 
-use super::{ImageName, breadcrumbs, display_name, pullers, pushed, repo_link, short};
+use super::{ImageName, breadcrumbs, deleted, display_name, pullers, pushed, repo_link, short};
 use crate::markup::{self, counted, number};
 use crate::{Failure, Page, PageRequest, Reply};
 
@@ -210,13 +211,15 @@ async fn execute(visit: &PageRequest, name: &ImageName, change: Change) -> Resul
     match change {
         Change::DeleteTag => send(visit, name, if_unmoved(delete), nothing).await?,
         Change::DeleteImage => {
-            // `/v2` has no precondition for this, so a tag added right after this check is still deleted.
+            // The check sees every change up to this index, and the deletion is rejected after any later one.
+            let checked =
+                visit.console().node.metadata().local().applied().map_err(trow_api_spec::Error::from)?;
             let now: ImageDetails = visit.call(GetImage { name: name.target() }).await?;
             if visit.field("tags") != Some(tags_fingerprint(&now).as_str()) {
                 let why = "The image's tags were changed by someone else. Reload and try again";
                 return Err(Failure::Other(StatusCode::CONFLICT, why.to_owned()));
             }
-            send(visit, name, delete, nothing).await?
+            send(visit, name, delete.header(IF_UNCHANGED_SINCE, checked), nothing).await?
         }
         Change::RollBack(to) => {
             let (head, manifest) = send(visit, name, Request::get(path(&to)), nothing).await?.into_parts();
@@ -236,8 +239,8 @@ async fn execute(visit: &PageRequest, name: &ImageName, change: Change) -> Resul
     let main = html! {
         (breadcrumbs(visit, Some(&name.repo)))
         h1 { (headline) }
-        p.lede { "An administrator can restore it within the " code { "gc.grace" } " period:" }
-        (markup::copy("", &format!("trow undelete {}", name.full())))
+        p.lede { "It can be restored within the " code { "gc.grace" } " period." }
+        (deleted::restore_offer(visit, name))
         p.acts {
             a href=(repo_link(visit, &name.repo)) { "View repository" }
             @if matches!(change, Change::DeleteTag) { a href=(name.with(Reference::Digest(seen)).link(visit, &[])) { "View image" } }

@@ -1,5 +1,6 @@
 //! The image page: pull commands and image details.
 
+mod config;
 mod parts;
 mod states;
 
@@ -9,15 +10,20 @@ use trow_api_admin::types::browse::{IMAGE, ImageDetails};
 use trow_api_policy::access::ClusterPermission;
 use trow_raft_types::Reference;
 
-use super::{ImageName, artifact_label, breadcrumbs, commands, pullers, pushed};
+use super::expiring::Expiring;
+use super::{ImageName, artifact_label, breadcrumbs, commands, deleted, immutable_mark, pullers, pushed};
 use crate::markup::{self, counted, number};
 use crate::{Failure, Page, PageRequest};
 
 pub(super) async fn page(visit: &PageRequest, name: &ImageName) -> Result<Page, Failure> {
     let request = GetImage { name: name.target() };
     let (detail, may_run) = tokio::join!(visit.call(request.clone()), states::policy_decision(visit, name));
-    let detail = detail?;
-    let main = main(visit, name, &detail, may_run.filter(|_| detail.image.kind == IMAGE));
+    let detail = match detail {
+        Ok(detail) => detail,
+        Err(error) => return deleted::page(visit, &name.target(), error).await,
+    };
+    let expiring = Expiring::fetch(visit, name.target()).await;
+    let main = main(visit, name, &detail, may_run.filter(|_| detail.image.kind == IMAGE), &expiring);
     let page =
         super::page(format!("{}{}", name.repo, name.short_suffix()), main).json(&request).stale(detail.stale);
     if !visit.may_cluster(ClusterPermission::Audit) {
@@ -27,26 +33,33 @@ pub(super) async fn page(visit: &PageRequest, name: &ImageName) -> Result<Page, 
     Ok(page.defer(async move { pullers::section(&pullers::fetch(&visit, &name).await) }))
 }
 
-fn main(visit: &PageRequest, name: &ImageName, detail: &ImageDetails, may_run: Option<Markup>) -> Markup {
-    let image = &detail.image;
+fn main(
+    visit: &PageRequest,
+    name: &ImageName,
+    detail: &ImageDetails,
+    may_run: Option<Markup>,
+    expiring: &Expiring,
+) -> Markup {
+    let (image, platform) = (&detail.image, parts::chosen(visit, detail));
+    let config = platform.and_then(|one| one.inside.as_ref()?.config.as_ref());
+    let immutable = visit.permissions().rules().immutable_tags(&name.repo);
+    let is_immutable = matches!(&name.reference, Reference::Tag(tag) if immutable.contains(tag));
     html! {
         (breadcrumbs(visit, Some(&name.repo)))
-        h1 { (markup::repo_name(name.repo.as_str())) (name.short_suffix()) }
+        h1 { (markup::repo_name(name.repo.as_str())) (name.short_suffix()) @if is_immutable { " " (immutable_mark()) } }
         p.lede { (summary(visit, name, detail)) }
+        (config::source(&detail.annotations, config))
         (markup::update_notice(&image.digest.hex()))
         p.states { (states::signed(detail)) @if let Some(may_run) = may_run { (may_run) } (states::replication(detail)) }
+        (expiring.remark())
         h2 { "Pull commands" }
         (commands::pull(visit, name, &image.digest, &image.kind))
         (parts::platforms_and_layers(visit, name, detail))
         @if !detail.attached.is_empty() || !detail.moves.is_empty() {
             div.two { (attached(visit, name, detail)) (tag_history(visit, name, detail)) }
         }
-        @if !detail.annotations.is_empty() {
-            h2 { "Annotations" }
-            table.keyed { tbody { @for (key, value) in &detail.annotations {
-                tr { th.wrap.soft scope="row" { (key) } td.wrap { (value) } }
-            } } }
-        }
+        @if let Some(config) = config { (config::section(platform.and_then(|one| one.platform.as_deref()), config)) }
+        (config::pairs("Annotations", &detail.annotations))
         @if visit.is_logged_in() { (actions(visit, name, detail)) }
     }
 }
@@ -131,6 +144,7 @@ fn tag_history(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> 
 fn actions(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Markup {
     let (may, image) = (&detail.may, &detail.image);
     html! {
+        @if may.delete_tag || may.delete_image || may.why_not.is_some() { h2 { "Delete" } }
         @if may.delete_tag || may.delete_image {
             p.acts {
                 @if may.delete_tag { a href=(name.link(visit, &[("do", "delete-tag")])) { "Delete the tag " (name.reference) } }

@@ -4,19 +4,26 @@ use maud::{Markup, html};
 use trow_api_admin::endpoints::browse::ListRepositories;
 use trow_api_admin::types::browse::{RepositoryList, RepositorySummary};
 use trow_api_policy::access::{ClusterPermission, Verb};
-use trow_raft_types::Digest;
+use trow_raft_types::{Digest, RepoName};
 
-use super::{commands, pushed, repo_link};
+use super::{breadcrumbs, commands, pushed, quotas, repo_link};
 use crate::markup::{self, State, counted, number};
 use crate::{Failure, Page, PageRequest};
 
 const WEEK_MS: u64 = 7 * 24 * 3_600_000;
 
-pub(super) async fn page(visit: &PageRequest) -> Result<Page, Failure> {
-    let after = visit.field("after").map(str::to_owned);
-    let request = ListRepositories { order: visit.choice("order")?, after, ..ListRepositories::default() };
-    let repos = visit.call(request.clone()).await?;
-    let main = if repos.total == 0 { empty(visit) } else { list(visit, &repos) };
+/// Lists all repositories, or only the repositories below `prefix`.
+pub(super) async fn page(visit: &PageRequest, prefix: Option<&RepoName>) -> Result<Page, Failure> {
+    let (after, pattern) =
+        (visit.field("after").map(str::to_owned), prefix.map(|prefix| format!("{prefix}/*")));
+    let request = ListRepositories { order: visit.choice("order")?, after, pattern, n: None };
+    let (repos, quotas) = tokio::join!(visit.call(request.clone()), quotas::section(visit, None));
+    let repos = repos?;
+    let main = html! {
+        @if prefix.is_some() { (breadcrumbs(visit, prefix)) }
+        @if repos.total == 0 { (empty(visit)) } @else { (list(visit, &repos)) }
+        (quotas)
+    };
     Ok(super::page("Images", main).json(&request).stale(repos.stale))
 }
 
@@ -60,7 +67,7 @@ fn list(visit: &PageRequest, repos: &RepositoryList) -> Markup {
                 th.wide-only scope="col" { "Newest tag" }
                 (column(visit, "Pushed", "pushed", "wide-only"))
                 (column(visit, "Tags", "tags", "n wide-only"))
-                (column(visit, "Size", "size", "n"))
+                (column(visit, "Size", "total_size", "n"))
                 (column(visit, "Pulls in 7 days", "pulls", "n wide-only"))
             } }
             tbody { @for repo in &repos.repos { (row(visit, repo)) } }
@@ -94,7 +101,7 @@ fn column(visit: &PageRequest, label: &str, order: &str, class: &str) -> Markup 
     let (direction, arrow) = if order == "name" { ("ascending", " ↑") } else { ("descending", " ↓") };
     html! {
         th scope="col" class=(class) aria-sort=[is_current.then_some(direction)] {
-            a href=(visit.link("images/", &[("order", order)])) { (label) @if is_current { (arrow) } }
+            a href=(visit.link(visit.path(), &[("order", order)])) { (label) @if is_current { (arrow) } }
         }
     }
 }
@@ -116,7 +123,7 @@ fn row(visit: &PageRequest, repo: &RepositorySummary) -> Markup {
             }
             td.wide-only { @if let Some(when) = &when { (when) } }
             td.n.wide-only { @if let Some(tags) = repo.tags { (number(tags)) } @else { (markup::counting()) } }
-            td.n { (repo.bytes.map_or_else(markup::counting, markup::size)) }
+            td.n { (repo.total_bytes.map_or_else(markup::counting, markup::size)) }
             td.n.wide-only { (number(repo.pulls_7d)) }
         }
     }
@@ -126,7 +133,7 @@ fn notes(repos: &RepositoryList) -> Markup {
     html! {
         p.soft {
             @if let (Some(shared), Some(at)) = (repos.shared_bytes, &repos.counted_at) {
-                @if shared > 0 { "Sizes exclude " (markup::size(shared)) " of layers shared between these repositories. " }
+                @if shared > 0 { "These repositories share " (markup::size(shared)) " of layers, which the total counts once. " }
                 "Calculated at " (markup::time_of(at)) "."
             } @else {
                 "Tag counts and sizes are being calculated."

@@ -7,9 +7,11 @@ use maud::{Markup, html};
 use trow_api_admin::endpoints::browse::{ListImages, ListRepositories, sees_untagged};
 use trow_api_admin::types::browse::{IMAGE, ImageList, ImageSummary, PlatformImage};
 use trow_api_admin::types::target::Target;
+use trow_api_policy::access::{ClusterPermission, Verb};
 use trow_raft_types::{Reference, RepoName};
 
-use super::{ImageName, artifact_label, breadcrumbs, pushed, repos, short};
+use super::expiring::Expiring;
+use super::{ImageName, artifact_label, breadcrumbs, deleted, immutable_mark, pushed, quotas, repos, short};
 use crate::markup::{self, State, counted, number};
 use crate::{Failure, Page, PageRequest};
 
@@ -26,6 +28,9 @@ struct Columns<'i> {
 }
 
 pub(super) async fn page(visit: &PageRequest, repo: &RepoName) -> Result<Page, Failure> {
+    if is_prefix(visit, repo).await {
+        return repos::page(visit, Some(repo)).await;
+    }
     let text = visit.field("tag").unwrap_or_default().trim();
     let pattern = if text.is_empty() || text.contains('*') { text.to_owned() } else { format!("*{text}*") };
     let request = ListImages {
@@ -37,13 +42,34 @@ pub(super) async fn page(visit: &PageRequest, repo: &RepoName) -> Result<Page, F
         after: visit.field("after").map(str::to_owned),
     };
     // A poll needs only the totals.
-    let images: ImageList =
-        visit.call(ListImages { n: visit.is_poll().then_some(1), ..request.clone() }).await?;
-    let page = super::page(repo.as_str(), main(visit, repo, &images)).json(&request).stale(images.stale);
+    let images = match visit.call(ListImages { n: visit.is_poll().then_some(1), ..request.clone() }).await {
+        Ok(images) => images,
+        Err(error) => return deleted::page(visit, &request.repo, error).await,
+    };
+    let (expiring, quotas, deleted) = tokio::join!(
+        Expiring::fetch(visit, request.repo.clone()),
+        quotas::section(visit, Some(repo)),
+        deleted::section(visit, repo)
+    );
+    let main = html! { (main(visit, repo, &images, &expiring)) (expiring.section(visit)) (deleted) (quotas) };
+    let page = super::page(repo.as_str(), main).json(&request).stale(images.stale);
     Ok(page.defer(statistics(visit.clone(), repo.clone())))
 }
 
-fn main(visit: &PageRequest, repo: &RepoName, images: &ImageList) -> Markup {
+/// Returns whether `name` is not a repository that the user can see, but has such repositories below it.
+async fn is_prefix(visit: &PageRequest, name: &RepoName) -> bool {
+    let sees_all = visit.may_cluster(ClusterPermission::View);
+    let is_visible = sees_all || visit.permissions().may(Verb::Pull, name);
+    let is_repository =
+        is_visible && visit.console().node.metadata().local().repo_exists(name).unwrap_or(true);
+    let below =
+        ListRepositories { pattern: Some(format!("{name}/*")), n: Some(1), ..ListRepositories::default() };
+    !is_repository
+        && (sees_all || visit.permissions().may_below(Verb::Pull, &format!("{name}/")))
+        && visit.call(below).await.is_ok_and(|found| found.total > 0)
+}
+
+fn main(visit: &PageRequest, repo: &RepoName, images: &ImageList, expiring: &Expiring) -> Markup {
     let (is_untagged, filter) = (visit.field("untagged") == Some("true"), visit.field("tag"));
     let here = |query: &[(&str, &str)]| visit.link(&format!("images/{repo}"), query);
     let by_name = visit.field("order") == Some("name");
@@ -84,7 +110,7 @@ fn main(visit: &PageRequest, repo: &RepoName, images: &ImageList) -> Markup {
             h2 { "Images " small { @if is_untagged { "untagged" } @else { "grouped by digest" } } }
         }
         (markup::counted_update_notice(images.total, &format!("{:?}", images.newest), "image", "images"))
-        @if !images.images.is_empty() { (table(visit, repo, &images.images)) }
+        @if !images.images.is_empty() { (table(visit, repo, &images.images, expiring)) }
         (markup::pager(visit, images.images.len(), Some(images.total), images.next.as_deref(), if by_name { "Next" } else { "Older" }))
         p.acts {
             @if is_untagged { a href=(here(&[])) { "Tagged images" } }
@@ -93,7 +119,7 @@ fn main(visit: &PageRequest, repo: &RepoName, images: &ImageList) -> Markup {
     }
 }
 
-fn table(visit: &PageRequest, repo: &RepoName, images: &[ImageSummary]) -> Markup {
+fn table(visit: &PageRequest, repo: &RepoName, images: &[ImageSummary], expiring: &Expiring) -> Markup {
     let columns = Columns::of(images);
     html! {
         table.tagged {
@@ -108,13 +134,21 @@ fn table(visit: &PageRequest, repo: &RepoName, images: &[ImageSummary]) -> Marku
                 th.wide-only scope="col" { "Pushed" }
                 th.wide-only scope="col" { "Digest" }
             } }
-            tbody { @for image in images { (row(visit, repo, image, &columns)) } }
+            tbody { @for image in images { (row(visit, repo, image, &columns, expiring)) } }
         }
     }
 }
 
-fn row(visit: &PageRequest, repo: &RepoName, image: &ImageSummary, columns: &Columns<'_>) -> Markup {
-    let link = |reference| ImageName { repo: repo.clone(), reference }.link(visit, &[]);
+fn row(
+    visit: &PageRequest,
+    repo: &RepoName,
+    image: &ImageSummary,
+    columns: &Columns<'_>,
+    expiring: &Expiring,
+) -> Markup {
+    let name = |reference| ImageName { repo: repo.clone(), reference };
+    let (link, immutable) =
+        (|reference| name(reference).link(visit, &[]), visit.permissions().rules().immutable_tags(repo));
     let (when, by_digest) =
         (pushed(image.pushed_at.as_deref(), &image.by), link(Reference::Digest(image.digest)));
     let more = image.tag_count.saturating_sub(TAGS_MAX as u64);
@@ -122,9 +156,13 @@ fn row(visit: &PageRequest, repo: &RepoName, image: &ImageSummary, columns: &Col
         tr {
             th scope="row" {
                 span.tags {
-                    @for tag in image.tags.iter().take(TAGS_MAX) { a.mono.name href=(link(Reference::Tag(tag.clone()))) { (tag) } }
+                    @for tag in image.tags.iter().take(TAGS_MAX) {
+                        a.mono.name href=(link(Reference::Tag(tag.clone()))) { (tag) }
+                        @if immutable.contains(tag) { (immutable_mark()) }
+                        (expiring.mark(&name(Reference::Tag(tag.clone()))))
+                    }
                     @if more > 0 { a href=(by_digest) { "and " (number(more)) " more" } }
-                    @if image.tags.is_empty() { a.mono.name href=(by_digest) { (short(&image.digest)) } }
+                    @if image.tags.is_empty() { a.mono.name href=(by_digest) { (short(&image.digest)) } (expiring.mark(&name(Reference::Digest(image.digest)))) }
                 }
                 @if image.kind != IMAGE { span.soft { (artifact_label(&image.kind)) } }
                 span.small { (when) }

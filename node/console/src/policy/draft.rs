@@ -29,7 +29,7 @@ pub(super) async fn handle(visit: &PageRequest) -> Result<Reply, Failure> {
         return Ok(Page::unchanged(TITLE, visit).into());
     }
     if !visit.is_post() {
-        let current: PolicyResponse = visit.call(GetImagePolicy {}).await?;
+        let current: PolicyResponse = visit.call(GetImagePolicy::default()).await?;
         let draft = Draft { text: current.document.as_deref().unwrap_or(TEMPLATE), base: revision(&current) };
         let top = html! {
             h1 { "Preview a change before you apply it." }
@@ -52,7 +52,7 @@ fn revision(policy: &PolicyResponse) -> u64 {
 async fn preview(visit: &PageRequest, draft: &Draft<'_>) -> Result<Page, Failure> {
     let request =
         ExplainRequest { document: Some(draft.text.to_owned()), seen: true, ..ExplainRequest::default() };
-    let (current, tried) = tokio::join!(visit.call(GetImagePolicy {}), explain(visit, &request));
+    let (current, tried) = tokio::join!(visit.call(GetImagePolicy::default()), explain(visit, &request));
     let current = current?;
     let tried = match tried {
         Ok(tried) => tried,
@@ -73,7 +73,7 @@ async fn set(visit: &PageRequest, draft: Draft<'_>) -> Result<Reply, Failure> {
         Ok(set) => return Ok(set_with_warnings(visit, &set).into()),
         Err(error) => error,
     };
-    let current: PolicyResponse = visit.call(GetImagePolicy {}).await?;
+    let current: PolicyResponse = visit.call(GetImagePolicy::default()).await?;
     if error.status == StatusCode::CONFLICT && revision(&current) != draft.base {
         let top = html! {
             h1 { "The policy was changed by someone else." }
@@ -115,7 +115,7 @@ fn error_section(headline: &str, error: &ApiError) -> Markup {
 
 fn page(visit: &PageRequest, current: &PolicyResponse, draft: &Draft<'_>, top: &Markup) -> Page {
     let main = html! {
-        p.trail { a href=(visit.link("policy/", &[])) { "Policy" } }
+        p.trail { a href=(visit.link("policy/", &[])) { "Admission" } }
         (top)
         @if draft.base != revision(current) {
             (markup::remark(State::Warn, &format!("Revision {} was applied while you were editing. Your text is compared with that revision.", revision(current))))

@@ -53,23 +53,18 @@ pub(super) fn warnings(warnings: &[String]) -> Markup {
 }
 
 /// Renders the changed lines with their context.
-pub(super) fn difference(old: &str, new: &str) -> Markup {
-    let lines = diff::compare(old, new);
-    let is_shown = |at: usize| {
-        let near = &lines[at.saturating_sub(CONTEXT)..lines.len().min(at + CONTEXT + 1)];
-        near.iter().any(|(change, _)| *change != ChangeTag::Equal)
-    };
+pub(crate) fn difference(old: &str, new: &str) -> Markup {
+    let lines = diff::with_context(old, new, CONTEXT);
     html! {
         h2 { "Diff" }
-        @if lines.iter().all(|(change, _)| *change == ChangeTag::Equal) {
+        @if lines.is_empty() {
             p { "No changes." }
         } @else {
             pre.diff tabindex="0" role="region" aria-label="Policy diff" {
-                @for (at, (change, line)) in lines.iter().enumerate() {
-                    @if is_shown(at) {
-                        span.add[*change == ChangeTag::Insert].del[*change == ChangeTag::Delete] { (line) "\n" }
-                    } @else if at > 0 && is_shown(at - 1) {
-                        span.soft { "…\n" }
+                @for line in lines {
+                    @match line {
+                        Some((change, line)) => span.add[change == ChangeTag::Insert].del[change == ChangeTag::Delete] { (line) "\n" },
+                        None => span.soft { "…\n" },
                     }
                 }
             }

@@ -41,7 +41,8 @@ pub(super) async fn get(auth: &Auth, prefixes: &Prefixes) -> Result<PolicyRespon
     let prefixes = prefixes.clone();
     let get = move || {
         let document = AccessPolicy::parse(&text).map_err(AdminError::Policy)?;
-        let warnings = Validator::new(&document, &accounts).warnings(limits, &prefixes);
+        let mut warnings = Validator::new(&document, &accounts).warnings(limits, &prefixes);
+        warnings.extend(document.protection_warnings(&view)?);
         Ok(PolicyResponse { revision: Some(row.revision), document: Some(text), warnings, stale })
     };
     blocking(get).await
@@ -60,10 +61,13 @@ pub(super) async fn set(
     let (document, text) = blocking(move || (AccessPolicy::parse(&text), text)).await;
     let document = document.map_err(AdminError::Policy)?;
     super::syntax::check(metadata, "access policy", |syntax| super::syntax::access_policy(&text, syntax))?;
-    let current = metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?.access()?;
+    let view = metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?;
+    let current = view.access()?;
+    let (unmatched, document) = blocking(move || (document.protection_warnings(&view), document)).await;
     let accounts = auth.accounts()?;
     let check = Validator::new(&document, &accounts);
     let (mut mistakes, mut warnings) = (check.errors(), check.warnings(limits, prefixes));
+    warnings.extend(unmatched?);
     let problems = join_all(document.issuers.iter().map(|issuer| auth.parts().verifier.check(issuer))).await;
     for (issuer, problem) in document.issuers.iter().zip(problems) {
         let (field, line) = (format!("issuers.{}", issuer.name), issuer.line);

@@ -1,11 +1,15 @@
 //! `GET repos`, `images`, `image` and `search`: browsing the registry, for callers with pull permission.
 //!
 //! - **Invariant:** no name or statistic in a response comes from a repository that is hidden from the
-//!   caller. Only `signed_by` depends on the digest alone, as in the image policy.
+//!   caller. Only `signed_by` depends on the digest alone, as in the image policy. The usage of a quota covers
+//!   all of its repositories, as in the error of a push that exceeds it.
 //! - All reads and counts happen on demand.
 
 mod count;
+pub(super) mod deleted;
+pub(super) mod expiring;
 mod image;
+mod image_config;
 mod images;
 mod layers;
 mod listing;
@@ -15,6 +19,7 @@ mod natural;
 mod platforms;
 pub(super) mod pullers;
 mod pulls;
+pub(super) mod quotas;
 mod repos;
 mod search;
 mod sizes;
@@ -26,7 +31,9 @@ use axum::response::{IntoResponse as _, Response};
 use tokio::sync::Semaphore;
 use trow_api_admin::endpoints::browse::{GetImage, ListImages, ListRepositories, Search, sees_untagged};
 use trow_api_admin::types::browse::{ImageDetails, ImageList, RepositoryList, SearchResults};
+use trow_api_oci::registry::cached_count::CachedCount;
 use trow_api_policy::access::{ClusterPermission, Permissions, Verb};
+use trow_api_policy::retention::usage::QuotaReport;
 use trow_blobs::store::blocking;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
@@ -60,6 +67,7 @@ pub struct Browse {
     listings: listing_cache::ListingCache,
     counter: count::Counter,
     pulls: pulls::PullCountCache,
+    quotas: CachedCount<Arc<QuotaReport>>,
 }
 
 /// A caller that browses repositories.
@@ -73,8 +81,8 @@ struct Viewer {
 enum BrowseError {
     /// The repository is hidden from the caller. `None` if all repositories are.
     Hidden(Option<RepoName>),
-    /// The caller may pull from the repository, but not list its untagged images.
-    Untagged(RepoName),
+    /// The caller may see the repository, but lacks another permission, as this message says.
+    Denied(String),
     Failed(AdminError),
 }
 
@@ -84,7 +92,17 @@ impl Browse {
         let (listings, counter, pulls) = Default::default();
         let [readers, strangers] =
             [READERS, ANONYMOUS_REQUESTS_MAX].map(|count| Arc::new(Semaphore::new(count)));
-        Browse { metadata, may_delete, readers, anonymous_requests: strangers, listings, counter, pulls }
+        let quotas = CachedCount::new(|view| QuotaReport::read(view).map(Arc::new));
+        Browse {
+            metadata,
+            may_delete,
+            readers,
+            anonymous_requests: strangers,
+            listings,
+            counter,
+            pulls,
+            quotas,
+        }
     }
 
     /// Returns the sizes of all repositories, or `None` during the first count. `again` forces a recount even if
@@ -129,6 +147,13 @@ impl Viewer {
 
     fn check(&self, repo: &RepoName) -> Result<(), BrowseError> {
         if self.sees(repo) { Ok(()) } else { Err(BrowseError::Hidden(Some(repo.clone()))) }
+    }
+
+    /// Checks that the caller may see the parts of `repo` that have no tag. `what` names them in the error.
+    fn check_untagged(&self, repo: &RepoName, what: &str) -> Result<(), BrowseError> {
+        self.check(repo)?;
+        let why = || format!("listing the {what} of {repo} requires `create` or `delete` permission");
+        self.sees_untagged(repo).then_some(()).ok_or_else(|| BrowseError::Denied(why()))
     }
 
     /// Returns the repositories visible to the caller, in byte order.
@@ -194,9 +219,7 @@ async fn serve<E, T>(
     result.map_err(|error| {
         let why = match error {
             BrowseError::Failed(error) => return error.into_response(),
-            BrowseError::Untagged(repo) => {
-                format!("listing the untagged images of {repo} requires push or delete permission")
-            }
+            BrowseError::Denied(why) => why,
             BrowseError::Hidden(repo) => {
                 let (who, what) = (request.actor(), repo.as_ref().map_or("any repository", RepoName::as_str));
                 format!("{who} may not pull from {what}: this requires a rule with `can: [pull]`")

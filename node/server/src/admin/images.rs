@@ -17,7 +17,7 @@ use trow_raft_types::command::RECLAIM_LEVEL;
 
 use super::error::AdminError;
 use super::metadata::PROPAGATION_TIMEOUT;
-pub(super) use delete::first_immutable;
+pub(super) use delete::first_immutable_tag;
 pub(super) use target::not_found;
 
 /// The handler for the routes under `gc`, `images` and `retention`. Cheap to clone.

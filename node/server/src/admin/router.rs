@@ -19,9 +19,12 @@ use http::{HeaderValue, Method};
 use serde::Serialize;
 use trow_api_admin::endpoint::{Access, BASE_PATH, Binary, Either, Endpoint, Json, JsonLines};
 use trow_api_admin::openapi::{self, Describe};
+use trow_api_admin::types::target::Target;
 use trow_api_oci::Auth;
+use trow_api_oci::audit::RequestTarget;
 use trow_api_oci::auth::{Client, robot};
 use trow_api_policy::access::{ClusterPermission, Permissions};
+use trow_api_spec::ImageName;
 
 use super::Admin;
 use super::error::AdminError;
@@ -99,6 +102,9 @@ type Handler = Arc<
 /// Authorizes a request and runs its handler.
 async fn serve(admin: Arc<Admin>, access: Access, request: extract::Request, handler: Handler) -> Response {
     let (mut head, body) = request.into_parts();
+    if let Some(target) = target(&head) {
+        head.extensions.insert(target);
+    }
     let client = admin.auth.client(&head);
     let permissions = match authorize(&admin.auth, access, &head, &client).await {
         Ok(permissions) => permissions,
@@ -111,6 +117,21 @@ async fn serve(admin: Arc<Admin>, access: Access, request: extract::Request, han
     };
     response.headers_mut().extend(warning.map(|warning| (WARNING, warning)));
     response
+}
+
+/// Returns the repository or image that the query names, so that a denial can be found by its repository.
+fn target(head: &Parts) -> Option<RequestTarget> {
+    let mut pairs = url::form_urlencoded::parse(head.uri.query()?.as_bytes());
+    let (_, name) = pairs.find(|(key, _)| matches!(&**key, "image" | "name" | "repo"))?;
+    if head.uri.path().strip_prefix(BASE_PATH)?.starts_with("cache") {
+        let image: ImageName = name.parse().ok()?;
+        return Some(RequestTarget::new(
+            &format!("{}{}", image.host.stored_prefix(), image.path).parse().ok()?,
+            None,
+        ));
+    }
+    let Target { repo, reference } = name.parse().ok()?;
+    Some(RequestTarget::new(&repo, reference.as_ref()))
 }
 
 async fn authorize(

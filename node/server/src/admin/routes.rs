@@ -15,14 +15,15 @@ use trow_api_admin::endpoints::images::*;
 use trow_api_admin::endpoints::policy::*;
 use trow_api_admin::endpoints::storage::*;
 use trow_blobs::gc::steps::StepRunner;
+use trow_raft_state::PolicyKind;
 
 use super::error::AdminError;
 use super::images::{delete, gc, history, purge, retention, undelete};
 use super::request::{Request, parsed};
 use super::router::Routes;
 use super::{
-    Admin, access, backup, blob, browse, cache, health, lost, members, partitions, policy, robots, status,
-    upgrade, usage, warm, webhook,
+    Admin, access, backup, blob, browse, cache, health, lost, members, partitions, policy, revisions, robots,
+    status, upgrade, usage, warm, webhook,
 };
 
 /// Returns the router for `/-/trow/v1/`.
@@ -70,23 +71,41 @@ fn cluster(routes: &mut Routes) {
     routes.add(async |r: Request<LocateBlob>| {
         blob::locate(&r.admin.metadata, &r.admin.blobs, &r.parameters()?.digest).await
     });
-    routes.add(async |r: Request<FinishUpgrade>| upgrade::finish(&r.admin.metadata, r.actor()).await);
+    routes.add(async |r: Request<FinishUpgrade>| {
+        r.audited(("upgrade", "finished"), upgrade::finish(&r.admin.metadata, r.actor())).await
+    });
     routes.add(async |r: Request<GetWebhookCa>| webhook::ca(&r.admin.metadata, &r.admin.trust).await);
     routes.add(async |r: Request<ReplaceWebhookCa>| {
-        webhook::replace_ca(&r.admin.metadata, r.actor(), &r.admin.trust).await
+        r.audited(
+            ("webhook-ca", "replaced"),
+            webhook::replace_ca(&r.admin.metadata, r.actor(), &r.admin.trust),
+        )
+        .await
     });
     routes.add(async |_: Request<GetOpenApi>| ok(openapi()));
 }
 
 fn policies(routes: &mut Routes) {
     routes.tag("Image and retention policies");
-    routes.add(async |r: Request<GetImagePolicy>| policy::get(&r.admin.metadata, &r.admin.explainer).await);
+    routes.add(async |r: Request<GetImagePolicy>| {
+        let current = policy::get(&r.admin.metadata, &r.admin.explainer);
+        revisions::get(&r.admin.metadata, PolicyKind::Policy, r.parameters()?.revision, current).await
+    });
+    routes.add(async |r: Request<GetImagePolicyHistory>| {
+        revisions::history(&r.admin.metadata, PolicyKind::Policy).await
+    });
     routes.add(async |r: Request<SetImagePolicy>| {
         let Admin { metadata, explainer, policy_origin, .. } = &*r.admin;
         policy::set(metadata, r.actor(), explainer, policy_origin, r.parameters()?.revision, r.body()).await
     });
     routes.add(async |r: Request<ExplainImages>| policy::explain(&r.admin, &r.permissions, r.body()).await);
-    routes.add(async |r: Request<GetRetentionPolicy>| retention::get(&r.admin.metadata).await);
+    routes.add(async |r: Request<GetRetentionPolicy>| {
+        let current = retention::get(&r.admin.metadata);
+        revisions::get(&r.admin.metadata, PolicyKind::Retention, r.parameters()?.revision, current).await
+    });
+    routes.add(async |r: Request<GetRetentionHistory>| {
+        revisions::history(&r.admin.metadata, PolicyKind::Retention).await
+    });
     routes.add(async |r: Request<SetRetentionPolicy>| {
         let Admin { metadata, images, .. } = &*r.admin;
         images.change(retention::set(metadata, r.actor(), images.settings, r.parameters()?, r.body())).await
@@ -101,7 +120,13 @@ fn policies(routes: &mut Routes) {
 
 fn accounts(routes: &mut Routes) {
     routes.tag("Access control and audit log");
-    routes.add(async |r: Request<GetAccessPolicy>| access::get(&r.admin.auth, &r.admin.prefixes).await);
+    routes.add(async |r: Request<GetAccessPolicy>| {
+        let current = access::get(&r.admin.auth, &r.admin.prefixes);
+        revisions::get(&r.admin.metadata, PolicyKind::Access, r.parameters()?.revision, current).await
+    });
+    routes.add(async |r: Request<GetAccessHistory>| {
+        revisions::history(&r.admin.metadata, PolicyKind::Access).await
+    });
     routes.add(async |r: Request<SetAccessPolicy>| {
         access::set(&r.admin.auth, &r.admin.prefixes, r.permissions.caller(), r.parameters()?, r.body()).await
     });
@@ -132,6 +157,11 @@ fn images(routes: &mut Routes) {
         browse::pullers::get(&r.admin, &r.permissions, r.parameters()?).await
     });
     routes.add(browse::search);
+    routes.add(browse::quotas::list);
+    routes.add(browse::quotas::free);
+    routes.add(browse::expiring::list);
+    routes.add(browse::deleted::list);
+    routes.add(browse::deleted::restore);
     routes.add(async |r: Request<ListImageUsers>| {
         retention::users(&steps(&r), r.admin.images.settings, r.parameters()?).await
     });
@@ -139,7 +169,7 @@ fn images(routes: &mut Routes) {
         r.admin.images.deletion(delete::delete(&steps(&r), r.permissions.rules(), r.parameters()?)).await
     });
     routes.add(async |r: Request<UndeleteImages>| {
-        r.admin.images.change(undelete::undelete(&steps(&r), r.parameters()?)).await
+        r.admin.images.change(undelete::undelete(&steps(&r), r.parameters()?, |_| true)).await
     });
     routes.add(async |r: Request<PurgeImages>| {
         r.admin.images.deletion(purge::purge(&steps(&r), r.permissions.rules(), r.parameters()?)).await
@@ -166,7 +196,9 @@ fn pull_through_cache(routes: &mut Routes) {
     routes.add(async |r: Request<UnpinImage>| {
         cache::unpin(&r.admin.metadata, r.actor(), &r.parameters()?.image).await
     });
-    routes.add(async |r: Request<WarmCache>| warm::warm(&r.admin, &r.head, r.body()).await);
+    routes.add(async |r: Request<WarmCache>| {
+        r.audited(("cache", "warm-started"), warm::warm(&r.admin, &r.head, r.body())).await
+    });
 }
 
 fn storage(routes: &mut Routes) {
@@ -179,29 +211,37 @@ fn storage(routes: &mut Routes) {
     });
     routes.add(async |r: Request<CountUntagged>| ok(r.admin.images.untagged().await));
     routes.add(async |r: Request<RunGc>| {
-        let images = &r.admin.images;
-        images.change(gc::run(&steps(&r), images.settings, &images.metrics, r.parameters()?)).await
+        let (images, query, steps) = (&r.admin.images, r.parameters()?, steps(&r));
+        let action = if query.give_up.is_some() { "run-now" } else { "run" };
+        r.audited(("gc", action), images.change(gc::run(&steps, images.settings, &images.metrics, query)))
+            .await
     });
     routes.add(async |r: Request<ListGcFiles>| gc::files(&steps(&r), &r.admin.images.files).await);
     routes.add(async |r: Request<DeleteUnknownFiles>| {
-        r.admin.images.change(gc::delete_unknown(&steps(&r), &r.admin.images.files)).await
+        let (images, steps) = (&r.admin.images, steps(&r));
+        r.audited(("gc", "unknown-files-deleted"), images.change(gc::delete_unknown(&steps, &images.files)))
+            .await
     });
     routes.add(async |r: Request<GetScrub>| ok((r.admin.scrub)(Method::GET).await?));
-    routes.add(async |r: Request<StartScrub>| ok((r.admin.scrub)(Method::POST).await?));
+    routes.add(async |r: Request<StartScrub>| {
+        r.audited(("scrub", "started"), (r.admin.scrub)(Method::POST)).await
+    });
     routes.add(async |r: Request<ListLostBlobs>| lost::get(&r.admin.metadata).await);
 }
 
 fn backups(routes: &mut Routes) {
     routes.tag("Backup and recovery");
     routes.add(async |r: Request<BeginBackup>| {
-        backup::begin(&r.admin.metadata, r.actor(), r.admin.images.grace()).await
+        r.audited(("backup", "started"), backup::begin(&r.admin.metadata, r.actor(), r.admin.images.grace()))
+            .await
     });
     routes.add(async |r: Request<ListBackupHolds>| backup::list_holds(&r.admin.metadata).await);
     routes.add(async |r: Request<RenewBackupHold>| {
         backup::renew(&r.admin.metadata, r.actor(), parsed(&r.parameters()?.id)?).await
     });
     routes.add(async |r: Request<ReleaseBackupHold>| {
-        backup::end(&r.admin.metadata, r.actor(), parsed(&r.parameters()?.id)?).await
+        let id = parsed(&r.parameters()?.id)?;
+        r.audited(("backup", "hold-released"), backup::end(&r.admin.metadata, r.actor(), id)).await
     });
     routes.add(async |r: Request<DownloadMetadata>| {
         backup::stream_metadata(&r.admin.metadata, parsed(&r.parameters()?.id)?).await
@@ -211,18 +251,32 @@ fn backups(routes: &mut Routes) {
         backup::stream_blob(&r.admin.metadata, &r.admin.blobs, parsed(&digest)?, from).await
     });
     routes.add(async |r: Request<RecordBackup>| {
-        backup::record_success(&r.admin.metadata, r.actor(), parsed(&r.parameters()?.id)?).await
+        let id = parsed(&r.parameters()?.id)?;
+        r.audited(("backup", "completed"), backup::record_success(&r.admin.metadata, r.actor(), id)).await
     });
     routes
         .add(async |r: Request<GetRestore>| ok(r.admin.restore.status(parsed(&r.parameters()?.id)?).await?));
     routes.add(async |r: Request<BeginRestore>| {
-        ok(r.admin.restore.begin(parsed(&r.parameters()?.id)?).await?)
+        r.audited_locally(("restore", "started"), r.admin.restore.begin(parsed(&r.parameters()?.id)?)).await
     });
     routes.add(async |r: Request<FinishRestore>| {
         let FinishRestore { id, may_lack } = r.parameters()?;
-        ok(r.admin.restore.finish(parsed(&id)?, may_lack, r.body()).await?)
+        r.audited_locally(("restore", "finished"), r.admin.restore.finish(parsed(&id)?, may_lack, r.body()))
+            .await
     });
-    routes.add(async |r: Request<CancelRestore>| ok(r.admin.restore.cancel().await?));
-    routes.add(async |r: Request<AllowBootstrap>| ok(r.admin.restore.allow_bootstrap().await?));
-    routes.add(async |r: Request<Recover>| ok(r.admin.survivors.recover(r.json().await?).await?));
+    routes.add(async |r: Request<CancelRestore>| {
+        r.audited_locally(("restore", "cancelled"), r.admin.restore.cancel()).await
+    });
+    routes.add(async |r: Request<AllowBootstrap>| {
+        r.audited_locally(("restore", "bootstrap-allowed"), r.admin.restore.allow_bootstrap()).await
+    });
+    routes.add(async |r: Request<Recover>| {
+        let request = r.json().await?;
+        let (is_dry_run, recovery) = (request.dry_run, r.admin.survivors.recover(request));
+        if is_dry_run {
+            ok(recovery.await?)
+        } else {
+            r.audited_locally(("cluster", "recovered"), recovery).await
+        }
+    });
 }

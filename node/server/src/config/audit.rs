@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use trow_api_admin::audit::filter::{self, RepoFilter};
 use trow_api_admin::audit::record::kind;
+use trow_api_spec::Host;
 use trow_audit::AuditSettings;
-use trow_audit::events::sink::{EventSinkSettings, SecretUrl, read_secret};
+use trow_audit::events::filter::ImageFilter;
+use trow_audit::events::sink::{EventSinkSettings, SecretUrl, read_secret, read_token};
+use trow_raft_types::Tag;
 use trow_raft_types::limits::EVENT_SINKS_MAX;
 use trow_tls::trusted_certificates;
 
@@ -74,8 +77,53 @@ fn event_sink(r: &mut Reader, name: String) -> Option<EventSinkSettings> {
     let use_proxy = r.at(&at("use_proxy")).unwrap_or(false);
     let proxy = url.as_ref().filter(|_| use_proxy).and_then(|url| r.proxies().for_url(url.expose()));
     let proxy = proxy.map(SecretUrl::from);
+    let (images, token_file) = (image_filter(r, &name), r.at(&at("token_file")));
+    if token_file.is_some() && url.as_ref().is_some_and(|url| !url.expose().username().is_empty()) {
+        r.problem(
+            format_key(&at("token_file")),
+            "conflicts with the credentials in the URL: remove one of them",
+        );
+    }
+    let origin = r.at::<String>(&at("origin")).and_then(|text| {
+        let header = text.parse::<Host>().ok().and_then(|_| text.parse().ok());
+        if header.is_none() {
+            r.problem(format_key(&at("origin")), "expected a host name such as trow.example.com");
+        }
+        header
+    });
     let (types, repos) = (types.ok()?.concat(), repos.ok()?);
-    Some(EventSinkSettings { url: url?, types, repos, secret_file, send_secret, ca_file, proxy, name })
+    Some(EventSinkSettings {
+        url: url?,
+        types,
+        repos,
+        images,
+        token_file,
+        origin,
+        secret_file,
+        send_secret,
+        ca_file,
+        proxy,
+        name,
+    })
+}
+
+fn image_filter(r: &mut Reader, name: &str) -> ImageFilter {
+    let mut list = |key| {
+        let list: Option<Vec<String>> = r.at(&path(name, key));
+        if list.as_ref().is_some_and(Vec::is_empty) {
+            r.problem(
+                format_key(&path(name, key)),
+                "is empty, so nothing would be sent: omit it to send all",
+            );
+        }
+        list.unwrap_or_default()
+    };
+    let (tags, media_types, artifact_types) = (list("tags"), list("media_types"), list("artifact_types"));
+    if let Some(bad) = tags.iter().find(|tag| tag.replace('*', "x").parse::<Tag>().is_err()) {
+        r.problem(format_key(&path(name, "tags")), format!("expected a tag pattern such as v*, not {bad:?}"));
+    }
+    let skip_attachments = !r.at(&path(name, "attachments")).unwrap_or(true);
+    ImageFilter { tags, media_types, artifact_types, skip_attachments }
 }
 
 /// Validates the files that the event sinks refer to.
@@ -86,6 +134,9 @@ pub(super) fn check(receivers: &[EventSinkSettings], r: &mut Reader) {
             Some(Err(why)) => r.problem(key("secret_file"), why),
             None if receiver.send_secret => r.problem(key("secret_file"), "required with send_secret"),
             _ => {}
+        }
+        if let Some(Err(why)) = receiver.token_file.as_deref().map(read_token) {
+            r.problem(key("token_file"), why);
         }
         if let Some(Err(why)) = receiver.ca_file.as_deref().map(trusted_certificates::read) {
             r.problem(key("ca_file"), why);

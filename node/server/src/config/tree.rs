@@ -177,6 +177,8 @@ pub struct Auth {
     pub anonymous_pull: bool,
     /// Whether anonymous clients may push even if users are configured, or if other hosts can connect.
     pub anonymous_push: bool,
+    /// Whether a client without credentials is asked to log in before it lists the repositories.
+    pub catalog_challenge: bool,
     /// The lifetime of a token issued in exchange for a password.
     pub token_ttl: Duration,
     /// The lifetime of a login with an OIDC token.
@@ -255,6 +257,7 @@ impl Config {
             htpasswd: r.optional("auth.htpasswd"),
             anonymous_pull: r.or("auth.anonymous_pull", true),
             anonymous_push: r.or("auth.anonymous_push", false),
+            catalog_challenge: r.or("auth.catalog_challenge", false),
             token_ttl: r.or("auth.token_ttl", HOUR),
             session_ttl: r.or("auth.session_ttl", 12 * HOUR),
             realm: r.optional("auth.realm"),

@@ -123,6 +123,7 @@ fn auth(config: &Config, problems: &Problems, closing: &CancellationToken) -> an
         users,
         anonymous_pull: config.auth.anonymous_pull,
         anonymous_push: config.auth.anonymous_push,
+        catalog_challenge: config.auth.catalog_challenge,
         token_life: config.auth.token_ttl,
         login_life: config.auth.session_ttl,
         record_addresses: config.audit.addresses,

@@ -1,10 +1,12 @@
 //! Commands for robot accounts, token revocation and the delivery progress of event sinks.
 
-use trow_raft_types::limits::EVENT_SINKS_MAX;
+use std::collections::BTreeSet;
+
+use trow_raft_types::limits::{EVENT_SINKS_MAX, EVENTS_ASIDE_MAX};
 use trow_raft_types::{Rejection, Robot};
 
 use super::{Context, Effect};
-use crate::key::{Table, meta};
+use crate::key::{self, Table, meta};
 use crate::limits::ROBOTS_MAX;
 use crate::row::RobotRow;
 use crate::rows::Rows;
@@ -59,9 +61,44 @@ pub(super) fn set_delivered(
     if receivers.len() > EVENT_SINKS_MAX {
         return Ok(Err(Rejection::TooMany { limit: EVENT_SINKS_MAX as u64 }));
     }
+    for sink in writer.collect(Table::Delivered, &[], |name, _| String::from_utf8(name.to_vec()).ok())? {
+        if receivers.iter().all(|(name, _)| *name != sink) {
+            writer.remove_prefix(Table::EventAside, &key::event(&sink, ""))?;
+        }
+    }
     writer.remove_prefix(Table::Delivered, &[])?;
     for (receiver, index) in receivers {
         writer.set_number(Table::Delivered, receiver.as_bytes(), *index)?;
+    }
+    Ok(Ok(cx.index))
+}
+
+/// Applies `SetEventsAside`.
+pub(super) fn set_events_aside(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    sink: &str,
+    add: &[(String, String)],
+    remove: &[String],
+) -> Effect {
+    if !writer.has(Table::Delivered, sink.as_bytes())? {
+        return Ok(Err(Rejection::NotFound));
+    }
+    let stored = writer
+        .collect(Table::EventAside, &key::event(sink, ""), |id, _| String::from_utf8(id.to_vec()).ok())?;
+    let mut after: BTreeSet<&String> = stored.iter().collect();
+    for id in remove {
+        after.remove(id);
+    }
+    after.extend(add.iter().map(|(id, _)| id));
+    if after.len() > EVENTS_ASIDE_MAX {
+        return Ok(Err(Rejection::TooMany { limit: EVENTS_ASIDE_MAX as u64 }));
+    }
+    for id in remove {
+        writer.remove(Table::EventAside, &key::event(sink, id))?;
+    }
+    for (id, json) in add {
+        writer.put(Table::EventAside, &key::event(sink, id), json.as_bytes())?;
     }
     Ok(Ok(cx.index))
 }

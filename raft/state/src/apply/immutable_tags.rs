@@ -36,7 +36,9 @@ pub(super) fn rejection(
             (repo, tags.iter().map(|(tag, digest, _)| (tag.clone(), Some(*digest))).collect())
         }
         Command::DeleteTag { repo, tag, .. } => (repo, vec![(tag.clone(), None)]),
-        Command::DeleteManifest { repo, digest } => (repo, dependent_tags(writer, repo, &[*digest])?),
+        Command::DeleteManifest { repo, digest } | Command::DeleteUnchanged { repo, digest, .. } => {
+            (repo, dependent_tags(writer, repo, &[*digest])?)
+        }
         Command::DeleteMany { repo, manifests, .. } => (repo, dependent_tags(writer, repo, manifests)?),
         _ => return Ok(None),
     };

@@ -129,6 +129,7 @@ pub(super) fn store(
         writer.mark_new(Table::BodyIn, &key::digest_repo(&new.digest, repo))?;
     }
     writer.entry_changes.image(repo, None, &new.digest);
+    writer.entry_changes.describe(repo, &new.digest, &row);
     // These rows are new: either the manifest did not exist or its edges were just removed.
     for blob in row.referenced_blobs() {
         writer.mark_new(Table::Use, &key::edge(repo, blob, &new.digest))?;
@@ -171,6 +172,27 @@ pub(super) fn delete(writer: &mut Writer<'_>, cx: &Context<'_>, repo: &RepoName,
     Ok(if remove(writer, cx, repo, digest)? { Ok(cx.index) } else { Err(Rejection::NotFound) })
 }
 
+/// Applies `DeleteUnchanged`.
+pub(super) fn delete_unchanged(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    repo: &RepoName,
+    digest: &Digest,
+    seen: u64,
+) -> Effect {
+    let (at, mut changed_at) = (key::repo_digest(repo, digest), 0);
+    for tag in writer.collect(Table::TagOf, &at, |name, _| std::str::from_utf8(name).ok()?.parse().ok())? {
+        changed_at = writer.tag(repo, &tag)?.map_or(changed_at, |row| changed_at.max(row.revision));
+    }
+    for parent in writer.collect(Table::Child, &at, |parent, _| key::only_digest(parent))? {
+        changed_at = writer.manifest(repo, &parent)?.map_or(changed_at, |row| changed_at.max(row.index));
+    }
+    if changed_at > seen {
+        return Ok(Err(Rejection::ConditionFailed { current: Some(*digest) }));
+    }
+    delete(writer, cx, repo, digest)
+}
+
 /// Applies `DeleteMany`.
 pub(super) fn delete_many(
     writer: &mut Writer<'_>,
@@ -206,6 +228,7 @@ pub(super) fn remove(
         super::tags::remove(writer, cx, repo, tag)?;
     }
     writer.entry_changes.image(repo, None, digest);
+    writer.entry_changes.describe(repo, digest, &row);
     undo::keep_manifest(writer, cx, repo, digest, &row)?;
     writer.remove(Table::Due, &key::pin(repo, &Reference::Digest(*digest)))?;
     remove_edges(writer, cx, repo, digest, &row)?;

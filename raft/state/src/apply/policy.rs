@@ -6,28 +6,22 @@
 
 use std::collections::BTreeSet;
 
-use trow_raft_types::limits::{POLICY_MAX, SIGNER_NAME_MAX, SIGNERS_MAX, VERDICTS_MAX};
+use trow_raft_types::limits::{SIGNER_NAME_MAX, SIGNERS_MAX, VERDICTS_MAX};
 use trow_raft_types::{Digest, Rejection};
 
 use super::{Context, Effect};
-use crate::StateError;
 use crate::key::{self, Table, meta};
 use crate::row::VerdictRow;
 use crate::rows::Rows;
 use crate::writer::Writer;
+use crate::{PolicyKind, StateError};
 
 /// Applies `SetPolicy`, with the entry's index as the new revision. Setting an unchanged policy is a no-op
 /// that keeps the revision and the verdicts.
 pub(super) fn set(writer: &mut Writer<'_>, cx: &Context<'_>, base: Option<u64>, document: &[u8]) -> Effect {
-    if document.len() > POLICY_MAX {
-        return Ok(Err(Rejection::Invalid));
-    }
-    let current = writer.number(Table::Meta, meta::POLICY)?;
-    if base.is_some_and(|base| base != current) {
-        return Ok(Err(Rejection::RevisionDiffers { current }));
-    }
-    if current > 0 && writer.get(Table::Policy, &key::index(current))?.as_deref() == Some(document) {
-        return Ok(Ok(current));
+    let effect = super::document::set(writer, cx, PolicyKind::Policy, base, document)?;
+    if effect != Ok(cx.index) {
+        return Ok(effect);
     }
     for table in [Table::Verdict, Table::VerdictAt] {
         for key in writer.suffixes(table, &[])? {
@@ -37,10 +31,6 @@ pub(super) fn set(writer: &mut Writer<'_>, cx: &Context<'_>, base: Option<u64>, 
     if writer.number(Table::Meta, meta::VERDICTS)? > 0 {
         writer.set_number(Table::Meta, meta::VERDICTS, 0)?;
     }
-    writer.remove(Table::Policy, &key::index(current))?;
-    // This row is new, because no other entry has this index.
-    writer.put_new(Table::Policy, &key::index(cx.index), document)?;
-    writer.set_number(Table::Meta, meta::POLICY, cx.index)?;
     Ok(Ok(cx.index))
 }
 

@@ -7,6 +7,7 @@ use trow_raft_types::{Digest, NodeId, Rejection, RepoName};
 
 use super::{Context, Effect, links, manifests, undo};
 use crate::key::{self, Table};
+use crate::row::DeletedManifest;
 use crate::rows::Rows;
 use crate::writer::Writer;
 
@@ -24,8 +25,11 @@ pub(super) fn purge(
     }
     for (repo, digest) in manifests {
         manifests::remove(writer, cx, repo, digest)?;
-        if writer.has(Table::Deleted, &key::repo_digest(repo, digest))? {
+        if let Some(deleted) =
+            writer.row::<DeletedManifest>(Table::Deleted, &key::repo_digest(repo, digest))?
+        {
             writer.entry_changes.image(repo, None, digest);
+            writer.entry_changes.describe(repo, digest, &deleted.manifest);
         }
         undo::discard_manifest(writer, repo, digest)?;
     }

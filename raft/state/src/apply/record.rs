@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Command, Envelope};
 
-use crate::StateError;
-use crate::journal::{Change, EntryChanges, Image, ImageAction, PolicyKind, Record, RobotAction};
+use crate::journal::{Change, EntryChanges, Image, ImageAction, ManifestKind, Record, RobotAction};
 use crate::rows::Rows as _;
 use crate::writer::Writer;
+use crate::{PolicyKind, StateError};
 
 /// Drains the collected changes into a record for the entry at `index`. `effect` is the index at which its
 /// command took effect.
@@ -18,8 +18,19 @@ pub(super) fn take(
     envelope: &Envelope,
     effect: Option<u64>,
 ) -> Result<Option<Record>, StateError> {
-    let EntryChanges { images, others } = std::mem::take(&mut writer.entry_changes);
+    let EntryChanges { images, kinds, others } = std::mem::take(&mut writer.entry_changes);
     let mut changes = of_images(images, envelope);
+    for change in &mut changes {
+        let (Change::Image(image, _) | Change::Uncached(image)) = change else { continue };
+        image.kind = match kinds.get(&(image.repo.clone(), image.digest)) {
+            Some(kind) => kind.clone(),
+            None => writer
+                .manifest(&image.repo, &image.digest)?
+                .as_ref()
+                .map(ManifestKind::of)
+                .unwrap_or_default(),
+        };
+    }
     changes.extend(others);
     changes.extend(of_command(&envelope.command).filter(|_| effect == Some(index)));
     if changes.is_empty() {
@@ -35,9 +46,10 @@ fn of_images(images: Vec<Image>, envelope: &Envelope) -> Vec<Change> {
         Command::PutManifest { .. } => ImageAction::Pushed,
         Command::Restore { .. } => ImageAction::Restored,
         Command::DeleteTag { .. } => ImageAction::Untagged,
-        Command::DeleteManifest { .. } | Command::DeleteMany { .. } | Command::DropCached { .. } => {
-            ImageAction::Deleted
-        }
+        Command::DeleteManifest { .. }
+        | Command::DeleteUnchanged { .. }
+        | Command::DeleteMany { .. }
+        | Command::DropCached { .. } => ImageAction::Deleted,
         Command::DeleteDue { .. } => ImageAction::Expired,
         Command::Purge { .. } => ImageAction::Purged,
         // Automatic cache fills and evictions are not recorded.
@@ -61,9 +73,12 @@ fn of_command(command: &Command) -> Option<Change> {
         Command::SetPolicy { .. } => Change::Document(PolicyKind::Policy),
         Command::SetRetention { .. } => Change::Document(PolicyKind::Retention),
         Command::LogOut => Change::LoggedOut,
-        Command::PutRobot { name, base: 0, .. } => Change::Robot(name.clone(), RobotAction::Created),
-        Command::PutRobot { name, .. } => Change::Robot(name.clone(), RobotAction::Rotated),
-        Command::RemoveRobot { name } => Change::Robot(name.clone(), RobotAction::Deleted),
+        Command::PutRobot { name, base, robot } => {
+            let action = if *base == 0 { RobotAction::Created } else { RobotAction::Rotated };
+            Change::Robot(name.clone(), action, Some(robot.groups.clone()))
+        }
+        Command::RemoveRobot { name } => Change::Robot(name.clone(), RobotAction::Deleted, None),
+        Command::RecordAction { subject, action } => Change::Action(subject.clone(), action.clone()),
         _ => return None,
     })
 }

@@ -70,7 +70,7 @@ fn a_policy_replaces_the_one_that_was_seen() {
     assert_eq!(bench.view().policy().unwrap().unwrap().document, "two");
     let third = bench.done(set(None, "one"));
     assert_eq!(bench.view().policy_revision().unwrap(), Some(third), "an earlier one is a new one");
-    assert_eq!(rows(&bench.view(), Table::Policy), 1);
+    assert_eq!(rows(&bench.view(), Table::Policy), 3);
 }
 
 #[test]

@@ -317,8 +317,10 @@ fn check(view: &View, hash_now: u64) {
         assert!(view.manifest(&name, &digest).unwrap().is_some(), "a pin keeps what is not there");
     }
 
-    let policy = view.policy().unwrap().map(|row| key::index(row.revision).to_vec());
-    assert_eq!(policy.into_iter().collect::<BTreeSet<_>>(), keys(Table::Policy));
+    let revisions = view.revisions(crate::PolicyKind::Policy).unwrap();
+    assert_eq!(revisions.last().map(|(revision, _)| *revision), view.policy_revision().unwrap());
+    let revisions = revisions.iter().map(|(revision, _)| key::index(*revision).to_vec());
+    assert_eq!(revisions.collect::<BTreeSet<_>>(), keys(Table::Policy));
     let by_age = of(Table::Verdict).map(|(_, key, value)| {
         let row = VerdictRow::decode(value).unwrap();
         assert!(row.index > view.policy_revision().unwrap().unwrap(), "a verdict of an earlier policy");

@@ -5,8 +5,8 @@ use trow_raft_types::command::NewManifest;
 use trow_raft_types::{Command, MemberState, Planted, Reference};
 
 use super::bench::{Bench, manifest, member, node, put, repo, tag};
-use crate::ApplyEntry;
-use crate::journal::{Change, Image, ImageAction, MemberAction, PolicyKind};
+use crate::journal::{Change, Image, ImageAction, ManifestKind, MemberAction};
+use crate::{ApplyEntry, PolicyKind};
 
 fn bench() -> Bench {
     Bench::born(Planted::NONE, 2, 1).raised()
@@ -24,7 +24,15 @@ fn check(bench: &mut Bench, command: Command, expected: &[Change]) {
 }
 
 fn image(of: &NewManifest, name: Option<&str>, action: ImageAction) -> Change {
-    Change::Image(Image { repo: repo("a"), tag: name.map(tag), digest: of.digest }, action)
+    Change::Image(Image { repo: repo("a"), tag: name.map(tag), digest: of.digest, kind: kind(of) }, action)
+}
+
+fn kind(of: &NewManifest) -> ManifestKind {
+    ManifestKind {
+        media_type: of.media_type.clone(),
+        artifact_type: of.artifact_type.clone(),
+        subject: of.subject,
+    }
 }
 
 #[test]
@@ -84,7 +92,12 @@ fn bookkeeping_about_cache_and_members_is_no_change_but_what_people_do_is() {
     let pin = || Command::SetPins { add: vec![(cached.clone(), Reference::Tag(tag("x")))], remove: vec![] };
     check(&mut bench, pin(), &[Change::Pinned(cached.clone(), Reference::Tag(tag("x")))]);
     check(&mut bench, pin(), &[]);
-    let gone = Change::Uncached(Image { repo: cached.clone(), tag: Some(tag("x")), digest: one.digest });
+    let gone = Change::Uncached(Image {
+        repo: cached.clone(),
+        tag: Some(tag("x")),
+        digest: one.digest,
+        kind: kind(&one),
+    });
     check(&mut bench, Command::DropCached { repo: cached, digests: vec![one.digest] }, &[gone]);
 
     let second = |action| [Change::Member(node(2), "n2".to_owned(), action)];

@@ -57,6 +57,11 @@ impl View {
             .collect(Table::Delivered, &[], |name, index| Some((text(name)?, key::split_number(index)?.0)))
     }
 
+    /// Returns the ID and the JSON of each event that is set aside for `sink`.
+    pub fn events_aside(&self, sink: &str) -> Result<Vec<(String, String)>, StateError> {
+        self.rows.collect(Table::EventAside, &key::event(sink, ""), |id, json| text(id).zip(text(json)))
+    }
+
     /// Returns the document in `table` whose revision is stored under the `Meta` key `revision`.
     pub(super) fn document(&self, table: Table, revision: &[u8]) -> Result<Option<PolicyRow>, StateError> {
         let revision = self.rows.number(Table::Meta, revision)?;

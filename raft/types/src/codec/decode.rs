@@ -154,6 +154,15 @@ pub(super) fn command(coded: Coded) -> Decoded<Command> {
         Coded::SetDelivered(it) => Command::SetDelivered {
             receivers: it.receivers.into_iter().map(|it| (it.receiver, it.index)).collect(),
         },
+        Coded::SetEventsAside(it) => Command::SetEventsAside {
+            sink: it.sink,
+            add: it.add.into_iter().map(|event| (event.id, event.json)).collect(),
+            remove: it.remove,
+        },
+        Coded::DeleteUnchanged(it) => {
+            Command::DeleteUnchanged { repo: repo(&it.repo)?, digest: digest(&it.digest)?, seen: it.seen }
+        }
+        Coded::RecordAction(it) => Command::RecordAction { subject: it.subject, action: it.action },
         Coded::AddForeignLayers(it) => add_foreign_layers(&it)?,
         Coded::Probe(_) if Command::Probe.level() <= max_level() => Command::Probe,
         Coded::Probe(_) => return Err(CodecError::Unknown { what: "a command" }),

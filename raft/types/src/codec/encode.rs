@@ -201,6 +201,19 @@ pub(super) fn command(command: &Command) -> Coded {
             };
             Coded::SetDelivered(proto::SetDelivered { receivers: receivers.iter().map(one).collect() })
         }
+        Command::SetEventsAside { sink, add, remove } => Coded::SetEventsAside(proto::SetEventsAside {
+            sink: sink.clone(),
+            add: add.iter().cloned().map(|(id, json)| proto::Event { id, json }).collect(),
+            remove: remove.clone(),
+        }),
+        Command::DeleteUnchanged { repo, digest, seen } => Coded::DeleteUnchanged(proto::DeleteUnchanged {
+            repo: repo.to_string(),
+            digest: digest_bytes(digest),
+            seen: *seen,
+        }),
+        Command::RecordAction { subject, action } => {
+            Coded::RecordAction(proto::RecordAction { subject: subject.clone(), action: action.clone() })
+        }
         Command::AddForeignLayers { manifests, progress } => {
             Coded::AddForeignLayers(add_foreign_layers(manifests, progress))
         }

@@ -145,6 +145,13 @@ fn commands() -> Vec<Command> {
             progress: crate::command::ScanProgress::Through(repo(), a),
         },
         Command::SetDelivered { receivers: vec![("flux".to_owned(), 9)] },
+        Command::SetEventsAside {
+            sink: "flux".to_owned(),
+            add: vec![("9.0".to_owned(), "{}".to_owned())],
+            remove: vec!["7.1".to_owned()],
+        },
+        Command::DeleteUnchanged { repo: repo(), digest: b, seen: 5 },
+        Command::RecordAction { subject: "gc".to_owned(), action: "run".to_owned() },
     ]
 }
 

@@ -7,6 +7,8 @@ use serde_json::json;
 use trow_api_spec::{Error, Problem};
 use trow_raft_types::command::TagCondition;
 
+use crate::http::headers::IF_UNCHANGED_SINCE;
+
 /// Parses the request's precondition, if it has one.
 ///
 /// # Errors
@@ -30,6 +32,15 @@ pub(super) fn from_headers(request: &HeaderMap) -> Result<Option<TagCondition>, 
         }
         _ => Err(malformed()),
     }
+}
+
+/// Parses the precondition of a manifest's deletion, if it has one.
+pub(super) fn unchanged_since(request: &HeaderMap) -> Result<Option<u64>, Error> {
+    let Some(value) = request.get(IF_UNCHANGED_SINCE) else { return Ok(None) };
+    value.to_str().unwrap_or_default().parse().map(Some).map_err(|_| {
+        Error::new(Problem::RequestInvalid, "Trow-If-Unchanged-Since must be a log index, as in Trow-Log-Id")
+            .detail(json!({ "header": "Trow-If-Unchanged-Since" }))
+    })
 }
 
 /// Returns the 400 error for a precondition on a request without a tag.

@@ -10,24 +10,26 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use serde_json::json;
 use trow_api_policy::access::Permissions;
+use trow_api_spec::image::attachment::Subject;
 use trow_api_spec::manifest::parse::{ParsedManifest, parse, size_mismatch};
 use trow_api_spec::text::excerpt;
 use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
-use trow_raft_types::command::{DATA_SAFETY_LEVEL, NewManifest};
+use trow_raft_types::command::{DATA_SAFETY_LEVEL, NewManifest, TagCondition};
 use trow_raft_types::limits::MANIFEST_MAX;
-use trow_raft_types::{Command, Digest, Reference, RepoName, SourceOrder, Tag};
+use trow_raft_types::{Command, Digest, Outcome, Reference, Rejection, RepoName, SourceOrder, Tag};
 
-use super::condition;
+use super::{append, condition};
 use crate::http::body::RequestBody;
 use crate::http::headers;
 use crate::http::memory_budget::MemoryBudget;
 use crate::http::query::Query;
 use crate::registry::blob::visible_size;
-use crate::registry::errors::missing;
+use crate::registry::errors::{self, missing};
 use crate::registry::metadata_reader::MetadataReader;
-use crate::registry::propose::propose_with_immutable_tags;
+use crate::registry::propose::immutable;
+use crate::registry::quota::Quotas;
 
 /// Maximum number of tags per push. The distribution-spec asks for at least 10.
 const TAGS_MAX: usize = 100;
@@ -41,6 +43,7 @@ const CHECK_WAIT: Duration = Duration::from_secs(5);
 pub(crate) struct ManifestPush<'a> {
     pub(crate) reader: &'a MetadataReader,
     pub(crate) metadata: &'a Metadata,
+    pub(crate) quotas: &'a Quotas,
     /// `registry.sparse`.
     pub(crate) sparse: bool,
     pub(crate) memory: &'a MemoryBudget,
@@ -96,22 +99,8 @@ impl ManifestPush<'_> {
         parsed.manifest.source_order = source_order;
 
         let subject = parsed.manifest.subject;
-        let command = Command::PutManifest {
-            repo: self.repo.clone(),
-            manifest: parsed.manifest,
-            tags: tags.clone(),
-            condition,
-            sparse: self.sparse,
-        };
-        let (actor, fixed) = (self.rights.caller().name(), self.rights.unmovable_tags(self.repo));
-        let index = propose_with_immutable_tags(
-            self.metadata,
-            actor,
-            command,
-            (self.repo, fixed),
-            "push another tag",
-        )
-        .await?;
+        self.quotas.check_manifest(self.metadata, self.repo, &parsed.manifest).await?;
+        let index = self.commit(parsed.manifest, &tags, condition).await?;
         let mut response = headers::created(self.repo, "manifests", &digest, index);
         if let Some(subject) = subject {
             headers::put(&mut response, headers::SUBJECT, &subject.to_string());
@@ -126,6 +115,50 @@ impl ManifestPush<'_> {
             }
         }
         Ok(response)
+    }
+
+    /// Stores the manifest and returns the log index. An immutable tag moves only if that adds attachments to it.
+    async fn commit(
+        &self,
+        manifest: NewManifest,
+        tags: &[Tag],
+        condition: Option<TagCondition>,
+    ) -> Result<u64, Error> {
+        let (repo, actor) = (self.repo, self.rights.caller().name());
+        let command = |condition, sparse| Command::PutManifest {
+            repo: repo.clone(),
+            manifest: manifest.clone(),
+            tags: tags.to_vec(),
+            condition,
+            sparse,
+        };
+        let fixed = self.rights.unmovable_tags(repo);
+        let proposed =
+            self.metadata.propose_with_immutable_tags(actor, command(condition, self.sparse), fixed);
+        let applied = proposed.await.map_err(errors::from_propose_error)?;
+        let Outcome::Rejected(Rejection::TagStays { tag, digest }) = &applied.outcome else {
+            return errors::outcome(applied);
+        };
+        if Subject::of_tag(tag, digest).is_none() || tags != std::slice::from_ref(tag) {
+            return Err(immutable(repo, tag, digest, "push another tag"));
+        }
+        let look = |view: &View| append::only_adds(view, repo, tag, digest, &manifest).map(Some);
+        let unmoved = TagCondition::Is(*digest);
+        if condition.is_none_or(|condition| condition == unmoved)
+            && self.reader.confirm(CHECK_WAIT, look).await?.value == Some(true)
+        {
+            let applied = self.metadata.propose(actor, command(Some(unmoved), false)).await;
+            let applied = applied.map_err(errors::from_propose_error)?;
+            if !matches!(applied.outcome, Outcome::Rejected(Rejection::ConditionFailed { .. })) {
+                return errors::outcome(applied);
+            }
+        }
+        Err(immutable(
+            repo,
+            tag,
+            digest,
+            "a push can only add signatures or attestations to the current ones",
+        ))
     }
 
     /// Converts foreign layers that are already in the repository into ordinary blob references, which every

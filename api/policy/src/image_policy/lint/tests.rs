@@ -161,3 +161,22 @@ fn a_key_that_no_rule_names_is_named() {
         &["keys.left is not used: no rule lists it in signedBy"],
     );
 }
+
+#[test]
+fn regular_expressions_and_owners_without_a_repository_get_a_warning() {
+    for (fields, expected) in [
+        ("deny: [{image: docker.io/library/ngin.*}]", Some("not regular expressions")),
+        ("deny: [{image: 'quay.io/acme/app:dev-.*'}]", Some("not regular expressions")),
+        ("forbidTags: [v.*]", Some("not regular expressions")),
+        ("deny: [{image: ghcr.io/acme}]", Some("use ghcr.io/acme/**")),
+        ("deny: [{image: registry.k8s.io/pause}, {image: 'quay.io/a/b:1.*'}]\nforbidTags: ['*-rc.*']", None),
+    ] {
+        let policy =
+            crate::image_policy::Policy::parse(&format!("version: 1\ndefault: allow\n{fields}")).unwrap();
+        let warnings = policy.warnings();
+        assert!(
+            expected.map_or(warnings.is_empty(), |text| warnings.len() == 1 && warnings[0].contains(text)),
+            "{fields}: {warnings:?}"
+        );
+    }
+}

@@ -11,10 +11,15 @@ use crate::markup::{self, counted, number};
 /// The maximum length of a tag in a column header.
 const NAME_MAX: usize = 24;
 
-pub(super) fn platforms_and_layers(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Markup {
+/// Returns the platform whose layers and configuration are shown.
+pub(super) fn chosen<'d>(visit: &PageRequest, detail: &'d ImageDetails) -> Option<&'d PlatformImage> {
     let platforms = &detail.image.platforms;
     let asked = platforms.iter().find(|one| visit.field("platform") == Some(key(one).as_str()));
-    let chosen = asked.or_else(|| platforms.iter().find(|one| one.inside.is_some()));
+    asked.or_else(|| platforms.iter().find(|one| one.inside.is_some()))
+}
+
+pub(super) fn platforms_and_layers(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Markup {
+    let (platforms, chosen) = (&detail.image.platforms, chosen(visit, detail));
     let before = detail.compared_with.as_ref().map(|before| match display_name(before) {
         name if name.len() > NAME_MAX => short(&before.digest),
         name => name,

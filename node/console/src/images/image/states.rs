@@ -35,7 +35,8 @@ pub(super) async fn policy_decision(visit: &PageRequest, name: &ImageName) -> Op
     };
     let decision = answer.decisions.first().filter(|_| answer.revision.is_some())?;
     let (how, words) = match (decision.verdict.as_str(), decision.mode.as_str()) {
-        ("allow", _) => (State::Up, "allowed"),
+        ("allow", _) if decision.unchecked.is_empty() => (State::Up, "allowed"),
+        ("allow", _) => (State::Warn, "subject to requirements that were not checked"),
         (_, "enforce") => (State::Bad, "denied"),
         _ => (State::Warn, "violates the policy (not enforced)"),
     };

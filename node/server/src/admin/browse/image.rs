@@ -22,7 +22,7 @@ use super::{BrowseError, Viewer, listing_cache, natural, top_n};
 use crate::admin::Admin;
 use crate::admin::blob::rfc3339;
 use crate::admin::error::AdminError;
-use crate::admin::images::{first_immutable, not_found};
+use crate::admin::images::{first_immutable_tag, not_found};
 use replicas::Owners;
 
 const ANNOTATIONS_MAX: usize = 32;
@@ -72,11 +72,14 @@ pub(super) async fn get(
     Ok(ImageDetails { nodes, stale, ..document })
 }
 
-/// Removes image content, which `cluster: view` does not grant. Build steps may contain secrets.
+/// Removes image content, which `cluster: view` does not grant. Build steps and variables may contain secrets.
 fn remove_content(document: &mut ImageDetails) {
     document.annotations.clear();
     let parts = document.image.platforms.iter_mut().flat_map(|platform| &mut platform.inside);
-    parts.flat_map(|inside| &mut inside.layers).for_each(|layer| layer.made_by = None);
+    for inside in parts {
+        inside.config = None;
+        inside.layers.iter_mut().for_each(|layer| layer.made_by = None);
+    }
 }
 
 fn read(
@@ -170,7 +173,9 @@ fn allowed_changes(
     }
     let (runs, fixed) = (in_use_message(view, repo, digest)?, rights.undeletable_tags(repo));
     let delete_tag = runs.is_none() && tag.is_some_and(|tag| !fixed.contains(tag));
-    let why_not = runs.or(first_immutable(view, &fixed, repo, digest)?);
+    let immutable = first_immutable_tag(view, &fixed, repo, digest)?;
+    let why_not = runs.or(immutable
+        .map(|tag| format!("the tag {tag} is immutable, so only an administrator can delete this image")));
     Ok(AllowedChanges { move_tag, delete_tag, delete_image: why_not.is_none(), why_not })
 }
 

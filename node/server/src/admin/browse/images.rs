@@ -37,8 +37,8 @@ pub(super) async fn list(
     let (browse, target) = (&admin.browse, query.repo.clone());
     viewer.check(&target.repo)?;
     let after = check(&query)?;
-    if query.untagged && !viewer.sees_untagged(&target.repo) {
-        return Err(BrowseError::Untagged(target.repo));
+    if query.untagged {
+        viewer.check_untagged(&target.repo, "untagged images")?;
     }
     let stale = browse.is_stale().await;
     if !browse.metadata.local().repo_exists(&target.repo)? {

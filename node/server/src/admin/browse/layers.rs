@@ -73,6 +73,7 @@ pub(super) fn details(
             .map(|had| total_size(blobs(manifest).filter(|blob| !had.contains(&blob.digest)))),
         layers: manifest.layers().iter().take(LAYERS_MAX).enumerate().map(layer).collect(),
         layer_count: manifest.layers().len() as u64,
+        config: config.and_then(|config| config.runtime.clone()),
     })
 }
 

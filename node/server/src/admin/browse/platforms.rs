@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::{StreamExt as _, stream};
 use serde::Deserialize;
 use tokio::time::{Instant, timeout_at};
-use trow_api_admin::types::browse::{ImageSummary, PlatformImage};
+use trow_api_admin::types::browse::{ImageConfig, ImageSummary, PlatformImage};
 use trow_api_oci::Blobs as _;
 use trow_blobs::ClusterBlobs;
 use trow_raft_state::StateError;
@@ -38,6 +38,8 @@ pub(super) struct Config {
     pub(super) created: Option<String>,
     /// The build step of each layer. Empty unless requested.
     pub(super) steps: Vec<Option<String>>,
+    /// The labels and runtime settings. `None` unless build steps are requested.
+    pub(super) runtime: Option<ImageConfig>,
 }
 
 /// The configurations that could be read, by digest.
@@ -163,6 +165,7 @@ impl Config {
         Some(Config {
             platform: Platform { os, architecture, variant }.name(),
             created: created.and_then(built),
+            runtime: (steps > 0).then(|| super::image_config::parse(bytes)).flatten(),
             steps: made_layers.take(steps).map(|step| step.created_by.as_deref().map(truncate)).collect(),
         })
     }

@@ -55,6 +55,7 @@ impl PageBuilder<'_> {
         };
         let sizes = self.count.map(|count| count.shares.among(&|name| self.viewer.sees(name), &is_wanted));
         let bytes = |name: &RepoName| sizes.as_ref()?.of(name);
+        let total_bytes = |name: &RepoName| sizes.as_ref()?.total_of(name);
         let tags = |name: &RepoName| self.count?.repos.get(name);
         let pulls = |name: &RepoName| self.pulls.repos.get(name.as_str()).copied().unwrap_or(0);
         let figure = |name: &RepoName| match query.order.unwrap_or_default() {
@@ -64,6 +65,7 @@ impl PageBuilder<'_> {
             }
             RepositoryOrder::Name => None,
             RepositoryOrder::Size => bytes(name),
+            RepositoryOrder::TotalSize => total_bytes(name),
             RepositoryOrder::Tags => tags(name).and_then(|tags| tags.counts).map(|(tags, _)| tags),
             RepositoryOrder::Pulls => Some(pulls(name)),
         };
@@ -78,6 +80,7 @@ impl PageBuilder<'_> {
             images: tags(name).and_then(|tags| tags.counts).map(|(_, images)| images),
             newest: tags(name).and_then(|tags| tags.newest.clone()).map(|(newest, _)| newest),
             bytes: bytes(name),
+            total_bytes: total_bytes(name),
             pulls_7d: pulls(name),
             may: self.verbs(name),
         };

@@ -51,6 +51,7 @@ pub(super) struct SizeIndex {
 pub(super) struct VisibleSizes<'s> {
     names: &'s [RepoName],
     own: Vec<u64>,
+    totals: Vec<u64>,
     /// The total size of the selected repositories.
     pub(super) all: u64,
     pub(super) shared: u64,
@@ -92,13 +93,20 @@ impl SizeIndex {
     ) -> VisibleSizes<'_> {
         let seen: Vec<bool> = self.names.iter().map(is_seen).collect();
         let wanted: Vec<bool> = self.names.iter().map(is_wanted).collect();
-        let mut sizes = VisibleSizes { names: &self.names, own: vec![0; seen.len()], all: 0, shared: 0 };
+        let mut sizes = VisibleSizes {
+            names: &self.names,
+            own: vec![0; seen.len()],
+            totals: vec![0; seen.len()],
+            all: 0,
+            shared: 0,
+        };
         for (set, bytes) in &self.sets {
             let mut holders = set.iter().map(|at| *at as usize).filter(|at| seen[*at]);
             if !holders.clone().any(|at| wanted[at]) {
                 continue;
             }
             sizes.all += bytes;
+            holders.clone().for_each(|at| sizes.totals[at] += bytes);
             match (holders.next(), holders.next()) {
                 (Some(only), None) => sizes.own[only] += bytes,
                 _ => sizes.shared += bytes,
@@ -112,6 +120,11 @@ impl VisibleSizes<'_> {
     /// Returns the exclusive bytes of `repo`, or `None` if it is newer than the count.
     pub(super) fn of(&self, repo: &RepoName) -> Option<u64> {
         self.names.binary_search(repo).ok().map(|at| self.own[at])
+    }
+
+    /// Like [`VisibleSizes::of`], but includes the blobs that `repo` shares.
+    pub(super) fn total_of(&self, repo: &RepoName) -> Option<u64> {
+        self.names.binary_search(repo).ok().map(|at| self.totals[at])
     }
 }
 

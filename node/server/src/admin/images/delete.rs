@@ -99,18 +99,28 @@ pub(super) fn first_in_use<'m>(
 }
 
 /// Returns an error message if the manifest or a parent index has an `immutable` tag.
-pub(in crate::admin) fn first_immutable(
+pub(super) fn first_immutable(
     view: &View,
     immutable: &TagPatterns,
     repo: &RepoName,
     digest: &Digest,
 ) -> Result<Option<String>, StateError> {
+    Ok(first_immutable_tag(view, immutable, repo, digest)?.map(|tag| immutable_message(repo, &tag)))
+}
+
+/// Returns an `immutable` tag of the manifest or of a parent index.
+pub(in crate::admin) fn first_immutable_tag(
+    view: &View,
+    immutable: &TagPatterns,
+    repo: &RepoName,
+    digest: &Digest,
+) -> Result<Option<Tag>, StateError> {
     if immutable.0.is_empty() {
         return Ok(None);
     }
     for digest in image::with_parents(view, repo, *digest)? {
-        if let Some(tag) = view.tags_of(repo, &digest)?.iter().find(|tag| immutable.contains(tag)) {
-            return Ok(Some(immutable_message(repo, tag)));
+        if let Some(tag) = view.tags_of(repo, &digest)?.into_iter().find(|tag| immutable.contains(tag)) {
+            return Ok(Some(tag));
         }
     }
     Ok(None)

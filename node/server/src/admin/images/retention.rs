@@ -7,19 +7,21 @@ use axum::body::Body;
 use trow_api_admin::endpoints::images::ListImageUsers;
 use trow_api_admin::endpoints::policy::SetRetentionPolicy;
 use trow_api_admin::types::images::{
-    ImageWorkload, InUseTracking, PlannedDeletion, QuotaUsage, RetentionPlan, WorkloadList,
+    ImageWorkload, InUseTracking, PlannedDeletion, RetentionPlan, WorkloadList,
 };
 use trow_api_admin::types::policy::{PolicyResponse, SetPolicyResponse};
 use trow_api_admin::types::target::Target;
-use trow_api_oci::registry::quota;
 use trow_api_policy::image_policy::LENGTH_MAX;
-use trow_api_policy::retention::plan::Clock;
+use trow_api_policy::retention::plan::{Clock, PendingDeletion};
+use trow_api_policy::retention::usage::Usage;
 use trow_api_policy::retention::{self, RetentionPolicy};
 use trow_api_spec::ImageName;
 use trow_blobs::gc::steps::StepRunner;
 use trow_blobs::gc::{Settings, in_use};
+use trow_blobs::store::blocking;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
+use trow_raft_types::command::HISTORY_LEVEL;
 use trow_raft_types::{Command, Outcome, Reference, Rejection, RepoName};
 
 use crate::admin::error::AdminError;
@@ -32,7 +34,8 @@ pub(in crate::admin) async fn get(metadata: &Metadata) -> Result<PolicyResponse,
         .retention()?
         .map(|row| (row.revision, String::from_utf8_lossy(&row.document).into_owned()))
         .unzip();
-    Ok(PolicyResponse { revision, document, warnings: Vec::new(), stale })
+    let warnings = blocking(move || RetentionPolicy::load(&view)?.warnings(&view)).await?;
+    Ok(PolicyResponse { revision, document, warnings, stale })
 }
 
 async fn read(body: Body) -> Result<(RetentionPolicy, String), AdminError> {
@@ -51,6 +54,16 @@ pub(in crate::admin) async fn set(
     crate::admin::syntax::check(metadata, "retention policy", |syntax| {
         RetentionPolicy::parse_as(&text, syntax)
     })?;
+    if !rules.ignored_pullers.is_empty() {
+        metadata.check_level(HISTORY_LEVEL).map_err(|error| {
+            AdminError::Conflict(format!(
+                "the retention policy was not set, because it has `ignorePullsBy`: {error}"
+            ))
+        })?;
+    }
+    let view = metadata.local();
+    let (unmatched, rules) = blocking(move || (rules.warnings(&view), rules)).await;
+    let unmatched = unmatched?;
     let applied = metadata
         .propose(actor, Command::SetRetention { base: query.revision, document: text.into() })
         .await?;
@@ -71,6 +84,7 @@ pub(in crate::admin) async fn set(
         .iter()
         .filter(|(holds, _)| *holds && rules.deletion_enabled)
         .map(|(_, text)| (*text).to_owned())
+        .chain(unmatched)
         .collect();
     let log_id = applied.index;
     Ok(commit_response(SetPolicyResponse { revision: log_id, converted: false, warnings, log_id }, &applied))
@@ -87,31 +101,35 @@ pub(in crate::admin) async fn plan(
         Some(body) => read(body).await?.0,
         None => steps.read(RetentionPolicy::load).await?,
     });
-    let deletes = rules.deletion_enabled && settings.deletion_enabled && !settings.interval.is_zero();
+    let deletes = deletes(&rules, settings);
     let running = in_use_tracking(&steps.metadata.local(), settings)?;
     let mut plan = RetentionPlan { running, deletes, due: Vec::new(), limits: Vec::new(), next: None };
     for limit in if after.is_none() { rules.limits.clone() } else { Vec::new() } {
-        let (repos, size) = (limit.repos.to_strings(), limit.size);
-        plan.limits.push(QuotaUsage {
-            repos,
-            size,
-            used: steps.read(move |view| quota::used_bytes(view, &limit)).await?,
-        });
+        plan.limits.push(steps.read(move |view| Usage::read(view, limit)).await?.into());
     }
     let clock = Clock { now: SystemTime::now(), grace: settings.grace };
     for repo in steps.read(move |view| view.repos(after.as_ref().map(RepoName::as_str), usize::MAX)).await? {
         let (rules, name) = (rules.clone(), repo.clone());
         let due = steps.read(move |view| retention::plan::plan(view, &rules, &name, clock)).await?.due;
-        plan.due.extend(due.into_iter().map(|due| PlannedDeletion {
-            image: Target::of(&repo, due.reference).to_string(),
-            rule: format!("delete[{}]", due.rule),
-            in_ms: u64::try_from(due.notice_remaining.as_millis()).unwrap_or(u64::MAX),
-        }));
+        plan.due.extend(due.into_iter().map(|due| planned(&repo, due)));
         if steps.is_time_up() {
             return Ok(RetentionPlan { next: Some(repo), ..plan });
         }
     }
     Ok(plan)
+}
+
+/// Returns whether `rules` delete images with these settings.
+pub(in crate::admin) fn deletes(rules: &RetentionPolicy, settings: Settings) -> bool {
+    rules.deletion_enabled && settings.deletion_enabled && !settings.interval.is_zero()
+}
+
+pub(in crate::admin) fn planned(repo: &RepoName, due: PendingDeletion) -> PlannedDeletion {
+    PlannedDeletion {
+        image: Target::of(repo, due.reference).to_string(),
+        rule: format!("delete[{}]", due.rule),
+        in_ms: u64::try_from(due.notice_remaining.as_millis()).unwrap_or(u64::MAX),
+    }
 }
 
 pub(in crate::admin) async fn users(

@@ -36,12 +36,15 @@ pub(super) struct Deleted {
     attachments: BTreeMap<Subject, Vec<(Option<Tag>, Digest)>>,
 }
 
+/// Restores an image or a repository, with its attachments in the other repositories that `may_change` allows.
 pub(in crate::admin) async fn undelete(
     steps: &StepRunner,
     UndeleteImages { image, dry_run }: UndeleteImages,
+    may_change: impl Fn(&RepoName) -> bool,
 ) -> Result<ImageChanges, AdminError> {
     let target = image.clone();
-    let all = steps.read(move |view| Deleted::read(view, &target.repo)?.select(view, &target)).await?;
+    let mut all = steps.read(move |view| Deleted::read(view, &target.repo)?.select(view, &target)).await?;
+    all.elsewhere.retain(|(repo, _)| may_change(repo));
     if all.manifests.is_empty() && all.tags.is_empty() {
         return Err(AdminError::NotFound(format!(
             "nothing to restore for {image}: it is not deleted, or gc.grace has expired"
@@ -281,6 +284,10 @@ impl Restoration {
 }
 
 /// Returns whether the manifest exists or can be restored.
-pub(super) fn is_restorable(view: &View, repo: &RepoName, digest: &Digest) -> Result<bool, StateError> {
+pub(in crate::admin) fn is_restorable(
+    view: &View,
+    repo: &RepoName,
+    digest: &Digest,
+) -> Result<bool, StateError> {
     Ok(view.manifest(repo, digest)?.is_some() || view.deleted(repo, digest)?.is_some())
 }

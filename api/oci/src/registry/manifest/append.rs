@@ -1,0 +1,67 @@
+//! Recognizes pushes that only add signatures or other attachments to a tag.
+//!
+//! cosign stores all signatures of an image in one manifest, and moves its tag to add one. Such a move is allowed
+//! even if the tag is immutable, provided that every earlier signature can still be verified afterwards.
+
+use serde_json::Value;
+use trow_api_policy::signature::signed::{SIGNATURE_BYTES_MAX, SIGNATURE_MANIFEST_MAX};
+use trow_api_policy::signature::simple_signing;
+use trow_api_spec::image::attachment::{Subject, has_only_cosign_layers};
+use trow_raft_state::{StateError, View};
+use trow_raft_types::command::NewManifest;
+use trow_raft_types::{Digest, RepoName, Tag};
+
+/// cosign fails for an image with more signatures or attestations than this.
+const ENTRIES_MAX: usize = 100;
+
+/// Returns whether moving `tag` from the manifest `old` to `new` only adds attachments.
+pub(super) fn only_adds(
+    view: &View,
+    repo: &RepoName,
+    tag: &Tag,
+    old: &Digest,
+    new: &NewManifest,
+) -> Result<bool, StateError> {
+    let Some(subject) = Subject::of_tag(tag, old) else { return Ok(false) };
+    let Some(old) = view.body(old)? else { return Ok(false) };
+    let has_foreign_layers = new.foreign_layers.iter().flatten().next().is_some();
+    // This also rejects JSON that parsers can read differently.
+    let Ok(listed) = simple_signing::signatures(&new.bytes) else { return Ok(false) };
+    let payload_bytes: u64 = listed.signatures.iter().map(|(payload, _)| payload.size).sum();
+    let is_verifiable = !listed.truncated
+        && payload_bytes <= SIGNATURE_BYTES_MAX
+        && new.bytes.len() as u64 <= SIGNATURE_MANIFEST_MAX;
+    if has_foreign_layers || !is_verifiable {
+        return Ok(false);
+    }
+    if has_only_cosign_layers(&new.bytes) {
+        return Ok(extends(&old, &new.bytes, "layers"));
+    }
+    // The other form is an index of referrers.
+    for child in &new.children {
+        if !view.manifest(repo, child)?.and_then(|row| row.subject).is_some_and(|of| subject.matches(&of)) {
+            return Ok(false);
+        }
+    }
+    Ok(new.blobs.is_empty() && extends(&old, &new.bytes, "manifests"))
+}
+
+/// Returns whether the manifest `new` is `old` with more entries at the end of `list`.
+fn extends(old: &[u8], new: &[u8], list: &str) -> bool {
+    let split = |manifest: &[u8]| {
+        let mut rest: Value = serde_json::from_slice(manifest).ok()?;
+        let Value::Array(entries) = rest.as_object_mut()?.remove(list)? else { return None };
+        // cosign's config lists the digests of the layers.
+        if let Some(config) = rest.get_mut("config") {
+            *config = config["mediaType"].clone();
+        }
+        // Without this field, the push could change the media type with which other tags serve the manifest.
+        rest["mediaType"].is_string().then_some((entries, rest))
+    };
+    split(old).zip(split(new)).is_some_and(|((before, old), (after, new))| {
+        old == new
+            && !before.is_empty()
+            && after.starts_with(&before)
+            && (before.len() + 1..=ENTRIES_MAX).contains(&after.len())
+    })
+}

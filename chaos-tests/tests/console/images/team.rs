@@ -1,0 +1,189 @@
+//! What a team sees and can do without an administrator: configuration, quotas, retention and undelete.
+
+use anyhow::{Result, ensure};
+use chaos_tests::browser::Browser;
+use chaos_tests::image::MANIFEST;
+use chaos_tests::report::scenario;
+use reqwest::Method;
+use serde_json::json;
+
+use super::shop::{self, Pusher};
+use crate::site::{PASSWORD, STEP, STORY, Site};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_configuration_and_source_are_shown_only_to_callers_who_may_pull() {
+    scenario("console-config", STORY, configuration()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_team_sees_its_quota_and_retention_and_restores_its_images() {
+    scenario("console-team", STORY, storage()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn quotas_and_deleted_images_need_permissions_on_the_repository() {
+    scenario("team-permissions", STORY, permissions()).await;
+}
+
+async fn set(site: &Site, command: &str, fields: &str) -> Result<String> {
+    let file = site.cluster.root().join("policy.yaml");
+    std::fs::write(&file, format!("version: 1\n{fields}\n"))?;
+    site.trow(&[command, "set", &file.display().to_string(), "--output", "json"]).await
+}
+
+async fn configuration() -> Result<()> {
+    let Some(browser) = Browser::start().await? else { return Ok(()) };
+    let site = Site::start(1, "").await?;
+    let app = Pusher { client: shop::user(&site, 0, "bob"), repo: "shop/app" };
+    let config = json!({ "os": "linux", "architecture": "amd64", "config": {
+        "Entrypoint": ["/app", "--name", "a b"], "Env": ["TOKEN=hush"], "User": "1000", "ExposedPorts": { "8080/tcp": {} },
+        "Labels": {
+            "org.opencontainers.image.source": "https://git.test/shop/app.git",
+            "org.opencontainers.image.revision": "0123abcd",
+            "docs": "javascript:alert(1)",
+        },
+    }});
+    let config = app.blob("application/vnd.oci.image.config.v1+json", config.to_string()).await?;
+    app.manifest(
+        json!({ "schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [] }),
+        &["1"],
+    )
+    .await?;
+    let set = set(
+        &site,
+        "policy",
+        &format!(
+            "allow: [{{image: '{0}/shop/**', require: [exists]}}]\ndeny: [{{image: '{0}/shop'}}]",
+            site.addresses()[0]
+        ),
+    )
+    .await?;
+    ensure!(set.contains("use shop/**"), "{set}");
+
+    browser.log_in(&site.url(0), "bob", PASSWORD).await?;
+    browser.open(&format!("{}images/shop/app:1", site.url(0))).await?;
+    let text = browser.text("main").await?;
+    for shown in ["/app --name 'a b'", "TOKEN=hush", "1000", "8080/tcp", "javascript:alert(1)", "allowed in"]
+    {
+        ensure!(text.contains(shown), "{shown} is missing in {text}");
+    }
+    let links = browser.attributes("main a[rel]", "href").await?;
+    ensure!(
+        links
+            == [
+                "https://git.test/shop/app/commit/0123abcd",
+                "https://git.test/shop/app",
+                "https://git.test/shop/app.git"
+            ],
+        "{links:?}"
+    );
+
+    let cookie = site.cookie("vera").await?;
+    let page = site.ask(Method::GET, "/ui/images/shop/app:1", &[("cookie", &cookie)], "").await?;
+    let details = shop::get(&shop::user(&site, 0, "vera"), "image?name=shop/app:1").await?;
+    let seen = format!("{}{details}", String::from_utf8_lossy(&page.body));
+    ensure!(page.status == 200 && !seen.contains("hush") && !seen.contains("git.test"), "{seen}");
+    site.cluster.done();
+    Ok(())
+}
+
+async fn storage() -> Result<()> {
+    let Some(browser) = Browser::start().await? else { return Ok(()) };
+    let site = Site::start(1, "").await?;
+    let home = Pusher { client: shop::user(&site, 0, "bob"), repo: "home/bob/app" };
+    home.image("amd64", "release", &["v1"]).await?;
+    let draft = home.image("amd64", "draft", &["pr-1"]).await?;
+    home.blob("", vec![1; 100_000]).await?;
+    set(&site, "access", "rules: [{who: [bob], can: [push, delete], repos: [home/bob/**]}, {who: [alice], cluster: [admin]}]\nimmutable: [{repos: ['**'], tags: [v*]}]").await?;
+    set(
+        &site,
+        "retention",
+        "mode: delete\ndelete: [{repos: ['**'], tags: [pr-*]}]\nlimits: [{repos: [home/**], size: 1MiB}]",
+    )
+    .await?;
+    let open = async |name: &str| browser.open(&format!("{}images/home/bob{name}", site.url(0))).await;
+
+    browser.log_in(&site.url(0), "bob", PASSWORD).await?;
+    open("").await?;
+    browser.wait_for("h1", "1 repository", STEP).await?;
+    open("/app:pr-1").await?;
+    browser.wait_for(".remark", "will delete home/bob/app:pr-1 in 7 days", STEP).await?;
+    open("/app:v1").await?;
+    ensure!(
+        !browser.text("main").await?.contains("--force"),
+        "a user is told to use an administrator's command"
+    );
+    open("/app").await?;
+    ensure!(browser.texts(".badge").await? == ["expiring", "immutable"]);
+    browser.wait_for("#quotas + table", "1.0", STEP).await?;
+    browser.press("Free this space").await?;
+    browser.press("Free the blobs").await?;
+    browser.wait_for("h1", "Freed 97.7 KiB", STEP).await?;
+
+    site.trow(&["delete", &format!("home/bob/app@{}", draft.digest)]).await?;
+    open("/app:pr-1").await?;
+    browser.wait_for(".lede", "by admin", STEP).await?;
+    open("/app").await?;
+    ensure!(browser.texts("#deleted + table tbody .mono").await? == ["pr-1"]);
+    browser.press("Restore").await?;
+    browser.wait_for("h1", "app:pr-1", STEP).await?;
+    ensure!(home.client.manifest(home.repo, "pr-1").await?.status == 200);
+    site.cluster.done();
+    Ok(())
+}
+
+async fn permissions() -> Result<()> {
+    let site = Site::start(1, "").await?;
+    for repo in ["public/app", "shop/app", "home/bob/app", "home/alice/secret"] {
+        site.push(repo, "old", &[2000]).await?;
+        site.trow(&["delete", &format!("{repo}:old")]).await?;
+        Pusher::admin(&site, repo)?.blob("", repo.repeat(400)).await?;
+    }
+    set(
+        &site,
+        "retention",
+        "limits: [{repos: [home/bob/**, home/alice/secret], size: 1MiB}, {repos: [public/**], size: 3KiB}]",
+    )
+    .await?;
+    let status = async |user: &str, method: Method, route: &str| {
+        let client = shop::user(&site, 0, user);
+        anyhow::Ok(client.send(route, client.request(method, &format!("/-/trow/v1/{route}"))).await?.status)
+    };
+    let quotas = shop::get(&shop::user(&site, 0, "bob"), "quotas").await?;
+    ensure!(
+        shop::each(&quotas["quotas"], "repos") == json!([["home/bob/**"]])
+            && !quotas.to_string().contains("secret"),
+        "{quotas}"
+    );
+
+    for (user, repo, expected) in [
+        ("bob", "home/alice/secret", [403; 5]),
+        ("bob", "public/app", [200, 403, 403, 403, 403]),
+        ("vera", "shop/app", [200, 200, 200, 403, 403]),
+        ("bob", "shop/app", [200, 200, 200, 200, 403]),
+        ("bob", "home/bob/app", [200; 5]),
+    ] {
+        let statuses = [
+            status(user, Method::GET, &format!("images/expiring?name={repo}")).await?,
+            status(user, Method::GET, &format!("images/deleted?name={repo}")).await?,
+            status(user, Method::GET, &format!("quotas?repo={repo}")).await?,
+            status(user, Method::POST, &format!("quotas/free?repo={repo}")).await?,
+            status(user, Method::POST, &format!("images/deleted/restore?name={repo}:old")).await?,
+        ];
+        ensure!(statuses == expected, "{user} on {repo}: {statuses:?}");
+    }
+
+    // Only the quota that unfinished pushes block loses them.
+    site.trow(&["gc", "run", "--now"]).await?;
+    let quotas = shop::get(&site.admin()?, "quotas").await?;
+    ensure!(
+        shop::each(&quotas["quotas"], "unreferenced_in") == json!([{ "home/alice/secret": 6800 }, {}]),
+        "{quotas}"
+    );
+
+    site.trow(&["delete", "home/bob/app:old"]).await?;
+    set(&site, "retention", "limits: [{repos: [home/**], size: 1KiB}]").await?;
+    ensure!(status("bob", Method::POST, "images/deleted/restore?name=home/bob/app:old").await? == 409);
+    site.cluster.done();
+    Ok(())
+}

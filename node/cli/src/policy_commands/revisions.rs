@@ -1,0 +1,113 @@
+//! Lists and compares the revisions of a policy.
+
+use std::path::{Path, PathBuf};
+
+use clap::{ArgGroup, Args};
+use trow_api_admin::diff;
+use trow_api_admin::text::human_bytes;
+use trow_api_admin::types::policy::{PolicyHistory, PolicyResponse};
+
+use super::PolicyKind;
+use crate::audit::escape;
+use crate::common::Common;
+use crate::failure::Failure;
+use crate::output::{Output, note, print_json, print_line};
+use crate::table::Table;
+
+/// The number of unchanged lines around a change between revisions. They show which group or rule changed.
+const CONTEXT: usize = 3;
+
+/// The arguments of `diff`.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("what").required(true).multiple(true)))]
+pub struct DiffArguments {
+    /// Policy file to compare with the current revision, or - for standard input
+    #[arg(group = "what")]
+    file: Option<PathBuf>,
+    /// Show the changes that this revision made
+    #[arg(long, value_name = "N", group = "what", conflicts_with = "file")]
+    revision: Option<u64>,
+    /// Show the changes from this revision to FILE, to --revision, or to the current revision
+    #[arg(long, value_name = "N", group = "what")]
+    from: Option<u64>,
+    #[command(flatten)]
+    common: Common,
+}
+
+impl PolicyKind {
+    /// Returns a revision, or the current one.
+    pub(super) fn fetch(&self, revision: Option<u64>, common: &Common) -> Result<PolicyResponse, Failure> {
+        let found = common.call((self.get)(revision))?;
+        if revision.is_some() && found.revision != revision {
+            return Err(Failure::Failed("the server does not keep earlier revisions: upgrade it".to_owned()));
+        }
+        Ok(found)
+    }
+
+    pub(crate) fn history(&self, common: &Common) -> Result<(), Failure> {
+        let history = common.call((self.history)())?;
+        let format = |history: &PolicyHistory| {
+            let mut table = Table::new(["REVISION", "SET AT", "SET BY", "SIZE"]);
+            for one in &history.revisions {
+                let [at, by] =
+                    [&one.at, &one.by].map(|text| escape(text.as_deref().unwrap_or("unknown")).into_owned());
+                table.row([one.revision.to_string(), at, by, human_bytes(one.bytes)]);
+            }
+            if history.revisions.is_empty() { self.none.to_owned() } else { table.to_string() }
+        };
+        self.finish(common.print(&history, format), history.stale)
+    }
+
+    /// Prints a diff. `read` validates a file and returns its text as it would be stored.
+    pub(crate) fn diff(
+        &self,
+        DiffArguments { file, revision, from, common }: DiffArguments,
+        read: impl FnOnce(&Path, &Common) -> Result<String, Failure>,
+    ) -> Result<(), Failure> {
+        let new = match &file {
+            Some(path) => {
+                PolicyResponse { document: Some(read(path, &common)?), ..PolicyResponse::default() }
+            }
+            None => self.fetch(revision, &common)?,
+        };
+        let old = match (from, revision) {
+            (None, Some(revision)) => self.replaced_by(revision, &common)?,
+            _ => self.fetch(from, &common)?,
+        };
+        let [before, after] = [&old, &new].map(|policy| policy.document.as_deref().unwrap_or_default());
+        let (lines, stale) = (diff::lines(before, after), old.stale || new.stale);
+        let printed = match common.output {
+            Output::Json => print_json(&serde_json::json!({
+                "revision": old.revision,
+                "differs": !lines.is_empty(),
+                "lines": lines,
+                "stale": stale,
+            })),
+            Output::Table if lines.is_empty() => Ok(()),
+            Output::Table if file.is_some() => print_line(&lines.join("\n")),
+            Output::Table => {
+                let format = |line: Option<_>| {
+                    line.map_or("...".to_owned(), |(change, text)| format!("{change}{text}"))
+                };
+                print_line(
+                    &diff::with_context(before, after, CONTEXT)
+                        .into_iter()
+                        .map(format)
+                        .collect::<Vec<_>>()
+                        .join("\n"),
+                )
+            }
+        };
+        self.finish(printed, stale)
+    }
+
+    /// Returns the revision before `revision`, or an empty policy if there is none.
+    fn replaced_by(&self, revision: u64, common: &Common) -> Result<PolicyResponse, Failure> {
+        let history = common.call((self.history)())?;
+        let Some(before) = history.before(revision) else {
+            note(&format!("no revision before {revision} is kept, so all of its lines are shown as added"));
+            return Ok(PolicyResponse { stale: history.stale, ..PolicyResponse::default() });
+        };
+        Ok(PolicyResponse { stale: history.stale, ..self.fetch(Some(before), common)? })
+    }
+}

@@ -1,0 +1,69 @@
+//! `trow quota`: shows quota usage, and frees the blobs of unfinished pushes.
+
+use clap::Subcommand;
+use trow_api_admin::endpoints::repository::{FreeUnreferenced, ListQuotas};
+use trow_api_admin::text::{human_bytes, pluralize};
+use trow_api_admin::types::images::{QuotaList, QuotaUsage};
+use trow_raft_types::RepoName;
+
+use super::common::Common;
+use super::failure::Failure;
+use super::table::Table;
+
+/// `trow quota`.
+#[derive(Debug, Subcommand)]
+pub enum Quota {
+    /// Show the quotas of the repositories that you can push to
+    List {
+        /// Show only the quotas of this repository
+        repo: Option<RepoName>,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Remove the blobs of unfinished pushes from a repository; pushes in progress may fail
+    Free {
+        /// Repository name
+        repo: RepoName,
+        #[command(flatten)]
+        common: Common,
+    },
+}
+
+impl Quota {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        match self {
+            Quota::List { repo, common } => {
+                let list = common.call(ListQuotas { repo })?;
+                let printed = common.print(&list, format_list);
+                let stale = || Failure::Unavailable("no quorum: this is the last known usage".to_owned());
+                if list.stale { Err(stale().after(printed)) } else { printed }
+            }
+            Quota::Free { repo, common } => common.print(&common.call(FreeUnreferenced { repo })?, |freed| {
+                format!("freed {} with {}", pluralize(freed.blobs, "blob"), human_bytes(freed.bytes))
+            }),
+        }
+    }
+}
+
+pub(crate) fn table(quotas: &[QuotaUsage]) -> Table {
+    let mut table = Table::new(["QUOTA", "USED", "LIMIT", "UNFINISHED PUSHES"]);
+    for one in quotas {
+        let [used, size, unreferenced] = [one.used, one.size, one.unreferenced].map(human_bytes);
+        table.row([one.repos.join(", "), used, size, unreferenced]);
+    }
+    table
+}
+
+fn format_list(QuotaList { quotas, .. }: &QuotaList) -> String {
+    let unreferenced: std::collections::BTreeMap<_, _> =
+        quotas.iter().flat_map(|quota| &quota.unreferenced_in).collect();
+    let mut repos = Table::new(["REPOSITORY", "UNFINISHED PUSHES"]);
+    for (repo, bytes) in &unreferenced {
+        repos.row([repo.to_string(), human_bytes(**bytes)]);
+    }
+    match (quotas.is_empty(), unreferenced.is_empty()) {
+        (true, _) => "no quota applies".to_owned(),
+        (_, true) => table(quotas).to_string(),
+        _ => format!("{}\n\n{repos}", table(quotas)),
+    }
+}
