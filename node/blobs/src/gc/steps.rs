@@ -15,8 +15,8 @@ use crate::store::blocking;
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a step, as a multiple of the step's duration, and its upper limit.
 const PAUSE: (u32, Duration) = (4, Duration::from_millis(500));
-/// The time limit for one request. The CLI then sends another.
-const REQUEST_TIME_LIMIT: Duration = Duration::from_secs(5);
+/// The bounds on the time limit for one request. The CLI then sends another.
+const REQUEST_TIME_LIMIT: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(40));
 
 /// An error that interrupted the operation. The operation can be retried.
 #[derive(Debug, thiserror::Error)]
@@ -45,8 +45,8 @@ pub struct StepRunner {
     /// The cluster's metadata.
     pub metadata: Metadata,
     actor: String,
-    /// The deadline, counted from the first step because planning may be slow.
-    end: Option<OnceLock<Instant>>,
+    /// The start of the request, and its deadline, which is counted from the first step.
+    end: Option<(Instant, OnceLock<Instant>)>,
 }
 
 impl StepRunner {
@@ -57,14 +57,18 @@ impl StepRunner {
 
     /// Creates a time-limited runner for one request by `actor`.
     pub fn for_request(metadata: &Metadata, actor: &str) -> StepRunner {
-        StepRunner { metadata: metadata.clone(), actor: actor.to_owned(), end: Some(OnceLock::new()) }
+        StepRunner {
+            metadata: metadata.clone(),
+            actor: actor.to_owned(),
+            end: Some((Instant::now(), OnceLock::new())),
+        }
     }
 
     /// Returns whether the time limit has expired, leaving the remaining work to the next request.
     pub fn is_time_up(&self) -> bool {
-        self.end
-            .as_ref()
-            .is_some_and(|end| *end.get_or_init(|| Instant::now() + REQUEST_TIME_LIMIT) <= Instant::now())
+        self.end.as_ref().is_some_and(|(began, end)| {
+            *end.get_or_init(|| Instant::now() + time_limit(began.elapsed())) <= Instant::now()
+        })
     }
 
     /// Performs a linearizable read of the metadata on a blocking thread.
@@ -94,5 +98,22 @@ impl StepRunner {
         }
         sleep((began.elapsed() * PAUSE.0).min(PAUSE.1)).await;
         Ok(applied.index)
+    }
+}
+
+/// Returns the time limit for a request that took `planning` to reach its first step. Every request plans all the
+/// remaining work, so with a fixed limit the total planning time would be quadratic.
+fn time_limit(planning: Duration) -> Duration {
+    (planning * 10).clamp(REQUEST_TIME_LIMIT.0, REQUEST_TIME_LIMIT.1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_that_plans_longer_also_works_longer() {
+        let limits = [0, 2, 60].map(|planning| time_limit(Duration::from_secs(planning)).as_secs());
+        assert_eq!(limits, [5, 20, 40]);
     }
 }

@@ -4,6 +4,7 @@
 //! for a failure of consensus, which ends the process.
 
 mod cache;
+mod delete;
 mod labels;
 mod policy;
 mod usage;
@@ -149,7 +150,7 @@ impl Node {
         let admin = Admin {
             images: super::images::Images::new(
                 metadata.clone(),
-                Default::default(),
+                trow_blobs::gc::Settings { deletion_enabled: true, ..Default::default() },
                 Default::default(),
                 Arc::new(|_| Box::pin(async { Ok(Vec::new()) })),
             ),

@@ -55,7 +55,9 @@ pub(in crate::admin) async fn delete(
         }
         return Ok(ImageChanges { tags: vec![tag.clone()], ..deleted });
     }
-    let manifests = manifests.chunks(STEP).map(|some| (some.to_vec(), Vec::new()));
+    // Each deletion looks for the first remaining reference to a shared blob. In ascending order, that search would
+    // pass over all the references that were deleted since the last checkpoint.
+    let manifests = manifests.rchunks(STEP).map(|some| (some.to_vec(), Vec::new()));
     let all: Vec<_> = manifests.chain(links.chunks(STEP).map(|some| (Vec::new(), some.to_vec()))).collect();
     for (step, (manifests, links)) in all.into_iter().enumerate() {
         if step > 0 && !dry_run && steps.is_time_up() {
