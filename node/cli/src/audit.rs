@@ -153,4 +153,9 @@ mod tests {
         assert!(row.trim_end().bytes().all(|byte| (b' '..=b'~').contains(&byte)), "{row:?}");
         assert!(row.contains(r"\u{1b}[2J\u{9b}a\u{202e}") && row.ends_with("no\\r\\nrow\n"), "{row}");
     }
+
+    #[test]
+    fn json_output_escapes_terminal_and_direction_controls() {
+        assert_eq!(escape_json("\"a\u{9b}\u{202e}é\"".as_bytes()), r#""a\u009b\u202eé""#);
+    }
 }

@@ -6,6 +6,7 @@ use trow_api_admin::text::{human_bytes, human_duration};
 use trow_api_admin::types::usage::{NodeUsage, RepositoryUsage, StorageUsage};
 use trow_api_policy::access::ClusterPermission;
 
+use super::images::quotas::Quotas;
 use super::{Failure, Page, PageRequest, Reply, markup};
 
 const TITLE: &str = "Storage";
@@ -22,11 +23,13 @@ pub(crate) async fn handle(visit: &PageRequest, rest: &str) -> Result<Reply, Fai
         return Ok(Reply::SeeOther(visit.link("disk/", &[])));
     }
     let usage: StorageUsage = visit.call(GetUsage {}).await?;
+    let quotas = Quotas::fetch(visit, None).await;
     let main = html! {
         h1.wrap { (headline(&usage)) }
         p.lede { (growth(&usage)) }
+        (quotas.warnings())
         (nodes(&usage))
-        (super::images::quotas::section(visit, None).await)
+        (quotas.section(visit))
         (reclaimable_space(&usage))
         (repositories(visit, &usage))
     };

@@ -107,3 +107,15 @@ pub fn parse_since(text: &str) -> Result<u64, String> {
         format!("expected a duration such as 24h, or a time in UTC such as 2026-12-18 or 2026-12-18T18:00:00Z, not {text:?}")
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_can_have_an_offset_even_if_a_query_turns_its_plus_into_a_space() {
+        for text in ["2026-12-27T01:00:00+01:00", "2026-12-27T01:00:00 01:00", "2026-12-26T19:00:00-05:00"] {
+            assert_eq!(parse_since(text), parse_since("2026-12-27"), "{text}");
+        }
+    }
+}

@@ -23,7 +23,8 @@ endpoint!(ListQuotas: GET "quotas", Access::PerRepository, Empty => Json<QuotaLi
 
 /// Removes the blobs of unfinished pushes from a repository.
 ///
-/// Requires `push` or `delete` permission. Pushes to the repository that are in progress may fail.
+/// Requires `push` or `delete` permission, and fails with 409 if the repository has no quota.
+/// Pushes to the repository that are in progress may fail.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FreeUnreferenced {
@@ -54,7 +55,7 @@ endpoint!(ListDeletedImages: GET "images/deleted", Access::PerRepository, Empty 
 
 /// Restores one deleted tag or image.
 ///
-/// Requires both `create` and `delete` permission. Fails with 409 if a quota of the repository is full.
+/// Requires both `create` and `delete` permission. Fails with 409 if the image would exceed a quota.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreDeletedImage {

@@ -42,8 +42,8 @@ impl Quotas {
             }
             if exceeds(usage.unreferenced) {
                 let remedy = format!(
-                    "the blobs of unfinished pushes ({} bytes) are also limited to that size: free them in the \
-                     console or with `trow quota free {repo}`, or ask for a higher limit",
+                    "the blobs of unfinished pushes ({} bytes) are also limited to that size: find and free them \
+                     in the console or with `trow quota`, or ask for a higher limit",
                     usage.unreferenced
                 );
                 return Err(exceeded(usage, &remedy));

@@ -58,6 +58,9 @@ async fn signatures_can_be_added_but_not_removed_changed_or_buried() {
             signatures(&[&["a", "b", "c"][..], &["x"; 64]].concat()),
             extended(|manifest| manifest["layers"][3]["mediaType"] = "application/x-tar".into()),
             extended(|manifest| manifest["layers"][3]["annotations"]["pad"] = "x".repeat(1 << 20).into()),
+            extended(|manifest| manifest["layers"][3]["data"] = "!".into()),
+            extended(|manifest| manifest["layers"][3]["platform"] = "x".into()),
+            extended(|manifest| manifest["config"]["annotations"] = 5.into()),
             extended(|manifest| manifest["artifactType"] = "application/x-other".into()),
         ];
         for (case, manifest) in rejected.iter().enumerate() {

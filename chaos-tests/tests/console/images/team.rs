@@ -53,7 +53,7 @@ async fn configuration() -> Result<()> {
         &site,
         "policy",
         &format!(
-            "allow: [{{image: '{0}/shop/**', require: [exists]}}]\ndeny: [{{image: '{0}/shop'}}]",
+            "allow: [{{image: '{0}/shop/**', require: [exists]}}, {{image: 'other.test/**', require: [exists]}}]\ndeny: [{{image: '{0}/shop'}}]",
             site.addresses()[0]
         ),
     )
@@ -83,6 +83,14 @@ async fn configuration() -> Result<()> {
     let details = shop::get(&shop::user(&site, 0, "vera"), "image?name=shop/app:1").await?;
     let seen = format!("{}{details}", String::from_utf8_lossy(&page.body));
     ensure!(page.status == 200 && !seen.contains("hush") && !seen.contains("git.test"), "{seen}");
+
+    // Under an unknown host name, the image counts as an upstream image, which bob may not look up.
+    let cookie = site.cookie("bob").await?;
+    let page = site
+        .ask(Method::GET, "/ui/images/shop/app:1", &[("cookie", &cookie), ("host", "other.test")], "")
+        .await?;
+    let page = String::from_utf8_lossy(&page.body);
+    ensure!(page.contains("not checked") && !page.contains("allowed in"), "{page}");
     site.cluster.done();
     Ok(())
 }
@@ -142,7 +150,7 @@ async fn permissions() -> Result<()> {
     set(
         &site,
         "retention",
-        "limits: [{repos: [home/bob/**, home/alice/secret], size: 1MiB}, {repos: [public/**], size: 3KiB}]",
+        "limits: [{repos: [home/bob/**, home/alice/secret], size: 1MiB}, {repos: [public/**], size: 3KiB}, {repos: [shop/**], size: 1MiB}]",
     )
     .await?;
     let status = async |user: &str, method: Method, route: &str| {
@@ -151,7 +159,7 @@ async fn permissions() -> Result<()> {
     };
     let quotas = shop::get(&shop::user(&site, 0, "bob"), "quotas").await?;
     ensure!(
-        shop::each(&quotas["quotas"], "repos") == json!([["home/bob/**"]])
+        shop::each(&quotas["quotas"], "repos") == json!([["home/bob/**"], ["shop/**"]])
             && !quotas.to_string().contains("secret"),
         "{quotas}"
     );
@@ -177,13 +185,55 @@ async fn permissions() -> Result<()> {
     site.trow(&["gc", "run", "--now"]).await?;
     let quotas = shop::get(&site.admin()?, "quotas").await?;
     ensure!(
-        shop::each(&quotas["quotas"], "unreferenced_in") == json!([{ "home/alice/secret": 6800 }, {}]),
+        shop::each(&quotas["quotas"], "unreferenced_in") == json!([{ "home/alice/secret": 6800 }, {}, {}]),
         "{quotas}"
     );
 
-    site.trow(&["delete", "home/bob/app:old"]).await?;
+    site.cluster.done();
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_team_cannot_get_around_its_quota_or_a_revoked_signature() {
+    scenario("team-limits", STORY, limits()).await;
+}
+
+async fn limits() -> Result<()> {
+    let site = Site::start(1, "").await?;
+    let bob = Pusher { client: shop::user(&site, 0, "bob"), repo: "home/bob/app" };
+    let send = async |method: Method, path: &str| {
+        anyhow::Ok(bob.client.send(path, bob.client.request(method, path)).await?.status)
+    };
+    let post = async |route: &str| send(Method::POST, &format!("/-/trow/v1/{route}")).await;
+    let image = bob.image("amd64", "release", &["1", "2"]).await?;
+    let revoked = bob.artifact(&image, "application/x-signature", "signature", "revoked").await?;
+    let kept = bob.artifact(&image, "application/spdx+json", "sbom.json", shop::SBOM).await?;
+    let unfinished = bob.blob("", "unfinished").await?;
+    ensure!(post("quotas/free?repo=home/bob/app").await? == 409, "blobs were freed without a quota");
     set(&site, "retention", "limits: [{repos: [home/**], size: 1KiB}]").await?;
-    ensure!(status("bob", Method::POST, "images/deleted/restore?name=home/bob/app:old").await? == 409);
+    ensure!(post("quotas/free?repo=home/bob/app").await? == 200);
+    let (located, _) =
+        shop::ask(&site.admin()?, &format!("blobs/{}", unfinished["digest"].as_str().unwrap_or_default()))
+            .await?;
+    ensure!(located == 404, "a freed blob still uses disk space");
+
+    ensure!(send(Method::DELETE, "/v2/home/bob/app/manifests/2").await? == 202);
+    ensure!(
+        post("images/deleted/restore?name=home/bob/app:2").await? == 200,
+        "a tag adds nothing to the quota"
+    );
+    site.trow(&["delete", &format!("home/bob/app@{}", revoked.digest)]).await?;
+    for manifest in [&kept, &image] {
+        ensure!(
+            send(Method::DELETE, &format!("/v2/home/bob/app/manifests/{}", manifest.digest)).await? == 202
+        );
+    }
+    ensure!(post("images/deleted/restore?name=home/bob/app:1").await? == 409);
+    set(&site, "retention", "").await?;
+    ensure!(post("images/deleted/restore?name=home/bob/app:1").await? == 200);
+    for (attachment, status) in [(kept, 200), (revoked, 404)] {
+        ensure!(bob.client.manifest(bob.repo, &attachment.digest.to_string()).await?.status == status);
+    }
     site.cluster.done();
     Ok(())
 }

@@ -57,3 +57,24 @@ async fn run() -> Result<()> {
     site.pulls("ci/a", "pr-3", &new).await?;
     site.done()
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_export_counts_as_a_pull_but_a_list_does_not() {
+    scenario("retention-export", LIMIT, exports()).await;
+}
+
+async fn exports() -> Result<()> {
+    let site = Site::start(Plan::of(1)).await?;
+    for repo in ["listed", "exported"] {
+        site.push(repo, "1").await?;
+    }
+    let rules = file(&site, "delete: [{repos: ['**'], tags: ['*'], unless: {pulled: 1h}}]")?;
+    site.ends(0, &format!("retention set {rules}")).await?;
+    let root = site.cluster.root().display().to_string();
+    site.ends(0, &format!("export listed --list {root}/list.txt")).await?;
+    site.ends(0, &format!("export exported --to {root}/layout")).await?;
+    let plan = async || site.ends(0, "retention plan").await;
+    until("the export is recorded", SOON, async || Ok(!plan().await?.contains("exported:1"))).await?;
+    ensure!(plan().await?.contains("listed:1"), "the list counted as a pull");
+    site.done()
+}

@@ -2,9 +2,11 @@
 //!
 //! Each is indexed by age, so a run reads little more than it deletes.
 
-use trow_api_admin::types::gc::GcResult;
+use trow_api_admin::types::gc::{BlobTotals, GcResult};
+use trow_api_policy::retention::usage::unreferenced_blobs;
 use trow_raft_state::{Position, StateError, View};
-use trow_raft_types::{Command, Digest};
+use trow_raft_types::limits::STEP;
+use trow_raft_types::{Command, Digest, Rejection, RepoName};
 
 use super::steps::{GcError, StepRunner};
 use super::{GcMetrics, Settings, migration};
@@ -69,6 +71,43 @@ pub async fn collect(
         };
     }
     Ok(reclaimed)
+}
+
+/// Removes the blobs of unfinished pushes from `repo`, and returns their number and size. A blob that nothing else
+/// needs is collected immediately, because it no longer counts towards any limit.
+pub async fn free_unreferenced(
+    steps: &StepRunner,
+    meter: &GcMetrics,
+    repo: &RepoName,
+) -> Result<BlobTotals, GcError> {
+    let (name, mut freed) = (repo.clone(), BlobTotals::default());
+    // Until the migration is complete, layers with `urls` look unreferenced.
+    if !migration::run(steps).await? {
+        return Ok(freed);
+    }
+    let (found, is_restoring) =
+        steps.read(move |view| Ok((unreferenced_blobs(view, &name)?, view.is_restoring()?))).await?;
+    if is_restoring {
+        return Err(Rejection::Restoring.into());
+    }
+    for some in found.chunks(STEP) {
+        let blobs: Vec<Digest> = some.iter().map(|(digest, _)| *digest).collect();
+        // Both commands skip blobs that are in use by now.
+        steps
+            .commit(Command::DeleteMany { repo: repo.clone(), manifests: Vec::new(), links: blobs.clone() })
+            .await?;
+        steps.commit(Command::Reclaim { links: Vec::new(), blobs, before: u64::MAX }).await?;
+        let view = steps.metadata.local();
+        for (digest, size) in some {
+            if view.link(repo, digest)?.is_none() {
+                (freed.blobs, freed.bytes) = (freed.blobs + 1, freed.bytes + size);
+            }
+            if view.blob(digest)?.is_none() {
+                meter.record_collected(*size);
+            }
+        }
+    }
+    Ok(freed)
 }
 
 /// Discards expired undo history. Like the next two functions, returns false if the time limit expires.

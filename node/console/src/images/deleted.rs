@@ -66,7 +66,7 @@ pub(super) fn restore_offer(visit: &PageRequest, name: &ImageName) -> Markup {
         } @else {
             p { "Restoring it here requires both " code { "create" } " and " code { "delete" } " permission." }
         }
-        (markup::copy("As administrator", &format!("trow undelete {}", name.full())))
+        div.lead { (markup::copy("As administrator", &format!("trow undelete {}", name.full()))) }
     }
 }
 

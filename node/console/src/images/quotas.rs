@@ -8,24 +8,38 @@ use trow_api_admin::text::human_bytes;
 use trow_api_admin::types::images::QuotaUsage;
 use trow_raft_types::RepoName;
 
-use super::{breadcrumbs, optional, repo_link, unavailable};
+use super::{Unavailable, breadcrumbs, optional, repo_link, unavailable};
 use crate::markup::{self, State};
 use crate::{Failure, PageRequest, Reply};
 
 /// The maximum number of repositories that are listed with unfinished pushes, for each quota.
 const REPOS_MAX: usize = 10;
 
-/// Renders the quotas of `repo`, or all quotas that the user may see. It is empty if there are none.
-pub(crate) async fn section(visit: &PageRequest, repo: Option<&RepoName>) -> Markup {
-    let is_wanted = repo.is_none_or(|repo| sees_untagged(visit.permissions(), repo));
-    match optional(visit, is_wanted, ListQuotas { repo: repo.cloned() }).await {
-        Some(Ok(list)) if !list.quotas.is_empty() => html! {
-            h2 #quotas { @if list.quotas.len() == 1 { "Quota" } @else { "Quotas" } }
-            table { tbody { @for quota in &list.quotas { (row(quota)) } } }
-            @for quota in &list.quotas { (remarks(visit, quota)) }
-        },
-        Some(Err(_)) => unavailable("Quota usage"),
-        _ => html! {},
+/// The quotas of a repository, or all quotas that the user may see.
+pub(crate) struct Quotas(Result<Vec<QuotaUsage>, Unavailable>);
+
+impl Quotas {
+    pub(crate) async fn fetch(visit: &PageRequest, repo: Option<&RepoName>) -> Quotas {
+        let is_wanted = repo.is_none_or(|repo| sees_untagged(visit.permissions(), repo));
+        let list = optional(visit, is_wanted, ListQuotas { repo: repo.cloned() }).await;
+        Quotas(list.map_or(Ok(Vec::new()), |list| list.map(|list| list.quotas)))
+    }
+
+    /// Renders a warning for each quota that rejects pushes, for the top of a page.
+    pub(crate) fn warnings(&self) -> Markup {
+        html! { @for quota in self.0.iter().flatten() { (warning(quota)) } }
+    }
+
+    /// Renders the usage. It is empty if there are no quotas.
+    pub(crate) fn section(&self, visit: &PageRequest) -> Markup {
+        let Ok(quotas) = &self.0 else { return unavailable("Quota usage") };
+        html! {
+            @if !quotas.is_empty() {
+                h2 #quotas { @if quotas.len() == 1 { "Quota" } @else { "Quotas" } }
+                table { tbody { @for quota in quotas { (row(quota)) } } }
+                @for quota in quotas { (unfinished_pushes(visit, quota)) }
+            }
+        }
     }
 }
 
@@ -41,16 +55,24 @@ fn row(quota: &QuotaUsage) -> Markup {
     }
 }
 
-fn remarks(visit: &PageRequest, quota: &QuotaUsage) -> Markup {
-    let names = quota.repos.join(", ");
+fn warning(quota: &QuotaUsage) -> Markup {
+    let why = match quota {
+        _ if quota.used >= quota.size => {
+            "is full, so pushes are rejected. Delete images, including untagged ones"
+        }
+        _ if quota.unreferenced >= quota.size => "is blocked by unfinished pushes. Free their space below",
+        _ => return html! {},
+    };
+    markup::remark(
+        State::Bad,
+        &format!("The quota of `{}` {why}, or ask for a higher limit", quota.repos.join(", ")),
+    )
+}
+
+fn unfinished_pushes(visit: &PageRequest, quota: &QuotaUsage) -> Markup {
     let mut unfinished: Vec<_> = quota.unreferenced_in.iter().collect();
     unfinished.sort_by_key(|(_, bytes)| std::cmp::Reverse(**bytes));
     html! {
-        @if quota.used >= quota.size {
-            (markup::remark(State::Bad, &format!("The quota of `{names}` is full, so pushes are rejected. Delete images, including untagged ones, or ask for a higher limit")))
-        } @else if quota.unreferenced >= quota.size {
-            (markup::remark(State::Bad, &format!("Unfinished pushes have reached the limit of `{names}`, so pushes are rejected until their blobs are freed")))
-        }
         @for (repo, bytes) in unfinished.into_iter().take(REPOS_MAX) {
             p.soft.wrap {
                 (repo) " has " (markup::size(*bytes)) " from unfinished pushes. "
@@ -68,8 +90,9 @@ pub(super) async fn free(visit: &PageRequest, repo: &RepoName) -> Result<Reply, 
     }
     if visit.is_post() {
         let freed = visit.call(FreeUnreferenced { repo: repo.clone() }).await?;
+        let quotas = Quotas::fetch(visit, Some(repo)).await;
         let headline = format!("Freed {} in {repo}.", human_bytes(freed.bytes));
-        let main = html! { (breadcrumbs(visit, None)) h1 { (headline) } (section(visit, Some(repo)).await) };
+        let main = html! { (breadcrumbs(visit, None)) h1 { (headline) } (quotas.warnings()) (quotas.section(visit)) };
         return Ok(super::page(headline, main).into());
     }
     if !may_free(visit.permissions(), repo) {

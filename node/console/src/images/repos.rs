@@ -6,7 +6,8 @@ use trow_api_admin::types::browse::{RepositoryList, RepositorySummary};
 use trow_api_policy::access::{ClusterPermission, Verb};
 use trow_raft_types::{Digest, RepoName};
 
-use super::{breadcrumbs, commands, pushed, quotas, repo_link};
+use super::quotas::Quotas;
+use super::{breadcrumbs, commands, pushed, repo_link};
 use crate::markup::{self, State, counted, number};
 use crate::{Failure, Page, PageRequest};
 
@@ -17,12 +18,12 @@ pub(super) async fn page(visit: &PageRequest, prefix: Option<&RepoName>) -> Resu
     let (after, pattern) =
         (visit.field("after").map(str::to_owned), prefix.map(|prefix| format!("{prefix}/*")));
     let request = ListRepositories { order: visit.choice("order")?, after, pattern, n: None };
-    let (repos, quotas) = tokio::join!(visit.call(request.clone()), quotas::section(visit, None));
+    let (repos, quotas) = tokio::join!(visit.call(request.clone()), Quotas::fetch(visit, None));
     let repos = repos?;
     let main = html! {
         @if prefix.is_some() { (breadcrumbs(visit, prefix)) }
-        @if repos.total == 0 { (empty(visit)) } @else { (list(visit, &repos)) }
-        (quotas)
+        @if repos.total == 0 { (empty(visit)) } @else { (list(visit, &repos, &quotas)) }
+        (quotas.section(visit))
     };
     Ok(super::page("Images", main).json(&request).stale(repos.stale))
 }
@@ -44,7 +45,7 @@ fn empty(visit: &PageRequest) -> Markup {
     }
 }
 
-fn list(visit: &PageRequest, repos: &RepositoryList) -> Markup {
+fn list(visit: &PageRequest, repos: &RepositoryList, quotas: &Quotas) -> Markup {
     let rows = repos.repos.iter().map(|repo| (&repo.name, repo.newest.as_ref().map(|it| (&it.tag, &it.at))));
     let mark = Digest::sha256(format!("{:?}", rows.collect::<Vec<_>>()).as_bytes()).hex();
     html! {
@@ -59,6 +60,7 @@ fn list(visit: &PageRequest, repos: &RepositoryList) -> Markup {
                 " Upstream images are listed in the " a href=(visit.link("cache/", &[])) { "cache" } "."
             }
         }
+        (quotas.warnings())
         (markup::update_notice(&mark))
         h2.off { "Repositories" }
         table.first {

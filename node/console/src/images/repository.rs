@@ -11,7 +11,8 @@ use trow_api_policy::access::{ClusterPermission, Verb};
 use trow_raft_types::{Reference, RepoName};
 
 use super::expiring::Expiring;
-use super::{ImageName, artifact_label, breadcrumbs, deleted, immutable_mark, pushed, quotas, repos, short};
+use super::quotas::Quotas;
+use super::{ImageName, artifact_label, breadcrumbs, deleted, immutable_mark, pushed, repos, short};
 use crate::markup::{self, State, counted, number};
 use crate::{Failure, Page, PageRequest};
 
@@ -48,10 +49,10 @@ pub(super) async fn page(visit: &PageRequest, repo: &RepoName) -> Result<Page, F
     };
     let (expiring, quotas, deleted) = tokio::join!(
         Expiring::fetch(visit, request.repo.clone()),
-        quotas::section(visit, Some(repo)),
+        Quotas::fetch(visit, Some(repo)),
         deleted::section(visit, repo)
     );
-    let main = html! { (main(visit, repo, &images, &expiring)) (expiring.section(visit)) (deleted) (quotas) };
+    let main = html! { (main(visit, repo, &images, &expiring, &quotas)) (expiring.section(visit)) (deleted) (quotas.section(visit)) };
     let page = super::page(repo.as_str(), main).json(&request).stale(images.stale);
     Ok(page.defer(statistics(visit.clone(), repo.clone())))
 }
@@ -69,7 +70,13 @@ async fn is_prefix(visit: &PageRequest, name: &RepoName) -> bool {
         && visit.call(below).await.is_ok_and(|found| found.total > 0)
 }
 
-fn main(visit: &PageRequest, repo: &RepoName, images: &ImageList, expiring: &Expiring) -> Markup {
+fn main(
+    visit: &PageRequest,
+    repo: &RepoName,
+    images: &ImageList,
+    expiring: &Expiring,
+    quotas: &Quotas,
+) -> Markup {
     let (is_untagged, filter) = (visit.field("untagged") == Some("true"), visit.field("tag"));
     let here = |query: &[(&str, &str)]| visit.link(&format!("images/{repo}"), query);
     let by_name = visit.field("order") == Some("name");
@@ -87,6 +94,7 @@ fn main(visit: &PageRequest, repo: &RepoName, images: &ImageList, expiring: &Exp
                 "."
             }
         }
+        (quotas.warnings())
         div.lead {
             @match &images.newest {
                 Some(newest) => { (markup::copy("Newest tag", &format!("{}/{repo}:{}", visit.host(), newest.tag))) }
@@ -246,6 +254,7 @@ async fn statistics(visit: PageRequest, repo: RepoName) -> Markup {
     };
     let Some(this) = found.repos.first() else { return html! {} };
     html! {
+        h2 { "Size and pulls" }
         p.soft #figures {
             @if let (Some(own), Some(all)) = (this.bytes, found.bytes) {
                 "Total size " (markup::size(all))

@@ -169,7 +169,7 @@ fn images(routes: &mut Routes) {
         r.admin.images.deletion(delete::delete(&steps(&r), r.permissions.rules(), r.parameters()?)).await
     });
     routes.add(async |r: Request<UndeleteImages>| {
-        r.admin.images.change(undelete::undelete(&steps(&r), r.parameters()?, |_| true)).await
+        r.admin.images.change(undelete::undelete(&steps(&r), r.parameters()?)).await
     });
     routes.add(async |r: Request<PurgeImages>| {
         r.admin.images.deletion(purge::purge(&steps(&r), r.permissions.rules(), r.parameters()?)).await

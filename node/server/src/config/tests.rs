@@ -350,6 +350,10 @@ fn mistakes_of_a_receiver_are_named_and_its_address_is_not_repeated() {
         ("send_secret = true", "required with send_secret"),
         ("secret_file = \"none\"", "none cannot be read"),
         ("ca_file = \"none\"", "events.a.ca_file"),
+        ("token_file = \"none\"", "events.a.token_file"),
+        ("tags = [\"v[0-9]\"]", "expected a tag pattern"),
+        ("artifact_types = []", "nothing would be sent"),
+        ("origin = \"https://trow.test/\"", "expected a host name"),
         ("[events.b]\nurl = \"ftp://a/s3\"", "events.b.url"),
         ("[events.b]", "events.b.url"),
     ] {

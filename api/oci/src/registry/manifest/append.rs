@@ -53,7 +53,7 @@ fn extends(old: &[u8], new: &[u8], list: &str) -> bool {
         let Value::Array(entries) = rest.as_object_mut()?.remove(list)? else { return None };
         // cosign's config lists the digests of the layers.
         if let Some(config) = rest.get_mut("config") {
-            *config = config["mediaType"].clone();
+            *config = is_plain(config).then(|| config["mediaType"].clone())?;
         }
         // Without this field, the push could change the media type with which other tags serve the manifest.
         rest["mediaType"].is_string().then_some((entries, rest))
@@ -61,7 +61,20 @@ fn extends(old: &[u8], new: &[u8], list: &str) -> bool {
     split(old).zip(split(new)).is_some_and(|((before, old), (after, new))| {
         old == new
             && !before.is_empty()
-            && after.starts_with(&before)
+            && after.strip_prefix(&before[..]).is_some_and(|added| added.iter().all(is_plain))
             && (before.len() + 1..=ENTRIES_MAX).contains(&after.len())
     })
+}
+
+/// Returns whether every client can parse `descriptor`. cosign rejects a whole manifest for one field that it
+/// cannot parse, such as invalid `data` or a SHA-512 digest.
+fn is_plain(descriptor: &Value) -> bool {
+    let is_valid = |(key, value): (&String, &Value)| match key.as_str() {
+        "mediaType" | "artifactType" => value.is_string(),
+        "digest" => value.as_str().is_some_and(|digest| digest.starts_with("sha256:")),
+        "size" => value.is_i64(),
+        "annotations" => value.as_object().is_some_and(|all| all.values().all(Value::is_string)),
+        _ => false,
+    };
+    descriptor.as_object().is_some_and(|fields| fields.iter().all(is_valid))
 }

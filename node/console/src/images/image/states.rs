@@ -36,7 +36,7 @@ pub(super) async fn policy_decision(visit: &PageRequest, name: &ImageName) -> Op
     let decision = answer.decisions.first().filter(|_| answer.revision.is_some())?;
     let (how, words) = match (decision.verdict.as_str(), decision.mode.as_str()) {
         ("allow", _) if decision.unchecked.is_empty() => (State::Up, "allowed"),
-        ("allow", _) => (State::Warn, "subject to requirements that were not checked"),
+        ("allow", _) => (State::Warn, "requirements not checked"),
         (_, "enforce") => (State::Bad, "denied"),
         _ => (State::Warn, "violates the policy (not enforced)"),
     };

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::response::Response;
-use trow_api_admin::endpoints::images::UndeleteImages;
 use trow_api_admin::endpoints::repository::{ListDeletedImages, RestoreDeletedImage, may_restore};
 use trow_api_admin::types::images::{DeletedImage, DeletedImages, ImageChanges};
 use trow_api_admin::types::target::Target;
@@ -16,7 +15,7 @@ use trow_raft_types::{Digest, Reference, RepoName, Tag};
 use super::{BrowseError, Viewer, image, quotas, serve, top_n};
 use crate::admin::blob::rfc3339;
 use crate::admin::error::AdminError;
-use crate::admin::images::undelete::{is_restorable, undelete};
+use crate::admin::images::undelete::{Restoration, is_restorable};
 use crate::admin::request::Request;
 
 const DELETED_MAX: usize = 100;
@@ -115,16 +114,24 @@ pub(in crate::admin) async fn restore(
             return Err(BrowseError::Denied(format!("restoring images in {repo} requires both `create` and `delete` permission")));
         }
         image::reference(&name)?;
-        // Otherwise, a team could delete its images, push others and then restore the first ones.
-        if permissions.decide_cluster(ClusterPermission::Admin).is_none()
-            && quotas::report(&admin.browse).await?.of(repo).any(|usage| usage.used >= usage.quota.size)
-        {
-            let why = format!("the quota of {repo} is full: delete other images first, or ask an administrator to run `trow undelete`");
-            return Err(AdminError::Conflict(why).into());
-        }
-        let steps = StepRunner::for_request(&admin.metadata, request.actor());
-        let query = UndeleteImages { image: name, dry_run: false };
-        Ok(admin.images.change(undelete(&steps, query, |other| may_restore(permissions, other))).await?)
+        let report = quotas::report(&admin.browse).await?;
+        let (steps, target, caller) = (StepRunner::for_request(&admin.metadata, request.actor()), name.clone(), permissions.clone());
+        let plan = move |view: &View| {
+            let all = Restoration::for_team(view, &target, |other| may_restore(&caller, other))?;
+            // Otherwise, a team could delete its images, push others and then restore the first ones.
+            for usage in report.quotas.iter().filter(|_| caller.decide_cluster(ClusterPermission::Admin).is_none()) {
+                let added = all.added_bytes(view, &target.repo, &usage.quota)?;
+                if added > 0 && usage.used.saturating_add(added) > usage.quota.size {
+                    return Ok(None);
+                }
+            }
+            Ok(Some(all))
+        };
+        let all = steps.read(plan).await?.ok_or_else(|| {
+            AdminError::Conflict(format!("restoring {name} would exceed a quota: delete other images first, or ask an administrator to run `trow undelete`"))
+        })?;
+        all.check_not_empty(&name)?;
+        Ok(admin.images.change(all.execute(&steps, repo, || steps.is_time_up())).await?)
     })
     .await
 }

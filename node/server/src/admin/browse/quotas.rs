@@ -8,14 +8,15 @@ use trow_api_admin::audit::record::FREED;
 use trow_api_admin::endpoints::repository::{FreeUnreferenced, ListQuotas, may_free};
 use trow_api_admin::types::gc::BlobTotals;
 use trow_api_admin::types::images::{QuotaList, QuotaUsage};
+use trow_api_policy::retention::RetentionPolicy;
 use trow_api_policy::retention::usage::{QuotaReport, Usage};
 use trow_api_spec::pattern::Pattern;
 use trow_blobs::gc::steps::StepRunner;
+use trow_blobs::gc::unused::free_unreferenced;
 use trow_raft_types::RepoName;
 
 use super::{Browse, BrowseError, Viewer, serve};
 use crate::admin::error::AdminError;
-use crate::admin::images::gc::free_unreferenced;
 use crate::admin::request::Request;
 
 /// How long a request waits for usage to be computed.
@@ -70,7 +71,14 @@ pub(in crate::admin) async fn free(request: Request<FreeUnreferenced>) -> Result
             )));
         }
         let steps = StepRunner::for_request(&admin.metadata, request.actor());
-        let free = admin.images.change(free_unreferenced(&steps, &repo));
+        if !steps.read(RetentionPolicy::load).await?.limits.iter().any(|quota| quota.repos.matches(&repo)) {
+            let why = format!(
+                "{repo} has no quota: garbage collection removes its unreferenced blobs after gc.grace"
+            );
+            return Err(AdminError::Conflict(why).into());
+        }
+        let free =
+            admin.images.change(async { Ok(free_unreferenced(&steps, &admin.images.metrics, &repo).await?) });
         Ok(request.audited((repo.as_str(), FREED), free).await?)
     })
     .await

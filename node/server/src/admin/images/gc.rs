@@ -5,15 +5,13 @@ use std::time::Duration;
 use http::Method;
 use trow_api_admin::endpoints::storage::RunGc;
 use trow_api_admin::text::human_duration;
-use trow_api_admin::types::gc::{BlobTotals, GcResult, GcStatus, MemberFiles, UntaggedUsage};
+use trow_api_admin::types::gc::{GcResult, GcStatus, MemberFiles, UntaggedUsage};
 use trow_api_oci::registry::cached_count::CachedCount;
-use trow_api_policy::retention::usage::{QuotaReport, Usage, unreferenced_blobs};
+use trow_api_policy::retention::usage::{QuotaReport, Usage};
 use trow_blobs::gc::steps::StepRunner;
-use trow_blobs::gc::unused::collect;
+use trow_blobs::gc::unused::{collect, free_unreferenced};
 use trow_blobs::gc::{GcMetrics, Settings};
 use trow_blobs::removal::peers::CollectReports;
-use trow_raft_types::limits::STEP;
-use trow_raft_types::{Command, Rejection, RepoName};
 
 use crate::admin::error::AdminError;
 
@@ -90,33 +88,11 @@ pub(in crate::admin) async fn run(
         let blocked =
             steps.read(QuotaReport::read).await?.quotas.into_iter().filter(Usage::is_blocked_by_unreferenced);
         for (repo, _) in blocked.flat_map(|usage| usage.unreferenced_in) {
-            free_unreferenced(steps, &repo).await?;
+            free_unreferenced(steps, meter, &repo).await?;
         }
     }
     let reclaimed = collect(steps, settings, meter, query.give_up).await?;
     let GcResult { blobs, bytes, .. } = reclaimed;
     tracing::info!(blobs, bytes, undo_given_up = query.give_up, "ran manual garbage collection");
     Ok(reclaimed)
-}
-
-/// Removes the blobs of unfinished pushes from `repo`, and returns their number and size.
-pub(in crate::admin) async fn free_unreferenced(
-    steps: &StepRunner,
-    repo: &RepoName,
-) -> Result<BlobTotals, AdminError> {
-    let (name, mut freed) = (repo.clone(), BlobTotals::default());
-    let found = steps.read(move |view| Ok((unreferenced_blobs(view, &name)?, view.is_restoring()?))).await?;
-    let (blobs, false) = found else { return Err(Rejection::Restoring.into()) };
-    for some in blobs.chunks(STEP) {
-        let links = some.iter().map(|(digest, _)| *digest).collect();
-        steps.commit(Command::DeleteMany { repo: repo.clone(), manifests: Vec::new(), links }).await?;
-        // A manifest may have referenced a blob in the meantime.
-        let view = steps.metadata.local();
-        for (digest, size) in some {
-            if view.link(repo, digest)?.is_none() {
-                (freed.blobs, freed.bytes) = (freed.blobs + 1, freed.bytes + size);
-            }
-        }
-    }
-    Ok(freed)
 }

@@ -8,17 +8,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use trow_api_admin::endpoints::images::UndeleteImages;
 use trow_api_admin::types::images::ImageChanges;
 use trow_api_admin::types::target::Target;
+use trow_api_policy::retention::{Quota, usage};
 use trow_api_spec::image::attachment::Subject;
 use trow_blobs::gc::steps::StepRunner;
-use trow_raft_state::{Page, StateError, Undoable, View};
+use trow_raft_state::{ChangeInfo, Page, StateError, Undoable, View};
 use trow_raft_types::limits::STEP;
 use trow_raft_types::{Command, Digest, Reference, RepoName, Tag};
 
 use crate::admin::error::AdminError;
 
+/// The time within which two deletions by the same user count as one operation, such as deleting a repository.
+const SAME_OPERATION_MS: u64 = 60_000;
+
 /// The manifests and tags to restore.
 #[derive(Default)]
-pub(super) struct Restoration {
+pub(in crate::admin) struct Restoration {
     manifests: Vec<Digest>,
     /// The tags, in the format of [`Command::Restore`].
     pub(super) tags: Vec<(Tag, Digest, u64)>,
@@ -34,22 +38,17 @@ pub(super) struct Deleted {
     tags: BTreeMap<Tag, Digest>,
     /// The attachment manifests and tags, by subject.
     attachments: BTreeMap<Subject, Vec<(Option<Tag>, Digest)>>,
+    /// Whether attachments that were deleted separately, before their subject, stay deleted.
+    skips_revoked: bool,
 }
 
-/// Restores an image or a repository, with its attachments in the other repositories that `may_change` allows.
 pub(in crate::admin) async fn undelete(
     steps: &StepRunner,
     UndeleteImages { image, dry_run }: UndeleteImages,
-    may_change: impl Fn(&RepoName) -> bool,
 ) -> Result<ImageChanges, AdminError> {
     let target = image.clone();
-    let mut all = steps.read(move |view| Deleted::read(view, &target.repo)?.select(view, &target)).await?;
-    all.elsewhere.retain(|(repo, _)| may_change(repo));
-    if all.manifests.is_empty() && all.tags.is_empty() {
-        return Err(AdminError::NotFound(format!(
-            "nothing to restore for {image}: it is not deleted, or gc.grace has expired"
-        )));
-    }
+    let all = steps.read(move |view| Deleted::read(view, &target.repo)?.select(view, &target)).await?;
+    all.check_not_empty(&image)?;
     if dry_run {
         return Ok(ImageChanges {
             attachments: all.elsewhere.iter().flat_map(|(repo, some)| some.names(repo)).collect(),
@@ -88,6 +87,7 @@ impl Deleted {
             manifests: manifests.into_iter().map(|(digest, _)| digest).collect(),
             tags,
             attachments,
+            skips_revoked: false,
         })
     }
 
@@ -141,6 +141,10 @@ impl Deleted {
             parts.manifests.push(digest);
             next.extend(deleted.manifest.children);
             for (tag, attachment) in self.attachments.get(&Subject::of(&digest)).into_iter().flatten() {
+                if self.skips_revoked && is_revoked(view, repo, (tag.as_ref(), attachment), &deleted.change)?
+                {
+                    continue;
+                }
                 parts.tags.extend(tag.clone().map(|tag| (tag, *attachment, 0)));
                 next.push(*attachment);
             }
@@ -151,6 +155,51 @@ impl Deleted {
 }
 
 impl Restoration {
+    /// Plans the restore of one image on behalf of its team. Revoked attachments stay deleted, as do those in
+    /// repositories that `may_change` rejects.
+    pub(in crate::admin) fn for_team(
+        view: &View,
+        image: &Target,
+        may_change: impl Fn(&RepoName) -> bool,
+    ) -> Result<Restoration, StateError> {
+        let mut all =
+            Deleted { skips_revoked: true, ..Deleted::read(view, &image.repo)? }.select(view, image)?;
+        all.elsewhere.retain(|(repo, _)| may_change(repo));
+        Ok(all)
+    }
+
+    pub(in crate::admin) fn check_not_empty(&self, image: &Target) -> Result<(), AdminError> {
+        if self.manifests.is_empty() && self.tags.is_empty() {
+            return Err(AdminError::NotFound(format!(
+                "nothing to restore for {image}: it is not deleted, or gc.grace has expired"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Returns the bytes that restoring these manifests in `repo` would add to `quota`.
+    pub(in crate::admin) fn added_bytes(
+        &self,
+        view: &View,
+        repo: &RepoName,
+        quota: &Quota,
+    ) -> Result<u64, StateError> {
+        let parts =
+            std::iter::once((repo, self)).chain(self.elsewhere.iter().map(|(repo, some)| (repo, some)));
+        let (mut seen, mut bytes) = (BTreeSet::new(), 0_u64);
+        for (repo, some) in parts.filter(|(repo, _)| quota.repos.matches(repo)) {
+            for digest in &some.manifests {
+                let Some(deleted) = view.deleted(repo, digest)? else { continue };
+                for blob in deleted.manifest.referenced_blobs() {
+                    if seen.insert(*blob) && !usage::is_counted(view, quota, repo, blob)? {
+                        bytes = bytes.saturating_add(view.blob(blob)?.map_or(0, |row| row.size));
+                    }
+                }
+            }
+        }
+        Ok(bytes)
+    }
+
     fn with_missing(mut self, view: &View, repo: &RepoName) -> Result<Restoration, StateError> {
         for digest in &self.manifests {
             for child in view.deleted(repo, digest)?.into_iter().flat_map(|deleted| deleted.manifest.children)
@@ -255,7 +304,7 @@ impl Restoration {
     }
 
     /// Commits the restore in steps until `is_time_up`, and always takes at least one step.
-    pub(super) async fn execute(
+    pub(in crate::admin) async fn execute(
         self,
         steps: &StepRunner,
         repo: &RepoName,
@@ -290,4 +339,20 @@ pub(in crate::admin) fn is_restorable(
     digest: &Digest,
 ) -> Result<bool, StateError> {
     Ok(view.manifest(repo, digest)?.is_some() || view.deleted(repo, digest)?.is_some())
+}
+
+/// Returns whether an attachment was deleted before its subject, and not as part of the same operation.
+fn is_revoked(
+    view: &View,
+    repo: &RepoName,
+    (tag, digest): (Option<&Tag>, &Digest),
+    subject: &ChangeInfo,
+) -> Result<bool, StateError> {
+    let deletion = match tag {
+        Some(tag) => view.former_tag(repo, tag)?.pop().map(|former| former.change),
+        None => view.deleted(repo, digest)?.map(|deleted| deleted.change),
+    };
+    let is_separate =
+        |own: &ChangeInfo| own.by != subject.by || subject.at.saturating_sub(own.at) > SAME_OPERATION_MS;
+    Ok(deletion.is_some_and(|own| own.index < subject.index && is_separate(&own)))
 }

@@ -29,3 +29,14 @@ async fn a_policy_that_comes_from_an_object_is_set_nowhere_else() {
     *node.origin.lock().unwrap() = Origin::Commands;
     assert_eq!(set().await.body["warnings"], serde_json::json!([]));
 }
+
+#[tokio::test]
+async fn ignored_pullers_need_a_feature_level_at_which_every_node_can_parse_them() {
+    let node = Node::upgrading(trow_raft_types::command::HISTORY_LEVEL - 1, Duration::from_secs(3600)).await;
+    let set = async || {
+        node.send("PUT", "retention", Some(TOKEN), "version: 1\nignorePullsBy: [trivy]\n").await.status
+    };
+    assert_eq!(set().await, StatusCode::CONFLICT);
+    assert_eq!(node.ask("POST", "upgrade/finish").await.status, StatusCode::OK);
+    assert_eq!(set().await, StatusCode::OK);
+}
