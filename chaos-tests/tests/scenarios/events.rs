@@ -21,6 +21,7 @@ const PATH: &str = "/hook/the-path";
 struct Receiver {
     is_failing: AtomicBool,
     rejects_candidates: AtomicBool,
+    has_seen_token: AtomicBool,
     /// The events that it has taken.
     taken: Mutex<Vec<Value>>,
 }
@@ -51,6 +52,7 @@ impl Receiver {
             head.lines().find_map(|line| line.strip_prefix("content-length: ")).context("a length")?;
         let mut body = vec![0; length.parse()?];
         stream.read_exact(&mut body).await?;
+        self.has_seen_token.fetch_or(head.contains(&format!("authorization: Bearer {SECRET}\r\n")), Relaxed);
         let takes = head.contains("x-signature: sha256=") && !self.is_failing.load(Relaxed);
         if self.rejects_candidates.load(Relaxed) && String::from_utf8_lossy(&body).contains("\"tag\":\"rc") {
             return Ok(stream
@@ -144,9 +146,11 @@ async fn set_aside() -> Result<()> {
     let secret = tempfile::NamedTempFile::new()?;
     std::fs::write(&secret, SECRET)?;
     let (sink, settings) = Receiver::start("picky", secret.path()).await?;
-    let mut site = Site::start(Plan::of(3).config(&settings)).await?;
+    let settings = format!("{settings}tags = ['rc*', '1']\ntoken_file = {:?}\n", secret.path());
+    let mut site =
+        Site::start(Plan::of(3).config(&settings).env("TROW_LOG", "info,trow_audit=debug")).await?;
     sink.rejects_candidates.store(true, Relaxed);
-    for tag in ["rc1", "rc2", "1"] {
+    for tag in ["rc1", "filtered", "rc2", "1"] {
         site.push("app", tag).await?;
     }
     sink.until_it_has("1").await?;
@@ -154,10 +158,14 @@ async fn set_aside() -> Result<()> {
     let leader = site.cluster.leader(SOON).await?;
     let read = async |name, labels: &[&str]| metrics::read(&site.cluster.nodes[leader], name, labels).await;
     ensure!(read("trow_events_set_aside", &["picky"]).await? == 2.0, "the events are not counted");
-    // The next two entries store the events and the position.
-    let applied = read("trow_raft_applied_index", &[]).await?;
-    until("progress is committed", SOON, async || {
-        Ok(read("trow_raft_applied_index", &[]).await? >= applied + 2.0)
+    let accepted = sink.taken.lock().unwrap()[0]["data"]["log_id"].as_u64();
+    let position = |line: &str| {
+        let (_, last) = line.split_once("committed event delivery positions")?.1.split_once("last=")?;
+        last.split_whitespace().next()?.parse::<u64>().ok()
+    };
+    until("the position is committed", SOON, async || {
+        Ok(std::fs::read_to_string(&site.cluster.nodes[leader].log)?.lines().filter_map(position).max()
+            >= accepted)
     })
     .await?;
 
@@ -165,6 +173,7 @@ async fn set_aside() -> Result<()> {
     sink.rejects_candidates.store(false, Relaxed);
     sink.until_it_has("rc2").await?;
     ensure!(sink.tags() == ["1", "rc1", "rc2"], "{:?}", sink.tags());
+    ensure!(sink.has_seen_token.load(Relaxed), "the bearer token was not sent");
     let event = sink.taken.lock().unwrap()[0].clone();
     ensure!(event["data"]["media_type"] == chaos_tests::image::MANIFEST, "{event}");
     site.done()

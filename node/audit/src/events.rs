@@ -158,6 +158,7 @@ impl EventDispatcher {
                 next.insert(receiver.name().to_owned(), passed);
             }
             if (is_due || next.len() != agreed.len()) && self.commit_positions(&next).await {
+                tracing::debug!(last = next.values().max(), "committed event delivery positions");
                 agreed = next;
             }
         }
