@@ -293,8 +293,8 @@ pub enum Command {
     SetDelivered { receivers: Vec<(String, u64)> },
     /// Stores and removes events, by ID, that `sink` has rejected and that are retried out of order.
     SetEventsAside { sink: String, add: Vec<(String, String)>, remove: Vec<String> },
-    /// Like [`Command::DeleteManifest`], but rejected if a tag or an index has referenced the manifest only since
-    /// after log index `seen`.
+    /// Like [`Command::DeleteManifest`], but rejected if a tag or an index started to reference the manifest after
+    /// log index `seen`.
     DeleteUnchanged { repo: RepoName, digest: Digest, seen: u64 },
     /// Adds an administrative action to the audit log, and changes nothing else.
     RecordAction { subject: String, action: String },

@@ -69,7 +69,7 @@ pub fn may_free(permissions: &Permissions, repo: &RepoName) -> bool {
     permissions.may(Verb::Push, repo) || permissions.may(Verb::Delete, repo)
 }
 
-/// Returns whether the caller may call [`RestoreDeletedImage`]. Whoever cannot delete must not overrule a deletion.
+/// Returns whether the caller may call [`RestoreDeletedImage`]. Undoing a deletion requires delete permission.
 pub fn may_restore(permissions: &Permissions, repo: &RepoName) -> bool {
     permissions.may(Verb::Create, repo) && permissions.may(Verb::Delete, repo)
 }

@@ -13,7 +13,7 @@ pub const PUSH_ORDER: HeaderName = HeaderName::from_static("trow-push-order");
 pub const WANT_PUSH_ORDER: HeaderName = HeaderName::from_static("trow-want-push-order");
 /// Asks that a request for a manifest does not count as a pull for retention.
 pub const IGNORE_PULL: HeaderName = HeaderName::from_static("trow-ignore-pull");
-/// Deletes a manifest only if no tag or index has referenced it only since after this log index.
+/// Makes the deletion of a manifest fail if a tag or an index started to reference it after this log index.
 pub const IF_UNCHANGED_SINCE: HeaderName = HeaderName::from_static("trow-if-unchanged-since");
 /// The digest of the served or stored content.
 pub const CONTENT_DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");

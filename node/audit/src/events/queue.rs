@@ -108,7 +108,7 @@ impl Queue {
         later.filter(|_| self.may_pass_over()).min_by_key(|(_, event)| event.attempts).map(|(at, _)| at)
     }
 
-    /// Returns the next event to attempt among those that are set aside, and when. They wait during an outage.
+    /// Returns the position and due time of the next set-aside event, or `None` during an outage.
     pub(super) fn aside_due(&self) -> Option<(usize, Instant)> {
         let (at, event) = self.aside.iter().enumerate().min_by_key(|(_, event)| event.due)?;
         let due = Some(event.due).max(self.aside_paused_until).max(self.paused_until)?;
