@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use serde::Serialize;
 use trow_api_spec::image::attachment::Subject;
+use trow_api_spec::image::imported;
 use trow_cli::image_layout::{Blob, BlobList, Entry, LayoutError, LayoutWriter, Manifest};
 use trow_raft_disk::atomic_file;
 use trow_raft_state::{Page, View};
@@ -106,8 +107,10 @@ impl Copier<'_> {
     ) -> anyhow::Result<Option<Entry>> {
         let (mut unvisited, mut seen) = (vec![root], BTreeSet::new());
         let (mut found, mut is_complete, mut absent) = (None, true, Vec::new());
+        let mut absent_platforms = Vec::new();
         while let Some(digest) = unvisited.pop() {
             let stored = self.view.manifest(repo, &digest)?.zip(self.view.body(&digest)?);
+            let is_sparse = stored.as_ref().is_some_and(|(row, _)| row.marks.is_sparse);
             let intact = stored.filter(|(_, body)| Digest::of(digest.algorithm(), body) == digest);
             let parsed = intact.and_then(|(row, body)| {
                 Manifest::parse(digest, Some(&row.media_type), body.clone()).ok().zip(Some(body))
@@ -131,9 +134,14 @@ impl Copier<'_> {
                     self.copy_blob(*layer)?;
                 }
             }
-            unvisited.extend(
-                manifest.children.iter().map(|child| child.digest).filter(|child| seen.insert(*child)),
-            );
+            for child in
+                manifest.children.iter().map(|child| child.digest).filter(|child| seen.insert(*child))
+            {
+                match is_sparse && self.view.manifest(repo, &child)?.is_none() {
+                    true => absent_platforms.push(child),
+                    false => unvisited.push(child),
+                }
+            }
             found.get_or_insert(manifest);
         }
         let Some(manifest) = found.filter(|_| is_complete) else { return Ok(None) };
@@ -144,7 +152,11 @@ impl Copier<'_> {
             None => false,
         };
         Ok(Some(
-            Entry::new(repo, tag, &manifest).with_own_subject(has_own_subject).with_absent_layers(absent),
+            Entry::new(repo, tag, &manifest)
+                .with_own_subject(has_own_subject)
+                .with_absent_layers(absent)
+                .with_absent_manifests(absent_platforms)
+                .with_visibility(imported::visibility(self.view, repo, &root)?),
         ))
     }
 

@@ -10,6 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use trow_api_oci::Blobs;
 use trow_api_oci::upstreams::{PullError, Upstreams};
 use trow_api_policy::image_policy::{Fact, Facts, Labels, Policy, ReplicationStatus, RequiredFacts};
+use trow_api_spec::image::imported;
 use trow_api_spec::{ImageName, Repository, UpstreamName};
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{Digest, Reference};
@@ -136,15 +137,20 @@ impl FactSources {
 
     /// Checks whether the image is sufficiently replicated.
     async fn replicated(&self, image: &ResolvedImage) -> Result<ReplicationStatus, String> {
-        let Some(Repository::Local(repo)) = &image.repository else {
-            let why = "cached upstream images have no replication guarantee: require `replicated` only for images \
-                pushed to this registry";
-            return Err(why.to_owned());
+        let Some(reference) = reference(&image.name) else { return Ok(replication::no_such_image()) };
+        let repo = match &image.repository {
+            Some(Repository::Local(repo)) => Some(repo.clone()),
+            Some(Repository::Upstream(name)) => {
+                let found = imported::find(&self.metadata.local(), name, &reference);
+                found.map_err(replication::state_failure)?.map(|(repo, _)| repo)
+            }
+            None => None,
         };
-        match reference(&image.name) {
-            Some(reference) => replication::check_image(&self.metadata, &*self.blobs, repo, reference).await,
-            None => Ok(replication::no_such_image()),
-        }
+        let repo = repo.ok_or(
+            "cached upstream images have no replication guarantee: require `replicated` only for pushed or \
+             imported images",
+        )?;
+        replication::check_image(&self.metadata, &*self.blobs, &repo, reference).await
     }
 }
 

@@ -12,6 +12,7 @@ pub mod current_rules;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 pub mod http;
+pub mod imports;
 pub mod proxy;
 pub mod registry;
 pub mod router;

@@ -1,6 +1,7 @@
 //! The router of the client listener, which serves `/v2` and the admin API.
 
 mod api;
+mod details;
 mod handler;
 mod target;
 

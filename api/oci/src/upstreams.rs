@@ -134,11 +134,9 @@ pub enum PullError {
     /// The configuration does not allow this repository.
     #[error("{0}")]
     Denied(String),
-    /// Authentication is required: another node fetches the repository with credentials that this node does not
-    /// know about yet.
-    #[error(
-        "authentication required for this private upstream registry: log in with a username and password"
-    )]
+    /// Authentication is required. Either the image was imported and is not public, or another node fetches the
+    /// repository with credentials that this node does not know about yet.
+    #[error("authentication required for this private image: log in with a username and password")]
     LoginNeeded,
     /// The range lies outside the blob.
     #[error("the range is outside the blob of {size} bytes")]

@@ -77,7 +77,10 @@ impl<'v> ProtectionCheck<'v> {
             if unmatched.is_empty() || !self.spend(repos.len()) {
                 return Ok(());
             }
-            if !repos.iter().any(|pattern| pattern.matches(self.repos[at].as_str())) {
+            if !self.repos[at]
+                .with_upstream_name()
+                .any(|name| repos.iter().any(|pattern| pattern.matches(&name)))
+            {
                 continue;
             }
             let mut page = self.view.tags(&self.repos[at], None, TAG_PAGE)?;

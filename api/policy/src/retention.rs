@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use trow_api_spec::pattern::{Pattern, wildcard_match};
 use trow_raft_state::{StateError, View};
+use trow_raft_types::name::IMPORTED_PREFIX;
 use trow_raft_types::{RepoName, Tag};
 
 use crate::Syntax;
@@ -114,7 +115,7 @@ impl RetentionPolicy {
     /// Returns whether a `keep` rule selects `tag`, or the untagged manifests if `tag` is `None`.
     fn keeps(&self, repo: &RepoName, tag: Option<&Tag>) -> bool {
         let names = |tags: &Tags| tag.is_some_and(|tag| tags.matches(tag));
-        self.keep.iter().any(|rule| rule.tags.as_ref().is_none_or(names) && rule.repos.matches(repo))
+        self.keep.iter().any(|rule| rule.tags.as_ref().is_none_or(names) && rule.repos.covers(repo))
     }
 }
 
@@ -139,9 +140,17 @@ impl IgnoredPullers {
 }
 
 impl RepoPatterns {
-    /// Returns whether any pattern matches `repo`.
+    /// Returns whether any pattern selects `repo`. Imported upstream images cannot be fetched again, so only a
+    /// pattern that starts with their prefix selects them.
     pub fn matches(&self, repo: &RepoName) -> bool {
-        self.0.iter().any(|pattern| pattern.matches(repo.as_str()))
+        let may_select =
+            |pattern: &&Pattern| !repo.is_imported() || pattern.to_string().starts_with(IMPORTED_PREFIX);
+        self.0.iter().filter(may_select).any(|pattern| pattern.matches(repo.as_str()))
+    }
+
+    /// Like [`Self::matches`], but imported images match any pattern for either of their names.
+    fn covers(&self, repo: &RepoName) -> bool {
+        repo.with_upstream_name().any(|name| self.0.iter().any(|pattern| pattern.matches(&name)))
     }
 
     /// Returns the patterns as written.

@@ -10,10 +10,12 @@
 //! and the tag immutability check follow those references. Retention, purge, undelete and export use this
 //! module.
 //!
-//! Attachments only extend the content that is kept and copied. They never cause a deletion or grant access.
+//! Attachments only extend the content that is kept and copied. They never cause a deletion, or grant access to
+//! their subject.
 
 pub mod attachment;
 pub mod contents;
+pub mod imported;
 mod layers;
 
 use std::collections::BTreeSet;

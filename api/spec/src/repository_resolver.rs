@@ -2,7 +2,7 @@
 //!
 //! An upstream repository is addressed as `f/<host>/…`, under a prefix, or with `ns=<host>`. Names under `f/`
 //! or a prefix are never local, regardless of stored content, so a pushed image cannot impersonate an upstream
-//! image.
+//! image. The exception is `f/imported_from/…`, to which only administrators have access.
 //!
 //! With `ns=`, the name is the repository's name at that registry. A leading prefix counts only if it maps to
 //! the same registry, because `acme` may be a prefix here and an organisation there.
@@ -64,13 +64,15 @@ impl RepositoryResolver {
     /// # Errors
     /// Returns `NameInvalid` if the name is under `f/` or a prefix but identifies no repository there.
     pub fn resolve(&self, repo: &RepoName, namespace: &Namespace) -> Result<Repository, Error> {
-        let below_f = parse_upstream_path(repo);
+        let imported = UpstreamName::from_imported(repo);
+        let is_imported = imported.is_some();
+        let below_f = imported.map(Ok).or_else(|| parse_upstream_path(repo));
         match namespace {
             Namespace::Other(host) => {
                 // Some clients request the repository's local name and also send `ns=`. The upstream is unlikely to have a
                 // repository that is actually named `f/<that registry>/…`.
                 let named = match below_f {
-                    Some(Ok(name)) if name.host() == host => Ok(name),
+                    Some(Ok(name)) if name.host() == host && !is_imported => Ok(name),
                     _ => upstream_repository(
                         host,
                         self.without_own_prefix(repo, host).as_ref().unwrap_or(repo),
@@ -84,6 +86,7 @@ impl RepositoryResolver {
                     let why = format!("{} is this registry: omit {ROOT}/ and the host", name.host());
                     Err(invalid(why).detail(json!({ "name": repo })))
                 }
+                Some(_) if is_imported => Ok(Repository::Local(repo.clone())),
                 Some(name) => name.map(Repository::Upstream),
                 None => self.resolve_by_prefix(repo),
             },

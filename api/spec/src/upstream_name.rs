@@ -3,6 +3,9 @@
 //! Clients can request an upstream repository with `ns=`, under `f/` or under a prefix. It is always stored as
 //! `f/<host>/<repository>`, with `library/` for official docker.io images. A port is encoded as `__5000`,
 //! because repository names cannot contain a colon and host names cannot contain an underscore.
+//!
+//! Images that were imported under an upstream name are stored in the local repository
+//! `f/imported_from/<host>/<repository>`.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -11,6 +14,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use trow_raft_types::RepoName;
+use trow_raft_types::name::{CACHED_PREFIX, IMPORTED_PREFIX};
 
 /// The first component of every upstream repository name.
 pub const ROOT: &str = "f";
@@ -132,6 +136,18 @@ impl UpstreamName {
         let rest = stored.as_str().strip_prefix(ROOT)?.strip_prefix('/')?;
         let (host, repo) = rest.split_once('/')?;
         UpstreamName::new(host.replace("__", ":").parse().ok()?, &repo.parse().ok()?)
+    }
+
+    /// Returns the upstream repository whose imported images `repo` stores, if there is one.
+    pub fn from_imported(repo: &RepoName) -> Option<UpstreamName> {
+        let rest = repo.as_str().strip_prefix(IMPORTED_PREFIX)?;
+        let name = UpstreamName::from_stored(&format!("{CACHED_PREFIX}{rest}").parse().ok()?)?;
+        (name.imported().as_ref() == Some(repo)).then_some(name)
+    }
+
+    /// Returns the local repository for imported images, or `None` if its name would be too long.
+    pub fn imported(&self) -> Option<RepoName> {
+        format!("{IMPORTED_PREFIX}{}", self.stored.as_str().strip_prefix(CACHED_PREFIX)?).parse().ok()
     }
 
     /// Returns the registry host.

@@ -77,6 +77,19 @@ impl App {
         skopeo.run(&[&copy, flags, &[&from, &to]].concat()).await.map(drop)
     }
 
+    /// Writes it under `name` to an archive in Docker's format, and returns the archive's path.
+    ///
+    /// # Errors
+    /// skopeo fails.
+    pub async fn save(&self, name: &str) -> Result<PathBuf> {
+        let (dir, archive) =
+            (self.layout.parent().unwrap_or(Path::new("/")), self.layout.with_extension("tar"));
+        let from = format!("oci:{}:{TAG}", self.layout.display());
+        let to = format!("docker-archive:{}:{name}", archive.display());
+        tool("skopeo", dir)?.run(&["--insecure-policy", "copy", &from, &to]).await?;
+        Ok(archive)
+    }
+
     /// Gives it to a registry of the outside world, as `REPO:1`.
     ///
     /// # Errors

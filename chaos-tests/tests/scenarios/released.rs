@@ -2,6 +2,7 @@
 
 mod archive;
 mod foreign_layers;
+mod imported;
 mod opened;
 mod record;
 pub mod review;

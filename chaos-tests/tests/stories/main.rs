@@ -3,6 +3,7 @@
 //! They take an hour or two together, so `cargo test` without their name leaves them out; the target `kubernetes` is short.
 
 mod access;
+mod air_gap;
 mod away;
 mod backup;
 mod bad_input;

@@ -6,6 +6,7 @@ mod check;
 mod discover;
 mod download;
 mod earlier;
+mod image_list;
 mod list;
 mod selection;
 mod write;
@@ -27,6 +28,7 @@ const EXAMPLES: &str = "\
 Examples:
 
   trow export team/app team/web:v2 --to /media/stick/images
+  trow export --images images.txt --to /media/stick/images
   trow export --all --list inside.txt
   trow export --all --exclude-blobs inside.txt --to /media/stick/images
 
@@ -41,6 +43,9 @@ pub struct Export {
     /// REPOSITORY (all tags), REPOSITORY:TAG or REPOSITORY@DIGEST, without a host
     #[arg(value_name = "NAME", group = "what")]
     names: Vec<Selector>,
+    /// Export the images in this file (- for standard input), named as in a Pod, such as nginx:1
+    #[arg(long, value_name = "FILE", group = "what")]
+    images: Option<PathBuf>,
     /// Export all repositories that you can pull, except the pull-through cache
     #[arg(long, group = "what")]
     all: bool,
@@ -65,10 +70,15 @@ impl Export {
         let without = self.without.as_deref().map(BlobList::read).transpose();
         let without =
             without.map_err(|why| Failure::Usage(format!("--exclude-blobs: {why}")))?.unwrap_or_default();
+        let images = self.images.as_deref().map(image_list::read).transpose()?;
         block_on(async {
             let mut registry = self.login.connect().await?;
             registry.ignores_pulls = self.list.is_some();
-            let selection = if self.all { Selection::All } else { Selection::Named(self.names) };
+            let selection = match images {
+                Some(images) => Selection::Named(image_list::selectors(&registry, images).await?),
+                None if self.all => Selection::All,
+                None => Selection::Named(self.names),
+            };
             let found = discover::repositories(&registry, &selection).await?;
             if let Some(file) = &self.list {
                 return report::print(self.output, &found, list::write(&registry, &found, file).await?);

@@ -1,5 +1,7 @@
 //! OCI image layouts: directories of manifests and blobs stored by digest, with an index that names them.
 //!
+//! A layout can also be read from a tar archive, and converted from the formats of other tools.
+//!
 //! This module has no dependency on a registry, and all calls block.
 //!
 //! - **Invariant:** a file is renamed into place only after it is verified and synced. The index is
@@ -7,19 +9,26 @@
 //! - **Invariant:** a layout whose writer did not finish cannot be opened for reading.
 //! - **Invariant:** blobs are streamed, never loaded into memory whole.
 
+mod archive;
 mod attachments;
 mod blob_list;
+mod content;
+mod convert;
 mod error;
+mod files;
 mod index;
 mod manifest;
 mod new_blob;
 mod partial_blob;
+mod platforms;
 mod reader;
 #[cfg(test)]
 pub mod tests;
 mod writer;
 
 pub use blob_list::BlobList;
+pub use content::Content;
+pub use convert::{Source, open_source};
 pub use error::LayoutError;
 pub use index::{Entry, EntryName};
 pub use manifest::{Blob, Manifest};

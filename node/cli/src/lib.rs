@@ -104,7 +104,7 @@ pub enum Command {
     WhoUses(retention::WhoUses),
     /// Export images and their signatures to an OCI image layout
     Export(export::Export),
-    /// Verify and import images from an OCI image layout
+    /// Verify and import images from a directory or archive
     Import(import::Import),
     /// Back up a running cluster to a directory
     Backup(backup::Backup),

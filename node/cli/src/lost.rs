@@ -116,8 +116,7 @@ async fn repair(dir: &Path, common: &Common) -> Result<Repaired, Failure> {
                 return Ok(None);
             }
         };
-        let uploaded =
-            registry.repair_blob(repo, blob, &layout.path(&blob.digest), progress::of_one_file(&bar)).await;
+        let uploaded = registry.repair_blob(repo, blob, &layout, progress::of_one_file(&bar)).await;
         match &uploaded {
             Err(why) => note(&format_args!("failed to upload {}: {why}", blob.digest)),
             // The repository stays deleted. If this fails, garbage collection removes the link.

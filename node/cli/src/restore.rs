@@ -230,7 +230,7 @@ impl Restore {
         let pushed = concurrently(blobs, async |blob| {
             let mut on_progress = progress::of_one_file(&bar);
             // A blob that an earlier run pushed is mounted.
-            registry.push_blob(&staging, blob, &layout.path(&blob.digest), &mut on_progress).await?;
+            registry.push_blob(&staging, blob, layout, &mut on_progress).await?;
             on_progress(blob.size);
             Ok(())
         });

@@ -15,8 +15,8 @@ use crate::image_layout::{Blob, LayoutError, LayoutWriter, PartialBlob};
 
 /// The number of concurrent requests or files.
 const CONCURRENCY: usize = 4;
-/// The maximum number of problems listed.
-const LISTED_MAX: usize = 20;
+/// The maximum number of lines in a list of problems or images.
+pub const LISTED_MAX: usize = 20;
 
 /// Runs `work` on the items with limited concurrency, until the first failure. Results are unordered.
 pub async fn concurrently<I, T>(
@@ -78,7 +78,9 @@ pub fn with_outcome(outcome: &str) -> impl Fn(Failure) -> Failure {
 impl From<LayoutError> for Failure {
     fn from(error: LayoutError) -> Self {
         match &error {
-            LayoutError::Io(_, cause) if is_disk_full(cause) => Failure::DiskFull(error.to_string()),
+            LayoutError::Io(_, cause) | LayoutError::TempFile(_, cause) if is_disk_full(cause) => {
+                Failure::DiskFull(error.to_string())
+            }
             _ => Failure::Failed(error.to_string()),
         }
     }

@@ -148,6 +148,7 @@ fn seed() -> State {
         descriptor: Some(Bytes::from_static(b"{}")),
         foreign_layers: None,
         source_order: None,
+        marks: Default::default(),
     };
     let owners = (0..2).filter_map(trow_raft_types::PartitionId::new).map(|id| (id, vec![node])).collect();
     let commands = [

@@ -13,7 +13,8 @@ use prost::Message as _;
 use trow_raft_types::codec::{digest_bytes, digest_from};
 use trow_raft_types::command::NewManifest;
 use trow_raft_types::{
-    ClusterId, Digest, Generation, Member, MemberState, NodeId, Owner, Partition, PushOrder, SourceOrder,
+    ClusterId, Digest, Generation, Marks, Member, MemberState, NodeId, Owner, Partition, PushOrder,
+    SourceOrder,
 };
 
 use crate::StateError;
@@ -73,6 +74,8 @@ pub struct ManifestRow {
     pub foreign_layers: Vec<Digest>,
     /// The position in push order, or `None` if stored below feature level 10.
     pub order: Option<PushOrder>,
+    /// The properties that imports have recorded.
+    pub marks: Marks,
 }
 
 /// The estimated size in bytes of a cached manifest's tag in the store.
@@ -243,6 +246,8 @@ impl Row for ManifestRow {
             children: self.children.iter().map(digest_bytes).collect(),
             by: self.by.clone(),
             foreign_layers: self.foreign_layers.iter().map(digest_bytes).collect(),
+            visibility: self.marks.visibility_code(),
+            lacks_children: self.marks.is_sparse,
             order: self.order.map(encode_order),
         }
         .encode_to_vec()
@@ -265,6 +270,7 @@ impl Row for ManifestRow {
             blobs: digests(row.blobs)?,
             children: digests(row.children)?,
             foreign_layers: digests(row.foreign_layers)?,
+            marks: Marks::decode(row.visibility, row.lacks_children),
             order: row.order.map(decode_order),
         })
     }

@@ -20,7 +20,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use trow_raft_types::name::CACHED_PREFIX;
+use trow_raft_types::name::{CACHED_PREFIX, IMPORTED_PREFIX};
 use trow_raft_types::{Algorithm, ClusterId, Digest, Member, NodeId, Partition, PartitionId, RepoName, Tag};
 
 use crate::key::{self, Table, meta};
@@ -316,7 +316,10 @@ impl View {
     pub fn next_repo(&self, prefix: &str, after: Option<&str>) -> Result<Option<RepoName>, StateError> {
         let first = |from: &[u8]| self.first_repo(&[Table::Link, Table::Manifest], from, None);
         let mut name = first(&after.map(after_repo).unwrap_or_default().max(prefix.into()))?;
-        // A single seek skips all cached repositories.
+        // The imported repositories sort in the middle of the cached ones. One seek skips each part of the cache.
+        if name.as_ref().is_some_and(|name| name.is_cached() && name.as_str() < IMPORTED_PREFIX) {
+            name = first(IMPORTED_PREFIX.as_bytes())?;
+        }
         if name.as_ref().is_some_and(RepoName::is_cached) {
             name = key::after_prefix(CACHED_PREFIX.as_bytes()).map_or(Ok(None), |after| first(&after))?;
         }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use crate::digest::{Digest, PartitionId};
 use crate::id::{BackupId, ClusterId, Generation, NodeId};
+use crate::marks::Marks;
 use crate::member::{Evidence, Member, MemberState};
 use crate::name::{Reference, RepoName, Tag};
 use crate::push_order::SourceOrder;
@@ -17,7 +18,7 @@ use crate::robot::Robot;
 
 /// The highest feature level that this version supports. Levels 5, 9 and 11 add no commands. Level 5 introduced
 /// policies that match namespace labels.
-pub const LEVEL: u32 = 12;
+pub const LEVEL: u32 = 13;
 
 /// The feature level that introduced garbage collection, undo and retention.
 pub const RECLAIM_LEVEL: u32 = 6;
@@ -41,6 +42,8 @@ pub const SYNTAX_LEVEL: u32 = 11;
 /// The feature level that introduced the history of policies, records of administrative actions, events that
 /// are set aside, conditional deletion of manifests, and `ignorePullsBy`.
 pub const HISTORY_LEVEL: u32 = 12;
+/// The feature level that introduced imported upstream images and [`Marks`].
+pub const IMPORT_LEVEL: u32 = 13;
 
 /// Returns the highest feature level that this process supports.
 ///
@@ -110,6 +113,8 @@ pub struct NewManifest {
     pub foreign_layers: Option<Vec<Digest>>,
     /// For a copied manifest, its push order in the source registry. Also applies to the tags pushed with it.
     pub source_order: Option<SourceOrder>,
+    /// The marks to add to those that the manifest already has.
+    pub marks: Marks,
 }
 
 /// The foreign layers of a manifest that was stored without them.
@@ -308,6 +313,14 @@ impl Command {
     pub fn level(&self) -> u32 {
         match self {
             Command::Probe => LEVEL + 1,
+            Command::PutManifest { manifest, .. } if manifest.marks != Marks::default() => IMPORT_LEVEL,
+            Command::CommitBlob { repo, .. }
+            | Command::MountBlob { to: repo, .. }
+            | Command::PutManifest { repo, .. }
+                if repo.is_imported() =>
+            {
+                IMPORT_LEVEL
+            }
             Command::SetEventsAside { .. }
             | Command::DeleteUnchanged { .. }
             | Command::RecordAction { .. } => HISTORY_LEVEL,

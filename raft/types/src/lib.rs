@@ -10,6 +10,7 @@ pub mod command;
 pub mod digest;
 pub mod id;
 pub mod limits;
+pub mod marks;
 pub mod member;
 pub mod name;
 pub mod planted;
@@ -26,6 +27,7 @@ pub mod proto {
 pub use command::{Applied, Command, Envelope, Outcome, Rejection};
 pub use digest::{Algorithm, Digest, Hasher, PartitionId};
 pub use id::{BackupId, ClusterId, Generation, NodeId};
+pub use marks::{Marks, Visibility};
 pub use member::{Evidence, Member, MemberState, Owner, Partition};
 pub use name::{Reference, RepoName, Tag};
 pub use planted::{Planted, Variant};

@@ -1,6 +1,6 @@
 //! Repository names, tags and references, as defined in "Pulling manifests" in the OCI distribution-spec.
 
-use std::borrow::Borrow;
+use std::borrow::{Borrow, Cow};
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -14,6 +14,9 @@ use crate::digest::{Digest, InvalidDigest};
 pub const REPO_NAME_MAX: usize = 255;
 /// The name prefix reserved for pull-through cache repositories.
 pub const CACHED_PREFIX: &str = "f/";
+/// The name prefix of the repositories that store imported upstream images. A host name cannot contain an
+/// underscore, so no earlier version could store or cache anything under this prefix.
+pub const IMPORTED_PREFIX: &str = "f/imported_from/";
 /// The staging repository that receives a backup's blobs before its metadata replaces the cluster's.
 pub const STAGING_REPO: &str = "trow-restore";
 /// The maximum length of a tag, in bytes.
@@ -70,7 +73,19 @@ impl RepoName {
 
     /// Returns whether the repository is a pull-through cache of an upstream repository.
     pub fn is_cached(&self) -> bool {
-        self.0.starts_with(CACHED_PREFIX)
+        self.0.starts_with(CACHED_PREFIX) && !self.is_imported()
+    }
+
+    /// Returns whether the repository stores the imported images of an upstream repository.
+    pub fn is_imported(&self) -> bool {
+        self.0.starts_with(IMPORTED_PREFIX)
+    }
+
+    /// Returns this name and, for a repository of imported images, the name under `f/` by which they are pulled.
+    pub fn with_upstream_name(&self) -> impl Iterator<Item = Cow<'_, str>> {
+        let upstream =
+            self.0.strip_prefix(IMPORTED_PREFIX).map(|rest| format!("{CACHED_PREFIX}{rest}").into());
+        std::iter::once(self.as_str().into()).chain(upstream)
     }
 }
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use trow_api_spec::pattern::{InvalidPattern, Pattern};
+use trow_raft_types::name::{CACHED_PREFIX, IMPORTED_PREFIX};
 use trow_raft_types::request::wildcard_match;
 
 use super::record::{AuditRecord, PREFIX, kind};
@@ -48,9 +49,12 @@ impl From<RepoFilter> for String {
 }
 
 impl RepoFilter {
-    /// Returns whether the record refers to a matching repository.
+    /// Returns whether the record refers to a matching repository. An imported image also matches by its upstream name.
     pub fn matches(&self, line: &AuditRecord<'_>) -> bool {
-        !line.data.repository.is_empty() && self.0.matches(&line.data.repository)
+        let repo = &line.data.repository;
+        let matches_upstream = |rest| self.0.matches(&format!("{CACHED_PREFIX}{rest}"));
+        !repo.is_empty()
+            && (self.0.matches(repo) || repo.strip_prefix(IMPORTED_PREFIX).is_some_and(matches_upstream))
     }
 }
 

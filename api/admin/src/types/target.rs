@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use trow_raft_types::name::{CACHED_PREFIX, IMPORTED_PREFIX};
 use trow_raft_types::{Reference, RepoName};
 
 /// `REPO`, `REPO:TAG` or `REPO@DIGEST`.
@@ -36,7 +37,10 @@ impl FromStr for Target {
         let tag = tag.map(str::parse).transpose().map_err(|why| wrong(&why))?.map(Reference::Tag);
         let digest = digest.map(str::parse).transpose().map_err(|why| wrong(&why))?.map(Reference::Digest);
         if repo.is_cached() {
-            return Err(format!("{repo} is in the pull-through cache: see `trow cache`"));
+            return Err(format!(
+                "{repo} is in the pull-through cache: see `trow cache`, or use {IMPORTED_PREFIX}{} for imported images",
+                &repo.as_str()[CACHED_PREFIX.len()..]
+            ));
         }
         Ok(Target { repo, reference: digest.or(tag) })
     }

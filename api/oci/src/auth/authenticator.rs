@@ -98,6 +98,8 @@ impl RequiredPermission {
         let repo = self.repo().map_or("any repository there", RepoName::as_str);
         let remedy = if repo == STAGING_REPO {
             "this name is reserved for `trow restore`"
+        } else if self.repo().is_some_and(RepoName::is_imported) {
+            "only an administrator can manage images that are imported under upstream names"
         } else {
             "ask an administrator for permission"
         };
@@ -106,6 +108,11 @@ impl RequiredPermission {
 }
 
 impl AccessRequest {
+    /// Returns whether anyone other than the holder of the admin token can log in.
+    pub(crate) fn has_users(&self) -> bool {
+        self.agreed.has_users
+    }
+
     fn is_covered_by(&self, sender: &Sender) -> bool {
         match &self.scope {
             RequiredScope::VersionCheck { .. } | RequiredScope::None => true,

@@ -63,6 +63,8 @@ pub(super) struct AuthState {
     /// Whether an htpasswd file, a robot account or an access policy has been set up. If not, Trow behaves as if it
     /// had no authentication, apart from the admin token.
     pub(super) has_logins: bool,
+    /// Whether there are users, robot accounts or OIDC providers. Unlike `has_logins`, a policy alone does not count.
+    pub(super) has_users: bool,
 }
 
 /// The result of a successful authentication.
@@ -211,7 +213,8 @@ impl Auth {
         let (rules, AccessVersions { document, robots, log_outs, .. }) =
             self.parts().rules.with_versions()?;
         let has_logins = self.parts().settings.users.is_some() || document > 0 || robots > 0;
-        Ok(AuthState { rules, signer: self.0.1.signer(log_outs), has_logins })
+        let has_users = self.parts().settings.users.is_some() || robots > 0 || !rules.issuers().is_empty();
+        Ok(AuthState { rules, signer: self.0.1.signer(log_outs), has_logins, has_users })
     }
 
     /// Returns whether a bearer token is a scoped token, as opposed to one that substitutes for a password.

@@ -11,6 +11,18 @@ pub const LOG_ID: HeaderName = HeaderName::from_static("trow-log-id");
 pub const PUSH_ORDER: HeaderName = HeaderName::from_static("trow-push-order");
 /// Requests [`PUSH_ORDER`] with a manifest.
 pub const WANT_PUSH_ORDER: HeaderName = HeaderName::from_static("trow-want-push-order");
+/// Requests the headers that `trow export` and `trow import` need, which are the next five.
+pub const WANT_DETAILS: HeaderName = HeaderName::from_static("trow-want-details");
+/// The cluster's feature level.
+pub const FEATURE_LEVEL: HeaderName = HeaderName::from_static("trow-feature-level");
+/// Confirms that `ns=` is one of this registry's own hostnames.
+pub const OWN_HOST: HeaderName = HeaderName::from_static("trow-own-host");
+/// Whether the caller can write a tag: `allowed`, `immutable`, `create-only` or `denied`.
+pub const WRITE_ACCESS: HeaderName = HeaderName::from_static("trow-write-access");
+/// Whether a manifest requires a login. Also set by imports.
+pub const VISIBILITY: HeaderName = HeaderName::from_static("trow-visibility");
+/// Marks an index that is stored without some of its platforms. Also set by imports.
+pub const SPARSE: HeaderName = HeaderName::from_static("trow-sparse");
 /// Asks that a request for a manifest does not count as a pull for retention.
 pub const IGNORE_PULL: HeaderName = HeaderName::from_static("trow-ignore-pull");
 /// Makes the deletion of a manifest fail if a tag or an index started to reference it after this log index.
@@ -52,6 +64,11 @@ pub(crate) fn log_id(response: &mut Response, index: u64) {
 /// Adds `Docker-Content-Digest`.
 pub(crate) fn digest(response: &mut Response, digest: &Digest) {
     put(response, CONTENT_DIGEST, &digest.to_string());
+}
+
+/// Returns the value of `Docker-Content-Digest`.
+pub(crate) fn served_digest(response: &Response) -> Option<Digest> {
+    response.headers().get(CONTENT_DIGEST)?.to_str().ok()?.parse().ok()
 }
 
 /// Adds `Warning`, if there is one.

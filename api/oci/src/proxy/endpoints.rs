@@ -36,7 +36,7 @@ fn read_only(request: &UpstreamRequest<'_>, method: &Method) -> Error {
     let name = request.name;
     let why = format!(
         "{name} is a read-only upstream repository: push to the upstream registry, or use another repository name; \
-         `trow cache purge` removes cached images"
+         `trow import --upstream` adds images, and `trow cache purge` removes cached ones"
     );
     Error::new(Problem::Unsupported, why)
         .detail(json!({ "method": method.as_str(), "name": name.as_stored() }))

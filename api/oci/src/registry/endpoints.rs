@@ -10,6 +10,7 @@ use trow_api_spec::route::Route;
 use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
 use trow_raft_types::RepoName;
+use trow_raft_types::command::IMPORT_LEVEL;
 
 use super::link_grace::LinkGrace;
 use super::manifest::cache::{ManifestCache, ManifestKey};
@@ -95,6 +96,16 @@ impl Endpoints {
         let (metadata, reader, request, method) = (&self.metadata, &self.reader, &head.headers, &head.method);
         let reads = method == Method::HEAD || method == Method::GET;
         let actor = sender.name.as_str();
+        if !reads
+            && route.repo().is_some_and(RepoName::is_imported)
+            && metadata.check_level(IMPORT_LEVEL).is_err()
+        {
+            let why = format!(
+                "importing under upstream names requires feature level {IMPORT_LEVEL}: upgrade all nodes, and see \
+                 `trow cluster status`"
+            );
+            return Err(Error::new(Problem::Unsupported, why));
+        }
         match route {
             Route::Catalog if reads => tags::catalog(reader, &sender.rights, query).await,
             Route::Attachments if reads => {

@@ -1,6 +1,6 @@
 //! Manifest endpoints, by tag and by digest (end-3, end-7, end-9).
 
-mod append;
+pub mod append;
 pub(crate) mod cache;
 mod condition;
 pub(crate) mod push;

@@ -73,15 +73,7 @@ pub(crate) async fn list(
     let found = reader.by_name(|view| read_page(view, repo, subject, wanted, &page).map(Some)).await?;
     let ReferrersPage { descriptors: shown, next } = found.value.unwrap_or_default();
 
-    let mut body = format!("{{\"schemaVersion\":2,\"mediaType\":\"{INDEX}\",\"manifests\":[").into_bytes();
-    for (index, descriptor) in shown.iter().enumerate() {
-        if index > 0 {
-            body.push(b',');
-        }
-        body.extend_from_slice(descriptor);
-    }
-    body.extend_from_slice(b"]}");
-    let mut response = body.into_response();
+    let mut response = index(&shown).into_response();
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(INDEX));
     if let Some(last) = next {
         let limit = page.limit.to_string();
@@ -95,6 +87,12 @@ pub(crate) async fn list(
     headers::log_id(&mut response, found.log_index);
     headers::warning(&mut response, found.warning);
     Ok(response)
+}
+
+/// Returns an image index that lists the JSON `descriptors`.
+pub(crate) fn index(descriptors: &[Bytes]) -> Vec<u8> {
+    let start = format!("{{\"schemaVersion\":2,\"mediaType\":\"{INDEX}\",\"manifests\":[");
+    [start.as_bytes(), &descriptors.join(&b','), b"]}"].concat()
 }
 
 /// Reads the page that starts after `page.after`.

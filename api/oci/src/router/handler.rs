@@ -11,6 +11,7 @@ use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use serde_json::json;
 use trow_api_policy::access::Caller;
+use trow_api_spec::image::imported;
 use trow_api_spec::repository_resolver::RepositoryResolver;
 use trow_api_spec::route::{self, Route};
 use trow_api_spec::{Error, Problem, UpstreamName};
@@ -22,6 +23,7 @@ use crate::http::body::RequestBody;
 use crate::http::memory_budget::MemoryBudget;
 use crate::http::middleware::RouteLabel;
 use crate::http::{headers, task};
+use crate::imports::{Audience, WithImports};
 use crate::proxy::{self, UpstreamRequest};
 use crate::registry::endpoints::{self, Endpoints};
 use crate::registry::link_grace::LinkGrace;
@@ -30,6 +32,7 @@ use crate::registry::mount::MountSources;
 use crate::registry::pulls::PullRecorder;
 use crate::registry::quota::Quotas;
 use crate::router::api::{Api, LoopCheck};
+use crate::router::details::Details;
 use crate::router::target::{ParsedRequest, Target, WrittenPath, required_permission, required_scope};
 use crate::upstreams::Upstreams;
 
@@ -44,9 +47,13 @@ pub(super) struct Handler {
     authenticator: Authenticator,
     form_memory: MemoryBudget,
     resolver: RepositoryResolver,
-    upstreams: Arc<dyn Upstreams>,
+    upstreams: WithImports,
     endpoints: Endpoints,
 }
+
+/// The response extension for an imported manifest. Its pull is recorded for the repository that stores it.
+#[derive(Clone)]
+struct ImportedIn(RepoName);
 
 /// Handles every request that matches no other route.
 pub(super) async fn serve(State(handler): State<Arc<Handler>>, request: Request) -> Response {
@@ -93,7 +100,7 @@ impl Handler {
             authenticator: Authenticator::new(api.auth),
             form_memory: token_endpoint::form_memory(),
             resolver: resolver.clone(),
-            upstreams: api.upstreams.clone(),
+            upstreams: WithImports::new(api.metadata.clone(), api.blobs.clone(), api.upstreams.clone()),
             endpoints: Endpoints {
                 reader: MetadataReader::new(api.metadata.clone(), settings.without_quorum),
                 manifests: api.manifest_cache,
@@ -191,9 +198,11 @@ impl Handler {
             (Route::Base, _) if reads => Ok(Json(json!({})).into_response()),
             (Route::Extensions, _) if reads => Ok(Json(json!({ "extensions": [] })).into_response()),
             (_, Target::Own(_)) => {
-                self.endpoints.handle(sender, request.route, head, &request.query, body).await
+                self.endpoints.handle(sender, request.route.clone(), head, &request.query, body).await
             }
-            (_, Target::UpstreamRepository(name)) => Box::pin(self.pull(sender, name, &request, head)).await,
+            (_, Target::UpstreamRepository(name)) => {
+                Box::pin(self.pull(access, sender, name, &request, head)).await
+            }
             (Route::Catalog | Route::Attachments, Target::UpstreamRegistry(_)) if reads => {
                 let why = "upstream repositories cannot be listed";
                 Err(Error::new(Problem::NoSuchPath, why))
@@ -212,6 +221,13 @@ impl Handler {
             _ => {}
         }
         let mut response = answer.unwrap_or_else(IntoResponse::into_response);
+        if reads && head.headers.contains_key(headers::WANT_DETAILS) {
+            let (view, rights) = (self.endpoints.metadata.local(), &sender.rights);
+            let details = Details { view, upstreams: &self.upstreams, rights, has_users: access.has_users() };
+            if let Err(cause) = details.add(&request.route, &request.target, &mut response) {
+                response = Error::from(cause).into_response();
+            }
+        }
         if let Some(namespace) = namespace {
             headers::put(&mut response, headers::NAMESPACE, &namespace);
         }
@@ -231,9 +247,10 @@ impl Handler {
             Reference::Tag(tag) => Some(tag.as_str()),
             Reference::Digest(_) => None,
         };
-        let (who, repository) = (Some(sender.name.as_str()), access.permission.repo().map(RepoName::as_str));
+        let imported_in = response.extensions().get().map(|ImportedIn(repo)| repo);
+        let repository = imported_in.or(access.permission.repo()).map(RepoName::as_str);
         let event = RequestEvent {
-            actor: who,
+            actor: Some(sender.name.as_str()),
             repository,
             tag,
             digest,
@@ -244,12 +261,18 @@ impl Handler {
 
     async fn pull(
         &self,
+        access: &AccessRequest,
         sender: &Sender,
         name: &UpstreamName,
         request: &ParsedRequest,
         head: &Parts,
     ) -> Result<Response, Error> {
-        let (upstreams, Endpoints { reader, metrics, .. }) = (&self.upstreams, &self.endpoints);
+        let Endpoints { metadata, reader, metrics, pulls, .. } = &self.endpoints;
+        let audience = match sender.rights.is_authenticated() {
+            true => Audience::Trusted,
+            false => Audience::Anonymous { has_users: access.has_users() },
+        };
+        let upstreams = &(Arc::new(self.upstreams.for_audience(audience)) as Arc<dyn Upstreams>);
         if !sender.rights.is_authenticated() && upstreams.requires_auth(name) {
             let why = "authentication required for this private upstream registry";
             return Err(match sender.rights.caller() {
@@ -263,6 +286,16 @@ impl Handler {
         }
         let (path, query, headers) = (head.uri.path(), &request.query, &head.headers);
         let upstream_request = UpstreamRequest { upstreams, reader, metrics, name, path, query, headers };
-        proxy::endpoints::dispatch(&upstream_request, &request.route, &head.method).await
+        let mut response =
+            proxy::endpoints::dispatch(&upstream_request, &request.route, &head.method).await?;
+        if let Route::Manifest(_, reference) = &request.route
+            && let Some((repo, digest)) = imported::find(&metadata.local(), name, reference)?
+        {
+            response.extensions_mut().insert(ImportedIn(repo));
+            if pulls.counts(sender, headers) {
+                pulls.record(digest);
+            }
+        }
+        Ok(response)
     }
 }

@@ -11,6 +11,7 @@ mod deletes;
 mod errors;
 mod foreign_layers;
 mod hostile;
+mod imports;
 mod kinds;
 mod link_grace;
 mod lists;

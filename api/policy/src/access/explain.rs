@@ -159,6 +159,12 @@ pub fn for_permissions(rights: &Permissions, repo: &RepoName) -> Explanation {
             .filter(excepts)
             .map(|rule| format!("{} excludes {repo} with `except`", rule.name)),
     );
+    if repo.is_imported() {
+        notes.push(
+            "only administrators can use this name: others pull imported images by their upstream names"
+                .to_owned(),
+        );
+    }
     if repo.is_cached() {
         notes.push("upstream repositories are read-only, and require authentication if they are fetched with credentials".to_owned());
     }

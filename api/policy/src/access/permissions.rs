@@ -153,7 +153,8 @@ impl Rule {
     pub(super) fn allows(&self, verb: Verb, repo: &RepoName, values: Placeholders<'_>) -> bool {
         let has =
             |patterns: &[super::RepoPattern]| patterns.iter().any(|it| it.matches(repo.as_str(), values));
-        self.has_verb(verb) && has(&self.repos) && !has(&self.except)
+        // Other callers pull imported images by their upstream names, for which each image's visibility applies.
+        !repo.is_imported() && self.has_verb(verb) && has(&self.repos) && !has(&self.except)
     }
 
     fn has_verb(&self, verb: Verb) -> bool {

@@ -136,7 +136,8 @@ impl AccessRules {
     pub fn immutable_tags(&self, repo: &RepoName) -> TagPatterns {
         let all = self.policy.immutable.iter();
         let here = all.filter(|it| {
-            it.repos.iter().any(|pattern| pattern.matches(repo.as_str(), Placeholders::default()))
+            repo.with_upstream_name()
+                .any(|name| it.repos.iter().any(|pattern| pattern.matches(&name, Placeholders::default())))
         });
         TagPatterns(here.flat_map(|it| it.tags.iter().cloned()).collect())
     }

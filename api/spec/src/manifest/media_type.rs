@@ -28,7 +28,7 @@ pub(super) fn known(text: &str) -> Option<(&'static str, Kind)> {
 }
 
 /// Returns whether a descriptor of this media type may reference a manifest. True for an empty type.
-pub(super) fn may_be_manifest(text: &str) -> bool {
+pub fn may_be_manifest(text: &str) -> bool {
     text.is_empty() || known(text).is_some()
 }
 

@@ -130,6 +130,7 @@ pub fn parse(digest: Digest, content_type: Option<&str>, bytes: Bytes) -> Result
         subject,
         descriptor,
         source_order: None,
+        marks: Default::default(),
     };
     Ok(ParsedManifest { manifest, sizes })
 }

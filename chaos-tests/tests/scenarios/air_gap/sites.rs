@@ -8,6 +8,7 @@ use chaos_tests::client::Client;
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
+use chaos_tests::tool::Tool;
 use serde_json::Value;
 use tokio::process::Command;
 
@@ -66,6 +67,24 @@ impl Site {
             output.status
         );
         Ok(())
+    }
+
+    /// Runs a shell command in the shared directory, with `trow` as this site's administrator. Returns all output.
+    pub async fn shell(&self, line: &str) -> Result<String> {
+        let script = format!("set -euo pipefail; trow() {{ \"$TROW\" \"$@\"; }}; {{ {line}; }} 2>&1");
+        let shell = Tool::new("bash", &self.dir)?
+            .env("TROW", &self.cluster.admin.program.display().to_string())
+            .env("TROW_SERVER", &format!("http://{}", self.address))
+            .env("TROW_TOKEN_FILE", &self.cluster.admin.token_file.display().to_string());
+        shell.run(&["-c", &format!("cd ..; {script}")]).await
+    }
+
+    /// Lets anyone push, and makes the tags that match `pattern` immutable.
+    pub async fn make_immutable(&self, pattern: &str) -> Result<()> {
+        let rules = "rules: [{who: [anyone], can: [push], repos: ['**']}]";
+        let policy = format!("version: 1\n{rules}\nimmutable: [{{repos: ['**'], tags: ['{pattern}']}}]");
+        std::fs::write(self.dir.join("access.yaml"), policy)?;
+        self.shell("trow access set access.yaml").await.map(drop)
     }
 
     pub async fn push(&self, image: &Image, repo: &str, reference: &str) -> Result<()> {

@@ -34,6 +34,9 @@ pub struct Record {
     pub lists: BTreeMap<String, Value>,
     /// What was deleted, by path.
     pub gone: Vec<String>,
+    /// The paths that require a login.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub private: Vec<String>,
     /// Documents of administration, by path.
     pub administered: BTreeMap<String, Value>,
     /// Images, and whether the webhook lets them run.
@@ -113,6 +116,9 @@ impl Record {
         }
         for path in &self.gone {
             get(client, path, 404).await?;
+        }
+        for path in &self.private {
+            get(client, path, 401).await?;
         }
         for (path, document) in &self.administered {
             let found = administered(client, path, token).await?;

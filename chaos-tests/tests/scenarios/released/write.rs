@@ -16,7 +16,7 @@ use super::review::Hooks;
 use super::writer::{Writer, digest, expect, text};
 
 /// The registry behind the cluster.
-const THEIRS: &str = "registry.example";
+pub const THEIRS: &str = "registry.example";
 /// The cluster itself.
 pub const OURS: &str = "registry.trow.test";
 const LIMIT: Duration = Duration::from_secs(30);
@@ -47,6 +47,7 @@ pub async fn everything(cluster: &mut Cluster, upstream: &Upstream) -> Result<Re
     cluster.nodes[last].kill();
     cluster.start_all().await?;
     writer.others(cluster, upstream).await?;
+    writer.imported(cluster).await?;
     writer.admission(cluster).await?;
     stop(cluster, 0)?;
     cluster.start_all().await?;

@@ -92,6 +92,7 @@ impl Request {
             descriptor: None,
             foreign_layers: Some(Vec::new()),
             source_order: None,
+            marks: Default::default(),
         };
         let (repo, tags) = (self.repo.clone(), vec!["latest".parse().unwrap()]);
         Some(Command::PutManifest { repo, manifest, tags, condition: None, sparse: false })

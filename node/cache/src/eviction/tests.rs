@@ -107,6 +107,7 @@ impl Node {
             descriptor: None,
             foreign_layers: None,
             source_order: None,
+            marks: Default::default(),
         };
         let repo = repo();
         let row = self.sim.view(1).tag(&repo, &name.parse().unwrap()).unwrap();

@@ -23,6 +23,7 @@ fn manifest(text: &str, children: &[Digest]) -> NewManifest {
         descriptor: None,
         foreign_layers: None,
         source_order: None,
+        marks: Default::default(),
     }
 }
 

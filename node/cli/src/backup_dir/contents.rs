@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trow_api_spec::image::attachment::Subject;
 use trow_raft_state::backup::{Item, Reader};
-use trow_raft_types::{BackupId, ClusterId, Digest, PushOrder, RepoName, Tag};
+use trow_raft_types::{BackupId, ClusterId, Digest, PushOrder, RepoName, Tag, Visibility};
 
 use super::{BackupDescription, FORMAT};
 use crate::image_layout::{Blob, Entry, Layout, LayoutError};
@@ -38,6 +38,8 @@ struct StoredManifest {
     subject: Option<Subject>,
     /// Its foreign layers that the repository does not have.
     absent_layers: Vec<Digest>,
+    children: Vec<Digest>,
+    visibility: Option<Visibility>,
 }
 
 /// The directory's coverage of the blobs that the cluster had lost at the time of a backup.
@@ -114,6 +116,8 @@ impl Contents {
                     subject: row.subject.as_ref().map(Subject::of),
                     absent_layers: row.foreign_layers.iter().copied().filter(is_absent).collect(),
                     media_type: row.media_type,
+                    children: row.children,
+                    visibility: row.marks.visibility,
                 };
                 self.manifests.insert((repo, digest), manifest);
                 self.manifest_sizes.insert(digest, row.size);
@@ -162,6 +166,8 @@ impl Contents {
                 .with_own_subject(
                     subject.is_some_and(|subject| self.deleted.contains(&(repo.clone(), subject))),
                 )
+                .with_visibility(manifest.visibility)
+                .with_absent_manifests(self.absent_descendants(repo, digest))
                 .with_absent_layers(manifest.absent_layers.iter().copied());
             Some(entry)
         };
@@ -173,6 +179,20 @@ impl Contents {
             .filter_map(|(repo, tag, digest, order)| entry(repo, Some(tag), *digest, Some(*order)))
             .chain(untagged)
             .collect()
+    }
+
+    /// Returns the manifests that an index lists at any depth, but that its repository does not have.
+    fn absent_descendants(&self, repo: &RepoName, index: Digest) -> Vec<Digest> {
+        let (mut unvisited, mut seen, mut absent) = (vec![index], BTreeSet::new(), Vec::new());
+        while let Some(digest) = unvisited.pop() {
+            match self.manifests.get(&(repo.clone(), digest)) {
+                Some(manifest) => {
+                    unvisited.extend(manifest.children.iter().filter(|child| seen.insert(**child)))
+                }
+                None => absent.push(digest),
+            }
+        }
+        absent
     }
 
     /// Builds the description of a backup with these contents.

@@ -3,6 +3,7 @@
 //! Credentials are sent only to the server that the user specified, and a response that no quorum confirmed is
 //! an error. Transient failures, such as a leader election, are [`Failure::Unavailable`] and are retried.
 
+mod probe;
 mod pull;
 mod push;
 
@@ -15,6 +16,10 @@ use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use tokio::time::sleep;
 use trow_api_admin::types::errors::ErrorResponse;
 use trow_raft_types::limits::MANIFEST_MAX;
+
+pub use probe::{Probe, WriteAccess};
+pub use pull::Fetched;
+pub use push::ManifestOptions;
 
 use super::{Client, STREAM_MAX, Server};
 use crate::failure::Failure;

@@ -6,13 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use trow_api_spec::image::attachment::{Detached, Subject, cosign_tags};
-use trow_raft_types::{Digest, Reference, RepoName, SourceOrder, Tag};
+use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 use super::selection::{Selection, Selector};
-use crate::client::registry::Registry;
+use crate::client::registry::{Fetched, Registry};
 use crate::failure::Failure;
-use crate::image_layout::Manifest;
 use crate::transfer::contents::{Contents, Repositories};
 use crate::transfer::{concurrently, progress};
 
@@ -96,7 +96,9 @@ impl Discovery {
                 bar.inc(1);
                 Ok(found.map(|found| (reference, found)))
             });
-            for (reference, (manifest, order, related)) in answers.await?.into_iter().flatten() {
+            for (reference, (Fetched { manifest, order, visibility, .. }, related)) in
+                answers.await?.into_iter().flatten()
+            {
                 let digest = manifest.file.digest;
                 if let Reference::Tag(tag) = &reference {
                     // A tag named after the image's own digest is an ordinary tag, and is exported only if selected.
@@ -114,6 +116,7 @@ impl Discovery {
                     self.contents.blobs.extend(registry.has_blob(repo, *layer).await?.then_some(layer));
                 }
                 self.contents.order.extend(order.map(|order| (reference, order)));
+                self.contents.visibility.extend(visibility.map(|visibility| (digest, visibility)));
                 self.contents.add(manifest);
                 read.push(digest);
             }
@@ -123,15 +126,17 @@ impl Discovery {
     }
 }
 
-/// Fetches a manifest with its push order, children and referrers.
+/// Fetches a manifest with its children and referrers.
 async fn manifest_and_related(
     registry: &Registry,
     repo: &RepoName,
     reference: &Reference,
-) -> Result<Option<(Manifest, Option<SourceOrder>, Vec<Reference>)>, Failure> {
-    let Some((manifest, _, order)) = registry.manifest(repo, reference).await? else { return Ok(None) };
-    let referrers = registry.referrers(repo, manifest.file.digest).await?;
-    let related = manifest.children.iter().map(|child| child.digest).chain(referrers);
+) -> Result<Option<(Fetched, Vec<Reference>)>, Failure> {
+    let Some(mut fetched) = registry.manifest(repo, reference).await? else { return Ok(None) };
+    // All manifests together might not fit in memory.
+    fetched.bytes = Bytes::new();
+    let referrers = registry.referrers(repo, fetched.manifest.file.digest).await?;
+    let related = fetched.manifest.children.iter().map(|child| child.digest).chain(referrers);
     let related = related.map(Reference::Digest).collect();
-    Ok(Some((manifest, order, related)))
+    Ok(Some((fetched, related)))
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use trow_raft_types::{Reference, RepoName};
 
-use crate::client::registry::{Registry, with_retries};
+use crate::client::registry::{Fetched, Registry, with_retries};
 use crate::failure::Failure;
 use crate::image_layout::{Blob, LayoutWriter, PartialBlob};
 use crate::transfer::download_file;
@@ -47,7 +47,7 @@ impl Download<'_> {
     pub async fn manifest(&self, repo: &RepoName, file: Blob) -> Result<(), Failure> {
         let deleted = || Failure::Failed(format!("{repo}@{} was deleted during the export", file.digest));
         let fetch_rest = async |partial: &mut PartialBlob| {
-            let (_, bytes, _) =
+            let Fetched { bytes, .. } =
                 self.registry.manifest(repo, &Reference::Digest(file.digest)).await?.ok_or_else(deleted)?;
             Ok(partial.append(&bytes[partial.written() as usize..])?)
         };

@@ -62,15 +62,15 @@ impl Selection {
         }
     }
 
-    /// Rejects selectors that match nothing, and indexes with a missing child. `found` must have a key for each
-    /// selected repository.
+    /// Rejects selectors that match nothing, and indexes with a missing child unless they were imported that way.
+    /// `found` must have a key for each selected repository.
     pub fn check_complete(&self, found: &Repositories) -> Result<(), Failure> {
         let mut problems = match self {
             Selection::All => Vec::new(),
             Selection::Named(names) => names.iter().filter_map(|name| name.why_missing(found)).collect(),
         };
         for (repo, contents) in found {
-            for (digest, index) in &contents.manifests {
+            for (digest, index) in contents.manifests.iter().filter(|(_, index)| !index.is_sparse) {
                 let missing =
                     index.children.iter().find(|child| !contents.manifests.contains_key(&child.digest));
                 problems.extend(missing.map(|child| {

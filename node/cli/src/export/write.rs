@@ -79,13 +79,16 @@ fn entries(repo: &RepoName, contents: &Contents) -> Vec<Entry> {
         contents.manifests.keys().filter(|digest| !reached.contains(digest)).map(|digest| (None, digest));
     let entry = |(tag, digest): (Option<&Tag>, &Digest)| {
         let reference = tag.cloned().map_or(Reference::Digest(*digest), Reference::Tag);
-        let foreign =
-            contents.parts(*digest).into_iter().flat_map(|part| &contents.manifests[&part].foreign_layers);
+        let parts: Vec<_> = contents.parts(*digest).iter().map(|part| &contents.manifests[part]).collect();
+        let foreign = parts.iter().flat_map(|part| &part.foreign_layers);
+        let children = parts.iter().flat_map(|part| &part.children).map(|child| child.digest);
         let is_attachment = tag.map_or(contents.manifests[digest].subject.is_some(), |tag| {
             Subject::of_tag(tag, digest).is_some()
         });
         Entry::new(repo, tag, &contents.manifests[digest])
             .with_order(contents.order.get(&reference).copied())
+            .with_visibility(contents.visibility.get(digest).copied())
+            .with_absent_manifests(children.filter(|child| !contents.manifests.contains_key(child)))
             .with_own_subject(is_attachment && !contents.detached.contains(&reference))
             .with_absent_layers(
                 foreign.filter(|layer| !contents.blobs.contains(layer)).map(|layer| layer.digest),

@@ -9,8 +9,7 @@ use std::path::Path;
 use trow_raft_disk::atomic_file;
 use trow_raft_types::{Digest, RepoName};
 
-use super::LayoutError;
-use super::reader::open_file;
+use super::{Content, LayoutError};
 
 const HEADING: &str = "# Trow blob list, version 1";
 
@@ -24,13 +23,18 @@ impl BlobList {
     /// # Errors
     /// Fails if the file is unreadable or has an invalid line.
     pub fn read(path: &Path) -> Result<Self, LayoutError> {
+        BlobList::parse(Content::open(path)?)
+    }
+
+    pub(super) fn parse(file: Content) -> Result<Self, LayoutError> {
+        let path = &file.path.clone();
         let wrong = |number: usize, expected: &str| {
             LayoutError::invalid(
                 path,
                 format!("line {number} is not {expected}; create the list with `trow export --list`"),
             )
         };
-        let mut lines = BufReader::new(open_file(path)?.0).lines();
+        let mut lines = BufReader::new(file).lines();
         if lines.next().and_then(Result::ok).as_deref() != Some(HEADING) {
             return Err(wrong(1, &format!("{HEADING:?}")));
         }

@@ -8,11 +8,28 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, thiserror::Error)]
 pub enum LayoutError {
     /// The path is not a layout.
-    #[error(
-        "{0} is not an OCI image layout: specify a directory that contains an oci-layout file, and unpack archives \
-         first"
-    )]
+    #[error("{0} is not an OCI image layout: specify a directory that contains an oci-layout file")]
     NoLayout(PathBuf),
+    /// The source of an import has none of the supported formats.
+    #[error(
+        "{0} is not an OCI image layout or a saved image, because it has neither an oci-layout nor a manifest.json \
+         file: write it with `trow export`, `docker save` or `skopeo copy`"
+    )]
+    NoImages(PathBuf),
+    /// An archive ends early.
+    #[error("{0} is truncated: copy or write it again")]
+    Truncated(PathBuf),
+    /// A name or link in a directory or archive does not resolve to a file in it.
+    #[error(
+        "{0} is not valid: the path {1:?} leads outside it or into a loop of links; write it again without links"
+    )]
+    Outside(PathBuf, String),
+    /// The temporary copy of an archive cannot be written.
+    #[error(
+        "failed to write a temporary copy of the archive to {0}: {1}; pass --temp-dir with space for the uncompressed \
+         archive"
+    )]
+    TempFile(PathBuf, io::Error),
     /// The target directory has other content.
     #[error("{0} is neither empty nor an OCI image layout: use a new or empty directory")]
     NotEmpty(PathBuf),
@@ -40,6 +57,14 @@ impl LayoutError {
     /// Returns a function that wraps an I/O error for `path`.
     pub fn io(path: &Path) -> impl Fn(io::Error) -> Self {
         move |error| LayoutError::Io(path.to_owned(), error)
+    }
+
+    /// Like [`Self::io`], but reports a file that does not exist as missing.
+    pub(super) fn missing_or_io(path: &Path) -> impl Fn(io::Error) -> Self {
+        move |error| match error.kind() {
+            io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => LayoutError::Missing(path.to_owned()),
+            _ => LayoutError::Io(path.to_owned(), error),
+        }
     }
 
     /// Returns the error for a file with an invalid format.

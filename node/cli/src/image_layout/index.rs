@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use trow_raft_types::{Digest, RepoName, SourceOrder, Tag};
+use trow_raft_types::{Digest, RepoName, SourceOrder, Tag, Visibility};
 
 use super::{Blob, Manifest};
 
@@ -22,12 +22,16 @@ const PUSH_ORDER: &str = "io.trow.push-order";
 const ABSENT_LAYERS: &str = "io.trow.absent-layers";
 /// Marks an attachment whose repository had its own copy of the subject, which the layout may lack.
 const OWN_SUBJECT: &str = "io.trow.own-subject";
+/// The child manifests that the entry's repository did not have, separated by commas.
+const ABSENT_MANIFESTS: &str = "io.trow.absent-manifests";
+/// Whether the image required a login at its source.
+const VISIBILITY: &str = "io.trow.visibility";
 
 /// The parsed `index.json`.
 #[derive(Deserialize)]
-pub(super) struct Index {
+pub(super) struct Index<T> {
     /// Go writes an empty list as null.
-    pub manifests: Option<Vec<Entry>>,
+    pub manifests: Option<Vec<T>>,
 }
 
 /// Serializes an index with these entries.
@@ -40,6 +44,7 @@ pub(super) fn to_json(entries: &[Entry]) -> String {
 #[serde(rename_all = "camelCase")]
 pub struct Entry {
     /// The manifest's media type.
+    #[serde(default)]
     pub media_type: String,
     digest: Digest,
     size: u64,
@@ -77,6 +82,41 @@ impl Entry {
         Entry { media_type: media_type.to_owned(), digest, size, annotations, other_fields: Map::new() }
     }
 
+    /// Creates an entry as another tool would write it. `name` is a tag or a full reference.
+    pub(super) fn foreign(media_type: &str, Blob { digest, size }: Blob, name: Option<String>) -> Self {
+        let annotations = name.map(|name| (REF_NAME.to_owned(), name)).into_iter().collect();
+        Entry { media_type: media_type.to_owned(), digest, size, annotations, other_fields: Map::new() }
+    }
+
+    /// Returns whether Trow wrote this entry.
+    pub(super) fn is_from_trow(&self) -> bool {
+        self.annotation(REPOSITORY).is_some()
+    }
+
+    pub(super) fn annotation(&self, key: &str) -> Option<&str> {
+        self.annotations.get(key).map(String::as_str).filter(|text| !text.is_empty())
+    }
+
+    /// Records whether the image required a login at its source.
+    pub fn with_visibility(mut self, visibility: Option<Visibility>) -> Self {
+        self.annotations.extend(visibility.map(|visibility| (VISIBILITY.to_owned(), visibility.to_string())));
+        self
+    }
+
+    /// See [`Self::with_visibility`]. A value that this version does not know counts as private.
+    pub fn visibility(&self) -> Option<Visibility> {
+        Some(self.annotation(VISIBILITY)?.parse().unwrap_or(Visibility::Private))
+    }
+
+    /// Records which child manifests of the image its repository does not have.
+    pub fn with_absent_manifests(self, manifests: impl IntoIterator<Item = Digest>) -> Self {
+        self.with_digests(ABSENT_MANIFESTS, manifests)
+    }
+
+    pub(super) fn absent_manifests(&self) -> BTreeSet<Digest> {
+        self.digests(ABSENT_MANIFESTS)
+    }
+
     /// Records the entry's position in the push order, so that an import preserves it.
     pub fn with_order(mut self, order: Option<SourceOrder>) -> Self {
         self.annotations.extend(order.map(|order| (PUSH_ORDER.to_owned(), order.to_string())));
@@ -90,18 +130,26 @@ impl Entry {
 
     /// Records which foreign layers of the image its repository does not have. The layout may have their files for another
     /// repository, and an import must not grant access to those.
-    pub fn with_absent_layers(mut self, layers: impl IntoIterator<Item = Digest>) -> Self {
-        let layers: BTreeSet<String> = layers.into_iter().map(|layer| layer.to_string()).collect();
-        self.annotations.remove(ABSENT_LAYERS);
-        if !layers.is_empty() {
-            self.annotations.insert(ABSENT_LAYERS.to_owned(), Vec::from_iter(layers).join(","));
-        }
-        self
+    pub fn with_absent_layers(self, layers: impl IntoIterator<Item = Digest>) -> Self {
+        self.with_digests(ABSENT_LAYERS, layers)
     }
 
     /// See [`Self::with_absent_layers`]. Other tools and earlier versions record none.
     pub fn absent_layers(&self) -> BTreeSet<Digest> {
-        let listed = self.annotations.get(ABSENT_LAYERS).into_iter().flat_map(|text| text.split(','));
+        self.digests(ABSENT_LAYERS)
+    }
+
+    fn with_digests(mut self, key: &str, digests: impl IntoIterator<Item = Digest>) -> Self {
+        let digests: BTreeSet<String> = digests.into_iter().map(|digest| digest.to_string()).collect();
+        self.annotations.remove(key);
+        if !digests.is_empty() {
+            self.annotations.insert(key.to_owned(), Vec::from_iter(digests).join(","));
+        }
+        self
+    }
+
+    fn digests(&self, key: &str) -> BTreeSet<Digest> {
+        let listed = self.annotation(key).into_iter().flat_map(|text| text.split(','));
         listed.filter_map(|text| text.parse().ok()).collect()
     }
 
@@ -125,14 +173,28 @@ impl Entry {
     /// # Errors
     /// Fails if either is not a valid name.
     pub fn name(&self) -> Result<EntryName, String> {
-        let annotation = |key| self.annotations.get(key).map(String::as_str).filter(|text| !text.is_empty());
-        let (repo, tag) = annotation(IMAGE_NAME).or(annotation(REF_NAME)).map(split).unwrap_or_default();
-        let repo = annotation(REPOSITORY).or(repo);
+        let (repo, tag) = self.reference().map(split).unwrap_or_default();
+        let repo = self.annotation(REPOSITORY).or(repo);
         Ok(EntryName {
             repo: repo.map(|text| text.parse().map_err(|why| format!("{text:?}: {why}"))).transpose()?,
             tag: tag.map(|text| text.parse().map_err(|why| format!("{text:?}: {why}"))).transpose()?,
         })
     }
+
+    /// Returns the registry in the name that another tool wrote, which is Docker Hub by default.
+    pub fn host(&self) -> Option<&str> {
+        let reference =
+            self.reference().filter(|reference| !self.is_from_trow() && split(reference).0.is_some())?;
+        Some(split_host(reference).map_or("docker.io", |(host, _)| host))
+    }
+
+    fn reference(&self) -> Option<&str> {
+        self.annotation(IMAGE_NAME).or(self.annotation(REF_NAME))
+    }
+}
+
+fn split_host(name: &str) -> Option<(&str, &str)> {
+    name.split_once('/').filter(|(host, _)| *host == "localhost" || host.contains(['.', ':']))
 }
 
 /// Extracts the repository and tag from `TAG`, `DIGEST` or `[HOST/]REPOSITORY[:TAG][@DIGEST]`.
@@ -145,10 +207,7 @@ fn split(reference: &str) -> (Option<&str>, Option<&str>) {
     }
     let (name, implied_tag) =
         reference.split_once('@').map_or((reference, Some("latest")), |(name, _)| (name, None));
-    let name = match name.split_once('/') {
-        Some((host, path)) if host == "localhost" || host.contains(['.', ':']) => path,
-        _ => name,
-    };
+    let name = split_host(name).map_or(name, |(_, path)| path);
     name.split_once(':').map_or((Some(name), implied_tag), |(repo, tag)| (Some(repo), Some(tag)))
 }
 

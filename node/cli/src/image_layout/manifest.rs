@@ -29,6 +29,8 @@ pub struct Manifest {
     pub children: Vec<Blob>,
     /// The subject of a referrer.
     pub subject: Option<Digest>,
+    /// Whether this is an index that is transferred without some of its children.
+    pub is_sparse: bool,
 }
 
 impl Manifest {
@@ -52,6 +54,7 @@ impl Manifest {
             foreign_layers,
             children,
             subject: manifest.subject,
+            is_sparse: false,
         })
     }
 }

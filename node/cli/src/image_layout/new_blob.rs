@@ -19,7 +19,7 @@ pub struct NewBlob {
 
 impl NewBlob {
     pub(super) fn create(layout: Layout) -> Result<Self, LayoutError> {
-        let path = layout.dir.join(UNFINISHED).join("new");
+        let path = layout.dir().join(UNFINISHED).join("new");
         // Remove rather than truncate, because the path could be a link.
         let _ = fs::remove_file(&path);
         let file = File::create_new(&path).map_err(LayoutError::io(&path))?;

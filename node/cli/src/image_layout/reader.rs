@@ -1,26 +1,38 @@
 //! Reads a layout and verifies its files. It never writes, so the layout may be on a read-only medium.
 
-use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, ErrorKind, Read};
+use std::collections::BTreeMap;
+use std::io::{self, BufRead as _, BufReader, Read};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use trow_raft_types::limits::MANIFEST_MAX;
 use trow_raft_types::{Algorithm, Digest, Hasher};
 
+use super::files::{Files, parse_json};
 use super::index::Index;
 use super::{
-    Blob, BlobList, Entry, EntryName, INDEX, LayoutError, MARKER, Manifest, OMITTED, UNFINISHED, VERSION,
+    Blob, BlobList, Content, Entry, EntryName, INDEX, LayoutError, MARKER, Manifest, OMITTED, UNFINISHED,
+    VERSION,
 };
 
 /// The read buffer size in bytes.
 const BUFFER_SIZE: usize = 256 << 10;
 
-/// A layout on disk.
+/// A layout on disk. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Layout {
-    pub(super) dir: PathBuf,
+    pub(super) files: Files,
+    /// The files that are not under `blobs/`.
+    elsewhere: Arc<BTreeMap<Digest, Location>>,
+}
+
+/// The location of a file that is not stored by its digest.
+#[derive(Clone, Debug)]
+pub(super) enum Location {
+    Named(String),
+    Memory(Bytes),
 }
 
 impl Layout {
@@ -30,21 +42,44 @@ impl Layout {
     /// Fails if there is no layout, or if it is unfinished or has an unsupported version.
     pub fn open(dir: &Path) -> Result<Self, LayoutError> {
         let layout = Layout::at(dir);
-        if layout.is_unfinished() {
-            return Err(LayoutError::Unfinished(dir.to_owned()));
-        }
-        layout.check_version()?;
+        layout.check_readable()?;
         Ok(layout)
     }
 
     /// Returns the layout in `dir` without validating it, for a reader that does not use the index.
     pub fn at(dir: &Path) -> Self {
-        Layout { dir: dir.to_owned() }
+        Layout::of(Files::in_directory(dir))
+    }
+
+    pub(super) fn of(files: Files) -> Self {
+        Layout { files, elsewhere: Arc::default() }
+    }
+
+    pub(super) fn dir(&self) -> &Path {
+        &self.files.dir
+    }
+
+    pub(super) fn check_readable(&self) -> Result<(), LayoutError> {
+        if self.is_unfinished() {
+            return Err(LayoutError::Unfinished(self.dir().to_owned()));
+        }
+        self.check_version()
+    }
+
+    /// Makes generated content readable like a file of the layout. It is kept in memory.
+    pub fn add_generated(&mut self, bytes: Bytes) -> Blob {
+        let blob = Blob { digest: Digest::sha256(&bytes), size: bytes.len() as u64 };
+        self.locate(blob.digest, Location::Memory(bytes));
+        blob
+    }
+
+    pub(super) fn locate(&mut self, digest: Digest, location: Location) {
+        Arc::make_mut(&mut self.elsewhere).insert(digest, location);
     }
 
     /// Returns whether the layout's writer was interrupted or is still running.
     pub fn is_unfinished(&self) -> bool {
-        self.dir.join(UNFINISHED).exists()
+        self.files.exists(UNFINISHED)
     }
 
     /// Returns the digests of all files in the layout.
@@ -54,14 +89,8 @@ impl Layout {
     pub fn digests(&self) -> Result<Vec<Digest>, LayoutError> {
         let mut digests = Vec::new();
         for algorithm in [Algorithm::Sha256, Algorithm::Sha512].map(Algorithm::as_str) {
-            let dir = self.dir.join("blobs").join(algorithm);
-            if !dir.is_dir() {
-                continue;
-            }
-            for file in dir.read_dir().map_err(LayoutError::io(&dir))? {
-                let name = file.map_err(LayoutError::io(&dir))?.file_name();
-                digests.extend(format!("{algorithm}:{}", name.display()).parse::<Digest>());
-            }
+            let names = self.files.list(&format!("blobs/{algorithm}/"))?;
+            digests.extend(names.iter().flat_map(|name| format!("{algorithm}:{name}").parse::<Digest>()));
         }
         Ok(digests)
     }
@@ -71,14 +100,19 @@ impl Layout {
         self.path(&blob.digest).metadata().is_ok_and(|found| found.is_file() && found.len() == blob.size)
     }
 
+    /// Returns whether the layout has a file for this digest, of any size.
+    pub fn contains(&self, digest: &Digest) -> bool {
+        self.elsewhere.contains_key(digest) || self.files.exists(&file_name(digest))
+    }
+
     pub(super) fn check_version(&self) -> Result<(), LayoutError> {
-        let path = self.dir.join(MARKER);
-        match read_json::<serde_json::Value>(&path) {
+        let path = self.dir().join(MARKER);
+        match self.json::<serde_json::Value>(MARKER) {
             Ok(marker) if marker["imageLayoutVersion"] == VERSION => Ok(()),
             Ok(_) => {
                 Err(LayoutError::invalid(&path, format!("only imageLayoutVersion {VERSION} is supported")))
             }
-            Err(LayoutError::Missing(_)) => Err(LayoutError::NoLayout(self.dir.clone())),
+            Err(LayoutError::Missing(_)) => Err(LayoutError::NoLayout(self.dir().to_owned())),
             Err(error) => Err(error),
         }
     }
@@ -88,9 +122,13 @@ impl Layout {
     /// # Errors
     /// Fails if the index is missing or invalid.
     pub fn entries(&self) -> Result<Vec<(EntryName, Entry)>, LayoutError> {
-        let path = self.dir.join(INDEX);
+        let path = self.dir().join(INDEX);
         let named = |entry: Entry| Ok((entry.name().map_err(|why| LayoutError::invalid(&path, why))?, entry));
-        read_json::<Index>(&path)?.manifests.into_iter().flatten().map(named).collect()
+        self.json::<Index<Entry>>(INDEX)?.manifests.into_iter().flatten().map(named).collect()
+    }
+
+    pub(super) fn json<T: DeserializeOwned>(&self, name: &str) -> Result<T, LayoutError> {
+        self.files.parse(self.files.open(name)?)
     }
 
     /// Returns the omitted blobs, with the repositories in which the destination reported having them.
@@ -98,7 +136,7 @@ impl Layout {
     /// # Errors
     /// Fails if the list is invalid.
     pub fn omitted(&self) -> Result<BlobList, LayoutError> {
-        match BlobList::read(&self.dir.join(OMITTED)) {
+        match self.files.open(OMITTED).and_then(BlobList::parse) {
             Err(LayoutError::Missing(_)) => Ok(BlobList::default()),
             read => read,
         }
@@ -106,7 +144,19 @@ impl Layout {
 
     /// Returns the path of the file with this digest.
     pub fn path(&self, digest: &Digest) -> PathBuf {
-        self.dir.join("blobs").join(digest.algorithm().as_str()).join(digest.hex())
+        self.dir().join(file_name(digest))
+    }
+
+    /// Opens the file with this digest, without verifying it.
+    ///
+    /// # Errors
+    /// Fails if the file is missing or unreadable.
+    pub fn content(&self, digest: &Digest) -> Result<Content, LayoutError> {
+        match self.elsewhere.get(digest) {
+            Some(Location::Named(name)) => self.files.open_inside(name),
+            Some(Location::Memory(bytes)) => Ok(Content::in_memory(bytes.clone(), self.path(digest))),
+            None => self.files.open(&file_name(digest)),
+        }
     }
 
     /// Reads and verifies a file in chunks. The chunks can be trusted only after this has succeeded.
@@ -114,13 +164,13 @@ impl Layout {
     /// # Errors
     /// Fails if the file is missing, or has the wrong size or digest.
     pub fn verify(&self, blob: Blob, on_piece: impl FnMut(&[u8])) -> Result<(), LayoutError> {
-        let path = self.path(&blob.digest);
-        let (file, size) = open_file(&path)?;
+        let file = self.content(&blob.digest)?;
+        let (path, size) = (file.path.clone(), file.size());
         if size != blob.size {
             return Err(LayoutError::Corrupt(path, format!("it has {size} bytes instead of {}", blob.size)));
         }
         let mut hasher = Hasher::new(blob.digest.algorithm());
-        hash(file.take(size), &mut hasher, on_piece).map_err(LayoutError::io(&path))?;
+        hash(file, &mut hasher, on_piece).map_err(LayoutError::io(&path))?;
         match hasher.finish() {
             found if found == blob.digest => Ok(()),
             found => Err(LayoutError::Corrupt(path, format!("its digest is {found}"))),
@@ -163,16 +213,8 @@ pub(super) fn hash(file: impl Read, hasher: &mut Hasher, mut on_piece: impl FnMu
     Ok(())
 }
 
-/// Opens a regular file and returns it with its size. A pipe or device is rejected, as it might never end.
-pub(super) fn open_file(path: &Path) -> Result<(File, u64), LayoutError> {
-    let found = path.metadata().map_err(|error| match error.kind() {
-        ErrorKind::NotFound | ErrorKind::NotADirectory => LayoutError::Missing(path.to_owned()),
-        _ => LayoutError::Io(path.to_owned(), error),
-    })?;
-    if !found.is_file() {
-        return Err(LayoutError::invalid(path, "it must be a regular file"));
-    }
-    Ok((File::open(path).map_err(LayoutError::io(path))?, found.len()))
+fn file_name(digest: &Digest) -> String {
+    format!("blobs/{}/{}", digest.algorithm().as_str(), digest.hex())
 }
 
 /// Reads a JSON file.
@@ -180,5 +222,5 @@ pub(super) fn open_file(path: &Path) -> Result<(File, u64), LayoutError> {
 /// # Errors
 /// Fails if the file is missing or invalid.
 pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, LayoutError> {
-    serde_json::from_reader(BufReader::new(open_file(path)?.0)).map_err(|why| LayoutError::invalid(path, why))
+    parse_json(Content::open(path)?)
 }

@@ -46,7 +46,7 @@ impl LayoutWriter {
         if let Err(TryLockError::WouldBlock) = locked_dir.try_lock() {
             return Err(LayoutError::InUse(dir.to_owned()));
         }
-        let layout = Layout { dir: dir.to_owned() };
+        let layout = Layout::at(dir);
         if dir.join(MARKER).exists() {
             layout.check_version()?;
         } else if !dir.join(UNFINISHED).exists() && !is_empty(dir).map_err(&disk)? {
@@ -78,7 +78,7 @@ impl LayoutWriter {
         match self.layout.verify(blob, |_| ()) {
             Ok(()) => Ok(None),
             Err(LayoutError::Missing(target) | LayoutError::Corrupt(target, _)) => {
-                let path = self.layout.dir.join(UNFINISHED).join(blob.digest.hex());
+                let path = self.layout.dir().join(UNFINISHED).join(blob.digest.hex());
                 PartialBlob::open(blob, path, target).map(Some)
             }
             Err(error) => Err(error),
@@ -99,7 +99,7 @@ impl LayoutWriter {
     /// Fails on an I/O error.
     pub fn add(&self, blob: Blob, bytes: &[u8]) -> Result<(), LayoutError> {
         // Partial data from an earlier writer is not worth resuming.
-        let _ = fs::remove_file(self.layout.dir.join(UNFINISHED).join(blob.digest.hex()));
+        let _ = fs::remove_file(self.layout.dir().join(UNFINISHED).join(blob.digest.hex()));
         let Some(mut partial) = self.begin(blob)? else { return Ok(()) };
         partial.append(bytes)?;
         partial.finish()
@@ -110,7 +110,7 @@ impl LayoutWriter {
     /// # Errors
     /// Fails if they cannot be listed.
     pub fn discard_partial_blobs(&self) -> Result<(), LayoutError> {
-        let dir = self.layout.dir.join(UNFINISHED);
+        let dir = self.layout.dir().join(UNFINISHED);
         for file in fs::read_dir(&dir).map_err(LayoutError::io(&dir))?.flatten() {
             // A blob that has just been completed no longer exists here.
             let _ = fs::remove_file(file.path());
@@ -137,8 +137,8 @@ impl LayoutWriter {
     /// Fails on an I/O error.
     pub fn sync(&self) -> Result<(), LayoutError> {
         let synced =
-            sync_with_children(&self.layout.dir.join("blobs")).and_then(|()| self.locked_dir.sync_all());
-        synced.map_err(LayoutError::io(&self.layout.dir))
+            sync_with_children(&self.layout.dir().join("blobs")).and_then(|()| self.locked_dir.sync_all());
+        synced.map_err(LayoutError::io(self.layout.dir()))
     }
 
     /// Returns the entries that the layout had when it was opened.
@@ -151,7 +151,7 @@ impl LayoutWriter {
     /// # Errors
     /// Fails on an I/O error.
     pub fn finish(&self, entries: &[Entry], left_out: BlobList) -> Result<(), LayoutError> {
-        let dir = &self.layout.dir;
+        let dir = self.layout.dir();
         let disk = LayoutError::io(dir);
         self.sync()?;
         let left_out = self.earlier_omitted.0.clone().into_iter().chain(left_out.0);

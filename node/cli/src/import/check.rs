@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use trow_raft_types::RepoName;
+use trow_raft_types::command::IMPORT_LEVEL;
+use trow_raft_types::{Reference, RepoName};
 
-use super::plan::Naming;
-use crate::client::registry::Registry;
+use super::naming::Naming;
+use crate::client::registry::{Registry, WriteAccess};
 use crate::failure::Failure;
 use crate::image_layout::{Blob, Layout, LayoutError};
 use crate::output::note;
 use crate::transfer::contents::Repositories;
-use crate::transfer::{concurrently, fail_on_problems, progress, run_blocking};
+use crate::transfer::{concurrently, fail_on_problems, progress, run_blocking, with_outcome};
 
 /// Removes the repositories that `--only` does not select and that the login may not push to.
 pub async fn skip_denied_attachments(
@@ -28,6 +29,31 @@ pub async fn skip_denied_attachments(
                 plan.remove(&repo);
             }
             checked => checked?,
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the registry supports the plan, and that the login may push to the repositories without tags.
+pub async fn destination(registry: &Registry, plan: &Repositories) -> Result<(), Failure> {
+    if let Some(repo) = plan.keys().find(|repo| repo.is_imported()) {
+        let requirement =
+            format!("Upstream names require an administrator and feature level {IMPORT_LEVEL}.");
+        registry.check_push(repo).await.map_err(with_outcome(&requirement))?;
+    }
+    for (repo, contents) in plan {
+        let sparse = contents.manifests.values().find(|manifest| manifest.is_sparse);
+        let untagged = contents.manifests.values().next().filter(|_| contents.tags.is_empty());
+        let Some(digest) = sparse.or(untagged).map(|manifest| manifest.file.digest) else { continue };
+        let probe = registry.probe(repo, &Reference::Digest(digest)).await?;
+        if sparse.is_some() && probe.level < IMPORT_LEVEL {
+            return Err(Failure::Failed(format!(
+                "{repo}@{digest} lacks some of its platforms, which requires feature level {IMPORT_LEVEL}: upgrade the \
+                 registry, or export all platforms"
+            )));
+        }
+        if probe.digest.is_none() && probe.access == WriteAccess::Denied {
+            registry.check_push(repo).await?;
         }
     }
     Ok(())

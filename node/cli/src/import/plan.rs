@@ -5,46 +5,38 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use clap::Args;
 use trow_api_spec::image::attachment::Subject;
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
+use super::naming::Naming;
 use crate::failure::Failure;
 use crate::image_layout::{Entry, EntryName, Layout};
 use crate::output::note;
 use crate::transfer::contents::{Contents, Repositories};
 
-/// The flags that say what is imported, and under which names.
-#[derive(Debug, Default, Args)]
-pub struct Naming {
-    /// Import only this repository and its signatures (repeatable)
-    #[arg(long, value_name = "REPOSITORY")]
-    only: Vec<RepoName>,
-    /// Destination repository [default: the names in the layout]
-    #[arg(long, value_name = "REPOSITORY")]
-    into: Option<RepoName>,
-    /// Tag for the image, if the layout has only one [default: the tags in the layout]
-    #[arg(long, requires = "into")]
-    tag: Option<Tag>,
-}
-
-impl Naming {
-    /// Returns whether `repo` is in the plan only because it stores attachments of a selected repository.
-    pub fn is_implied(&self, repo: &RepoName) -> bool {
-        self.into.is_none() && !self.only.is_empty() && !self.only.contains(repo)
-    }
-}
-
-/// Reads the layout and returns the contents to push.
-pub fn read(layout: &Layout, naming: &Naming) -> Result<Repositories, Failure> {
+/// Reads the manifests of `entries` and returns the contents to push.
+pub fn read(layout: &Layout, entries: Vec<Entry>, naming: &Naming) -> Result<Repositories, Failure> {
     let (mut plan, mut unplaced, mut unselected) = (Repositories::new(), Vec::new(), Vec::new());
-    for (EntryName { repo, tag }, entry) in layout.entries()? {
-        match repo {
-            Some(repo) if !naming.only.is_empty() && !naming.only.contains(&repo) => {
-                unselected.push((EntryName { repo: Some(repo), tag }, entry))
+    for entry in entries {
+        let EntryName { repo, tag } = match entry.name() {
+            Ok(name) => name,
+            // The image spec allows names that are not valid tags, such as 1.0+build.
+            Err(_) if naming.tag.is_some() => EntryName::default(),
+            Err(why) => {
+                return Err(Failure::Failed(format!(
+                    "the layout's index.json is not valid: {why}; for a single image, specify --into and --tag"
+                )));
             }
-            Some(repo) => add(layout, plan.entry(repo).or_default(), tag, &entry)?,
-            None => unplaced.push((tag, entry)),
+        };
+        let Some(named) = repo else {
+            unplaced.push((tag, entry));
+            continue;
+        };
+        let repo = naming.destination(&named, &entry)?;
+        if naming.only.is_empty() || naming.only.contains(&repo) {
+            add(layout, plan.entry(repo).or_default(), tag, &entry)?;
+        } else if !named.is_cached() {
+            unselected.push((EntryName { repo: Some(repo), tag }, entry));
         }
     }
     if let Some(repo) = naming.only.iter().find(|repo| !plan.contains_key(*repo)) {
@@ -59,7 +51,7 @@ pub fn read(layout: &Layout, naming: &Naming) -> Result<Repositories, Failure> {
     }
     if plan.is_empty() && unplaced.is_empty() {
         return Err(Failure::Failed(
-            "the layout's index.json is empty: recreate the layout with at least one image".to_owned(),
+            "the layout's index.json is empty or lists no images: recreate the layout with at least one image".to_owned(),
         ));
     }
     if let Some(into) = &naming.into {
@@ -80,7 +72,7 @@ pub fn read(layout: &Layout, naming: &Naming) -> Result<Repositories, Failure> {
     add_foreign_layers(layout, &mut plan)?;
     match plan.keys().find(|repo| repo.is_cached()) {
         Some(repo) => Err(Failure::Usage(format!(
-            "{repo} is a read-only upstream repository: specify another one with --into"
+            "{repo} does not have the form f/<registry>/<repository>: specify another name with --into"
         ))),
         None => Ok(plan),
     }
@@ -107,10 +99,20 @@ fn add(layout: &Layout, contents: &mut Contents, tag: Option<Tag>, entry: &Entry
     while let Some((file, media_type)) = unread.pop() {
         // A manifest listed with a different size is read again, and rejected.
         if contents.manifests.get(&file.digest).is_none_or(|known| known.file != file) {
-            let manifest = layout.manifest(file, media_type)?;
+            let mut manifest = layout.manifest(file, media_type)?;
+            let absent = layout.drop_absent_children(entry, &mut manifest)?.join(", ");
+            if !absent.is_empty() {
+                note(&format_args!(
+                    "warning: {} is imported without these platforms, which were not exported: {absent}",
+                    describe(entry)
+                ));
+            }
             unread.extend(manifest.children.iter().map(|child| (*child, None)));
             contents.add(manifest);
         }
+    }
+    if let Some(visibility) = entry.visibility() {
+        contents.restrict(digest, visibility);
     }
     let absent = entry.absent_layers();
     if !absent.is_empty() {
@@ -120,6 +122,14 @@ fn add(layout: &Layout, contents: &mut Contents, tag: Option<Tag>, entry: &Entry
         }
     }
     Ok(())
+}
+
+/// Returns an entry's name for a message.
+fn describe(entry: &Entry) -> String {
+    match entry.name() {
+        Ok(EntryName { repo: Some(repo), tag: Some(tag) }) => format!("{repo}:{tag}"),
+        _ => entry.file().digest.to_string(),
+    }
 }
 
 /// Adds the attachments of the plan's manifests that `unselected` repositories store apart from their subject.
@@ -144,7 +154,7 @@ fn add_detached_attachments(
 /// Adds the foreign layers that the exporter had. [`add`] has removed those that their repository lacked.
 fn add_foreign_layers(layout: &Layout, plan: &mut Repositories) -> Result<(), Failure> {
     let left_out = layout.omitted()?.0;
-    let is_carried = |digest: &Digest| layout.path(digest).exists() || left_out.contains_key(digest);
+    let is_carried = |digest: &Digest| layout.contains(digest) || left_out.contains_key(digest);
     for Contents { manifests, blobs, .. } in plan.values_mut() {
         let layers = manifests.values().flat_map(|manifest| &manifest.foreign_layers);
         blobs.extend(layers.filter(|layer| is_carried(&layer.digest)));
@@ -193,7 +203,9 @@ fn only_repository(plan: Repositories) -> Result<Contents, Failure> {
         note(&format_args!("including the attachments from {repo}"));
     }
     let (mut all, mut left_out) = (Contents::default(), BTreeSet::new());
-    for (repo, Contents { tags, manifests, blobs, order, .. }) in with_images.into_iter().chain(others) {
+    for (repo, Contents { tags, manifests, blobs, order, visibility, .. }) in
+        with_images.into_iter().chain(others)
+    {
         for (tag, digest) in tags {
             if *all.tags.entry(tag.clone()).or_insert(digest) != digest {
                 note(&format_args!(
@@ -206,6 +218,7 @@ fn only_repository(plan: Repositories) -> Result<Contents, Failure> {
         all.manifests.extend(manifests);
         all.blobs.extend(blobs);
         all.order.extend(order);
+        visibility.into_iter().for_each(|(digest, visibility)| all.restrict(digest, visibility));
     }
     for digest in &left_out - &all.tags.values().copied().collect() {
         all.manifests.remove(&digest);

@@ -7,7 +7,9 @@ use trow_api_admin::text::pluralize;
 use trow_api_spec::image::attachment::Subject;
 use trow_raft_types::{Digest, Reference, RepoName, SourceOrder, Tag};
 
-use crate::client::registry::Registry;
+use super::conflicts::TagConditions;
+use super::visibility::UpstreamImages;
+use crate::client::registry::{ManifestOptions, Registry};
 use crate::failure::Failure;
 use crate::image_layout::{Layout, Manifest};
 use crate::transfer::contents::{Contents, Repositories};
@@ -19,6 +21,8 @@ use crate::transfer::{concurrently, progress};
 pub struct Summary {
     copied: Amount,
     tags_set: Vec<TagChange>,
+    #[serde(skip_serializing_if = "UpstreamImages::is_empty")]
+    upstream_images: UpstreamImages,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -37,14 +41,25 @@ impl fmt::Display for Summary {
             }
         }
         let tags = pluralize(self.tags_set.len() as u64, "tag");
-        write!(f, "The import is complete. Copied {}, set {tags}.", self.copied)
+        write!(f, "{}The import is complete. Copied {}, set {tags}.", self.upstream_images, self.copied)
     }
 }
 
 /// Pushes a checked plan.
-pub async fn push_all(registry: &Registry, layout: &Layout, plan: &Repositories) -> Result<Summary, Failure> {
-    let pushes =
-        plan.iter().map(|(repo, contents)| Push { registry, layout, repo, contents, batch: batch(contents) });
+pub async fn push_all(
+    registry: &Registry,
+    layout: &Layout,
+    plan: &Repositories,
+    conditions: &TagConditions,
+) -> Result<Summary, Failure> {
+    let pushes = plan.iter().map(|(repo, contents)| Push {
+        registry,
+        layout,
+        repo,
+        contents,
+        conditions,
+        batch: batch(contents),
+    });
     let mut summary = Summary::default();
     for push in pushes.clone() {
         summary.copied.extend(push.blobs().await?);
@@ -57,6 +72,7 @@ pub async fn push_all(registry: &Registry, layout: &Layout, plan: &Repositories)
         }
     }
     summary.tags_set.sort();
+    summary.upstream_images = UpstreamImages::query(registry, plan).await?;
     Ok(summary)
 }
 
@@ -74,6 +90,7 @@ struct Push<'a> {
     layout: &'a Layout,
     repo: &'a RepoName,
     contents: &'a Contents,
+    conditions: &'a TagConditions,
     batch: SourceOrder,
 }
 
@@ -82,9 +99,9 @@ impl Push<'_> {
     async fn blobs(&self) -> Result<Vec<u64>, Failure> {
         let bar = progress::of_bytes(&format!("blobs of {}", self.repo), &self.contents.blobs);
         let sizes = concurrently(self.contents.blobs.iter().copied(), async |blob| {
-            let (file, mut on_progress) = (self.layout.path(&blob.digest), progress::of_one_file(&bar));
+            let mut on_progress = progress::of_one_file(&bar);
             let was_sent = !self.registry.has_blob(self.repo, blob).await?
-                && self.registry.push_blob(self.repo, blob, &file, &mut on_progress).await?;
+                && self.registry.push_blob(self.repo, blob, self.layout, &mut on_progress).await?;
             on_progress(blob.size);
             Ok(was_sent.then_some(blob.size))
         });
@@ -95,7 +112,10 @@ impl Push<'_> {
         let bar = progress::of_count(&format!("manifests of {}", self.repo), self.contents.manifests.len());
         for group in self.contents.children_first() {
             concurrently(group, async |manifest| {
-                if self.registry.resolve(self.repo, &Reference::Digest(manifest.file.digest)).await?.is_none()
+                let digest = manifest.file.digest;
+                // Pushing a manifest again updates its visibility.
+                if self.contents.visibility.contains_key(&digest)
+                    || self.registry.resolve(self.repo, &Reference::Digest(digest)).await?.is_none()
                 {
                     self.manifest(None, manifest).await?;
                 }
@@ -143,7 +163,11 @@ impl Push<'_> {
     async fn manifest(&self, tag: Option<&Tag>, manifest: &Manifest) -> Result<bool, Failure> {
         let bytes = self.layout.manifest_bytes(manifest.file)?;
         let order = self.order(&tag.cloned().map_or(Reference::Digest(manifest.file.digest), Reference::Tag));
-        self.registry.push_manifest(self.repo, tag, manifest, bytes, order).await
+        let condition = tag.and_then(|tag| self.conditions.get(&(self.repo.clone(), tag.clone()))).copied();
+        let visibility = self.contents.visibility.get(&manifest.file.digest).copied();
+        self.registry
+            .push_manifest(self.repo, manifest, bytes, ManifestOptions { tag, condition, order, visibility })
+            .await
     }
 
     fn order(&self, reference: &Reference) -> SourceOrder {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trow_api_spec::image::attachment::Subject;
-use trow_raft_types::{Digest, Reference, RepoName, SourceOrder, Tag};
+use trow_raft_types::{Digest, Reference, RepoName, SourceOrder, Tag, Visibility};
 
 use crate::image_layout::{Blob, Manifest};
 
@@ -23,6 +23,8 @@ pub struct Contents {
     pub order: BTreeMap<Reference, SourceOrder>,
     /// The attachments whose subject is not in this repository at the source.
     pub detached: BTreeSet<Reference>,
+    /// Whether manifests require a login, where known.
+    pub visibility: BTreeMap<Digest, Visibility>,
 }
 
 impl Contents {
@@ -30,6 +32,12 @@ impl Contents {
     pub fn add(&mut self, manifest: Manifest) {
         self.blobs.extend(&manifest.blobs);
         self.manifests.insert(manifest.file.digest, manifest);
+    }
+
+    /// Records a manifest's visibility, unless a stricter one is already known.
+    pub fn restrict(&mut self, digest: Digest, visibility: Visibility) {
+        let known = self.visibility.entry(digest).or_insert(visibility);
+        *known = visibility.max(*known);
     }
 
     /// Returns whether the contents include this tag or manifest.

@@ -3,6 +3,7 @@
 use maud::{Markup, html};
 use trow_api_admin::types::browse::IMAGE;
 use trow_api_policy::access::Verb;
+use trow_api_spec::{UpstreamImage, UpstreamName};
 use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::ImageName;
@@ -10,6 +11,9 @@ use crate::{PageRequest, markup};
 
 /// Renders the pull commands for an image or artifact of this `kind`.
 pub(super) fn pull(visit: &PageRequest, name: &ImageName, digest: &Digest, kind: &str) -> Markup {
+    if let Some(upstream) = UpstreamName::from_imported(&name.repo) {
+        return pull_imported(visit, UpstreamImage { name: upstream, reference: name.reference.clone() });
+    }
     let (host, full) = (visit.host(), format!("{}/{}", visit.host(), name.full()));
     let plain = |flag: &'static str| if visit.is_plain_http() { flag } else { "" };
     let chart_version = match &name.reference {
@@ -30,6 +34,17 @@ pub(super) fn pull(visit: &PageRequest, name: &ImageName, digest: &Digest, kind:
         } @else {
             (markup::copy("ORAS", &format!("oras pull {}{full}", plain("--plain-http "))))
         }
+    }
+}
+
+/// Renders the names by which an imported upstream image is pulled.
+fn pull_imported(visit: &PageRequest, image: UpstreamImage) -> Markup {
+    let mark = if matches!(image.reference, Reference::Tag(_)) { ':' } else { '@' };
+    let direct = format!("{}/{}{mark}{}", visit.host(), image.name.as_stored(), image.reference);
+    html! {
+        p.soft { "This image was imported under its upstream name. Clients that use Trow as a mirror pull it by that name." }
+        (markup::copy("Name", &image.to_string()))
+        (markup::copy("No mirror", &direct))
     }
 }
 

@@ -7,6 +7,7 @@ use futures::StreamExt as _;
 use http::request::Parts;
 use trow_api_admin::types::platform::Platform;
 use trow_api_admin::types::warm::WarmRequest;
+use trow_api_spec::image::imported;
 use trow_api_spec::repository_resolver::{Namespace, RepositoryResolver};
 use trow_api_spec::{ImageName, Repository, UpstreamImage};
 use trow_cache::warm::{AllNodes, Platforms, WarmImage, Warmer};
@@ -54,6 +55,13 @@ pub(super) async fn warm(admin: &Admin, head: &Parts, body: Body) -> Result<Body
         let images = asked.images.into_iter().zip(images).map(|(label, image)| {
             let repository =
                 own_repository(&label, &resolver, exists).unwrap_or(Repository::Upstream(image.name));
+            let imported = match &repository {
+                Repository::Upstream(name) => {
+                    imported::find(&view, name, &image.reference).unwrap_or_default()
+                }
+                Repository::Local(_) => None,
+            };
+            let repository = imported.map_or(repository, |(repo, _)| Repository::Local(repo));
             WarmImage { label, repository, reference: image.reference }
         });
         (warmer.on_all_nodes(all_nodes.clone()), images.collect())

@@ -20,7 +20,7 @@ use trow_kubernetes::Kubernetes;
 use trow_raft_consensus::Metadata;
 
 use super::cluster::Cluster;
-use super::content::Content;
+use super::content::{Content, with_imports};
 use super::health::ApiMetrics;
 use super::members::ClusterMembers;
 use super::{kubernetes, ready};
@@ -56,7 +56,11 @@ pub(super) fn router(
         prefixes: settings.prefixes.clone(),
         audit,
         warming: admin::warm::Warming {
-            warmer: Warmer::new(Arc::new(content.cache.without_read_cache())),
+            warmer: Warmer::new(with_imports(
+                &cluster.metadata,
+                &content.blobs,
+                content.cache.without_read_cache(),
+            )),
             all_nodes: AllNodes { state: (&cluster.metadata).into(), cache: content.cache.clone() },
             hostnames: settings.hostnames.clone(),
         },

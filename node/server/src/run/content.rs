@@ -7,6 +7,8 @@ use tokio::task::JoinSet;
 use trow_api_admin::clock;
 use trow_api_admission::{Explainer, Namespaces, SeenImages};
 use trow_api_oci::ManifestCache;
+use trow_api_oci::imports::WithImports;
+use trow_api_oci::upstreams::Upstreams;
 use trow_blobs::peers::PeerBlobs;
 use trow_blobs::removal::{Removal, unrecovered};
 use trow_blobs::repair::Repair;
@@ -21,6 +23,7 @@ use trow_cache::eviction::Evictor;
 use trow_cache::expiry;
 use trow_cache::upstream::Registries;
 use trow_cluster::peers::StatusFn;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::Planted;
 
 use super::cluster::Cluster;
@@ -136,7 +139,7 @@ pub(super) fn build(
     let explainer = Explainer::new(
         metadata.clone(),
         Arc::new(blobs.clone()),
-        Arc::new(cache.clone()),
+        with_imports(metadata, &blobs, cache.clone()),
         namespaces,
         &config.server.hostnames,
         &registries.prefixes(),
@@ -203,4 +206,9 @@ impl Maintenance {
         tasks.spawn(expiry::run(cluster.metadata.clone()));
         tasks.spawn(content.cache.credential_sync.clone().run());
     }
+}
+
+/// Returns the source of upstream content for the node's own lookups: the imported images, then `cache`.
+pub(super) fn with_imports(metadata: &Metadata, blobs: &ClusterBlobs, cache: Cache) -> Arc<dyn Upstreams> {
+    Arc::new(WithImports::new(metadata.clone(), Arc::new(blobs.clone()), Arc::new(cache)))
 }

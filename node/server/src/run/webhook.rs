@@ -19,7 +19,7 @@ use trow_raft_consensus::Metadata;
 
 use super::clients::BACKLOG;
 use super::cluster::Cluster;
-use super::content::Content;
+use super::content::{Content, with_imports};
 use super::disk::OnDisk;
 use super::health::ApiMetrics;
 use super::ready;
@@ -72,7 +72,7 @@ pub(super) fn router(
     admission::router(Admission {
         metadata: cluster.metadata.clone(),
         blobs: Arc::new(content.blobs.clone()),
-        upstreams: Arc::new(content.cache.clone()),
+        upstreams: with_imports(&cluster.metadata, &content.blobs, content.cache.clone()),
         namespaces,
         node: cluster.peers.me().name.clone(),
         hostnames: config.server.hostnames.clone(),

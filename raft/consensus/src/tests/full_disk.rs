@@ -26,6 +26,7 @@ fn put_manifest(fill: u8, size: usize) -> Command {
         descriptor: None,
         foreign_layers: None,
         source_order: None,
+        marks: Default::default(),
     };
     let repo = "r".parse().unwrap();
     Command::PutManifest { repo, manifest, tags: vec![], condition: None, sparse: false }

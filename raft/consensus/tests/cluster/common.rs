@@ -238,6 +238,7 @@ pub fn push(fill: u8, size: usize) -> (Digest, Command) {
         descriptor: None,
         foreign_layers: None,
         source_order: None,
+        marks: Default::default(),
     };
     let tags = vec!["t".parse::<Tag>().expect("a tag")];
     (digest, Command::PutManifest { repo: repo("r"), manifest, tags, condition: None, sparse: false })

@@ -65,7 +65,7 @@ fn rejection(writer: &Writer<'_>, put: &Put<'_>) -> Result<Option<Rejection>, St
     if !digests.is_empty() {
         return Ok(Some(Rejection::BlobsUnknown { digests }));
     }
-    for child in &put.manifest.children {
+    for child in put.manifest.children.iter().filter(|_| !put.manifest.marks.is_sparse) {
         let there = writer.has(Table::Manifest, &key::repo_digest(put.repo, child))?;
         if digests.len() < REJECTED_DIGESTS_MAX && !there {
             digests.push(*child);
@@ -104,20 +104,21 @@ pub(super) fn store(
         children: new.children.clone(),
         foreign_layers: new.foreign_layers.clone().unwrap_or_default(),
         order,
+        marks: new.marks,
     };
     if new.foreign_layers.is_none() {
         foreign_layers::queue_if_late(writer, cx, &at)?;
     }
     if let Some(old) = &old {
         (row.pushed_at, row.by, row.index) = (old.pushed_at, old.by.clone(), old.index);
-        row.order = old.order;
+        (row.order, row.marks) = (old.order, new.marks.or(old.marks));
         if new.foreign_layers.is_none() {
             row.foreign_layers.clone_from(&old.foreign_layers);
         }
         if row == *old {
             return Ok(old.index);
         }
-        // The body is unchanged, so either the media type differs or another version parsed it differently.
+        // The body is unchanged, so the media type or the marks differ, or another version parsed it differently.
         (row.index, row.order) = (cx.index, cx.ordered(old.push_order()));
         remove_edges(writer, cx, repo, &new.digest, old)?;
         writer.put_row(Table::Manifest, &at, &row)?;

@@ -83,6 +83,7 @@ fn restore_manifest(
         descriptor,
         foreign_layers: Some(manifest.foreign_layers),
         source_order: None,
+        marks: manifest.marks,
     };
     manifests::store(writer, &as_pushed, repo, &new, order).map(drop)
 }

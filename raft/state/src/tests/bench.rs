@@ -66,6 +66,7 @@ pub(super) fn manifest(text: &str, blobs: &[Digest], children: &[Digest]) -> New
         descriptor: None,
         foreign_layers: None,
         source_order: None,
+        marks: Default::default(),
     }
 }
 

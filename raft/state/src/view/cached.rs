@@ -38,6 +38,21 @@ impl View {
         Ok(found)
     }
 
+    /// Returns whether `is_wanted` is true for any manifest in the repository that references the blob.
+    pub fn any_manifest_referencing(
+        &self,
+        repo: &RepoName,
+        blob: &Digest,
+        is_wanted: impl Fn(&Digest) -> Result<bool, StateError>,
+    ) -> Result<bool, StateError> {
+        for key in self.rows.suffixes(Table::Use, &key::repo_digest(repo, blob))? {
+            if is_wanted(&key::only_digest(&key).ok_or_else(|| unreadable(Table::Use))?)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Returns the manifests in the repository that list this one as a child.
     pub fn parents(&self, repo: &RepoName, digest: &Digest) -> Result<Vec<Digest>, StateError> {
         let parents = self.rows.suffixes(Table::Child, &key::repo_digest(repo, digest))?;
@@ -113,7 +128,7 @@ impl View {
         while found.len() < limit {
             let Some(name) = self.first_repo(&[Table::Manifest], &from, to.as_deref())? else { break };
             from = after_repo(name.as_str());
-            found.push(name);
+            found.extend(Some(name).filter(RepoName::is_cached));
         }
         Ok(found)
     }

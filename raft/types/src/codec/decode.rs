@@ -9,6 +9,7 @@ use crate::command::{
 };
 use crate::digest::{Digest, PartitionId};
 use crate::id::{BackupId, ClusterId, Generation, NodeId};
+use crate::marks::Marks;
 use crate::member::{Evidence, Member, MemberState};
 use crate::name::{Reference, RepoName, Tag};
 use crate::proto;
@@ -213,6 +214,7 @@ fn manifest(it: proto::PutManifest) -> Decoded<NewManifest> {
         subject: it.subject.as_deref().map(digest).transpose()?,
         descriptor: it.descriptor,
         foreign_layers: it.foreign_layers.map(|layers| digests(&layers.digests)).transpose()?,
+        marks: Marks::decode(it.visibility, it.lacks_children),
         source_order: it
             .source_order
             .map(|order| SourceOrder { id: ClusterId(order.id), position: order.position }),

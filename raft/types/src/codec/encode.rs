@@ -245,6 +245,8 @@ fn put_manifest(
             .foreign_layers
             .as_deref()
             .map(|layers| proto::Digests { digests: digests(layers) }),
+        visibility: manifest.marks.visibility_code(),
+        lacks_children: manifest.marks.is_sparse,
         source_order: manifest
             .source_order
             .map(|order| proto::SourceOrder { id: order.id.0, position: order.position }),

@@ -35,6 +35,7 @@ fn commands() -> Vec<Command> {
         subject: full.then_some(b),
         descriptor: full.then(|| Bytes::from_static(b"{\"size\":2}")),
         foreign_layers: full.then(|| vec![b]),
+        marks: crate::Marks { visibility: full.then_some(crate::Visibility::Restricted), is_sparse: full },
         source_order: full
             .then_some(crate::push_order::SourceOrder { id: crate::id::ClusterId(7), position: 9 }),
     };

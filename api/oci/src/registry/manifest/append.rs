@@ -12,7 +12,7 @@ use trow_raft_types::command::NewManifest;
 use trow_raft_types::{Digest, RepoName, Tag};
 
 /// cosign fails for an image with more signatures or attestations than this.
-const ENTRIES_MAX: usize = 100;
+pub const ENTRIES_MAX: usize = 100;
 
 /// Returns whether moving `tag` from the manifest `old` to `new` only adds attachments.
 pub(super) fn only_adds(
@@ -25,25 +25,27 @@ pub(super) fn only_adds(
     let Some(subject) = Subject::of_tag(tag, old) else { return Ok(false) };
     let Some(old) = view.body(old)? else { return Ok(false) };
     let has_foreign_layers = new.foreign_layers.iter().flatten().next().is_some();
-    // This also rejects JSON that parsers can read differently.
-    let Ok(listed) = simple_signing::signatures(&new.bytes) else { return Ok(false) };
-    let payload_bytes: u64 = listed.signatures.iter().map(|(payload, _)| payload.size).sum();
-    let is_verifiable = !listed.truncated
-        && payload_bytes <= SIGNATURE_BYTES_MAX
-        && new.bytes.len() as u64 <= SIGNATURE_MANIFEST_MAX;
-    if has_foreign_layers || !is_verifiable {
+    if has_foreign_layers || !appends(&old, &new.bytes) {
         return Ok(false);
     }
-    if has_only_cosign_layers(&new.bytes) {
-        return Ok(extends(&old, &new.bytes, "layers"));
-    }
-    // The other form is an index of referrers.
+    // An index of referrers has children instead of layers.
     for child in &new.children {
         if !view.manifest(repo, child)?.and_then(|row| row.subject).is_some_and(|of| subject.matches(&of)) {
             return Ok(false);
         }
     }
-    Ok(new.blobs.is_empty() && extends(&old, &new.bytes, "manifests"))
+    Ok(new.blobs.is_empty() || has_only_cosign_layers(&new.bytes))
+}
+
+/// Returns whether the manifest `new` only adds entries to `old`, and its signatures can still be verified.
+pub fn appends(old: &[u8], new: &[u8]) -> bool {
+    // This also rejects JSON that parsers can read differently.
+    let Ok(listed) = simple_signing::signatures(new) else { return false };
+    let payload_bytes: u64 = listed.signatures.iter().map(|(payload, _)| payload.size).sum();
+    !listed.truncated
+        && payload_bytes <= SIGNATURE_BYTES_MAX
+        && new.len() as u64 <= SIGNATURE_MANIFEST_MAX
+        && extends(old, new, if has_only_cosign_layers(new) { "layers" } else { "manifests" })
 }
 
 /// Returns whether the manifest `new` is `old` with more entries at the end of `list`.

@@ -18,7 +18,9 @@ use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::command::{DATA_SAFETY_LEVEL, NewManifest, TagCondition};
 use trow_raft_types::limits::MANIFEST_MAX;
-use trow_raft_types::{Command, Digest, Outcome, Reference, Rejection, RepoName, SourceOrder, Tag};
+use trow_raft_types::{
+    Command, Digest, Marks, Outcome, Reference, Rejection, RepoName, SourceOrder, Tag, Visibility,
+};
 
 use super::{append, condition};
 use crate::http::body::RequestBody;
@@ -28,7 +30,7 @@ use crate::http::query::Query;
 use crate::registry::blob::visible_size;
 use crate::registry::errors::{self, missing};
 use crate::registry::metadata_reader::MetadataReader;
-use crate::registry::propose::immutable;
+use crate::registry::propose::{immutable, wait_for_propagation};
 use crate::registry::quota::Quotas;
 
 /// Maximum number of tags per push. The distribution-spec asks for at least 10.
@@ -91,6 +93,7 @@ impl ManifestPush<'_> {
         };
         let mut parsed = parse(digest, content_type, bytes)?;
         let mut source_order = source_order(request)?;
+        parsed.manifest.marks = self.marks(request, &parsed.manifest)?;
         self.check(&parsed).await?;
         if self.metadata.check_level(DATA_SAFETY_LEVEL).is_err() {
             self.require_pushed_layers(&mut parsed.manifest)?;
@@ -101,6 +104,10 @@ impl ManifestPush<'_> {
         let subject = parsed.manifest.subject;
         self.quotas.check_manifest(self.metadata, self.repo, &parsed.manifest).await?;
         let index = self.commit(parsed.manifest, &tags, condition).await?;
+        if self.repo.is_imported() {
+            // Pulls by the upstream name read only the local metadata.
+            wait_for_propagation(self.metadata, index).await;
+        }
         let mut response = headers::created(self.repo, "manifests", &digest, index);
         if let Some(subject) = subject {
             headers::put(&mut response, headers::SUBJECT, &subject.to_string());
@@ -115,6 +122,18 @@ impl ManifestPush<'_> {
             }
         }
         Ok(response)
+    }
+
+    /// Parses the marks that an import declares. A visibility applies only to imported upstream images.
+    fn marks(&self, request: &HeaderMap, manifest: &NewManifest) -> Result<Marks, Error> {
+        let visibility = request.get(headers::VISIBILITY).filter(|_| self.repo.is_imported());
+        let visibility = visibility.map(|value| value.to_str().unwrap_or_default().parse::<Visibility>());
+        let visibility = visibility.transpose().map_err(|why| {
+            Error::new(Problem::RequestInvalid, why.to_string())
+                .detail(json!({ "header": "Trow-Visibility" }))
+        })?;
+        let is_sparse = request.get(headers::SPARSE).is_some_and(|value| value == "true");
+        Ok(Marks { visibility, is_sparse: is_sparse && !manifest.children.is_empty() })
     }
 
     /// Stores the manifest and returns the log index. An immutable tag moves only if that adds attachments to it.
@@ -211,7 +230,7 @@ impl ManifestPush<'_> {
             }
             let lacks_blob = blob.is_none() && manifest.blobs.binary_search(digest).is_ok();
             let lacks_child = child.is_none() && manifest.children.binary_search(digest).is_ok();
-            if lacks_blob || lacks_child {
+            if lacks_blob || lacks_child && !manifest.marks.is_sparse {
                 missing.push(*digest);
             }
         }

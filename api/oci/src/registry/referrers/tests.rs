@@ -71,6 +71,7 @@ fn filled(dir: &std::path::Path) -> (State, Vec<String>) {
                 descriptor: Some(descriptor.into()),
                 foreign_layers: None,
                 source_order: None,
+                marks: Default::default(),
             };
             let command = Command::PutManifest {
                 repo: repo(),

@@ -5,13 +5,25 @@ use reqwest::header::RANGE;
 use reqwest::{Method, Response, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use trow_api_oci::http::headers::{PUSH_ORDER, WANT_PUSH_ORDER};
+use trow_api_oci::http::headers::{PUSH_ORDER, SPARSE, VISIBILITY, WANT_DETAILS, WANT_PUSH_ORDER};
 use trow_api_spec::image::attachment::Detached;
-use trow_raft_types::{Digest, Reference, RepoName, SourceOrder, Tag};
+use trow_raft_types::{Digest, Reference, RepoName, SourceOrder, Tag, Visibility};
 
 use super::{Registry, below_v2, header, invalid_response, with_retries};
 use crate::failure::Failure;
 use crate::image_layout::{Blob, Manifest};
+
+/// A verified manifest from a registry.
+pub struct Fetched {
+    /// The parsed manifest.
+    pub manifest: Manifest,
+    /// The manifest, byte for byte.
+    pub bytes: Bytes,
+    /// Its push order, if the registry reports it.
+    pub order: Option<SourceOrder>,
+    /// Whether it requires a login, if the registry reports that.
+    pub visibility: Option<Visibility>,
+}
 
 /// A page of any of the lists.
 #[derive(Deserialize)]
@@ -48,12 +60,8 @@ impl Registry {
         self.list("_trow/ext/attachments".to_owned()).await
     }
 
-    /// Fetches and verifies a manifest. Returns it with its bytes, and its push order if the registry reports it.
-    pub async fn manifest(
-        &self,
-        repo: &RepoName,
-        reference: &Reference,
-    ) -> Result<Option<(Manifest, Bytes, Option<SourceOrder>)>, Failure> {
+    /// Fetches and verifies a manifest.
+    pub async fn manifest(&self, repo: &RepoName, reference: &Reference) -> Result<Option<Fetched>, Failure> {
         let Some((reply, bytes)) = self.get(&format!("{repo}/manifests/{reference}")).await? else {
             return Ok(None);
         };
@@ -66,7 +74,11 @@ impl Registry {
         }
         let manifest = Manifest::parse(digest, header(&reply, "content-type"), bytes.clone());
         let order = header(&reply, PUSH_ORDER.as_str()).and_then(|text| text.parse().ok());
-        Ok(Some((manifest.map_err(|why| invalid_response(&reply, why))?, bytes, order)))
+        let mut manifest = manifest.map_err(|why| invalid_response(&reply, why))?;
+        manifest.is_sparse = reply.headers().contains_key(SPARSE);
+        let visibility =
+            header(&reply, VISIBILITY.as_str()).map(|text| text.parse().unwrap_or(Visibility::Private));
+        Ok(Some(Fetched { manifest, bytes, order, visibility }))
     }
 
     /// Returns the digest of a manifest, if the repository has it.
@@ -111,7 +123,8 @@ impl Registry {
 
     async fn get(&self, path: &str) -> Result<Option<(Response, Bytes)>, Failure> {
         with_retries(async || {
-            let request = self.request(Method::GET, path).header(WANT_PUSH_ORDER, "1");
+            let request =
+                self.request(Method::GET, path).header(WANT_PUSH_ORDER, "1").header(WANT_DETAILS, "1");
             let Some(mut reply) = self.find(request).await? else { return Ok(None) };
             let body = self.body(&mut reply).await?;
             Ok(Some((reply, body)))
@@ -128,7 +141,7 @@ fn next_page(link: &str) -> Option<&str> {
     below_v2(link.split_once('>')?.0)
 }
 
-fn stated_digest(reply: &Response) -> Result<Digest, Failure> {
+pub(super) fn stated_digest(reply: &Response) -> Result<Digest, Failure> {
     let digest = header(reply, "docker-content-digest").and_then(|text| text.parse().ok());
     digest.ok_or_else(|| invalid_response(reply, "missing Docker-Content-Digest header"))
 }

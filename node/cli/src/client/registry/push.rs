@@ -1,36 +1,48 @@
 //! Writing to a registry: blobs, manifests and tags. All operations are idempotent.
 
-use std::path::Path;
+use std::io::{self, Read as _};
 use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::TryStreamExt as _;
-use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use futures::{Stream, TryStreamExt as _, stream};
+use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
 use reqwest::{Body, Method, StatusCode};
 use tokio::sync::watch;
 use tokio::time::sleep;
-use tokio_util::io::ReaderStream;
-use trow_api_oci::http::headers::PUSH_ORDER;
-use trow_raft_types::{RepoName, SourceOrder, Tag};
+use trow_api_oci::http::headers::{PUSH_ORDER, SPARSE, VISIBILITY};
+use trow_raft_types::command::TagCondition;
+use trow_raft_types::{RepoName, SourceOrder, Tag, Visibility};
 
 use super::{Registry, below_v2, header, invalid_response, with_retries};
 use crate::failure::Failure;
-use crate::image_layout::{Blob, LayoutError, Manifest};
+use crate::image_layout::{Blob, Content, Layout, Manifest};
 
 /// The size of each file read, in bytes.
 const CHUNK_SIZE: usize = 256 << 10;
 /// The timeout for an upload without progress. After its last byte, several nodes sync it to disk.
 const STALL_MAX: Duration = Duration::from_secs(300);
 
+/// The properties of a manifest push.
+pub struct ManifestOptions<'a> {
+    /// The tag to point to the manifest.
+    pub tag: Option<&'a Tag>,
+    /// The state that the tag must be in.
+    pub condition: Option<TagCondition>,
+    /// The push order at the source.
+    pub order: SourceOrder,
+    /// The visibility of an imported upstream image. `None` leaves it unchanged.
+    pub visibility: Option<Visibility>,
+}
+
 impl Registry {
-    /// Pushes a blob to `repo`. Returns true if `file` was uploaded, or false if the blob was mounted.
+    /// Pushes a blob to `repo`. Returns true if it was uploaded from `layout`, or false if it was mounted.
     /// `on_progress` receives the number of bytes sent.
     pub async fn push_blob(
         &self,
         repo: &RepoName,
         blob: Blob,
-        file: &Path,
+        layout: &Layout,
         mut on_progress: impl FnMut(u64),
     ) -> Result<bool, Failure> {
         let algorithm = blob.digest.algorithm().as_str();
@@ -42,7 +54,7 @@ impl Registry {
             }
             let session = header(&reply, "location").and_then(below_v2);
             let session = session.ok_or_else(|| invalid_response(&reply, "missing Location header"))?;
-            let uploaded = self.upload(Method::PUT, session, blob, file, &mut on_progress).await;
+            let uploaded = self.upload(Method::PUT, session, blob, layout, &mut on_progress).await;
             if uploaded.is_err() {
                 // Frees the space now. If this fails too, the session expires.
                 let _ = self.send(self.request(Method::DELETE, session)).await;
@@ -69,11 +81,11 @@ impl Registry {
         &self,
         repo: &RepoName,
         blob: Blob,
-        file: &Path,
+        layout: &Layout,
         mut on_progress: impl FnMut(u64),
     ) -> Result<(), Failure> {
         let uploads = format!("{repo}/blobs/uploads/");
-        with_retries(async || self.upload(Method::POST, &uploads, blob, file, &mut on_progress).await).await
+        with_retries(async || self.upload(Method::POST, &uploads, blob, layout, &mut on_progress).await).await
     }
 
     /// Removes a blob from `repo`. The registry rejects that while a manifest there uses it.
@@ -86,13 +98,11 @@ impl Registry {
         method: Method,
         session: &str,
         blob: Blob,
-        path: &Path,
+        layout: &Layout,
         mut on_progress: impl FnMut(u64),
     ) -> Result<(), Failure> {
-        let file =
-            tokio::fs::File::open(path).await.map_err(|error| LayoutError::Io(path.to_owned(), error))?;
         let (count, mut sent) = watch::channel(0);
-        let pieces = ReaderStream::with_capacity(file, CHUNK_SIZE)
+        let pieces = chunks(layout.content(&blob.digest)?)
             .inspect_ok(move |piece| count.send_modify(|sent| *sent += piece.len() as u64));
         let separator = if session.contains('?') { '&' } else { '?' };
         let request = self
@@ -111,22 +121,30 @@ impl Registry {
         self.check_status(reply).await.map(drop)
     }
 
-    /// Pushes a manifest and points `tag` to it. It is pushed by digest, since a push by tag always uses SHA-256.
-    /// Returns whether the registry recorded `order`.
+    /// Pushes a manifest by digest, since a push by tag always uses SHA-256. Returns whether the registry recorded
+    /// its order.
     pub async fn push_manifest(
         &self,
         repo: &RepoName,
-        tag: Option<&Tag>,
         manifest: &Manifest,
         bytes: Bytes,
-        order: SourceOrder,
+        ManifestOptions { tag, condition, order, visibility }: ManifestOptions<'_>,
     ) -> Result<bool, Failure> {
         let query = tag.map(|tag| format!("?tag={tag}")).unwrap_or_default();
         let path = format!("{repo}/manifests/{}{query}", manifest.file.digest);
+        let headers = [
+            Some((CONTENT_TYPE, manifest.media_type.clone())),
+            Some((PUSH_ORDER, order.to_string())),
+            visibility.map(|visibility| (VISIBILITY, visibility.to_string())),
+            manifest.is_sparse.then(|| (SPARSE, "true".to_owned())),
+            condition.map(|condition| match condition {
+                TagCondition::Absent => (IF_NONE_MATCH, "*".to_owned()),
+                TagCondition::Is(digest) => (IF_MATCH, format!("\"{digest}\"")),
+            }),
+        ];
         let request = || {
-            self.request(Method::PUT, &path)
-                .header(CONTENT_TYPE, &manifest.media_type)
-                .header(PUSH_ORDER, order.to_string())
+            let request = self.request(Method::PUT, &path);
+            headers.iter().flatten().fold(request, |request, (name, value)| request.header(name, value))
         };
         let reply = with_retries(async || self.send(request().body(bytes.clone())).await).await?;
         if tag.is_some() && header(&reply, "oci-tag").is_none() {
@@ -137,4 +155,16 @@ impl Registry {
         }
         Ok(reply.headers().contains_key(PUSH_ORDER))
     }
+}
+
+/// Reads a file on the blocking thread pool.
+fn chunks(file: Content) -> impl Stream<Item = io::Result<Bytes>> {
+    stream::try_unfold(file, async |mut file| {
+        let read = move || {
+            let mut chunk = vec![0; file.size().min(CHUNK_SIZE as u64) as usize];
+            file.read_exact(&mut chunk)?;
+            Ok((!chunk.is_empty()).then(|| (chunk.into(), file)))
+        };
+        tokio::task::spawn_blocking(read).await?
+    })
 }

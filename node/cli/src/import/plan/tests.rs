@@ -1,10 +1,12 @@
 //! Names and order, for layouts as other programs write them.
 
+use std::path::Path;
+
 use serde_json::{Value, json};
 
 use super::*;
 use crate::image_layout::tests::add_index;
-use crate::image_layout::{BlobList, LayoutWriter};
+use crate::image_layout::{BlobList, LayoutWriter, Source, open_source};
 
 /// The plan for an index, its child, its SBOM, the SBOM's signature, and another image. Only the index and the other
 /// image have names.
@@ -22,7 +24,12 @@ fn plan(index_name: &str, other_name: &str, naming: &Naming) -> Result<Repositor
     };
     let entries = [signature, sbom, child, named(index, index_name), named(other, other_name)];
     writer.finish(&entries.map(|entry| serde_json::from_value(entry).unwrap()), BlobList::default()).unwrap();
-    read(&Layout::open(dir.path()).unwrap(), naming)
+    read_dir(dir.path(), naming)
+}
+
+fn read_dir(dir: &Path, naming: &Naming) -> Result<Repositories, Failure> {
+    let Source { layout, entries, .. } = open_source(dir, None).unwrap();
+    read(&layout, entries, naming)
 }
 
 fn repo(name: &str) -> RepoName {
@@ -40,7 +47,8 @@ fn entries_without_a_name_follow_their_image_and_an_index_comes_last() {
 
 #[test]
 fn one_repository_can_be_chosen_and_renamed() {
-    let naming = Naming { only: vec![repo("a")], into: Some(repo("c")), tag: "new".parse().ok() };
+    let naming =
+        Naming { only: vec![repo("a")], into: Some(repo("c")), tag: "new".parse().ok(), ..Naming::default() };
     let plan = plan("a:v1", "b:v1", &naming).unwrap();
     assert_eq!(plan.len(), 1);
     assert_eq!(plan[&repo("c")].tags.keys().map(Tag::as_str).collect::<Vec<_>>(), ["new"]);
@@ -55,7 +63,7 @@ fn names_are_never_guessed() {
         ("v1", "v1", into(), "the tag v1 to both"),
         ("v1", "v2", Naming { tag: "new".parse().ok(), ..into() }, "the layout has 2"),
         ("a:v1", "b:v1", Naming { only: vec![repo("d")], ..into() }, "no repository d"),
-        ("a:v1", "f/quay.io/b:v1", Naming::default(), "read-only upstream repository"),
+        ("a:v1", "f/b:v1", Naming::default(), "does not have the form f/<registry>/<repository>"),
         ("a:v1", "b/../c:v1", Naming::default(), "index.json is not valid"),
     ] {
         let refusal = plan(index, other, &naming).unwrap_err().to_string();
@@ -77,6 +85,23 @@ fn the_signature_of_a_platform_belongs_to_the_repository_whose_index_lists_it() 
             serde_json::from_value(entry).unwrap()
         });
     writer.finish(&entries, BlobList::default()).unwrap();
-    let plan = read(&Layout::at(dir.path()), &Naming { only: vec![repo("a")], ..Naming::default() }).unwrap();
+    let plan = read_dir(dir.path(), &Naming { only: vec![repo("a")], ..Naming::default() }).unwrap();
     assert_eq!(plan.keys().map(RepoName::as_str).collect::<Vec<_>>(), ["a", "signatures"]);
+}
+
+#[test]
+fn upstream_names_are_kept_on_request_or_if_they_name_the_cache() {
+    let upstream =
+        Naming { upstream: true, own_hosts: ["trow.internal".parse().unwrap()].into(), ..Naming::default() };
+    for (name, naming, expected) in [
+        ("docker.io/library/nginx:1", &Naming::default(), "library/nginx"),
+        ("f/docker.io/nginx:1", &Naming::default(), "f/imported_from/docker.io/library/nginx"),
+        ("nginx:1", &upstream, "f/imported_from/docker.io/library/nginx"),
+        ("registry.example.com:5000/a:1", &upstream, "f/imported_from/registry.example.com__5000/a"),
+        ("trow.example.com/f/quay.io/a/b:1", &upstream, "f/imported_from/quay.io/a/b"),
+        ("trow.internal/team/app:1", &upstream, "team/app"),
+    ] {
+        let plan = plan(name, &name.replace(":1", ":2"), naming).unwrap();
+        assert_eq!(plan.keys().map(RepoName::as_str).collect::<Vec<_>>(), [expected]);
+    }
 }

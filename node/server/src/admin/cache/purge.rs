@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use trow_api_admin::endpoints::cache::PurgeCache;
 use trow_api_admin::types::cache::CachePurgeResponse;
 use trow_api_spec::UpstreamImage;
+use trow_api_spec::image::imported;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Command, Digest, Reference, RepoName};
@@ -37,6 +38,13 @@ async fn purge_image(
     image: &UpstreamImage,
 ) -> Result<CachePurgeResponse, AdminError> {
     let view = metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?;
+    if let Some((repo, _)) = imported::find(&view, &image.name, &image.reference)? {
+        let mark = if matches!(image.reference, Reference::Tag(_)) { ':' } else { '@' };
+        return Err(AdminError::Conflict(format!(
+            "{image} was imported and is not part of the cache: remove it with `trow delete {repo}{mark}{}`",
+            image.reference
+        )));
+    }
     let repo = image.name.as_stored();
     let digest = match &image.reference {
         Reference::Digest(digest) => Some(*digest),

@@ -1,0 +1,214 @@
+//! Serves imported images under their upstream names, in front of the pull-through cache.
+//!
+//! The images are stored like pushed ones, in a repository that only administrators can access directly. An
+//! imported tag takes precedence over the upstream's, so a name means the same image to every caller.
+//!
+//! Like the cache, this reads the local metadata without a quorum. An import waits until the reachable nodes have
+//! applied each manifest.
+
+mod lists;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use trow_api_spec::UpstreamName;
+use trow_api_spec::image::imported;
+use trow_raft_consensus::Metadata;
+use trow_raft_state::{StateError, View};
+use trow_raft_types::{Digest, Evidence, Reference, RepoName};
+
+use crate::registry::blob::visible_size;
+use crate::registry::storage::{Blobs, ReadBlobError};
+use crate::upstreams::{PullError, PulledBlob, PulledManifest, UpstreamList, Upstreams};
+
+/// The imported images, combined with the content of the cache. Cheap to clone.
+#[derive(Clone)]
+pub struct WithImports {
+    metadata: Metadata,
+    blobs: Arc<dyn Blobs>,
+    cache: Arc<dyn Upstreams>,
+    audience: Audience,
+}
+
+/// The callers that a [`WithImports`] serves.
+#[derive(Clone, Copy)]
+pub(crate) enum Audience {
+    /// Authenticated callers, and the node itself.
+    Trusted,
+    /// Callers that have not logged in.
+    Anonymous { has_users: bool },
+}
+
+/// The result of looking for imported content.
+enum Lookup<T> {
+    Found(T),
+    /// The content was imported, but requires a login.
+    Hidden,
+    Absent,
+}
+
+impl WithImports {
+    /// Creates a source that serves all imported images, including the ones that require a login.
+    pub fn new(metadata: Metadata, blobs: Arc<dyn Blobs>, cache: Arc<dyn Upstreams>) -> WithImports {
+        WithImports { metadata, blobs, cache, audience: Audience::Trusted }
+    }
+
+    pub(crate) fn for_audience(&self, audience: Audience) -> WithImports {
+        WithImports { audience, ..self.clone() }
+    }
+
+    fn read<T>(&self, look: impl FnOnce(&View) -> Result<T, StateError>) -> Result<T, PullError> {
+        look(&self.metadata.local()).map_err(|cause| {
+            tracing::error!(%cause, "failed to read imported image");
+            PullError::Failed
+        })
+    }
+
+    fn is_visible(&self, view: &View, repo: &RepoName, manifest: &Digest) -> Result<bool, StateError> {
+        let Audience::Anonymous { has_users } = self.audience else { return Ok(true) };
+        Ok(!imported::requires_login(imported::visibility(view, repo, manifest)?, has_users))
+    }
+
+    fn find_manifest(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+        head: bool,
+    ) -> Result<Lookup<PulledManifest>, PullError> {
+        self.read(|view| {
+            let Some((repo, digest)) = imported::find(view, name, reference)? else {
+                return Ok(Lookup::Absent);
+            };
+            let Some(row) = view.manifest(&repo, &digest)? else { return Ok(Lookup::Absent) };
+            if !self.is_visible(view, &repo, &digest)? {
+                return Ok(Lookup::Hidden);
+            }
+            let bytes = if head { None } else { view.body(&digest)? };
+            let (media_type, size, index) = (row.media_type, row.size, view.applied()?);
+            Ok(Lookup::Found(PulledManifest { digest, media_type, size, bytes, index, stale: None }))
+        })
+    }
+
+    /// Returns the size of an imported blob. It is visible if any visible manifest references it.
+    fn find_blob(&self, name: &UpstreamName, digest: &Digest) -> Result<Lookup<u64>, PullError> {
+        let Some(repo) = name.imported() else { return Ok(Lookup::Absent) };
+        self.read(|view| {
+            let Some(size) = visible_size(view, &repo, digest)? else { return Ok(Lookup::Absent) };
+            let is_visible = matches!(self.audience, Audience::Trusted)
+                || view.any_manifest_referencing(&repo, digest, |manifest| {
+                    self.is_visible(view, &repo, manifest)
+                })?;
+            Ok(if is_visible { Lookup::Found(size) } else { Lookup::Hidden })
+        })
+    }
+}
+
+impl<T> Lookup<T> {
+    /// Returns the error for content that the cache could not serve either.
+    fn explain(&self, error: PullError) -> PullError {
+        match (self, error) {
+            (_, error @ PullError::Range { .. }) => error,
+            (Lookup::Hidden, _) => PullError::LoginNeeded,
+            (_, error) => error,
+        }
+    }
+}
+
+#[async_trait]
+impl Upstreams for WithImports {
+    fn requires_auth(&self, name: &UpstreamName) -> bool {
+        self.cache.requires_auth(name)
+    }
+
+    async fn manifest(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+        head: bool,
+    ) -> Result<PulledManifest, PullError> {
+        match (self.find_manifest(name, reference, head)?, reference) {
+            (Lookup::Found(manifest), _) => Ok(manifest),
+            (Lookup::Hidden, Reference::Tag(_)) => Err(PullError::LoginNeeded),
+            // A public upstream image may have the same manifest or layer as a private import.
+            (other, _) => {
+                self.cache.manifest(name, reference, head).await.map_err(|error| other.explain(error))
+            }
+        }
+    }
+
+    async fn blob_size(&self, name: &UpstreamName, digest: &Digest) -> Result<u64, PullError> {
+        match self.find_blob(name, digest)? {
+            Lookup::Found(size) => Ok(size),
+            other => self.cache.blob_size(name, digest).await.map_err(|error| other.explain(error)),
+        }
+    }
+
+    async fn blob(
+        &self,
+        name: &UpstreamName,
+        digest: &Digest,
+        range: &(dyn for<'s> Fn(u64) -> Option<Range<u64>> + Send + Sync),
+    ) -> Result<PulledBlob, PullError> {
+        let size = match self.find_blob(name, digest)? {
+            Lookup::Found(size) => size,
+            other => return self.cache.blob(name, digest, range).await.map_err(|error| other.explain(error)),
+        };
+        let range = range(size).ok_or(PullError::Range { size })?;
+        let body = self.blobs.open(digest, size, range.clone()).await.map_err(|error| match error {
+            ReadBlobError::NotHere => {
+                PullError::Unavailable { why: error.to_string(), retry: Duration::from_secs(1) }
+            }
+            ReadBlobError::Failed(cause) => {
+                tracing::error!(%cause, "failed to read imported image");
+                PullError::Failed
+            }
+        })?;
+        Ok(PulledBlob { size, range, body })
+    }
+
+    async fn tags(
+        &self,
+        name: &UpstreamName,
+        n: Option<usize>,
+        last: Option<&str>,
+    ) -> Result<UpstreamList, PullError> {
+        self.merged_tags(name, n, last).await
+    }
+
+    async fn referrers(
+        &self,
+        name: &UpstreamName,
+        subject: &Digest,
+        artifact_type: Option<&str>,
+    ) -> Result<UpstreamList, PullError> {
+        match self.find_referrers(name, subject, artifact_type, None)? {
+            Lookup::Found(list) => Ok(list),
+            other => {
+                self.cache.referrers(name, subject, artifact_type).await.map_err(|error| other.explain(error))
+            }
+        }
+    }
+
+    async fn referrers_from(
+        &self,
+        name: &UpstreamName,
+        subject: &Digest,
+        artifact_type: Option<&str>,
+        last: &str,
+    ) -> Result<UpstreamList, PullError> {
+        match self.find_referrers(name, subject, artifact_type, Some(last))? {
+            Lookup::Found(list) => Ok(list),
+            _ => self.cache.referrers_from(name, subject, artifact_type, last).await,
+        }
+    }
+
+    async fn make_durable(&self, name: &UpstreamName, digest: &Digest) -> Option<(u64, Vec<Evidence>)> {
+        self.cache.make_durable(name, digest).await
+    }
+
+    fn record_served(&self, name: &UpstreamName, bytes: u64, stale: Option<&str>) {
+        self.cache.record_served(name, bytes, stale);
+    }
+}

@@ -1,0 +1,73 @@
+//! Queries what a registry allows, without changing anything. Earlier versions omit the details.
+
+use reqwest::{Method, StatusCode};
+use trow_api_oci::http::headers::{FEATURE_LEVEL, OWN_HOST, VISIBILITY, WANT_DETAILS, WRITE_ACCESS};
+use trow_api_spec::Host;
+use trow_raft_types::{Digest, Reference, RepoName, Visibility};
+
+use super::pull::stated_digest;
+use super::{Registry, header, with_retries};
+use crate::failure::Failure;
+
+/// The state of a tag or manifest in the registry.
+pub struct Probe {
+    /// The manifest that it resolves to, if it exists.
+    pub digest: Option<Digest>,
+    /// Whether the login can write it.
+    pub access: WriteAccess,
+    /// Whether the manifest requires a login, if that is known.
+    pub visibility: Option<Visibility>,
+    /// The cluster's feature level, or 0 if it does not report one.
+    pub level: u32,
+}
+
+/// The writes to a tag that a login can make.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteAccess {
+    /// It can create and move the tag, as far as the registry reports.
+    Allowed,
+    /// It can only create the tag, which is immutable.
+    Immutable,
+    /// It can only create the tag, because it lacks the `push` permission.
+    CreateOnly,
+    /// It cannot write to the repository.
+    Denied,
+}
+
+impl Registry {
+    /// Returns the state of a tag or manifest, which need not exist.
+    pub async fn probe(&self, repo: &RepoName, reference: &Reference) -> Result<Probe, Failure> {
+        with_retries(async || {
+            let request = self.request(Method::HEAD, &format!("{repo}/manifests/{reference}"));
+            let reply = self.with_timeout(request.header(WANT_DETAILS, "1").send()).await?;
+            let exists = reply.status() != StatusCode::NOT_FOUND;
+            let reply = if exists { self.check_status(reply).await? } else { reply };
+            Ok(Probe {
+                digest: exists.then(|| stated_digest(&reply)).transpose()?,
+                access: match header(&reply, WRITE_ACCESS.as_str()) {
+                    Some("immutable") => WriteAccess::Immutable,
+                    Some("create-only") => WriteAccess::CreateOnly,
+                    Some("denied") => WriteAccess::Denied,
+                    _ => WriteAccess::Allowed,
+                },
+                visibility: header(&reply, VISIBILITY.as_str()).and_then(|text| text.parse().ok()),
+                level: header(&reply, FEATURE_LEVEL.as_str()).and_then(|text| text.parse().ok()).unwrap_or(0),
+            })
+        })
+        .await
+    }
+
+    /// Returns whether `host` is this registry: the address in use, or one of its `server.hostnames`.
+    pub async fn is_own_host(&self, host: &Host) -> Result<bool, Failure> {
+        if self.client.base.authority() == host.as_str() {
+            return Ok(true);
+        }
+        let request = || self.request(Method::GET, &format!("?ns={host}")).header(WANT_DETAILS, "1");
+        match with_retries(async || self.send(request()).await).await {
+            Ok(reply) => Ok(reply.headers().contains_key(OWN_HOST)),
+            // The next request for an image reports this.
+            Err(Failure::Denied(_)) => Ok(false),
+            Err(failure) => Err(failure),
+        }
+    }
+}

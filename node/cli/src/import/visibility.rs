@@ -1,0 +1,172 @@
+//! Decides which imported upstream images require a login, and reports the result.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use clap::Args;
+use serde::Serialize;
+use trow_api_spec::image::attachment::Subject;
+use trow_api_spec::{UpstreamImage, UpstreamName};
+use trow_raft_types::{Digest, Reference, Visibility};
+
+use crate::client::registry::Registry;
+use crate::failure::Failure;
+use crate::output::note;
+use crate::transfer::contents::{Contents, Repositories};
+use crate::transfer::{LISTED_MAX, concurrently};
+
+/// The flags that set the visibility of upstream images.
+#[derive(Debug, Default, Args)]
+pub struct Flags {
+    /// Allow pulls by upstream name without a login, except for images that were private at their source
+    #[arg(long, conflicts_with = "private")]
+    public: bool,
+    /// Require a login for pulls by upstream name
+    #[arg(long)]
+    private: bool,
+}
+
+/// The images that were imported under upstream names.
+#[derive(Default, Serialize)]
+pub struct UpstreamImages(Vec<ImportedImage>);
+
+#[derive(Serialize)]
+struct ImportedImage {
+    name: String,
+    requires_login: bool,
+    #[serde(skip)]
+    heading: &'static str,
+}
+
+impl Flags {
+    /// Replaces the visibility that the source recorded with the one to store.
+    pub fn apply(&self, plan: &mut Repositories) -> Result<(), Failure> {
+        if (self.public || self.private) && !plan.keys().any(|repo| repo.is_imported()) {
+            return Err(Failure::Usage(
+                "--public and --private apply only to upstream names: add --upstream, or omit the flag"
+                    .to_owned(),
+            ));
+        }
+        for (repo, contents) in plan {
+            let recorded = std::mem::take(&mut contents.visibility);
+            if repo.is_imported() {
+                self.mark(contents, &recorded);
+            } else if recorded.values().any(|visibility| *visibility == Visibility::Private) {
+                note(&format_args!(
+                    "warning: an image was private at its source, but anyone who can pull from {repo} can pull it here"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Leaves the images that already require a login as they are, unless `--public` was passed.
+    pub async fn keep_stricter(&self, registry: &Registry, plan: &mut Repositories) -> Result<(), Failure> {
+        for (repo, contents) in plan.iter_mut().filter(|_| !self.public) {
+            let stricter = concurrently(&contents.visibility, async |(digest, marked)| {
+                let current = registry.probe(repo, &Reference::Digest(*digest)).await?.visibility;
+                Ok((current > Some(*marked)).then_some(*digest))
+            });
+            for digest in stricter.await?.into_iter().flatten() {
+                contents.visibility.remove(&digest);
+            }
+        }
+        Ok(())
+    }
+
+    fn mark(&self, contents: &mut Contents, recorded: &BTreeMap<Digest, Visibility>) {
+        let mut unlisted = contents.children();
+        unlisted.retain(|child| !recorded.contains_key(child));
+        let mut roots: BTreeSet<Digest> = contents.tags.values().copied().collect();
+        roots.extend(contents.manifests.keys().filter(|digest| !unlisted.contains(digest)));
+        for root in roots {
+            match self.choose(recorded.get(&root).copied()) {
+                None => {}
+                // Children are public through their index, so that making it private later covers them.
+                Some(Visibility::Public) => contents.restrict(root, Visibility::Public),
+                // Children are pushed before their index, and must not be public in the meantime.
+                Some(stricter) => {
+                    contents.parts(root).into_iter().for_each(|part| contents.restrict(part, stricter))
+                }
+            }
+        }
+    }
+
+    fn choose(&self, recorded: Option<Visibility>) -> Option<Visibility> {
+        match recorded {
+            _ if self.private => Some(Visibility::Private),
+            None | Some(Visibility::Restricted) if self.public => Some(Visibility::Public),
+            recorded => recorded,
+        }
+    }
+}
+
+impl UpstreamImages {
+    /// Queries the registry for who can pull each image. That also depends on its policy and on earlier imports.
+    pub async fn query(registry: &Registry, plan: &Repositories) -> Result<UpstreamImages, Failure> {
+        let mut images = Vec::new();
+        for (repo, contents) in plan {
+            let Some(name) = UpstreamName::from_imported(repo) else { continue };
+            let found = concurrently(image_references(contents), async |(reference, digest)| {
+                let actual = registry.probe(repo, &Reference::Digest(digest)).await?.visibility;
+                Ok(ImportedImage {
+                    name: UpstreamImage { name: name.clone(), reference }.to_string(),
+                    requires_login: actual.is_some_and(|actual| actual != Visibility::Public),
+                    heading: heading(contents.visibility.get(&digest).copied(), actual),
+                })
+            });
+            images.extend(found.await?);
+        }
+        images.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(UpstreamImages(images))
+    }
+
+    /// Returns whether no image was imported under an upstream name.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+/// Returns the tags of the images, and the digests of the untagged images.
+fn image_references(contents: &Contents) -> Vec<(Reference, Digest)> {
+    let tagged: BTreeSet<_> = contents.tags.values().collect();
+    let tags = contents.tags.iter().filter(|(tag, digest)| Subject::of_tag(tag, digest).is_none());
+    let untagged = contents.images().into_iter().filter(|digest| !tagged.contains(digest));
+    tags.map(|(tag, digest)| (Reference::Tag(tag.clone()), *digest))
+        .chain(untagged.map(|digest| (Reference::Digest(digest), digest)))
+        .collect()
+}
+
+/// Explains the `actual` visibility of an image that this import `marked`.
+fn heading(marked: Option<Visibility>, actual: Option<Visibility>) -> &'static str {
+    match (marked, actual) {
+        (_, Some(Visibility::Public)) => "These images are public, and need no login:",
+        (_, None) => {
+            "These images need no login while this registry has no users. To keep it so, import them with --public:"
+        }
+        (Some(Visibility::Public), _) => {
+            "These images are marked public, but require a login because of this registry's access policy or settings:"
+        }
+        (_, Some(Visibility::Restricted)) => {
+            "These images require a login. To change that, import them with --public:"
+        }
+        (_, Some(Visibility::Private)) => "These images are private, and require a login:",
+    }
+}
+
+impl fmt::Display for UpstreamImages {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for image in &self.0 {
+            groups.entry(image.heading).or_default().push(&image.name);
+        }
+        for (heading, names) in groups {
+            writeln!(f, "{heading}")?;
+            names.iter().take(LISTED_MAX).try_for_each(|name| writeln!(f, "  {name}"))?;
+            if names.len() > LISTED_MAX {
+                writeln!(f, "  and {} more", names.len() - LISTED_MAX)?;
+            }
+        }
+        Ok(())
+    }
+}
