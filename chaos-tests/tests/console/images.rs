@@ -3,6 +3,7 @@
 mod changes;
 mod find;
 mod hostile;
+mod imported;
 mod many_tags;
 mod routes;
 mod shop;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use chaos_tests::kubernetes::{App, Kubernetes, Release, story, until};
 
 const SOON: Duration = Duration::from_secs(60);
@@ -36,6 +36,13 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     ensure!(import("nginx:1", "--public").await?.contains("need no login"));
     kubernetes.run_app("web", "nginx:1", Some("node-2")).await?;
     kubernetes.pod_is_ready("default", "web", SOON).await?;
+
+    let manual = include_str!("../../../docs/kubernetes/air-gap.md");
+    let (_, rest) = manual.split_once("```sh\n").context("the manual's first command")?;
+    let (list, _) = rest.split_once("```").context("the end of that command")?;
+    let listed =
+        kubernetes.on("", &["sh", "-ec", &format!("cd {}\n{list}", kubernetes.scratch().display())]).await?;
+    ensure!(listed.lines().any(|line| line == "nginx:1"), "the manual's command lists {listed}");
 
     // A private image needs credentials that Trow accepts, in a pull secret for the image's own registry.
     ensure!(import("quay.io/shop/cart:1", "--private").await?.contains("require a login"));

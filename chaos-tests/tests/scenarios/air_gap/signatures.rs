@@ -4,6 +4,7 @@ use anyhow::{Result, ensure};
 use chaos_tests::content::Content;
 use chaos_tests::layout::Layout;
 use chaos_tests::require;
+use serde_json::json;
 
 use super::sites::{Site, with_two_sites};
 
@@ -55,10 +56,7 @@ async fn signatures_from_both_sides_are_kept_even_under_immutable_tags() {
         sign(outside, "third", BY_TAG).await?;
         carry().await?;
         let repeated = carry().await?;
-        ensure!(
-            repeated["tags_set"] == serde_json::json!([]) && repeated["copied"]["blobs"] == 0,
-            "{repeated}"
-        );
+        ensure!(repeated["tags_set"] == json!([]) && repeated["copied"]["blobs"] == 0, "{repeated}");
         // cosign can add to the merged manifest.
         sign(inside, "last", BY_TAG).await?;
         verify(inside, "app", "vendor approved second third last", BY_TAG).await
@@ -72,7 +70,7 @@ async fn both_forms_of_signature_in_a_layout_of_cosign_save_verify_under_an_upst
         return;
     }
     with_two_sites("air gap, cosign save", async |outside, inside| {
-        seed(outside, "old new").await?;
+        seed(outside, "old new unused").await?;
         sign(outside, "old", BY_TAG).await?;
         sign(outside, "new", BY_REFERRER).await?;
         outside.shell(&format!("cosign save --dir saved {}/app:v1", outside.address)).await?;
@@ -80,6 +78,20 @@ async fn both_forms_of_signature_in_a_layout_of_cosign_save_verify_under_an_upst
             inside.trow(&format!("import saved --into {repo} --tag v1")).await?;
             verify(inside, repo, "old", BY_TAG).await?;
             verify(inside, repo, "new", BY_REFERRER).await?;
+        }
+
+        // Admission control checks an imported image even if pulling it requires a login.
+        inside.trow("import saved --into f/quay.io/team/app --tag v1 --private").await?;
+        for key in ["old", "new", "unused"] {
+            let policy = json!({
+                "version": 1,
+                "allow": [{ "image": "quay.io/**", "signedBy": [key], "require": ["exists", "replicated"] }],
+                "keys": { key: std::fs::read_to_string(inside.dir.join(format!("{key}.pub")))? },
+            });
+            std::fs::write(inside.dir.join("policy.json"), policy.to_string())?;
+            inside.shell("trow policy set policy.json").await?;
+            let tested = inside.shell("trow policy test quay.io/team/app:v1").await;
+            ensure!(tested.is_ok() == (key != "unused"), "{key}: {tested:?}");
         }
         Ok(())
     })

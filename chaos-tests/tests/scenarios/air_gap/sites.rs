@@ -36,7 +36,7 @@ pub async fn with_two_sites(name: &str, run: impl AsyncFnOnce(&Site, &Site) -> R
 
 impl Site {
     async fn start(dir: &Path) -> Result<Self> {
-        let cluster = Cluster::start(Plan::of(1)).await?;
+        let cluster = Cluster::start(Plan::of(1).config("upstream.offline = true\n")).await?;
         let (address, client) = (cluster.nodes[0].client.clone(), cluster.nodes[0].client());
         Ok(Site { cluster, address, client, dir: dir.to_owned() })
     }
