@@ -54,14 +54,24 @@ impl Mount<'_> {
                         .by_digest(|view| Ok(visible_size(view, &name, digest)?.map(|_| name.clone())))
                         .await?
                 }
-                Some(Repository::Upstream(name)) => return Ok(self.mount_cached(&name, digest).await),
+                Some(Repository::Upstream(name)) => {
+                    let imported = name.imported().filter(|_| self.sender.rights.is_authenticated());
+                    let look = |view: &View| match &imported {
+                        Some(repo) => Ok(visible_size(view, repo, digest)?.map(|_| repo.clone())),
+                        None => Ok(None),
+                    };
+                    match self.reader.local(look)? {
+                        Some(found) => found,
+                        None => return Ok(self.mount_cached(&name, digest).await),
+                    }
+                }
                 None => return Ok(None),
             },
             // Any repository that the sender may pull from will do.
             None => {
                 let look = |view: &View| {
                     let mut repos = view.repos_of(digest)?.into_iter();
-                    match repos.find(|name| self.sender.may_pull(name, name)) {
+                    match repos.find(|name| self.may_mount_from(name)) {
                         Some(name) => Ok(visible_size(view, &name, digest)?.map(|_| name)),
                         None => Ok(None),
                     }
@@ -81,6 +91,13 @@ impl Mount<'_> {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Returns whether the sender may pull all blobs of `repo`. Some imported images require a login.
+    fn may_mount_from(&self, repo: &RepoName) -> bool {
+        let upstream = UpstreamName::from_imported(repo).filter(|_| self.sender.rights.is_authenticated());
+        self.sender.may_pull(repo, repo)
+            || upstream.is_some_and(|name| self.sender.may_pull(name.as_stored(), name.as_stored()))
     }
 
     /// Resolves the source repository. Returns `None` if the sender may not pull from it, or if the name is not

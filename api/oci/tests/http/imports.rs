@@ -92,6 +92,11 @@ async fn a_user_pulls_by_the_upstream_name_if_the_policy_allows_it_and_never_by_
     assert_eq!(as_alice(Method::GET, format!("/v2/{UPSTREAM}/manifests/1")).await, 200);
     assert_eq!(as_alice(Method::GET, format!("/v2/{STORED}/manifests/1")).await, 403);
     assert_eq!(as_alice(Method::POST, format!("/v2/{STORED}/blobs/uploads/")).await, 403);
+    for (repo, from) in [("one", String::new()), ("two", format!("&from={UPSTREAM}"))] {
+        let mount = format!("/v2/{repo}/blobs/uploads/?mount={}{from}", digest("1"));
+        assert_eq!(as_alice(Method::POST, mount).await, 201, "{from}");
+        assert_eq!(registry.delete(&format!("/v2/{repo}/blobs/{}", digest("1"))).await.status(), 202);
+    }
 
     let policy =
         "version: 1\nrules: [{who: [anyone], can: [push], repos: ['**'], except: ['f/docker.io/**']}]";
@@ -153,6 +158,25 @@ async fn a_signature_follows_the_visibility_of_its_image() {
             assert_eq!(anonymous(&registry, &tag).await, [401; 3]);
         }
     }
+}
+
+#[tokio::test]
+async fn without_users_neither_a_mount_nor_an_orphaned_attestation_exposes_a_private_image() {
+    let registry = Registry::start().await;
+    let subject = digest(&import(&registry, "1", Some("private")).await);
+    for from in [String::new(), format!("&from={UPSTREAM}")] {
+        let mount = format!("/v2/own/blobs/uploads/?mount={}{from}", digest("1"));
+        assert_eq!(registry.request(Method::POST, &mount).send().await.unwrap().status(), 202, "{from}");
+    }
+    // The second attestation moves the tag, and leaves the first manifest untagged.
+    let (tag, mut attestations) = (format!("sha256-{}.att", subject.hex()), image("1"));
+    for count in [1, 2] {
+        attestations["layers"] = vec![descriptor("1", "application/vnd.dsse.envelope.v1+json"); count].into();
+        assert_eq!(put(&registry, &tag, &attestations, &[]).await, 201);
+    }
+    assert_eq!(anonymous(&registry, "1").await, [401; 3]);
+    assert_eq!(registry.delete(&format!("/v2/{STORED}/manifests/{subject}")).await.status(), 202);
+    assert_eq!(registry.get(&format!("/v2/{UPSTREAM}/manifests/{tag}")).await.status(), 401);
 }
 
 #[tokio::test]

@@ -3,12 +3,22 @@
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, Reference, RepoName, Visibility};
 
-use super::attachment::Subject;
+use super::attachment::{Subject, has_only_cosign_layers};
 use super::with_parents;
 use crate::UpstreamName;
 
 /// The maximum number of attachments followed to their subjects. Tags can form a cycle.
 const CHAIN_MAX: usize = 8;
+
+/// The relation of a manifest to the others in its repository.
+enum Role {
+    Image,
+    AttachedTo(Digest),
+    /// An attachment whose subject is not in the repository.
+    Detached,
+    /// A cosign attachment whose tag has moved. It shares its layers with its successor.
+    Replaced,
+}
 
 /// Returns the repository and digest of the imported manifest that a pull of `name` and `reference` returns.
 ///
@@ -28,19 +38,23 @@ pub fn find(
 }
 
 /// Returns the visibility of a manifest, or `None` if it is unknown. An attachment without one has its subject's, and
-/// is never more widely visible than its subject.
+/// is never more widely visible than its subject. If its subject cannot be found, it is not public by default.
 ///
 /// # Errors
 /// Fails if the metadata store cannot be read.
 pub fn visibility(view: &View, repo: &RepoName, digest: &Digest) -> Result<Option<Visibility>, StateError> {
-    let (mut chain, mut next) = (Vec::new(), Some(*digest));
-    while let Some(digest) = next.filter(|_| chain.len() < CHAIN_MAX) {
-        chain.push(marked(view, repo, digest)?);
-        next = subject(view, repo, &digest)?;
+    let (mut digest, mut strictest) = (*digest, None);
+    for _ in 0..CHAIN_MAX {
+        let own = marked(view, repo, digest)?;
+        strictest = strictest.max(own);
+        match role(view, repo, &digest)? {
+            Role::AttachedTo(subject) => digest = subject,
+            Role::Image | Role::Detached if own.is_some() => return Ok(strictest),
+            Role::Image => return Ok(strictest.filter(|strictest| *strictest != Visibility::Public)),
+            Role::Detached | Role::Replaced => break,
+        }
     }
-    let strictest = chain.iter().flatten().max().copied();
-    let is_image_known = chain.last().is_some_and(Option::is_some);
-    Ok(strictest.filter(|strictest| is_image_known || *strictest != Visibility::Public))
+    Ok(strictest.max(Some(Visibility::Restricted)))
 }
 
 /// Returns the least strict mark among a manifest and the indexes that list it.
@@ -52,13 +66,22 @@ fn marked(view: &View, repo: &RepoName, digest: Digest) -> Result<Option<Visibil
     Ok(marks.into_iter().min())
 }
 
-/// Returns the manifest in the same repository that this one is attached to.
-fn subject(view: &View, repo: &RepoName, digest: &Digest) -> Result<Option<Digest>, StateError> {
-    let by_tag = view.tags_of(repo, digest)?.iter().find_map(|tag| Subject::of_tag(tag, digest)?.digest());
-    let Some(subject) = view.manifest(repo, digest)?.and_then(|row| row.subject).or(by_tag) else {
-        return Ok(None);
+fn role(view: &View, repo: &RepoName, digest: &Digest) -> Result<Role, StateError> {
+    let (tags, Some(row)) = (view.tags_of(repo, digest)?, view.manifest(repo, digest)?) else {
+        return Ok(Role::Image);
     };
-    Ok(view.manifest(repo, &subject)?.map(|_| subject))
+    let by_tag = || tags.iter().find_map(|tag| Subject::of_tag(tag, digest)?.digest());
+    Ok(match row.subject.or_else(by_tag) {
+        Some(subject) if view.manifest(repo, &subject)?.is_some() => Role::AttachedTo(subject),
+        Some(_) => Role::Detached,
+        None if tags.is_empty()
+            && view.parents(repo, digest)?.is_empty()
+            && view.body(digest)?.is_some_and(|body| has_only_cosign_layers(&body)) =>
+        {
+            Role::Replaced
+        }
+        None => Role::Image,
+    })
 }
 
 /// Returns whether an imported image with this visibility requires a login.

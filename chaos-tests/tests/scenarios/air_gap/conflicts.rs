@@ -60,6 +60,13 @@ async fn a_missing_permission_is_found_before_anything_is_written() {
         inside
             .refuses(&format!("{import} --only a --into f/quay.io/team/a"), 1, "only an administrator")
             .await?;
+
+        // The only change to the second repository is an untagged manifest.
+        let untagged = Image::random(&[100]);
+        outside.push(&untagged, "read-only", &untagged.digest.to_string()).await?;
+        inside.trow("import stick --only read-only").await?;
+        outside.trow(&format!("export a read-only read-only@{} --to update", untagged.digest)).await?;
+        inside.refuses(&import.replace("stick", "update"), 1, "may not push to read-only").await?;
         inside.lacks("a", &carried.digest.to_string()).await
     })
     .await;

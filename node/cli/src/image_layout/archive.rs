@@ -9,7 +9,7 @@ mod spool;
 #[cfg(test)]
 pub mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -57,16 +57,13 @@ impl Archive {
         Ok(Archive { path, file: Arc::new(file), entries })
     }
 
-    /// Returns the outermost directories that contain one of the `markers`. Each is empty or ends with a slash.
-    pub(super) fn directories_with(&self, markers: &[&str]) -> Vec<String> {
-        let dirs = self.entries.keys().filter_map(|name| {
-            let dir = markers.iter().find_map(|marker| name.strip_suffix(marker))?;
-            (dir.is_empty() || dir.ends_with('/')).then_some(dir)
-        });
-        let depth = dirs.clone().map(|dir| dir.matches('/').count()).min();
-        let mut outermost: Vec<_> = dirs.filter(|dir| Some(dir.matches('/').count()) == depth).collect();
-        outermost.dedup();
-        outermost.into_iter().map(str::to_owned).collect()
+    /// Returns the directories that contain one of the `markers`. Each is empty or ends with a slash.
+    pub(super) fn directories_with(&self, markers: &[&str]) -> BTreeSet<String> {
+        let dirs = self
+            .entries
+            .keys()
+            .filter_map(|name| markers.iter().find_map(|marker| name.strip_suffix(marker)));
+        dirs.filter(|dir| dir.is_empty() || dir.ends_with('/')).map(str::to_owned).collect()
     }
 
     pub(super) fn open_file(&self, name: &str) -> Result<Content, LayoutError> {

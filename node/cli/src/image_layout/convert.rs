@@ -51,7 +51,7 @@ pub fn open_source(path: &Path, temp_dir: Option<&Path>) -> Result<Source, Layou
     let mut warnings = Vec::new();
     let files = match path {
         _ if path != Path::new("-") && path.is_dir() => Files::in_directory(path),
-        _ => root_of(Archive::open(path, temp_dir, &mut warnings)?)?,
+        _ => root_of(Archive::open(path, temp_dir, &mut warnings)?, &mut warnings)?,
     };
     let mut source = Source { layout: Layout::of(files.clone()), entries: Vec::new(), warnings };
     let is_layout = files.exists(MARKER) || files.exists(UNFINISHED);
@@ -70,16 +70,18 @@ pub fn open_source(path: &Path, temp_dir: Option<&Path>) -> Result<Source, Layou
 }
 
 /// Returns the directory that contains the images. It is not the root if the archive was made from a directory.
-fn root_of(archive: Archive) -> Result<Files, LayoutError> {
-    match &archive.directories_with(&[MARKER, MANIFEST])[..] {
-        [] => Err(LayoutError::NoImages(archive.path)),
-        [root] => Ok(Files::in_archive(archive, root.clone())),
-        [first, second, ..] => {
+fn root_of(archive: Archive, warnings: &mut Vec<String>) -> Result<Files, LayoutError> {
+    let mut dirs = archive.directories_with(&[MARKER, MANIFEST]).into_iter();
+    let Some(root) = dirs.next() else { return Err(LayoutError::NoImages(archive.path)) };
+    for other in dirs {
+        if !other.starts_with(&root) {
             let why =
-                format!("it has images in both {first} and {second}; unpack it and import each directory");
-            Err(LayoutError::invalid(&archive.path, why))
+                format!("it has images in both {root} and {other}; unpack it and import each directory");
+            return Err(LayoutError::invalid(&archive.path, why));
         }
+        warnings.push(format!("ignoring the images in {other}; unpack the archive to import that directory"));
     }
+    Ok(Files::in_archive(archive, root))
 }
 
 fn read_index(source: &mut Source) -> Result<(), LayoutError> {

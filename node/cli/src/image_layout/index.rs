@@ -103,9 +103,14 @@ impl Entry {
         self
     }
 
-    /// See [`Self::with_visibility`]. A value that this version does not know counts as private.
+    /// See [`Self::with_visibility`]. A value that this version does not know counts as private. Earlier versions
+    /// recorded none, even for a cached image that was fetched with credentials.
     pub fn visibility(&self) -> Option<Visibility> {
-        Some(self.annotation(VISIBILITY)?.parse().unwrap_or(Visibility::Private))
+        let is_cached = || self.annotation(REPOSITORY)?.parse().ok().filter(RepoName::is_cached);
+        match self.annotation(VISIBILITY) {
+            Some(recorded) => Some(recorded.parse().unwrap_or(Visibility::Private)),
+            None => is_cached().map(|_| Visibility::Restricted),
+        }
     }
 
     /// Records which child manifests of the image its repository does not have.

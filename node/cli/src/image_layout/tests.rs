@@ -75,6 +75,14 @@ fn a_repository_that_looks_like_a_host_keeps_its_name() {
 }
 
 #[test]
+fn a_cached_image_that_an_earlier_version_exported_is_not_assumed_to_be_public() {
+    let visibility =
+        |repo: &str| Entry::from_descriptor(&repo.parse().unwrap(), None, "", blob(b"")).visibility();
+    assert_eq!(visibility("f/quay.io/team/app"), Some(trow_raft_types::Visibility::Restricted));
+    assert_eq!(visibility("f/imported_from/quay.io/team/app"), None);
+}
+
+#[test]
 fn a_layer_with_an_address_is_foreign_and_a_subject_is_not() {
     let [config, layer, subject] = [b"c", b"l", b"s"].map(|bytes| blob(bytes));
     let image = json!({

@@ -1,7 +1,8 @@
 //! Checks a plan before anything is pushed. It changes neither the layout nor the registry.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use trow_api_spec::UpstreamName;
 use trow_raft_types::command::IMPORT_LEVEL;
 use trow_raft_types::{Reference, RepoName};
 
@@ -34,26 +35,31 @@ pub async fn skip_denied_attachments(
     Ok(())
 }
 
-/// Checks that the registry supports the plan, and that the login may push to the repositories without tags.
+/// Checks that the registry supports the plan, and that the login may push the manifests that it lacks.
 pub async fn destination(registry: &Registry, plan: &Repositories) -> Result<(), Failure> {
-    if let Some(repo) = plan.keys().find(|repo| repo.is_imported()) {
-        let requirement =
-            format!("Upstream names require an administrator and feature level {IMPORT_LEVEL}.");
-        registry.check_push(repo).await.map_err(with_outcome(&requirement))?;
-    }
+    let mut hosts = BTreeSet::new();
     for (repo, contents) in plan {
-        let sparse = contents.manifests.values().find(|manifest| manifest.is_sparse);
-        let untagged = contents.manifests.values().next().filter(|_| contents.tags.is_empty());
-        let Some(digest) = sparse.or(untagged).map(|manifest| manifest.file.digest) else { continue };
-        let probe = registry.probe(repo, &Reference::Digest(digest)).await?;
-        if sparse.is_some() && probe.level < IMPORT_LEVEL {
+        if UpstreamName::from_imported(repo).is_some_and(|name| hosts.insert(name.host().clone())) {
+            let requirements = format!(
+                "Upstream names require an administrator, feature level {IMPORT_LEVEL}, and a host other than this \
+                 registry's. To choose another name, use --only and --into."
+            );
+            registry.check_push(repo).await.map_err(with_outcome(&requirements))?;
+        }
+        let Some(first) = contents.manifests.keys().next() else { continue };
+        let probe = registry.probe(repo, &Reference::Digest(*first)).await?;
+        let sparse = contents.manifests.iter().find(|(_, manifest)| manifest.is_sparse);
+        if let Some((digest, _)) = sparse.filter(|_| probe.level < IMPORT_LEVEL) {
             return Err(Failure::Failed(format!(
                 "{repo}@{digest} lacks some of its platforms, which requires feature level {IMPORT_LEVEL}: upgrade the \
                  registry, or export all platforms"
             )));
         }
-        if probe.digest.is_none() && probe.access == WriteAccess::Denied {
-            registry.check_push(repo).await?;
+        for digest in contents.manifests.keys().filter(|_| probe.access == WriteAccess::Denied) {
+            if registry.resolve(repo, &Reference::Digest(*digest)).await?.is_none() {
+                // This fails with the registry's explanation.
+                registry.check_push(repo).await?;
+            }
         }
     }
     Ok(())
@@ -79,11 +85,8 @@ pub async fn blobs(registry: &Registry, layout: &Layout, plan: &Repositories) ->
         };
         bar.dec_length(blob.size);
         let listed_in = left_out.get(&blob.digest);
-        // Cached blobs cannot be mounted, and checking for one would query the upstream registry.
-        for repo in listed_in.into_iter().chain(repos).filter(|repo| !repo.is_cached()) {
-            if registry.has_blob(repo, blob).await? {
-                return Ok(None);
-            }
+        if is_in_registry(registry, listed_in.into_iter().chain(repos), blob).await? {
+            return Ok(None);
         }
         Ok(Some(match listed_in {
             Some(repo) => format!(
@@ -95,4 +98,26 @@ pub async fn blobs(registry: &Registry, layout: &Layout, plan: &Repositories) ->
         }))
     });
     fail_on_problems(problems.await?.into_iter().flatten().collect())
+}
+
+/// Returns whether the login can mount `blob` from one of `repos`. A denial is an error only if no other has it.
+async fn is_in_registry(
+    registry: &Registry,
+    repos: impl Iterator<Item = &RepoName>,
+    blob: Blob,
+) -> Result<bool, Failure> {
+    let mut result = Ok(false);
+    // Cached blobs cannot be mounted, and checking for one would query the upstream registry.
+    for repo in repos.filter(|repo| !repo.is_cached()) {
+        let found = match (registry.has_blob(repo, blob).await, UpstreamName::from_imported(repo)) {
+            (Err(Failure::Denied(_)), Some(name)) => registry.has_blob(name.as_stored(), blob).await,
+            (found, _) => found,
+        };
+        match found {
+            Ok(false) => {}
+            Err(Failure::Denied(_)) => result = found,
+            _ => return found,
+        }
+    }
+    result
 }

@@ -45,11 +45,13 @@ impl Naming {
             }
         }
         let resolve = |repo: &RepoName| match repo.as_str().parse::<UpstreamImage>() {
+            Ok(image) if own_hosts.contains(image.name.host()) => Ok(image.name.repo().clone()),
             Ok(image) if self.upstream && !is_upstream_name(repo) => imported(&image.name),
             _ => stored(repo),
         };
         let only = self.only.iter().map(resolve).collect::<Result<_, _>>()?;
-        Ok(Naming { only, into: self.into.as_ref().map(resolve).transpose()?, own_hosts, ..self.clone() })
+        let into = self.into.as_ref().map(resolve).transpose()?;
+        Ok(Naming { only, into, own_hosts, ..self.clone() })
     }
 
     /// Returns the repository for an entry that the source names `repo`.

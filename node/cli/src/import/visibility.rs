@@ -9,7 +9,7 @@ use trow_api_spec::image::attachment::Subject;
 use trow_api_spec::{UpstreamImage, UpstreamName};
 use trow_raft_types::{Digest, Reference, Visibility};
 
-use crate::client::registry::Registry;
+use crate::client::registry::{Probe, Registry};
 use crate::failure::Failure;
 use crate::output::note;
 use crate::transfer::contents::{Contents, Repositories};
@@ -60,16 +60,15 @@ impl Flags {
         Ok(())
     }
 
-    /// Leaves the images that already require a login as they are, unless `--public` was passed.
+    /// Keeps the restrictions of existing images and tags, unless `--public` was passed.
     pub async fn keep_stricter(&self, registry: &Registry, plan: &mut Repositories) -> Result<(), Failure> {
-        for (repo, contents) in plan.iter_mut().filter(|_| !self.public) {
-            let stricter = concurrently(&contents.visibility, async |(digest, marked)| {
-                let current = registry.probe(repo, &Reference::Digest(*digest)).await?.visibility;
-                Ok((current > Some(*marked)).then_some(*digest))
+        for (repo, contents) in plan.iter_mut().filter(|(repo, _)| repo.is_imported() && !self.public) {
+            let manifests = contents.manifests.keys().map(|digest| (Reference::Digest(*digest), *digest));
+            let references: Vec<_> = manifests.chain(image_references(contents)).collect();
+            let probes = concurrently(references, async |(reference, digest)| {
+                Ok((digest, registry.probe(repo, &reference).await?))
             });
-            for digest in stricter.await?.into_iter().flatten() {
-                contents.visibility.remove(&digest);
-            }
+            inherit(contents, &probes.await?);
         }
         Ok(())
     }
@@ -127,6 +126,29 @@ impl UpstreamImages {
     }
 }
 
+/// Applies the registry's stricter visibility. Each probe is for a manifest, or for a tag that will point to it.
+fn inherit(contents: &mut Contents, probes: &[(Digest, Probe)]) {
+    let is_stored = |(digest, probe): &&(Digest, Probe)| probe.digest == Some(*digest);
+    let stored: BTreeSet<Digest> = probes.iter().filter(is_stored).map(|(digest, _)| *digest).collect();
+    let marked = contents.visibility.clone();
+    for (digest, probe) in probes {
+        let own = marked.get(digest).copied();
+        let Some(current) = probe.visibility.filter(|current| *current > own.unwrap_or(Visibility::Public))
+        else {
+            continue;
+        };
+        if probe.digest == Some(*digest) {
+            contents.visibility.remove(digest);
+        } else if own.is_some() && current != Visibility::Private {
+            // The tag's old image may require a login only because its visibility is unknown.
+            continue;
+        }
+        for part in contents.parts(*digest).difference(&stored) {
+            contents.restrict(*part, current);
+        }
+    }
+}
+
 /// Returns the tags of the images, and the digests of the untagged images.
 fn image_references(contents: &Contents) -> Vec<(Reference, Digest)> {
     let tagged: BTreeSet<_> = contents.tags.values().collect();
@@ -168,5 +190,44 @@ impl fmt::Display for UpstreamImages {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::registry::WriteAccess;
+    use crate::image_layout::{Blob, Manifest};
+
+    #[test]
+    fn a_new_platform_or_a_new_image_under_a_private_tag_is_private_too() {
+        let [index, platform, old] = [b"i", b"p", b"o"].map(|name| Digest::sha256(name));
+        let manifest = |digest, children: &[Digest]| Manifest {
+            file: Blob { digest, size: 1 },
+            media_type: String::new(),
+            blobs: Vec::new(),
+            foreign_layers: Vec::new(),
+            children: children.iter().map(|digest| Blob { digest: *digest, size: 1 }).collect(),
+            subject: None,
+            is_sparse: false,
+        };
+        let (public, private) = (Some(Visibility::Public), Some(Visibility::Private));
+        for (recorded, existing, current, expected) in [
+            (None, index, private, [None, private]),
+            (public, index, private, [None, private]),
+            (None, old, private, [private, private]),
+            (public, old, private, [private, private]),
+            (public, old, Some(Visibility::Restricted), [public, None]),
+            (None, old, public, [None, None]),
+        ] {
+            let mut contents = Contents::default();
+            contents.add(manifest(index, &[platform]));
+            contents.add(manifest(platform, &[]));
+            contents.visibility.extend(recorded.map(|recorded| (index, recorded)));
+            let probe =
+                Probe { digest: Some(existing), access: WriteAccess::Allowed, visibility: current, level: 0 };
+            inherit(&mut contents, &[(index, probe)]);
+            assert_eq!([index, platform].map(|digest| contents.visibility.get(&digest).copied()), expected);
+        }
     }
 }

@@ -15,6 +15,8 @@ use crate::image_layout::LayoutError;
 pub(super) const BLOCK: usize = 512;
 /// The maximum size of one entry's headers in bytes. The tar reader loads them into memory.
 const HEADERS_MAX: usize = 1 << 20;
+/// The number of bytes after the end of an archive that are searched for a second one.
+const PADDING_MAX: u64 = 1 << 20;
 /// The maximum number of entries.
 const ENTRIES_MAX: usize = 100_000;
 /// The maximum length of an entry's name or link target in bytes.
@@ -59,7 +61,18 @@ pub(super) fn entries(
         }
     }
     // A complete archive ends with a block of zeros, after which the reader stops.
-    if hit_end.get() { Err(LayoutError::Truncated(path.to_owned())) } else { Ok(items) }
+    if hit_end.get() {
+        return Err(LayoutError::Truncated(path.to_owned()));
+    }
+    let mut rest = Vec::new();
+    file.take(PADDING_MAX).read_to_end(&mut rest).map_err(LayoutError::io(path))?;
+    if rest.chunks(BLOCK).any(is_tar) {
+        return Err(LayoutError::invalid(
+            path,
+            "it contains several tar archives; import them one at a time",
+        ));
+    }
+    Ok(items)
 }
 
 /// Returns an entry's normalized name and content, or the reason to ignore it.

@@ -131,6 +131,7 @@ fn other_files_are_named_for_what_they_are() {
         (b"\xff\xfem\0a\0".to_vec(), "PowerShell"),
         (compress(Compression::Gzip, &[b'x'; 600]), "not a tar archive"),
         (long_name.into_inner().unwrap(), "header exceeds 1 MiB"),
+        (tar(&[("a", b"")]).repeat(2), "several tar archives"),
         (flipped, "decompression failed"),
     ] {
         let error = open(&bytes).unwrap_err().to_string();

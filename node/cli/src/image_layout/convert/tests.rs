@@ -102,8 +102,8 @@ fn unknown_media_types_and_digest_algorithms_are_ignored_with_a_warning() {
 #[test]
 fn an_archive_without_one_clear_root_is_rejected() {
     assert!(matches!(open(&[("etc/passwd", b"")]), Err(LayoutError::NoImages(_))));
-    let error = open(&[("a/oci-layout", VERSION), ("b/manifest.json", b"[]")]).unwrap_err();
-    assert!(error.to_string().contains("both a/ and b/"), "{error}");
+    let error = open(&[("a/oci-layout", VERSION), ("b/c/manifest.json", b"[]")]).unwrap_err();
+    assert!(error.to_string().contains("both a/ and b/c/"), "{error}");
 }
 
 #[test]
