@@ -21,9 +21,20 @@ mod layers;
 use std::collections::BTreeSet;
 
 use trow_raft_state::{ManifestRow, StateError, View};
-use trow_raft_types::{Digest, RepoName};
+use trow_raft_types::{Digest, Reference, RepoName};
 
 pub use layers::{blobs, is_listed_as_foreign, manifests_referencing, unreferenced_layers};
+
+/// Resolves a reference to the digest of a manifest in `repo`, if it exists.
+///
+/// # Errors
+/// Fails if the metadata store cannot be read.
+pub fn resolve(view: &View, repo: &RepoName, reference: &Reference) -> Result<Option<Digest>, StateError> {
+    Ok(match reference {
+        Reference::Tag(tag) => view.tag(repo, tag)?.map(|row| row.digest),
+        Reference::Digest(digest) => view.manifest(repo, digest)?.map(|_| *digest),
+    })
+}
 
 /// Returns the `roots` and all their descendants, limited to manifests that the repository has or can undelete.
 ///

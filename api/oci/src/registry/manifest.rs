@@ -11,7 +11,7 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use serde_json::json;
 use trow_api_policy::access::Permissions;
 use trow_api_policy::retention::running;
-use trow_api_spec::{Error, Problem};
+use trow_api_spec::{Error, Problem, image};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::View;
 use trow_raft_types::{Command, Reference, RepoName};
@@ -98,6 +98,6 @@ pub(crate) async fn delete(
 }
 
 fn check_not_running(view: &View, repo: &RepoName, reference: &Reference) -> Result<(), Error> {
-    let Some(digest) = running::resolve(view, repo, reference)? else { return Ok(()) };
+    let Some(digest) = image::resolve(view, repo, reference)? else { return Ok(()) };
     running::in_use_message(view, repo, &digest)?.map_or(Ok(()), |why| Err(Error::new(Problem::Running, why)))
 }

@@ -16,7 +16,7 @@ use crate::upstreams::Upstreams;
 pub(super) struct Details<'a> {
     pub(super) view: View,
     pub(super) upstreams: &'a dyn Upstreams,
-    pub(super) rights: &'a Permissions,
+    pub(super) permissions: &'a Permissions,
     pub(super) has_users: bool,
 }
 
@@ -60,9 +60,9 @@ impl Details<'_> {
 
     fn write_access(&self, repo: &RepoName, reference: &Reference) -> &'static str {
         match reference {
-            _ if !self.rights.may(Verb::Create, repo) => "denied",
-            Reference::Tag(tag) if self.rights.rules().immutable_tags(repo).contains(tag) => "immutable",
-            _ if !self.rights.may(Verb::Push, repo) => "create-only",
+            _ if !self.permissions.may(Verb::Create, repo) => "denied",
+            Reference::Tag(tag) if self.permissions.rules().immutable_tags(repo).contains(tag) => "immutable",
+            _ if !self.permissions.may(Verb::Push, repo) => "create-only",
             _ => "allowed",
         }
     }
@@ -86,7 +86,7 @@ impl Details<'_> {
     }
 
     fn visibility_by_policy(&self, repo: &RepoName) -> Visibility {
-        match self.rights.rules().permissions(Caller::Anonymous).may(Verb::Pull, repo) {
+        match self.permissions.rules().permissions(Caller::Anonymous).may(Verb::Pull, repo) {
             true => Visibility::Public,
             false => Visibility::Restricted,
         }

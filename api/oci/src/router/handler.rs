@@ -222,8 +222,9 @@ impl Handler {
         }
         let mut response = answer.unwrap_or_else(IntoResponse::into_response);
         if reads && head.headers.contains_key(headers::WANT_DETAILS) {
-            let (view, rights) = (self.endpoints.metadata.local(), &sender.rights);
-            let details = Details { view, upstreams: &self.upstreams, rights, has_users: access.has_users() };
+            let (view, permissions) = (self.endpoints.metadata.local(), &sender.rights);
+            let details =
+                Details { view, upstreams: &self.upstreams, permissions, has_users: access.has_users() };
             if let Err(cause) = details.add(&request.route, &request.target, &mut response) {
                 response = Error::from(cause).into_response();
             }

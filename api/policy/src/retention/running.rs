@@ -5,18 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use trow_api_spec::image;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::command::RunningImage;
-use trow_raft_types::{Digest, Reference, RepoName};
-
-/// Resolves a reference to the digest of a manifest in `repo`, if it exists.
-///
-/// # Errors
-/// Fails if the metadata store cannot be read.
-pub fn resolve(view: &View, repo: &RepoName, reference: &Reference) -> Result<Option<Digest>, StateError> {
-    Ok(match reference {
-        Reference::Tag(tag) => view.tag(repo, tag)?.map(|row| row.digest),
-        Reference::Digest(digest) => view.manifest(repo, digest)?.map(|_| *digest),
-    })
-}
+use trow_raft_types::{Digest, RepoName};
 
 /// Returns the workloads that use the manifest, or any image that shares a child manifest with it.
 ///

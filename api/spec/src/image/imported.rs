@@ -4,7 +4,7 @@ use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, Reference, RepoName, Visibility};
 
 use super::attachment::{Subject, has_only_cosign_layers};
-use super::with_parents;
+use super::{resolve, with_parents};
 use crate::UpstreamName;
 
 /// The maximum number of attachments followed to their subjects. Tags can form a cycle.
@@ -30,11 +30,7 @@ pub fn find(
     reference: &Reference,
 ) -> Result<Option<(RepoName, Digest)>, StateError> {
     let Some(repo) = name.imported() else { return Ok(None) };
-    let digest = match reference {
-        Reference::Tag(tag) => view.tag(&repo, tag)?.map(|row| row.digest),
-        Reference::Digest(digest) => view.manifest(&repo, digest)?.map(|_| *digest),
-    };
-    Ok(digest.map(|digest| (repo, digest)))
+    Ok(resolve(view, &repo, reference)?.map(|digest| (repo, digest)))
 }
 
 /// Returns the visibility of a manifest, or `None` if it is unknown. An attachment without one has its subject's, and

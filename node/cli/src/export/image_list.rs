@@ -41,7 +41,7 @@ fn parse(text: &str) -> Result<BTreeSet<ImageName>, String> {
     if images.is_empty() { Err("the list has no images".to_owned()) } else { Ok(images) }
 }
 
-/// Returns a selector for each image. Images of other registries are read through the pull-through cache.
+/// Returns a selector for each image. Upstream images are read through the pull-through cache.
 pub async fn selectors(registry: &Registry, images: BTreeSet<ImageName>) -> Result<Vec<Selector>, Failure> {
     let (mut own_hosts, mut selectors) = (BTreeMap::new(), Vec::new());
     for image in images {

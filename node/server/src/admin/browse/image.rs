@@ -9,7 +9,8 @@ use trow_api_admin::types::browse::{
 };
 use trow_api_admin::types::target::Target;
 use trow_api_policy::access::{Permissions, Verb};
-use trow_api_policy::retention::running::{in_use_message, resolve};
+use trow_api_policy::retention::running::in_use_message;
+use trow_api_spec::image::resolve;
 use trow_raft_state::{StateError, TagRow, View};
 use trow_raft_types::{Digest, Reference, Tag};
 

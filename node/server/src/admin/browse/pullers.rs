@@ -14,7 +14,7 @@ use trow_api_admin::clock;
 use trow_api_admin::endpoints::browse::GetImagePulls;
 use trow_api_admin::types::browse::{ImagePuller, ImagePulls};
 use trow_api_policy::access::Permissions;
-use trow_api_policy::retention::running::resolve;
+use trow_api_spec::image::resolve;
 use trow_audit::peers::{AuditClient, AuditPeerError};
 use trow_audit::query::Query;
 use trow_raft_state::StateError;

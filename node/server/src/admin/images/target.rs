@@ -1,7 +1,7 @@
 //! Looks up the repository or image that a request names.
 
 use trow_api_admin::types::target::Target;
-use trow_api_policy::retention::running::resolve;
+use trow_api_spec::image::resolve;
 use trow_raft_state::{Page, StateError, View};
 use trow_raft_types::Digest;
 
