@@ -52,6 +52,7 @@ pub mod front;
 pub mod issuer;
 pub mod layout;
 pub mod registry;
+pub mod s3;
 pub mod tool;
 pub mod tutorial;
 pub mod upstream;

@@ -17,6 +17,11 @@ pub fn not_run(why: &str) {
     }
 }
 
+/// Returns `full` if `TROW_FULL_SIZE` is set, as in the release suite, and otherwise `small`.
+pub fn size<T>(small: T, full: T) -> T {
+    if env::var_os("TROW_FULL_SIZE").is_some_and(|value| value == "1") { full } else { small }
+}
+
 /// Where `name` is in `PATH`.
 pub fn find(name: &str) -> Option<PathBuf> {
     let path = env::var_os("PATH")?;
@@ -27,12 +32,17 @@ pub fn find(name: &str) -> Option<PathBuf> {
 /// Where the Go program `name` is: where `go install` puts it, or in `PATH`. Says `not run` when it is
 /// nowhere; `from` is what to install it from.
 pub fn go_tool(name: &str, from: &str) -> Option<PathBuf> {
+    installed_tool(name, &format!("go install {from}"))
+}
+
+/// Like [`go_tool`], for any program that `.ci/tools` installs. `remedy` says how to install it.
+pub fn installed_tool(name: &str, remedy: &str) -> Option<PathBuf> {
     let installed = ["GOBIN", "GOPATH", "HOME"].into_iter().zip(["", "bin", "go/bin"]);
     let mut dirs = installed.filter_map(|(dir, below)| Some(PathBuf::from(env::var_os(dir)?).join(below)));
     let found = dirs.find_map(|dir| Some(dir.join(name)).filter(|file| file.is_file()));
     let found = found.or_else(|| find(name));
     if found.is_none() {
-        not_run(&format!("{name} is not installed (go install {from})"));
+        not_run(&format!("{name} is not installed ({remedy})"));
     }
     found
 }

@@ -79,6 +79,8 @@ fn wrong_values_are_refused_by_name() {
         ("zone=rack", "zone"),
         ("mirror.runtime=docker", "runtime"),
         ("backup.keep=0", "keep"),
+        ("backup.url=https://s3.example.com/backups", "url"),
+        ("backup.enabled=true,backup.url=s3://backups", "needs credentials"),
         ("backup.size=50GB", "size"),
         ("backup.schedule=daily", "schedule"),
         ("backup.claim=nfs", "claim"),

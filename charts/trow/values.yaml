@@ -127,11 +127,17 @@ retention:
   running: true              # Protect images in use from deletion. If `false`, Trow cannot read Pods or Pod templates.
 
 backup:
-  enabled: false             # Create a CronJob for backups to a volume, and a suspended CronJob for restores.
+  enabled: false             # Create a CronJob for backups, and a suspended CronJob for restores.
+  url: ""                    # `s3://BUCKET/PREFIX` to back up to. If empty, backups are written to a volume.
+  env: {}                    # Variables for S3, such as `AWS_REGION` and `AWS_ENDPOINT_URL`.
+  existingSecret: ""         # Secret whose keys become variables, such as `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`.
+  serviceAccount: ""         # Existing ServiceAccount of the backup and restore Pods, for IRSA or EKS Pod Identity.
+  instanceRole: false        # Get S3 credentials from the EC2 instance metadata service.
+  caSecret: ""               # Secret whose `ca.crt` verifies the S3 endpoint, in addition to the public CAs.
   schedule: "17 2 * * *"     # Backup schedule in cron format.
   timeZone: ""               # Time zone of the schedule, such as `Europe/Berlin`. Defaults to the controller manager's time zone.
   keep: 7                    # Number of backups to keep. Backups share their layers.
-  verify: false              # Verify the existing files on the backup volume during each backup.
+  verify: false              # Read and verify the files of earlier backups during each backup.
   deadlineSeconds: 72000     # Time limit of a backup, so that a stuck Job does not block later ones.
   size: 50Gi                 # Size of the backup volume. Allow for all images, plus the deleted ones in older backups.
   storageClass: ""           # StorageClass of the backup volume, if not the default. Choose storage that is independent of the data volumes.

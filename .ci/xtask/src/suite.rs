@@ -81,6 +81,7 @@ impl Suite {
             Suite::System => &[("TROW_CHECK_TIMES", "0"), ("TROW_KILLS", "1"), ("TROW_UPLOAD_MIB", "2")],
             Suite::Release => &[
                 ("TROW_CONFORMANCE", "all"),
+                ("TROW_FULL_SIZE", "1"),
                 ("TROW_KILLS", "40"),
                 ("TROW_LAYER_MIB", "1024"),
                 ("TROW_MANIFESTS", "20000"),

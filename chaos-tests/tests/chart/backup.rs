@@ -60,3 +60,19 @@ fn an_incomplete_backup_is_not_retried() {
     assert_eq!((field(backup, "- action"), field(backup, "values")), ("FailJob", "[4]"));
     assert_eq!(field(backup, "restartPolicy"), "Never", "Kubernetes rejects the policy otherwise");
 }
+
+#[test]
+fn a_bucket_replaces_the_volume_in_both_cron_jobs() {
+    let Some(helm) = Helm::new() else { return };
+    let objects = objects(&helm, "backup.url=s3://b/p,backup.serviceAccount=s3,backup.instanceRole=true");
+    let arguments: Vec<_> = objects.iter().map(|object| field(object, "args")).collect();
+    let expected = [
+        r#"["backup","s3://b/p","--instance-role","--keep=7"]"#,
+        r#"["restore","s3://b/p","--instance-role"]"#,
+    ];
+    assert_eq!(arguments, expected);
+    for object in &objects {
+        assert_eq!(field(object, "serviceAccountName"), r#""s3""#);
+        assert!(!object.contains("claimName"), "{object}");
+    }
+}

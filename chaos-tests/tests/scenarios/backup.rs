@@ -7,6 +7,7 @@ mod meanwhile;
 mod pruning;
 mod released;
 mod round_trip;
+mod s3;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -5,7 +5,15 @@
 {{- $service := printf "%s://%s.%s.svc:%v" $scheme $name .Release.Namespace .Values.service.port }}
 {{- /* For a restore: nodes without a cluster are not ready, so the Service leads nowhere. */}}
 {{- $firstPod := printf "%s://%s-0.%s-peers.%s.svc:5000" $scheme $name $name .Release.Namespace }}
-{{- $args := list "backup" "/backup" (printf "--keep=%d" (int $backup.keep)) }}
+{{- if and $backup.url $backup.existingClaim }}
+{{- fail "backup.url and backup.existingClaim are two destinations: set only one" }}
+{{- end }}
+{{- if and $backup.url (not (or $backup.existingSecret $backup.serviceAccount $backup.instanceRole (get (default dict $backup.env) "AWS_ACCESS_KEY_ID"))) }}
+{{- fail "backup.url needs credentials: set backup.existingSecret, backup.serviceAccount or backup.instanceRole" }}
+{{- end }}
+{{- $location := list (default "/backup" $backup.url) }}
+{{- if and $backup.url $backup.instanceRole }}{{ $location = append $location "--instance-role" }}{{ end }}
+{{- $args := concat (list "backup") $location (list (printf "--keep=%d" (int $backup.keep))) }}
 {{- if $backup.verify }}{{ $args = append $args "--verify" }}{{ end }}
 apiVersion: batch/v1
 kind: CronJob
@@ -59,8 +67,8 @@ spec:
       # Do not retry, so that the operator sees the first error.
       backoffLimit: 0
       template:
-        {{- include "trow.backupPod" (dict "root" . "component" "restore" "args" (list "restore" "/backup") "server" $firstPod "readOnly" true) | nindent 8 }}
-{{- if not $backup.existingClaim }}
+        {{- include "trow.backupPod" (dict "root" . "component" "restore" "args" (concat (list "restore") $location) "server" $firstPod "readOnly" true) | nindent 8 }}
+{{- if not (or $backup.existingClaim $backup.url) }}
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim

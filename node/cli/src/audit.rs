@@ -1,8 +1,10 @@
 //! `trow audit`: queries the audit log.
 
 use std::borrow::Cow;
+use std::future::ready;
 
 use clap::Args;
+use futures::TryStreamExt as _;
 use trow_api_admin::audit::filter::{RepoFilter, parse_since, parse_types};
 use trow_api_admin::audit::record::{AuditRecord, PREFIX, RecordData, kind};
 use trow_api_admin::endpoints::audit::QueryAudit;
@@ -50,7 +52,7 @@ impl Audit {
             follow: self.follow,
             ..QueryAudit::default()
         };
-        block_on(client.download(query, |piece| {
+        let mut show = |piece: &[u8]| {
             unread.extend_from_slice(piece);
             let whole = unread.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
             let mut shown = Vec::new();
@@ -66,7 +68,8 @@ impl Audit {
             }
             unread.drain(..whole);
             print(&shown)
-        }))?;
+        };
+        block_on(async { client.download(query).await?.try_for_each(|piece| ready(show(&piece))).await })?;
         if self.follow {
             let why = "the server closed the stream: it is shutting down, or your permission was revoked";
             return Err(Failure::Unavailable(why.to_owned()));

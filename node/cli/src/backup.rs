@@ -1,4 +1,4 @@
-//! `trow backup`: adds a consistent copy of a running cluster to a backup directory.
+//! `trow backup`: adds a consistent copy of a running cluster to a backup directory or bucket.
 
 mod copy;
 pub mod hold;
@@ -6,14 +6,13 @@ pub mod hold;
 use std::cell::RefCell;
 use std::collections::HashSet;
 use std::num::NonZeroUsize;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::rc::Rc;
 use std::time::SystemTime;
 
 use clap::Args;
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
-use trow_api_admin::endpoints::backup::{BeginBackup, RecordBackup, ReleaseBackupHold};
+use trow_api_admin::endpoints::backup::{RecordBackup, ReleaseBackupHold};
 use trow_api_admin::text::{human_bytes, pluralize};
 use trow_api_admin::types::backup::BeginBackupResponse;
 use trow_raft_types::{ClusterId, Digest};
@@ -24,9 +23,9 @@ use super::common::Common;
 use super::failure::Failure;
 use super::output::note;
 use super::transfer::report::Amount;
-use super::transfer::{run_blocking, with_outcome};
+use super::transfer::with_outcome;
 use crate::backup_dir::{BackupDescription, BackupDir, PruneOptions, PruneResult};
-use crate::image_layout::LayoutWriter;
+use crate::backup_storage::{BucketOptions, Location, Writer};
 use copy::{Copied, Copier};
 use hold::{renew, try_renew};
 
@@ -35,10 +34,11 @@ Examples:
 
   trow backup /mnt/backups/trow
   trow backup /mnt/backups/trow --keep 30 --verify
+  trow backup s3://backups/trow
 
 A backup contains every write that was acknowledged before it started. Backups are incremental, and an interrupted \
 one resumes when you run the command again. The directory is an OCI image layout, which `trow restore` and other \
-tools can read. See docs/operations/backup.md.
+tools can read. For S3, set the credentials, region and endpoint in AWS_* variables. See docs/operations/backup.md.
 
 Exit code 4 means that the backup is incomplete: the cluster has lost blobs that no earlier backup in the directory \
 contains. Everything else is backed up, and no older backup is deleted.";
@@ -50,14 +50,17 @@ const ATTEMPTS: usize = 3;
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Backup {
-    /// Backup directory: new, empty, or containing earlier backups of this cluster
-    dir: PathBuf,
+    /// Backup directory or s3://BUCKET/PREFIX: new, empty, or containing earlier backups of this cluster
+    #[arg(value_parser = Location::parser())]
+    dir: Location,
     /// Number of backups to keep, including this one
     #[arg(long, value_name = "N", default_value = "7")]
     keep: NonZeroUsize,
     /// Verify the files of earlier backups and replace corrupt ones
     #[arg(long)]
     verify: bool,
+    #[command(flatten)]
+    bucket: BucketOptions,
     #[command(flatten)]
     common: Common,
 }
@@ -87,13 +90,25 @@ struct Attempts {
     listed: RefCell<HashSet<Digest>>,
 }
 
+/// One attempt at a backup, which lasts as long as its hold.
+struct Attempt<'a> {
+    client: &'a Client,
+    backups: &'a BackupDir,
+    begun: BeginBackupResponse,
+    began_at: String,
+    /// The ID of the backup.
+    hold: String,
+    listed: &'a RefCell<HashSet<Digest>>,
+}
+
 impl Backup {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let client = self.common.server.client()?;
+        let backups = BackupDir { storage: self.dir.open(&self.bucket)? };
         let report = block_on(async {
             let mut attempts = Attempts::default();
             for _ in 0..ATTEMPTS {
-                match self.attempt(&client, &mut attempts).await? {
+                match self.attempt(&client, &backups, &mut attempts).await? {
                     Some(report) => return Ok(report),
                     None => note(
                         &"the backup's hold expired, was released or was ended by a purge; starting again",
@@ -104,7 +119,7 @@ impl Backup {
                 "the backup lost its hold {ATTEMPTS} times: run it again when no purge is running"
             )))
         })?;
-        let dir = self.dir.display();
+        let dir = &self.dir;
         if report.repairable > 0 {
             note(&format_args!(
                 "the cluster has lost {} that this directory still has: repair it with `trow lost repair {dir}`",
@@ -132,67 +147,79 @@ impl Backup {
     }
 
     /// Runs one backup attempt. Returns `None` if the hold ended early.
-    async fn attempt(&self, client: &Client, attempts: &mut Attempts) -> Result<Option<Report>, Failure> {
+    async fn attempt(
+        &self,
+        client: &Client,
+        backups: &BackupDir,
+        attempts: &mut Attempts,
+    ) -> Result<Option<Report>, Failure> {
+        let begun = hold::begin(client, self.dir.is_bucket().then(|| self.dir.to_string())).await?;
+        // The metadata is read after this, so it has every write that was acknowledged by now.
         let began_at = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
-        let begun: BeginBackupResponse = client.call(BeginBackup {}).await?;
         if attempts.cluster != begun.clusters.first().copied() {
             *attempts = Attempts { cluster: begun.clusters.first().copied(), ..Attempts::default() };
         }
-        let (hold, backups, listed) = (begun.id.to_string(), BackupDir::at(&self.dir), &attempts.listed);
-        let prune = async |writer: &Arc<LayoutWriter>, is_finished, must_free| {
-            let (history, attempted) = (begun.history.clone(), listed.borrow().clone());
-            self.prune(
-                writer,
-                PruneOptions { keep: self.keep.get(), history, attempted, is_finished, must_free },
-            )
-            .await
+        let attempt = Attempt {
+            client,
+            backups,
+            hold: begun.id.to_string(),
+            begun,
+            began_at,
+            listed: &attempts.listed,
         };
+        let report = self.run_attempt(&attempt).await;
+        // If this fails, the hold expires.
+        let _ = client.call(ReleaseBackupHold { id: attempt.hold }).await;
+        report
+    }
+
+    async fn run_attempt(&self, attempt: &Attempt<'_>) -> Result<Option<Report>, Failure> {
+        let Attempt { client, backups, begun, hold, listed, .. } = attempt;
         let copy = async {
-            let (dir, clusters) = (backups.clone(), begun.clusters.clone());
-            let writer = Arc::new(run_blocking(move || dir.begin(&clusters)).await?);
-            let (layout, verify) = (backups.layout(), self.verify);
-            let copier = Copier {
-                client,
-                hold: &hold,
-                layout,
-                writer: writer.clone(),
-                verify,
-                listed,
-                needed: RefCell::default(),
-            };
-            let make_space = async |must_free| prune(&writer, false, must_free).await.removed;
+            let writer = backups.begin(&begun.clusters).await?;
+            let (storage, verify, needed) = (&*backups.storage, self.verify, RefCell::default());
+            let copier = Copier { client, hold, storage, writer: &*writer, verify, listed, needed };
+            let make_space =
+                async |must_free| attempt.prune(&*writer, self.keep, false, must_free).await.removed;
             // While blobs are lost, any older backup may be the last one with a complete image.
             let (copied, removed) = self.copy(&copier, (begun.lost_blobs == 0).then_some(make_space)).await?;
-            Ok((writer.clone(), copied, removed))
+            let description =
+                copied.contents.describe(begun.id, attempt.began_at.clone(), copied.metadata, &copied.lost);
+            let backup = backups.prepare(description, &copied.contents).await?;
+            Ok((Rc::clone(&writer), backup, copied, removed))
         };
         let copied = tokio::select! {
             copied = copy => copied,
-            () = renew(client, &hold) => return Ok(None),
+            () = renew(client, hold) => return Ok(None),
             () = interrupted() => Err(Failure::Failed("interrupted: run the backup again to resume it".to_owned())),
         };
-        // An intact hold proves that the copy contains nothing purged. If releasing it fails, it expires.
-        let renewed = async || Ok(try_renew(client, &hold).await?);
+        // An intact hold proves that the copy contains nothing purged, and that no other backup has pruned a bucket.
+        let renewed = async || Ok(try_renew(client, hold).await?);
         let has_lasted =
             if copied.is_ok() { with_retries(renewed).await? } else { renewed().await.unwrap_or(true) };
-        let _ = client.call(ReleaseBackupHold { id: hold.clone() }).await;
         if !has_lasted {
             return Ok(None);
         }
 
-        let (writer, copied, removed_for_space) = copied?;
-        let (description, finisher) =
-            (copied.contents.describe(begun.id, began_at, copied.metadata, &copied.lost), writer.clone());
-        let crate::backup_dir::Backup { name, mut description } =
-            run_blocking(move || backups.finish(&finisher, description, &copied.contents)).await?;
+        let (writer, backup, copied, removed_for_space) = copied?;
+        backup.finish(&*writer, &copied.contents).await?;
+        let crate::backup_dir::Backup { name, mut description } = backup;
         description.documents.clear();
         let (missing_blobs, mut pruned) = (copied.lost.missing, PruneResult::default());
         let complete = missing_blobs.is_empty();
         if complete {
             // A node of an earlier version reports no history, and cannot record this either.
             if begun.history.is_some() {
-                record_success(client, &hold).await;
+                record_success(client, hold).await;
             }
-            pruned = prune(&writer, true, 0).await;
+            let keep_hold = async {
+                renew(client, hold).await;
+                std::future::pending().await
+            };
+            pruned = tokio::select! {
+                pruned = attempt.prune(&*writer, self.keep, true, 0) => pruned,
+                never = keep_hold => never,
+            };
         }
         pruned.removed.splice(..0, removed_for_space);
         let (repairable, copied) = (copied.lost.found.len(), copied.amount);
@@ -209,8 +236,8 @@ impl Backup {
         let (mut copied, mut removed) = (copier.copy_all().await, Vec::new());
         // Pushes continue meanwhile, so the first retry may need more space again.
         for _ in 0..2 {
-            let Err(Failure::DiskFull(_)) = copied else { break };
-            copier.writer.discard_partial_blobs()?;
+            let (Err(Failure::DiskFull(_)), Some(disk)) = (&copied, copier.writer.disk()) else { break };
+            disk.discard_partial_blobs()?;
             if let Some(make_space) = &make_space {
                 let deleted = make_space(copier.missing_space().await).await;
                 if !deleted.is_empty() {
@@ -226,9 +253,9 @@ impl Backup {
             }
             copied = copier.copy_all().await;
         }
-        let outcome = match &copied {
-            Err(Failure::DiskFull(_)) => {
-                copier.writer.discard_partial_blobs()?;
+        let outcome = match (&copied, copier.writer.disk()) {
+            (Err(Failure::DiskFull(_)), Some(disk)) => {
+                disk.discard_partial_blobs()?;
                 let add = match copier.missing_space().await {
                     0 => "Add space".to_owned(),
                     bytes => format!("Add at least {} of space", human_bytes(bytes)),
@@ -246,11 +273,25 @@ impl Backup {
         };
         Ok((copied.map_err(with_outcome(&outcome))?, removed))
     }
+}
 
+impl Attempt<'_> {
     /// Prunes older backups. A failure does not fail the backup.
-    async fn prune(&self, writer: &Arc<LayoutWriter>, pruning: PruneOptions) -> PruneResult {
-        let (backups, writer) = (BackupDir::at(&self.dir), writer.clone());
-        run_blocking(move || backups.prune(&writer, pruning)).await.unwrap_or_else(|why| {
+    async fn prune(
+        &self,
+        writer: &dyn Writer,
+        keep: NonZeroUsize,
+        is_finished: bool,
+        must_free: u64,
+    ) -> PruneResult {
+        let (history, attempted) = (self.begun.history.clone(), self.listed.borrow().clone());
+        let options = PruneOptions { keep: keep.get(), history, attempted, is_finished, must_free };
+        let renewed = async || Ok(try_renew(self.client, &self.hold).await?);
+        let check_lock = async || match self.begun.destination.is_none() || with_retries(renewed).await? {
+            true => Ok(()),
+            false => Err(Failure::Failed("the hold has ended, so another backup may be running".to_owned())),
+        };
+        self.backups.prune(writer, options, &check_lock).await.unwrap_or_else(|why| {
             note(&format_args!("failed to delete older backups: {why}"));
             PruneResult::default()
         })

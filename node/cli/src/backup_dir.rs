@@ -1,7 +1,7 @@
-//! A backup directory: an OCI image layout whose blobs all backups share, and a description file for
+//! A backup directory, on disk or in a bucket: an OCI image layout whose blobs all backups share, and a description file for
 //! each backup.
 //!
-//! This module has no dependency on a registry, and all calls block. See `docs/reference/backup-format.md`.
+//! This module has no dependency on a registry. See `docs/reference/backup-format.md`.
 //!
 //! **Invariant:** a description is written only after all files that it references are durable, and only
 //! [`prune`] deletes files. An interrupted backup therefore leaves earlier ones intact.
@@ -11,19 +11,17 @@ mod description;
 mod prune;
 mod rollback;
 
-use std::fs;
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::rc::Rc;
 
 use trow_raft_types::ClusterId;
 
-use crate::image_layout::{BlobList, Layout, LayoutError, LayoutWriter};
+use crate::backup_storage::{DESCRIPTIONS, Storage, Writer, file_state};
+use crate::failure::Failure;
+use crate::image_layout::{LayoutError, UNFINISHED};
 pub use contents::{Contents, LostBlobs};
 pub use description::{BackupDescription, FORMAT};
 pub use prune::{PruneOptions, PruneResult};
-
-/// The directory of the descriptions.
-const DESCRIPTIONS: &str = "trow-backups";
 
 /// An error in a backup directory.
 #[derive(Debug, thiserror::Error)]
@@ -46,48 +44,40 @@ pub struct Backup {
 }
 
 /// A directory of backups.
-#[derive(Clone, Debug)]
 pub struct BackupDir {
-    dir: PathBuf,
+    /// The files. Those that a description references are complete, even if the layout is not.
+    pub storage: Rc<dyn Storage>,
+}
+
+impl From<BackupError> for Failure {
+    fn from(error: BackupError) -> Self {
+        Failure::Failed(error.to_string())
+    }
+}
+
+/// Returns whether a backup has ever been started in a local directory.
+pub fn is_backup_directory(dir: &Path) -> bool {
+    dir.join(DESCRIPTIONS).exists()
 }
 
 impl BackupDir {
-    /// Returns a handle to `dir`, which need not exist.
-    pub fn at(dir: &Path) -> BackupDir {
-        BackupDir { dir: dir.to_owned() }
-    }
-
-    /// Returns whether a backup has ever been started in the directory.
-    pub fn is_initialized(&self) -> bool {
-        self.dir.join(DESCRIPTIONS).exists()
-    }
-
-    /// Returns the directory's layout. Files that a description references are complete, even if the layout is not.
-    pub fn layout(&self) -> Layout {
-        Layout::at(&self.dir)
+    async fn has(&self, name: &str) -> Result<bool, LayoutError> {
+        Ok(self.storage.list("").await?.iter().any(|found| found == name))
     }
 
     /// Returns the names of the complete backups, oldest first.
-    fn names(&self) -> Result<Vec<String>, LayoutError> {
-        let dir = self.dir.join(DESCRIPTIONS);
-        let files = match fs::read_dir(&dir) {
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-                return Ok(Vec::new());
-            }
-            files => files.map_err(LayoutError::io(&dir))?,
-        };
-        let mut names = Vec::new();
-        for file in files {
-            let name = file.map_err(LayoutError::io(&dir))?.file_name();
-            let name = name.to_str().and_then(|name| name.strip_suffix(".json"));
-            names.extend(name.filter(|name| number(name).is_some()).map(str::to_owned));
-        }
+    async fn names(&self) -> Result<Vec<String>, LayoutError> {
+        let files = self.storage.list(DESCRIPTIONS).await?;
+        let names = files.iter().filter_map(|file| file.strip_suffix(".json"));
+        let mut names: Vec<String> = names.filter(|name| number(name).is_some()).map(str::to_owned).collect();
         names.sort_by_key(|name| number(name));
         Ok(names)
     }
 
-    fn read(&self, name: &str) -> Result<Backup, LayoutError> {
-        let description = BackupDescription::read(&self.dir.join(DESCRIPTIONS).join(format!("{name}.json")))?;
+    async fn read(&self, name: &str) -> Result<Backup, LayoutError> {
+        let file = format!("{DESCRIPTIONS}/{name}.json");
+        let description = BackupDescription::parse(&self.storage.read(&file).await?);
+        let description = description.map_err(|why| LayoutError::invalid(&self.storage.path(&file), why))?;
         Ok(Backup { name: name.to_owned(), description })
     }
 
@@ -95,13 +85,15 @@ impl BackupDir {
     ///
     /// # Errors
     /// Fails if there is no such backup, or if none is given and the last run was interrupted.
-    pub fn select(&self, wanted: Option<&str>) -> Result<Backup, BackupError> {
-        let (names, dir, is_cut_off) = (self.names()?, self.dir.display(), self.layout().is_unfinished());
+    pub async fn select(&self, wanted: Option<&str>) -> Result<Backup, BackupError> {
+        let (names, is_cut_off, dir) =
+            (self.names().await?, self.has(UNFINISHED).await?, self.storage.path(""));
+        let dir = dir.display();
         let is_wanted = |name: &&String| {
             wanted.is_some_and(|wanted| *name == wanted || number(name) == wanted.parse().ok())
         };
         let why = match (names.iter().find(is_wanted), names.last(), wanted) {
-            (Some(name), ..) => return Ok(self.read(name)?),
+            (Some(name), ..) => return Ok(self.read(name).await?),
             (_, None, _) if is_cut_off => format!(
                 "the only backup in {dir} was interrupted or is still running: run `trow backup` again to resume it"
             ),
@@ -115,7 +107,7 @@ impl BackupDir {
                 "the last backup to {dir} was interrupted or is still running: run `trow backup` again, or use the \
                  last complete one with --backup {last}"
             ),
-            (_, Some(last), None) => return Ok(self.read(last)?),
+            (_, Some(last), None) => return Ok(self.read(last).await?),
         };
         Err(BackupError::Unsuitable(why))
     }
@@ -124,17 +116,23 @@ impl BackupDir {
     ///
     /// # Errors
     /// Fails if the directory has other content, which later pruning would delete, or is not writable.
-    pub fn begin(&self, clusters: &[ClusterId]) -> Result<LayoutWriter, BackupError> {
-        let (descriptions, dir) = (self.dir.join(DESCRIPTIONS), self.dir.display());
-        if !self.is_initialized() && !self.layout().digests()?.is_empty() {
+    pub async fn begin(&self, clusters: &[ClusterId]) -> Result<Rc<dyn Writer>, BackupError> {
+        let dir = self.storage.path("");
+        let dir = dir.display();
+        if !self.has(DESCRIPTIONS).await? && !self.storage.blobs().await?.is_empty() {
             return Err(BackupError::Unsuitable(format!(
                 "{dir} is an image layout but not a backup: use a new or empty directory"
             )));
         }
         // An unreadable backup does not block new ones, and is pruned in due course.
-        let names = self.names()?;
-        let earlier: Vec<Backup> = names.iter().filter_map(|name| self.read(name).ok()).collect();
-        if let (true, Some(Err(why))) = (earlier.is_empty(), names.last().map(|name| self.read(name))) {
+        let (mut earlier, mut unreadable) = (Vec::new(), None);
+        for name in self.names().await? {
+            match file_state(self.read(&name).await)? {
+                Ok(backup) => earlier.push(backup),
+                Err(why) => unreadable = Some(why),
+            }
+        }
+        if let Some(why) = unreadable.filter(|_| earlier.is_empty()) {
             return Err(BackupError::Unsuitable(format!(
                 "{why}; no backup in {dir} is readable: keep this directory and use another one"
             )));
@@ -147,29 +145,35 @@ impl BackupDir {
                 last.description.cluster_id
             )));
         }
-        let writer = LayoutWriter::replacing_index(&self.dir)?;
-        fs::create_dir_all(&descriptions).map_err(LayoutError::io(&descriptions))?;
-        Ok(writer)
+        Ok(self.storage.begin().await?)
     }
 
+    /// Assigns the next name to a new backup, and detects whether its cluster was rolled back.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    pub async fn prepare(
+        &self,
+        mut description: BackupDescription,
+        contents: &Contents,
+    ) -> Result<Backup, LayoutError> {
+        let earlier = self.names().await?;
+        description.rolled_back = self.rolled_back(&earlier, &description, contents).await?;
+        let next = earlier.last().and_then(|name| number(name)).unwrap_or(0) + 1;
+        let name = format!("{next:06}-{}", description.began_at.replace(['-', ':'], ""));
+        Ok(Backup { name, description })
+    }
+}
+
+impl Backup {
     /// Completes a backup whose files were written through `writer`.
     ///
     /// # Errors
     /// Fails on an I/O error.
-    pub fn finish(
-        &self,
-        writer: &LayoutWriter,
-        mut description: BackupDescription,
-        contents: &Contents,
-    ) -> Result<Backup, LayoutError> {
-        writer.sync()?;
-        let earlier = self.names()?;
-        description.rolled_back = self.rolled_back(&earlier, &description, contents);
-        let next = earlier.last().and_then(|name| number(name)).unwrap_or(0) + 1;
-        let name = format!("{next:06}-{}", description.began_at.replace(['-', ':'], ""));
-        description.write(&self.dir.join(DESCRIPTIONS), &format!("{name}.json"))?;
-        writer.finish(&contents.entries(), BlobList::default())?;
-        Ok(Backup { name, description })
+    pub async fn finish(&self, writer: &dyn Writer, contents: &Contents) -> Result<(), LayoutError> {
+        let json = serde_json::to_vec_pretty(&self.description).expect("a description has only string keys");
+        writer.write(&format!("{}.json", self.name), json).await?;
+        writer.finish(contents.entries()).await
     }
 }
 

@@ -7,8 +7,9 @@ pub mod registry;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use clap::Args;
+use futures::stream::{self, LocalBoxStream, StreamExt as _};
 use reqwest::{Body, RequestBuilder, Response, StatusCode, Url};
 use rustls::pki_types::ServerName;
 use serde::de::DeserializeOwned;
@@ -252,20 +253,19 @@ impl Client {
         Ok(())
     }
 
-    /// Gets `path` of the admin API, and streams the response to `on_piece`.
+    /// Calls an endpoint, and returns its response as a stream.
     ///
     /// # Errors
-    /// See [`ClientError`]. Also fails if `on_piece` does, or the server sends nothing for `READ_TIMEOUT`.
+    /// See [`ClientError`]. The stream fails if the server sends nothing for `READ_TIMEOUT`.
     pub async fn download(
         &self,
         call: impl IntoCall,
-        mut on_piece: impl FnMut(&[u8]) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
-        let mut reply = self.begin_stream(self.request(&call.into_call())).await?;
-        while let Some(piece) = self.with_timeout(reply.chunk()).await? {
-            on_piece(&piece)?;
-        }
-        Ok(())
+    ) -> Result<LocalBoxStream<'_, Result<Bytes, Failure>>, Failure> {
+        let reply = self.begin_stream(self.request(&call.into_call())).await?;
+        let next = async |mut reply: Response| {
+            Ok(self.with_timeout(reply.chunk()).await?.map(|chunk| (chunk, reply)))
+        };
+        Ok(stream::try_unfold(reply, next).boxed_local())
     }
 
     async fn begin_stream(&self, request: RequestBuilder) -> Result<Response, ClientError> {

@@ -20,7 +20,7 @@ use super::client::registry::Login;
 use super::failure::Failure;
 use super::output::Output;
 use super::transfer::{report, with_outcome};
-use crate::backup_dir::BackupDir;
+use crate::backup_dir::is_backup_directory;
 use crate::image_layout::{BlobList, Layout, LayoutError, LayoutWriter};
 use selection::{Selection, Selector};
 
@@ -67,6 +67,11 @@ pub struct Export {
 
 impl Export {
     pub(crate) fn run(self) -> Result<(), Failure> {
+        if self.to.as_ref().is_some_and(|dir| dir.starts_with("s3:")) {
+            return Err(Failure::Usage(
+                "--to must be a directory: only `trow backup` writes to S3".to_owned(),
+            ));
+        }
         let without = self.without.as_deref().map(BlobList::read).transpose();
         let without =
             without.map_err(|why| Failure::Usage(format!("--exclude-blobs: {why}")))?.unwrap_or_default();
@@ -85,7 +90,7 @@ impl Export {
             }
             let dir = self.to.expect("the parser requires --to or --list");
             let opened = async {
-                if BackupDir::at(&dir).is_initialized() {
+                if is_backup_directory(&dir) {
                     return Err(Failure::Failed(format!(
                         "{} is a backup directory, where later backups would delete the export: use another directory",
                         dir.display()

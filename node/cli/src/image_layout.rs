@@ -2,7 +2,7 @@
 //!
 //! A layout can also be read from a tar archive, and converted from the formats of other tools.
 //!
-//! This module has no dependency on a registry, and all calls block.
+//! This module has no dependency on a registry, and all calls block, except those of [`BlobSource`].
 //!
 //! - **Invariant:** a file is renamed into place only after it is verified and synced. The index is
 //!   written last.
@@ -22,6 +22,7 @@ mod new_blob;
 mod partial_blob;
 mod platforms;
 mod reader;
+mod source;
 #[cfg(test)]
 pub mod tests;
 mod writer;
@@ -30,18 +31,21 @@ pub use blob_list::BlobList;
 pub use content::Content;
 pub use convert::{Source, open_source};
 pub use error::LayoutError;
+pub(crate) use index::to_json as index_json;
 pub use index::{Entry, EntryName};
 pub use manifest::{Blob, Manifest};
 pub use new_blob::NewBlob;
 pub use partial_blob::PartialBlob;
-pub use reader::{Layout, read_json};
+pub use reader::Layout;
+pub(crate) use reader::file_name;
+pub use source::{BlobSource, Chunks};
 pub use writer::LayoutWriter;
 
 /// The marker file of a layout, and the version that it declares.
-const MARKER: &str = "oci-layout";
-const VERSION: &str = "1.0.0";
-const INDEX: &str = "index.json";
+pub(crate) const MARKER: &str = "oci-layout";
+pub(crate) const VERSION: &str = "1.0.0";
+pub(crate) const INDEX: &str = "index.json";
 /// A Trow extension: the directory for partially written blobs. It exists until the writer has finished.
-const UNFINISHED: &str = "trow-unfinished";
+pub(crate) const UNFINISHED: &str = "trow-unfinished";
 /// A Trow extension: the list of blobs omitted because the destination already has them.
 const OMITTED: &str = "trow-left-out.txt";

@@ -9,6 +9,7 @@ mod access;
 mod audit;
 mod backup;
 mod backup_dir;
+mod backup_storage;
 mod bench;
 mod blob;
 mod cache;
@@ -106,7 +107,7 @@ pub enum Command {
     Export(export::Export),
     /// Verify and import images from a directory or archive
     Import(import::Import),
-    /// Back up a running cluster to a directory
+    /// Back up a running cluster to a directory or an S3 bucket
     Backup(backup::Backup),
     /// Restore a backup into a new cluster
     Restore(restore::Restore),

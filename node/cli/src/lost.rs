@@ -1,9 +1,9 @@
-//! `trow lost`: lists the images that have lost blobs, and uploads those blobs again from a directory.
+//! `trow lost`: lists the images that have lost blobs, and uploads those blobs again from a directory or bucket.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use indicatif::ProgressBar;
 use serde::Serialize;
 use trow_api_admin::endpoints::storage::ListLostBlobs;
 use trow_api_admin::health::LOST_BLOBS_ADVICE;
@@ -17,8 +17,9 @@ use super::common::Common;
 use super::failure::Failure;
 use super::output::note;
 use super::table::Table;
-use super::transfer::{concurrently, progress, run_blocking};
-use crate::image_layout::{Blob, Layout, LayoutError};
+use super::transfer::{concurrently, progress};
+use crate::backup_storage::{BucketOptions, Location, Storage, file_state};
+use crate::image_layout::{Blob, LayoutError};
 
 const REPAIR_HELP: &str = "\
 Examples:
@@ -40,8 +41,11 @@ pub enum Lost {
     /// Upload the lost blobs from a backup directory or any other OCI image layout
     #[command(after_help = REPAIR_HELP)]
     Repair {
-        /// The directory that `trow backup` or `trow export` wrote, or another OCI image layout
-        dir: PathBuf,
+        /// The directory that `trow backup` or `trow export` wrote, another OCI image layout, or s3://BUCKET/PREFIX
+        #[arg(value_parser = Location::parser())]
+        dir: Location,
+        #[command(flatten)]
+        bucket: BucketOptions,
         #[command(flatten)]
         common: Common,
     },
@@ -64,8 +68,8 @@ impl Lost {
                 let printed = common.print(&lost, list);
                 if lost.stale { Err(Failure::Stale.after(printed)) } else { printed }
             }
-            Lost::Repair { dir, common } => {
-                let done = block_on(repair(&dir, &common))?;
+            Lost::Repair { dir, bucket, common } => {
+                let done = block_on(repair(&*dir.open(&bucket)?, &common))?;
                 let printed = common.print(&done, |Repaired { repaired, still_lost, .. }| {
                     format!("Repaired {}.\n{}", pluralize(repaired.len() as u64, "blob"), list(still_lost))
                 });
@@ -80,11 +84,7 @@ impl Lost {
                     }
                     0 => printed,
                     left => {
-                        let why = format!(
-                            "{} has no intact file for {}",
-                            dir.display(),
-                            pluralize(left, "lost blob")
-                        );
+                        let why = format!("{dir} has no intact file for {}", pluralize(left, "lost blob"));
                         Err(Failure::Failed(why).after(printed))
                     }
                 }
@@ -93,20 +93,20 @@ impl Lost {
     }
 }
 
-async fn repair(dir: &Path, common: &Common) -> Result<Repaired, Failure> {
+async fn repair(storage: &dyn Storage, common: &Common) -> Result<Repaired, Failure> {
     // The index is not needed, so the directory of an interrupted backup works too.
-    if !dir.join("blobs").is_dir() {
-        return Err(LayoutError::NoLayout(dir.to_owned()).into());
+    if !storage.list("").await?.iter().any(|name| name == "blobs") {
+        return Err(LayoutError::NoLayout(storage.path("")).into());
     }
-    let (layout, client) = (Layout::at(dir), common.server.client()?);
+    let client = common.server.client()?;
     let lost: LostBlobList = client.call(ListLostBlobs {}).await?;
     let registry = Login::as_admin(common.server.clone()).connect().await?;
     let file_of = |lost: &LostBlob| Blob { digest: lost.digest, size: lost.size };
     let bar = progress::of_bytes("blobs", &lost.blobs.iter().map(file_of).collect::<Vec<_>>());
     let uploads = concurrently(&lost.blobs, async |lost| {
-        let (blob, files) = (file_of(lost), layout.clone());
+        let blob = file_of(lost);
         let repo = match (
-            run_blocking(move || files.verify(blob, |_| ())).await,
+            file_state(storage.verify(blob, &ProgressBar::hidden()).await)?,
             lost.repos.first().or(lost.deleted_in.first()),
         ) {
             (Ok(()), Some(repo)) => repo,
@@ -116,7 +116,7 @@ async fn repair(dir: &Path, common: &Common) -> Result<Repaired, Failure> {
                 return Ok(None);
             }
         };
-        let uploaded = registry.repair_blob(repo, blob, &layout, progress::of_one_file(&bar)).await;
+        let uploaded = registry.repair_blob(repo, blob, storage, progress::of_one_file(&bar)).await;
         match &uploaded {
             Err(why) => note(&format_args!("failed to upload {}: {why}", blob.digest)),
             // The repository stays deleted. If this fails, garbage collection removes the link.

@@ -1,15 +1,16 @@
 //! `trow restore`: restores a backup into a new cluster.
 //!
-//! All files are verified before the cluster is changed. The backup is not modified.
+//! The files in a directory are verified before the cluster is changed. Those in a bucket are read only once, so they
+//! are verified while they are pushed. The backup is not modified.
 
-use std::path::{Path, PathBuf};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
+use indicatif::ProgressBar;
 use reqwest::Body;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
-use tokio_util::io::ReaderStream;
 use trow_api_admin::client::Call;
 use trow_api_admin::endpoints::backup::{
     AllowBootstrap, BeginRestore, CancelRestore, FinishRestore, GetRestore,
@@ -29,9 +30,10 @@ use super::common::Common;
 use super::failure::Failure;
 use super::new_cluster;
 use super::spinner::spinner;
-use super::transfer::{concurrently, progress, run_blocking, with_outcome};
+use super::transfer::{concurrently, progress, with_outcome};
 use crate::backup_dir::{Backup, BackupDescription, BackupDir, Contents, LostBlobs};
-use crate::image_layout::{Blob, Layout, LayoutError};
+use crate::backup_storage::{BucketOptions, Location, Storage, file_state};
+use crate::image_layout::{Blob, LayoutError};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -39,6 +41,7 @@ Examples:
   trow restore /mnt/backups/trow
   trow restore /mnt/backups/trow --backup 12
   trow restore /mnt/backups/trow --check
+  trow restore s3://backups/trow
 
 Start a new cluster of any size first, and point --server at one of its nodes. The cluster rejects pushes until the \
 restore finishes. If the restore is interrupted, run it again to resume. See docs/operations/backup.md.
@@ -54,13 +57,16 @@ const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum number of corrupt files listed.
 const LISTED_MAX: usize = 10;
 
+/// The files that are missing or corrupt, each with its problem.
+type CorruptFiles = BTreeMap<Blob, LayoutError>;
+
 /// `trow restore`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Restore {
-    /// Backup directory written by `trow backup`
-    #[arg(required_unless_present = "cancel")]
-    dir: Option<PathBuf>,
+    /// Backup directory or s3://BUCKET/PREFIX written by `trow backup`
+    #[arg(required_unless_present = "cancel", value_parser = Location::parser())]
+    dir: Option<Location>,
     /// Name or number of the backup to restore [default: the newest]
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
@@ -73,6 +79,8 @@ pub struct Restore {
     /// Abort an interrupted restore, so that the cluster accepts pushes again
     #[arg(long, conflicts_with_all = ["dir", "backup", "check", "without_damaged"])]
     cancel: bool,
+    #[command(flatten)]
+    bucket: BucketOptions,
     #[command(flatten)]
     common: Common,
 }
@@ -145,11 +153,11 @@ impl Restore {
         Err(Failure::Incomplete(format!("{named}{next}")).after(printed))
     }
 
-    async fn restore(&self, dir: &Path) -> Result<Report, Failure> {
-        let (backups, unchanged) = (BackupDir::at(dir), with_outcome(UNCHANGED));
+    async fn restore(&self, dir: &Location) -> Result<Report, Failure> {
+        let (backups, unchanged) = (BackupDir { storage: dir.open(&self.bucket)? }, with_outcome(UNCHANGED));
         let Backup { name, description } =
-            backups.select(self.backup.as_deref()).map_err(|why| unchanged(why.into()))?;
-        let (layout, id) = (backups.layout(), description.id.to_string());
+            backups.select(self.backup.as_deref()).await.map_err(|why| unchanged(why.into()))?;
+        let (storage, id) = (&*backups.storage, description.id.to_string());
         let mut report = Report {
             name,
             backup: description,
@@ -160,7 +168,7 @@ impl Restore {
             was_restored_before: false,
         };
         if self.check {
-            return self.intact_blobs(&layout, &mut report).await.map(|_| report);
+            return self.intact_blobs(storage, true, &mut report).await.map(|_| report);
         }
         let client = self.common.server.client()?;
         // Check this before reading the files, which may take hours.
@@ -168,13 +176,16 @@ impl Restore {
         if let RestoreStatus::Done { cluster_id } = looked {
             return Ok(Report { cluster_id: Some(cluster_id), was_restored_before: true, ..report });
         }
-        let blobs = self.intact_blobs(&layout, &mut report).await.map_err(&unchanged)?;
+        let blobs = self.intact_blobs(storage, !dir.is_bucket(), &mut report).await.map_err(&unchanged)?;
         begin(&client, &report.backup).await?;
-        self.push(&layout, blobs).await.map_err(with_outcome(UNFINISHED))?;
+        let corrupt = self.push(storage, blobs).await.map_err(with_outcome(UNFINISHED))?;
+        self.reject_corrupt(&corrupt, &report).map_err(with_outcome(UNFINISHED))?;
+        report.damaged.extend(corrupt.keys().map(|blob| blob.digest));
+        report.complete = report.complete.map(|complete| complete && corrupt.is_empty());
         let status: ClusterStatus = with_retries(async || Ok(client.call(GetStatus::default()).await?))
             .await
             .map_err(with_outcome(UNFINISHED))?;
-        let cluster = finish(&client, &layout, &report).await.map_err(with_outcome(UNFINISHED))?;
+        let cluster = finish(&client, storage, &report).await.map_err(with_outcome(UNFINISHED))?;
         let up: Vec<String> = status
             .members
             .into_iter()
@@ -185,35 +196,19 @@ impl Restore {
         Ok(Report { cluster_id: Some(cluster), ..report })
     }
 
-    /// Verifies all files, and returns the intact blobs.
-    async fn intact_blobs(&self, layout: &Layout, report: &mut Report) -> Result<Vec<Blob>, Failure> {
-        let (files, metadata) = (layout.clone(), report.backup.metadata);
-        let read = move || {
-            let contents = Contents::read(&files, metadata, |_, _| Ok(()))?;
-            Ok::<_, LayoutError>((contents.find_lost(&files), contents))
-        };
-        let (LostBlobs { found, missing }, contents) = run_blocking(read).await?;
+    /// Checks all files, and returns the intact blobs. Without `read_all`, only their sizes are checked.
+    async fn intact_blobs(
+        &self,
+        storage: &dyn Storage,
+        read_all: bool,
+        report: &mut Report,
+    ) -> Result<Vec<Blob>, Failure> {
+        let contents = Contents::read(storage, report.backup.metadata).await?;
+        let LostBlobs { found, missing } = contents.find_lost(storage).await?;
         let files: Vec<Blob> = contents.files().collect();
-        let bar = progress::of_bytes("checking", &files);
-        let checked = concurrently(files, async |file| {
-            let (layout, bar) = (layout.clone(), bar.clone());
-            let checked =
-                run_blocking(move || layout.verify(file, |piece| bar.inc(piece.len() as u64))).await;
-            Ok(checked.err().map(|why| (file, why)))
-        });
-        let damaged: std::collections::BTreeMap<Blob, LayoutError> =
-            checked.await?.into_iter().flatten().collect();
-        drop(bar);
-        if !damaged.is_empty() && !self.without_damaged {
-            let named: Vec<String> = damaged.values().take(LISTED_MAX).map(ToString::to_string).collect();
-            return Err(Failure::Failed(format!(
-                "{}\nThe backup {} has {}. If the old cluster is still running, repair the backup with `trow backup \
-                 --verify`. Otherwise, choose an older one with --backup, or restore the rest with --skip-corrupt.",
-                named.join("\n"),
-                report.name,
-                pluralize(damaged.len() as u64, "bad file")
-            )));
-        }
+        let damaged =
+            if read_all { verify_all(storage, files).await? } else { check_sizes(storage, files).await? };
+        self.reject_corrupt(&damaged, report)?;
         let (bad, mut whole): (Vec<Blob>, _) =
             contents.blobs.iter().partition(|blob| damaged.contains_key(blob));
         report.damaged = bad.iter().map(|blob| blob.digest).collect();
@@ -223,19 +218,53 @@ impl Restore {
         Ok(whole)
     }
 
-    async fn push(&self, layout: &Layout, blobs: Vec<Blob>) -> Result<(), Failure> {
+    fn reject_corrupt(&self, corrupt: &CorruptFiles, report: &Report) -> Result<(), Failure> {
+        if corrupt.is_empty() || self.without_damaged {
+            return Ok(());
+        }
+        let named: Vec<String> = corrupt.values().take(LISTED_MAX).map(ToString::to_string).collect();
+        Err(Failure::Failed(format!(
+            "{}\nThe backup {} has {}. If the old cluster is still running, repair the backup with `trow backup \
+             --verify`. Otherwise, choose an older one with --backup, or restore the rest with --skip-corrupt.",
+            named.join("\n"),
+            report.name,
+            pluralize(corrupt.len() as u64, "bad file")
+        )))
+    }
+
+    /// Pushes the blobs, which the cluster verifies. Returns the ones that turn out to be corrupt.
+    async fn push(&self, storage: &dyn Storage, blobs: Vec<Blob>) -> Result<CorruptFiles, Failure> {
         let registry = Login::as_admin(self.common.server.clone()).connect().await?;
         let staging: RepoName = STAGING_REPO.parse().expect("a valid name");
         let bar = progress::of_bytes("blobs", &blobs);
         let pushed = concurrently(blobs, async |blob| {
             let mut on_progress = progress::of_one_file(&bar);
             // A blob that an earlier run pushed is mounted.
-            registry.push_blob(&staging, blob, layout, &mut on_progress).await?;
+            let pushed = registry.push_blob(&staging, blob, storage, &mut on_progress).await;
             on_progress(blob.size);
-            Ok(())
+            let Err(failure) = pushed else { return Ok(None) };
+            match file_state(storage.verify(blob, &ProgressBar::hidden()).await)? {
+                Ok(()) => Err(failure),
+                Err(why) => Ok(Some((blob, why))),
+            }
         });
-        pushed.await.map(drop)
+        Ok(pushed.await?.into_iter().flatten().collect())
     }
+}
+
+async fn verify_all(storage: &dyn Storage, files: Vec<Blob>) -> Result<CorruptFiles, Failure> {
+    let bar = progress::of_bytes("checking", &files);
+    let checked = concurrently(files, async |file| {
+        Ok(file_state(storage.verify(file, &bar).await)?.err().map(|why| (file, why)))
+    });
+    Ok(checked.await?.into_iter().flatten().collect())
+}
+
+async fn check_sizes(storage: &dyn Storage, files: Vec<Blob>) -> Result<CorruptFiles, Failure> {
+    let stored = storage.blobs().await?;
+    let suspects = files.into_iter().filter(|file| stored.get(&file.digest) != Some(&file.size));
+    // Only a request for the object itself proves that it is missing.
+    verify_all(storage, suspects.collect()).await
 }
 
 async fn begin(client: &Client, backup: &BackupDescription) -> Result<(), Failure> {
@@ -267,10 +296,9 @@ async fn begin(client: &Client, backup: &BackupDescription) -> Result<(), Failur
     with_retries(async || Ok(client.call(BeginRestore { id: id() }).await?)).await.map(drop)
 }
 
-async fn finish(client: &Client, layout: &Layout, report: &Report) -> Result<ClusterId, Failure> {
-    let (_at_work, file) = (spinner("metadata".to_owned()), layout.path(&report.backup.metadata.digest));
-    let rows = tokio::fs::File::open(&file).await.map_err(LayoutError::io(&file))?;
-    let rows = Body::wrap_stream(ReaderStream::with_capacity(rows, 256 << 10));
+async fn finish(client: &Client, storage: &dyn Storage, report: &Report) -> Result<ClusterId, Failure> {
+    let _at_work = spinner("metadata".to_owned());
+    let rows = Body::wrap_stream(storage.open_blob(report.backup.metadata).await?);
     let request = FinishRestore { id: report.backup.id.to_string(), may_lack: report.damaged.len() };
     match client.call_and_wait(Call::streamed(request), Some(rows)).await? {
         RestoreStatus::Done { cluster_id } => Ok(cluster_id),

@@ -3,6 +3,7 @@
 pub mod contents;
 pub mod progress;
 pub mod report;
+pub mod resume;
 
 use std::sync::Arc;
 
@@ -10,7 +11,6 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use trow_raft_disk::atomic_file::is_disk_full;
 
 use super::failure::Failure;
-use crate::backup_dir::BackupError;
 use crate::image_layout::{Blob, LayoutError, LayoutWriter, PartialBlob};
 
 /// The number of concurrent requests or files.
@@ -83,11 +83,5 @@ impl From<LayoutError> for Failure {
             }
             _ => Failure::Failed(error.to_string()),
         }
-    }
-}
-
-impl From<BackupError> for Failure {
-    fn from(error: BackupError) -> Self {
-        Failure::Failed(error.to_string())
     }
 }

@@ -248,7 +248,9 @@ fn dispatch(writer: &mut Writer<'_>, cx: &Context<'_>, command: &Command) -> Eff
         }
         Command::SetDue { add, remove } => retention::set_due(writer, cx, add, remove),
         Command::DeleteDue { references, planned } => retention::delete_due(writer, cx, references, *planned),
-        Command::HoldForBackup { backup, renew } => backup::hold(writer, cx, *backup, *renew),
+        Command::HoldForBackup { backup, renew, destination } => {
+            backup::hold(writer, cx, *backup, *renew, destination.as_deref())
+        }
         Command::RecordBackup => backup::record(writer, cx),
         Command::EndBackup { backup } => backup::end(writer, cx, *backup),
         Command::SetRestoring { node, step } => backup::set_restoring(writer, cx, *node, *step),

@@ -98,7 +98,7 @@ tables! {
     Running = "running",
     /// repository, reference → the start of its retention notice period.
     Due = "due",
-    /// backup → cluster time at which its garbage collection hold expires.
+    /// backup → cluster time at which its garbage collection hold expires, and the destination that it locks.
     Backup = "backup",
     /// revision → the access policy.
     Access = "access",

@@ -114,6 +114,13 @@ pub(super) trait Rows {
         Ok(holds.into_iter().filter(|(_, until)| *until > now).map(|(id, _)| BackupId(id)).collect())
     }
 
+    /// Returns the destination that a backup's hold locks, if any.
+    fn backup_destination(&self, backup: BackupId) -> Result<Option<String>, StateError> {
+        let row = self.get(Table::Backup, &key::index(backup.0))?.unwrap_or_default();
+        let text = key::split_number(&row).map(|(_, text)| String::from_utf8_lossy(text).into_owned());
+        Ok(text.filter(|text| !text.is_empty()))
+    }
+
     /// Returns any repository that has a manifest, deleted manifest or blob, ignoring cached content and blobs
     /// staged for a restore.
     fn any_repo_in_use(&self) -> Result<Option<RepoName>, StateError> {

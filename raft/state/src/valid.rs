@@ -65,7 +65,7 @@ pub(super) fn row(table: Table, key: &[u8], value: &[u8]) -> bool {
             RunningImage::decode(value).is_some_and(|row| key::running(&row.digest, &row.via) == key)
         }
         Table::Due => key::split_pin(key).is_some() && Moment::decode(value).is_some(),
-        Table::Backup => number(key).is_some() && number(value).is_some(),
+        Table::Backup => number(key).is_some() && after_number(value).is_some(),
         Table::Migration => match key.split_first() {
             Some((&(migration::CURSOR | migration::LATE), rest)) => in_repo(rest, 1),
             Some((&migration::RESCUED, rest)) => digest(rest).is_some(),

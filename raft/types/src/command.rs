@@ -18,7 +18,7 @@ use crate::robot::Robot;
 
 /// The highest feature level that this version supports. Levels 5, 9 and 11 add no commands. Level 5 introduced
 /// policies that match namespace labels.
-pub const LEVEL: u32 = 13;
+pub const LEVEL: u32 = 14;
 
 /// The feature level that introduced garbage collection, undo and retention.
 pub const RECLAIM_LEVEL: u32 = 6;
@@ -44,6 +44,9 @@ pub const SYNTAX_LEVEL: u32 = 11;
 pub const HISTORY_LEVEL: u32 = 12;
 /// The feature level that introduced imported upstream images and [`Marks`].
 pub const IMPORT_LEVEL: u32 = 13;
+
+/// The feature level that introduced replication rules, and backup holds that lock their destination.
+pub const REPLICATION_LEVEL: u32 = 14;
 
 /// Returns the highest feature level that this process supports.
 ///
@@ -273,8 +276,9 @@ pub enum Command {
     /// pushed or pulled after log index `planned`. Rejected if the retention policy changed after that index.
     DeleteDue { references: Vec<(RepoName, Reference)>, planned: u64 },
     /// Pauses garbage collection of blobs for [`BACKUP_HOLD`](crate::limits::BACKUP_HOLD). With `renew`, it is
-    /// rejected unless the backup's hold is still active.
-    HoldForBackup { backup: BackupId, renew: bool },
+    /// rejected unless the backup's hold is still active. A new hold with a `destination` is rejected while another
+    /// hold has the same one.
+    HoldForBackup { backup: BackupId, renew: bool, destination: Option<String> },
     /// Releases a backup's hold. Rejected unless the hold is still active.
     EndBackup { backup: BackupId },
     /// Records the proposer's clock as the time of the last successful backup.
@@ -313,6 +317,7 @@ impl Command {
     pub fn level(&self) -> u32 {
         match self {
             Command::Probe => LEVEL + 1,
+            Command::HoldForBackup { destination: Some(_), .. } => REPLICATION_LEVEL,
             Command::PutManifest { manifest, .. } if manifest.marks != Marks::default() => IMPORT_LEVEL,
             Command::CommitBlob { repo, .. }
             | Command::MountBlob { to: repo, .. }

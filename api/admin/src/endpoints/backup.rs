@@ -10,8 +10,11 @@ use crate::types::recovery::{RecoveryRequest, RecoveryResponse};
 /// Starts a backup.
 ///
 /// This creates a hold, which protects all blobs from garbage collection for ten minutes.
-#[derive(Clone, Debug, Serialize, JsonSchema)]
-pub struct BeginBackup {}
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct BeginBackup {
+    /// Lock this destination, such as `s3://backups/trow`, until the hold ends. Fails with 409 if it is locked.
+    pub destination: Option<String>,
+}
 endpoint!(BeginBackup: POST "backups", Access::ADMIN, Empty => Json<BeginBackupResponse>);
 
 /// Lists each hold with its expiry time.

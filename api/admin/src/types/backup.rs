@@ -17,6 +17,9 @@ pub struct BeginBackupResponse {
     /// The number of lost blobs.
     #[serde(default)]
     pub lost_blobs: u64,
+    /// The destination that the hold locks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub destination: Option<String>,
 }
 
 /// The response to `GET backups`.
@@ -27,12 +30,15 @@ pub struct BackupHoldList {
 }
 
 /// A hold that prevents garbage collection during a backup.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct BackupHold {
     /// The ID of the backup.
     pub id: BackupId,
     /// Milliseconds until the hold expires, unless the backup renews it.
     pub expires_in_ms: u64,
+    /// The destination that the hold locks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub destination: Option<String>,
 }
 
 /// A cluster's ancestry and current time.

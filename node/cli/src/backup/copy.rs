@@ -1,31 +1,35 @@
 //! Copies a cluster's metadata into an image layout, then the manifests and blobs that it references.
 
 use std::cell::RefCell;
-use std::collections::HashSet;
-use std::sync::Arc;
+use std::collections::{HashMap, HashSet};
 
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use indicatif::ProgressBar;
 use trow_api_admin::endpoints::backup::{DownloadBlob, DownloadMetadata};
-use trow_raft_state::backup::Reader;
+use trow_raft_state::backup::{Item, Reader};
 use trow_raft_types::{Algorithm, Digest, Hasher};
 
 use crate::backup_dir::{Contents, LostBlobs};
+use crate::backup_storage::{Download, Storage, Writer, read_verified};
 use crate::client::Client;
 use crate::client::registry::with_retries;
 use crate::failure::Failure;
-use crate::image_layout::{Blob, Layout, LayoutWriter, PartialBlob};
+use crate::image_layout::Blob;
 use crate::spinner::spinner;
 use crate::transfer::report::Amount;
-use crate::transfer::{concurrently, download_file, progress, run_blocking};
+use crate::transfer::resume::resuming;
+use crate::transfer::{concurrently, progress, run_blocking};
 
 /// The source and destination of a backup.
 pub(super) struct Copier<'a> {
     pub client: &'a Client,
     /// The ID of the backup.
     pub hold: &'a str,
-    pub layout: Layout,
-    pub writer: Arc<LayoutWriter>,
-    /// Whether to verify existing files. Otherwise only their size is checked, since each was verified before it
-    /// was renamed into place.
+    pub storage: &'a dyn Storage,
+    pub writer: &'a dyn Writer,
+    /// Whether to verify existing files. Otherwise only their size is checked, since each was verified when it
+    /// was written.
     pub verify: bool,
     /// Collects every file that the metadata lists, even if the copy then fails.
     pub listed: &'a RefCell<HashSet<Digest>>,
@@ -45,37 +49,32 @@ pub(super) struct Copied {
 impl Copier<'_> {
     pub(super) async fn copy_all(&self) -> Result<Copied, Failure> {
         let at_work = spinner("metadata and manifests".to_owned());
-        let metadata = with_retries(async || self.metadata().await).await;
+        let metadata =
+            with_retries(async || self.writer.add_new(self.download_metadata().await?).await).await;
         if let Err(Failure::DiskFull(_)) = metadata {
             with_retries(async || self.list_without_storing().await).await?;
         }
         let metadata = metadata?;
         self.listed.borrow_mut().insert(metadata.digest);
-        let layout = self.layout.clone();
-        let contents = run_blocking(move || Contents::read(&layout, metadata, |_, _| Ok(()))).await?;
+        let contents = Contents::read(self.storage, metadata).await?;
         self.list(metadata, &contents);
-        let (layout, writer, verify) = (self.layout.clone(), self.writer.clone(), self.verify);
-        let (contents, lost, to_copy) = run_blocking(move || {
-            let is_there = |file| !verify && layout.has(file);
-            let add = |file, bytes: &[u8]| if is_there(file) { Ok(()) } else { writer.add(file, bytes) };
-            // A second pass, so that the files are listed even if writing a manifest fills the disk.
-            Contents::read(&layout, metadata, add)?;
-            let to_copy: Vec<Blob> = contents.blobs.iter().copied().filter(|blob| !is_there(*blob)).collect();
-            let lost = contents.find_lost(&layout);
-            Ok::<_, Failure>((contents, lost, to_copy))
-        })
-        .await?;
+        let stored = self.storage.blobs().await?;
+        let exists = |file: &Blob| stored.get(&file.digest) == Some(&file.size);
+        let is_wanted = |file: &Blob| self.verify || !exists(file);
+        let manifests = contents.manifest_files().filter(is_wanted).map(|file| (file.digest, exists(&file)));
+        self.manifests(metadata, manifests.collect()).await?;
+        let to_copy: Vec<Blob> = contents.blobs.iter().copied().filter(is_wanted).collect();
+        let lost = contents.find_lost(self.storage).await?;
         drop(at_work);
         let bar = progress::of_bytes("blobs", &to_copy);
-        let sizes =
-            concurrently(to_copy, async |blob| self.blob(blob, progress::of_one_file(&bar)).await).await?;
+        let sizes = concurrently(to_copy, async |blob| self.blob(blob, exists(&blob), &bar).await).await?;
         Ok(Copied { metadata, contents, lost, amount: sizes.into_iter().flatten().collect() })
     }
 
     /// Returns the additional free space that the files in `needed` require, in bytes.
     pub(super) async fn missing_space(&self) -> u64 {
-        let (writer, needed) = (self.writer.clone(), self.needed.borrow().clone());
-        run_blocking(move || writer.missing_space(&needed)).await
+        let (disk, needed) = (self.writer.disk().cloned(), self.needed.borrow().clone());
+        run_blocking(move || disk.map_or(0, |disk| disk.missing_space(&needed))).await
     }
 
     fn list(&self, metadata: Blob, contents: &Contents) {
@@ -89,44 +88,71 @@ impl Copier<'_> {
     async fn list_without_storing(&self) -> Result<(), Failure> {
         let (mut contents, mut reader) = (Contents::default(), Reader::default());
         let (mut hasher, mut size) = (Hasher::new(Algorithm::Sha256), 0);
-        let unreadable = |why| Failure::Failed(format!("failed to read the cluster's metadata: {why}"));
-        let read = |piece: &[u8]| {
-            hasher.update(piece);
-            size += piece.len() as u64;
-            reader.push(piece, |item| contents.add(item)).map_err(unreadable)
-        };
-        self.client.download(DownloadMetadata { id: self.hold.to_owned() }, read).await?;
+        let mut chunks = self.download_metadata().await?;
+        while let Some(chunk) = chunks.try_next().await? {
+            hasher.update(&chunk);
+            size += chunk.len() as u64;
+            reader.push(&chunk, |item| contents.add(item)).map_err(unreadable)?;
+        }
         reader.finish().map_err(unreadable)?;
         self.list(Blob { digest: hasher.finish(), size }, &contents);
         Ok(())
     }
 
-    async fn metadata(&self) -> Result<Blob, Failure> {
-        let mut file = self.writer.begin_new()?;
-        self.client
-            .download(DownloadMetadata { id: self.hold.to_owned() }, |piece| Ok(file.append(piece)?))
-            .await?;
-        Ok(run_blocking(move || file.finish()).await?)
+    async fn download_metadata(&self) -> Result<Download<'_>, Failure> {
+        self.client.download(DownloadMetadata { id: self.hold.to_owned() }).await
     }
 
-    async fn blob(&self, blob: Blob, mut on_progress: impl FnMut(u64)) -> Result<Option<u64>, Failure> {
-        let mut fetch_rest = async |partial: &mut PartialBlob| {
-            // The connection may have broken after the last byte.
-            if !partial.needs_more() {
-                return Ok(());
-            }
-            let rest = DownloadBlob { digest: blob.digest.to_string(), from: partial.written() };
-            let append = |piece: &[u8]| {
-                partial.append(piece)?;
-                on_progress(partial.written());
-                Ok(())
+    /// Extracts the `wanted` manifests from the metadata into files. Each comes with whether its file exists.
+    async fn manifests(&self, metadata: Blob, wanted: HashMap<Digest, bool>) -> Result<(), Failure> {
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        let (mut chunks, mut reader) = (read_verified(self.storage, metadata).await?, Reader::default());
+        while let Some(chunk) = chunks.try_next().await? {
+            let mut found = Vec::new();
+            let collect = |item: Item<'_>| {
+                if let Item::Body { digest, bytes } = item
+                    && let Some(exists) = wanted.get(&digest)
+                {
+                    found.push((
+                        Blob { digest, size: bytes.len() as u64 },
+                        *exists,
+                        Bytes::copy_from_slice(bytes),
+                    ));
+                }
             };
-            self.client.download(rest, append).await
+            reader.push(&chunk, collect).map_err(unreadable)?;
+            concurrently(found, async |(file, exists, bytes)| {
+                let open =
+                    move |offset: u64| stream::iter([Ok(bytes.slice(offset as usize..))]).boxed_local();
+                self.writer.add(file, exists, &open).await
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn blob(&self, blob: Blob, exists: bool, bar: &ProgressBar) -> Result<Option<u64>, Failure> {
+        let on_progress = &RefCell::new(progress::of_one_file(bar));
+        let request = |from| {
+            with_retries(async move || {
+                self.client.download(DownloadBlob { digest: blob.digest.to_string(), from }).await
+            })
         };
-        let retried =
-            async |partial: &mut PartialBlob| with_retries(async || fetch_rest(partial).await).await;
-        let copied = download_file(&self.writer, blob, retried).await?;
-        on_progress(blob.size);
+        let open = |mut offset: u64| {
+            let count = move |chunk: &Bytes| {
+                offset += chunk.len() as u64;
+                on_progress.borrow_mut()(offset);
+            };
+            resuming(offset..blob.size, request).inspect_ok(count).boxed_local()
+        };
+        let copied = self.writer.add(blob, exists, &open).await?;
+        on_progress.borrow_mut()(blob.size);
         Ok(copied)
     }
+}
+
+fn unreadable(why: impl std::fmt::Display) -> Failure {
+    Failure::Failed(format!("failed to read the cluster's metadata: {why}"))
 }

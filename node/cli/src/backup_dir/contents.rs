@@ -2,12 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures::TryStreamExt as _;
+use indicatif::ProgressBar;
 use trow_api_spec::image::attachment::Subject;
 use trow_raft_state::backup::{Item, Reader};
 use trow_raft_types::{BackupId, ClusterId, Digest, PushOrder, RepoName, Tag, Visibility};
 
 use super::{BackupDescription, FORMAT};
-use crate::image_layout::{Blob, Entry, Layout, LayoutError};
+use crate::backup_storage::{Storage, file_state, read_verified};
+use crate::image_layout::{Blob, Entry, LayoutError, file_name};
 
 /// The contents of one backup. Cached upstream images are excluded, because their blobs are never backed up.
 #[derive(Debug, Default)]
@@ -59,33 +62,21 @@ struct LostBlob {
 }
 
 impl Contents {
-    /// Reads and verifies the file `metadata`. Calls `on_manifest` once for each manifest, with its bytes.
+    /// Reads and verifies the file `metadata`.
     ///
     /// # Errors
-    /// Fails if the file is missing, corrupt or from a later version, or if `on_manifest` fails.
-    pub fn read(
-        layout: &Layout,
-        metadata: Blob,
-        mut on_manifest: impl FnMut(Blob, &[u8]) -> Result<(), LayoutError>,
-    ) -> Result<Contents, LayoutError> {
-        let (mut contents, mut reader) = (Contents::default(), Reader::default());
-        let (mut rows, mut manifests) = (Ok(()), Ok(()));
-        layout.verify(metadata, |piece| {
-            if rows.is_ok() {
-                rows = reader.push(piece, |item| match item {
-                    Item::Body { digest, bytes }
-                        if manifests.is_ok() && contents.manifest_sizes.contains_key(&digest) =>
-                    {
-                        manifests = on_manifest(Blob { digest, size: bytes.len() as u64 }, bytes);
-                    }
-                    item => contents.add(item),
-                });
-            }
-        })?;
+    /// Fails if the file is missing, corrupt or from a later version.
+    pub async fn read(storage: &dyn Storage, metadata: Blob) -> Result<Contents, LayoutError> {
+        let (mut contents, mut reader, mut rows) = (Contents::default(), Reader::default(), Ok(()));
+        let mut chunks = read_verified(storage, metadata).await?;
+        // Read to the end even after an invalid row, because a wrong digest is the more useful error.
+        while let Some(chunk) = chunks.try_next().await? {
+            rows = rows.and_then(|()| reader.push(&chunk, |item| contents.add(item)));
+        }
         rows.and_then(|()| reader.finish())
-            .map_err(|why| LayoutError::invalid(&layout.path(&metadata.digest), why))?;
+            .map_err(|why| LayoutError::invalid(&storage.path(&file_name(&metadata.digest)), why))?;
         contents.links.clear();
-        manifests.map(|()| contents)
+        Ok(contents)
     }
 
     /// Adds the next item of the metadata.
@@ -142,12 +133,15 @@ impl Contents {
         self.lost.iter().map(|(&digest, lost)| Blob { digest, size: lost.size })
     }
 
-    /// Looks for the lost blobs in `layout`, and verifies those that it finds.
-    pub fn find_lost(&self, layout: &Layout) -> LostBlobs {
-        let (found, absent): (Vec<Blob>, _) =
-            self.lost_blobs().partition(|blob| layout.verify(*blob, |_| ()).is_ok());
+    /// Looks for the lost blobs in `storage`, and verifies those that it finds.
+    pub async fn find_lost(&self, storage: &dyn Storage) -> Result<LostBlobs, LayoutError> {
+        let (mut found, mut absent) = (Vec::new(), Vec::new());
+        for blob in self.lost_blobs() {
+            let is_intact = file_state(storage.verify(blob, &ProgressBar::hidden()).await)?.is_ok();
+            if is_intact { &mut found } else { &mut absent }.push(blob);
+        }
         let missing = absent.iter().map(|blob| blob.digest).filter(|digest| self.lost[digest].is_used);
-        LostBlobs { found, missing: missing.collect() }
+        Ok(LostBlobs { found, missing: missing.collect() })
     }
 
     /// Returns the files of all manifests, and of all blobs that were not lost.

@@ -1,13 +1,11 @@
 //! The file that describes one backup.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use trow_raft_disk::atomic_file;
 use trow_raft_types::{BackupId, ClusterId, Digest};
 
-use crate::image_layout::{Blob, LayoutError, read_json};
+use crate::image_layout::Blob;
 
 /// The backup format version that this binary writes.
 pub const FORMAT: u32 = 1;
@@ -51,18 +49,14 @@ pub struct BackupDescription {
 }
 
 impl BackupDescription {
-    pub(super) fn read(path: &Path) -> Result<BackupDescription, LayoutError> {
-        let found: serde_json::Value = read_json(path)?;
+    pub(super) fn parse(json: &[u8]) -> Result<BackupDescription, String> {
+        let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
+        let found: serde_json::Value = serde_json::from_slice(json).map_err(|why| why.to_string())?;
         if let Some(format) = found["format"].as_u64().filter(|format| *format > FORMAT.into()) {
-            let why =
-                format!("backup format {format} is newer than the supported format {FORMAT}; upgrade Trow");
-            return Err(LayoutError::invalid(path, why));
+            return Err(format!(
+                "backup format {format} is newer than the supported format {FORMAT}; upgrade Trow"
+            ));
         }
-        serde_json::from_value(found).map_err(|why| LayoutError::invalid(path, why))
-    }
-
-    pub(super) fn write(&self, dir: &Path, name: &str) -> Result<(), LayoutError> {
-        let write = || atomic_file::write(dir, name, &serde_json::to_vec_pretty(self)?);
-        write().map_err(LayoutError::io(&dir.join(name)))
+        serde_json::from_value(found).map_err(|why| why.to_string())
     }
 }

@@ -10,20 +10,20 @@
 //! The file of a blob that the cluster has lost is needed by every backup that lists the blob.
 
 use std::collections::{BTreeMap, HashSet};
-use std::fs;
-use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use trow_api_admin::types::backup::ClusterHistory;
-use trow_raft_disk::atomic_file;
 use trow_raft_types::{ClusterId, Digest};
 
-use super::{BackupDescription, BackupDir, Contents, DESCRIPTIONS};
-use crate::image_layout::{LayoutError, LayoutWriter, read_json};
+use super::{BackupDescription, BackupDir, Contents};
+use crate::backup_storage::{DESCRIPTIONS, Storage, Writer, file_state};
+use crate::failure::Failure;
+use crate::image_layout::LayoutError;
 
 /// The file of running grace periods, next to the descriptions. If it is lost, every grace period restarts.
 const PENDING: &str = "pending-deletion.json";
+/// The number of files deleted after each check of the lock. S3 deletes up to this many in one request.
+const BATCH: usize = 1000;
 
 /// The parameters for pruning.
 pub struct PruneOptions {
@@ -52,17 +52,19 @@ pub struct PruneResult {
 }
 
 impl BackupDir {
-    /// Deletes all but the newest `keep` backups, and the files that no remaining backup needs.
+    /// Deletes all but the newest `keep` backups, and the files that no remaining backup needs. `check_lock`
+    /// is called before each batch of deletions, and fails if another writer may have started.
     ///
     /// # Errors
     /// Fails on an I/O error, or if one of the newest backups is unreadable. In that case nothing is deleted,
     /// because the files that it needs are unknown.
-    pub fn prune(
+    pub async fn prune(
         &self,
-        _only_writer: &LayoutWriter,
+        writer: &dyn Writer,
         pruning: PruneOptions,
-    ) -> Result<PruneResult, LayoutError> {
-        let (names, layout, descriptions) = (self.names()?, self.layout(), self.dir.join(DESCRIPTIONS));
+        check_lock: &impl AsyncFn() -> Result<(), Failure>,
+    ) -> Result<PruneResult, Failure> {
+        let names = self.names().await?;
         let (old, newest) = names.split_at(names.len().saturating_sub(pruning.keep));
         let (mut needed, mut deleted_by_cluster) = (HashSet::<Digest>::new(), HashSet::<Digest>::new());
         match pruning.is_finished {
@@ -72,15 +74,15 @@ impl BackupDir {
         // Only a readable backup is evidence for earlier ones.
         let mut later = Vec::new();
         for name in newest {
-            let (description, files) = self.read_files(name)?;
+            let (description, files) = self.read_files(name).await?;
             needed.extend(files);
             later.push(description);
         }
 
-        let mut grace = Grace::load(&descriptions, pruning.history.as_ref());
+        let mut grace = Grace::load(&*self.storage, pruning.history.as_ref()).await?;
         let (mut pruned, mut retains_unreadable) = (PruneResult::default(), false);
         for name in old.iter().rev() {
-            let (description, files) = self.read_files(name).ok().unzip();
+            let (description, files) = file_state(self.read_files(name).await)?.ok().unzip();
             let is_continued = |backup| is_superseded(name, backup, &later, pruning.history.as_ref());
             if description.as_ref().is_some_and(is_continued) || grace.has_expired(name) {
                 deleted_by_cluster.extend(files.unwrap_or_default());
@@ -97,36 +99,38 @@ impl BackupDir {
             deleted_by_cluster.clear();
         }
 
-        let mut unneeded = layout.digests()?;
+        let mut unneeded: Vec<Digest> = self.storage.blobs().await?.into_keys().collect();
         unneeded.retain(|digest| !needed.contains(digest));
         let (deletable, unknown): (Vec<Digest>, _) = unneeded.into_iter().partition(|digest| {
             deleted_by_cluster.contains(digest) || grace.has_expired(&digest.to_string())
         });
-        let space = |digest: &Digest| {
-            layout.path(digest).metadata().map_or(0, |file| file.len().max(file.blocks() * 512))
-        };
-        if !pruned.removed.is_empty() && deletable.iter().map(space).sum::<u64>() < pruning.must_free {
-            return self.prune(_only_writer, PruneOptions { keep: usize::MAX, ..pruning });
+        if !pruned.removed.is_empty()
+            && pruning.must_free > 0
+            && writer.disk_usage(&deletable) < pruning.must_free
+        {
+            return Box::pin(self.prune(writer, PruneOptions { keep: usize::MAX, ..pruning }, check_lock))
+                .await;
         }
         pruned.unknown_files = unknown.len() as u64;
         for name in &pruned.removed {
-            atomic_file::remove(&descriptions, &format!("{name}.json"))
-                .map_err(LayoutError::io(&descriptions))?;
+            check_lock().await?;
+            writer.remove(&format!("{name}.json")).await?;
         }
-        for path in deletable.iter().map(|digest| layout.path(digest)) {
-            fs::remove_file(&path).map_err(LayoutError::io(&path))?;
+        for batch in deletable.chunks(BATCH) {
+            check_lock().await?;
+            writer.remove_blobs(batch).await?;
         }
         // If this fails, as on a full disk, the grace periods restart with the next run.
-        if grace.save(&descriptions).is_err() {
-            let _ = atomic_file::remove(&descriptions, PENDING);
+        if grace.save(writer).await.is_err() {
+            let _ = writer.remove(PENDING).await;
         }
         Ok(pruned)
     }
 
     /// Returns a backup's description, and every file that restoring it would use if present.
-    fn read_files(&self, name: &str) -> Result<(BackupDescription, Vec<Digest>), LayoutError> {
-        let description = self.read(name)?.description;
-        let contents = Contents::read(&self.layout(), description.metadata, |_, _| Ok(()))?;
+    async fn read_files(&self, name: &str) -> Result<(BackupDescription, Vec<Digest>), LayoutError> {
+        let description = self.read(name).await?.description;
+        let contents = Contents::read(&*self.storage, description.metadata).await?;
         let files = contents.files().chain(contents.lost_blobs()).chain([description.metadata]);
         Ok((description, files.map(|file| file.digest).collect()))
     }
@@ -162,11 +166,15 @@ struct Grace<'h> {
 }
 
 impl<'h> Grace<'h> {
-    fn load(dir: &Path, history: Option<&'h ClusterHistory>) -> Grace<'h> {
-        let pending: Pending = read_json(&dir.join(PENDING)).unwrap_or_default();
+    async fn load(
+        storage: &dyn Storage,
+        history: Option<&'h ClusterHistory>,
+    ) -> Result<Grace<'h>, LayoutError> {
+        let json = file_state(storage.read(&format!("{DESCRIPTIONS}/{PENDING}")).await)?.unwrap_or_default();
+        let pending: Pending = serde_json::from_slice(&json).unwrap_or_default();
         let has_same_clock = history.is_some_and(|history| history.cluster_id == pending.cluster_id);
         let earlier = if has_same_clock { pending.since_ms } else { BTreeMap::new() };
-        Grace { history, earlier, running: BTreeMap::new() }
+        Ok(Grace { history, earlier, running: BTreeMap::new() })
     }
 
     /// Returns whether the grace period of `item` has expired. Starts it now if no earlier run has.
@@ -180,13 +188,13 @@ impl<'h> Grace<'h> {
         is_over
     }
 
-    fn save(self, dir: &Path) -> std::io::Result<()> {
+    async fn save(self, writer: &dyn Writer) -> Result<(), LayoutError> {
         match self.history.filter(|_| !self.running.is_empty()) {
             Some(history) => {
                 let pending = Pending { cluster_id: history.cluster_id, since_ms: self.running };
-                atomic_file::write(dir, PENDING, &serde_json::to_vec(&pending)?)
+                writer.write(PENDING, serde_json::to_vec(&pending).expect("all keys are strings")).await
             }
-            None => atomic_file::remove(dir, PENDING),
+            None => writer.remove(PENDING).await,
         }
     }
 }

@@ -6,35 +6,40 @@
 use trow_raft_types::command::DATA_SAFETY_LEVEL;
 
 use super::{BackupDescription, BackupDir, Contents};
+use crate::backup_storage::file_state;
+use crate::image_layout::LayoutError;
 
 impl BackupDir {
     /// Returns the `earlier` backups, oldest first, that have changes which the cluster of `new` has lost.
-    pub(super) fn rolled_back(
+    pub(super) async fn rolled_back(
         &self,
         earlier: &[String],
         new: &BackupDescription,
         contents: &Contents,
-    ) -> Vec<String> {
+    ) -> Result<Vec<String>, LayoutError> {
         let mut found = Vec::new();
-        for backup in earlier.iter().rev().filter_map(|name| self.read(name).ok()) {
+        for name in earlier.iter().rev() {
+            let Ok(backup) = file_state(self.read(name).await)? else { continue };
             let old = backup.description;
             // Only the first backup after a rollback can detect it, so each backup repeats the list.
             found.extend(old.rolled_back.iter().cloned());
             if old.cluster_id != new.cluster_id
-                || (old.log_id <= new.log_id && !self.is_forgotten(&old, contents))
+                || (old.log_id <= new.log_id && !self.is_forgotten(&old, contents).await?)
             {
                 break;
             }
             found.push(backup.name);
         }
-        earlier.iter().filter(|name| found.contains(name)).cloned().collect()
+        Ok(earlier.iter().filter(|name| found.contains(name)).cloned().collect())
     }
 
     /// Returns whether the cluster, as of `now`, lacks the record of this backup's success or of an earlier one's.
-    fn is_forgotten(&self, backup: &BackupDescription, now: &Contents) -> bool {
-        let Ok(then) = Contents::read(&self.layout(), backup.metadata, |_, _| Ok(())) else { return false };
+    async fn is_forgotten(&self, backup: &BackupDescription, now: &Contents) -> Result<bool, LayoutError> {
+        let Ok(then) = file_state(Contents::read(&*self.storage, backup.metadata).await)? else {
+            return Ok(false);
+        };
         let was_recorded = backup.level >= DATA_SAFETY_LEVEL && backup.lost_blobs.is_empty();
-        now.previous_backup_at < then.previous_backup_at
-            || (was_recorded && now.previous_backup_at == then.previous_backup_at)
+        Ok(now.previous_backup_at < then.previous_backup_at
+            || (was_recorded && now.previous_backup_at == then.previous_backup_at))
     }
 }

@@ -25,7 +25,7 @@ use super::{Client, STREAM_MAX, Server};
 use crate::failure::Failure;
 
 /// The delays between attempts, in seconds.
-const RETRY_DELAYS: [u64; 3] = [1, 2, 4];
+pub const RETRY_DELAYS: [u64; 3] = [1, 2, 4];
 
 /// The flags that say which registry to call, and as whom.
 #[derive(Debug, Args)]

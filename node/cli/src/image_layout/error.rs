@@ -48,6 +48,9 @@ pub enum LayoutError {
     /// A file has an invalid format.
     #[error("{0} is not valid: {1}")]
     Invalid(PathBuf, String),
+    /// A request to an object store failed. This says nothing about the state of the file.
+    #[error("{0}: {1}")]
+    Remote(PathBuf, String),
     /// An I/O operation failed.
     #[error("{0}: {1}; check the path, its permissions and the disk")]
     Io(PathBuf, io::Error),
@@ -65,6 +68,11 @@ impl LayoutError {
             io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => LayoutError::Missing(path.to_owned()),
             _ => LayoutError::Io(path.to_owned(), error),
         }
+    }
+
+    /// Returns the error for a file that has `size` bytes instead of `expected`.
+    pub fn wrong_size(path: PathBuf, size: u64, expected: u64) -> Self {
+        LayoutError::Corrupt(path, format!("it has {size} bytes instead of {expected}"))
     }
 
     /// Returns the error for a file with an invalid format.

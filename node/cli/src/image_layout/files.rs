@@ -87,7 +87,7 @@ impl Files {
 }
 
 /// Parses a JSON file, which may start with a byte order mark.
-pub(super) fn parse_json<T: DeserializeOwned>(file: Content) -> Result<T, LayoutError> {
+fn parse_json<T: DeserializeOwned>(file: Content) -> Result<T, LayoutError> {
     const BOM: &[u8] = "\u{feff}".as_bytes();
     let (path, mut file) = (file.path.clone(), BufReader::new(file));
     if file.fill_buf().map_err(LayoutError::io(&path))?.starts_with(BOM) {

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use trow_raft_types::limits::MANIFEST_MAX;
 use trow_raft_types::{Algorithm, Digest, Hasher};
 
-use super::files::{Files, parse_json};
+use super::files::Files;
 use super::index::Index;
 use super::{
     Blob, BlobList, Content, Entry, EntryName, INDEX, LayoutError, MARKER, Manifest, OMITTED, UNFINISHED,
@@ -167,7 +167,7 @@ impl Layout {
         let file = self.content(&blob.digest)?;
         let (path, size) = (file.path.clone(), file.size());
         if size != blob.size {
-            return Err(LayoutError::Corrupt(path, format!("it has {size} bytes instead of {}", blob.size)));
+            return Err(LayoutError::wrong_size(path, size, blob.size));
         }
         let mut hasher = Hasher::new(blob.digest.algorithm());
         hash(file, &mut hasher, on_piece).map_err(LayoutError::io(&path))?;
@@ -213,14 +213,7 @@ pub(super) fn hash(file: impl Read, hasher: &mut Hasher, mut on_piece: impl FnMu
     Ok(())
 }
 
-fn file_name(digest: &Digest) -> String {
+/// Returns the name of the file with this digest, relative to the layout.
+pub(crate) fn file_name(digest: &Digest) -> String {
     format!("blobs/{}/{}", digest.algorithm().as_str(), digest.hex())
-}
-
-/// Reads a JSON file.
-///
-/// # Errors
-/// Fails if the file is missing or invalid.
-pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, LayoutError> {
-    parse_json(Content::open(path)?)
 }

@@ -17,7 +17,7 @@ use trow_api_oci::Blobs as _;
 use trow_blobs::ClusterBlobs;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::backup;
-use trow_raft_types::command::{BACKUP_LEVEL, DATA_SAFETY_LEVEL};
+use trow_raft_types::command::{BACKUP_LEVEL, DATA_SAFETY_LEVEL, REPLICATION_LEVEL};
 use trow_raft_types::{BackupId, Command, Digest, Outcome, Rejection};
 
 use super::error::AdminError;
@@ -26,12 +26,24 @@ use super::metadata::{READ_BEFORE_WRITE_TIMEOUT, commit};
 /// The interval at which a metadata stream checks its hold while the client is not reading.
 const HOLD_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const CHUNK_SIZE: usize = 256 << 10;
+/// The maximum length of a destination, in bytes.
+const DESTINATION_MAX: usize = 2048;
 
 pub(super) async fn begin(
     metadata: &Metadata,
     actor: &str,
     grace: Duration,
+    destination: Option<String>,
 ) -> Result<BeginBackupResponse, AdminError> {
+    if let Some(destination) = &destination {
+        if !(1..=DESTINATION_MAX).contains(&destination.len()) || destination.contains(char::is_control) {
+            let why =
+                format!("a destination must have 1 to {DESTINATION_MAX} bytes and no control characters");
+            return Err(AdminError::BadRequest(why));
+        }
+        let unsupported = |why| AdminError::Conflict(format!("failed to lock {destination}: {why}"));
+        metadata.check_level(REPLICATION_LEVEL).map_err(unsupported)?;
+    }
     let (id, view) = (BackupId(rand::random()), metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?);
     let (replaced, restored, time_ms) = (view.replaced()?, view.restored()?, view.time()?);
     let earlier = replaced.iter().map(|(cluster, _)| *cluster).chain(restored.map(|(cluster, _)| cluster));
@@ -45,15 +57,19 @@ pub(super) async fn begin(
     });
     let lost_blobs = view.lost_count()?;
     drop(view);
-    change_hold(metadata, actor, Command::HoldForBackup { backup: id, renew: false }).await?;
+    let hold = Command::HoldForBackup { backup: id, renew: false, destination: destination.clone() };
+    change_hold(metadata, actor, hold).await?;
     tracing::info!(backup = %id, "backup started");
-    Ok(BeginBackupResponse { id, clusters, history, lost_blobs })
+    Ok(BeginBackupResponse { id, clusters, history, lost_blobs, destination })
 }
 
 pub(super) async fn list_holds(metadata: &Metadata) -> Result<BackupHoldList, AdminError> {
-    let holds = metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?.backup_holds()?;
-    let hold = |(id, left): (BackupId, Duration)| BackupHold { id, expires_in_ms: left.as_millis() as u64 };
-    Ok(BackupHoldList { holds: holds.into_iter().map(hold).collect() })
+    let (view, mut holds) = (metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?, Vec::new());
+    for (id, left) in view.backup_holds()? {
+        let destination = view.backup_destination(id)?;
+        holds.push(BackupHold { id, expires_in_ms: left.as_millis() as u64, destination });
+    }
+    Ok(BackupHoldList { holds })
 }
 
 /// Records that a backup is complete and durable. Does nothing below the required feature level.
@@ -70,7 +86,7 @@ pub(super) async fn record_success(
 }
 
 pub(super) async fn renew(metadata: &Metadata, actor: &str, backup: BackupId) -> Result<(), AdminError> {
-    change_hold(metadata, actor, Command::HoldForBackup { backup, renew: true }).await
+    change_hold(metadata, actor, Command::HoldForBackup { backup, renew: true, destination: None }).await
 }
 
 pub(super) async fn end(metadata: &Metadata, actor: &str, backup: BackupId) -> Result<(), AdminError> {
@@ -86,6 +102,9 @@ async fn change_hold(metadata: &Metadata, actor: &str, command: Command) -> Resu
     match metadata.propose(actor, command).await?.outcome {
         Outcome::Done => Ok(()),
         Outcome::Rejected(Rejection::NotFound) => Err(hold_not_found()),
+        Outcome::Rejected(Rejection::InUse) => {
+            Err(AdminError::Conflict("another backup is writing to this destination".to_owned()))
+        }
         Outcome::Rejected(refusal) => {
             Err(AdminError::Conflict(format!("failed to update the backup hold: {refusal}")))
         }

@@ -232,7 +232,8 @@ fn storage(routes: &mut Routes) {
 fn backups(routes: &mut Routes) {
     routes.tag("Backup and recovery");
     routes.add(async |r: Request<BeginBackup>| {
-        r.audited(("backup", "started"), backup::begin(&r.admin.metadata, r.actor(), r.admin.images.grace()))
+        let (grace, destination) = (r.admin.images.grace(), r.parameters()?.destination);
+        r.audited(("backup", "started"), backup::begin(&r.admin.metadata, r.actor(), grace, destination))
             .await
     });
     routes.add(async |r: Request<ListBackupHolds>| backup::list_holds(&r.admin.metadata).await);

@@ -15,7 +15,13 @@ use crate::writer::Writer;
 use trow_raft_types::name::STAGING_REPO;
 
 /// Applies `HoldForBackup`.
-pub(super) fn hold(writer: &mut Writer<'_>, cx: &Context<'_>, backup: BackupId, renew: bool) -> Effect {
+pub(super) fn hold(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    backup: BackupId,
+    renew: bool,
+    destination: Option<&str>,
+) -> Effect {
     let lasting = writer.backups()?;
     if renew && !lasting.contains(&backup) {
         return Ok(Err(Rejection::NotFound));
@@ -23,12 +29,19 @@ pub(super) fn hold(writer: &mut Writer<'_>, cx: &Context<'_>, backup: BackupId, 
     if !renew && lasting.len() as u64 >= BACKUPS_MAX {
         return Ok(Err(Rejection::TooMany { limit: BACKUPS_MAX }));
     }
+    for other in lasting.iter().filter(|_| destination.is_some() && !renew) {
+        if writer.backup_destination(*other)?.as_deref() == destination {
+            return Ok(Err(Rejection::InUse));
+        }
+    }
+    let destination = if renew { writer.backup_destination(backup)? } else { destination.map(str::to_owned) };
     for id in writer.suffixes(Table::Backup, &[])? {
         if !lasting.iter().any(|lasts| key::index(lasts.0) == *id) {
             writer.remove(Table::Backup, &id)?;
         }
     }
-    writer.set_number(Table::Backup, &key::index(backup.0), cx.time.saturating_add(BACKUP_HOLD))?;
+    let row = key::numbered(cx.time.saturating_add(BACKUP_HOLD), destination.unwrap_or_default().as_bytes());
+    writer.put(Table::Backup, &key::index(backup.0), &row)?;
     Ok(Ok(cx.index))
 }
 

@@ -20,7 +20,7 @@ fn cluster() -> Bench {
 }
 
 fn hold(renew: bool) -> Command {
-    Command::HoldForBackup { backup: BackupId(1), renew }
+    Command::HoldForBackup { backup: BackupId(1), renew, destination: None }
 }
 
 fn step(by: u64, step: RestoreStep) -> Command {

@@ -71,10 +71,16 @@ impl View {
     pub fn backup_holds(&self) -> Result<Vec<(BackupId, Duration)>, StateError> {
         let now = self.time()?;
         let left = |backup: BackupId| {
-            let expires_at = self.rows.number(Table::Backup, &key::index(backup.0))?;
+            let row = self.rows.get(Table::Backup, &key::index(backup.0))?.unwrap_or_default();
+            let (expires_at, _) = key::split_number(&row).unwrap_or_default();
             Ok((backup, Duration::from_millis(expires_at.saturating_sub(now))))
         };
         self.backups()?.into_iter().map(left).collect()
+    }
+
+    /// Returns the destination that a backup's hold locks, if any.
+    pub fn backup_destination(&self, backup: BackupId) -> Result<Option<String>, StateError> {
+        self.rows.backup_destination(backup)
     }
 
     /// Returns the completion time of the last successful backup, in Unix milliseconds.

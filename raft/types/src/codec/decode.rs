@@ -133,7 +133,11 @@ pub(super) fn command(coded: Coded) -> Decoded<Command> {
         },
         Coded::SetDue(it) => Command::SetDue { add: pins(&it.add)?, remove: pins(&it.remove)? },
         Coded::DeleteDue(it) => Command::DeleteDue { references: pins(&it.references)?, planned: it.planned },
-        Coded::HoldForBackup(it) => Command::HoldForBackup { backup: BackupId(it.backup), renew: it.renew },
+        Coded::HoldForBackup(it) => Command::HoldForBackup {
+            backup: BackupId(it.backup),
+            renew: it.renew,
+            destination: it.destination,
+        },
         Coded::RecordBackup(_) => Command::RecordBackup,
         Coded::EndBackup(it) => Command::EndBackup { backup: BackupId(it.backup) },
         Coded::SetRestoring(it) => {

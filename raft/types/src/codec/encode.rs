@@ -172,9 +172,11 @@ pub(super) fn command(command: &Command) -> Coded {
         Command::DeleteDue { references, planned } => {
             Coded::DeleteDue(proto::DeleteDue { references: pins(references), planned: *planned })
         }
-        Command::HoldForBackup { backup, renew } => {
-            Coded::HoldForBackup(proto::HoldForBackup { backup: backup.0, renew: *renew })
-        }
+        Command::HoldForBackup { backup, renew, destination } => Coded::HoldForBackup(proto::HoldForBackup {
+            backup: backup.0,
+            renew: *renew,
+            destination: destination.clone(),
+        }),
         Command::RecordBackup => Coded::RecordBackup(proto::Nothing {}),
         Command::EndBackup { backup } => Coded::EndBackup(proto::EndBackup { backup: backup.0 }),
         Command::SetRestoring { node, step } => {

@@ -120,7 +120,7 @@ fn commands() -> Vec<Command> {
         Command::SetRunning { set: vec![running(None)], remove: vec![running(Some(0))], is_complete: true },
         Command::SetDue { add: pins(), remove: vec![] },
         Command::DeleteDue { references: pins(), planned: 9 },
-        Command::HoldForBackup { backup: crate::id::BackupId(7), renew: true },
+        Command::HoldForBackup { backup: crate::id::BackupId(7), renew: true, destination: None },
         Command::RecordBackup,
         Command::EndBackup { backup: crate::id::BackupId(7) },
         Command::SetRestoring { node: NodeId(1), step: crate::command::RestoreStep::Finish },

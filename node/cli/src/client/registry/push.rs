@@ -1,11 +1,10 @@
 //! Writing to a registry: blobs, manifests and tags. All operations are idempotent.
 
-use std::io::{self, Read as _};
 use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{Stream, TryStreamExt as _, stream};
+use futures::TryStreamExt as _;
 use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
 use reqwest::{Body, Method, StatusCode};
 use tokio::sync::watch;
@@ -16,10 +15,8 @@ use trow_raft_types::{RepoName, SourceOrder, Tag, Visibility};
 
 use super::{Registry, below_v2, header, invalid_response, with_retries};
 use crate::failure::Failure;
-use crate::image_layout::{Blob, Content, Layout, Manifest};
+use crate::image_layout::{Blob, BlobSource, Manifest};
 
-/// The size of each file read, in bytes.
-const CHUNK_SIZE: usize = 256 << 10;
 /// The timeout for an upload without progress. After its last byte, several nodes sync it to disk.
 const STALL_MAX: Duration = Duration::from_secs(300);
 
@@ -36,13 +33,13 @@ pub struct ManifestOptions<'a> {
 }
 
 impl Registry {
-    /// Pushes a blob to `repo`. Returns true if it was uploaded from `layout`, or false if it was mounted.
+    /// Pushes a blob to `repo`. Returns true if it was uploaded from `source`, or false if it was mounted.
     /// `on_progress` receives the number of bytes sent.
     pub async fn push_blob(
         &self,
         repo: &RepoName,
         blob: Blob,
-        layout: &Layout,
+        source: &dyn BlobSource,
         mut on_progress: impl FnMut(u64),
     ) -> Result<bool, Failure> {
         let algorithm = blob.digest.algorithm().as_str();
@@ -54,7 +51,7 @@ impl Registry {
             }
             let session = header(&reply, "location").and_then(below_v2);
             let session = session.ok_or_else(|| invalid_response(&reply, "missing Location header"))?;
-            let uploaded = self.upload(Method::PUT, session, blob, layout, &mut on_progress).await;
+            let uploaded = self.upload(Method::PUT, session, blob, source, &mut on_progress).await;
             if uploaded.is_err() {
                 // Frees the space now. If this fails too, the session expires.
                 let _ = self.send(self.request(Method::DELETE, session)).await;
@@ -81,11 +78,11 @@ impl Registry {
         &self,
         repo: &RepoName,
         blob: Blob,
-        layout: &Layout,
+        source: &dyn BlobSource,
         mut on_progress: impl FnMut(u64),
     ) -> Result<(), Failure> {
         let uploads = format!("{repo}/blobs/uploads/");
-        with_retries(async || self.upload(Method::POST, &uploads, blob, layout, &mut on_progress).await).await
+        with_retries(async || self.upload(Method::POST, &uploads, blob, source, &mut on_progress).await).await
     }
 
     /// Removes a blob from `repo`. The registry rejects that while a manifest there uses it.
@@ -98,11 +95,13 @@ impl Registry {
         method: Method,
         session: &str,
         blob: Blob,
-        layout: &Layout,
+        source: &dyn BlobSource,
         mut on_progress: impl FnMut(u64),
     ) -> Result<(), Failure> {
         let (count, mut sent) = watch::channel(0);
-        let pieces = chunks(layout.content(&blob.digest)?)
+        let pieces = source
+            .open_blob(blob)
+            .await?
             .inspect_ok(move |piece| count.send_modify(|sent| *sent += piece.len() as u64));
         let separator = if session.contains('?') { '&' } else { '?' };
         let request = self
@@ -155,16 +154,4 @@ impl Registry {
         }
         Ok(reply.headers().contains_key(PUSH_ORDER))
     }
-}
-
-/// Reads a file on the blocking thread pool.
-fn chunks(file: Content) -> impl Stream<Item = io::Result<Bytes>> {
-    stream::try_unfold(file, async |mut file| {
-        let read = move || {
-            let mut chunk = vec![0; file.size().min(CHUNK_SIZE as u64) as usize];
-            file.read_exact(&mut chunk)?;
-            Ok((!chunk.is_empty()).then(|| (chunk.into(), file)))
-        };
-        tokio::task::spawn_blocking(read).await?
-    })
 }
