@@ -39,8 +39,12 @@ def urls(ports: list[int]) -> str:
 
 
 @contextmanager
-def start_trow(name: str, binary: str, directory: Path, port: int, nodes: int, log: str = "info") -> Iterator[Registry]:
-    command = [binary, "dev", "--output", "json", "--log", log, "--nodes", str(nodes)]
+def start_trow(
+    name: str, binary: str, directory: Path, port: int, nodes: int, log: str = "info", settings: str = ""
+) -> Iterator[Registry]:
+    config_file = directory / f"{name}.toml"
+    config_file.write_text(settings)
+    command = [binary, "dev", "--output", "json", "--log", log, "--nodes", str(nodes), "--config", str(config_file)]
     command += ["--data-dir", str(directory / name), "--base-port", str(port)]
     log_file = directory / f"{name}.log"
     with log_file.open("w") as errors, subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors) as dev:

@@ -23,6 +23,8 @@ pub enum Values {
     Rule,
     /// The name of a robot, which only administrators choose.
     Robot,
+    /// The name of a replication rule, which only administrators choose.
+    ReplicationRule,
     /// The name of an issuer in the access document.
     Issuer,
     /// The zone of a member.
@@ -55,7 +57,7 @@ pub struct Metric {
 }
 
 use Changes::{Elsewhere, Here, Never};
-use Values::{Build, Host, Issuer, Number, OneOf, Receiver, Robot, Rule, Zone};
+use Values::{Build, Host, Issuer, Number, OneOf, Receiver, ReplicationRule, Robot, Rule, Zone};
 
 const fn metric(
     kind: &'static str,
@@ -242,6 +244,23 @@ pub const METRICS: &[Metric] = &[
     metric("gauge", "trow_events_set_aside", &[("receiver", Receiver)], Elsewhere),
     metric("gauge", "trow_events_waiting_since_timestamp_seconds", &[("receiver", Receiver)], Elsewhere),
     metric("gauge", "trow_kubernetes_silent_since_timestamp_seconds", &[], Elsewhere),
+    metric("gauge", "trow_replication_lag_seconds", &[("rule", ReplicationRule)], Elsewhere),
+    metric("gauge", "trow_replication_max_lag_seconds", &[("rule", ReplicationRule)], Elsewhere),
+    metric("gauge", "trow_replication_rule_held", &[("rule", ReplicationRule)], Elsewhere),
+    metric(
+        "gauge",
+        "trow_replication_queue",
+        &[("rule", ReplicationRule), ("state", OneOf(&["waiting", "failed"]))],
+        Elsewhere,
+    ),
+    metric("counter", "trow_replication_bytes", &[("rule", ReplicationRule)], Elsewhere),
+    metric("counter", "trow_replication_conflicts", &[("rule", ReplicationRule)], Elsewhere),
+    metric(
+        "counter",
+        "trow_replication_relayed",
+        &[("result", OneOf(&["served", "not_found", "failed"]))],
+        Elsewhere,
+    ),
     metric("gauge", "trow_robot_expiry_timestamp_seconds", &[("robot", Robot)], Here),
     metric("gauge", "trow_tls_certificate_expiry_timestamp_seconds", &[], Here),
     metric("counter", "trow_admission_decisions", &[("verdict", VERDICTS), ("rule", Rule)], Here),
@@ -287,6 +306,7 @@ impl Metric {
             Some(Build | Host | Issuer | Receiver) => value.is_empty(),
             Some(Zone) => false,
             Some(Rule) => !is_rule(value),
+            Some(ReplicationRule) => value.is_empty(),
             Some(Robot) => !value.starts_with("robot+"),
             None => true,
         });

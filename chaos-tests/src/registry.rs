@@ -1,5 +1,7 @@
 //! Another registry: Debian's docker-registry, to copy from and to compare with.
 
+mod token_proxy;
+
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -9,6 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use crate::client::Client;
+pub use token_proxy::TokenProxy;
 
 /// A running docker-registry with an empty store; it ends when this is dropped.
 #[derive(Debug)]

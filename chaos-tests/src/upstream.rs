@@ -7,7 +7,9 @@
 //!
 //! Always holds: a request is in the book before it is answered. Never does: take anything from clients.
 
+mod dialect;
 mod guard;
+mod reply;
 mod rule;
 mod seen;
 mod serve;
@@ -21,14 +23,16 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use trow_raft_types::Digest;
 
+pub use dialect::Dialect;
 pub use guard::Guard;
 pub use rule::{Hold, Rule, Twist};
 pub use seen::{Kind, Seen};
+pub(crate) use serve::parts;
 pub use shelf::Object;
 
 use crate::content::Content;
 use crate::image::Image;
-use guard::Tokens;
+pub(crate) use guard::Tokens;
 use seen::Book;
 use shelf::Shelf;
 
@@ -49,6 +53,7 @@ struct Shared {
     rules: Mutex<Vec<Rule>>,
     guard: Mutex<Option<Guard>>,
     tokens: Mutex<Tokens>,
+    dialect: Mutex<Option<Dialect>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -153,6 +158,11 @@ impl Upstream {
     pub fn guard(&self, guard: Option<Guard>) {
         *lock(&self.shared.tokens) = Tokens::default();
         *lock(&self.shared.guard) = guard;
+    }
+
+    /// Imitates another registry from now on.
+    pub fn imitate(&self, dialect: Dialect) {
+        *lock(&self.shared.dialect) = Some(dialect);
     }
 
     /// Every request since the last [`Self::forget`], in the order of arrival.

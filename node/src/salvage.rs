@@ -40,9 +40,12 @@ pub fn write_policies(
     dir: &Path,
 ) -> anyhow::Result<BTreeMap<&'static str, PathBuf>> {
     let mut written = BTreeMap::new();
-    for (command, row) in
-        [("access", view.access()?), ("policy", view.policy()?), ("retention", view.retention()?)]
-    {
+    for (command, row) in [
+        ("access", view.access()?),
+        ("policy", view.policy()?),
+        ("retention", view.retention()?),
+        ("replication", view.replication()?),
+    ] {
         let Some(row) = row.filter(|row| row.revision > after && !row.document.is_empty()) else { continue };
         let name = format!("trow-{command}.yaml");
         atomic_file::write(dir, &name, &row.document)

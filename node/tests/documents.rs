@@ -182,7 +182,10 @@ fn settings() -> BTreeSet<String> {
     for line in sample.lines() {
         let line = line.strip_prefix("# ").unwrap_or(line);
         if let Some(name) = line.strip_prefix('[').and_then(|rest| rest.split(']').next()) {
-            section = name.replace("\"docker.io\"", "<host>").replace("events.flux", "events.<name>");
+            section = name
+                .replace("\"docker.io\"", "<host>")
+                .replace("events.flux", "events.<name>")
+                .replace("remote.old", "remote.<name>");
             keys.insert(section.clone());
         } else if let Some((key, _)) = line.split_once(" = ")
             && key.chars().all(|c| c.is_ascii_lowercase() || matches!(c, '_' | '.'))

@@ -10,5 +10,6 @@ pub mod cache;
 pub mod cluster;
 pub mod images;
 pub mod policy;
+pub mod replication;
 pub mod repository;
 pub mod storage;

@@ -17,6 +17,7 @@ pub mod node;
 pub mod platform;
 pub mod policy;
 pub mod recovery;
+pub mod replication;
 pub mod scrub;
 pub mod status;
 pub mod target;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use futures::{StreamExt as _, stream};
 use tokio::time::Instant;
 use trow_api_oci::Blobs;
+use trow_api_oci::migration::Migrations;
 use trow_api_oci::upstreams::Upstreams;
 use trow_api_policy::access::{Permissions, Verb};
 use trow_api_policy::image_policy::{DecidedBy, Decision, Fact, Labels, Policy, Scope, Verdict};
@@ -77,12 +78,14 @@ impl Explainer {
         metadata: Metadata,
         blobs: Arc<dyn Blobs>,
         upstreams: Arc<dyn Upstreams>,
+        migrations: Migrations,
         namespaces: Arc<dyn Namespaces>,
         hostnames: &[String],
         prefixes: &Prefixes,
     ) -> Explainer {
-        let signatures = Verifier::new(metadata.clone(), blobs.clone(), upstreams.clone());
-        let sources = FactSources { metadata, blobs, upstreams, signatures, namespaces };
+        let signatures =
+            Verifier::new(metadata.clone(), blobs.clone(), upstreams.clone(), migrations.clone());
+        let sources = FactSources { metadata, blobs, upstreams, migrations, signatures, namespaces };
         Explainer(Arc::new(ImageEvaluator { names: ImageNameResolver::new(hostnames, prefixes), sources }))
     }
 

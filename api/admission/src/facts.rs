@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 use trow_api_oci::Blobs;
+use trow_api_oci::migration::{Migrations, tolerate};
 use trow_api_oci::upstreams::{PullError, Upstreams};
 use trow_api_policy::image_policy::{Fact, Facts, Labels, Policy, ReplicationStatus, RequiredFacts};
 use trow_api_spec::image::imported;
 use trow_api_spec::{ImageName, Repository, UpstreamName};
 use trow_raft_consensus::Metadata;
-use trow_raft_types::{Digest, Reference};
+use trow_raft_types::{Digest, Reference, RepoName};
 
 use crate::current_policy::ActivePolicy;
 use crate::image_names::ResolvedImage;
@@ -30,6 +31,7 @@ pub(super) struct FactSources {
     pub(super) metadata: Metadata,
     pub(super) blobs: Arc<dyn Blobs>,
     pub(super) upstreams: Arc<dyn Upstreams>,
+    pub(super) migrations: Migrations,
     pub(super) signatures: Verifier,
     pub(super) namespaces: Arc<dyn Namespaces>,
 }
@@ -114,13 +116,26 @@ impl FactSources {
     /// Returns the digest of the manifest that a pull of `reference` would return.
     async fn resolve(&self, image: &ResolvedImage, reference: &Reference) -> Result<Option<Digest>, String> {
         match &image.repository {
-            Some(Repository::Local(repo)) => {
-                let digest = replication::manifest_digest(&self.metadata.local(), repo, reference);
-                digest.map_err(replication::state_failure)
-            }
+            Some(Repository::Local(repo)) => self.local_manifest(repo, reference).await,
             Some(Repository::Upstream(name)) => self.upstream_manifest(name, reference).await,
             None => Err(name_too_long()),
         }
+    }
+
+    /// Resolves a reference in one of this registry's repositories, or in its source if it is being migrated.
+    async fn local_manifest(&self, repo: &RepoName, reference: &Reference) -> Result<Option<Digest>, String> {
+        let here = || {
+            replication::manifest_digest(&self.metadata.local(), repo, reference)
+                .map_err(replication::state_failure)
+        };
+        if here()?.is_none()
+            && let Some(source) = self.migrations.source(repo).map_err(replication::state_failure)?
+            && let (Some(found), _) =
+                tolerate(source.manifest(reference, true).await).map_err(|error| error.why)?
+        {
+            return Ok(Some(found.digest));
+        }
+        here()
     }
 
     async fn upstream_manifest(
@@ -139,7 +154,19 @@ impl FactSources {
     async fn replicated(&self, image: &ResolvedImage) -> Result<ReplicationStatus, String> {
         let Some(reference) = reference(&image.name) else { return Ok(replication::no_such_image()) };
         let repo = match &image.repository {
-            Some(Repository::Local(repo)) => Some(repo.clone()),
+            Some(Repository::Local(repo)) => {
+                let exists = self.local_manifest(repo, &reference).await?.is_some();
+                if exists
+                    && matches!(
+                        replication::manifest_digest(&self.metadata.local(), repo, &reference),
+                        Ok(None)
+                    )
+                {
+                    let why = "the image is still being copied from the old registry: try again shortly";
+                    return Ok(ReplicationStatus::UnderReplicated(why.to_owned()));
+                }
+                Some(repo.clone())
+            }
             Some(Repository::Upstream(name)) => {
                 let found = imported::find(&self.metadata.local(), name, &reference);
                 found.map_err(replication::state_failure)?.map(|(repo, _)| repo)

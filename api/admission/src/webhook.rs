@@ -16,6 +16,7 @@ use trow_api_oci::http::body::RequestBody;
 use trow_api_oci::http::memory_budget::MemoryBudget;
 use trow_api_oci::http::middleware::{CommonMiddleware, RouteLabel};
 use trow_api_oci::http::query::Query;
+use trow_api_oci::migration::Migrations;
 use trow_api_oci::upstreams::Upstreams;
 use trow_api_oci::{Blobs, HttpMetrics};
 use trow_api_spec::{Error, Prefixes, Problem};
@@ -59,6 +60,8 @@ pub struct Admission {
     pub blobs: Arc<dyn Blobs>,
     /// Access to upstream registries.
     pub upstreams: Arc<dyn Upstreams>,
+    /// The old registries of the repositories that are being migrated.
+    pub migrations: Migrations,
     /// The source of namespace labels.
     pub namespaces: Arc<dyn Namespaces>,
     /// This node's name, for the `Trow-Node` header.
@@ -83,10 +86,11 @@ pub struct Admission {
 
 /// Builds the router for the webhook listener. Requires a Tokio runtime.
 pub fn router(admission: Admission) -> Router {
-    let Admission { metadata, blobs, upstreams, namespaces, .. } = admission;
+    let Admission { metadata, blobs, upstreams, migrations, namespaces, .. } = admission;
     let Admission { node, hostnames, prefixes, max_staleness, .. } = admission;
-    let signatures = Verifier::new(metadata.clone(), blobs.clone(), upstreams.clone());
-    let sources = FactSources { metadata: metadata.clone(), blobs, upstreams, signatures, namespaces };
+    let signatures = Verifier::new(metadata.clone(), blobs.clone(), upstreams.clone(), migrations.clone());
+    let sources =
+        FactSources { metadata: metadata.clone(), blobs, upstreams, migrations, signatures, namespaces };
     let memory = |bytes| MemoryBudget::new("review", Problem::ReviewTooLarge, bytes, MEMORY_WAIT);
     let webhooks = Arc::new(Webhooks {
         policy: CurrentPolicy::new(metadata, max_staleness),

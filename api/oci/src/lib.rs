@@ -13,6 +13,7 @@ pub mod current_rules;
 pub mod fuzzing;
 pub mod http;
 pub mod imports;
+pub mod migration;
 pub mod proxy;
 pub mod registry;
 pub mod router;

@@ -10,7 +10,7 @@ pub mod fake;
 mod blob;
 pub(crate) mod endpoints;
 mod lists;
-mod manifest;
+pub(crate) mod manifest;
 mod request;
 
 pub(crate) use request::UpstreamRequest;

@@ -5,16 +5,16 @@
 //! retention.
 
 mod attachments;
-pub(crate) mod blob;
+pub mod blob;
 pub mod cached_count;
 pub(crate) mod endpoints;
-mod errors;
+pub(crate) mod errors;
 pub(crate) mod link_grace;
 pub mod manifest;
 pub mod memory_cache;
 pub mod metadata_reader;
 pub(crate) mod mount;
-mod propose;
+pub(crate) mod propose;
 pub mod pulls;
 pub mod quota;
 pub mod referrers;

@@ -1,4 +1,4 @@
-//! Trow's policies: access control, image admission and retention, and the verification of signatures.
+//! Trow's policies: access control, image admission, retention and replication, and the verification of signatures.
 //!
 //! This crate parses and evaluates policies. It performs no network I/O and starts no tasks: callers pass in
 //! the facts that a decision needs, or a view of the metadata.
@@ -9,6 +9,7 @@ pub mod duration;
 pub mod fuzzing;
 pub mod image_policy;
 pub mod protection;
+pub mod replication;
 pub mod retention;
 pub mod signature;
 pub mod size;

@@ -86,6 +86,8 @@ problems! {
     Denied = 403 "DENIED";
     /// The image is in use in Kubernetes.
     Running = 409 "DENIED";
+    /// The repository is being migrated, and has not been copied yet.
+    Migrating = 409 "DENIED";
     /// No such path.
     NoSuchPath = 404 "UNSUPPORTED";
     /// The endpoint does not support this method, or the method is disabled.

@@ -5,6 +5,7 @@
 pub mod error;
 pub mod image;
 pub mod manifest;
+pub mod natural;
 pub mod pattern;
 pub mod prefixes;
 pub mod reference;

@@ -29,18 +29,21 @@ impl Guard {
     /// The path of the token service.
     pub const REALM: &str = "/token";
 
+    /// Stands for the catalog in place of a repository's name.
+    pub(crate) const CATALOG: &str = "_catalog";
+
     /// What is said to one who is not let in.
-    pub(super) fn challenge(&self, repo: &str) -> String {
+    pub(crate) fn challenge(&self, repo: &str) -> String {
         match self {
             Guard::Basic { .. } => "Basic realm=\"upstream\"".to_owned(),
             Guard::Bearer { realm, .. } => {
-                format!("Bearer realm=\"{realm}\",service=\"upstream\",scope=\"repository:{repo}:pull\"")
+                format!("Bearer realm=\"{realm}\",service=\"upstream\",scope=\"{}\"", scope(repo))
             }
         }
     }
 
     /// Whether one with this `Authorization` may have what is in `repo`.
-    pub(super) fn lets_in(&self, authorization: Option<&str>, repo: &str, tokens: &Tokens) -> bool {
+    pub(crate) fn lets_in(&self, authorization: Option<&str>, repo: &str, tokens: &Tokens) -> bool {
         match self {
             Guard::Basic { user, password } => authorization == Some(&basic(user, password)),
             Guard::Bearer { .. } => {
@@ -51,7 +54,7 @@ impl Guard {
     }
 
     /// Whether one with this `Authorization` gets a token.
-    pub(super) fn gives_token(&self, authorization: Option<&str>) -> bool {
+    pub(crate) fn gives_token(&self, authorization: Option<&str>) -> bool {
         match self {
             Guard::Basic { .. } => false,
             Guard::Bearer { user: None, .. } => true,
@@ -64,18 +67,24 @@ impl Guard {
 
 /// The tokens that were given, with the scope of each.
 #[derive(Debug, Default)]
-pub(super) struct Tokens(BTreeMap<String, String>);
+pub(crate) struct Tokens(BTreeMap<String, String>);
 
 impl Tokens {
-    pub(super) fn give(&mut self, scope: &str) -> String {
+    pub(crate) fn give(&mut self, scope: &str) -> String {
         let token = format!("{:032x}", u128::from(rand::rng().next_u64()));
         self.0.insert(token.clone(), scope.to_owned());
         token
     }
 
     fn good_for(&self, token: &str, repo: &str) -> bool {
-        self.0.get(token).is_some_and(|scope| scope.starts_with(&format!("repository:{repo}:")))
+        let needed = scope(repo);
+        let resource = needed.trim_end_matches("pull");
+        self.0.get(token).is_some_and(|scopes| scopes.split(' ').any(|scope| scope.starts_with(resource)))
     }
+}
+
+fn scope(repo: &str) -> String {
+    if repo == Guard::CATALOG { "registry:catalog:*".to_owned() } else { format!("repository:{repo}:pull") }
 }
 
 fn basic(user: &str, password: &str) -> String {

@@ -15,6 +15,8 @@ pub enum Kind {
     Blob,
     /// The list of tags.
     Tags,
+    /// The list of repositories.
+    Catalog,
     /// Referrers.
     Referrers,
     /// Anything else.

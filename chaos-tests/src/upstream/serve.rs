@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::stream;
 use hyper::body::Incoming;
 use hyper::header::{
-    ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HeaderValue, LINK, LOCATION, RANGE,
+    ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_RANGE, HOST, HeaderValue, LINK, LOCATION, RANGE,
     USER_AGENT, WWW_AUTHENTICATE,
 };
 use hyper::http::HeaderName;
@@ -22,6 +22,7 @@ use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
+use super::reply::Reply;
 use super::rule::{Hold, Twist};
 use super::seen::{Kind, Seen};
 use super::shelf::Object;
@@ -51,12 +52,15 @@ async fn connection(stream: TcpStream, shared: Arc<Shared>) {
 }
 
 /// A path below `/v2/`, read from its end.
-fn parts(path: &str) -> (Kind, &str, &str) {
+pub(crate) fn parts(path: &str) -> (Kind, &str, &str) {
     let Some(below) = path.strip_prefix("/v2/") else {
         return (if path == Guard::REALM { Kind::Token } else { Kind::Other }, "", "");
     };
     if below.is_empty() {
         return (Kind::Base, "", "");
+    }
+    if below == "_catalog" {
+        return (Kind::Catalog, Guard::CATALOG, "");
     }
     for (mark, kind) in
         [("/manifests/", Kind::Manifest), ("/blobs/", Kind::Blob), ("/referrers/", Kind::Referrers)]
@@ -107,6 +111,9 @@ async fn answer(request: Request<Incoming>, shared: Arc<Shared>) -> Response<Bod
         }
     }
     let mut reply = told(&seen, &twists).unwrap_or_else(|| reply(&seen, &shared, &twists));
+    if let Some(dialect) = *lock(&shared.dialect) {
+        reply = dialect.rewrite(&seen, &header(HOST).unwrap_or_default(), &lock(&shared.shelf), reply);
+    }
     for twist in &twists {
         match twist {
             Twist::Header(name, value) => {
@@ -124,38 +131,6 @@ async fn answer(request: Request<Incoming>, shared: Arc<Shared>) -> Response<Bod
     *response.status_mut() = reply.status;
     *response.headers_mut() = reply.head;
     response
-}
-
-/// An answer, before its body.
-struct Reply {
-    status: StatusCode,
-    head: hyper::HeaderMap,
-    object: Object,
-    range: Range<u64>,
-}
-
-impl Reply {
-    fn of(status: StatusCode, media: &str, object: Object) -> Self {
-        let mut head = hyper::HeaderMap::new();
-        let range = 0..object.len();
-        head.insert(CONTENT_TYPE, HeaderValue::from_str(media).expect("a media type"));
-        head.insert(CONTENT_LENGTH, HeaderValue::from(range.end));
-        Reply { status, head, object, range }
-    }
-
-    fn json(status: StatusCode, json: &serde_json::Value) -> Self {
-        Reply::of(status, "application/json", Object::Plain(json.to_string().into()))
-    }
-
-    fn error(status: u16, code: &str) -> Self {
-        let body = json!({"errors": [{"code": code, "message": "as the test wants it"}]});
-        Reply::json(StatusCode::from_u16(status).expect("a status"), &body)
-    }
-
-    fn with(mut self, name: HeaderName, value: &str) -> Self {
-        self.head.insert(name, HeaderValue::from_str(value).expect("a header's value"));
-        self
-    }
 }
 
 /// What a rule answers in the place of the registry.
@@ -232,6 +207,7 @@ fn reply(seen: &Seen, shared: &Shared, twists: &[Twist]) -> Reply {
                 None => reply,
             }
         }
+        Kind::Catalog => Reply::json(StatusCode::OK, &json!({"repositories": shelf.names()})),
         Kind::Token | Kind::Other => Reply::error(404, "UNKNOWN"),
     }
 }

@@ -124,6 +124,19 @@ impl Shelf {
         Some((digest.to_owned(), repository.manifests.get(digest)?.clone()))
     }
 
+    pub(super) fn names(&self) -> Vec<String> {
+        self.repositories.keys().cloned().collect()
+    }
+
+    /// Returns the tags of a repository, and the digests of its manifests that have none.
+    pub(super) fn references(&self, repo: &str) -> (Vec<String>, Vec<String>) {
+        let Some(Repository { manifests, tags, .. }) = self.repositories.get(repo) else {
+            return Default::default();
+        };
+        let untagged = manifests.keys().filter(|digest| !tags.values().any(|tagged| tagged == *digest));
+        (tags.keys().cloned().collect(), untagged.cloned().collect())
+    }
+
     /// A page of tags, and whether there are more.
     pub(super) fn tags(&self, repo: &str, n: usize, last: &str) -> Option<(Value, bool)> {
         let mut after = self.repositories.get(repo)?.tags.keys().filter(|tag| tag.as_str() > last);

@@ -7,5 +7,6 @@ mod failover;
 mod images;
 mod login;
 mod policy;
+mod replication;
 mod serving;
 mod site;

@@ -42,6 +42,7 @@ mod reclaim;
 mod recover;
 mod release_run;
 mod released;
+mod replication;
 mod rolling;
 mod rollout;
 mod scrub;

@@ -5,6 +5,7 @@ mod foreign_layers;
 mod imported;
 mod opened;
 mod record;
+mod replication;
 pub mod review;
 mod signed;
 mod upgraded;

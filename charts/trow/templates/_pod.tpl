@@ -210,6 +210,10 @@ volumes:
 {{- with $receiver.tokenSecret }}{{ $_ := set $secrets (printf "event-token-%s" $name) (dict "name" . "items" (dict "token" "token")) }}{{ end -}}
 {{- with $receiver.caSecret }}{{ $_ := set $secrets (printf "event-ca-%s" $name) (dict "name" . "items" (dict "ca.crt" "ca.crt")) }}{{ end -}}
 {{- end -}}
+{{- range $name, $remote := .Values.remotes -}}
+{{- with $remote.existingSecret }}{{ $_ := set $secrets (printf "remote-auth-%s" $name) (dict "name" . "items" (dict ".dockerconfigjson" "config.json")) }}{{ end -}}
+{{- with $remote.caSecret }}{{ $_ := set $secrets (printf "remote-ca-%s" $name) (dict "name" . "items" (dict "ca.crt" "ca.crt")) }}{{ end -}}
+{{- end -}}
 {{- toJson $secrets -}}
 {{- end }}
 

@@ -66,6 +66,17 @@ Settings that have two names use the older one, which every version of the image
   {{- $_ := set $events $name $receiver -}}
 {{- end -}}
 {{- with $events }}{{ $_ := set $settings "events" . }}{{ end -}}
+{{- $remotes := dict -}}
+{{- range $name, $values := .remotes -}}
+  {{- $remote := dict -}}
+  {{- range $key := list "endpoint" "connectTo" "allowPrivate" "insecure" "realms" "bandwidth" -}}
+    {{- with get $values $key }}{{ $_ := set $remote (snakecase $key) . }}{{ end -}}
+  {{- end -}}
+  {{- if $values.existingSecret }}{{ $_ := set $remote "auth_file" (printf "/remote-auth-%s/config.json" $name) }}{{ end -}}
+  {{- if $values.caSecret }}{{ $_ := set $remote "ca" (printf "/remote-ca-%s/ca.crt" $name) }}{{ end -}}
+  {{- $_ := set $remotes $name $remote -}}
+{{- end -}}
+{{- with $remotes }}{{ $_ := set $settings "remote" . }}{{ end -}}
 {{- $own := fromToml .config -}}
 {{- if kindIs "string" $own.Error }}{{ fail (printf "config: invalid TOML: %s" $own.Error) }}{{ end -}}
 {{- range $section, $lines := $own -}}

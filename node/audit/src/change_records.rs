@@ -6,7 +6,7 @@ use trow_api_admin::text::truncate;
 use trow_api_policy::access::ROBOT_PREFIX;
 use trow_api_spec::image::attachment::Subject;
 use trow_raft_state::PolicyKind;
-use trow_raft_state::journal::{Change, Image, ImageAction, MemberAction, Record, RobotAction};
+use trow_raft_state::journal::{Change, Image, ImageAction, MemberAction, Record, RobotAction, RuleAction};
 use trow_raft_types::{ClusterId, Reference, RepoName};
 
 use crate::queued_pull::NAME_MAX;
@@ -71,8 +71,21 @@ fn describe(change: &Change, index: u64) -> (&'static str, String, RecordData<'_
                 PolicyKind::Roles => (kind::ACCESS, "roles"),
                 PolicyKind::Policy => (kind::POLICY, "policy"),
                 PolicyKind::Retention => (kind::RETENTION, "retention"),
+                PolicyKind::Replication => (kind::REPLICATION, "replication"),
             };
             (kind, subject.to_owned(), revised("set"))
+        }
+        Change::Rule(name, action, item) => {
+            let action = match action {
+                RuleAction::Conflict => "conflict",
+                RuleAction::Held => "held",
+                RuleAction::Approved => "approved",
+                RuleAction::Finished => "finished",
+            };
+            let image =
+                item.as_ref().and_then(|item| Some(pin_data(&item.repo, item.reference.as_ref()?, action)));
+            let data = image.unwrap_or(RecordData { action: action.into(), ..RecordData::default() });
+            (kind::REPLICATION, name.clone(), data)
         }
         Change::LoggedOut => (kind::ACCESS, "tokens".to_owned(), revised("log-out")),
         Change::Action(subject, action) => {

@@ -13,7 +13,7 @@ mod blocked;
 mod compare;
 mod fetch;
 mod metrics;
-mod rate_limit;
+pub mod rate_limit;
 mod settle;
 #[cfg(test)]
 pub(crate) mod simulated;

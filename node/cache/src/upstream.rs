@@ -29,6 +29,7 @@ mod proxies;
 mod rate_limit;
 mod registry;
 mod reload;
+pub mod remote;
 mod settings;
 mod shared;
 pub mod stats;
@@ -56,7 +57,7 @@ pub use lists::ListPage;
 pub use manifests::{Manifest, ManifestInfo};
 pub use pages::last_entry;
 pub use proxies::Proxies;
-pub use settings::{EffectiveSettings, HostSettings, RepositoryFilter, UpstreamSettings};
+pub use settings::{ConnectTo, EffectiveSettings, HostSettings, Purpose, RepositoryFilter, UpstreamSettings};
 pub use via::ViaName;
 
 use trow_tls::watch;
@@ -110,6 +111,11 @@ impl Registries {
     /// Sets the `Via` name that identifies this cluster in all later requests.
     pub fn set_via_name(&self, via: ViaName) {
         self.shared.via.store(Some(Arc::new(via)));
+    }
+
+    /// Returns the `Via` name of this cluster, if it is set.
+    pub fn via_name(&self) -> Option<ViaName> {
+        self.shared.via.load().as_deref().cloned()
     }
 
     /// Returns whether a client request came from this cluster, because an upstream points back to it. Such a

@@ -31,6 +31,7 @@ mod policy;
 mod policy_commands;
 mod quota;
 mod recover;
+mod replication;
 mod restore;
 mod retention;
 mod robot;
@@ -107,6 +108,9 @@ pub enum Command {
     Export(export::Export),
     /// Verify and import images from a directory or archive
     Import(import::Import),
+    /// Copy or migrate images from other registries
+    #[command(subcommand)]
+    Replication(replication::Replication),
     /// Back up a running cluster to a directory or an S3 bucket
     Backup(backup::Backup),
     /// Restore a backup into a new cluster
@@ -156,6 +160,7 @@ impl Command {
             Command::WhoUses(who) => who.run(),
             Command::Export(export) => export.run(),
             Command::Import(import) => import.run(),
+            Command::Replication(replication) => replication.run(),
             Command::Backup(backup) => backup.run(),
             Command::Restore(restore) => restore.run(),
             Command::Recover(recover) => recover.run(),

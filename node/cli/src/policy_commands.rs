@@ -1,4 +1,4 @@
-//! The `get`, `set`, `history` and `diff` commands shared by the image, retention and access policies.
+//! The `get`, `set`, `history` and `diff` commands shared by the image, retention, replication and access policies.
 
 pub(crate) mod errors;
 pub(crate) mod file;

@@ -140,7 +140,7 @@ fn top(visit: &PageRequest) -> Markup {
             }
             nav aria-label="Pages" {
                 @for (section, name, path) in Section::ALL {
-                    @if section.is_open_to(visit) {
+                    @if section.is_listed_for(visit) {
                         a href=(visit.link(path, &[])) aria-current=[(current == Some(section)).then_some("page")] { (name) }
                     }
                 }

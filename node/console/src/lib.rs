@@ -21,6 +21,7 @@ mod login;
 mod markup;
 mod page;
 mod policy;
+mod replication;
 mod request;
 mod routes;
 mod serve;

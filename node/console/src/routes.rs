@@ -14,17 +14,19 @@ pub(crate) enum Section {
     Policy,
     Activity,
     Disk,
+    Replication,
 }
 
 impl Section {
     /// All sections in navigation order, with their labels and paths.
-    pub(crate) const ALL: [(Section, &str, &str); 6] = [
+    pub(crate) const ALL: [(Section, &str, &str); 7] = [
         (Section::Cluster, "Cluster", ""),
         (Section::Images, "Images", "images/"),
         (Section::Cache, "Cache", "cache/"),
         (Section::Policy, "Admission", "policy/"),
         (Section::Activity, "Audit", "activity/"),
         (Section::Disk, "Storage", "disk/"),
+        (Section::Replication, "Replication", "replication/"),
     ];
 
     /// Returns the section of a path, and the rest of the path.
@@ -39,10 +41,19 @@ impl Section {
         self.authorize(visit).is_ok()
     }
 
+    /// Returns whether the navigation shows the section. Most clusters never have a replication policy.
+    pub(crate) fn is_listed_for(self, visit: &PageRequest) -> bool {
+        let has_policy =
+            || visit.console().node.metadata().local().replication_revision().is_ok_and(|at| at > 0);
+        self.is_open_to(visit) && (self != Section::Replication || has_policy())
+    }
+
     fn authorize(self, visit: &PageRequest) -> Result<(), Failure> {
         let rights = visit.permissions();
         match self {
-            Section::Cluster | Section::Cache | Section::Disk => visit.require(ClusterPermission::View),
+            Section::Cluster | Section::Cache | Section::Disk | Section::Replication => {
+                visit.require(ClusterPermission::View)
+            }
             Section::Activity => visit.require(ClusterPermission::Audit),
             Section::Images if rights.may_below(Verb::Pull, "") => Ok(()),
             Section::Images | Section::Policy => {
@@ -89,5 +100,6 @@ async fn page(visit: &PageRequest, section: Section, rest: &str) -> Result<Reply
         Section::Policy => super::policy::handle(visit, rest).boxed().await,
         Section::Activity => super::activity::handle(visit, rest).boxed().await,
         Section::Disk => super::disk::handle(visit, rest).boxed().await,
+        Section::Replication => super::replication::handle(visit, rest).boxed().await,
     }
 }

@@ -19,6 +19,7 @@ pub mod members;
 mod metadata;
 mod partitions;
 pub mod policy;
+mod replication;
 mod request;
 mod revisions;
 mod robots;
@@ -91,6 +92,8 @@ pub struct Admin {
     pub images: images::Images,
     /// Lists repositories and images.
     pub browse: browse::Browse,
+    /// Copies and migrates images from remotes.
+    pub replication: trow_replication::Replication,
     /// Recovers from quorum loss.
     pub survivors: QuorumRecovery,
     /// Restores a backup.

@@ -11,6 +11,7 @@ mod check;
 mod lint;
 mod reader;
 pub mod reload;
+mod remote;
 mod tree;
 mod upstream;
 mod value;

@@ -255,6 +255,9 @@ impl Inner {
             | Command::SetEventsAside { .. }
             | Command::DeleteUnchanged { .. }
             | Command::RecordAction { .. }
+            | Command::SetReplication { .. }
+            | Command::Replicate { .. }
+            | Command::DropRuleState
             | Command::Probe => {}
         }
     }

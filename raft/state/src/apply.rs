@@ -22,6 +22,7 @@ mod pins;
 mod policy;
 mod purge;
 mod record;
+mod replication;
 mod restore;
 mod retention;
 mod sealed;
@@ -271,6 +272,11 @@ fn dispatch(writer: &mut Writer<'_>, cx: &Context<'_>, command: &Command) -> Eff
         Command::DeleteUnchanged { repo, digest, seen } => {
             manifests::delete_unchanged(writer, cx, repo, digest, *seen)
         }
+        Command::SetReplication { base, document, rules } => {
+            replication::set(writer, cx, *base, document, rules)
+        }
+        Command::Replicate { rule, id, step } => replication::step(writer, cx, rule, *id, step),
+        Command::DropRuleState => replication::drop_orphans(writer, cx),
         Command::RecordAction { .. } | Command::Probe => Ok(Ok(cx.index)),
     }
 }

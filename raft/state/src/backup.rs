@@ -121,7 +121,7 @@ fn item<'r>(table: Table, key: &[u8], value: &'r [u8]) -> Option<Item<'r>> {
             let row = TagRow::decode(value)?;
             Item::Tag { repo, tag, digest: row.digest, order: row.push_order() }
         }
-        Table::Policy | Table::Retention | Table::Access => {
+        Table::Policy | Table::Retention | Table::Access | Table::Replication => {
             Item::Document { name: table.name(), text: value }
         }
         _ => return None,

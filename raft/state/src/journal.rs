@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use trow_raft_types::replication::WorkItem;
 use trow_raft_types::{ClusterId, Digest, Member, NodeId, Origin, Reference, RepoName, Tag};
 
 use crate::{ManifestRow, PolicyKind};
@@ -72,6 +73,8 @@ pub enum Change {
     Robot(String, RobotAction, Option<Vec<String>>),
     /// An administrator performed an action, the second field, on a subject such as `gc`.
     Action(String, String),
+    /// The replication rule with this name changed, or made a decision about one image.
+    Rule(String, RuleAction, Option<WorkItem>),
     /// The member with this ID and name changed.
     Member(NodeId, String, MemberAction),
 }
@@ -125,6 +128,19 @@ pub enum ImageAction {
     Expired,
     /// The image was removed irreversibly.
     Purged,
+}
+
+/// The kind of change to a replication rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RuleAction {
+    /// A tag was changed on both sides, and the local one was kept.
+    Conflict,
+    /// The rule stopped because the cluster was restored or recovered.
+    Held,
+    /// An administrator released the rule, or let the source override an image.
+    Approved,
+    /// The rule was finished.
+    Finished,
 }
 
 /// The kind of change to a robot account.

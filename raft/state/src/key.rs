@@ -114,6 +114,18 @@ tables! {
     Revision = "revision",
     /// event sink, NUL, event ID → an event that the sink has rejected, as JSON.
     EventAside = "event_aside",
+    /// revision → the replication policy.
+    Replication = "replication",
+    /// name → the state of a replication rule.
+    Rule = "rule",
+    /// rule ID, repository → its state under the rule.
+    RuleRepo = "rule_repo",
+    /// rule ID, repository, reference → the source's digest when the rule last handled the reference.
+    Seen = "seen",
+    /// rule ID, repository, optional reference → an item that is waiting or has failed.
+    Queue = "queue",
+    /// rule ID, lane, position, repository, optional reference → nothing: the queue in order.
+    QueueOrder = "queue_order",
 }
 
 /// Marks a link that is unreferenced because its manifest was deleted, and has not been requested since.
@@ -171,6 +183,7 @@ pub(super) mod meta {
     /// Present once all manifests stored at lower feature levels have references to their foreign layers.
     pub(crate) const LAYERS_MIGRATED: &[u8] = b"layers_migrated";
     pub(crate) const RETENTION: &[u8] = b"retention";
+    pub(crate) const REPLICATION: &[u8] = b"replication";
     pub(crate) const RUNNING_AT: &[u8] = b"running_at";
     pub(crate) const ACCESS: &[u8] = b"access";
     pub(crate) const ROLES: &[u8] = b"roles";

@@ -32,6 +32,7 @@ mod pending;
 pub mod placement;
 mod policy_kind;
 pub mod prefetch;
+pub mod replication;
 mod row;
 mod rows;
 mod store;

@@ -13,6 +13,8 @@ pub enum PolicyKind {
     Policy,
     /// The retention policy.
     Retention,
+    /// The replication policy.
+    Replication,
 }
 
 impl PolicyKind {
@@ -23,6 +25,7 @@ impl PolicyKind {
             PolicyKind::Roles => (Table::Roles, meta::ROLES),
             PolicyKind::Policy => (Table::Policy, meta::POLICY),
             PolicyKind::Retention => (Table::Retention, meta::RETENTION),
+            PolicyKind::Replication => (Table::Replication, meta::REPLICATION),
         }
     }
 }

@@ -11,5 +11,6 @@ mod policy;
 mod random;
 mod reclaim;
 mod records;
+mod replication;
 mod schedules;
 mod versions;

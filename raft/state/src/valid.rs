@@ -10,11 +10,11 @@ use trow_raft_types::{Digest, NodeId, Partition, PartitionId, Tag};
 
 use crate::hash::HashAt;
 use crate::key::{self, Table, meta, migration, only_digest as digest};
-use crate::proto;
 use crate::row::{
     self, BlobRow, DeletedManifest, FormerTag, LinkRow, ManifestRow, Moment, RevisionRow, RobotRow, Row,
     SealedRow, TagRow, VerdictRow,
 };
+use crate::{proto, replication};
 
 /// Returns whether `key` and `value` form a valid row of `table`. A manifest body must match its digest.
 pub(super) fn row(table: Table, key: &[u8], value: &[u8]) -> bool {
@@ -44,7 +44,12 @@ pub(super) fn row(table: Table, key: &[u8], value: &[u8]) -> bool {
         Table::Proposer => number(key).is_some() && proto::Proposer::decode(value).is_ok(),
         Table::Cached => in_repo(key, 1) && number(value).is_some(),
         Table::Pin => key::split_pin(key).is_some(),
-        Table::Policy | Table::Retention | Table::Access | Table::Roles => number(key).is_some(),
+        Table::Policy | Table::Retention | Table::Access | Table::Roles | Table::Replication => {
+            number(key).is_some()
+        }
+        Table::Rule | Table::RuleRepo | Table::Seen | Table::Queue | Table::QueueOrder => {
+            replication::is_valid(table, key, value)
+        }
         Table::Robot => std::str::from_utf8(key).is_ok() && RobotRow::decode(value).is_some(),
         Table::Delivered => std::str::from_utf8(key).is_ok() && number(value).is_some(),
         Table::Revision => key.len() == 9 && RevisionRow::decode(value).is_some(),

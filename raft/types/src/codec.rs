@@ -5,6 +5,7 @@
 pub mod decode;
 pub mod encode;
 mod rejection;
+mod replication;
 #[cfg(test)]
 mod tests;
 

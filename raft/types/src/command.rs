@@ -13,6 +13,7 @@ use crate::marks::Marks;
 use crate::member::{Evidence, Member, MemberState};
 use crate::name::{Reference, RepoName, Tag};
 use crate::push_order::SourceOrder;
+use crate::replication::{CopyAction, RuleSpec, RuleStep};
 use crate::request::ClientRequest;
 use crate::robot::Robot;
 
@@ -307,6 +308,12 @@ pub enum Command {
     DeleteUnchanged { repo: RepoName, digest: Digest, seen: u64 },
     /// Adds an administrative action to the audit log, and changes nothing else.
     RecordAction { subject: String, action: String },
+    /// Replaces the replication policy, in the same way as [`Command::SetPolicy`]. `rules` lists its rules.
+    SetReplication { base: Option<u64>, document: Bytes, rules: Vec<RuleSpec> },
+    /// Advances the replication rule with this name and ID. Rejected if it was replaced or is finished.
+    Replicate { rule: String, id: u64, step: RuleStep },
+    /// Deletes some of the rows of replication rules that no longer exist.
+    DropRuleState,
     /// A no-op at the next feature level, for upgrade tests. See [`max_level`].
     Probe,
 }
@@ -317,7 +324,10 @@ impl Command {
     pub fn level(&self) -> u32 {
         match self {
             Command::Probe => LEVEL + 1,
-            Command::HoldForBackup { destination: Some(_), .. } => REPLICATION_LEVEL,
+            Command::HoldForBackup { destination: Some(_), .. }
+            | Command::SetReplication { .. }
+            | Command::Replicate { .. }
+            | Command::DropRuleState => REPLICATION_LEVEL,
             Command::PutManifest { manifest, .. } if manifest.marks != Marks::default() => IMPORT_LEVEL,
             Command::CommitBlob { repo, .. }
             | Command::MountBlob { to: repo, .. }
@@ -364,6 +374,18 @@ impl Command {
             | Command::ReclaimCached { .. }
             | Command::SetPins { .. } => 2,
             _ => 1,
+        }
+    }
+
+    /// Returns the manifest that the command stores.
+    pub fn manifest(&self) -> Option<&NewManifest> {
+        match self {
+            Command::PutManifest { manifest, .. } | Command::PutCached { manifest, .. } => Some(manifest),
+            Command::Replicate { step: RuleStep::Settle(settlement), .. } => match &settlement.action {
+                CopyAction::Store(manifest) => Some(manifest),
+                _ => None,
+            },
+            _ => None,
         }
     }
 

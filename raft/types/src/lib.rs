@@ -15,6 +15,7 @@ pub mod member;
 pub mod name;
 pub mod planted;
 pub mod push_order;
+pub mod replication;
 pub mod request;
 pub mod robot;
 

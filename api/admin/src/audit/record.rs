@@ -26,6 +26,8 @@ pub mod kind {
     pub const POLICY: &str = "io.trow.policy.changed";
     /// The retention policy changed.
     pub const RETENTION: &str = "io.trow.retention.changed";
+    /// The replication policy or the state of a rule changed, or a rule found a conflict.
+    pub const REPLICATION: &str = "io.trow.replication.changed";
     /// A robot account changed.
     pub const ROBOT: &str = "io.trow.robot.changed";
     /// The cluster membership changed.
@@ -50,7 +52,8 @@ pub mod kind {
     pub const GAP: &str = "io.trow.audit.gap";
 
     /// The types that every node records.
-    pub const CHANGES: &[&str] = &[PUSHED, DELETED, ACCESS, POLICY, RETENTION, ROBOT, MEMBER, CACHE, ADMIN];
+    pub const CHANGES: &[&str] =
+        &[PUSHED, DELETED, ACCESS, POLICY, RETENTION, REPLICATION, ROBOT, MEMBER, CACHE, ADMIN];
     /// The types that only the node that served the request records. [`ADMIN`] is recorded this way if it
     /// cannot be replicated.
     pub const REQUESTS: &[&str] = &[PULLED, LOGGED_IN, LOGIN_FAILED, DENIED, ADMISSION_DENIED, USER, ADMIN];

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use serde::Deserialize;
 use trow_api_oci::http::page::Page;
+use trow_api_oci::migration::{Source, tolerate};
 use trow_api_oci::registry::referrers::{self, ReferrersPage};
 use trow_api_oci::upstreams::{PullError, Upstreams};
 use trow_api_oci::{Blobs, ByteStream};
@@ -30,6 +31,8 @@ const ARTIFACT_TYPES: [&str; 2] = [BUNDLE, ARTIFACT];
 pub(super) enum SignatureReader {
     /// A local repository.
     Own { metadata: Metadata, blobs: Arc<dyn Blobs>, repo: RepoName },
+    /// A local repository, and the old registry that has what is not copied yet.
+    Migrating { own: Box<SignatureReader>, source: Arc<dyn Source> },
     /// An upstream repository, read through the cache.
     Upstream { upstreams: Arc<dyn Upstreams>, name: UpstreamName },
 }
@@ -79,6 +82,10 @@ impl SignatureReader {
                 let row = metadata.local().tag(repo, tag).map_err(state_failure)?;
                 row.map_or(Ok(None), |row| own_manifest(metadata, repo, &row.digest))
             }
+            SignatureReader::Migrating { own, source } => {
+                let here = || Box::pin(own.manifest_by_tag(tag));
+                migrating_manifest(here, &**source, Reference::Tag(tag.clone())).await
+            }
             SignatureReader::Upstream { upstreams, name } => {
                 upstream_manifest(upstreams.as_ref(), name, Reference::Tag(tag.clone())).await
             }
@@ -89,6 +96,10 @@ impl SignatureReader {
     pub(super) async fn manifest(&self, digest: &Digest) -> Result<Option<Bytes>, ReadFailure> {
         match self {
             SignatureReader::Own { metadata, repo, .. } => own_manifest(metadata, repo, digest),
+            SignatureReader::Migrating { own, source } => {
+                migrating_manifest(|| Box::pin(own.manifest(digest)), &**source, Reference::Digest(*digest))
+                    .await
+            }
             SignatureReader::Upstream { upstreams, name } => {
                 upstream_manifest(upstreams.as_ref(), name, Reference::Digest(*digest)).await
             }
@@ -120,6 +131,15 @@ impl SignatureReader {
                 let ReferrersPage { descriptors: shown, next } = page.map_err(state_failure)?;
                 let manifests = shown.iter().filter_map(|one| serde_json::from_slice(one).ok()).collect();
                 Ok(ReferrerList { manifests, truncated: next.is_some(), stale: None })
+            }
+            SignatureReader::Migrating { own, source } => {
+                let uncopied = source.referrers(image).await;
+                let mut list = Box::pin(own.list(image, kind)).await?;
+                list.stale = uncopied.as_ref().err().map(ToString::to_string);
+                let uncopied =
+                    uncopied.iter().flatten().filter_map(|(_, one)| serde_json::from_slice(one).ok());
+                list.manifests.extend(uncopied.take(REFERRERS_MAX));
+                Ok(list)
             }
             SignatureReader::Upstream { upstreams, name } => {
                 let relayed = match upstreams.referrers(name, image, kind).await {
@@ -153,6 +173,15 @@ impl SignatureReader {
                 }
                 blobs.open(&descriptor.digest, size, 0..size).await.map_err(|error| error.to_string())?
             }
+            SignatureReader::Migrating { own, source } => {
+                if let Some(here) = Box::pin(own.blob(descriptor)).await? {
+                    return Ok(Some(here));
+                }
+                match source.blob(&descriptor.digest, None).await.map_err(|error| error.why)? {
+                    Some((_, body)) => body,
+                    None => return Box::pin(own.blob(descriptor)).await,
+                }
+            }
             SignatureReader::Upstream { upstreams, name } => {
                 // On a size mismatch no range is requested, which results in `PullError::Range`.
                 let all = |is: u64| (is == size).then_some(0..size);
@@ -173,6 +202,22 @@ fn own_manifest(metadata: &Metadata, repo: &RepoName, digest: &Digest) -> Result
         Some(row) if row.size <= SIGNATURE_MANIFEST_MAX => view.body(digest).map_err(state_failure),
         Some(_) => Err(manifest_too_large()),
         None => Ok(None),
+    }
+}
+
+/// Reads a manifest `here` or from the source. Its copy may finish between the two.
+async fn migrating_manifest<F: Future<Output = Result<Option<Bytes>, ReadFailure>>>(
+    here: impl Fn() -> F,
+    source: &dyn Source,
+    reference: Reference,
+) -> Result<Option<Bytes>, ReadFailure> {
+    if let Some(manifest) = here().await? {
+        return Ok(Some(manifest));
+    }
+    match tolerate(source.manifest(&reference, false).await).map_err(|error| error.why)? {
+        (Some(found), _) if found.size > SIGNATURE_MANIFEST_MAX => Err(manifest_too_large()),
+        (Some(found), _) => Ok(found.bytes),
+        (None, _) => here().await,
     }
 }
 

@@ -13,6 +13,7 @@ use futures::FutureExt;
 use futures::future::{self, BoxFuture, Shared};
 use tokio::sync::Semaphore;
 use trow_api_oci::Blobs;
+use trow_api_oci::migration::Migrations;
 use trow_api_oci::upstreams::Upstreams;
 use trow_api_policy::image_policy::Fact;
 use trow_api_policy::signature::key::PublicKey;
@@ -46,6 +47,7 @@ struct Inner {
     metadata: Metadata,
     blobs: Arc<dyn Blobs>,
     upstreams: Arc<dyn Upstreams>,
+    migrations: Migrations,
     permits: Semaphore,
     cache: Mutex<HashMap<SearchKey, SharedSearch>>,
 }
@@ -92,9 +94,23 @@ impl SearchResult {
 
 impl Verifier {
     /// Creates a verifier that reads local repositories directly, and upstream repositories through `upstreams`.
-    pub fn new(metadata: Metadata, blobs: Arc<dyn Blobs>, upstreams: Arc<dyn Upstreams>) -> Verifier {
+    pub fn new(
+        metadata: Metadata,
+        blobs: Arc<dyn Blobs>,
+        upstreams: Arc<dyn Upstreams>,
+        migrations: Migrations,
+    ) -> Verifier {
         let (at_once, answers) = (Semaphore::new(SEARCH_CONCURRENCY), Mutex::default());
-        Verifier { inner: Arc::new(Inner { metadata, blobs, upstreams, permits: at_once, cache: answers }) }
+        Verifier {
+            inner: Arc::new(Inner {
+                metadata,
+                blobs,
+                upstreams,
+                migrations,
+                permits: at_once,
+                cache: answers,
+            }),
+        }
     }
 
     /// Returns the names of the `keys` that signed the manifest `image`, in ascending order. If several keys signed
@@ -179,7 +195,13 @@ impl Inner {
         let SearchKey { purpose, repository, image, revision, keys } = question;
         let reader = match repository {
             Repository::Local(repo) => {
-                SignatureReader::Own { metadata: self.metadata.clone(), blobs: self.blobs.clone(), repo }
+                let source = self.migrations.source(&repo);
+                let own =
+                    SignatureReader::Own { metadata: self.metadata.clone(), blobs: self.blobs.clone(), repo };
+                match source {
+                    Ok(Some(source)) => SignatureReader::Migrating { own: Box::new(own), source },
+                    _ => own,
+                }
             }
             Repository::Upstream(name) => {
                 SignatureReader::Upstream { upstreams: self.upstreams.clone(), name }

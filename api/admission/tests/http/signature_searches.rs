@@ -90,7 +90,8 @@ impl Upstreams for Silent {
 async fn a_registry_that_does_not_answer_takes_only_so_many_looks() {
     let registry = Registry::start().await;
     let silent = Arc::new(Silent::default());
-    let verifier = Verifier::new(registry.metadata.clone(), registry.blobs.clone(), silent.clone());
+    let verifier =
+        Verifier::new(registry.metadata.clone(), registry.blobs.clone(), silent.clone(), Default::default());
     let key =
         PublicKey::from_pem(include_str!("../../../policy/src/signature/fixtures/keys/ed25519.pem")).unwrap();
     let name = UpstreamName::new("slow.test".parse().unwrap(), &"app".parse().unwrap()).unwrap();

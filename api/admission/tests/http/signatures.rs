@@ -41,8 +41,12 @@ fn key(pem: &str) -> PublicKey {
 
 async fn started() -> (Registry, Verifier) {
     let registry = Registry::with(Settings { sparse: true, ..Settings::default() }).await;
-    let verifier =
-        Verifier::new(registry.metadata.clone(), registry.blobs.clone(), registry.upstreams.clone());
+    let verifier = Verifier::new(
+        registry.metadata.clone(),
+        registry.blobs.clone(),
+        registry.upstreams.clone(),
+        Default::default(),
+    );
     (registry, verifier)
 }
 
@@ -339,7 +343,12 @@ async fn a_signature_that_was_seen_stays_known_until_the_policy_changes() {
     // The upstream is gone and this verifier is new, so the answer can only come from the cluster's metadata.
     let gone = PullError::Unavailable { why: "upstream is down".into(), retry: Duration::from_secs(5) };
     registry.upstreams.put(name(), Repo { error: Some(gone), ..Repo::default() });
-    let late = Verifier::new(registry.metadata.clone(), registry.blobs.clone(), registry.upstreams.clone());
+    let late = Verifier::new(
+        registry.metadata.clone(),
+        registry.blobs.clone(),
+        registry.upstreams.clone(),
+        Default::default(),
+    );
     assert_eq!(by_both(&late, &at, revision).await, known(&["ecdsa"]));
     // It does not count for other keys or another revision of the policy.
     let stranger = key(cosign!("rsa-2048.pub"));

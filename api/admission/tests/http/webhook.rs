@@ -73,6 +73,7 @@ impl Webhook {
             metadata: registry.metadata.clone(),
             blobs: registry.blobs.clone(),
             upstreams,
+            migrations: Default::default(),
             namespaces: namespaces.clone(),
             node: "n1".into(),
             hostnames: HOSTNAMES.map(str::to_owned).to_vec(),

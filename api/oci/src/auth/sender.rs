@@ -37,6 +37,11 @@ impl Sender {
     pub(crate) fn may_pull(&self, written: &RepoName, full: &RepoName) -> bool {
         self.covers(&Resource::Repo(written.clone()), Verb::Pull) && self.rights.may(Verb::Pull, full)
     }
+
+    /// Returns whether both permissions and scopes allow an upload to `repo`.
+    pub(crate) fn may_upload(&self, repo: &RepoName) -> bool {
+        self.covers(&Resource::Repo(repo.clone()), Verb::Create) && self.rights.may(Verb::Create, repo)
+    }
 }
 
 impl AuthMethod {

@@ -25,6 +25,9 @@ pub const VISIBILITY: HeaderName = HeaderName::from_static("trow-visibility");
 pub const SPARSE: HeaderName = HeaderName::from_static("trow-sparse");
 /// Asks that a request for a manifest does not count as a pull for retention.
 pub const IGNORE_PULL: HeaderName = HeaderName::from_static("trow-ignore-pull");
+/// Marks a request of another cluster's replication rule. It is served only with a quorum, is never relayed, and does
+/// not count as a pull.
+pub const REPLICATION: HeaderName = HeaderName::from_static("trow-replication");
 /// Makes the deletion of a manifest fail if a tag or an index started to reference it after this log index.
 pub const IF_UNCHANGED_SINCE: HeaderName = HeaderName::from_static("trow-if-unchanged-since");
 /// The digest of the served or stored content.

@@ -45,7 +45,7 @@ pub(super) async fn get(
 }
 
 /// Returns the upstream's media type, or `application/octet-stream` if a browser might execute that type.
-fn content_type(media_type: &str) -> HeaderValue {
+pub(crate) fn content_type(media_type: &str) -> HeaderValue {
     let harmless = media_type.starts_with("application/vnd.") || media_type == "application/json";
     let value = HeaderValue::from_str(media_type).ok().filter(|_| harmless);
     value.unwrap_or(HeaderValue::from_static("application/octet-stream"))

@@ -28,7 +28,7 @@ use crate::http::{etag, headers};
 use multipart::Multipart;
 
 /// Returns the size of a blob if it is linked in the repository. A lost blob counts as missing.
-pub(crate) fn visible_size(view: &View, repo: &RepoName, digest: &Digest) -> Result<Option<u64>, StateError> {
+pub fn visible_size(view: &View, repo: &RepoName, digest: &Digest) -> Result<Option<u64>, StateError> {
     if view.link(repo, digest)?.is_none() {
         return Ok(None);
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use http::Method;
 use http::request::Parts;
 use trow_api_spec::route::Route;
@@ -22,9 +22,11 @@ use super::upload::{self, UploadRequest};
 use super::{blob, manifest, referrers, tags};
 use crate::auth::Sender;
 use crate::http::body::RequestBody;
+use crate::http::headers;
 use crate::http::memory_budget::MemoryBudget;
 use crate::http::metrics::HttpMetrics;
 use crate::http::query::Query;
+use crate::migration::{self, Migrations, Source};
 use crate::registry::pulls::PullRecorder;
 use crate::registry::quota::Quotas;
 
@@ -41,6 +43,7 @@ pub(crate) struct Endpoints {
     pub(crate) link_grace: LinkGrace,
     pub(crate) pulls: Arc<PullRecorder>,
     pub(crate) quotas: Quotas,
+    pub(crate) migrations: Migrations,
     pub(crate) blobs: Arc<dyn Blobs>,
     pub(crate) mount_sources: MountSources,
     pub(crate) metrics: HttpMetrics,
@@ -66,22 +69,78 @@ impl Endpoints {
         query: &Query,
         body: RequestBody,
     ) -> Result<Response, Error> {
+        let reads = head.method == Method::GET || head.method == Method::HEAD;
+        // Both other paths are boxed, so that pulls do not copy a future large enough for them.
+        if !reads || !matches!(route, Route::Manifest(..) | Route::Blob(..)) {
+            return Box::pin(self.handle_non_pull(sender, route, head, query, body)).await;
+        }
+        match self.pull(sender, &route, head).await {
+            Err(miss) if matches!(miss.problem(), Problem::ManifestUnknown | Problem::BlobUnknown) => {
+                Box::pin(self.relay(sender, &route, head, miss)).await
+            }
+            response => response,
+        }
+    }
+
+    async fn pull(&self, sender: &Sender, route: &Route, head: &Parts) -> Result<Response, Error> {
         let (reader, request, is_head) = (&self.reader, &head.headers, head.method == Method::HEAD);
         match route {
-            Route::Manifest(repo, reference) if is_head || head.method == Method::GET => {
-                let key = ManifestKey { repo: &repo, reference: &reference };
+            Route::Manifest(repo, reference) => {
                 let pulls = self.pulls.counts(sender, request).then_some(&*self.pulls);
-                manifest::get(reader, &self.manifests, pulls, key, request, is_head).await
+                manifest::get(
+                    reader,
+                    &self.manifests,
+                    pulls,
+                    ManifestKey { repo, reference },
+                    request,
+                    is_head,
+                )
+                .await
             }
             Route::Blob(repo, digest) if is_head => {
-                blob::head(reader, &self.link_grace, (&repo, &digest), request).await
+                blob::head(reader, &self.link_grace, (repo, digest), request).await
             }
-            Route::Blob(repo, digest) if head.method == Method::GET => {
-                blob::get(reader, &self.blobs, &self.metrics, (&repo, &digest), request).await
+            Route::Blob(repo, digest) => {
+                blob::get(reader, &self.blobs, &self.metrics, (repo, digest), request).await
             }
-            // Boxed, so that pulls do not copy a future large enough for every other endpoint.
-            other => Box::pin(self.handle_non_pull(sender, other, head, query, body)).await,
+            other => Err(Error::method_not_allowed(other.methods(), &head.method)),
         }
+    }
+
+    /// Serves a pull that has missed from the repository's old registry, if it is being migrated.
+    async fn relay(
+        &self,
+        sender: &Sender,
+        route: &Route,
+        head: &Parts,
+        miss: Error,
+    ) -> Result<Response, Error> {
+        let source = route.repo().map(|repo| self.source(repo, head)).transpose()?.flatten();
+        let relayed = match (source, route) {
+            (Some(source), Route::Manifest(_, reference)) => {
+                migration::pull::manifest(&*source, reference, head).await
+            }
+            // A client that is about to push then uploads the blob, instead of waiting for its copy.
+            (_, Route::Blob(repo, _)) if head.method == Method::HEAD && sender.may_upload(repo) => {
+                return Err(miss);
+            }
+            (Some(source), Route::Blob(_, digest)) => {
+                migration::pull::blob(&*source, digest, head, &self.metrics).await
+            }
+            _ => return Err(miss),
+        };
+        match migration::tolerate(relayed)? {
+            (Some(response), _) => Ok(response),
+            (None, warning) => with_warning(self.pull(sender, route, head).await, warning),
+        }
+    }
+
+    fn source(&self, repo: &RepoName, head: &Parts) -> Result<Option<Arc<dyn Source>>, Error> {
+        Ok(if head.headers.contains_key(headers::REPLICATION) {
+            None
+        } else {
+            self.migrations.source(repo)?
+        })
     }
 
     /// Handles all requests except pulls.
@@ -111,8 +170,21 @@ impl Endpoints {
             Route::Attachments if reads => {
                 super::attachments::list(reader, metadata, &sender.rights, query).await
             }
-            Route::Tags(repo) if reads => tags::list(reader, &repo, query).await,
-            Route::Referrers(repo, subject) if reads => referrers::list(reader, &repo, &subject, query).await,
+            // The source is read first, so that an entry that is copied meanwhile is in one of the two lists.
+            Route::Tags(repo) if reads => {
+                let (uncopied, warning) = match self.source(&repo, head)? {
+                    Some(source) => migration::tolerate(source.tags().await)?,
+                    None => Default::default(),
+                };
+                with_warning(tags::list(reader, &repo, query, uncopied).await, warning)
+            }
+            Route::Referrers(repo, subject) if reads => {
+                let (uncopied, warning) = match self.source(&repo, head)? {
+                    Some(source) => migration::tolerate(source.referrers(&subject).await)?,
+                    None => Default::default(),
+                };
+                with_warning(referrers::list(reader, &repo, &subject, query, uncopied).await, warning)
+            }
             Route::Manifest(repo, reference) if method == Method::PUT => {
                 let (sparse, memory) = (self.sparse, &self.manifest_memory);
                 let push = ManifestPush {
@@ -123,15 +195,16 @@ impl Endpoints {
                     memory,
                     repo: &repo,
                     rights: &sender.rights,
+                    source: self.migrations.source(&repo)?,
                 };
                 push.put(&reference, query, request, body).await
             }
             Route::Manifest(repo, reference) if method == Method::DELETE => {
-                self.check_deletes()?;
+                self.check_deletes(&repo).await?;
                 manifest::delete(metadata, &sender.rights, (repo, reference), request).await
             }
             Route::Blob(repo, digest) if method == Method::DELETE => {
-                self.check_deletes()?;
+                self.check_deletes(&repo).await?;
                 blob::delete(metadata, actor, repo, digest).await
             }
             Route::Uploads(repo) if method == Method::POST => {
@@ -170,12 +243,21 @@ impl Endpoints {
         UploadRequest { blobs: &*self.blobs, metrics: &self.metrics, repo, actor }
     }
 
-    fn check_deletes(&self) -> Result<(), Error> {
-        if self.delete {
-            return Ok(());
+    async fn check_deletes(&self, repo: &RepoName) -> Result<(), Error> {
+        if !self.delete {
+            return Err(Error::new(Problem::Unsupported, "deletion is disabled: registry.delete = false"));
         }
-        Err(Error::new(Problem::Unsupported, "deletion is disabled: registry.delete = false"))
+        let Some(source) = self.migrations.source(repo)? else { return Ok(()) };
+        source.check_deletion().await.map_err(|why| Error::new(Problem::Migrating, why))
     }
+}
+
+/// Adds the reason why the source of a migration could not be consulted, if there is one.
+fn with_warning(result: Result<Response, Error>, warning: Option<String>) -> Result<Response, Error> {
+    let Some(warning) = warning else { return result };
+    let mut response = result.into_response();
+    headers::stale(&mut response, Some(&warning));
+    Ok(response)
 }
 
 /// Returns whether a POST uploads a lost blob in a single request. Requests with `mount` are excluded, because

@@ -63,7 +63,7 @@ pub(super) fn from_propose_error(error: ProposeError) -> Error {
 }
 
 /// Converts the state machine's rejection of a command into an error response.
-fn from_rejection(refusal: Rejection) -> Error {
+pub(crate) fn from_rejection(refusal: Rejection) -> Error {
     match refusal {
         Rejection::BlobsUnknown { digests } | Rejection::ManifestsUnknown { digests } => missing(&digests),
         Rejection::NotFound => Error::new(Problem::ManifestUnknown, "not found in the repository"),

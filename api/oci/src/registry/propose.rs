@@ -47,7 +47,7 @@ pub(super) async fn propose_with_immutable_tags(
 }
 
 /// Returns the error for a change to an immutable tag that points to `digest`.
-pub(super) fn immutable(repo: &RepoName, tag: &Tag, digest: &Digest, remedy: &str) -> Error {
+pub(crate) fn immutable(repo: &RepoName, tag: &Tag, digest: &Digest, remedy: &str) -> Error {
     Error::new(Problem::Denied, format!("{repo}:{tag} is immutable and points to {digest}: {remedy}"))
 }
 

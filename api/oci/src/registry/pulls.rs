@@ -40,7 +40,9 @@ impl PullRecorder {
     /// Returns whether a request for a manifest counts as a pull.
     pub(crate) fn counts(&self, sender: &Sender, request: &HeaderMap) -> bool {
         let ignored = self.ignored.read().unwrap_or_else(PoisonError::into_inner);
-        !request.contains_key(headers::IGNORE_PULL) && !ignored.contains(&sender.name, sender.rights.groups())
+        !request.contains_key(headers::IGNORE_PULL)
+            && !request.contains_key(headers::REPLICATION)
+            && !ignored.contains(&sender.name, sender.rights.groups())
     }
 
     pub(crate) fn record(&self, digest: Digest) {

@@ -20,20 +20,17 @@ use super::cached_count::CachedCount;
 const USAGE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Checks pushes against the quotas.
-pub(crate) struct Quotas(CachedCount<Arc<QuotaReport>>);
+pub struct Quotas(CachedCount<Arc<QuotaReport>>);
 
-impl Quotas {
-    pub(crate) fn new() -> Quotas {
+impl Default for Quotas {
+    fn default() -> Quotas {
         Quotas(CachedCount::new(|view| QuotaReport::read(view).map(Arc::new)))
     }
+}
 
+impl Quotas {
     /// Fails with 403 if a quota of the repository has no space for a blob of `length` bytes, which may be unknown.
-    pub(crate) async fn check_upload(
-        &self,
-        metadata: &Metadata,
-        repo: &RepoName,
-        length: u64,
-    ) -> Result<(), Error> {
+    pub async fn check_upload(&self, metadata: &Metadata, repo: &RepoName, length: u64) -> Result<(), Error> {
         let Some(report) = self.report(metadata, repo).await? else { return Ok(()) };
         for usage in report.of(repo) {
             let exceeds = |bytes: u64| bytes.saturating_add(length.max(1)) > usage.quota.size;
@@ -54,7 +51,7 @@ impl Quotas {
 
     /// Fails with 403 if the manifest would make a quota of the repository exceed its limit by more than one blob.
     /// Most clients do not declare the size of an upload, so one blob can always exceed the limit.
-    pub(crate) async fn check_manifest(
+    pub async fn check_manifest(
         &self,
         metadata: &Metadata,
         repo: &RepoName,

@@ -61,16 +61,19 @@ struct PageBuilder<'a> {
     read: usize,
 }
 
-/// Handles GET of the referrers list.
+/// Handles GET of the referrers list. `uncopied` are the referrers that only the source of a migration has.
 pub(crate) async fn list(
     reader: &MetadataReader,
     repo: &RepoName,
     subject: &Digest,
     query: &Query,
+    uncopied: Vec<(Digest, Bytes)>,
 ) -> Result<Response, Error> {
     let page = Page::parse(query)?;
     let wanted = query.get("artifactType").filter(|text| !text.is_empty());
-    let found = reader.by_name(|view| read_page(view, repo, subject, wanted, &page).map(Some)).await?;
+    let found = reader
+        .by_name(|view| read_merged_page(view, repo, subject, wanted, &page, &uncopied).map(Some))
+        .await?;
     let ReferrersPage { descriptors: shown, next } = found.value.unwrap_or_default();
 
     let mut response = index(&shown).into_response();
@@ -103,6 +106,18 @@ pub fn read_page(
     wanted: Option<&str>,
     page: &Page<'_>,
 ) -> Result<ReferrersPage, StateError> {
+    read_merged_page(view, repo, subject, wanted, page, &[])
+}
+
+/// Like [`read_page`], but adds `others`, which are sorted by digest.
+fn read_merged_page(
+    view: &View,
+    repo: &RepoName,
+    subject: &Digest,
+    wanted: Option<&str>,
+    page: &Page<'_>,
+    others: &[(Digest, Bytes)],
+) -> Result<ReferrersPage, StateError> {
     let limit = page.limit;
     let (shown, last) = (Vec::new(), None);
     let mut builder = PageBuilder {
@@ -118,10 +133,21 @@ pub fn read_page(
     if limit == 0 {
         return Ok(ReferrersPage::default());
     }
-    view.referrers(repo, subject, page.after.and_then(seek).as_ref(), &mut |digest, descriptor| {
+    let mut others = others.iter().peekable();
+    let mut add = |digest: &Digest, descriptor: &[u8]| {
         let text = digest.to_string();
-        Ok(page.after.is_some_and(|after| *text <= *after) || builder.row(text, descriptor))
+        !builder.more && (page.after.is_some_and(|after| *text <= *after) || builder.row(text, descriptor))
+    };
+    view.referrers(repo, subject, page.after.and_then(seek).as_ref(), &mut |digest, descriptor| {
+        while let Some((other, descriptor)) = others.next_if(|(other, _)| *other < digest) {
+            add(other, descriptor);
+        }
+        others.next_if(|(other, _)| *other == digest);
+        Ok(add(&digest, descriptor))
     })?;
+    for (other, descriptor) in others {
+        add(other, descriptor);
+    }
     let PageBuilder { descriptors: shown, last, more, .. } = builder;
     Ok(ReferrersPage { descriptors: shown, next: last.filter(|_| more) })
 }

@@ -16,11 +16,16 @@ use crate::http::page::Page;
 use crate::http::query::Query;
 use crate::registry::metadata_reader::MetadataReader;
 
-/// Handles GET of a repository's tags.
-pub(crate) async fn list(reader: &MetadataReader, repo: &RepoName, query: &Query) -> Result<Response, Error> {
+/// Handles GET of a repository's tags. `uncopied` are the tags that only the source of a migration has.
+pub(crate) async fn list(
+    reader: &MetadataReader,
+    repo: &RepoName,
+    query: &Query,
+    uncopied: Option<Vec<Tag>>,
+) -> Result<Response, Error> {
     let page = Page::parse(query)?;
     let look = |view: &View| {
-        if !view.repo_exists(repo)? {
+        if uncopied.is_none() && !view.repo_exists(repo)? {
             return Ok(None);
         }
         view.tags(repo, page.after, page.limit + 1).map(Some)
@@ -31,6 +36,11 @@ pub(crate) async fn list(reader: &MetadataReader, repo: &RepoName, query: &Query
             .detail(json!({ "name": repo }))
             .header(headers::LOG_ID, HeaderValue::from(found.log_index))
     })?;
+    if let Some(uncopied) = uncopied {
+        tags.extend(uncopied.into_iter().filter(|tag| page.after.is_none_or(|after| tag.as_str() > after)));
+        tags.sort_unstable();
+        tags.dedup();
+    }
     let more = page.truncate(&mut tags);
     let mut response = Json(json!({ "name": repo, "tags": tags })).into_response();
     if more && let Some(last) = tags.last() {

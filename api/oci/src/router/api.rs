@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::migration::Migrations;
 use axum::Router;
 use http::HeaderMap;
 use tracing::Span;
@@ -24,6 +25,8 @@ pub struct Api {
     pub blobs: Arc<dyn Blobs>,
     /// The content of upstream registries.
     pub upstreams: Arc<dyn Upstreams>,
+    /// The old registries of the repositories that are being migrated.
+    pub migrations: Migrations,
     /// Detects requests that this cluster sent to itself.
     pub is_loop: LoopCheck,
     /// The name of this node, for `Trow-Node`.

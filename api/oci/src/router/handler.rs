@@ -7,6 +7,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
+use http::header::WARNING;
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use serde_json::json;
@@ -106,7 +107,8 @@ impl Handler {
                 manifests: api.manifest_cache,
                 link_grace: LinkGrace::new(api.metadata.clone(), settings.gc_grace),
                 pulls: PullRecorder::start(api.metadata.clone(), settings.gc_grace),
-                quotas: Quotas::new(),
+                quotas: Quotas::default(),
+                migrations: api.migrations,
                 metadata: api.metadata,
                 blobs: api.blobs,
                 mount_sources: MountSources { resolver, upstreams: api.upstreams },
@@ -221,6 +223,10 @@ impl Handler {
             _ => {}
         }
         let mut response = answer.unwrap_or_else(IntoResponse::into_response);
+        if head.headers.contains_key(headers::REPLICATION) && response.headers().contains_key(WARNING) {
+            let why = "the response could be stale, which replication does not accept; try again";
+            response = Error::new(Problem::Unavailable, why).into_response();
+        }
         if reads && head.headers.contains_key(headers::WANT_DETAILS) {
             let (view, permissions) = (self.endpoints.metadata.local(), &sender.rights);
             let details =

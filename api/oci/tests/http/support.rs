@@ -106,6 +106,7 @@ impl Registry {
             metadata: metadata.clone(),
             blobs: blobs.clone(),
             upstreams: upstreams.clone(),
+            migrations: Default::default(),
             is_loop: Arc::new(|headers| headers.contains_key(LOOP)),
             node: "n1".into(),
             auth: Auth::new(AuthParts {

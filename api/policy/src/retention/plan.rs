@@ -17,6 +17,7 @@ use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::order::{Sequence, SequencePosition, Timeline};
 use super::{DeleteRule, RetentionPolicy, running};
+use crate::replication::{Mode, ReplicationPolicy};
 
 /// A tag or an untagged manifest that a rule will delete.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,7 +80,14 @@ struct Planner<'p> {
 pub fn plan(view: &View, rules: &RetentionPolicy, repo: &RepoName, clock: Clock) -> Result<Plan, StateError> {
     let mut noticed: BTreeMap<_, _> = view.due_in(repo)?.into_iter().collect();
     let mut due = Vec::new();
-    if rules.delete.iter().any(|rule| rule.repos.matches(repo)) {
+    // Until a migration is finished, the repository may lack its newest images, and pulls go to the source as well.
+    let is_migrating = || {
+        let replication = ReplicationPolicy::load(view)?;
+        Ok::<_, StateError>(
+            replication.owner(view, repo)?.is_some_and(|(rule, _)| rule.mode == Mode::Migrate),
+        )
+    };
+    if rules.delete.iter().any(|rule| rule.repos.matches(repo)) && (repo.is_imported() || !is_migrating()?) {
         let (contents, time) = (RepositoryContents::read(view, repo)?, Duration::from_millis(view.time()?));
         let now = clock.now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
         let timeline = Timeline::new(contents.pushes(), view.cluster()?, now);

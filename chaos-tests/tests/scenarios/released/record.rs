@@ -75,6 +75,9 @@ pub async fn administered(client: &Client, path: &str, token: &str) -> Result<Va
     let answer = client.send(path, client.request(Method::GET, path).bearer_auth(token)).await?;
     ensure!(answer.ok(), "{path}: {answer}");
     let document: Value = serde_json::from_slice(&answer.body)?;
+    if path.ends_with("replication/status") {
+        return Ok(super::replication::progress(&document));
+    }
     let lasting =
         LASTING.iter().filter_map(|field| Some(((*field).to_owned(), document.get(field)?.clone())));
     Ok(lasting.collect())

@@ -17,7 +17,7 @@ use chaos_tests::{audit, binary, fault};
 use super::opened::{alone, risen};
 use super::record::Record;
 use super::write::{self, stop};
-use super::{archive, review};
+use super::{archive, replication, review};
 
 /// Clients at work while nodes are replaced.
 const CLIENTS: usize = 8;
@@ -58,7 +58,8 @@ async fn three_nodes_are_rolled_back_to_the_previous_version_and_upgraded_under_
 /// A cluster of the released program that has one of everything, and does not run. It may be packed as `fixture`.
 async fn written(nodes: usize, released: &Path, fixture: Option<&str>) -> Result<(Cluster, Record)> {
     let upstream = Upstream::start().await?;
-    let plan = Plan::of(nodes).program(released.to_owned()).config(&write::with_upstream(&upstream));
+    let settings = write::with_upstream(&upstream) + &replication::settings(released, &upstream)?;
+    let plan = Plan::of(nodes).program(released.to_owned()).config(&settings);
     let mut cluster = Cluster::prepare(plan).await?;
     review::listen(&mut cluster)?;
     if nodes == 1 {

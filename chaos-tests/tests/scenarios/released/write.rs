@@ -48,6 +48,7 @@ pub async fn everything(cluster: &mut Cluster, upstream: &Upstream) -> Result<Re
     cluster.start_all().await?;
     writer.others(cluster, upstream).await?;
     writer.imported(cluster).await?;
+    writer.migration(cluster, upstream).await?;
     writer.admission(cluster).await?;
     stop(cluster, 0)?;
     cluster.start_all().await?;

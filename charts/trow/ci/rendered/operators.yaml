@@ -2687,6 +2687,41 @@ spec:
               The certificate is normally renewed a month before it expires. Check the node's log for the cause.
               Restarting the node issues a new certificate.
             runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowpeercertificatenotrenewed
+
+        - alert: TrowReplicationLagging
+          expr: trow_replication_lag_seconds > trow_replication_max_lag_seconds
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: "The replication rule {{ $labels.rule }} has not caught up with its source within max_lag"
+            description: >-
+              Run `trow replication status` for the progress, and for the cause if the rule is stalled.
+              This is expected during the first copy of a large registry.
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowreplicationlagging
+
+        - alert: TrowReplicationFailing
+          expr: trow_replication_queue{state="failed"} > 0
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: "The replication rule {{ $labels.rule }} has failed to copy {{ $value }} images or repositories"
+            description: >-
+              Run `trow replication status RULE` for the reasons. Other images are still copied.
+              After you fix the cause, run `trow replication run RULE` to retry immediately.
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowreplicationfailing
+
+        - alert: TrowReplicationHeld
+          expr: trow_replication_rule_held == 1
+          labels:
+            severity: warning
+          annotations:
+            summary: "The replication rule {{ $labels.rule }} is held because the cluster was restored or recovered"
+            description: >-
+              The rule copies nothing until you run `trow replication approve RULE`.
+              If this cluster should not copy from the source, remove the rule.
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowreplicationheld
 ---
 # Source: trow/templates/metrics.yaml
 apiVersion: monitoring.coreos.com/v1

@@ -1,4 +1,4 @@
-//! Limits the bytes per second that repair fetches or that the scrub reads.
+//! Limits the bytes per second of background transfers and of the scrub.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;

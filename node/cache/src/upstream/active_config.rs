@@ -16,7 +16,7 @@ use super::dns::AddressGuard;
 use super::error::UpstreamError;
 use super::files::Files;
 use super::registry::Registry;
-use super::settings::{EffectiveSettings, HostSettings, UpstreamSettings};
+use super::settings::{ConnectTo, EffectiveSettings, HostSettings, UpstreamSettings};
 use super::shared::Shared;
 use super::transport::Transport;
 
@@ -38,6 +38,7 @@ struct ClientKey {
     allow_unresolved: bool,
     ca: Option<PathBuf>,
     timeout: Duration,
+    connect_to: Option<ConnectTo>,
 }
 
 impl ActiveConfig {
@@ -138,11 +139,22 @@ impl ActiveConfig {
 
     fn clients(&self, settings: &HostSettings) -> Arc<Clients> {
         let HostSettings { allow_private, allow_unresolved, timeout, .. } = *settings;
-        let key = ClientKey { allow_private, allow_unresolved, ca: settings.ca.clone(), timeout };
+        let key = ClientKey {
+            allow_private,
+            allow_unresolved,
+            ca: settings.ca.clone(),
+            timeout,
+            connect_to: settings.connect_to.clone(),
+        };
         let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
         let new = || {
             let certificates = settings.ca.as_ref().map(|path| self.files.certificates(path));
-            let guard = AddressGuard { lookup: self.shared.lookup.clone(), allow_private, allow_unresolved };
+            let guard = AddressGuard {
+                lookup: self.shared.lookup.clone(),
+                allow_private,
+                allow_unresolved,
+                connect_to: settings.connect_to.clone(),
+            };
             Clients::new(guard, self.shared.proxies.clone(), certificates.unwrap_or_default(), timeout)
         };
         clients.entry(key).or_insert_with(new).clone()

@@ -52,7 +52,9 @@ impl Clients {
 
     /// Returns the client for `url`, and whether it uses a proxy.
     pub(super) fn for_url(&self, url: &Url) -> Result<(Client, bool), ClientError> {
-        let proxy = self.proxies.for_url(url);
+        // A proxy would resolve the name itself.
+        let is_replaced = url.host_str().is_some_and(|name| self.guard.replacement(name).is_some());
+        let proxy = self.proxies.for_url(url).filter(|_| !is_replaced);
         let mut built = self.built.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(client) = built.get(&proxy) {
             return Ok((client.clone(), proxy.is_some()));

@@ -14,6 +14,7 @@ use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use tokio::sync::Semaphore;
 
 use super::address::AddressClass;
+use super::settings::ConnectTo;
 
 /// Limits concurrent lookups. Each occupies a blocking thread until the resolver responds, and blob I/O needs
 /// those threads too.
@@ -78,6 +79,7 @@ pub(super) struct AddressGuard {
     pub(super) lookup: Arc<dyn Lookup>,
     pub(super) allow_private: bool,
     pub(super) allow_unresolved: bool,
+    pub(super) connect_to: Option<ConnectTo>,
 }
 
 impl AddressGuard {
@@ -87,6 +89,11 @@ impl AddressGuard {
             AddressClass::Private if self.allow_private => Ok(()),
             class => Err(ForbiddenAddress(class)),
         }
+    }
+
+    /// Returns the address that replaces the host `name`, if any.
+    pub(super) fn replacement(&self, name: &str) -> Option<&ConnectTo> {
+        self.connect_to.as_ref().filter(|to| to.name == name)
     }
 
     /// Checks a URL whose host is an IP address. Names are checked when they are resolved.
@@ -117,7 +124,12 @@ impl Resolve for AddressGuard {
     fn resolve(&self, name: Name) -> Resolving {
         let guard = self.clone();
         Box::pin(async move {
-            let found = guard.lookup.lookup(name.as_str().to_owned()).await?;
+            let found = match guard.replacement(name.as_str()).map(|to| &to.host) {
+                None => guard.lookup.lookup(name.as_str().to_owned()).await?,
+                Some(url::Host::Domain(other)) => guard.lookup.lookup(other.clone()).await?,
+                Some(url::Host::Ipv4(address)) => vec![(*address).into()],
+                Some(url::Host::Ipv6(address)) => vec![(*address).into()],
+            };
             let best = found.iter().map(|address| AddressClass::of(*address)).min();
             let is_allowed = |address: &IpAddr| guard.check(AddressClass::of(*address)).is_ok();
             let allowed: Vec<_> = found.into_iter().filter(is_allowed).collect();

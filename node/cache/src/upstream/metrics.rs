@@ -31,6 +31,8 @@ pub(super) enum RequestKind {
     Tags,
     /// A list of referrers.
     Referrers,
+    /// The list of repositories. The request's repository selects only the credentials.
+    Catalog,
 }
 
 impl RequestKind {
@@ -41,6 +43,7 @@ impl RequestKind {
             RequestKind::Token => "token",
             RequestKind::Tags => "tags",
             RequestKind::Referrers => "referrers",
+            RequestKind::Catalog => "catalog",
         }
     }
 }

@@ -13,7 +13,7 @@ use http::{HeaderMap, StatusCode};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::limit_headers::{remaining, retry_after};
+use super::limit_headers::{limit, remaining, retry_after};
 
 /// The maximum time that a request queues.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -119,6 +119,26 @@ impl RateLimiter {
         // Another request may have received a 429 in the meantime.
         self.check_backoff(class)?;
         Ok(Permit { _permits: permits })
+    }
+
+    /// Like [`Self::acquire`], but waits as long as the configured limits require. Fails only during a backoff.
+    pub(super) async fn acquire_patiently(&self, class: RequestClass) -> Result<Permit, RateLimited> {
+        loop {
+            self.check_backoff(class)?;
+            match self.acquire(class).await {
+                Ok(permit) => return Ok(permit),
+                Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
+            }
+        }
+    }
+
+    /// Pauses manifest requests while a response shows that at most a fifth of the quota is left. A HEAD request,
+    /// which is not counted, precedes each of them and extends the pause.
+    pub(super) fn keep_reserve(&self, headers: &HeaderMap) {
+        if remaining(headers).zip(limit(headers)).is_some_and(|(left, limit)| left <= limit / 5) {
+            let mut pauses = self.pauses.lock().unwrap_or_else(PoisonError::into_inner);
+            pauses.manifests = pauses.manifests.max(Some(Instant::now() + QUOTA_BACKOFF));
+        }
     }
 
     /// Reserves a slot for a request arriving at `now`, and returns the time at which it may be sent.

@@ -22,7 +22,8 @@ use super::error::{RETRY, UpstreamError};
 use super::limit_headers::retry_after;
 use super::metrics::{InFlight, RequestKind};
 use super::rate_limit::{Permit, RateLimiter, RequestClass};
-use super::token_service;
+use super::settings::Purpose;
+use super::token_service::{self, CATALOG};
 use super::tokens::Tokens;
 use super::transport::{Request, Transport};
 use super::via::ViaName;
@@ -102,7 +103,10 @@ impl Registry {
             (RequestKind::Manifest, &Method::GET) => RequestClass::Manifest,
             _ => RequestClass::Small,
         };
-        let permit = self.limiter.acquire(class).await;
+        let permit = match self.transport.settings.purpose {
+            Purpose::Background => self.limiter.acquire_patiently(class).await,
+            _ => self.limiter.acquire(class).await,
+        };
         let permit = permit.map_err(|exhausted| self.unavailable(exhausted.why, exhausted.retry))?;
         let permit = (permit, self.transport.meter.in_flight(&self.transport.host));
         let sent = timeout(self.transport.settings.timeout * 2, self.send_authorized(&request, class)).await;
@@ -159,19 +163,21 @@ impl Registry {
         class: RequestClass,
         login: Option<Credential>,
     ) -> Result<Response, UpstreamError> {
-        let header = self.tokens.header(request.name, login.as_ref()).await?;
+        let (scope, path) = match request.kind {
+            RequestKind::Catalog => (CATALOG, CATALOG.to_owned()),
+            _ => (request.name.repo().as_str(), format!("{}/{}", request.name.repo(), request.path)),
+        };
+        let header = self.tokens.header(scope, login.as_ref()).await?;
         let mut url = self.transport.endpoint.clone();
         let base = url.path().trim_end_matches('/');
-        url.set_path(&format!("{base}/v2/{}/{}", request.name.repo(), request.path));
+        url.set_path(&format!("{base}/v2/{path}"));
         url.set_query(Some(request.query.as_str()).filter(|query| !query.is_empty()));
         let mut response = self.send(request, class, url.clone(), header.clone()).await?;
         let is_refused =
             response.status() == StatusCode::UNAUTHORIZED && !self.transport.is_redirected(&response);
         if let Some(challenge) = challenge::from_headers(response.headers()).filter(|_| is_refused)
-            && let Some(header) = self
-                .tokens
-                .header_for_challenge(request.name, login.as_ref(), &challenge, header.as_ref())
-                .await?
+            && let Some(header) =
+                self.tokens.header_for_challenge(scope, login.as_ref(), &challenge, header.as_ref()).await?
         {
             response = self.send(request, class, url, Some(header)).await?;
         }
@@ -216,9 +222,15 @@ impl Registry {
         if let Some(via) = &*self.via.load() {
             via.add_to(&mut headers);
         }
+        if self.transport.settings.purpose != Purpose::Cache {
+            headers.insert(trow_api_oci::http::headers::REPLICATION, HeaderValue::from_static("1"));
+        }
         let http = Request { method: request.method.clone(), url, headers, authorization, form: None };
         let response = self.transport.follow(request.kind, http).await?;
         self.limiter.record_response(class, response.status(), response.headers());
+        if self.transport.settings.purpose == Purpose::Background {
+            self.limiter.keep_reserve(response.headers());
+        }
         self.transport.meter.record_limits(&self.transport.host, response.headers());
         Ok(response)
     }

@@ -66,6 +66,32 @@ pub struct HostSettings {
     pub concurrency: u64,
     /// The timeout for connecting, for the response headers, and for each chunk of a body.
     pub timeout: Duration,
+    /// The address that replaces the endpoint's host name.
+    pub connect_to: Option<ConnectTo>,
+    /// What the requests are for.
+    pub purpose: Purpose,
+}
+
+/// The address at which a registry is reached, although its name resolves to another.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct ConnectTo {
+    /// The host name of the endpoint.
+    pub name: String,
+    /// The host name or IP address to connect to.
+    pub host: url::Host,
+    /// The port that replaces the endpoint's.
+    pub port: Option<u16>,
+}
+
+/// The purpose of a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// The pull-through cache.
+    Cache,
+    /// Pulls that are relayed during a migration.
+    Relay,
+    /// Background replication. Requests wait for their turn, and leave a fifth of an announced quota to others.
+    Background,
 }
 
 /// The effective settings for one repository.
@@ -106,6 +132,8 @@ impl Default for HostSettings {
             rate: 0,
             concurrency: 32,
             timeout: Duration::from_secs(10),
+            connect_to: None,
+            purpose: Purpose::Cache,
         }
     }
 }

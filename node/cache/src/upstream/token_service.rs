@@ -2,7 +2,7 @@
 //!
 //! The registry chooses its token service in a challenge. Credentials are therefore sent only to a service that
 //! has the registry's origin, is known to belong to the registry, or is listed in the `realms` setting. Tokens
-//! are scoped to pulling one repository.
+//! are scoped to pulling one repository, or to reading the catalog.
 
 use std::time::Duration;
 
@@ -19,6 +19,9 @@ use super::error::{RETRY, UpstreamError};
 use super::limit_headers::retry_after;
 use super::metrics::RequestKind;
 use super::transport::{Request, Transport, host_port};
+
+/// Stands for the catalog in place of a repository name.
+pub(super) const CATALOG: &str = "_catalog";
 
 const REJECTED: &str = "rejected the request: check the credentials";
 /// Registries whose token service is known to be on another host: the registry's host, and the service's.
@@ -57,7 +60,10 @@ pub(super) async fn get(
 ) -> Result<Token, UpstreamError> {
     let (host, limit) = (&transport.host, transport.settings.timeout);
     let realm = check_realm(transport, realm, login.is_some())?;
-    let scope = format!("repository:{repository}:pull");
+    let scope = match repository {
+        CATALOG => "registry:catalog:*".to_owned(),
+        _ => format!("repository:{repository}:pull"),
+    };
     let asked = Instant::now();
     let response = transport.send(RequestKind::Token, &request(&realm, service, &scope, login)).await?;
     let at = host_port(&realm);

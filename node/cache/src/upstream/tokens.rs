@@ -14,7 +14,7 @@ use trow_api_spec::UpstreamName;
 use super::challenge::Challenge;
 use super::credentials::Credential;
 use super::error::UpstreamError;
-use super::token_service::{self, Token, basic};
+use super::token_service::{self, CATALOG, Token, basic};
 use super::transport::{Transport, host_port};
 
 /// The maximum number of repositories with cached tokens.
@@ -53,27 +53,29 @@ impl Tokens {
     /// Returns the header for a request, based on the last challenge.
     pub(super) async fn header(
         &self,
-        name: &UpstreamName,
+        repository: &str,
         login: Option<&Credential>,
     ) -> Result<Option<HeaderValue>, UpstreamError> {
         match self.last_challenge() {
+            // Some registries send no challenge for the catalog, but omit the private repositories.
+            None if repository == CATALOG => Ok(login.and_then(basic)),
             None => Ok(None),
             Some(Challenge::Basic) => Ok(login.and_then(basic)),
-            Some(challenge) => self.token_for(name, login, &challenge, None).await.map(Some),
+            Some(challenge) => self.token_for(repository, login, &challenge, None).await.map(Some),
         }
     }
 
     /// Returns the header that satisfies a challenge, or `None` if there is none other than `refused`.
     pub(super) async fn header_for_challenge(
         &self,
-        name: &UpstreamName,
+        repository: &str,
         login: Option<&Credential>,
         challenge: &Challenge,
         refused: Option<&HeaderValue>,
     ) -> Result<Option<HeaderValue>, UpstreamError> {
         let header = match challenge {
             Challenge::Basic => login.and_then(basic),
-            Challenge::Bearer { .. } => Some(self.token_for(name, login, challenge, refused).await?),
+            Challenge::Bearer { .. } => Some(self.token_for(repository, login, challenge, refused).await?),
         };
         // Do not cache a challenge that this credential cannot satisfy. The previous one may be right for other
         // repositories.
@@ -105,12 +107,12 @@ impl Tokens {
     /// Returns the token for a repository in this registry.
     async fn token_for(
         &self,
-        name: &UpstreamName,
+        repository: &str,
         login: Option<&Credential>,
         challenge: &Challenge,
         refused: Option<&HeaderValue>,
     ) -> Result<HeaderValue, UpstreamError> {
-        let key = name.repo().as_str();
+        let key = repository;
         // The registry may know the repository by a longer name. But the challenge may also be an earlier one, for
         // another repository.
         let repository = scope_repository(challenge).filter(|theirs| theirs.ends_with(key)).unwrap_or(key);

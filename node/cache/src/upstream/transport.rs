@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use http::header::{AUTHORIZATION, CONTENT_TYPE, LOCATION};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use reqwest::{Response, Url};
 use tokio::time::timeout;
@@ -46,7 +46,17 @@ pub(super) struct Request {
 impl Transport {
     /// Returns whether redirects led to a response from a scheme, host or port other than this registry's.
     pub(super) fn is_redirected(&self, response: &Response) -> bool {
-        response.url().origin() != self.endpoint.origin()
+        response.url().origin() != self.dialled(&self.endpoint).origin()
+    }
+
+    /// Returns `url` with the port that `connect_to` specifies for the endpoint. The resolver replaces the address.
+    fn dialled(&self, url: &Url) -> Url {
+        let mut url = url.clone();
+        let port = self.settings.connect_to.as_ref().and_then(|to| to.port);
+        if port.is_some() && url.origin() == self.endpoint.origin() {
+            let _ = url.set_port(port);
+        }
+        url
     }
 
     /// Sends a request and follows redirects. The whole chain is counted as one request.
@@ -117,7 +127,11 @@ impl Transport {
                 )),
             })?;
         }
-        let mut sent = client.request(request.method.clone(), url.clone()).headers(request.headers.clone());
+        let mut sent =
+            client.request(request.method.clone(), self.dialled(url)).headers(request.headers.clone());
+        if self.settings.connect_to.is_some() {
+            sent = sent.header(HOST, &at);
+        }
         if let Some(authorization) = &request.authorization {
             let mut authorization = authorization.clone();
             authorization.set_sensitive(true);

@@ -85,6 +85,8 @@ pub struct PeerDisk {
     pub free: u64,
     /// The space used by blobs.
     pub blobs: u64,
+    /// The part of that which cache eviction can free. 0 from a node of an earlier version.
+    pub cached: u64,
     /// `None` if the file system has no limit, and from a node of an earlier version.
     pub inodes: Option<PeerInodes>,
     /// `None` from a node of an earlier version.

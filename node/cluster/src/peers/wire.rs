@@ -109,16 +109,16 @@ pub(super) fn decode_origin(origin: pb::Origin) -> Origin {
     }
 }
 
-fn encode_disk(PeerDisk { total, free, blobs, inodes, speed }: PeerDisk) -> pb::Disk {
+fn encode_disk(PeerDisk { total, free, blobs, cached, inodes, speed }: PeerDisk) -> pb::Disk {
     let inodes = inodes.map(|PeerInodes { total, free }| pb::Inodes { total, free });
     let speed = speed.map(|PeerSpeed { write_us, behind, slow }| pb::Speed { write_us, behind, slow });
-    pb::Disk { total, free, blobs, inodes, speed }
+    pb::Disk { total, free, blobs, cached, inodes, speed }
 }
 
-fn decode_disk(pb::Disk { total, free, blobs, inodes, speed }: pb::Disk) -> PeerDisk {
+fn decode_disk(pb::Disk { total, free, blobs, cached, inodes, speed }: pb::Disk) -> PeerDisk {
     let inodes = inodes.map(|pb::Inodes { total, free }| PeerInodes { total, free });
     let speed = speed.map(|pb::Speed { write_us, behind, slow }| PeerSpeed { write_us, behind, slow });
-    PeerDisk { total, free, blobs, inodes, speed }
+    PeerDisk { total, free, blobs, cached, inodes, speed }
 }
 
 fn encode_health(PeerHealth { not_ready, problems }: PeerHealth) -> pb::Health {

@@ -64,7 +64,8 @@ fn target_cell(visit: &PageRequest, line: &AuditRecord<'_>) -> Markup {
             _ => bdi { (line.subject) },
         }
         @if let Some(revision) = revision.filter(|_| action == "set") {
-            @if line.subject != "roles" && visit.may_cluster(ClusterPermission::View) {
+            @let needed = if line.subject == "replication" { ClusterPermission::Admin } else { ClusterPermission::View };
+            @if line.subject != "roles" && visit.may_cluster(needed) {
                 @let link = visit.link("activity/revision", &[("of", &line.subject), ("revision", &revision.to_string())]);
                 ", " a href=(link) { "revision " (revision) }
             } @else {

@@ -6,6 +6,7 @@ use trow_api_admin::endpoints::access::{GetAccessHistory, GetAccessPolicy};
 use trow_api_admin::endpoints::policy::{
     GetImagePolicy, GetImagePolicyHistory, GetRetentionHistory, GetRetentionPolicy,
 };
+use trow_api_admin::endpoints::replication::{GetReplicationHistory, GetReplicationPolicy};
 use trow_api_policy::access::ClusterPermission;
 
 use crate::policy::text::difference;
@@ -24,6 +25,9 @@ pub(super) async fn page(visit: &PageRequest) -> Result<Page, Failure> {
         }),
         "retention" => ("retention", GetRetentionHistory {}.into_call(), |revision| {
             GetRetentionPolicy { revision }.into_call()
+        }),
+        "replication" => ("replication", GetReplicationHistory {}.into_call(), |revision| {
+            GetReplicationPolicy { revision }.into_call()
         }),
         _ => return Err(Failure::no_such_page()),
     };

@@ -15,7 +15,6 @@ mod layers;
 mod listing;
 mod listing_cache;
 mod manifests;
-mod natural;
 mod platforms;
 pub(super) mod pullers;
 mod pulls;
@@ -34,6 +33,7 @@ use trow_api_admin::types::browse::{ImageDetails, ImageList, RepositoryList, Sea
 use trow_api_oci::registry::cached_count::CachedCount;
 use trow_api_policy::access::{ClusterPermission, Permissions, Verb};
 use trow_api_policy::retention::usage::QuotaReport;
+use trow_api_spec::natural;
 use trow_blobs::store::blocking;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};

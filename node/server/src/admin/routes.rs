@@ -13,6 +13,7 @@ use trow_api_admin::endpoints::cache::*;
 use trow_api_admin::endpoints::cluster::*;
 use trow_api_admin::endpoints::images::*;
 use trow_api_admin::endpoints::policy::*;
+use trow_api_admin::endpoints::replication::*;
 use trow_api_admin::endpoints::storage::*;
 use trow_blobs::gc::steps::StepRunner;
 use trow_raft_state::PolicyKind;
@@ -22,8 +23,8 @@ use super::images::{delete, gc, history, purge, retention, undelete};
 use super::request::{Request, parsed};
 use super::router::Routes;
 use super::{
-    Admin, access, backup, blob, browse, cache, health, lost, members, partitions, policy, revisions, robots,
-    status, upgrade, usage, warm, webhook,
+    Admin, access, backup, blob, browse, cache, health, lost, members, partitions, policy, replication,
+    revisions, robots, status, upgrade, usage, warm, webhook,
 };
 
 /// Returns the router for `/-/trow/v1/`.
@@ -38,7 +39,8 @@ pub fn openapi() -> serde_json::Value {
 
 fn all() -> Routes {
     let mut routes = Routes::default();
-    for add in [cluster, policies, accounts, images, pull_through_cache, storage, backups] {
+    for add in [cluster, policies, accounts, images, pull_through_cache, storage, replication_rules, backups]
+    {
         add(&mut routes);
     }
     routes
@@ -166,7 +168,11 @@ fn images(routes: &mut Routes) {
         retention::users(&steps(&r), r.admin.images.settings, r.parameters()?).await
     });
     routes.add(async |r: Request<DeleteImages>| {
-        r.admin.images.deletion(delete::delete(&steps(&r), r.permissions.rules(), r.parameters()?)).await
+        let query = r.parameters()?;
+        if !query.dry_run {
+            replication::check_deletion(&r.admin, &query.image.repo).await?;
+        }
+        r.admin.images.deletion(delete::delete(&steps(&r), r.permissions.rules(), query)).await
     });
     routes.add(async |r: Request<UndeleteImages>| {
         r.admin.images.change(undelete::undelete(&steps(&r), r.parameters()?)).await
@@ -227,6 +233,32 @@ fn storage(routes: &mut Routes) {
         r.audited(("scrub", "started"), (r.admin.scrub)(Method::POST)).await
     });
     routes.add(async |r: Request<ListLostBlobs>| lost::get(&r.admin.metadata).await);
+}
+
+fn replication_rules(routes: &mut Routes) {
+    routes.tag("Replication and migration");
+    routes.add(async |r: Request<GetReplicationPolicy>| {
+        let current = replication::get(&r.admin.metadata);
+        revisions::get(&r.admin.metadata, PolicyKind::Replication, r.parameters()?.revision, current).await
+    });
+    routes.add(async |r: Request<GetReplicationHistory>| {
+        revisions::history(&r.admin.metadata, PolicyKind::Replication).await
+    });
+    routes.add(replication::set);
+    routes.add(replication::status);
+    routes.add(async |r: Request<RunRule>| {
+        let (rule, names) = (r.parameters()?.rule, r.json().await?.names);
+        r.audited(("replication", "run"), r.admin.replication.run_rule(r.actor(), &rule, &names)).await
+    });
+    routes.add(replication::verify);
+    routes.add(async |r: Request<ApproveRule>| {
+        let ApproveRule { rule, image } = r.parameters()?;
+        ok(r.admin.replication.approve(r.actor(), &rule, image.as_deref()).await?)
+    });
+    routes.add(async |r: Request<FinishRule>| {
+        let FinishRule { rule, revision } = r.parameters()?;
+        ok(r.admin.replication.finish(r.actor(), &rule, revision).await?)
+    });
 }
 
 fn backups(routes: &mut Routes) {

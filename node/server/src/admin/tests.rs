@@ -143,11 +143,21 @@ impl Node {
             metadata.clone(),
             Arc::new(blobs.clone()),
             upstreams.clone(),
+            Default::default(),
             Arc::new(trow_api_admission::NoNamespaces),
             &[],
             &trow_api_spec::Prefixes::default(),
         );
         let admin = Admin {
+            replication: trow_replication::Replication::new(trow_replication::ReplicationParts {
+                metadata: metadata.clone(),
+                blobs: Arc::new(blobs.clone()),
+                access: trow_api_oci::AuthSettings::default().rules(metadata.clone()),
+                prefixes: Default::default(),
+                remotes: Default::default(),
+                via: None,
+                disks: Box::new(Vec::new),
+            }),
             images: super::images::Images::new(
                 metadata.clone(),
                 trow_blobs::gc::Settings { deletion_enabled: true, ..Default::default() },

@@ -46,6 +46,7 @@ pub(super) fn all(config: &Config, r: &mut Reader) {
     }
     names(config, r);
     tokens(&config.auth, r);
+    super::remote::check(&config.remotes, r);
     super::audit::check(&config.events, r);
     kubernetes(config, r);
 }

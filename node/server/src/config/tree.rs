@@ -13,10 +13,11 @@ use trow_audit::AuditSettings;
 use trow_audit::events::sink::EventSinkSettings;
 use trow_blobs::scrub::ScrubSettings;
 use trow_cache::upstream::UpstreamSettings;
+use trow_cache::upstream::remote::RemoteSettings;
 
 use super::reader::{ConfigError, Reader};
 use super::value::{ByteRate, ByteSize, Percent};
-use super::{audit, upstream};
+use super::{audit, remote, upstream};
 use crate::tls::files::{CertificateFiles, TlsListener};
 
 /// All settings of a node.
@@ -66,6 +67,8 @@ pub struct Config {
     pub kubernetes: trow_kubernetes::Settings,
     /// The upstream registries, and the prefixes that map to them.
     pub upstream: UpstreamSettings,
+    /// The registries that replication rules copy from, by name.
+    pub remotes: BTreeMap<String, RemoteSettings>,
     /// The settings that are ignored or probably a mistake.
     pub warnings: Vec<ConfigError>,
 }
@@ -302,6 +305,7 @@ impl Config {
             },
             kubernetes,
             upstream: upstream::read(r),
+            remotes: remote::read(r),
             warnings: Vec::new(),
         }
     }

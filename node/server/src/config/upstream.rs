@@ -83,7 +83,7 @@ fn repositories(r: &mut Reader, at: &[&str]) -> RepositoryFilter {
 }
 
 /// Reads a file path. An empty string means no file, even if `[upstream]` sets one.
-fn file(r: &mut Reader, path: &[String]) -> Option<Option<PathBuf>> {
+pub(super) fn file(r: &mut Reader, path: &[String]) -> Option<Option<PathBuf>> {
     let text: String = r.at(path)?;
     Some((!text.is_empty()).then(|| text.into()))
 }
@@ -95,26 +95,33 @@ pub(super) fn check(upstream: &UpstreamSettings, hostnames: &[String], r: &mut R
         r.problem("upstream.auth_file", why);
     }
     for (host, own) in &upstream.hosts {
-        let key = |key: &str| format_key(&["upstream".to_owned(), host.to_string(), key.to_owned()]);
-        if own.endpoint.as_ref().is_some_and(|url| url.scheme() == "http") && !own.insecure {
-            r.problem(key("endpoint"), "uses plain HTTP: set insecure = true to allow this");
-        }
-        limits(r, &["upstream", host.as_str()], own, Some(&upstream.defaults));
-        if let Some(Err(why)) = own.ca.as_deref().map(trusted_certificates::read) {
-            r.problem(key("ca"), why);
-        }
-        let own_file = own.auth_file.as_deref().filter(|_| own.auth_file != upstream.defaults.auth_file);
-        if let Some(Err(why)) = own_file.map(credentials::read) {
-            r.problem(key("auth_file"), why);
-        }
-        for realm in own.realms.iter().filter(|realm| !is_host(realm) && !is_host_port(realm)) {
-            r.problem(
-                key("realms"),
-                format!("expected a token service host with an optional port, not {realm:?}"),
-            );
-        }
+        check_host(r, &["upstream", host.as_str()], own, Some(&upstream.defaults));
     }
     check_prefixes(upstream, hostnames, r);
+}
+
+/// Validates the table `at` of one registry. `inherited` are its defaults, which are validated separately.
+pub(super) fn check_host(r: &mut Reader, at: &[&str], own: &HostSettings, inherited: Option<&HostSettings>) {
+    let key =
+        |key: &str| format_key(&at.iter().chain(&[key]).map(|part| (*part).to_owned()).collect::<Vec<_>>());
+    if own.endpoint.as_ref().is_some_and(|url| url.scheme() == "http") && !own.insecure {
+        r.problem(key("endpoint"), "uses plain HTTP: set insecure = true to allow this");
+    }
+    limits(r, at, own, inherited);
+    if let Some(Err(why)) = own.ca.as_deref().map(trusted_certificates::read) {
+        r.problem(key("ca"), why);
+    }
+    let own_file =
+        own.auth_file.as_deref().filter(|_| inherited.is_none_or(|all| own.auth_file != all.auth_file));
+    if let Some(Err(why)) = own_file.map(credentials::read) {
+        r.problem(key("auth_file"), why);
+    }
+    for realm in own.realms.iter().filter(|realm| !is_host(realm) && !is_host_port(realm)) {
+        r.problem(
+            key("realms"),
+            format!("expected a token service host with an optional port, not {realm:?}"),
+        );
+    }
 }
 
 /// Validates the prefixes that map to registries.

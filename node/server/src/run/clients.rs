@@ -77,6 +77,7 @@ pub(super) fn router(
         usage: admin::usage::Usage::new(content.gc),
         policy_origin: kubernetes::policy_origin(kubernetes),
         stateful_set: kubernetes::stateful_set(kubernetes),
+        replication: content.replication.clone(),
         survivors: content.survivors.clone(),
         restore: Restore {
             replacer: content.survivors.replacer.clone(),
@@ -92,6 +93,7 @@ pub(super) fn router(
         metadata: cluster.metadata.clone(),
         blobs: Arc::new(content.blobs.clone()),
         upstreams,
+        migrations: content.replication.migrations(),
         is_loop: Arc::new(move |headers| registries.is_own_request(headers)),
         node: cluster.peers.me().name.clone(),
         auth,

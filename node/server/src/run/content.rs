@@ -25,6 +25,7 @@ use trow_cache::upstream::Registries;
 use trow_cluster::peers::StatusFn;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::Planted;
+use trow_replication::{Replication, ReplicationParts};
 
 use super::cluster::Cluster;
 use super::disk::OnDisk;
@@ -41,6 +42,8 @@ pub(super) struct Content {
     pub cache: Cache,
     /// The upstream registries.
     pub registries: Registries,
+    /// Copies and relays images from remotes.
+    pub replication: Replication,
     /// Counts of missing and surplus replicas on this node.
     pub counts: ReplicaCounter,
     /// This node's own status.
@@ -136,10 +139,20 @@ pub(super) fn build(
         registries: registries.clone(),
         rules: cluster.rules.clone(),
     });
+    let replication = Replication::new(ReplicationParts {
+        metadata: metadata.clone(),
+        blobs: Arc::new(blobs.clone()),
+        access: cluster.rules.clone(),
+        prefixes: registries.prefixes(),
+        remotes: config.remotes.clone(),
+        via: registries.via_name(),
+        disks: wiring::disks(cluster, store.clone()),
+    });
     let explainer = Explainer::new(
         metadata.clone(),
         Arc::new(blobs.clone()),
         with_imports(metadata, &blobs, cache.clone()),
+        replication.migrations(),
         namespaces,
         &config.server.hostnames,
         &registries.prefixes(),
@@ -167,6 +180,7 @@ pub(super) fn build(
             blobs,
             cache,
             registries,
+            replication,
             counts,
             status,
             explainer,

@@ -90,6 +90,7 @@ impl Health {
         cluster.metadata.register(&mut registry);
         upkeep.repair.metrics().register(&mut registry);
         content.cache.register(&mut registry);
+        content.replication.register(&mut registry);
         content.scrub.register(&mut registry);
         content.removal.register(&mut registry);
         content.gc_metrics.register(&mut registry);

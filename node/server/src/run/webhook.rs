@@ -73,6 +73,7 @@ pub(super) fn router(
         metadata: cluster.metadata.clone(),
         blobs: Arc::new(content.blobs.clone()),
         upstreams: with_imports(&cluster.metadata, &content.blobs, content.cache.clone()),
+        migrations: content.replication.migrations(),
         namespaces,
         node: cluster.peers.me().name.clone(),
         hostnames: config.server.hostnames.clone(),

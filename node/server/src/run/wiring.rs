@@ -22,8 +22,9 @@ use trow_cluster::peers::{
 };
 use trow_cluster::previous;
 use trow_raft_consensus::Metadata;
-use trow_raft_types::Member;
 use trow_raft_types::command::max_level;
+use trow_raft_types::{Member, MemberState};
+use trow_replication::DiskSpace;
 
 use super::cluster::Cluster;
 use crate::admin::distinct;
@@ -87,6 +88,27 @@ pub(super) fn erase_purged(
     })
 }
 
+/// Returns a function that reports this node's disk, and those of the peers that are in contact.
+pub(super) fn disks(cluster: &Cluster, store: Store) -> Box<dyn Fn() -> Vec<DiskSpace> + Send + Sync> {
+    let (metadata, peers) = (cluster.metadata.clone(), cluster.peers.clone());
+    Box::new(move || {
+        let space = |member: Member| {
+            let (total, free, cached) = match member.id == metadata.id() {
+                true => (store.disk().total, store.disk().free, store.cached().totals().bytes),
+                false => peers
+                    .last_status(member.id, DISK_REPORT_AGE)
+                    .map(|it| (it.disk.total, it.disk.free, it.disk.cached))?,
+            };
+            Some(DiskSpace { node: member.name, total, available: free.saturating_add(cached) })
+        };
+        let members = metadata.local().members().unwrap_or_default().into_iter();
+        members.filter(|member| member.state == MemberState::Active).filter_map(space).collect()
+    })
+}
+
+/// The age of the oldest disk report that replication uses.
+const DISK_REPORT_AGE: Duration = Duration::from_secs(60);
+
 /// The time that a status request waits for up-to-date counts. The caller's timeout is one second.
 const COUNT_TIMEOUT: Duration = Duration::from_millis(300);
 /// Returns the function that reports this node's status to peers and administrators.
@@ -128,7 +150,14 @@ pub(super) fn status(
                 state_hash_at,
                 max_level: max_level(),
                 version: env!("CARGO_PKG_VERSION").to_owned(),
-                disk: PeerDisk { total: disk.total, free: disk.free, blobs: disk.blobs, inodes, speed },
+                disk: PeerDisk {
+                    total: disk.total,
+                    free: disk.free,
+                    blobs: disk.blobs,
+                    cached: store.cached().totals().bytes,
+                    inodes,
+                    speed,
+                },
                 uploads: Some(uploads),
                 counts: None,
                 audit: None,

@@ -155,10 +155,8 @@ fn check_well_formed(len: usize, envelope: &Envelope) -> Result<(), &'static str
     if envelope.request != ClientRequest::default() && envelope.level < ACCESS_LEVEL {
         return Err("the proposal uses features above its declared feature level");
     }
-    match &envelope.command {
-        Command::PutManifest { manifest, .. } | Command::PutCached { manifest, .. }
-            if Digest::of(manifest.digest.algorithm(), &manifest.bytes) != manifest.digest =>
-        {
+    match envelope.command.manifest() {
+        Some(manifest) if Digest::of(manifest.digest.algorithm(), &manifest.bytes) != manifest.digest => {
             Err("the manifest does not match its digest")
         }
         _ => Ok(()),

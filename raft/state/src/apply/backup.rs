@@ -93,6 +93,8 @@ pub(super) fn must_wait_for_restore(writer: &Writer<'_>, command: &Command) -> R
         | Command::SetPins { .. }
         | Command::SetPolicy { .. }
         | Command::SetRetention { .. }
+        | Command::SetReplication { .. }
+        | Command::Replicate { .. }
         | Command::SetAccess { .. }
         | Command::PutRobot { .. }
         | Command::RemoveRobot { .. }

@@ -43,7 +43,7 @@ pub(super) fn take(
 /// Returns one change per tag, and one per manifest that none of those tags covers.
 fn of_images(images: Vec<Image>, envelope: &Envelope) -> Vec<Change> {
     let action = match envelope.command {
-        Command::PutManifest { .. } => ImageAction::Pushed,
+        Command::PutManifest { .. } | Command::Replicate { .. } => ImageAction::Pushed,
         Command::Restore { .. } => ImageAction::Restored,
         Command::DeleteTag { .. } => ImageAction::Untagged,
         Command::DeleteManifest { .. }
@@ -72,6 +72,7 @@ fn of_command(command: &Command) -> Option<Change> {
         Command::SetRoles { .. } => Change::Document(PolicyKind::Roles),
         Command::SetPolicy { .. } => Change::Document(PolicyKind::Policy),
         Command::SetRetention { .. } => Change::Document(PolicyKind::Retention),
+        Command::SetReplication { .. } => Change::Document(PolicyKind::Replication),
         Command::LogOut => Change::LoggedOut,
         Command::PutRobot { name, base, robot } => {
             let action = if *base == 0 { RobotAction::Created } else { RobotAction::Rotated };

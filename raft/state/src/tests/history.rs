@@ -22,6 +22,7 @@ fn set(kind: PolicyKind, text: &str) -> Command {
         PolicyKind::Policy => Command::SetPolicy { base, document },
         PolicyKind::Retention => Command::SetRetention { base, document },
         PolicyKind::Roles => Command::SetRoles { document },
+        PolicyKind::Replication => Command::SetReplication { base, document, rules: Vec::new() },
     }
 }
 

@@ -15,6 +15,7 @@ use crate::name::{Reference, RepoName, Tag};
 use crate::proto;
 use crate::proto::envelope::Command as Coded;
 use crate::push_order::SourceOrder;
+use crate::replication::RuleSpec;
 use crate::request::Origin;
 use crate::robot::{Robot, RobotSecret};
 
@@ -169,6 +170,15 @@ pub(super) fn command(coded: Coded) -> Decoded<Command> {
         }
         Coded::RecordAction(it) => Command::RecordAction { subject: it.subject, action: it.action },
         Coded::AddForeignLayers(it) => add_foreign_layers(&it)?,
+        Coded::SetReplication(it) => {
+            let rules =
+                it.rules.into_iter().map(|rule| RuleSpec { name: rule.name, identity: rule.identity });
+            Command::SetReplication { base: it.base, document: it.document, rules: rules.collect() }
+        }
+        Coded::Replicate(it) => {
+            Command::Replicate { rule: it.rule, id: it.id, step: super::replication::decode(it.step)? }
+        }
+        Coded::DropRuleState(_) => Command::DropRuleState,
         Coded::Probe(_) if Command::Probe.level() <= max_level() => Command::Probe,
         Coded::Probe(_) => return Err(CodecError::Unknown { what: "a command" }),
     })
@@ -207,7 +217,7 @@ fn tag_cached(it: &proto::TagCached) -> Decoded<Command> {
     })
 }
 
-fn manifest(it: proto::PutManifest) -> Decoded<NewManifest> {
+pub(super) fn manifest(it: proto::PutManifest) -> Decoded<NewManifest> {
     Ok(NewManifest {
         digest: digest(&it.digest)?,
         media_type: it.media_type,
@@ -296,7 +306,7 @@ pub(super) fn condition(it: proto::TagCondition) -> Decoded<TagCondition> {
     })
 }
 
-fn repo(text: &str) -> Decoded<RepoName> {
+pub(super) fn repo(text: &str) -> Decoded<RepoName> {
     text.parse().map_err(|_| CodecError::Invalid { what: "repository name" })
 }
 

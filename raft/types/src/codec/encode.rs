@@ -10,6 +10,7 @@ use crate::member::{Evidence, Member};
 use crate::name::{Reference, RepoName, Tag};
 use crate::proto;
 use crate::proto::envelope::Command as Coded;
+use crate::replication::RuleSpec;
 use crate::request::Origin;
 use crate::robot::{Robot, RobotSecret};
 
@@ -219,11 +220,24 @@ pub(super) fn command(command: &Command) -> Coded {
         Command::AddForeignLayers { manifests, progress } => {
             Coded::AddForeignLayers(add_foreign_layers(manifests, progress))
         }
+        Command::SetReplication { base, document, rules } => {
+            let rule = |rule: &RuleSpec| proto::RuleSpec {
+                name: rule.name.clone(),
+                identity: rule.identity.clone(),
+            };
+            let rules = rules.iter().map(rule).collect();
+            Coded::SetReplication(proto::SetReplication { base: *base, document: document.clone(), rules })
+        }
+        Command::Replicate { rule, id, step } => {
+            let step = Some(super::replication::encode(step));
+            Coded::Replicate(proto::Replicate { rule: rule.clone(), id: *id, step })
+        }
+        Command::DropRuleState => Coded::DropRuleState(proto::Nothing {}),
         Command::Probe => Coded::Probe(proto::Nothing {}),
     }
 }
 
-fn put_manifest(
+pub(super) fn put_manifest(
     repo: &RepoName,
     manifest: &NewManifest,
     tags: &[Tag],

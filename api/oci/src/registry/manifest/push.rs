@@ -3,6 +3,7 @@
 //! The manifest is durable once that entry is committed. Its references are checked when the entry is applied,
 //! so no delete can intervene. The earlier check here only keeps invalid manifests out of the log.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::Response;
@@ -27,6 +28,8 @@ use crate::http::body::RequestBody;
 use crate::http::headers;
 use crate::http::memory_budget::MemoryBudget;
 use crate::http::query::Query;
+use crate::migration::push::TagPush;
+use crate::migration::{Source, tolerate};
 use crate::registry::blob::visible_size;
 use crate::registry::errors::{self, missing};
 use crate::registry::metadata_reader::MetadataReader;
@@ -51,6 +54,8 @@ pub(crate) struct ManifestPush<'a> {
     pub(crate) memory: &'a MemoryBudget,
     pub(crate) repo: &'a RepoName,
     pub(crate) rights: &'a Permissions,
+    /// The repository's old registry, if it is being migrated.
+    pub(crate) source: Option<Arc<dyn Source>>,
 }
 
 /// The result of checking a manifest's references against the repository.
@@ -94,6 +99,9 @@ impl ManifestPush<'_> {
         let mut parsed = parse(digest, content_type, bytes)?;
         let mut source_order = source_order(request)?;
         parsed.manifest.marks = self.marks(request, &parsed.manifest)?;
+        if let Some(source) = &self.source {
+            self.consult_source(&**source, &parsed, &tags, condition).await?;
+        }
         self.check(&parsed).await?;
         if self.metadata.check_level(DATA_SAFETY_LEVEL).is_err() {
             self.require_pushed_layers(&mut parsed.manifest)?;
@@ -122,6 +130,28 @@ impl ManifestPush<'_> {
             }
         }
         Ok(response)
+    }
+
+    /// Checks the tags against the source of a migration, and waits for the parts that only the source has.
+    async fn consult_source(
+        &self,
+        source: &dyn Source,
+        parsed: &ParsedManifest,
+        tags: &[Tag],
+        condition: Option<TagCondition>,
+    ) -> Result<(), Error> {
+        let (repo, digest) = (self.repo, parsed.manifest.digest);
+        let push = TagPush { repo, digest, condition, fixed: self.rights.unmovable_tags(repo) };
+        let look = |view: &View| self.references(view, parsed).map(Some);
+        let references = self.reader.confirm(CHECK_WAIT, look).await?.value;
+        let affected = push.affected(&self.metadata.local(), tags)?;
+        for tag in &affected {
+            push.check(source, tag).await?;
+        }
+        if let Some(ReferenceCheck::Missing(missing)) = references {
+            tolerate(source.copy_parts(parsed, &missing).await)?;
+        }
+        Ok(())
     }
 
     /// Parses the marks that an import declares. A visibility applies only to imported upstream images.

@@ -58,7 +58,12 @@ fn refused(error: &UpstreamError, why: &str) {
 #[test]
 fn an_address_in_a_url_is_judged_however_it_is_written() {
     let judge = |host: &str, allow_private| {
-        let guard = AddressGuard { allow_unresolved: false, lookup: Arc::new(Nameless), allow_private };
+        let guard = AddressGuard {
+            connect_to: None,
+            allow_unresolved: false,
+            lookup: Arc::new(Nameless),
+            allow_private,
+        };
         guard.check_url(&format!("http://{host}:1/").parse().unwrap())
     };
     for host in ["127.0.0.1", "[::ffff:127.0.0.1]", "2130706433", "0x7f.1"] {

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 /// Compares runs of digits numerically and everything else bytewise. Only identical strings are equal.
-pub(super) fn compare(a: &str, b: &str) -> Ordering {
+pub fn compare(a: &str, b: &str) -> Ordering {
     let (mut left, mut right) = (a.as_bytes(), b.as_bytes());
     while let (Some(one), Some(other)) = (left.first(), right.first()) {
         let order;

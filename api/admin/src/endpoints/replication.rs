@@ -1,0 +1,81 @@
+//! The replication policy and its rules.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::endpoint::{Access, Empty, Json, JsonLines, Yaml, endpoint};
+use crate::types::policy::{PolicyHistory, PolicyResponse, SetPolicyResponse};
+use crate::types::replication::{ReplicationStatus, RunRequest, VerifyEvent};
+
+/// Returns the replication policy.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct GetReplicationPolicy {
+    /// Return this revision instead of the current one.
+    pub revision: Option<u64>,
+}
+endpoint!(GetReplicationPolicy: GET "replication", Access::ADMIN, Empty => Json<PolicyResponse>);
+
+/// Lists the revisions of the replication policy.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct GetReplicationHistory {}
+endpoint!(GetReplicationHistory: GET "replication/history", Access::ADMIN, Empty => Json<PolicyHistory>);
+
+/// Sets the replication policy.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetReplicationPolicy {
+    /// Fail with 409 unless this is the current revision. 0 means that no policy is set.
+    pub revision: Option<u64>,
+}
+endpoint!(SetReplicationPolicy: PUT "replication", Access::ADMIN, Yaml => Json<SetPolicyResponse>);
+
+/// Returns the progress and failures of the replication rules.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetReplicationStatus {
+    /// Return only this rule, with up to 1,000 failures instead of 10.
+    pub rule: Option<String>,
+}
+endpoint!(GetReplicationStatus: GET "replication/status", Access::VIEW, Empty => Json<ReplicationStatus>);
+
+/// Starts a pass, or queues the named repositories and images.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RunRule {
+    /// The name of the rule.
+    pub rule: String,
+}
+endpoint!(RunRule: POST "replication/rules/{rule}/run", Access::ADMIN, Json<RunRequest> => Json<()>);
+
+/// Compares a rule's source with this registry.
+///
+/// Nothing is changed. If the body is not empty, the rule is taken from the policy in it.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct VerifyRule {
+    /// The name of the rule.
+    pub rule: String,
+}
+endpoint!(VerifyRule: POST "replication/rules/{rule}/verify", Access::ADMIN, Yaml => JsonLines<VerifyEvent>);
+
+/// Releases a held rule, or lets the source override one image.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ApproveRule {
+    /// The name of the rule.
+    pub rule: String,
+    /// The image, as `REPO:TAG` or `REPO@DIGEST`.
+    pub image: Option<String>,
+}
+endpoint!(ApproveRule: POST "replication/rules/{rule}/approve", Access::ADMIN, Empty => Json<()>);
+
+/// Marks a rule as finished, without verifying it.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FinishRule {
+    /// The name of the rule.
+    pub rule: String,
+    /// Fail with 409 unless this is the current revision of the policy.
+    pub revision: Option<u64>,
+}
+endpoint!(FinishRule: POST "replication/rules/{rule}/finish", Access::ADMIN, Empty => Json<()>);

@@ -1,0 +1,122 @@
+//! The interface to the old registry of a repository that is being migrated.
+//!
+//! The API authorizes the caller for the local repository and confirms a miss with a quorum before it uses a
+//! [`Source`]. A source reports nothing that was already copied, so a deletion here is final. Because a copy can finish
+//! at any time, a caller that finds nothing in the source looks locally again.
+
+pub(crate) mod pull;
+pub(crate) mod push;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use trow_api_spec::manifest::parse::ParsedManifest;
+use trow_api_spec::{Error, Problem};
+use trow_raft_state::StateError;
+use trow_raft_types::{Digest, Reference, RepoName, Tag};
+
+use crate::ByteStream;
+
+/// The result of a request to a source.
+pub type SourceResult<T> = Result<T, SourceError>;
+
+type FindSource = dyn Fn(&RepoName) -> Result<Option<Arc<dyn Source>>, StateError> + Send + Sync;
+
+/// Finds the source of a repository. By default, none has one. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct Migrations(Option<Arc<FindSource>>);
+
+/// The old registry's side of one repository.
+#[async_trait]
+pub trait Source: Send + Sync {
+    /// Returns a manifest that has not been copied, and queues its copy. With `is_head`, the bytes may be omitted.
+    async fn manifest(&self, reference: &Reference, is_head: bool) -> SourceResult<Option<SourceManifest>>;
+
+    /// Returns the digest of a tag that has not been copied.
+    async fn tag(&self, tag: &Tag) -> SourceResult<Option<Digest>>;
+
+    /// Returns the size of a blob, as long as images of the repository remain to be copied.
+    async fn blob_size(&self, digest: &Digest) -> SourceResult<Option<u64>>;
+
+    /// Streams a range of such a blob, or all of it, and returns the blob's size. The stream of a whole blob fails
+    /// before its end if the digest does not match.
+    async fn blob(
+        &self,
+        digest: &Digest,
+        range: Option<Range<u64>>,
+    ) -> SourceResult<Option<(u64, ByteStream)>>;
+
+    /// Returns the tags that have not been copied, or `None` if the local list is complete.
+    async fn tags(&self) -> SourceResult<Option<Vec<Tag>>>;
+
+    /// Returns the referrers that have not been copied, with their JSON descriptors.
+    async fn referrers(&self, subject: &Digest) -> SourceResult<Vec<(Digest, Bytes)>>;
+
+    /// Waits for a tag to be copied.
+    async fn copy_tag(&self, tag: &Tag) -> SourceResult<()>;
+
+    /// Waits for the `missing` blobs and children of a pushed manifest to be copied, if the source has them.
+    async fn copy_parts(&self, manifest: &ParsedManifest, missing: &[Digest]) -> SourceResult<()>;
+
+    /// Fails while a deletion could be undone by a later copy. The error is a message for the client.
+    async fn check_deletion(&self) -> Result<(), String>;
+}
+
+/// A manifest in the source.
+#[derive(Clone, Debug)]
+pub struct SourceManifest {
+    /// The verified digest.
+    pub digest: Digest,
+    /// The media type that the source sent.
+    pub media_type: String,
+    /// The size in bytes.
+    pub size: u64,
+    /// The body, unless it was omitted.
+    pub bytes: Option<Bytes>,
+}
+
+/// A failure to find out whether the source has something.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{why}")]
+pub struct SourceError {
+    /// The message for the client.
+    pub why: String,
+    /// Whether the request may go on without the source, because the migration has caught up before.
+    pub is_tolerable: bool,
+}
+
+impl Migrations {
+    /// Creates a lookup from a function.
+    pub fn new(
+        find: impl Fn(&RepoName) -> Result<Option<Arc<dyn Source>>, StateError> + Send + Sync + 'static,
+    ) -> Migrations {
+        Migrations(Some(Arc::new(find)))
+    }
+
+    /// Returns the source of a repository, if it is being migrated.
+    ///
+    /// # Errors
+    /// Fails if the metadata store cannot be read.
+    pub fn source(&self, repo: &RepoName) -> Result<Option<Arc<dyn Source>>, StateError> {
+        self.0.as_ref().map_or(Ok(None), |find| find(repo))
+    }
+}
+
+impl From<SourceError> for Error {
+    fn from(error: SourceError) -> Error {
+        Error::new(Problem::Unavailable, format!("this repository is being migrated: {error}"))
+    }
+}
+
+/// Replaces a tolerable failure with an empty result, and returns its message too.
+///
+/// # Errors
+/// Returns any other failure.
+pub fn tolerate<T: Default>(result: SourceResult<T>) -> SourceResult<(T, Option<String>)> {
+    match result {
+        Err(SourceError { why, is_tolerable: true }) => Ok((T::default(), Some(why))),
+        other => other.map(|value| (value, None)),
+    }
+}

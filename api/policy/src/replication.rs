@@ -1,0 +1,216 @@
+//! The replication policy: rules that copy images from other registries.
+//!
+//! The policy is one YAML document, described in `docs/reference/replication-policy.md`.
+
+mod parse;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use trow_api_spec::image::attachment::Subject;
+use trow_api_spec::natural;
+use trow_api_spec::pattern::{Pattern, wildcard_match};
+use trow_raft_state::replication::RuleRow;
+use trow_raft_state::{StateError, View};
+use trow_raft_types::replication::{LocalState, RuleSpec};
+use trow_raft_types::{Digest, RepoName, Tag};
+
+use crate::Syntax;
+use crate::image_policy::Invalid;
+
+/// A parsed replication policy. The default has no rules.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ReplicationPolicy {
+    /// The rules, in order of precedence.
+    pub rules: Vec<Rule>,
+}
+
+/// A rule that copies repositories from one remote.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Rule {
+    /// The rule's name.
+    pub name: String,
+    /// What the rule does.
+    pub mode: Mode,
+    /// The name of the remote, as in the nodes' settings.
+    pub remote: String,
+    /// The time between the end of one pass and the start of the next.
+    pub every: Duration,
+    /// The lag above which an alert fires.
+    pub max_lag: Duration,
+    /// Whether the rule copies nothing for now.
+    pub is_paused: bool,
+    /// Patterns of the source's repository names.
+    repos: Vec<Pattern>,
+    may_read_catalog: bool,
+    /// The leading path components at the source, and their replacement. Either may be empty.
+    prefix: (String, String),
+    filter: Option<TagFilter>,
+}
+
+/// The mode of a rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// Copies images in the background.
+    Copy,
+    /// Also serves from the source what has not been copied yet.
+    Migrate,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+struct TagFilter {
+    tags: Vec<String>,
+    except: Vec<String>,
+    highest: Option<usize>,
+}
+
+/// What a rule does about one reference.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decision {
+    /// Both sides have the same digest.
+    Same,
+    /// The source lacks the reference, or has not changed it since it was seen. Any local change is kept.
+    Keep,
+    /// Only the source has changed.
+    Copy,
+    /// Both sides have changed.
+    Conflict,
+}
+
+impl Decision {
+    /// Decides for a reference with this local state and this digest at the source.
+    pub fn of(LocalState { target, seen }: LocalState, source: Option<Digest>) -> Decision {
+        match source {
+            None => Decision::Keep,
+            _ if target == source => Decision::Same,
+            _ if seen == source => Decision::Keep,
+            _ if target.is_none() || target == seen => Decision::Copy,
+            _ => Decision::Conflict,
+        }
+    }
+}
+
+impl Mode {
+    /// Returns the name that the policy uses.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Mode::Copy => "copy",
+            Mode::Migrate => "migrate",
+        }
+    }
+}
+
+/// Returns whether `name` is valid for a rule or a remote.
+pub fn is_valid_name(name: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
+    name.len() <= 63 && name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.bytes().all(is_plain)
+}
+
+impl ReplicationPolicy {
+    /// Parses a policy from YAML or JSON.
+    ///
+    /// # Errors
+    /// Returns all validation errors.
+    pub fn parse(text: &str) -> Result<ReplicationPolicy, Vec<Invalid>> {
+        parse::policy(&crate::yaml::parse_document(text, Syntax::Relaxed)?)
+    }
+
+    /// Loads the current policy. It was validated when it was set.
+    ///
+    /// # Errors
+    /// Fails if the metadata store cannot be read.
+    pub fn load(view: &View) -> Result<ReplicationPolicy, StateError> {
+        let Some(row) = view.replication()? else { return Ok(ReplicationPolicy::default()) };
+        ReplicationPolicy::parse(&String::from_utf8_lossy(&row.document))
+            .map_err(|_| StateError::Row { table: "replication" })
+    }
+
+    /// Returns the rule with this name.
+    pub fn rule(&self, name: &str) -> Option<&Rule> {
+        self.rules.iter().find(|rule| rule.name == name)
+    }
+
+    /// Returns the rule that a local repository belongs to: the first unfinished one that covers it.
+    ///
+    /// # Errors
+    /// Fails if the metadata store cannot be read.
+    pub fn owner(&self, view: &View, repo: &RepoName) -> Result<Option<(&Rule, RuleRow)>, StateError> {
+        for rule in self.rules.iter().filter(|rule| rule.source_name(repo).is_some()) {
+            if let Some(row) = view.rule(&rule.name)?.filter(|row| !row.is_finished) {
+                return Ok(Some((rule, row)));
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl Rule {
+    /// Returns the part of the rule that the metadata store records.
+    pub fn spec(&self) -> RuleSpec {
+        let identity = [self.mode.as_str(), &self.remote, &self.prefix.0, &self.prefix.1].join(" ");
+        RuleSpec { name: self.name.clone(), identity }
+    }
+
+    /// Returns whether the rule selects a repository of the source. The name need not be valid here.
+    pub fn selects(&self, source: &str) -> bool {
+        self.repos.iter().any(|pattern| pattern.matches(source))
+            && replace_prefix(source, &self.prefix.0, "").is_some()
+    }
+
+    /// Returns the local name of a repository that the rule selects, unless that name is invalid.
+    pub fn local_name(&self, source: &str) -> Option<RepoName> {
+        let name = replace_prefix(source, &self.prefix.0, &self.prefix.1).filter(|_| self.selects(source))?;
+        name.parse().ok()
+    }
+
+    /// Returns the source's name for a local repository, if the rule covers it.
+    pub fn source_name(&self, local: &RepoName) -> Option<RepoName> {
+        let name = replace_prefix(local.as_str(), &self.prefix.1, &self.prefix.0)?;
+        name.parse().ok().filter(|_| self.selects(&name))
+    }
+
+    /// Returns the patterns as written.
+    pub fn patterns(&self) -> impl Iterator<Item = String> {
+        self.repos.iter().map(Pattern::to_string)
+    }
+
+    /// Returns the source's repositories that the rule names without wildcards.
+    pub fn named_repos(&self) -> impl Iterator<Item = String> {
+        self.patterns().filter(|pattern| !pattern.contains('*'))
+    }
+
+    /// Returns whether the rule has a wildcard.
+    pub fn has_wildcard(&self) -> bool {
+        self.named_repos().count() < self.repos.len()
+    }
+
+    /// Returns whether a pass reads the source's catalog.
+    pub fn reads_catalog(&self) -> bool {
+        self.may_read_catalog && self.has_wildcard()
+    }
+
+    /// Splits a repository's tags into the selected ones, and attachments that are copied only with their subject.
+    pub fn select_tags(&self, tags: Vec<Tag>) -> (Vec<Tag>, Vec<Tag>) {
+        let Some(TagFilter { tags: wanted, except, highest }) = &self.filter else {
+            return (tags, Vec::new());
+        };
+        let (attachments, mut images): (Vec<Tag>, _) =
+            tags.into_iter().partition(|tag| Subject::from_tag_name(tag).is_some());
+        let matches =
+            |patterns: &[String], tag: &Tag| patterns.iter().any(|one| wildcard_match(one, tag.as_str()));
+        images.retain(|tag| matches(wanted, tag) && !matches(except, tag));
+        images.sort_by(|a, b| natural::compare(b.as_str(), a.as_str()));
+        images.truncate(highest.unwrap_or(usize::MAX));
+        (images, attachments)
+    }
+}
+
+/// Replaces the leading path components `from` with `to`.
+fn replace_prefix(name: &str, from: &str, to: &str) -> Option<String> {
+    let rest = match name.strip_prefix(from)? {
+        rest if from.is_empty() || rest.is_empty() => rest,
+        rest => rest.strip_prefix('/')?,
+    };
+    Some(if to.is_empty() || rest.is_empty() { [to, rest].concat() } else { format!("{to}/{rest}") })
+}

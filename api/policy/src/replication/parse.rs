@@ -1,0 +1,163 @@
+//! Parses the replication policy.
+
+use std::time::Duration;
+
+use trow_api_spec::pattern::Pattern;
+use trow_raft_types::replication::RULES_MAX;
+use trow_raft_types::{RepoName, Tag};
+
+use super::{Mode, ReplicationPolicy, Rule, TagFilter, is_valid_name};
+use crate::duration;
+use crate::yaml::reader::{FieldValue, Fields, Invalid, Reader};
+use crate::yaml::{Node, Syntax, Value};
+
+const FIELDS: [&str; 11] =
+    ["mode", "from", "repos", "tags", "except", "highest", "prefix", "every", "max_lag", "catalog", "paused"];
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(3600);
+/// The maximum length of a list of patterns. Repository patterns are matched on every miss.
+const PATTERNS_MAX: usize = 1000;
+const EMPTY: &str = "is empty: set a value or omit the field";
+const NAME: &str = "expected a name of up to 63 lowercase letters, digits, - and _";
+
+pub(super) fn policy(root: &Node) -> Result<ReplicationPolicy, Vec<Invalid>> {
+    let (mut r, mut policy) = (Reader::new(Syntax::Relaxed), ReplicationPolicy::default());
+    let Some(top) = r.fields(&FieldValue::new("", root), &["version", "rules"]) else {
+        return r.finish(policy);
+    };
+    match top.get("version") {
+        Some(FieldValue { node: Node { value: Value::Number(1.0), .. }, .. }) => {}
+        other => r.error("version", other.map_or(top.at, |place| place.node.at), "must be 1"),
+    }
+    let Some(rules) = top.get("rules").and_then(|place| r.fields(&place, &[])) else {
+        return r.finish(policy);
+    };
+    if rules.entries.len() > RULES_MAX {
+        r.error("rules", rules.at, format!("must not have more than {RULES_MAX} rules"));
+        return r.finish(policy);
+    }
+    for entry in &rules.entries {
+        let place = FieldValue::new(&rules.path_of(&entry.key), &entry.node);
+        if !is_valid_name(&entry.key) {
+            r.error(&place.field, entry.at, NAME);
+        }
+        policy.rules.extend(rule(&mut r, &entry.key, &place));
+    }
+    r.finish(policy)
+}
+
+fn rule(r: &mut Reader, name: &str, place: &FieldValue<'_>) -> Option<Rule> {
+    let fields = r.fields(place, &FIELDS)?;
+    r.require(&fields, "mode", "use copy or migrate");
+    r.require(&fields, "from", "name a remote from the nodes' settings");
+    let mode = r.not_empty(&fields, "mode", EMPTY);
+    let mode = r.one_of(mode, &[("copy", Mode::Copy), ("migrate", Mode::Migrate)]);
+    let remote = text(r, &fields, "from", NAME, |name| is_valid_name(name).then(|| name.to_owned()));
+    let expected =
+        "expected a lowercase repository pattern without a host or tag, such as team/app or team/**";
+    let is_name =
+        |text: &str| !text.contains(':') && (text.contains('*') || text.parse::<RepoName>().is_ok());
+    let repos = list(r, &fields, "repos", expected, |text| text.parse().ok().filter(|_| is_name(text)));
+    let every = interval(r, &fields, "every").unwrap_or(DEFAULT_INTERVAL);
+    let (max_lag, filter) = (interval(r, &fields, "max_lag"), filter(r, &fields));
+    if filter.is_some() && mode == Some(Mode::Migrate) {
+        r.error(
+            &place.field,
+            fields.at,
+            "migrate copies all tags: remove tags, except and highest, or use copy",
+        );
+    }
+    let rule = Rule {
+        name: name.to_owned(),
+        every,
+        max_lag: max_lag.unwrap_or(every.saturating_mul(3)),
+        is_paused: r.flag(fields.get("paused")).unwrap_or(false),
+        may_read_catalog: r.flag(fields.get("catalog")).unwrap_or(true),
+        repos: repos.unwrap_or_else(|| vec![Pattern::anything()]),
+        prefix: prefix(r, &fields).unwrap_or_default(),
+        filter,
+        mode: mode?,
+        remote: remote?,
+    };
+    if let Some(name) = rule.named_repos().find(|name| rule.local_name(name).is_none()) {
+        let why = format!("{name} does not start with prefix.source, or has no valid local name");
+        r.error(&fields.path_of("repos"), fields.at, why);
+    }
+    Some(rule)
+}
+
+fn filter(r: &mut Reader, fields: &Fields<'_>) -> Option<TagFilter> {
+    let pattern = |text: &str| text.replace('*', "x").parse::<Tag>().ok().map(|_| text.to_owned());
+    let [tags, except] =
+        ["tags", "except"].map(|key| list(r, fields, key, "expected a tag pattern such as v1.*", pattern));
+    let highest = r.not_empty(fields, "highest", EMPTY).and_then(|place| match place.node.value {
+        Value::Number(count) if count >= 1.0 && count.fract() == 0.0 => Some(count as usize),
+        _ => {
+            r.error(&place.field, place.node.at, "expected a positive integer such as 5");
+            None
+        }
+    });
+    (tags.is_some() || except.is_some() || highest.is_some()).then(|| TagFilter {
+        tags: tags.unwrap_or_else(|| vec!["*".to_owned()]),
+        except: except.unwrap_or_default(),
+        highest,
+    })
+}
+
+fn prefix(r: &mut Reader, rule: &Fields<'_>) -> Option<(String, String)> {
+    let place = r.not_empty(rule, "prefix", EMPTY)?;
+    let fields = r.fields(&place, &["source", "target"])?;
+    let path = |text: &str| {
+        let text = text.trim_end_matches('/');
+        (text.is_empty() || text.parse::<RepoName>().is_ok()).then(|| text.to_owned())
+    };
+    let expected = "expected the leading components of a repository name, such as team";
+    let [source, target] =
+        ["source", "target"].map(|key| text(r, &fields, key, expected, path).unwrap_or_default());
+    Some((source, target))
+}
+
+fn interval(r: &mut Reader, fields: &Fields<'_>, key: &str) -> Option<Duration> {
+    let parse = |text: &str| duration::parse(text).ok().filter(|duration| duration.as_secs() > 0);
+    text(r, fields, key, "expected a duration of at least one second, such as 10m", parse)
+}
+
+fn text<T>(
+    r: &mut Reader,
+    fields: &Fields<'_>,
+    key: &str,
+    expected: &str,
+    parse: impl Fn(&str) -> Option<T>,
+) -> Option<T> {
+    let place = r.not_empty(fields, key, EMPTY)?;
+    value(r, &place, expected, &parse)
+}
+
+fn list<T>(
+    r: &mut Reader,
+    fields: &Fields<'_>,
+    key: &str,
+    expected: &str,
+    parse: impl Fn(&str) -> Option<T>,
+) -> Option<Vec<T>> {
+    let place = r.not_empty(fields, key, EMPTY)?;
+    let at = place.node.at;
+    let items = r.items(Some(place), |r, place| value(r, &place, expected, &parse));
+    if items.len() > PATTERNS_MAX {
+        r.error(&fields.path_of(key), at, format!("must not have more than {PATTERNS_MAX} entries"));
+        return None;
+    }
+    Some(items)
+}
+
+fn value<T>(
+    r: &mut Reader,
+    place: &FieldValue<'_>,
+    expected: &str,
+    parse: &impl Fn(&str) -> Option<T>,
+) -> Option<T> {
+    let parsed = parse(r.text(place)?);
+    if parsed.is_none() {
+        r.error(&place.field, place.node.at, expected);
+    }
+    parsed
+}

@@ -1,0 +1,128 @@
+//! The ways in which other registries differ from the standard responses, according to their source and manuals.
+
+use hyper::StatusCode;
+use hyper::header::{CONTENT_TYPE, HeaderName, LINK, WWW_AUTHENTICATE};
+use serde_json::json;
+
+use super::reply::Reply;
+use super::seen::{Kind, Seen};
+use super::serve::parts;
+use super::shelf::{Object, Shelf};
+
+/// The page size of the registries that always use pages. The real ones have 100 entries.
+const PAGE: usize = 2;
+
+/// A registry to imitate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dialect {
+    /// Harbor 2.3 to 2.7. The catalog takes no token, and unknown repositories and the referrers API are 401.
+    Harbor,
+    /// distribution 2.8. A full page of the catalog links to the next even if that is empty.
+    Distribution,
+    /// zot 1.4. Referrers are 404 if there are none.
+    Zot,
+    /// GitLab. Both lists have pages, an unknown repository is 401, and an unknown path is a web page.
+    GitLab,
+    /// Amazon ECR. Lists are unsorted text with absolute, opaque links, and manifests have no digest header.
+    Ecr,
+    /// Nexus. Links are absolute, and the referrers API is 400.
+    Nexus,
+    /// Trow up to 0.6. Lists have no order, and include cached images and untagged manifests.
+    Trow0,
+}
+
+impl Dialect {
+    /// Converts the standard response to a request for `host`.
+    pub(super) fn rewrite(self, seen: &Seen, host: &str, shelf: &Shelf, mut reply: Reply) -> Reply {
+        let (kind, repo, last) = parts(seen.path());
+        let is_unknown = !shelf.names().iter().any(|name| name == repo);
+        match (self, kind, reply.status.as_u16()) {
+            (Dialect::Harbor, Kind::Catalog, _) => harbor_catalog(seen, shelf),
+            (Dialect::Harbor, Kind::Referrers, _) => {
+                let message = format!("un-recognized request: GET {}", seen.path());
+                let errors = json!({"errors": [{"code": "UNAUTHORIZED", "message": message}]});
+                Reply::json(StatusCode::UNAUTHORIZED, &errors).with(WWW_AUTHENTICATE, "")
+            }
+            (Dialect::Harbor | Dialect::GitLab, Kind::Manifest | Kind::Blob | Kind::Tags, 404)
+                if is_unknown =>
+            {
+                Reply::error(401, "UNAUTHORIZED").with(WWW_AUTHENTICATE, "")
+            }
+            (_, Kind::Catalog, 200) => {
+                let cached = (self == Dialect::Trow0).then(|| "f/docker/library/nginx".to_owned());
+                self.list(seen, host, "repositories", shelf.names().into_iter().chain(cached).collect())
+            }
+            (_, Kind::Tags, 200) => {
+                let (mut tags, untagged) = shelf.references(repo);
+                tags.extend(untagged.into_iter().filter(|_| self == Dialect::Trow0));
+                self.list(seen, host, "tags", tags)
+            }
+            (Dialect::Distribution | Dialect::Trow0, Kind::Referrers, 200) => text(404, "text/plain"),
+            (Dialect::GitLab, Kind::Referrers, 200) => text(404, "text/html"),
+            (Dialect::Nexus, Kind::Referrers, 200) => text(400, "text/html"),
+            (Dialect::Zot, Kind::Referrers, 200)
+                if shelf.referrers(repo, last, None)["manifests"] == json!([]) =>
+            {
+                Reply::error(404, "MANIFEST_UNKNOWN")
+            }
+            (Dialect::Ecr, Kind::Manifest, 200) => {
+                reply.head.remove(HeaderName::from_static("docker-content-digest"));
+                reply
+            }
+            _ => reply,
+        }
+    }
+
+    /// Returns the requested page of a sorted list.
+    fn list(self, seen: &Seen, host: &str, field: &str, mut all: Vec<String>) -> Reply {
+        let size = match self {
+            Dialect::Distribution if field == "repositories" => PAGE,
+            Dialect::GitLab | Dialect::Ecr | Dialect::Nexus => PAGE,
+            _ => usize::MAX,
+        };
+        if matches!(self, Dialect::Ecr | Dialect::Trow0) {
+            all.reverse();
+        }
+        let cursor = |name: &str| match self {
+            Dialect::Ecr => {
+                format!("{}%2B%3D", name.bytes().map(|byte| format!("{byte:x}")).collect::<String>())
+            }
+            _ => name.replace('/', "%2F"),
+        };
+        let last = seen.target.split(['?', '&']).find_map(|pair| pair.strip_prefix("last="));
+        let start = match last.map(|last| all.iter().position(|name| cursor(name) == last)) {
+            None => 0,
+            Some(Some(index)) => index + 1,
+            Some(None) => return Reply::error(400, "UNSUPPORTED"),
+        };
+        let page: Vec<&String> = all[start..].iter().take(size).collect();
+        let mut reply =
+            Reply::json(StatusCode::OK, &json!({ field: Some(&page).filter(|page| !page.is_empty()) }));
+        if self == Dialect::Ecr {
+            reply = reply.with(CONTENT_TYPE, "text/plain; charset=utf-8");
+        }
+        let has_more =
+            start + page.len() < all.len() || (self == Dialect::Distribution && page.len() == size);
+        let Some(last) = page.last().filter(|_| has_more) else { return reply };
+        let origin = if matches!(self, Dialect::Ecr | Dialect::Nexus) {
+            format!("http://{host}")
+        } else {
+            String::new()
+        };
+        reply.with(LINK, &format!("<{origin}{}?last={}&n={size}>; rel=\"next\"", seen.path(), cursor(last)))
+    }
+}
+
+/// Harbor lists only the repositories that have a tag.
+fn harbor_catalog(seen: &Seen, shelf: &Shelf) -> Reply {
+    if !seen.authorization.as_deref().is_some_and(|header| header.starts_with("Basic ")) {
+        return Reply::error(401, "UNAUTHORIZED").with(WWW_AUTHENTICATE, "Basic realm=\"harbor\"");
+    }
+    let tagged: Vec<_> =
+        shelf.names().into_iter().filter(|name| !shelf.references(name).0.is_empty()).collect();
+    Reply::json(StatusCode::OK, &json!({ "repositories": tagged }))
+}
+
+fn text(status: u16, media_type: &str) -> Reply {
+    Reply::of(StatusCode::from_u16(status).expect("a status"), media_type, Object::Plain("not found".into()))
+}

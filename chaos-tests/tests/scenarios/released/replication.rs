@@ -1,0 +1,69 @@
+//! A migration in progress, from feature level 14 on.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use chaos_tests::cluster::Cluster;
+use chaos_tests::image::{Image, MANIFEST};
+use chaos_tests::kubernetes::until;
+use chaos_tests::upstream::Upstream;
+use serde_json::Value;
+use trow_raft_types::command::REPLICATION_LEVEL;
+
+use super::record::administered;
+use super::writer::Writer;
+use crate::replication::rules::remote;
+
+const REPO: &str = "moved/app";
+
+/// Returns the settings of the remote, or none if `program` is too old to know them.
+pub fn settings(program: &Path, upstream: &Upstream) -> Result<String> {
+    let is_supported = Command::new(program).args(["replication", "--help"]).output()?.status.success();
+    Ok(if is_supported { remote(&upstream.address) } else { String::new() })
+}
+
+/// Returns the progress of each rule, without what depends on the time or the settings.
+pub fn progress(status: &Value) -> Value {
+    let fields = ["name", "phase", "repositories_done", "waiting", "failed", "copied_tags", "copied_bytes"];
+    let rules = status["rules"].as_array().into_iter().flatten();
+    rules.map(|rule| fields.iter().map(|field| (*field, rule[field].clone())).collect::<Value>()).collect()
+}
+
+impl Writer {
+    /// Leaves a paused rule with a copied tag, a deleted one and a failed one. The deleted tag is 404 only as long as
+    /// the rule remembers it.
+    pub async fn migration(&mut self, cluster: &Cluster, upstream: &Upstream) -> Result<()> {
+        if cluster.admin.status(&self.next()).await?["level"].as_u64() < Some(REPLICATION_LEVEL.into()) {
+            return Ok(());
+        }
+        let (copied, file) = (Image::random(&[100]), cluster.root().join("replication.yaml"));
+        upstream.add(REPO, "copied", &copied);
+        upstream.add(REPO, "deleted", &copied);
+        upstream.add_manifest(REPO, Some("broken"), Image::random(&[100]).manifest);
+        let trow = async |arguments: &[&str]| {
+            let (code, output, error) = cluster.admin.run(&cluster.nodes[0].client, arguments).await?;
+            ensure!(code == 0, "{arguments:?}: {error}");
+            Ok(output)
+        };
+        for paused in [false, true] {
+            let rule = format!("{{mode: migrate, from: old, repos: [{REPO}], paused: {paused}}}");
+            std::fs::write(&file, format!("version: 1\nrules:\n  move: {rule}\n"))?;
+            trow(&["replication", "set", &file.display().to_string()]).await?;
+            let is_idle = async || {
+                let status: Value =
+                    serde_json::from_str(&trow(&["replication", "status", "--output=json"]).await?)?;
+                Ok(status["rules"][0]["repositories_done"] == 1)
+            };
+            until("the repository is copied", Duration::from_secs(60), is_idle).await?;
+        }
+        self.delete(&format!("/v2/{REPO}/manifests/deleted")).await?;
+        self.keep(format!("/v2/{REPO}/manifests/copied"), copied.digest, Some(MANIFEST), None);
+        for path in ["/-/trow/v1/replication", "/-/trow/v1/replication/status"] {
+            let document = administered(&self.next(), path, &self.token).await?;
+            self.record.administered.insert(path.to_owned(), document);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,84 @@
+//! The images of a remote have the permissions of the local repository.
+
+use anyhow::{Result, ensure};
+use chaos_tests::client::Client;
+use chaos_tests::cluster::Plan;
+use chaos_tests::image::{Image, MANIFEST};
+use chaos_tests::report::scenario;
+use chaos_tests::upstream::{Guard, Upstream};
+use reqwest::Method;
+
+use super::rules::{ROBOT, add, remote_with_login};
+use crate::pull_through::private::WONDERLAND;
+use crate::reclaim::site::{LIMIT, Site};
+
+const ACCESS: &str = "rules:
+  - {who: [alice], can: [pull], repos: ['private/**']}
+  - {who: [anyone], can: [push], repos: ['public/**']}";
+const ALICE: &str = "Basic YWxpY2U6d29uZGVybGFuZA==";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_private_image_is_served_only_to_those_who_may_pull_its_repository() {
+    scenario("replication-access", LIMIT, run()).await;
+}
+
+async fn run() -> Result<()> {
+    let (dir, old) = (tempfile::tempdir()?, Upstream::start().await?);
+    let secret = add(&old, "private/app", "1");
+    // A manifest in a public repository names the private blobs.
+    old.add_manifest("public/app", Some("claim"), secret.manifest.clone());
+    old.guard(Some(Guard::Basic { user: ROBOT.0.to_owned(), password: ROBOT.1.to_owned() }));
+    let users = dir.path().join("users");
+    std::fs::write(&users, WONDERLAND)?;
+    let remote = remote_with_login(&old.address, dir.path(), ROBOT)?;
+    let settings = format!("auth.htpasswd = {users:?}\n{remote}{}", old.settings("registry.test"));
+    let site = Site::start(Plan::of(3).config(&settings)).await?;
+
+    let rejected = site.set_policy(1, "replication", "rules: {move: {mode: migrate, from: old}}").await?;
+    ensure!(rejected.contains("trow access set") && old.seen().is_empty(), "{rejected}");
+    site.set_policy(0, "access", ACCESS).await?;
+    site.set_rule("mode: migrate, paused: true").await?;
+    check(&site.nodes[1], &secret).await?;
+    site.set_rule("mode: migrate").await?;
+    site.until_idle().await?;
+    site.pass().await?;
+    check(&site.nodes[2], &secret).await?;
+
+    let alice = site.nodes[0].clone().authorized(ALICE);
+    for (method, path) in [
+        (Method::GET, ""),
+        (Method::GET, "/status"),
+        (Method::POST, "/rules/move/verify"),
+        (Method::POST, "/rules/move/finish"),
+    ] {
+        let answer =
+            alice.send(path, alice.request(method, &format!("/-/trow/v1/replication{path}"))).await?;
+        ensure!(answer.status == 401 && answer.to_string().contains("denied for alice"), "{path}: {answer}");
+    }
+    site.done()
+}
+
+async fn check(anonymous: &Client, secret: &Image) -> Result<()> {
+    let (alice, Image { digest, blobs, .. }) = (anonymous.clone().authorized(ALICE), secret);
+    let layer = blobs[1].0;
+    let paths = ["manifests/1".to_owned(), format!("manifests/{digest}"), format!("blobs/{layer}")];
+    for path in paths.into_iter().chain(["tags/list".to_owned(), format!("referrers/{digest}")]) {
+        for method in [Method::GET, Method::HEAD] {
+            for (client, status) in [(&alice, 200), (anonymous, 401)] {
+                let answer = client
+                    .send(&path, client.request(method.clone(), &format!("/v2/private/app/{path}")))
+                    .await?;
+                ensure!(answer.status == status, "{method} {path}: {answer}, not {status}");
+            }
+        }
+    }
+    let mount = format!("/v2/public/app/blobs/uploads/?mount={layer}&from=private/app");
+    ensure!(anonymous.send("mount", anonymous.request(Method::POST, &mount)).await?.status != 201);
+    ensure!(!anonymous.put_manifest("public/app", "stolen", MANIFEST, secret.manifest.clone()).await?.ok());
+    ensure!(anonymous.pull_blob("public/app", &layer).await?.status == 404);
+    ensure!(
+        !alice.manifest("f/registry.test/private/app", "1").await?.ok(),
+        "the cache used the remote's login"
+    );
+    Ok(())
+}

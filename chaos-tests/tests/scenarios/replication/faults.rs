@@ -1,0 +1,156 @@
+//! A source that fails, or sends wrong data.
+
+use anyhow::{Context as _, ensure};
+use chaos_tests::image::Image;
+use chaos_tests::kubernetes::until;
+use chaos_tests::metrics;
+use chaos_tests::report::scenario;
+use chaos_tests::upstream::{Kind, Rule, Twist, Upstream};
+use serde_json::Value;
+
+use super::rules::{add, add_referrer, is_idle, signature_tag, with_mock};
+use crate::reclaim::site::{LIMIT, SOON};
+
+fn has_trouble(rule: &Value) -> bool {
+    rule["failed"] != 0 || rule["problem"].is_string()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_that_the_source_sends_changes_a_copied_image_or_passes_verification() {
+    scenario("replication-bad-source", LIMIT * 2, async {
+        let (mut old, site) = with_mock(1).await?;
+        let (kept, mut current) = (add(&old, "app", "kept"), add(&old, "app", "moving"));
+        site.set_rule("mode: migrate").await?;
+        site.until_idle().await?;
+        let on = |kind, twist| Rule::new(twist).kind(kind);
+        let faults = [
+            Rule::new(Twist::Answer(401)),
+            Rule::new(Twist::Answer(404)),
+            Rule::new(Twist::Answer(500)),
+            on(Kind::Catalog, Twist::Truncate(10)),
+            on(Kind::Tags, Twist::Truncate(20)),
+            on(Kind::Tags, Twist::Answer(200)),
+            on(Kind::Manifest, Twist::Wrong(50)),
+            on(Kind::Manifest, Twist::Answer(412)),
+            on(Kind::Blob, Twist::Wrong(50)),
+            on(Kind::Blob, Twist::Answer(404)),
+            on(Kind::Referrers, Twist::Answer(503)),
+        ];
+        for fault in faults {
+            let what = format!("{fault:?}");
+            old.rule(fault);
+            let next = add(&old, "app", "moving");
+            site.ends(0, "replication run move").await?;
+            site.until_rule(SOON, has_trouble).await.context(what.clone())?;
+            site.findings(1).await.context(what.clone())?;
+            site.pulls("app", "kept", &kept).await.context(what.clone())?;
+            site.pulls("app", "moving", &current).await.context(what.clone())?;
+            old.behave();
+            site.ends(0, "replication run move").await?;
+            site.until_rule(SOON, |rule| is_idle(rule) && !has_trouble(rule)).await.context(what.clone())?;
+            site.pulls("app", "moving", &next).await.context(what)?;
+            current = next;
+        }
+
+        // An empty registry takes its place.
+        old.down().await;
+        let mut empty = Upstream::start().await?;
+        empty.down().await;
+        empty.address = old.address.clone();
+        empty.up().await?;
+        site.pass().await?;
+        site.ends(0, "gc run --now").await?;
+        site.pulls("app", "kept", &kept).await?;
+        site.pulls("app", "moving", &current).await?;
+        site.says(1, "replication finish move", "The rule is not finished").await?;
+        site.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broken_image_fails_alone_and_a_tag_waits_for_its_attachments() {
+    scenario("replication-broken-image", LIMIT, async {
+        let (old, site) = with_mock(1).await?;
+        let (good, signed, attested) =
+            (add(&old, "app", "good"), add(&old, "app", "signed"), add(&old, "app", "attested"));
+        old.add_manifest("app", Some("broken"), Image::random(&[100]).manifest);
+        for attachment in
+            [add(&old, "app", &signature_tag(&signed.digest)), add_referrer(&old, "app", &attested)?]
+        {
+            old.rule(Rule::new(Twist::Answer(500)).path(attachment.blobs[1].0.hex()));
+        }
+        site.set_rule("mode: copy").await?;
+        site.until_idle().await?;
+        site.pulls("app", "good", &good).await?;
+        for tag in ["broken", "signed", "attested"] {
+            site.lacks("app", tag).await?;
+        }
+        site.says(0, "replication status", "Failed: app:broken: the source lacks the blob").await?;
+        ensure!(
+            metrics::read(&site.cluster.nodes[0], "trow_replication_queue", &["state=\"failed\""]).await?
+                >= 3.0
+        );
+
+        old.behave();
+        site.until_rule(SOON, |rule| rule["failed"] == 1 && is_idle(rule)).await?;
+        site.pulls("app", "signed", &signed).await?;
+        ensure!(site.findings(1).await? == ["app:broken broken_at_source"]);
+        site.says(1, "replication finish move", "--force").await?;
+        site.ends(0, "replication finish move --force").await?;
+        ensure!(site.rule().await?["phase"] == "finished");
+        site.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cut_download_resumes_where_it_stopped() {
+    scenario("replication-resume", LIMIT, async {
+        const CUT: u64 = 20 << 20;
+        let (old, site) = with_mock(3).await?;
+        let image = Image::random(&[48 << 20]);
+        old.add("app", "1", &image);
+        let layer = image.blobs[1].0.hex();
+        old.rule(Rule::new(Twist::Truncate(CUT)).method("GET").path(&*layer).times(2));
+        site.set_rule("mode: copy").await?;
+        site.until_idle().await?;
+        site.pulls("app", "1", &image).await?;
+        let start = |range: Option<String>| range?.strip_prefix("bytes=")?.strip_suffix('-')?.parse().ok();
+        let downloads = old.seen().into_iter().filter(|request| request.target.contains(&*layer));
+        let starts: Vec<u64> = downloads.map(|request| start(request.range).unwrap_or(0)).collect();
+        ensure!(starts.len() == 3, "{starts:?}");
+        let repeated: Vec<u64> = starts.windows(2).map(|pair| pair[0] + CUT - pair[1]).collect();
+        eprintln!("bytes repeated after each cut: {repeated:?}");
+        ensure!(repeated.iter().all(|bytes| *bytes <= 8 << 20));
+        site.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_miss_is_503_while_the_source_is_down_until_the_rule_has_caught_up() {
+    scenario("replication-outage", LIMIT, async {
+        let (mut old, site) = with_mock(1).await?;
+        let image = add(&old, "app", "1");
+        old.down().await;
+        site.set_rule("mode: migrate").await?;
+        let answer = site.nodes[0].manifest("app", "1").await?;
+        ensure!(answer.status == 503 && answer.header("retry-after").is_some(), "{answer}");
+        site.until_rule(SOON, has_trouble).await?;
+        site.says(0, "replication status", "Stalled: ").await?;
+        let lag = async || {
+            metrics::read(&site.cluster.nodes[0], "trow_replication_lag_seconds", &["rule=\"move\""]).await
+        };
+        until("the lag grows", SOON, async || Ok(lag().await? >= 2.0)).await?;
+
+        old.up().await?;
+        site.until_rule(SOON, |rule| rule["caught_up_at"].is_string() && !has_trouble(rule)).await?;
+        old.down().await;
+        site.pulls("app", "1", &image).await?;
+        let answer = site.nodes[0].manifest("app", "2").await?;
+        ensure!(answer.status == 404 && answer.header("warning").is_some(), "{answer:?}");
+        site.done()
+    })
+    .await;
+}

@@ -1,0 +1,127 @@
+//! Migrations from mocks of other registries, and from another Trow.
+
+use anyhow::{Context as _, Result, ensure};
+use chaos_tests::cluster::Plan;
+use chaos_tests::image::Image;
+use chaos_tests::report::scenario;
+use chaos_tests::upstream::{Dialect, Guard, Rule, Twist, Upstream};
+use reqwest::Method;
+use serde_json::Value;
+
+use super::rules::{HOST, ROBOT, add, add_referrer, index, remote, remote_with_login, signature_tag};
+use crate::reclaim::site::{LIMIT, SOON, Site};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn everything_is_migrated_despite_the_quirks_of_each_registry() {
+    use Dialect::{Distribution, Ecr, GitLab, Harbor, Nexus, Trow0, Zot};
+    scenario("replication-dialects", LIMIT * 2, async {
+        for dialect in [Harbor, Distribution, Zot, GitLab, Ecr, Nexus, Trow0] {
+            migrate(dialect).await.with_context(|| format!("from {dialect:?}"))?;
+        }
+        Ok(())
+    })
+    .await;
+}
+
+async fn migrate(dialect: Dialect) -> Result<()> {
+    let (dir, old, mut images) = (tempfile::tempdir()?, Upstream::start().await?, Vec::new());
+    for repo in ["shop/a", "shop/b", "shop/c"] {
+        images.extend(["1", "2", "3"].map(|tag| (repo, tag.to_owned(), add(&old, repo, tag))));
+    }
+    let (signed, signature) = (images[0].2.clone(), signature_tag(&images[0].2.digest));
+    images.push(("shop/a", signature.clone(), add(&old, "shop/a", &signature)));
+    let referrer = add_referrer(&old, "shop/a", &signed)?;
+    if !matches!(dialect, Dialect::Zot | Dialect::Ecr) {
+        old.add_manifest("shop/a", signature.strip_suffix(".sig"), index(&[&referrer]));
+    }
+    images.push(("shop/a", referrer.digest.to_string(), referrer.clone()));
+    add(&old, "shop/empty", "gone");
+    old.remove_tag("shop/empty", "gone");
+
+    let (user, password) = (ROBOT.0.to_owned(), ROBOT.1.to_owned());
+    old.imitate(dialect);
+    old.guard(Some(match dialect {
+        Dialect::Zot | Dialect::Ecr | Dialect::Nexus => Guard::Basic { user, password },
+        _ => Guard::Bearer { realm: format!("http://{HOST}{}", Guard::REALM), user: Some((user, password)) },
+    }));
+    // The blobs are in a bucket, to which the registry redirects.
+    let bucket = Upstream::start().await?;
+    images.iter().for_each(|(repo, _, image)| bucket.add(repo, "any", image));
+    if matches!(dialect, Dialect::Distribution | Dialect::GitLab | Dialect::Ecr) {
+        old.rule(Rule::new(Twist::Redirect(format!("http://{}{{path}}", bucket.address))).path("/blobs/"));
+    }
+    let site = Site::start(Plan::of(1).config(&remote_with_login(&old.address, dir.path(), ROBOT)?)).await?;
+    site.set_policy(
+        0,
+        "access",
+        "rules: [{who: [anyone], can: [push], repos: ['**']}]\nimmutable: [{repos: ['**'], tags: ['v*']}]",
+    )
+    .await?;
+
+    site.set_rule("mode: migrate, paused: true").await?;
+    has_referrer(&site, &signed, &referrer).await?;
+    site.pulls("shop/c", "3", &images[8].2).await?;
+    site.lacks("other/new", "v1").await?;
+    site.push("other/new", "v1").await?;
+    site.set_rule("mode: migrate").await?;
+    site.ends(0, "replication finish move").await?;
+    ensure!(
+        bucket.seen().iter().all(|request| request.authorization.is_none()),
+        "the bucket got credentials"
+    );
+    drop((old, bucket));
+    for (repo, reference, image) in &images {
+        site.pulls(repo, reference, image).await?;
+    }
+    has_referrer(&site, &signed, &referrer).await?;
+    site.done()
+}
+
+async fn has_referrer(site: &Site, subject: &Image, referrer: &Image) -> Result<()> {
+    let request = site.nodes[0].request(Method::GET, &format!("/v2/shop/a/referrers/{}", subject.digest));
+    let list: Value = serde_json::from_slice(&site.nodes[0].send("referrers", request).await?.body)?;
+    ensure!(
+        list["manifests"][0]["digest"] == referrer.digest.to_string() && list["manifests"][1].is_null(),
+        "{list}"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn another_trow_is_copied_with_the_repositories_that_its_anonymous_catalog_omits() {
+    scenario("replication-from-trow", LIMIT, async {
+        let (dir, old) = (tempfile::tempdir()?, Site::start(Plan::of(1)).await?);
+        let image = old.push("shop/app", "1").await?;
+        old.push("shop/public", "1").await?;
+        let access = "rules: [{who: [anyone], can: [pull], repos: [shop/public, 'from/**']}]";
+        old.set_policy(0, "access", access).await?;
+        let token = std::fs::read_to_string(&old.cluster.admin.token_file)?;
+        let remote = remote_with_login(&old.cluster.nodes[0].client, dir.path(), ("admin", token.trim()))?;
+        let site = Site::start(Plan::of(1).config(&remote)).await?;
+        site.set_policy(0, "access", access).await?;
+        site.set_rule("mode: copy, repos: ['shop/**'], prefix: {source: shop, target: from/paris}").await?;
+        site.ends(0, "replication finish move").await?;
+        site.pulls("from/paris/app", "1", &image).await?;
+        old.done().and(site.done())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_remote_that_leads_to_this_cluster_is_an_error_and_not_an_empty_source() {
+    scenario("replication-loop", LIMIT, async {
+        let old = Upstream::start().await?;
+        let site = Site::start(Plan::of(1).config(&remote(&old.address))).await?;
+        site.push("app", "1").await?;
+        old.rule(Rule::new(Twist::Redirect(format!("http://{}{{path}}", site.cluster.nodes[0].client))));
+        site.set_rule("mode: migrate").await?;
+        site.until_rule(SOON, |rule| {
+            rule["problem"].as_str().is_some_and(|why| why.contains("set connect_to"))
+        })
+        .await?;
+        ensure!(site.nodes[0].manifest("app", "2").await?.status == 503);
+        site.says(1, "replication verify move", "set connect_to").await?;
+        site.done()
+    })
+    .await;
+}

@@ -1,0 +1,161 @@
+//! The client for a remote: a registry that replication rules copy from.
+//!
+//! Each remote has its own connections, tokens and limits, so the pull-through cache never uses its credentials.
+
+mod lists;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio_util::sync::CancellationToken;
+use trow_api_spec::{Host, UpstreamName};
+use trow_raft_types::{Digest, Reference, RepoName};
+
+use super::{
+    BlobStream, HostSettings, Manifest, ManifestInfo, Purpose, Registries, UpstreamError, UpstreamSettings,
+    ViaName,
+};
+
+/// The concurrency limit for relaying, of which blobs may use three quarters: 1,024.
+const RELAY_CONCURRENCY: u64 = 1365;
+/// The longest timeout for relaying, because a client is waiting.
+const RELAY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The settings of one remote.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RemoteSettings {
+    /// The host of the endpoint, which selects the credentials.
+    pub host: Host,
+    /// The settings that it shares with upstream registries.
+    pub connection: HostSettings,
+    /// The bandwidth limit for copying, in bytes per second. 0 is no limit.
+    pub bandwidth: u64,
+    /// The free share of every node's disk, in percent, below which copying waits.
+    pub min_free: u8,
+}
+
+/// A client for one remote. A missing manifest, blob or repository is `None`. Cheap to clone.
+#[derive(Clone)]
+pub struct Remote {
+    name: String,
+    host: Host,
+    registries: Registries,
+}
+
+impl Remote {
+    /// Creates a client. The limits in `settings` apply only to [`Purpose::Background`].
+    pub fn new(name: &str, settings: &RemoteSettings, purpose: Purpose, via: Option<ViaName>) -> Remote {
+        let mut connection = HostSettings { purpose, ..settings.connection.clone() };
+        if purpose == Purpose::Relay {
+            (connection.rate, connection.concurrency) = (0, RELAY_CONCURRENCY);
+            connection.timeout = connection.timeout.min(RELAY_TIMEOUT);
+        }
+        let hosts = [(settings.host.clone(), connection)].into();
+        let registries = Registries::new(UpstreamSettings { hosts, ..UpstreamSettings::default() });
+        via.into_iter().for_each(|via| registries.set_via_name(via));
+        Remote { name: name.to_owned(), host: settings.host.clone(), registries }
+    }
+
+    /// Reloads the credential and CA files when they change, until `closing`.
+    pub async fn reload_on_change(self, closing: CancellationToken) {
+        self.registries.reload_on_change(None, || None, closing).await;
+    }
+
+    /// Returns whether the remote's rate limit currently prevents fetching manifests, and for how long.
+    pub fn rate_limited_for(&self, repo: &RepoName) -> Option<Duration> {
+        match self.registries.check_rate_limit(&self.name_of(repo).ok()?) {
+            Err(UpstreamError::Unavailable { retry, .. }) => Some(retry),
+            _ => None,
+        }
+    }
+
+    /// Resolves a manifest, without fetching it if the remote supports HEAD.
+    ///
+    /// # Errors
+    /// See [`UpstreamError`], here and in the other methods.
+    pub async fn resolve(
+        &self,
+        repo: &RepoName,
+        reference: &Reference,
+    ) -> Result<Option<ManifestInfo>, UpstreamError> {
+        self.found(self.registries.manifest_info(&self.name_of(repo)?, reference).await)
+    }
+
+    /// Fetches a manifest and checks its digest.
+    pub async fn manifest(
+        &self,
+        repo: &RepoName,
+        reference: &Reference,
+    ) -> Result<Option<Manifest>, UpstreamError> {
+        self.found(self.registries.manifest(&self.name_of(repo)?, reference).await)
+    }
+
+    /// Returns the size of a blob.
+    pub async fn blob_size(&self, repo: &RepoName, digest: &Digest) -> Result<Option<u64>, UpstreamError> {
+        self.found(self.registries.blob_size(&self.name_of(repo)?, digest).await)
+    }
+
+    /// Streams a blob from offset `from`. The data is not verified.
+    pub async fn blob(
+        &self,
+        repo: &RepoName,
+        digest: &Digest,
+        from: u64,
+    ) -> Result<Option<BlobStream>, UpstreamError> {
+        self.found(self.registries.blob(&self.name_of(repo)?, digest, from).await)
+    }
+
+    /// Lists all repositories, or returns `None` if the remote has no catalog. The names are not validated.
+    pub async fn catalog(&self) -> Result<Option<Vec<String>>, UpstreamError> {
+        let name = self.name_of(&"catalog".parse().expect("a valid name"))?;
+        self.found(lists::catalog(&*self.registries.registry(&name)?, &name).await)
+    }
+
+    /// Lists all tags of a repository. The names are not validated.
+    pub async fn tags(&self, repo: &RepoName) -> Result<Option<Vec<String>>, UpstreamError> {
+        let name = self.name_of(repo)?;
+        self.found(lists::tags(&*self.registries.registry(&name)?, &name).await)
+    }
+
+    /// Lists all referrers with their JSON descriptors, or returns `None` if the remote has no referrers API.
+    pub async fn referrers(
+        &self,
+        repo: &RepoName,
+        subject: &Digest,
+    ) -> Result<Option<Vec<(Digest, Bytes)>>, UpstreamError> {
+        let name = self.name_of(repo)?;
+        self.found(lists::referrers(&*self.registries.registry(&name)?, &name, subject).await)
+    }
+
+    /// Parses the index that clients keep under a tag if a registry has no referrers API.
+    pub fn parse_referrers(index: &[u8]) -> Option<Vec<(Digest, Bytes)>> {
+        lists::parse_referrers(index)
+    }
+
+    fn name_of(&self, repo: &RepoName) -> Result<UpstreamName, UpstreamError> {
+        let too_long = || UpstreamError::Bad(format!("remote {}: the name {repo} is too long", self.name));
+        UpstreamName::new(self.host.clone(), repo).ok_or_else(too_long)
+    }
+
+    /// Separates missing content from errors, and makes these name the remote and its settings.
+    fn found<T>(&self, result: Result<T, UpstreamError>) -> Result<Option<T>, UpstreamError> {
+        let rename = |why: String| {
+            why.replacen(&format!("upstream {}:", self.host), &format!("remote {}:", self.name), 1)
+                .replacen(&format!("upstream.{:?}", self.host.as_str()), &format!("remote.{}", self.name), 1)
+                .replacen(
+                    "the upstream points back to this cluster",
+                    "its name leads to this cluster; set connect_to",
+                    1,
+                )
+        };
+        match result {
+            Ok(value) => Ok(Some(value)),
+            Err(UpstreamError::NotFound) => Ok(None),
+            Err(UpstreamError::Denied(why)) => Err(UpstreamError::Denied(rename(why))),
+            Err(UpstreamError::Bad(why)) => Err(UpstreamError::Bad(rename(why))),
+            Err(UpstreamError::Unavailable { why, retry }) => {
+                Err(UpstreamError::Unavailable { why: rename(why), retry })
+            }
+        }
+    }
+}

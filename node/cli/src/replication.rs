@@ -1,0 +1,189 @@
+//! `trow replication`: rules that copy or migrate images from other registries.
+
+mod status;
+mod verify;
+
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+use clap::Subcommand;
+use serde_json::json;
+use trow_api_admin::client::{Call, IntoCall};
+use trow_api_admin::endpoints::replication::{
+    ApproveRule, GetReplicationHistory, GetReplicationPolicy, RunRule, SetReplicationPolicy,
+};
+use trow_api_admin::text::pluralize;
+use trow_api_admin::types::replication::{RUN_NAMES_MAX, RunRequest};
+use trow_api_policy::replication::ReplicationPolicy;
+
+use super::client::block_on;
+use super::common::Common;
+use super::failure::Failure;
+use super::policy_commands::{DiffArguments, PolicyKind, errors, file};
+use super::transfer::with_outcome;
+
+const POLICY: PolicyKind = PolicyKind {
+    get: |revision| GetReplicationPolicy { revision }.into_call(),
+    history: || GetReplicationHistory {}.into_call(),
+    command: "replication",
+    name: "the replication policy",
+    none: "no replication policy is set",
+    stale: "no quorum: this is the last known replication policy",
+};
+
+/// The maximum size of the names on standard input, in bytes.
+const INPUT_MAX: u64 = 64 << 20;
+
+/// `trow replication`.
+#[derive(Debug, Subcommand)]
+pub enum Replication {
+    /// Print the replication policy and its revision
+    Get {
+        /// Print this revision instead of the current one
+        #[arg(long, value_name = "N")]
+        revision: Option<u64>,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Replace the replication policy; its rules start immediately
+    Set {
+        /// Replication policy in YAML, or - for standard input
+        file: PathBuf,
+        /// Fail unless this is the current revision
+        #[arg(long, value_name = "N")]
+        revision: Option<u64>,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// List the revisions of the replication policy, with the time and author of each
+    History {
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Compare a file with the current replication policy, or compare two revisions
+    Diff(DiffArguments),
+    /// Show the progress and failures of the rules
+    Status {
+        /// Show only this rule, with more of its failures
+        rule: Option<String>,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Start a pass and retry failures, or queue the named repositories and images
+    Run {
+        /// Name of the rule
+        rule: String,
+        /// REPO, REPO:TAG or REPO@DIGEST at the source, or - for one per line on standard input
+        names: Vec<String>,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Check that every tag, manifest, signature and blob of the source has arrived
+    #[command(
+        after_help = "Nothing is changed. Exit code 1 unless every reference is the same or was changed here."
+    )]
+    Verify {
+        /// Name of the rule
+        rule: String,
+        /// Take the rule from this policy file, to see what it would copy
+        #[arg(long, value_name = "FILE")]
+        file: Option<PathBuf>,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Release a held rule, or replace one local image with the source's
+    Approve {
+        /// Name of the rule
+        rule: String,
+        /// REPO:TAG or REPO@DIGEST to copy, even if it was changed or deleted here or is immutable
+        image: Option<String>,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Copy what is left, verify it, and end the rule
+    Finish {
+        /// Name of the rule
+        rule: String,
+        /// End the rule without copying or verifying; images that were not copied can no longer be pulled
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        common: Common,
+    },
+}
+
+impl Replication {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        match self {
+            Replication::Get { revision, common } => POLICY.get(revision, &common),
+            Replication::Set { file, revision, common } => {
+                POLICY.set(&file, |text| Call::yaml(SetReplicationPolicy { revision }, text), &common)
+            }
+            Replication::History { common } => POLICY.history(&common),
+            Replication::Diff(arguments) => POLICY.diff(arguments, read_valid_policy),
+            Replication::Status { rule, common } => status::print(rule, &common),
+            Replication::Run { rule, names, common } => run(rule, names, &common),
+            Replication::Verify { rule, file, common } => {
+                let policy = file.map(|file| read_valid_policy(&file, &common)).transpose()?;
+                verify::verify(&rule, policy.unwrap_or_default(), &common)
+            }
+            Replication::Approve { rule, image, common } => {
+                common.call(ApproveRule { rule: rule.clone(), image: image.clone() })?;
+                common.print(&json!({ "rule": rule, "image": image }), |_| match &image {
+                    Some(image) => format!("Queued {image}. The source's image replaces the local one."),
+                    None => format!("The rule {rule} continues."),
+                })
+            }
+            Replication::Finish { rule, force, common } => verify::finish(&rule, force, &common),
+        }
+    }
+}
+
+fn read_valid_policy(path: &Path, common: &Common) -> Result<String, Failure> {
+    let file = file::PolicyFile::read(path)?;
+    ReplicationPolicy::parse(&file.numbered())
+        .map_err(|mistakes| errors::invalid(path, &mistakes, common.output))?;
+    Ok(file.text)
+}
+
+fn run(rule: String, mut names: Vec<String>, common: &Common) -> Result<(), Failure> {
+    if names == ["-"] {
+        names = read_names()?;
+    }
+    let client = common.server.client()?;
+    let call =
+        |names: &[String]| Call::json(RunRule { rule: rule.clone() }, &RunRequest { names: names.to_vec() });
+    block_on(async {
+        if names.is_empty() {
+            client.call(call(&[])).await?;
+        }
+        for (number, batch) in names.chunks(RUN_NAMES_MAX).enumerate() {
+            let outcome = match number * RUN_NAMES_MAX {
+                0 => "Nothing was queued.".to_owned(),
+                queued => format!("The first {queued} of {} names were queued.", names.len()),
+            };
+            client.call(call(batch)).await.map_err(Failure::from).map_err(with_outcome(&outcome))?;
+        }
+        Ok(())
+    })?;
+    common.print(&json!({ "rule": rule, "queued": names.len() }), |_| {
+        let done = match names.len() {
+            0 => "Requested a pass.".to_owned(),
+            count => format!("Queued {}.", pluralize(count as u64, "name")),
+        };
+        format!("{done} Follow it with `trow replication status {rule}`.")
+    })
+}
+
+fn read_names() -> Result<Vec<String>, Failure> {
+    let (mut text, usage) =
+        (String::new(), |why: &dyn std::fmt::Display| Failure::Usage(format!("standard input: {why}")));
+    std::io::stdin().take(INPUT_MAX + 1).read_to_string(&mut text).map_err(|error| usage(&error))?;
+    if text.len() as u64 > INPUT_MAX {
+        return Err(usage(&"it exceeds 64 MiB; split the list"));
+    }
+    let lines =
+        text.trim_start_matches('\u{feff}').lines().filter(|line| !line.trim_start().starts_with('#'));
+    let names: Vec<String> = lines.flat_map(str::split_whitespace).map(str::to_owned).collect();
+    if names.is_empty() { Err(usage(&"it has no names")) } else { Ok(names) }
+}

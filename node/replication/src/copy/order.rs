@@ -1,0 +1,75 @@
+//! The push order of copies, which retention uses to find the newest images.
+//!
+//! The order in which images are copied means nothing. A migration uses their build times. Otherwise, the images of one
+//! pass tie, and are newer than those of earlier passes.
+
+use futures::TryStreamExt as _;
+use serde::Deserialize;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+use trow_api_policy::replication::Mode;
+use trow_api_spec::manifest::parse::ParsedManifest;
+use trow_raft_types::{ClusterId, Digest, SourceOrder};
+
+use crate::error::CopyError;
+use crate::repository::Repo;
+
+/// The start of 2013, before which there were no images. Reproducible builds claim earlier times.
+const EARLIEST: i64 = 1_356_998_400;
+/// The size of the largest config that is read, in bytes.
+const CONFIG_MAX: u64 = 1 << 20;
+
+#[derive(Deserialize)]
+struct Image {
+    config: Descriptor,
+}
+
+#[derive(Deserialize)]
+struct Descriptor {
+    digest: Digest,
+    size: u64,
+}
+
+#[derive(Deserialize)]
+struct Config {
+    created: String,
+}
+
+/// Returns the order of a manifest whose parts are stored. An index is as new as its newest child.
+pub(super) async fn of_manifest(repo: &Repo, parsed: &ParsedManifest) -> Result<SourceOrder, CopyError> {
+    if repo.rule.rule.mode != Mode::Migrate {
+        return batch(repo);
+    }
+    let mut position = created(repo, &parsed.manifest.bytes).await.unwrap_or(0);
+    for child in &parsed.manifest.children {
+        position = position.max(of_tag(repo, child)?.position);
+    }
+    Ok(SourceOrder { position, ..batch(repo)? })
+}
+
+/// Returns the order of a tag that is about to point to a stored manifest.
+pub(super) fn of_tag(repo: &Repo, manifest: &Digest) -> Result<SourceOrder, CopyError> {
+    let batch = batch(repo)?;
+    let order = repo.view().manifest(&repo.local, manifest)?.and_then(|row| row.push_order().source);
+    Ok(order.filter(|order| order.id == batch.id).unwrap_or(batch))
+}
+
+fn batch(repo: &Repo) -> Result<SourceOrder, CopyError> {
+    let pass = if repo.rule.rule.mode == Mode::Migrate { 0 } else { repo.rule.row()?.pass_started_at };
+    let hash = Digest::sha256(format!("{} {pass}", repo.rule.rule.remote).as_bytes());
+    let id = hash.as_bytes().first_chunk().copied().map_or(0, u64::from_be_bytes);
+    Ok(SourceOrder { id: ClusterId(id), position: 0 })
+}
+
+/// Returns an image's build time in Unix milliseconds, if its config has a plausible one.
+async fn created(repo: &Repo, manifest: &[u8]) -> Option<u64> {
+    let Descriptor { digest, size } = serde_json::from_slice::<Image>(manifest).ok()?.config;
+    repo.local_blob(&digest).ok()?.filter(|_| size <= CONFIG_MAX)?;
+    let chunks: Vec<_> =
+        repo.rule.cx.blobs.open(&digest, size, 0..size).await.ok()?.try_collect().await.ok()?;
+    let time =
+        OffsetDateTime::parse(&serde_json::from_slice::<Config>(&chunks.concat()).ok()?.created, &Rfc3339)
+            .ok()?;
+    let is_plausible = time.unix_timestamp() >= EARLIEST && time <= OffsetDateTime::now_utc();
+    is_plausible.then(|| (time.unix_timestamp_nanos() / 1_000_000) as u64)
+}

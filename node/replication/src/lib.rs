@@ -1,0 +1,78 @@
+//! Replication rules, which copy images from other registries.
+//!
+//! The leader runs each rule (`worker`). A pass queues a listing of each repository (`pass`), a listing queues the
+//! references that differ, and `copy` handles each of those. The queue is in the metadata store, so the next leader
+//! continues it. During a migration, every node serves what is not copied yet from the source (`relay`).
+//!
+//! - **Invariant:** nothing here deletes content, and content is stored only if its digest matches.
+//! - **Invariant:** a tag is set only after its image and its attachments are stored.
+
+mod blob;
+mod context;
+mod copy;
+mod error;
+mod metrics;
+mod pass;
+mod relay;
+mod repository;
+mod requests;
+mod rule;
+mod status;
+mod verify;
+mod worker;
+
+use std::sync::Arc;
+
+use futures::Stream;
+use prometheus_client::registry::Registry;
+use tokio_util::sync::CancellationToken;
+use trow_api_admin::types::replication::VerifyEvent;
+use trow_api_oci::migration::Migrations;
+use trow_api_policy::replication::ReplicationPolicy;
+
+use context::Context;
+pub use context::{DiskSpace, ReplicationParts};
+pub use error::RequestError;
+pub use status::status;
+
+/// A node's part in replication. Cheap to clone.
+#[derive(Clone)]
+pub struct Replication(Arc<Context>);
+
+impl Replication {
+    /// Creates the clients for the remotes. Sends no request.
+    pub fn new(parts: ReplicationParts) -> Replication {
+        Replication(Arc::new(Context::new(parts)))
+    }
+
+    /// Runs the rules whenever this node is the leader, and reloads the remotes' files, until `closing`.
+    pub async fn run(self, closing: CancellationToken) {
+        let clients = self.0.remotes.values().flat_map(|remote| [&remote.background, &remote.relay]);
+        let reloads =
+            futures::future::join_all(clients.map(|client| client.clone().reload_on_change(closing.clone())));
+        tokio::join!(reloads, closing.run_until_cancelled(worker::supervise(self.0.clone())));
+    }
+
+    /// Returns the lookup through which pulls, pushes and admission reach the sources of migrations.
+    pub fn migrations(&self) -> Migrations {
+        let context = self.0.clone();
+        Migrations::new(move |repo| relay::source(&context, repo))
+    }
+
+    /// Registers the metrics `trow_replication_…`.
+    pub fn register(&self, registry: &mut Registry) {
+        metrics::register(&self.0, registry);
+    }
+
+    /// Compares the source of a rule with this registry. The rule is taken from `policy` if there is one.
+    ///
+    /// # Errors
+    /// Fails if the rule or its remote does not exist, or there is no quorum.
+    pub async fn verify(
+        &self,
+        rule: &str,
+        policy: Option<ReplicationPolicy>,
+    ) -> Result<impl Stream<Item = VerifyEvent> + use<>, RequestError> {
+        Ok(verify::start(self.rule_to_verify(rule, policy).await?))
+    }
+}

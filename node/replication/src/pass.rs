@@ -1,0 +1,173 @@
+//! A pass: finds the source's repositories, lists each of them, and queues what differs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::time::sleep;
+use trow_api_spec::image::attachment::Subject;
+use trow_blobs::store::blocking;
+use trow_cache::upstream::UpstreamError;
+use trow_raft_state::StateError;
+use trow_raft_state::replication::{Lane, QueueRow};
+use trow_raft_types::replication::{QUEUE_BATCH, QueueCause, RuleStep, WorkItem};
+use trow_raft_types::{Digest, Reference};
+
+use crate::error::CopyError;
+use crate::repository::Repo;
+use crate::rule::RuleHandle;
+
+/// The number of waiting references at which a pass pauses.
+pub(crate) const WAITING_MAX: u64 = 10_000;
+/// The number of concurrent requests while a repository is compared.
+const REQUESTS: usize = 8;
+
+/// Starts a pass, by queuing a listing of each repository. A requested pass also retries the failed items.
+pub(crate) async fn start(rule: Arc<RuleHandle>, is_requested: bool) -> Result<(), CopyError> {
+    if is_requested {
+        let (view, id) = (rule.cx.metadata.local(), rule.id);
+        rule.enqueue(&blocking(move || view.lane(id, Lane::Failed, usize::MAX)).await?, QueueCause::Request)
+            .await?;
+    }
+    rule.commit(RuleStep::BeginPass).await?;
+    let (names, selector) = (source_repositories(&rule).await?, rule.clone());
+    let listings = blocking(move || {
+        let mut listings = Vec::new();
+        for local in names.iter().filter_map(|name| selector.rule.local_name(name)) {
+            listings.extend(Repo::new(&selector, &local)?.map(|_| WorkItem::listing(&local)));
+        }
+        Ok::<_, StateError>(listings)
+    });
+    rule.enqueue(&listings.await?, QueueCause::Pass).await?;
+    rule.commit(RuleStep::EndCatalog).await
+}
+
+/// Returns the names that the rule selects: from the catalog, from the rule itself, and from earlier work. The last
+/// kind covers a catalog that is incomplete.
+pub(crate) async fn source_repositories(rule: &Arc<RuleHandle>) -> Result<BTreeSet<String>, CopyError> {
+    let (mut names, remote) = (Vec::new(), &rule.rule.remote);
+    if rule.rule.reads_catalog() {
+        let advice = "use credentials that may read it, or set `catalog: false` and name the repositories";
+        names = match rule.remote()?.background.catalog().await {
+            Ok(Some(names)) => names,
+            Ok(None) => {
+                return Err(CopyError::Rejected(format!("remote {remote}: it has no catalog; {advice}")));
+            }
+            Err(UpstreamError::Denied(_)) => {
+                return Err(CopyError::Rejected(format!(
+                    "remote {remote}: access to the catalog is denied; {advice}"
+                )));
+            }
+            Err(other) => return Err(CopyError::Rejected(format!("failed to read the catalog: {other}"))),
+        };
+    }
+    let (view, rule) = (rule.cx.metadata.local(), rule.clone());
+    blocking(move || {
+        let earlier = view.expected_repos(rule.id)?;
+        let earlier = earlier.iter().filter_map(|local| Some(rule.rule.source_name(local)?.to_string()));
+        let selected = names.into_iter().filter(|name| rule.rule.selects(name));
+        Ok(selected.chain(rule.rule.named_repos()).chain(earlier).collect())
+    })
+    .await
+}
+
+/// A request that shows whether something must be queued.
+enum Check {
+    /// Whether a reference still has the digest that was seen, if any.
+    Reference(Reference, Option<Digest>),
+    /// Whether a manifest has new referrers.
+    Referrers(Digest),
+}
+
+/// Lists a repository, queues the references that differ, and removes the listing's queue row.
+pub(crate) async fn list(repo: &Repo, queued: &QueueRow) -> Result<(), CopyError> {
+    let (list, lister) = (repo.tags().await?.unwrap_or_default(), repo.clone());
+    let (mut differing, checks) = blocking(move || plan(&lister, list)).await?;
+    let mut checks = stream::iter(checks).map(|check| run_check(repo, check)).buffer_unordered(REQUESTS);
+    while let Some(found) = checks.try_next().await? {
+        differing.extend(found);
+    }
+    let is_urgent = queued.is_in(Lane::UrgentListing);
+    let items: Vec<WorkItem> = differing.into_iter().map(|reference| repo.item(reference)).collect();
+    for batch in items.chunks(QUEUE_BATCH) {
+        while !is_urgent && repo.rule.row()?.waiting >= WAITING_MAX {
+            sleep(Duration::from_millis(500)).await;
+        }
+        repo.rule.enqueue(batch, if is_urgent { QueueCause::Deletion } else { QueueCause::Pass }).await?;
+    }
+    repo.rule.commit(RuleStep::Listed { repo: repo.local.clone(), completes: queued.revision }).await
+}
+
+/// Returns the references that were never seen, and the checks for all others.
+fn plan(
+    repo: &Repo,
+    list: crate::repository::TagList,
+) -> Result<(BTreeSet<Reference>, Vec<Check>), StateError> {
+    let (view, mut checks, mut subjects) = (repo.view(), Vec::new(), BTreeSet::new());
+    let seen: BTreeMap<Reference, Digest> = view.seen_in(repo.rule.id, &repo.local)?.into_iter().collect();
+    let mut deleted_here = BTreeSet::new();
+    for reference in seen.keys() {
+        let manifest = match reference {
+            Reference::Digest(digest) => view.manifest(&repo.local, digest)?.map(|row| (*digest, row)),
+            Reference::Tag(tag) if view.tag(&repo.local, tag)?.is_some() => continue,
+            Reference::Tag(_) => None,
+        };
+        let Some((digest, row)) = manifest else {
+            deleted_here.insert(reference.clone());
+            continue;
+        };
+        subjects.insert(Subject::of(&digest));
+        checks.push(Check::Referrers(digest));
+        let absent =
+            row.children.into_iter().map(Reference::Digest).filter(|child| !seen.contains_key(child));
+        checks.extend(absent.map(|child| Check::Reference(child, None)));
+    }
+    let (selected, mut attachments) = repo.rule.rule.select_tags(list.tags);
+    attachments.retain(|tag| Subject::from_tag_name(tag).is_some_and(|subject| subjects.contains(&subject)));
+    let tags = selected.into_iter().chain(attachments).map(Reference::Tag);
+    let listed: BTreeSet<Reference> = tags.chain(list.digests.into_iter().map(Reference::Digest)).collect();
+    let mut unseen = BTreeSet::new();
+    for reference in &listed {
+        match seen.get(reference) {
+            Some(digest) => checks.push(Check::Reference(reference.clone(), Some(*digest))),
+            None => drop(unseen.insert(reference.clone())),
+        }
+    }
+    // What both sides have deleted is forgotten, so that it is copied if it returns.
+    let is_unlisted = |reference: &Reference| !listed.contains(reference);
+    let gone = deleted_here.into_iter().filter(is_unlisted);
+    checks.extend(gone.map(|reference| Check::Reference(reference, None)));
+    Ok((unseen, checks))
+}
+
+/// Returns the references to queue. If the request fails for one image only, that image is queued, and fails there.
+async fn run_check(repo: &Repo, check: Check) -> Result<Vec<Reference>, CopyError> {
+    let (reference, error) = match check {
+        Check::Reference(reference, listed) => {
+            match (repo.resolve(&reference).await, repo.state(&reference)?) {
+                (Ok(source), local) => {
+                    let is_gone = source.is_none() && local.target.is_none() && local.seen.is_some();
+                    let is_followed = listed.is_some() || matches!(reference, Reference::Digest(_));
+                    let is_new = is_followed && source.is_some() && source != local.seen;
+                    return Ok(Vec::from_iter((is_gone || is_new).then_some(reference)));
+                }
+                (Err(error), _) => (reference, error),
+            }
+        }
+        Check::Referrers(subject) => match repo.referrers(&subject).await {
+            Ok(referrers) => {
+                let mut unseen = Vec::new();
+                for referrer in referrers.into_iter().flatten().map(Reference::Digest) {
+                    unseen.extend(repo.state(&referrer)?.seen.is_none().then_some(referrer));
+                }
+                return Ok(unseen);
+            }
+            Err(error) => (Reference::Digest(subject), error),
+        },
+    };
+    match repo.diagnose(error).await {
+        error @ (CopyError::Outage(..) | CopyError::Local(_)) => Err(error),
+        _ => Ok(vec![reference]),
+    }
+}

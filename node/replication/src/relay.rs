@@ -1,0 +1,231 @@
+//! Serves what a migration has not copied yet from its source. Runs on every node, and stores nothing itself.
+
+mod stream;
+mod wait;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use trow_api_admin::clock;
+use trow_api_oci::ByteStream;
+use trow_api_oci::migration::{Source, SourceError, SourceManifest, SourceResult};
+use trow_api_policy::replication::Mode;
+use trow_api_spec::image::attachment::Subject;
+use trow_api_spec::manifest::parse::ParsedManifest;
+use trow_cache::upstream::ManifestInfo;
+use trow_cache::upstream::remote::Remote;
+use trow_raft_state::StateError;
+use trow_raft_state::replication::Lane;
+use trow_raft_types::replication::QueueCause;
+use trow_raft_types::{Digest, Reference, RepoName, Tag};
+
+use crate::context::Context;
+use crate::error::CopyError;
+use crate::repository::{Repo, TagList};
+use crate::rule::RuleHandle;
+
+/// How far the recorded time of the last relayed pull may fall behind, in milliseconds.
+const RELAYED_AT_RESOLUTION: u64 = 60_000;
+
+struct Relay {
+    repo: Repo,
+    has_caught_up: bool,
+}
+
+/// Returns the source of a repository, if it belongs to a `migrate` rule.
+pub(crate) fn source(cx: &Arc<Context>, local: &RepoName) -> Result<Option<Arc<dyn Source>>, StateError> {
+    let view = cx.metadata.local();
+    let (revision, policy) = cx.policy(&view)?;
+    let Some((rule, row)) = policy.owner(&view, local)?.filter(|(rule, _)| rule.mode == Mode::Migrate) else {
+        return Ok(None);
+    };
+    let (rule, downloads) = (rule.clone(), cx.push_downloads.clone());
+    let rule = Arc::new(RuleHandle { cx: cx.clone(), policy, revision, rule, id: row.id, downloads });
+    let has_caught_up = row.caught_up_at > 0;
+    Ok(Repo::new(&rule, local)?.map(|repo| Arc::new(Relay { repo, has_caught_up }) as Arc<dyn Source>))
+}
+
+impl Relay {
+    fn remote(&self) -> Result<&Remote, CopyError> {
+        Ok(&self.repo.rule.remote()?.relay)
+    }
+
+    /// Converts an error. Only a failure of the source itself can be tolerated.
+    fn error(&self, error: CopyError) -> SourceError {
+        SourceError {
+            is_tolerable: self.has_caught_up && matches!(error, CopyError::Remote(_)),
+            why: error.to_string(),
+        }
+    }
+
+    /// Counts the result of a pull.
+    fn counted<T>(&self, result: Result<Option<T>, CopyError>) -> SourceResult<Option<T>> {
+        self.repo.rule.cx.relayed.count(&result);
+        result.map_err(|error| self.error(error))
+    }
+
+    fn is_unseen(&self, reference: &Reference) -> Result<bool, CopyError> {
+        Ok(self.repo.state(reference)?.seen.is_none())
+    }
+
+    fn is_new(&self) -> Result<bool, CopyError> {
+        Ok(!self.repo.view().rule_repo(self.repo.rule.id, &self.repo.local)?.is_known)
+    }
+
+    /// Returns whether the source is known or assumed to have images that are not copied.
+    fn is_incomplete(&self) -> Result<bool, CopyError> {
+        Ok(self.is_new()? || !self.repo.view().queued_in(self.repo.rule.id, &self.repo.local, 1)?.is_empty())
+    }
+
+    async fn resolve(&self, reference: &Reference) -> Result<Option<ManifestInfo>, CopyError> {
+        if !self.is_unseen(reference)? {
+            return Ok(None);
+        }
+        self.repo.absent_if_unknown(self.remote()?.resolve(&self.repo.source, reference).await)
+    }
+
+    async fn fetch(&self, reference: &Reference) -> Result<Option<ManifestInfo>, CopyError> {
+        if !self.is_unseen(reference)? {
+            return Ok(None);
+        }
+        let manifest = self.remote()?.manifest(&self.repo.source, reference).await;
+        Ok(self.repo.absent_if_unknown(manifest)?.map(ManifestInfo::from))
+    }
+
+    /// Moves references to the front of the queue. This also keeps their blobs relayed until they are copied.
+    async fn prioritize(&self, references: impl IntoIterator<Item = Reference>) -> Result<(), CopyError> {
+        let mut items: Vec<_> = references.into_iter().map(|reference| self.repo.item(reference)).collect();
+        items.dedup();
+        let rule = &self.repo.rule;
+        let mut is_due = clock::now().abs_diff(rule.row()?.relayed_at) >= RELAYED_AT_RESOLUTION;
+        for item in &items {
+            let queued = self.repo.view().queued(rule.id, item)?;
+            is_due |= !queued.is_some_and(|row| row.is_in(Lane::Urgent) || row.is_in(Lane::Failed));
+        }
+        if is_due { rule.enqueue(&items, QueueCause::Relay).await } else { Ok(()) }
+    }
+
+    async fn relay_manifest(
+        &self,
+        reference: &Reference,
+        is_head: bool,
+    ) -> Result<Option<SourceManifest>, CopyError> {
+        let found = if is_head { self.resolve(reference).await? } else { self.fetch(reference).await? };
+        let Some(ManifestInfo { digest, media_type, size, bytes }) = found else { return Ok(None) };
+        self.prioritize([reference.clone(), Reference::Digest(digest)]).await?;
+        Ok(Some(SourceManifest { digest, media_type, size, bytes }))
+    }
+
+    async fn size(&self, digest: &Digest) -> Result<Option<u64>, CopyError> {
+        if !self.is_incomplete()? {
+            return Ok(None);
+        }
+        self.repo.absent_if_unknown(self.remote()?.blob_size(&self.repo.source, digest).await)
+    }
+
+    async fn relay_blob(
+        &self,
+        digest: &Digest,
+        range: Option<Range<u64>>,
+    ) -> Result<Option<(u64, ByteStream)>, CopyError> {
+        if !self.is_incomplete()? {
+            return Ok(None);
+        }
+        let opened = self
+            .remote()?
+            .blob(&self.repo.source, digest, range.as_ref().map_or(0, |range| range.start))
+            .await;
+        let Some(blob) = self.repo.absent_if_unknown(opened)? else { return Ok(None) };
+        let size = if blob.size.is_some() { blob.size } else { self.size(digest).await? };
+        Ok(size.map(|size| (size, stream::relay(blob, range.unwrap_or(0..size), size, *digest))))
+    }
+
+    async fn unseen_tags(&self) -> Result<Option<Vec<Tag>>, CopyError> {
+        if !self.is_new()? {
+            return Ok(None);
+        }
+        let names = self.repo.absent_if_unknown(self.remote()?.tags(&self.repo.source).await)?;
+        let (Some(names), repo) = (names, self.repo.clone()) else { return Ok(None) };
+        trow_blobs::store::blocking(move || {
+            let mut unseen = Vec::new();
+            for tag in TagList::from_iter(names).tags {
+                unseen.extend(repo.state(&Reference::Tag(tag.clone()))?.seen.is_none().then_some(tag));
+            }
+            Ok(Some(unseen))
+        })
+        .await
+    }
+
+    async fn unseen_referrers(&self, subject: &Digest) -> Result<Vec<(Digest, Bytes)>, CopyError> {
+        if !self.is_incomplete()? && !self.is_unseen(&Reference::Digest(*subject))? {
+            return Ok(Vec::new());
+        }
+        let mut all =
+            self.repo.absent_if_unknown(self.remote()?.referrers(&self.repo.source, subject).await)?;
+        // Clients see that this registry has the referrers API, so they do not look at the source's fallback tag.
+        if let (None, Ok(tag)) = (&all, Subject::of(subject).to_string().parse()) {
+            let index = self.fetch(&Reference::Tag(tag)).await?.filter(|index| index.digest != *subject);
+            all = index.and_then(|index| Remote::parse_referrers(&index.bytes?));
+        }
+        let mut unseen = std::collections::BTreeMap::new();
+        for (digest, descriptor) in all.into_iter().flatten() {
+            unseen.extend(self.is_unseen(&Reference::Digest(digest))?.then_some((digest, descriptor)));
+        }
+        Ok(unseen.into_iter().collect())
+    }
+}
+
+#[async_trait]
+impl Source for Relay {
+    async fn manifest(&self, reference: &Reference, is_head: bool) -> SourceResult<Option<SourceManifest>> {
+        self.counted(self.relay_manifest(reference, is_head).await)
+    }
+
+    async fn tag(&self, tag: &Tag) -> SourceResult<Option<Digest>> {
+        let found = self.resolve(&Reference::Tag(tag.clone())).await.map_err(|error| self.error(error))?;
+        Ok(found.map(|info| info.digest))
+    }
+
+    async fn blob_size(&self, digest: &Digest) -> SourceResult<Option<u64>> {
+        self.counted(self.size(digest).await)
+    }
+
+    async fn blob(
+        &self,
+        digest: &Digest,
+        range: Option<Range<u64>>,
+    ) -> SourceResult<Option<(u64, ByteStream)>> {
+        self.counted(self.relay_blob(digest, range).await)
+    }
+
+    async fn tags(&self) -> SourceResult<Option<Vec<Tag>>> {
+        self.unseen_tags().await.map_err(|error| self.error(error))
+    }
+
+    async fn referrers(&self, subject: &Digest) -> SourceResult<Vec<(Digest, Bytes)>> {
+        self.unseen_referrers(subject).await.map_err(|error| self.error(error))
+    }
+
+    async fn copy_tag(&self, tag: &Tag) -> SourceResult<()> {
+        let copy = wait::limited(self.copy_references(vec![Reference::Tag(tag.clone())]));
+        copy.await.map_err(|error| self.error(error))
+    }
+
+    async fn copy_parts(&self, manifest: &ParsedManifest, missing: &[Digest]) -> SourceResult<()> {
+        wait::limited(self.copy_missing(manifest, missing)).await.map_err(|error| self.error(error))
+    }
+
+    async fn check_deletion(&self) -> Result<(), String> {
+        match self.wait_until_known().await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(format!(
+                "{} is still being migrated, and a later copy could undo the deletion: it is copied next, so try again \
+                 shortly, or see `trow replication status {}`",
+                self.repo.local, self.repo.rule.rule.name
+            )),
+            Err(why) => Err(format!("failed to check the migration of {}: {why}", self.repo.local)),
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! The requests of administrators: setting the policy, and running, approving and finishing a rule.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use trow_api_admin::types::replication::RUN_NAMES_MAX;
+use trow_api_admin::types::target::Target;
+use trow_api_policy::replication::{ReplicationPolicy, Rule};
+use trow_raft_types::command::REPLICATION_LEVEL;
+use trow_raft_types::replication::{QueueCause, RuleStep, WorkItem};
+use trow_raft_types::{Command, Outcome, Rejection};
+
+use crate::Replication;
+use crate::error::RequestError;
+use crate::repository::Repo;
+use crate::rule::RuleHandle;
+
+/// How long a request waits for a quorum.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a change waits for every reachable member to apply it.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Replication {
+    /// Sets the policy, which was parsed from `text`. Returns its revision and warnings.
+    ///
+    /// # Errors
+    /// Fails if this node cannot use a rule's remote, or if `base` is not the current revision.
+    pub async fn set_policy(
+        &self,
+        actor: &str,
+        (policy, text): (ReplicationPolicy, String),
+        base: Option<u64>,
+    ) -> Result<(u64, Vec<String>), RequestError> {
+        let cx = &self.0;
+        cx.metadata.check_level(REPLICATION_LEVEL)?;
+        cx.metadata.confirm(READ_TIMEOUT).await?;
+        let mut warnings = Vec::new();
+        for rule in &policy.rules {
+            let (name, row) = (&rule.name, cx.metadata.local().rule(&rule.name)?);
+            if row.is_some_and(|row| row.is_finished && row.identity == rule.spec().identity) {
+                warnings.push(format!(
+                    "the rule {name} is finished and has no effect: remove it, or rename it to start over"
+                ));
+                continue;
+            }
+            let remote =
+                cx.remote(rule).map_err(|why| RequestError::Conflict(format!("rule {name}: {why}")))?;
+            if remote.settings.connection.auth_file.is_some() && self.is_public(rule)? {
+                warnings.push(format!(
+                    "the rule {name} pulls with credentials, but the access policy lets anyone pull some of its repositories"
+                ));
+            }
+        }
+        let (before, rules) =
+            (cx.policy(&cx.metadata.local())?.1, policy.rules.iter().map(Rule::spec).collect::<Vec<_>>());
+        for old in before.rules.iter().filter(|old| !rules.contains(&old.spec())) {
+            if cx.metadata.local().rule(&old.name)?.is_some_and(|row| !row.is_finished) {
+                warnings.push(format!(
+                    "the unfinished rule {} was removed or replaced, so its progress and its record of local deletions are dropped",
+                    old.name
+                ));
+            }
+        }
+        Ok((
+            self.commit(actor, Command::SetReplication { base, document: text.into(), rules }).await?,
+            warnings,
+        ))
+    }
+
+    /// Returns whether anonymous callers can pull a sample of the rule's repositories.
+    fn is_public(&self, rule: &Rule) -> Result<bool, RequestError> {
+        let access = self.0.access.get()?;
+        let mut samples = rule
+            .patterns()
+            .filter_map(|pattern| rule.local_name(&pattern.replace("**", "x").replace('*', "x")));
+        Ok(samples.any(|repo| access.lets_anyone_pull(&repo)))
+    }
+
+    /// Queues repositories and images by their names at the source, or starts a pass if there are none.
+    ///
+    /// # Errors
+    /// Fails if the rule does not cover one of the names, in which case none is queued.
+    pub async fn run_rule(&self, actor: &str, name: &str, names: &[String]) -> Result<(), RequestError> {
+        if names.len() > RUN_NAMES_MAX {
+            return Err(RequestError::Invalid(format!(
+                "a request must not have more than {RUN_NAMES_MAX} names"
+            )));
+        }
+        let rule = self.unfinished_rule(name).await?;
+        let items = names.iter().map(|name| work_item(&rule, name, true)).collect::<Result<Vec<_>, _>>()?;
+        let step = if items.is_empty() {
+            RuleStep::RequestPass
+        } else {
+            RuleStep::Queue { items, cause: QueueCause::Request }
+        };
+        self.commit(actor, rule.command(step)).await.map(drop)
+    }
+
+    /// Releases a held rule, or lets the source override the local `image`.
+    ///
+    /// # Errors
+    /// Fails if the rule is not held, or does not cover the image.
+    pub async fn approve(&self, actor: &str, name: &str, image: Option<&str>) -> Result<(), RequestError> {
+        let rule = self.unfinished_rule(name).await?;
+        let step = match image.map(|image| work_item(&rule, image, false)).transpose()? {
+            Some(WorkItem { reference: None, .. }) => {
+                return Err(RequestError::Invalid("name an image, as REPO:TAG or REPO@DIGEST".to_owned()));
+            }
+            Some(item) => RuleStep::Queue { items: vec![item], cause: QueueCause::Approval },
+            None if rule.row().is_ok_and(|row| self.0.metadata.local().is_held(&row).unwrap_or(false)) => {
+                RuleStep::Approve
+            }
+            None => return Err(RequestError::Conflict(format!("the rule {name} is not held"))),
+        };
+        self.commit(actor, rule.command(step)).await.map(drop)
+    }
+
+    /// Marks a rule as finished.
+    ///
+    /// # Errors
+    /// Fails if `revision` is not the current revision of the policy.
+    pub async fn finish(&self, actor: &str, name: &str, revision: Option<u64>) -> Result<(), RequestError> {
+        let rule = self.unfinished_rule(name).await?;
+        if revision.is_some_and(|revision| revision != rule.revision) {
+            return Err(RequestError::Conflict(
+                "the replication policy has changed: run the command again".to_owned(),
+            ));
+        }
+        self.commit(actor, rule.command(RuleStep::Finish)).await.map(drop)
+    }
+
+    pub(crate) async fn rule_to_verify(
+        &self,
+        name: &str,
+        policy: Option<ReplicationPolicy>,
+    ) -> Result<Arc<RuleHandle>, RequestError> {
+        let rule = self.rule(name, policy).await?;
+        rule.remote().map_err(|why| RequestError::Conflict(why.to_string()))?;
+        Ok(rule)
+    }
+
+    async fn unfinished_rule(&self, name: &str) -> Result<Arc<RuleHandle>, RequestError> {
+        let rule = self.rule(name, None).await?;
+        match rule.row() {
+            Ok(row) if row.is_finished => {
+                Err(RequestError::Conflict(format!("the rule {name} is already finished")))
+            }
+            _ => Ok(rule),
+        }
+    }
+
+    /// Returns a rule of the current policy, or of `other`.
+    async fn rule(
+        &self,
+        name: &str,
+        other: Option<ReplicationPolicy>,
+    ) -> Result<Arc<RuleHandle>, RequestError> {
+        let (cx, view) = (self.0.clone(), self.0.metadata.read(READ_TIMEOUT).await?);
+        let (revision, current) = cx.policy(&view)?;
+        let policy = other.map_or(current, Arc::new);
+        let rule = policy.rule(name).ok_or_else(|| RequestError::NoSuchRule(name.to_owned()))?.clone();
+        let id = view.rule(name)?.filter(|row| row.identity == rule.spec().identity).map_or(0, |row| row.id);
+        Ok(Arc::new(RuleHandle { downloads: cx.push_downloads.clone(), cx, policy, revision, rule, id }))
+    }
+
+    async fn commit(&self, actor: &str, command: Command) -> Result<u64, RequestError> {
+        let applied = self.0.metadata.propose(actor, command).await?;
+        let why = match applied.outcome {
+            Outcome::Done => {
+                self.0.metadata.wait_applied_everywhere(applied.index, PROPAGATION_TIMEOUT).await;
+                return Ok(applied.index);
+            }
+            Outcome::Rejected(Rejection::RevisionDiffers { current }) => {
+                format!(
+                    "the replication policy has changed to revision {current}: see `trow replication diff`"
+                )
+            }
+            Outcome::Rejected(Rejection::NotFound) => {
+                "the rule was finished or replaced in the meantime".to_owned()
+            }
+            Outcome::Rejected(other) => other.to_string(),
+        };
+        Err(RequestError::Conflict(why))
+    }
+}
+
+/// Parses a repository or image under its name at the source or here. `prefers_source` decides if both are possible.
+fn work_item(rule: &Arc<RuleHandle>, text: &str, prefers_source: bool) -> Result<WorkItem, RequestError> {
+    let invalid = |why: &str| RequestError::Invalid(format!("{text:?}: {why}"));
+    let host = rule.remote().ok().map(|remote| format!("{}/", remote.settings.host));
+    let name = host.and_then(|host| text.strip_prefix(&host)).unwrap_or(text);
+    let Target { repo, reference } = name.parse().map_err(|why: String| invalid(&why))?;
+    let mut candidates = [Some(repo.clone()), rule.rule.local_name(repo.as_str())];
+    if prefers_source {
+        candidates.reverse();
+    }
+    for local in candidates.into_iter().flatten() {
+        if Repo::new(rule, &local)?.is_some() {
+            return Ok(WorkItem { repo: local, reference });
+        }
+    }
+    Err(invalid(&format!("this repository does not belong to the rule {}", rule.rule.name)))
+}

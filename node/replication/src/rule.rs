@@ -1,0 +1,82 @@
+//! One rule of the policy, with access to its state.
+
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+use trow_api_policy::replication::{ReplicationPolicy, Rule};
+use trow_raft_state::StateError;
+use trow_raft_state::replication::RuleRow;
+use trow_raft_types::replication::{QUEUE_BATCH, QueueCause, RuleStep, WorkItem};
+use trow_raft_types::{Command, Outcome, Rejection, RepoName};
+
+use crate::context::{Context, RemoteClients};
+use crate::error::CopyError;
+
+/// A rule as of one revision of the policy.
+pub(crate) struct RuleHandle {
+    pub(crate) cx: Arc<Context>,
+    pub(crate) policy: Arc<ReplicationPolicy>,
+    pub(crate) revision: u64,
+    pub(crate) rule: Rule,
+    /// The ID of its rows. A rule that is not set has the ID 0, and no rows.
+    pub(crate) id: u64,
+    /// Limits the concurrent blob downloads.
+    pub(crate) downloads: Arc<Semaphore>,
+}
+
+impl RuleHandle {
+    pub(crate) fn remote(&self) -> Result<&RemoteClients, CopyError> {
+        self.cx.remote(&self.rule)
+    }
+
+    /// Returns the name under which the rule's changes appear in the audit log.
+    pub(crate) fn actor(&self) -> String {
+        format!("replication:{}", self.rule.name)
+    }
+
+    /// Returns the rule's current state.
+    pub(crate) fn row(&self) -> Result<RuleRow, CopyError> {
+        self.cx
+            .metadata
+            .local()
+            .rule(&self.rule.name)?
+            .filter(|row| row.id == self.id)
+            .ok_or(CopyError::Stale)
+    }
+
+    /// Returns the earlier rule that a repository belongs to, if there is one.
+    pub(crate) fn earlier_owner(&self, repo: &RepoName) -> Result<Option<&Rule>, StateError> {
+        let view = self.cx.metadata.local();
+        let earlier = self.policy.rules.iter().take_while(|rule| rule.name != self.rule.name);
+        for rule in earlier.filter(|rule| rule.source_name(repo).is_some()) {
+            if view.rule(&rule.name)?.is_none_or(|row| !row.is_finished) {
+                return Ok(Some(rule));
+            }
+        }
+        Ok(None)
+    }
+
+    pub(crate) fn command(&self, step: RuleStep) -> Command {
+        Command::Replicate { rule: self.rule.name.clone(), id: self.id, step }
+    }
+
+    pub(crate) async fn commit(&self, step: RuleStep) -> Result<(), CopyError> {
+        match self.cx.metadata.propose(&self.actor(), self.command(step)).await?.outcome {
+            Outcome::Done => Ok(()),
+            Outcome::Rejected(
+                Rejection::StaleBase
+                | Rejection::NotFound
+                | Rejection::BlobsUnknown { .. }
+                | Rejection::ManifestsUnknown { .. },
+            ) => Err(CopyError::Stale),
+            Outcome::Rejected(other) => Err(CopyError::Local(other.to_string())),
+        }
+    }
+
+    pub(crate) async fn enqueue(&self, items: &[WorkItem], cause: QueueCause) -> Result<(), CopyError> {
+        for batch in items.chunks(QUEUE_BATCH) {
+            self.commit(RuleStep::Queue { items: batch.to_vec(), cause }).await?;
+        }
+        Ok(())
+    }
+}

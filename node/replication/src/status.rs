@@ -1,0 +1,65 @@
+//! Reports the progress of the rules from the metadata, so that every node gives the same result.
+
+use trow_api_admin::clock;
+use trow_api_admin::types::replication::{Phase, ReplicationStatus, RuleFailure, RuleStatus};
+use trow_api_policy::replication::ReplicationPolicy;
+use trow_raft_state::replication::Lane;
+use trow_raft_state::{StateError, View};
+
+/// Returns the status of all rules, or of the one named `only`, with up to `failures_max` failures each.
+///
+/// # Errors
+/// Fails if the metadata store cannot be read.
+pub fn status(view: &View, only: Option<&str>, failures_max: usize) -> Result<ReplicationStatus, StateError> {
+    let mut rules = Vec::new();
+    for rule in ReplicationPolicy::load(view)?
+        .rules
+        .into_iter()
+        .filter(|rule| only.is_none_or(|name| rule.name == name))
+    {
+        let Some(row) = view.rule(&rule.name)? else { continue };
+        let phase = match () {
+            () if row.is_finished => Phase::Finished,
+            () if view.is_held(&row)? => Phase::Held,
+            () if rule.is_paused => Phase::Paused,
+            () => Phase::Active,
+        };
+        let mut failures = Vec::new();
+        for item in view.lane(row.id, Lane::Failed, failures_max)?.into_iter().take(failures_max) {
+            let Some(queued) = view.queued(row.id, &item)? else { continue };
+            failures.push(RuleFailure {
+                image: item.to_string(),
+                reason: queued.reason,
+                attempts: queued.attempts,
+            });
+        }
+        let time = |millis: u64| (millis > 0).then(|| clock::timestamp(millis));
+        rules.push(RuleStatus {
+            name: rule.name,
+            mode: rule.mode.as_str().to_owned(),
+            remote: rule.remote,
+            phase,
+            listing: !row.is_finished
+                && (row.is_pass_requested || !row.has_read_catalog || row.waiting_listings > 0),
+            caught_up_at: time(row.caught_up_at),
+            lag_ms: if row.is_finished {
+                0
+            } else {
+                clock::now().saturating_sub(row.caught_up_at.max(row.set_at))
+            },
+            max_lag_ms: u64::try_from(rule.max_lag.as_millis()).unwrap_or(u64::MAX),
+            last_relayed_at: time(row.relayed_at),
+            repositories: row.repos,
+            repositories_done: row.known_repos,
+            waiting: row.waiting + row.waiting_listings,
+            failed: row.failed + row.failed_listings,
+            copied_tags: row.copied_tags,
+            copied_manifests: row.copied_manifests,
+            copied_bytes: row.bytes,
+            conflicts: row.conflicts,
+            problem: Some(row.problem).filter(|problem| !problem.is_empty() && phase == Phase::Active),
+            failures,
+        });
+    }
+    Ok(ReplicationStatus { revision: view.replication_revision()?, rules, stale: false })
+}

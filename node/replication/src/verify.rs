@@ -1,0 +1,238 @@
+//! Compares a rule's source with this registry, independently of the queue. Changes nothing.
+
+mod image;
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::{Stream, StreamExt as _, stream};
+use tokio::sync::mpsc;
+use trow_api_admin::text::truncate;
+use trow_api_admin::types::replication::{Finding, VerifyCounts, VerifyEvent, VerifyResult};
+use trow_api_spec::image::attachment::Subject;
+use trow_raft_types::name::CACHED_PREFIX;
+use trow_raft_types::{Digest, Reference};
+
+use crate::error::CopyError;
+use crate::pass;
+use crate::repository::{DEPTH_MAX, Repo};
+use crate::rule::RuleHandle;
+use image::{Checker, Verdict};
+
+const REPOSITORIES_AT_ONCE: usize = 4;
+const REFERENCES_AT_ONCE: usize = 8;
+/// The number of failed checks after which the source is assumed to be down.
+const FAILURES_MAX: u64 = 100;
+
+struct Verification {
+    rule: Arc<RuleHandle>,
+    events: mpsc::Sender<VerifyEvent>,
+    counts: Mutex<VerifyCounts>,
+    notes: Mutex<HashSet<String>>,
+    /// The blobs whose replicas were found, or whose size is counted.
+    blobs: Mutex<HashSet<Digest>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Starts a verification, which ends when the stream is dropped.
+pub(crate) fn start(rule: Arc<RuleHandle>) -> impl Stream<Item = VerifyEvent> {
+    let (events, mut receiver) = mpsc::channel(64);
+    let (counts, notes, blobs) = Default::default();
+    let verification = Verification { rule, events, counts, notes, blobs };
+    tokio::spawn(async move {
+        let counts = || *lock(&verification.counts);
+        let progress = async {
+            while verification.events.send(VerifyEvent::Progress(counts())).await.is_ok() {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        };
+        tokio::select! {
+            () = progress => return,
+            () = verification.run() => {}
+        }
+        let _ = verification.events.send(VerifyEvent::Done(counts())).await;
+    });
+    stream::poll_fn(move |context| receiver.poll_recv(context))
+}
+
+impl Verification {
+    async fn run(&self) {
+        let (rule, remote) = (&self.rule.rule, format!("remote {}", self.rule.rule.remote));
+        let mut names = match pass::source_repositories(&self.rule).await {
+            Ok(names) => names,
+            Err(error) => return self.report(remote, Verdict(VerifyResult::Failed, error.to_string())).await,
+        };
+        // These are the cached upstream images of another Trow.
+        names.retain(|name| {
+            !name.starts_with(CACHED_PREFIX)
+                || rule.local_name(name).is_some_and(|name| !self.rule.cx.is_reserved(&name))
+        });
+        if names.is_empty() {
+            let why = "no repository matches the rule: check `repos`, and that the credentials may list the repositories";
+            return self.report(remote, Verdict(VerifyResult::Failed, why.to_owned())).await;
+        }
+        stream::iter(names).for_each_concurrent(REPOSITORIES_AT_ONCE, |name| self.repository(name)).await;
+        let counts = *lock(&self.counts);
+        if counts.same + counts.changed_here + counts.problems() == 0 {
+            let why =
+                "no image matches the rule: check its filters, and that the credentials may list the tags";
+            self.report(remote, Verdict(VerifyResult::Failed, why.to_owned())).await;
+        }
+        if self.has_given_up() {
+            self.note(format!("stopped after {FAILURES_MAX} failures, so the counts are incomplete")).await;
+        }
+        if rule.has_wildcard() && !rule.reads_catalog() {
+            self.note(
+                "with `catalog: false`, only repositories that were named or pulled are checked".to_owned(),
+            )
+            .await;
+        }
+        self.note(
+            "untagged images cannot be listed, so only those that were named or pulled are checked"
+                .to_owned(),
+        )
+        .await;
+    }
+
+    fn has_given_up(&self) -> bool {
+        lock(&self.counts).failed >= FAILURES_MAX
+    }
+
+    async fn repository(&self, name: String) {
+        if !self.has_given_up()
+            && let Err(error) = self.check_repository(&name).await
+        {
+            self.report(truncate(&name, 300).into_owned(), error.into()).await;
+        }
+    }
+
+    async fn check_repository(&self, name: &str) -> Result<(), CopyError> {
+        let unsupported = |why: &str| CopyError::Unsupported(why.to_owned());
+        let local = self
+            .rule
+            .rule
+            .local_name(name)
+            .ok_or_else(|| unsupported("the repository name is not valid here"))?;
+        match self.rule.earlier_owner(&local)? {
+            Some(other)
+                if other.source_name(&local).is_some_and(|source| source.as_str() == name)
+                    && other.remote == self.rule.rule.remote =>
+            {
+                self.note(format!("the repositories of the earlier rule {} are not checked", other.name))
+                    .await;
+                return Ok(());
+            }
+            Some(other) => {
+                return Err(unsupported(&format!("{local} belongs to the earlier rule {}", other.name)));
+            }
+            None => {}
+        }
+        let reserved = || unsupported("the name is reserved here, or is an upstream prefix: use `prefix`");
+        let repo = Repo::new(&self.rule, &local)?.ok_or_else(reserved)?;
+        // The catalog may be the only evidence that the repository exists, so a denial is an error.
+        let list = match repo.remote()?.tags(&repo.source).await? {
+            Some(names) => names.into_iter().collect(),
+            // Some registries respond with 404 to a missing permission or a storage error.
+            None if repo.has_seen_tags()? => {
+                let why = "the source no longer has this repository, or hides it from these credentials";
+                return Err(CopyError::Rejected(why.to_owned()));
+            }
+            None => {
+                self.note(format!("the source has no tag list for {name}")).await;
+                repo.tags().await?.unwrap_or_default()
+            }
+        };
+        for tag in &list.invalid {
+            self.report(
+                format!("{local}:{}", truncate(tag, 200)),
+                unsupported("the tag is not valid").into(),
+            )
+            .await;
+        }
+        let (selected, mut attachments) = self.rule.rule.select_tags(list.tags);
+        let checker = Checker::new(self, &repo);
+        let mut next: BTreeSet<Reference> = selected.into_iter().map(Reference::Tag).collect();
+        next.extend(list.digests.into_iter().map(Reference::Digest));
+        // Each round checks the attachments of the manifests that the previous one found.
+        for round in 0..=DEPTH_MAX {
+            stream::iter(next)
+                .for_each_concurrent(REFERENCES_AT_ONCE, |one| self.reference(&checker, one, true))
+                .await;
+            if round == 0 {
+                let untagged = stream::iter(checker.untagged()?);
+                untagged
+                    .for_each_concurrent(REFERENCES_AT_ONCE, |one| self.reference(&checker, one, false))
+                    .await;
+            }
+            let found = checker.take_found();
+            let subjects: BTreeSet<Subject> = found.iter().map(Subject::of).collect();
+            let is_attached =
+                |tag: &mut _| Subject::from_tag_name(tag).is_some_and(|subject| subjects.contains(&subject));
+            let tags: Vec<_> = attachments.extract_if(.., is_attached).map(Reference::Tag).collect();
+            let referrers = stream::iter(found).map(|subject| self.referrers(&repo, subject));
+            let referrers = referrers.buffer_unordered(REFERENCES_AT_ONCE).concat().await;
+            next = referrers
+                .into_iter()
+                .filter(|digest| !checker.has_checked(digest))
+                .map(Reference::Digest)
+                .chain(tags)
+                .collect();
+            if next.is_empty() {
+                return Ok(());
+            }
+        }
+        Err(unsupported("its attachments are nested too deeply"))
+    }
+
+    /// Checks a reference. Unless it `is_listed`, it may have been deleted at the source.
+    async fn reference(&self, checker: &Checker<'_>, reference: Reference, is_listed: bool) {
+        if self.has_given_up() {
+            return;
+        }
+        let verdict = match checker.reference(&reference).await {
+            Ok(Some(verdict)) => verdict,
+            Ok(None) if is_listed => {
+                CopyError::Broken("the source lists it, but does not serve it".into()).into()
+            }
+            Ok(None) => return,
+            Err(error) => error.into(),
+        };
+        self.report(checker.repo.item(reference).to_string(), verdict).await;
+    }
+
+    async fn referrers(&self, repo: &Repo, subject: Digest) -> Vec<Digest> {
+        if self.has_given_up() {
+            return Vec::new();
+        }
+        match repo.referrers(&subject).await {
+            Ok(Some(referrers)) => return referrers,
+            Ok(None) => {
+                self.note("the source has no referrers API, so attachments were found by their tags".into())
+                    .await
+            }
+            Err(error) => {
+                let verdict = Verdict(VerifyResult::Failed, format!("failed to list its referrers: {error}"));
+                self.report(repo.item(Reference::Digest(subject)).to_string(), verdict).await;
+            }
+        }
+        Vec::new()
+    }
+
+    async fn report(&self, image: String, Verdict(result, reason): Verdict) {
+        lock(&self.counts).add(result);
+        if result != VerifyResult::Same {
+            let _ = self.events.send(VerifyEvent::Finding(Finding { image, result, reason })).await;
+        }
+    }
+
+    /// Sends a note, unless it was sent before.
+    async fn note(&self, text: String) {
+        if lock(&self.notes).insert(text.clone()) {
+            let _ = self.events.send(VerifyEvent::Note { text }).await;
+        }
+    }
+}

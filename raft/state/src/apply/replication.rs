@@ -1,0 +1,211 @@
+//! Commands for replication rules.
+//!
+//! **Invariant:** no step deletes a tag, a manifest or a blob. A tag moves only if it is still as the worker read it.
+
+mod queue;
+
+use trow_raft_types::replication::{
+    CopyAction, QUEUE_BATCH, QueueCause, RULES_MAX, RuleSpec, RuleStep, Settlement, WorkItem,
+};
+use trow_raft_types::{Reference, Rejection};
+
+use super::{Context, Effect, document, manifests, retention, tags};
+use crate::journal::{Change, RuleAction};
+use crate::key::{self, Table, meta};
+use crate::replication::{self, RuleRow, seen_key};
+use crate::rows::Rows;
+use crate::writer::Writer;
+use crate::{PolicyKind, StateError};
+use queue::Queue;
+
+/// The number of rows that one entry deletes from each table.
+const DROP_BATCH: usize = 1024;
+
+/// Applies `SetReplication`.
+pub(super) fn set(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    base: Option<u64>,
+    document: &[u8],
+    rules: &[RuleSpec],
+) -> Effect {
+    if rules.len() > RULES_MAX {
+        return Ok(Err(Rejection::TooMany { limit: RULES_MAX as u64 }));
+    }
+    let effect = document::set(writer, cx, PolicyKind::Replication, base, document)?;
+    if effect != Ok(cx.index) {
+        return Ok(effect);
+    }
+    for name in writer.suffixes(Table::Rule, &[])? {
+        if !rules.iter().any(|rule| rule.name.as_bytes() == name) {
+            writer.remove(Table::Rule, &name)?;
+        }
+    }
+    let cluster = writer.number(Table::Meta, meta::CLUSTER)?;
+    for (number, RuleSpec { name, identity }) in (0..).zip(rules) {
+        let old =
+            writer.row::<RuleRow>(Table::Rule, name.as_bytes())?.filter(|old| old.identity == *identity);
+        let id = cx.index.saturating_mul(RULES_MAX as u64).saturating_add(number);
+        let row = old.unwrap_or(RuleRow {
+            id,
+            identity: identity.clone(),
+            cluster,
+            set_at: cx.now,
+            ..RuleRow::default()
+        });
+        // The rule's filters may have changed.
+        writer.put_row(
+            Table::Rule,
+            name.as_bytes(),
+            &RuleRow { is_pass_requested: !row.is_finished, ..row },
+        )?;
+    }
+    Ok(effect)
+}
+
+/// Applies `DropRuleState`.
+pub(super) fn drop_orphans(writer: &mut Writer<'_>, cx: &Context<'_>) -> Effect {
+    for table in replication::TABLES {
+        let Some(id) = replication::first_orphan(writer, table)? else { continue };
+        let mut keys = Vec::new();
+        writer.scan_prefix(table, &key::index(id), &mut |key, _| {
+            keys.push(key.to_vec());
+            Ok(keys.len() < DROP_BATCH)
+        })?;
+        keys.iter().try_for_each(|key| writer.remove(table, key).map(drop))?;
+    }
+    Ok(Ok(cx.index))
+}
+
+/// Applies `Replicate`.
+pub(super) fn step(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    name: &str,
+    id: u64,
+    step: &RuleStep,
+) -> Effect {
+    let rule = writer.row::<RuleRow>(Table::Rule, name.as_bytes())?;
+    let Some(mut rule) = rule.filter(|rule| rule.id == id && !rule.is_finished) else {
+        return Ok(Err(Rejection::NotFound));
+    };
+    let cluster = writer.number(Table::Meta, meta::CLUSTER)?;
+    let record = |writer: &mut Writer<'_>, action, item: Option<&WorkItem>| {
+        writer.entry_changes.other(Change::Rule(name.to_owned(), action, item.cloned()));
+    };
+    match step {
+        RuleStep::Queue { items, .. } if items.len() > QUEUE_BATCH => {
+            return Ok(Err(Rejection::TooMany { limit: QUEUE_BATCH as u64 }));
+        }
+        RuleStep::Queue { items, cause } => {
+            items.iter().try_for_each(|item| Queue { writer, rule: &mut rule }.add(cx, item, *cause))?;
+            match cause {
+                QueueCause::Relay => rule.relayed_at = cx.now,
+                QueueCause::Approval => {
+                    items.iter().for_each(|item| record(writer, RuleAction::Approved, Some(item)))
+                }
+                _ => {}
+            }
+        }
+        RuleStep::Settle(_) if rule.cluster != cluster => return Ok(Err(Rejection::StaleBase)),
+        RuleStep::Settle(settlement) => {
+            if let Err(rejection) = settle(writer, cx, &mut rule, settlement)? {
+                return Ok(Err(rejection));
+            }
+            let item = WorkItem::of(&settlement.repo, settlement.reference.clone());
+            if settlement.action == CopyAction::Conflict {
+                record(writer, RuleAction::Conflict, Some(&item));
+            }
+            if let Some(revision) = settlement.completes {
+                Queue { writer, rule: &mut rule }.complete(&item, revision)?;
+            }
+        }
+        RuleStep::Listed { repo, completes } => {
+            Queue { writer, rule: &mut rule }.complete(&WorkItem::listing(repo), *completes)?;
+        }
+        RuleStep::Skip(item) => Queue { writer, rule: &mut rule }.skip(item)?,
+        RuleStep::Fail { item, reason, retry_at } => {
+            Queue { writer, rule: &mut rule }.fail(item, reason, *retry_at)?
+        }
+        RuleStep::RequestPass => rule.is_pass_requested = true,
+        RuleStep::BeginPass => {
+            (rule.is_pass_requested, rule.has_read_catalog) = (false, false);
+            (rule.pass_started_at, rule.pass_listed_at) = (cx.now, 0);
+        }
+        RuleStep::EndCatalog => rule.has_read_catalog = true,
+        RuleStep::SetProblem(text) => rule.problem.clone_from(text),
+        RuleStep::Hold if rule.cluster != cluster && !rule.is_hold_recorded => {
+            rule.is_hold_recorded = true;
+            record(writer, RuleAction::Held, None);
+        }
+        RuleStep::Approve if rule.cluster != cluster => {
+            (rule.cluster, rule.is_hold_recorded, rule.is_pass_requested) = (cluster, false, true);
+            record(writer, RuleAction::Approved, None);
+        }
+        RuleStep::Hold | RuleStep::Approve => {}
+        RuleStep::Finish => {
+            (rule.is_finished, rule.problem) = (true, String::new());
+            // The source's pull times are unknown, so retention must not treat the copies as unused.
+            let _ = retention::record_pulls(writer, cx, &[], true)?;
+            record(writer, RuleAction::Finished, None);
+        }
+    }
+    advance_pass(cx, &mut rule);
+    writer.put_row(Table::Rule, name.as_bytes(), &rule)?;
+    Ok(Ok(cx.index))
+}
+
+fn advance_pass(cx: &Context<'_>, rule: &mut RuleRow) {
+    if rule.has_read_catalog && rule.waiting_listings == 0 {
+        if rule.pass_listed_at == 0 {
+            rule.pass_listed_at = cx.now;
+        }
+        if rule.waiting == 0 && rule.failed_listings == 0 {
+            rule.caught_up_at = rule.pass_started_at;
+        }
+    }
+}
+
+fn settle(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    rule: &mut RuleRow,
+    Settlement { repo, reference, policy, expected, source, action, order, bytes, .. }: &Settlement,
+) -> Result<Result<(), Rejection>, StateError> {
+    let current = replication::local_state(writer, rule.id, repo, reference)?;
+    // Images share manifests and signatures, so another task may have made the same change.
+    let is_done = source.is_some() && current.target == *source && *action != CopyAction::Conflict;
+    if *policy != writer.number(Table::Meta, meta::REPLICATION)? || (current != *expected && !is_done) {
+        return Ok(Err(Rejection::StaleBase));
+    }
+    match (action, reference, source) {
+        _ if repo.is_cached() || repo.is_imported() => return Ok(Err(Rejection::Invalid)),
+        _ if is_done => {}
+        (CopyAction::Keep, ..) => {}
+        (CopyAction::Conflict, ..) => rule.conflicts += 1,
+        (CopyAction::Store(manifest), Reference::Digest(digest), _) if manifest.digest == *digest => {
+            let put = manifests::Put { repo, manifest, tags: &[], condition: None, sparse: false };
+            if let Err(rejection) = manifests::put(writer, cx, &put)? {
+                return Ok(Err(rejection));
+            }
+            rule.copied_manifests += 1;
+        }
+        (CopyAction::Tag, Reference::Tag(tag), Some(digest)) => {
+            if !writer.has(Table::Manifest, &key::repo_digest(repo, digest))? {
+                return Ok(Err(Rejection::ManifestsUnknown { digests: vec![*digest] }));
+            }
+            tags::set(writer, cx, repo, tag, digest, cx.push_order(*order))?;
+            rule.copied_tags += 1;
+        }
+        _ => return Ok(Err(Rejection::Invalid)),
+    }
+    match source {
+        Some(digest) => writer.put(Table::Seen, &seen_key(rule.id, repo, reference), &key::digest(digest))?,
+        None if current.target.is_none() => {
+            writer.remove(Table::Seen, &seen_key(rule.id, repo, reference))?;
+        }
+        None => {}
+    }
+    rule.bytes = rule.bytes.saturating_add(*bytes);
+    Ok(Ok(()))
+}

@@ -1,0 +1,137 @@
+//! The rows of replication rules, and their keys.
+
+use prost::Message as _;
+use trow_raft_types::replication::{LocalState, WorkItem};
+use trow_raft_types::{Reference, RepoName};
+
+use crate::StateError;
+use crate::key::{self, Table};
+pub use crate::proto::{Queued as QueueRow, Rule as RuleRow, RuleRepo as RuleRepoRow};
+use crate::row::Row;
+use crate::rows::Rows;
+
+/// The tables whose keys start with a rule's ID.
+pub(crate) const TABLES: [Table; 4] = [Table::RuleRepo, Table::Seen, Table::Queue, Table::QueueOrder];
+
+/// A part of a rule's queue. Within each kind of item, a lower number has a higher priority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Lane {
+    /// References that a client is waiting for.
+    Urgent = 0,
+    /// References in a repository in which a client wants to delete.
+    Soon = 1,
+    /// All other references.
+    Normal = 2,
+    /// Listings of repositories in which a client wants to delete.
+    UrgentListing = 3,
+    /// All other listings.
+    Listing = 4,
+    /// Failed items, ordered by retry time.
+    Failed = 5,
+}
+
+impl QueueRow {
+    /// Returns whether the item is in this lane.
+    pub fn is_in(&self, lane: Lane) -> bool {
+        self.lane == lane as u32
+    }
+}
+
+macro_rules! protobuf_rows {
+    ($($row:ty = $table:literal),*) => {$(
+        impl Row for $row {
+            const TABLE: &'static str = $table;
+
+            fn encode(&self) -> Vec<u8> {
+                self.encode_to_vec()
+            }
+
+            fn decode(bytes: &[u8]) -> Option<Self> {
+                prost::Message::decode(bytes).ok()
+            }
+        }
+    )*};
+}
+
+protobuf_rows!(RuleRow = "rule", RuleRepoRow = "rule_repo", QueueRow = "queue");
+
+/// Returns the key of a repository, which is also the prefix of its items.
+pub(crate) fn repo_key(rule: u64, repo: &RepoName) -> Vec<u8> {
+    key::numbered(rule, &key::repo(repo))
+}
+
+pub(crate) fn item_key(rule: u64, item: &WorkItem) -> Vec<u8> {
+    key::numbered(rule, &encode_item(item))
+}
+
+pub(crate) fn seen_key(rule: u64, repo: &RepoName, reference: &Reference) -> Vec<u8> {
+    key::numbered(rule, &key::pin(repo, reference))
+}
+
+pub(crate) fn order_key(rule: u64, item: &WorkItem, row: &QueueRow) -> Vec<u8> {
+    [key::numbered(rule, &[row.lane as u8]), key::numbered(row.position, &encode_item(item))].concat()
+}
+
+fn encode_item(WorkItem { repo, reference }: &WorkItem) -> Vec<u8> {
+    reference.as_ref().map_or_else(|| key::repo(repo), |reference| key::pin(repo, reference))
+}
+
+pub(crate) fn decode_item(key: &[u8]) -> Option<WorkItem> {
+    match key::split_repo(key)? {
+        (repo, []) => Some(WorkItem { repo, reference: None }),
+        _ => key::split_pin(key).map(|(repo, reference)| WorkItem { repo, reference: Some(reference) }),
+    }
+}
+
+/// Returns the local state of a reference under the rule with this ID.
+pub(crate) fn local_state(
+    rows: &impl Rows,
+    rule: u64,
+    repo: &RepoName,
+    reference: &Reference,
+) -> Result<LocalState, StateError> {
+    let target = match reference {
+        Reference::Tag(tag) => rows.tag(repo, tag)?.map(|row| row.digest),
+        Reference::Digest(digest) => {
+            rows.has(Table::Manifest, &key::repo_digest(repo, digest))?.then_some(*digest)
+        }
+    };
+    let seen = rows.get(Table::Seen, &seen_key(rule, repo, reference))?;
+    Ok(LocalState { target, seen: seen.as_deref().and_then(key::only_digest) })
+}
+
+/// Returns the lowest rule ID that has rows in `table` although no rule has it.
+pub(crate) fn first_orphan(rows: &impl Rows, table: Table) -> Result<Option<u64>, StateError> {
+    let live = rows.collect(Table::Rule, &[], |_, row| Some(<RuleRow as Row>::decode(row)?.id))?;
+    let mut from = 0;
+    loop {
+        let mut found = None;
+        rows.scan(table, &key::index(from), None, &mut |key, _| {
+            found = key::split_number(key).map(|(id, _)| id);
+            Ok(false)
+        })?;
+        match found {
+            Some(id) if live.contains(&id) => from = id + 1,
+            orphan => return Ok(orphan),
+        }
+    }
+}
+
+/// Returns whether a row from another node can be decoded.
+pub(crate) fn is_valid(table: Table, key: &[u8], value: &[u8]) -> bool {
+    let rest = key::split_number(key).map(|(_, rest)| rest).unwrap_or_default();
+    match table {
+        Table::Rule => {
+            std::str::from_utf8(key).is_ok()
+                && <RuleRow as Row>::decode(value).is_some_and(|row| row.id < u64::MAX)
+        }
+        Table::RuleRepo => {
+            decode_item(rest).is_some_and(|item| item.reference.is_none())
+                && <RuleRepoRow as Row>::decode(value).is_some()
+        }
+        Table::Seen => key::split_pin(rest).is_some() && key::only_digest(value).is_some(),
+        Table::Queue => decode_item(rest).is_some() && <QueueRow as Row>::decode(value).is_some(),
+        Table::QueueOrder => rest.get(9..).and_then(decode_item).is_some(),
+        _ => false,
+    }
+}

@@ -1,0 +1,98 @@
+//! Queries for replication rules and their queues. A rule's rows are looked up by [`RuleRow::id`].
+
+use trow_raft_types::replication::{LocalState, WorkItem};
+use trow_raft_types::{Digest, Reference, RepoName};
+
+use super::{View, unreadable};
+use crate::StateError;
+use crate::key::{self, Table, meta};
+use crate::replication::{self, Lane, QueueRow, RuleRepoRow, RuleRow, decode_item, item_key, repo_key};
+use crate::row::{PolicyRow, Row as _};
+use crate::rows::Rows as _;
+
+impl View {
+    /// Returns the revision of the replication policy, or 0 if there is none.
+    pub fn replication_revision(&self) -> Result<u64, StateError> {
+        self.rows.number(Table::Meta, meta::REPLICATION)
+    }
+
+    /// Returns the replication policy.
+    pub fn replication(&self) -> Result<Option<PolicyRow>, StateError> {
+        self.document(Table::Replication, meta::REPLICATION)
+    }
+
+    /// Returns the state of the rule with this name.
+    pub fn rule(&self, name: &str) -> Result<Option<RuleRow>, StateError> {
+        self.rows.row(Table::Rule, name.as_bytes())
+    }
+
+    /// Returns whether a rule is held, because the cluster was restored or recovered since it was approved.
+    pub fn is_held(&self, rule: &RuleRow) -> Result<bool, StateError> {
+        Ok(!rule.is_finished && rule.cluster != self.rows.number(Table::Meta, meta::CLUSTER)?)
+    }
+
+    /// Returns the state of a repository under a rule.
+    pub fn rule_repo(&self, rule: u64, repo: &RepoName) -> Result<RuleRepoRow, StateError> {
+        Ok(self.rows.row(Table::RuleRepo, &repo_key(rule, repo))?.unwrap_or_default())
+    }
+
+    /// Returns the repositories that a rule's source is expected to have.
+    pub fn expected_repos(&self, rule: u64) -> Result<Vec<RepoName>, StateError> {
+        let read = |name: &[u8], row: &[u8]| Some((key::split_repo(name)?.0, RuleRepoRow::decode(row)?));
+        let all = self.rows.collect(Table::RuleRepo, &key::index(rule), read)?;
+        Ok(all.into_iter().filter(|(_, row)| row.is_expected).map(|(repo, _)| repo).collect())
+    }
+
+    /// Returns the local state of a reference under a rule.
+    pub fn local_state(
+        &self,
+        rule: u64,
+        repo: &RepoName,
+        reference: &Reference,
+    ) -> Result<LocalState, StateError> {
+        replication::local_state(&self.rows, rule, repo, reference)
+    }
+
+    /// Returns the references of a repository that a rule has seen, with their digests at the time.
+    pub fn seen_in(&self, rule: u64, repo: &RepoName) -> Result<Vec<(Reference, Digest)>, StateError> {
+        self.rows.collect(Table::Seen, &repo_key(rule, repo), |reference, digest| {
+            Some((std::str::from_utf8(reference).ok()?.parse().ok()?, key::only_digest(digest)?))
+        })
+    }
+
+    /// Returns an item's row, if it is waiting or has failed.
+    pub fn queued(&self, rule: u64, item: &WorkItem) -> Result<Option<QueueRow>, StateError> {
+        self.rows.row(Table::Queue, &item_key(rule, item))
+    }
+
+    /// Returns up to `limit` references of a repository that are waiting or have failed.
+    pub fn queued_in(&self, rule: u64, repo: &RepoName, limit: usize) -> Result<Vec<Reference>, StateError> {
+        let mut found = Vec::new();
+        self.rows.scan_prefix(Table::Queue, &repo_key(rule, repo), &mut |key, _| {
+            found.extend(decode_item(&key[8..]).ok_or_else(|| unreadable(Table::Queue))?.reference);
+            Ok(found.len() < limit)
+        })?;
+        Ok(found)
+    }
+
+    /// Returns the first `limit` items of a lane.
+    pub fn lane(&self, rule: u64, lane: Lane, limit: usize) -> Result<Vec<WorkItem>, StateError> {
+        let (prefix, mut found) = (key::numbered(rule, &[lane as u8]), Vec::new());
+        self.rows.scan_prefix(Table::QueueOrder, &prefix, &mut |key, _| {
+            let item = key.get(prefix.len() + 8..).and_then(decode_item);
+            found.push(item.ok_or_else(|| unreadable(Table::QueueOrder))?);
+            Ok(found.len() < limit)
+        })?;
+        Ok(found)
+    }
+
+    /// Returns whether rows are left of rules that no longer exist.
+    pub fn has_orphaned_rule_state(&self) -> Result<bool, StateError> {
+        for table in replication::TABLES {
+            if replication::first_orphan(&self.rows, table)?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}

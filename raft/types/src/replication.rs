@@ -1,0 +1,143 @@
+//! The steps by which a replication rule copies images from another registry.
+
+use std::fmt;
+
+use crate::command::NewManifest;
+use crate::digest::Digest;
+use crate::name::{Reference, RepoName};
+use crate::push_order::SourceOrder;
+
+/// The maximum number of rules.
+pub const RULES_MAX: usize = 100;
+/// The maximum number of items that one entry queues.
+pub const QUEUE_BATCH: usize = 256;
+
+/// A rule in the replication policy, as far as the metadata store knows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RuleSpec {
+    /// The rule's name.
+    pub name: String,
+    /// The rule's mode, remote and prefix, in any stable form. If this changes, the rule's state is dropped.
+    pub identity: String,
+}
+
+/// A unit of work: copying a reference, or listing a repository. The name is the local one.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct WorkItem {
+    /// The repository.
+    pub repo: RepoName,
+    /// The tag or digest. `None` lists the repository.
+    pub reference: Option<Reference>,
+}
+
+/// The reason why items are queued, which determines their priority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QueueCause {
+    /// A pass found them.
+    Pass = 0,
+    /// An administrator named them. This also retries failed items immediately.
+    Request = 1,
+    /// A client is waiting for them.
+    Relay = 2,
+    /// A client wants to delete in their repository.
+    Deletion = 3,
+    /// An administrator has decided that the source overrides the local reference.
+    Approval = 4,
+}
+
+/// The local state of a reference.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LocalState {
+    /// The digest that the reference resolves to here.
+    pub target: Option<Digest>,
+    /// The source's digest when the rule last handled the reference.
+    pub seen: Option<Digest>,
+}
+
+/// The change that a [`Settlement`] makes to the local repository.
+#[derive(Clone, Debug, PartialEq)]
+pub enum CopyAction {
+    /// No change.
+    Keep,
+    /// Stores the manifest, unless it exists.
+    Store(Box<NewManifest>),
+    /// Points the tag to the source's digest.
+    Tag,
+    /// No change, although the tag differs and was changed on both sides.
+    Conflict,
+}
+
+/// The result of handling a reference.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Settlement {
+    /// The local repository.
+    pub repo: RepoName,
+    /// The tag or digest.
+    pub reference: Reference,
+    /// The revision of the replication policy that the worker read.
+    pub policy: u64,
+    /// The state that the worker read. The step is rejected if it has changed.
+    pub expected: LocalState,
+    /// The digest at the source, if the source has the reference.
+    pub source: Option<Digest>,
+    /// The change to make.
+    pub action: CopyAction,
+    /// The push order of a tag that is set.
+    pub order: Option<SourceOrder>,
+    /// The revision of the queue row that this completes. A row that was queued again is kept.
+    pub completes: Option<u64>,
+    /// The number of bytes that were downloaded.
+    pub bytes: u64,
+}
+
+/// A change to the state of one rule.
+#[derive(Clone, Debug, PartialEq)]
+#[allow(missing_docs, reason = "the fields are the nouns of the variant's sentence")]
+pub enum RuleStep {
+    /// Adds items to the queue. A repository that was never listed is listed too.
+    Queue { items: Vec<WorkItem>, cause: QueueCause },
+    /// Records a reference as seen, and changes it if necessary.
+    Settle(Box<Settlement>),
+    /// Records that all differences in a repository are queued. `completes` is as in [`Settlement`].
+    Listed { repo: RepoName, completes: u64 },
+    /// Removes an item that the rule no longer covers.
+    Skip(WorkItem),
+    /// Marks an item as failed until `retry_at`, in Unix milliseconds.
+    Fail { item: WorkItem, reason: String, retry_at: u64 },
+    /// Makes the leader start a pass, and retry the failed items.
+    RequestPass,
+    /// Starts a pass.
+    BeginPass,
+    /// Records that all repositories of the pass are queued.
+    EndCatalog,
+    /// Records why the rule makes no progress. An empty text clears it.
+    SetProblem(String),
+    /// Records that the rule is held because the cluster was restored or recovered.
+    Hold,
+    /// Lets a held rule continue.
+    Approve,
+    /// Marks the rule as finished, which counts as a pull of every image.
+    Finish,
+}
+
+impl WorkItem {
+    /// Returns the item that copies a reference.
+    pub fn of(repo: &RepoName, reference: Reference) -> WorkItem {
+        WorkItem { repo: repo.clone(), reference: Some(reference) }
+    }
+
+    /// Returns the item that lists a repository.
+    pub fn listing(repo: &RepoName) -> WorkItem {
+        WorkItem { repo: repo.clone(), reference: None }
+    }
+}
+
+impl fmt::Display for WorkItem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.reference {
+            None => self.repo.fmt(f),
+            Some(Reference::Tag(tag)) => write!(f, "{}:{tag}", self.repo),
+            Some(Reference::Digest(digest)) => write!(f, "{}@{digest}", self.repo),
+        }
+    }
+}
