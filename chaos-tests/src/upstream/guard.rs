@@ -78,7 +78,8 @@ impl Tokens {
 
     fn good_for(&self, token: &str, repo: &str) -> bool {
         let needed = scope(repo);
-        let resource = needed.trim_end_matches("pull");
+        // Any token is valid for `/v2/`.
+        let resource = if repo.is_empty() { "" } else { needed.trim_end_matches("pull") };
         self.0.get(token).is_some_and(|scopes| scopes.split(' ').any(|scope| scope.starts_with(resource)))
     }
 }

@@ -153,6 +153,7 @@ fn run(rule: String, mut names: Vec<String>, common: &Common) -> Result<(), Fail
     let client = common.server.client()?;
     let call =
         |names: &[String]| Call::json(RunRule { rule: rule.clone() }, &RunRequest { names: names.to_vec() });
+    let mut absent = Vec::new();
     block_on(async {
         if names.is_empty() {
             client.call(call(&[])).await?;
@@ -160,19 +161,27 @@ fn run(rule: String, mut names: Vec<String>, common: &Common) -> Result<(), Fail
         for (number, batch) in names.chunks(RUN_NAMES_MAX).enumerate() {
             let outcome = match number * RUN_NAMES_MAX {
                 0 => "Nothing was queued.".to_owned(),
-                queued => format!("The first {queued} of {} names were queued.", names.len()),
+                queued => format!("The first {queued} of {} names were processed.", names.len()),
             };
-            client.call(call(batch)).await.map_err(Failure::from).map_err(with_outcome(&outcome))?;
+            let response = client.call(call(batch)).await.map_err(Failure::from);
+            absent.extend(response.map_err(with_outcome(&outcome))?.absent);
         }
         Ok(())
     })?;
-    common.print(&json!({ "rule": rule, "queued": names.len() }), |_| {
+    let queued = names.len().saturating_sub(absent.len());
+    let printed = common.print(&json!({ "rule": rule, "queued": queued, "absent": absent }), |_| {
         let done = match names.len() {
             0 => "Requested a pass.".to_owned(),
-            count => format!("Queued {}.", pluralize(count as u64, "name")),
+            _ => format!("Queued {}.", pluralize(queued as u64, "name")),
         };
-        format!("{done} Follow it with `trow replication status {rule}`.")
-    })
+        let absent = absent.iter().map(|name| format!("Not found: {name}\n")).collect::<String>();
+        format!("{absent}{done} Follow the progress with `trow replication status {rule}`.")
+    });
+    if absent.is_empty() {
+        return printed;
+    }
+    let why = format!("the source lacks {}: check the spelling", pluralize(absent.len() as u64, "name"));
+    Err(Failure::Failed(why).after(printed))
 }
 
 fn read_names() -> Result<Vec<String>, Failure> {

@@ -55,6 +55,7 @@ pub(crate) async fn source_repositories(rule: &Arc<RuleHandle>) -> Result<BTreeS
                 return Err(CopyError::Rejected(format!("remote {remote}: it has no catalog; {advice}")));
             }
             Err(UpstreamError::Denied(_)) => {
+                rule.remote()?.background.check_login(&"catalog".parse().expect("a valid name")).await?;
                 return Err(CopyError::Rejected(format!(
                     "remote {remote}: access to the catalog is denied; {advice}"
                 )));

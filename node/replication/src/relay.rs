@@ -60,6 +60,12 @@ impl Relay {
         }
     }
 
+    /// Makes an error final if the reference is queued, which shows that the source has it.
+    fn unless_queued(&self, reference: Reference, error: SourceError) -> SourceError {
+        let queued = self.repo.view().queued(self.repo.rule.id, &self.repo.item(reference));
+        SourceError { is_tolerable: error.is_tolerable && matches!(queued, Ok(None)), ..error }
+    }
+
     /// Counts the result of a pull.
     fn counted<T>(&self, result: Result<Option<T>, CopyError>) -> SourceResult<Option<T>> {
         self.repo.rule.cx.relayed.count(&result);
@@ -83,7 +89,7 @@ impl Relay {
         if !self.is_unseen(reference)? {
             return Ok(None);
         }
-        self.repo.absent_if_unknown(self.remote()?.resolve(&self.repo.source, reference).await)
+        self.repo.absent_if_unknown(self.remote()?.resolve(&self.repo.source, reference).await).await
     }
 
     async fn fetch(&self, reference: &Reference) -> Result<Option<ManifestInfo>, CopyError> {
@@ -91,7 +97,7 @@ impl Relay {
             return Ok(None);
         }
         let manifest = self.remote()?.manifest(&self.repo.source, reference).await;
-        Ok(self.repo.absent_if_unknown(manifest)?.map(ManifestInfo::from))
+        Ok(self.repo.absent_if_unknown(manifest).await?.map(ManifestInfo::from))
     }
 
     /// Moves references to the front of the queue. This also keeps their blobs relayed until they are copied.
@@ -122,7 +128,7 @@ impl Relay {
         if !self.is_incomplete()? {
             return Ok(None);
         }
-        self.repo.absent_if_unknown(self.remote()?.blob_size(&self.repo.source, digest).await)
+        self.repo.absent_if_unknown(self.remote()?.blob_size(&self.repo.source, digest).await).await
     }
 
     async fn relay_blob(
@@ -137,23 +143,29 @@ impl Relay {
             .remote()?
             .blob(&self.repo.source, digest, range.as_ref().map_or(0, |range| range.start))
             .await;
-        let Some(blob) = self.repo.absent_if_unknown(opened)? else { return Ok(None) };
+        let Some(blob) = self.repo.absent_if_unknown(opened).await? else { return Ok(None) };
         let size = if blob.size.is_some() { blob.size } else { self.size(digest).await? };
         Ok(size.map(|size| (size, stream::relay(blob, range.unwrap_or(0..size), size, *digest))))
     }
 
     async fn unseen_tags(&self) -> Result<Option<Vec<Tag>>, CopyError> {
-        if !self.is_new()? {
-            return Ok(None);
-        }
-        let names = self.repo.absent_if_unknown(self.remote()?.tags(&self.repo.source).await)?;
-        let (Some(names), repo) = (names, self.repo.clone()) else { return Ok(None) };
+        let names = match self.is_new()? {
+            true => self.repo.absent_if_unknown(self.remote()?.tags(&self.repo.source).await).await?,
+            false if self.is_incomplete()? => None,
+            false => return Ok(None),
+        };
+        let repo = self.repo.clone();
         trow_blobs::store::blocking(move || {
-            let mut unseen = Vec::new();
-            for tag in TagList::from_iter(names).tags {
+            let queued = || {
+                let references = repo.view().queued_in(repo.rule.id, &repo.local, usize::MAX)?;
+                let tag = |reference| if let Reference::Tag(tag) = reference { Some(tag) } else { None };
+                Ok::<_, StateError>(references.into_iter().filter_map(tag).collect())
+            };
+            let (is_listed, mut unseen) = (names.is_some(), Vec::new());
+            for tag in names.map_or_else(queued, |names| Ok(TagList::from_iter(names).tags))? {
                 unseen.extend(repo.state(&Reference::Tag(tag.clone()))?.seen.is_none().then_some(tag));
             }
-            Ok(Some(unseen))
+            Ok((is_listed || !unseen.is_empty()).then_some(unseen))
         })
         .await
     }
@@ -163,7 +175,7 @@ impl Relay {
             return Ok(Vec::new());
         }
         let mut all =
-            self.repo.absent_if_unknown(self.remote()?.referrers(&self.repo.source, subject).await)?;
+            self.repo.absent_if_unknown(self.remote()?.referrers(&self.repo.source, subject).await).await?;
         // Clients see that this registry has the referrers API, so they do not look at the source's fallback tag.
         if let (None, Ok(tag)) = (&all, Subject::of(subject).to_string().parse()) {
             let index = self.fetch(&Reference::Tag(tag)).await?.filter(|index| index.digest != *subject);
@@ -180,12 +192,14 @@ impl Relay {
 #[async_trait]
 impl Source for Relay {
     async fn manifest(&self, reference: &Reference, is_head: bool) -> SourceResult<Option<SourceManifest>> {
-        self.counted(self.relay_manifest(reference, is_head).await)
+        let found = self.counted(self.relay_manifest(reference, is_head).await);
+        found.map_err(|error| self.unless_queued(reference.clone(), error))
     }
 
     async fn tag(&self, tag: &Tag) -> SourceResult<Option<Digest>> {
-        let found = self.resolve(&Reference::Tag(tag.clone())).await.map_err(|error| self.error(error))?;
-        Ok(found.map(|info| info.digest))
+        let reference = Reference::Tag(tag.clone());
+        let found = self.resolve(&reference).await;
+        Ok(found.map_err(|error| self.unless_queued(reference, self.error(error)))?.map(|info| info.digest))
     }
 
     async fn blob_size(&self, digest: &Digest) -> SourceResult<Option<u64>> {

@@ -125,7 +125,7 @@ impl Repo {
 
     /// Returns the source's tags, or `None` if it has no such repository.
     pub(crate) async fn tags(&self) -> Result<Option<TagList>, CopyError> {
-        let names = self.absent_if_unknown(self.remote()?.tags(&self.source).await)?;
+        let names = self.absent_if_unknown(self.remote()?.tags(&self.source).await).await?;
         if names.is_none() && self.is_named() {
             let remote = &self.rule.rule.remote;
             return Err(CopyError::Broken(format!("the remote {remote} has no repository {}", self.source)));
@@ -133,21 +133,22 @@ impl Repo {
         Ok(names.map(TagList::from_iter))
     }
 
-    /// Treats a denial as a miss if the source has never shown the repository. Harbor and others deny access to
-    /// repositories that do not exist, and during a migration, clients create new ones here.
-    pub(crate) fn absent_if_unknown<T>(
+    /// Treats a denial as a miss if the source has never shown the repository, and otherwise works. Harbor and others
+    /// deny access to repositories that do not exist, and during a migration, clients create new ones here.
+    pub(crate) async fn absent_if_unknown<T>(
         &self,
         result: Result<Option<T>, UpstreamError>,
     ) -> Result<Option<T>, CopyError> {
-        let is_unknown = || {
-            let is_expected =
-                self.view().rule_repo(self.rule.id, &self.local)?.is_expected || self.is_named();
-            Ok::<_, StateError>(self.rule.rule.mode == Mode::Migrate && !is_expected)
-        };
-        match result {
-            Err(UpstreamError::Denied(_)) if is_unknown()? => Ok(None),
-            other => Ok(other?),
+        if !matches!(result, Err(UpstreamError::Denied(_))) || self.rule.rule.mode != Mode::Migrate {
+            return Ok(result?);
         }
+        self.rule.remote()?.relay.check_login(&self.source).await?;
+        let is_expected = self.view().rule_repo(self.rule.id, &self.local)?.is_expected || self.is_named();
+        let is_catalog_failing = self
+            .rule
+            .row()
+            .is_ok_and(|row| !row.has_read_catalog && row.caught_up_at == 0 && !row.problem.is_empty());
+        if is_expected || is_catalog_failing { Ok(result?) } else { Ok(None) }
     }
 
     fn is_named(&self) -> bool {

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use trow_api_admin::types::replication::RUN_NAMES_MAX;
+use futures::{StreamExt as _, stream};
+use tokio::time::{Instant, timeout_at};
+use trow_api_admin::types::replication::{RUN_NAMES_MAX, RunResponse};
 use trow_api_admin::types::target::Target;
 use trow_api_policy::replication::{ReplicationPolicy, Rule};
 use trow_raft_types::command::REPLICATION_LEVEL;
@@ -11,7 +13,7 @@ use trow_raft_types::replication::{QueueCause, RuleStep, WorkItem};
 use trow_raft_types::{Command, Outcome, Rejection};
 
 use crate::Replication;
-use crate::error::RequestError;
+use crate::error::{CopyError, RequestError};
 use crate::repository::Repo;
 use crate::rule::RuleHandle;
 
@@ -19,6 +21,10 @@ use crate::rule::RuleHandle;
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a change waits for every reachable member to apply it.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long `run` looks for its names at the source. Those that it cannot check in time are queued.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
+/// The number of names that it looks for at a time.
+const LOOKUPS: usize = 16;
 
 impl Replication {
     /// Sets the policy, which was parsed from `text`. Returns its revision and warnings.
@@ -80,7 +86,12 @@ impl Replication {
     ///
     /// # Errors
     /// Fails if the rule does not cover one of the names, in which case none is queued.
-    pub async fn run_rule(&self, actor: &str, name: &str, names: &[String]) -> Result<(), RequestError> {
+    pub async fn run_rule(
+        &self,
+        actor: &str,
+        name: &str,
+        names: &[String],
+    ) -> Result<RunResponse, RequestError> {
         if names.len() > RUN_NAMES_MAX {
             return Err(RequestError::Invalid(format!(
                 "a request must not have more than {RUN_NAMES_MAX} names"
@@ -88,12 +99,23 @@ impl Replication {
         }
         let rule = self.unfinished_rule(name).await?;
         let items = names.iter().map(|name| work_item(&rule, name, true)).collect::<Result<Vec<_>, _>>()?;
-        let step = if items.is_empty() {
+        let deadline = Instant::now() + LOOKUP_TIMEOUT;
+        let lookup = |item: WorkItem| {
+            let rule = rule.clone();
+            async move { (matches!(timeout_at(deadline, is_absent(&rule, &item)).await, Ok(Ok(true))), item) }
+        };
+        let lookups: Vec<_> = stream::iter(items).map(lookup).buffered(LOOKUPS).collect().await;
+        let (mut items, mut absent) = (Vec::new(), Vec::new());
+        for (name, (is_absent, item)) in names.iter().zip(lookups) {
+            if is_absent { absent.push(name.clone()) } else { items.push(item) }
+        }
+        let step = if names.is_empty() {
             RuleStep::RequestPass
         } else {
             RuleStep::Queue { items, cause: QueueCause::Request }
         };
-        self.commit(actor, rule.command(step)).await.map(drop)
+        self.commit(actor, rule.command(step)).await?;
+        Ok(RunResponse { absent })
     }
 
     /// Releases a held rule, or lets the source override the local `image`.
@@ -182,6 +204,19 @@ impl Replication {
         };
         Err(RequestError::Conflict(why))
     }
+}
+
+/// Returns whether both sides lack a repository or image.
+async fn is_absent(rule: &Arc<RuleHandle>, item: &WorkItem) -> Result<bool, CopyError> {
+    let Some(repo) = Repo::new(rule, &item.repo)? else { return Ok(false) };
+    Ok(match &item.reference {
+        Some(reference) => {
+            repo.state(reference)?.target.is_none() && repo.resolve(reference).await?.is_none()
+        }
+        None => {
+            repo.remote()?.tags(&repo.source).await?.is_none() && !repo.view().repo_exists(&repo.local)?
+        }
+    })
 }
 
 /// Parses a repository or image under its name at the source or here. `prefers_source` decides if both are possible.

@@ -66,11 +66,20 @@ impl Verification {
             Ok(names) => names,
             Err(error) => return self.report(remote, Verdict(VerifyResult::Failed, error.to_string())).await,
         };
-        // These are the cached upstream images of another Trow.
-        names.retain(|name| {
-            !name.starts_with(CACHED_PREFIX)
-                || rule.local_name(name).is_some_and(|name| !self.rule.cx.is_reserved(&name))
-        });
+        // These are normally the cached upstream images of another Trow.
+        let is_cached = |name: &String| {
+            name.starts_with(CACHED_PREFIX)
+                && rule.local_name(name).is_none_or(|name| self.rule.cx.is_reserved(&name))
+        };
+        let skipped: Vec<String> = names.extract_if(.., is_cached).collect();
+        if let Some(first) = skipped.first() {
+            let (count, first) = (skipped.len(), truncate(first, 300));
+            self.note(format!(
+                "names under {CACHED_PREFIX} are reserved, so {count} of the source's repositories, such as {first}, \
+                 are not copied or checked: to copy them, add a rule with `prefix`"
+            ))
+            .await;
+        }
         if names.is_empty() {
             let why = "no repository matches the rule: check `repos`, and that the credentials may list the repositories";
             return self.report(remote, Verdict(VerifyResult::Failed, why.to_owned())).await;

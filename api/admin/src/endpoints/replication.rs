@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Access, Empty, Json, JsonLines, Yaml, endpoint};
 use crate::types::policy::{PolicyHistory, PolicyResponse, SetPolicyResponse};
-use crate::types::replication::{ReplicationStatus, RunRequest, VerifyEvent};
+use crate::types::replication::{ReplicationStatus, RunRequest, RunResponse, VerifyEvent};
 
 /// Returns the replication policy.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -45,7 +45,7 @@ pub struct RunRule {
     /// The name of the rule.
     pub rule: String,
 }
-endpoint!(RunRule: POST "replication/rules/{rule}/run", Access::ADMIN, Json<RunRequest> => Json<()>);
+endpoint!(RunRule: POST "replication/rules/{rule}/run", Access::ADMIN, Json<RunRequest> => Json<RunResponse>);
 
 /// Compares a rule's source with this registry.
 ///

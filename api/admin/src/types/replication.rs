@@ -94,6 +94,13 @@ pub struct RunRequest {
     pub names: Vec<String>,
 }
 
+/// The response to `POST replication/rules/{rule}/run`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct RunResponse {
+    /// The names that were not queued because neither the source nor this registry has them.
+    pub absent: Vec<String>,
+}
+
 /// A line of the response to `POST replication/rules/{rule}/verify`. The last one is `done`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "event", rename_all = "snake_case")]

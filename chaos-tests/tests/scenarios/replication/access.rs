@@ -5,12 +5,13 @@ use chaos_tests::client::Client;
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::report::scenario;
-use chaos_tests::upstream::{Guard, Upstream};
+use chaos_tests::upstream::{Guard, Rule, Twist, Upstream};
 use reqwest::Method;
+use serde_json::Value;
 
 use super::rules::{ROBOT, add, remote_with_login};
 use crate::pull_through::private::WONDERLAND;
-use crate::reclaim::site::{LIMIT, Site};
+use crate::reclaim::site::{LIMIT, SOON, Site};
 
 const ACCESS: &str = "rules:
   - {who: [alice], can: [pull], repos: ['private/**']}
@@ -81,4 +82,37 @@ async fn check(anonymous: &Client, secret: &Image) -> Result<()> {
         "the cache used the remote's login"
     );
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rejected_login_does_not_make_images_look_absent() {
+    scenario("replication-wrong-password", LIMIT, async {
+        let (dir, old) = (tempfile::tempdir()?, Upstream::start().await?);
+        add(&old, "public/app", "v1");
+        old.guard(Some(Guard::Basic { user: ROBOT.0.to_owned(), password: "changed".to_owned() }));
+        let site = Site::start(Plan::of(1).config(&remote_with_login(&old.address, dir.path(), ROBOT)?)).await?;
+        let access = "rules: [{who: [anyone], can: [push], repos: ['**']}]\nimmutable: [{repos: ['**'], tags: ['v*']}]";
+        site.set_policy(0, "access", access).await?;
+        let is_unavailable = async || {
+            let pull = site.nodes[0].manifest("public/app", "v1").await?;
+            let push = Image::random(&[100]).push(&site.nodes[0], "public/app", "v1").await?;
+            ensure!(pull.status == 503 && push.status == 503, "{pull}; {push}");
+            Ok(())
+        };
+        site.set_rule("mode: migrate, paused: true").await?;
+        is_unavailable().await?;
+        site.set_rule("mode: migrate").await?;
+        let is_stalled = |text: &'static str| move |rule: &Value| rule["problem"].as_str().is_some_and(|why| why.contains(text));
+        site.until_rule(SOON, is_stalled("the login was rejected")).await?;
+
+        // The login works, but the account has no permissions.
+        for path in ["_catalog", "public/"] {
+            old.rule(Rule::new(Twist::Answer(403)).path(path));
+        }
+        old.guard(None);
+        site.until_rule(SOON, is_stalled("access to the catalog is denied")).await?;
+        is_unavailable().await?;
+        site.done()
+    })
+    .await;
 }

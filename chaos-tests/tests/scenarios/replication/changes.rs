@@ -120,3 +120,27 @@ async fn retention_skips_a_repository_until_its_migration_is_finished() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn run_copies_untagged_images_and_reports_the_names_that_do_not_exist() {
+    scenario("replication-run", LIMIT, async {
+        let (old, site) = with_mock(1).await?;
+        let [untagged, tagged] = [add(&old, "app", "moved"), add(&old, "app", "moved")];
+        let other = add(&old, "other", "1");
+        site.set_rule("mode: copy, catalog: false").await?;
+        let (digest, pushed) = (untagged.digest, site.push("app", "pushed").await?.digest);
+        let output = site
+            .ends(1, &format!("replication run move app@{digest} apq@{digest} app@{pushed} other otter"))
+            .await?;
+        ensure!(
+            output.contains(&format!("Not found: apq@{digest}\nNot found: otter\nQueued 3 names.")),
+            "{output}"
+        );
+        site.until_idle().await?;
+        site.pulls("app", &digest.to_string(), &untagged).await?;
+        site.pulls("app", "moved", &tagged).await?;
+        site.pulls("other", "1", &other).await?;
+        site.done()
+    })
+    .await;
+}

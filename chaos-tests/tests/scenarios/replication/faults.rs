@@ -86,6 +86,7 @@ async fn a_broken_image_fails_alone_and_a_tag_waits_for_its_attachments() {
         for tag in ["broken", "signed", "attested"] {
             site.lacks("app", tag).await?;
         }
+        site.says(1, "replication verify move", "its copy failed: remote old: returned 500").await?;
         site.says(0, "replication status", "Failed: app:broken: the source lacks the blob").await?;
         ensure!(
             metrics::read(&site.cluster.nodes[0], "trow_replication_queue", &["state=\"failed\""]).await?
@@ -133,6 +134,8 @@ async fn a_miss_is_503_while_the_source_is_down_until_the_rule_has_caught_up() {
     scenario("replication-outage", LIMIT, async {
         let (mut old, site) = with_mock(1).await?;
         let image = add(&old, "app", "1");
+        let failed = add(&old, "app", "failed");
+        old.rule(Rule::new(Twist::Answer(403)).path(failed.blobs[1].0.hex()));
         old.down().await;
         site.set_rule("mode: migrate").await?;
         let answer = site.nodes[0].manifest("app", "1").await?;
@@ -145,9 +148,11 @@ async fn a_miss_is_503_while_the_source_is_down_until_the_rule_has_caught_up() {
         until("the lag grows", SOON, async || Ok(lag().await? >= 2.0)).await?;
 
         old.up().await?;
-        site.until_rule(SOON, |rule| rule["caught_up_at"].is_string() && !has_trouble(rule)).await?;
+        site.until_rule(SOON, |rule| rule["caught_up_at"].is_string()).await?;
         old.down().await;
         site.pulls("app", "1", &image).await?;
+        ensure!(site.nodes[0].manifest("app", "failed").await?.status == 503);
+        ensure!(site.nodes[0].tags("app").await?.to_string().contains(r#"["1","failed"]"#));
         let answer = site.nodes[0].manifest("app", "2").await?;
         ensure!(answer.status == 404 && answer.header("warning").is_some(), "{answer:?}");
         site.done()

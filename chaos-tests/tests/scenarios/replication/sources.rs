@@ -64,7 +64,8 @@ async fn migrate(dialect: Dialect) -> Result<()> {
     site.lacks("other/new", "v1").await?;
     site.push("other/new", "v1").await?;
     site.set_rule("mode: migrate").await?;
-    site.ends(0, "replication finish move").await?;
+    let report = site.ends(0, "replication finish move").await?;
+    ensure!(report.contains("such as f/docker/library/nginx") == (dialect == Dialect::Trow0), "{report}");
     ensure!(
         bucket.seen().iter().all(|request| request.authorization.is_none()),
         "the bucket got credentials"

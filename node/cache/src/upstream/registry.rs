@@ -37,7 +37,7 @@ pub(super) struct RegistryRequest<'a> {
     pub(super) method: Method,
     pub(super) kind: RequestKind,
     pub(super) name: &'a UpstreamName,
-    /// The path relative to the repository, such as `tags/list`.
+    /// The path relative to the repository, such as `tags/list`. If empty, the request is for `/v2/`.
     pub(super) path: String,
     /// The URL-encoded query, which may be empty.
     pub(super) query: String,
@@ -165,6 +165,7 @@ impl Registry {
     ) -> Result<Response, UpstreamError> {
         let (scope, path) = match request.kind {
             RequestKind::Catalog => (CATALOG, CATALOG.to_owned()),
+            _ if request.path.is_empty() => (request.name.repo().as_str(), String::new()),
             _ => (request.name.repo().as_str(), format!("{}/{}", request.name.repo(), request.path)),
         };
         let header = self.tokens.header(scope, login.as_ref()).await?;

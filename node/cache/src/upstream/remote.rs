@@ -7,10 +7,13 @@ mod lists;
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::Method;
 use tokio_util::sync::CancellationToken;
 use trow_api_spec::{Host, UpstreamName};
 use trow_raft_types::{Digest, Reference, RepoName};
 
+use super::metrics::RequestKind;
+use super::registry::RegistryRequest;
 use super::{
     BlobStream, HostSettings, Manifest, ManifestInfo, Purpose, Registries, UpstreamError, UpstreamSettings,
     ViaName,
@@ -125,6 +128,20 @@ impl Remote {
     ) -> Result<Option<Vec<(Digest, Bytes)>>, UpstreamError> {
         let name = self.name_of(repo)?;
         self.found(lists::referrers(&*self.registries.registry(&name)?, &name, subject).await)
+    }
+
+    /// Checks that the remote accepts the credentials at all, as `docker login` does.
+    pub async fn check_login(&self, repo: &RepoName) -> Result<(), UpstreamError> {
+        let (name, kind) = (&self.name_of(repo)?, RequestKind::Tags);
+        let (path, query, headers) = Default::default();
+        let request = RegistryRequest { method: Method::GET, kind, name, path, query, headers };
+        match self.found(self.registries.registry(name)?.get(request).await) {
+            Err(UpstreamError::Denied(_)) => Err(UpstreamError::Denied(format!(
+                "remote {0}: the login was rejected: check the credentials in remote.{0}.auth_file",
+                self.name
+            ))),
+            other => other.map(drop),
+        }
     }
 
     /// Parses the index that clients keep under a tag if a registry has no referrers API.

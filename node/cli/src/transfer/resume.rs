@@ -18,8 +18,11 @@ where
 {
     let start = (open, None::<S>, range.start);
     stream::try_unfold(start, move |(open, mut download, offset)| async move {
+        if offset >= range.end {
+            return Ok(None);
+        }
         let mut delays = RETRY_DELAYS.into_iter();
-        while offset < range.end {
+        loop {
             let mut body = match download.take() {
                 Some(body) => body,
                 None => open(offset).await?,
@@ -31,10 +34,9 @@ where
                 }
                 (Some(Err(_)), Some(seconds)) => sleep(Duration::from_secs(seconds)).await,
                 (Some(Err(error)), None) => return Err(error),
-                (None, _) => break,
+                (None, _) => return Ok(None),
             }
         }
-        Ok(None)
     })
 }
 

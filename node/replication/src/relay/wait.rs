@@ -79,7 +79,8 @@ impl Relay {
             } else {
                 blobs.push((*digest, parsed.sizes[digest]));
                 self.repo
-                    .absent_if_unknown(self.remote()?.blob_size(&self.repo.source, digest).await)?
+                    .absent_if_unknown(self.remote()?.blob_size(&self.repo.source, digest).await)
+                    .await?
                     .is_some()
             };
             if !exists {

@@ -71,6 +71,8 @@ impl<'a> Checker<'a> {
         let Some(source) = self.repo.resolve(reference).await? else { return Ok(None) };
         let local = self.repo.state(reference)?;
         let (is_seen, here) = (local.seen == Some(source), local.target);
+        let queued = self.repo.view().queued(self.repo.rule.id, &self.repo.item(reference.clone()))?;
+        let failure = queued.map(|row| row.reason).unwrap_or_default();
         Ok(Some(match here {
             Some(here) if here == source => self.manifest(source, 0).await?,
             Some(here) if is_seen => {
@@ -79,6 +81,7 @@ impl<'a> Checker<'a> {
             None if is_seen => Verdict(ChangedHere, "it was deleted here".to_owned()),
             _ => match self.manifest(source, 0).await? {
                 worse if worse.0 > Missing => worse,
+                _ if !failure.is_empty() => Verdict(Missing, format!("its copy failed: {failure}")),
                 _ if here.is_some() => Verdict(Missing, format!("the source's {source} has not been copied")),
                 _ => Verdict(Missing, "it has not been copied".to_owned()),
             },
