@@ -92,7 +92,7 @@ def measure(binary: str, contender: str, repos: list[str], processes: int) -> fl
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary")
-    parser.add_argument("--repos", type=int, default=25)
+    parser.add_argument("--repos", type=int, default=250)
     parser.add_argument("--tags", type=int, default=20, help="per repository")
     parser.add_argument("--layer-kib", type=int, default=4)
     parser.add_argument("--crane-processes", type=int, default=4)
