@@ -24,7 +24,12 @@ pub fn lay_out(rendering: &str, machine: &Path) {
             _ if folder.starts_with("event-secret-") || folder.starts_with("event-token-") => {
                 ("token", "admin.token")
             }
-            _ if folder.starts_with("event-ca-") => ("ca.crt", "ca.crt"),
+            _ if folder.starts_with("event-ca-") || folder.starts_with("remote-ca-") => ("ca.crt", "ca.crt"),
+            _ if folder.starts_with("remote-auth-") => {
+                fs::create_dir_all(machine.join(folder)).unwrap();
+                fs::write(machine.join(folder).join("config.json"), r#"{"auths": {}}"#).unwrap();
+                continue;
+            }
             _ => continue,
         };
         fs::create_dir_all(machine.join(folder)).unwrap();

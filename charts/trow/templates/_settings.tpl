@@ -82,7 +82,14 @@ Settings that have two names use the older one, which every version of the image
 {{- range $section, $lines := $own -}}
   {{- $there := get $settings $section -}}
   {{- if and (kindIs "map" $lines) (kindIs "map" $there) -}}
-    {{- range $key, $value := $lines }}{{ $_ := set $there $key $value }}{{ end -}}
+    {{- range $key, $value := $lines -}}
+      {{- /* A table in `config` adds to the remote of that name, whose endpoint and files come from the values. */ -}}
+      {{- if and (eq $section "remote") (hasKey $there $key) (kindIs "map" $value) -}}
+        {{- range $setting, $given := $value }}{{ $_ := set (get $there $key) $setting $given }}{{ end -}}
+      {{- else -}}
+        {{- $_ := set $there $key $value -}}
+      {{- end -}}
+    {{- end -}}
   {{- else -}}
     {{- $_ := set $settings $section $lines -}}
   {{- end -}}

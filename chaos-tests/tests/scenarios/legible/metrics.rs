@@ -23,6 +23,7 @@ use reqwest::Method;
 use trow_raft_types::Digest;
 
 use super::watch::Watch;
+use crate::replication::rules::{add, with_mock};
 
 const REPO: &str = "seen/image";
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
@@ -99,6 +100,7 @@ async fn run() -> Result<()> {
     watch.once("trow_scrub_ended_timestamp_seconds").await?;
     all_is_lost(&mut cluster, &pushed[2].blobs[1].0, &watch).await?;
     issuer_comes_back(&mut watch).await?;
+    a_registry_is_migrated(&mut watch).await?;
     the_only_log_is_rebuilt(&mut watch).await?;
     let speaks_tls = certificate_changes(&mut watch).await?;
     watch.judge()?;
@@ -138,6 +140,24 @@ async fn pull_through(upstream: &Upstream, client: &Client, watch: &Watch) -> Re
         watch.once("trow_cache_bytes").await?;
     }
     Ok(())
+}
+
+/// One tag is relayed and then copied, and another is a conflict.
+async fn a_registry_is_migrated(watch: &mut Watch) -> Result<()> {
+    let (old, site) = with_mock(1).await?;
+    watch.nodes_of(&site.cluster);
+    let [relayed, _] = ["relayed", "both"].map(|tag| add(&old, REPO, tag));
+    site.set_rule("mode: migrate, paused: true, max_lag: 1h").await?;
+    site.push(REPO, "both").await?;
+    site.pulls(REPO, "relayed", &relayed).await?;
+    for name in ["relayed_total", "queue", "lag_seconds"] {
+        watch.once(&format!("trow_replication_{name}")).await?;
+    }
+    watch.until("trow_replication_max_lag_seconds", "move", |seconds| seconds == 3600.0).await?;
+    site.set_rule("mode: migrate").await?;
+    watch.once("trow_replication_bytes_total").await?;
+    watch.once("trow_replication_conflicts_total").await?;
+    site.done()
 }
 
 async fn a_backup_succeeds(cluster: &Cluster, watch: &Watch) -> Result<()> {

@@ -2,6 +2,7 @@
 
 use anyhow::ensure;
 use chaos_tests::cluster::Plan;
+use chaos_tests::metrics;
 use chaos_tests::report::scenario;
 use serde_json::{Value, json};
 
@@ -88,6 +89,7 @@ async fn a_restored_rule_is_held_and_remembers_what_was_deleted() {
         let site = Site::start(Plan::of(1).config(&remote(&old.address))).await?;
         site.ends(0, &format!("restore {}", dir.path().display())).await?;
         site.says(0, "replication status", "trow replication approve move").await?;
+        ensure!(metrics::read(&site.cluster.nodes[0], "trow_replication_rule_held", &[]).await? == 1.0);
         site.pulls("app", "kept", &kept).await?;
         site.pulls("app", "later", &later).await?;
         site.says(1, "replication finish move", "the rule is held").await?;

@@ -74,6 +74,11 @@ data:
 
     [remote]
       [remote.old]
+        allow_private = true
+        auth_file = "/remote-auth-old/config.json"
+        ca = "/remote-ca-old/ca.crt"
+        connect_to = "harbor.harbor.svc:443"
+        endpoint = "https://registry.example.com"
         timeout = "2m"
 
     [retention]
@@ -590,6 +595,11 @@ spec:
             listen = "0.0.0.0:5002"
           [remote]
             [remote.old]
+              allow_private = true
+              auth_file = "/remote-auth-old/config.json"
+              ca = "/remote-ca-old/ca.crt"
+              connect_to = "harbor.harbor.svc:443"
+              endpoint = "https://registry.example.com"
               timeout = "2m"
           [retention]
             running = true
@@ -875,6 +885,11 @@ spec:
             listen = "0.0.0.0:5002"
           [remote]
             [remote.old]
+              allow_private = true
+              auth_file = "/remote-auth-old/config.json"
+              ca = "/remote-ca-old/ca.crt"
+              connect_to = "harbor.harbor.svc:443"
+              endpoint = "https://registry.example.com"
               timeout = "2m"
           [retention]
             running = true
