@@ -22,7 +22,7 @@ pub use location::{BucketOptions, Location};
 
 /// The directory of the backups' descriptions. It exists once a backup has been started.
 pub const DESCRIPTIONS: &str = "trow-backups";
-/// The maximum size of a file that is read into memory, in bytes. A description includes three policies.
+/// The maximum size of a file that is read into memory, in bytes. A description includes the policies.
 const FILE_MAX: usize = 64 << 20;
 
 /// A download from the cluster.

@@ -35,7 +35,7 @@ fn section(rule: &RuleStatus) -> Markup {
         h2.wrap { (rule.name) " " small { (rule.mode) " from " (rule.remote) } }
         (markup::remark(state, &summary))
         table { tbody {
-            (row("Repositories copied", html! { (progress) }))
+            (row("Repositories processed", html! { (progress) }))
             (row("Tags copied", html! { (markup::number(rule.copied_tags)) }))
             (row("Downloaded", markup::size(rule.copied_bytes)))
             (row("Waiting", html! { (markup::number(rule.waiting)) }))

@@ -9,7 +9,7 @@ use futures::{StreamExt as _, stream};
 use tokio::time::sleep;
 use trow_api_oci::{ByteStream, UploadError};
 use trow_cache::upstream::{BlobStream, UpstreamError};
-use trow_raft_types::{Command, Digest, Outcome};
+use trow_raft_types::{Command, Digest, Outcome, RepoName};
 
 use crate::error::CopyError;
 use crate::repository::Repo;
@@ -31,7 +31,9 @@ pub(crate) async fn copy(repo: &Repo, digest: Digest, size: u64) -> Result<Optio
         return check_size(found).map(|()| Some(0));
     }
     let stored = repo.view().blob(&digest)?.filter(|blob| !blob.lost);
-    let linked_in = repo.view().repos_of(&digest)?.into_iter().next();
+    // The source is trusted only for the rule's own repositories. For any other blob, it must send the content.
+    let is_covered = |other: &RepoName| matches!(Repo::new(&repo.rule, other), Ok(Some(_)));
+    let linked_in = repo.view().repos_of(&digest)?.into_iter().find(is_covered);
     if let Some((stored, from)) = stored.zip(linked_in) {
         // Without this, a manifest at the source could claim any blob of another team.
         if repo.remote()?.blob_size(&repo.source, &digest).await?.is_none() {

@@ -9,7 +9,7 @@ use chaos_tests::upstream::{Guard, Rule, Twist, Upstream};
 use reqwest::Method;
 use serde_json::Value;
 
-use super::rules::{ROBOT, add, remote_with_login};
+use super::rules::{ROBOT, add, remote_with_login, with_mock};
 use crate::pull_through::private::WONDERLAND;
 use crate::reclaim::site::{LIMIT, SOON, Site};
 
@@ -112,6 +112,28 @@ async fn a_rejected_login_does_not_make_images_look_absent() {
         old.guard(None);
         site.until_rule(SOON, is_stalled("access to the catalog is denied")).await?;
         is_unavailable().await?;
+        site.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_source_cannot_claim_a_blob_of_a_repository_outside_its_rule() {
+    scenario("replication-claimed-blob", LIMIT, async {
+        let (old, site) = with_mock(1).await?;
+        let secret = site.push("private/app", "1").await?;
+        // The source knows the digests and sizes, but not the content.
+        old.add("public/app", "1", &secret);
+        old.rule(Rule::new(Twist::Wrong(0)).path("/blobs/"));
+        site.set_rule("mode: copy, repos: ['public/**']").await?;
+        site.until_idle().await?;
+        site.lacks("public/app", "1").await?;
+        ensure!(site.nodes[0].pull_blob("public/app", &secret.blobs[1].0).await?.status == 404);
+        site.pulls("private/app", "1", &secret).await?;
+
+        old.behave();
+        site.ends(0, "replication finish move").await?;
+        site.pulls("public/app", "1", &secret).await?;
         site.done()
     })
     .await;
