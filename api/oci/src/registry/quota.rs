@@ -35,7 +35,9 @@ impl Quotas {
         for usage in report.of(repo) {
             let exceeds = |bytes: u64| bytes.saturating_add(length.max(1)) > usage.quota.size;
             if exceeds(usage.used) {
-                return Err(exceeded(usage, "delete images or ask for a higher limit"));
+                let needed =
+                    if length > 0 { format!(" (the blob needs {length} bytes)") } else { String::new() };
+                return Err(exceeded(usage, &format!("delete images or ask for a higher limit{needed}")));
             }
             if exceeds(usage.unreferenced) {
                 let remedy = format!(

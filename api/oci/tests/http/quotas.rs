@@ -45,6 +45,17 @@ async fn the_blobs_of_a_rejected_push_do_not_block_a_smaller_one() {
 }
 
 #[tokio::test]
+async fn a_blob_that_does_not_fit_is_rejected_with_its_size() {
+    let (registry, blob) = (start().await, "b".repeat(300));
+    registry.push_image("team/app", "old", &"o".repeat(798)).await;
+    let path = format!("/v2/team/app/blobs/uploads/?digest={}", digest(&blob));
+    let response = registry.request(Method::POST, &path).body(blob).send().await.unwrap();
+    assert_eq!(response.status(), 403);
+    let why = response.text().await.unwrap();
+    assert!(why.contains("800 of 1000 bytes used") && why.contains("the blob needs 300 bytes"), "{why}");
+}
+
+#[tokio::test]
 async fn blobs_without_a_manifest_have_their_own_limit() {
     let registry = start().await;
     for letter in ["a", "b"] {
