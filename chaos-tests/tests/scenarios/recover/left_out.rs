@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::{lose_files, push_through, salvage, start_alone, status_says};
 use crate::reclaim::site::{LIMIT, SOON, Site};
+use crate::replication::rules::with_mock;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn images_that_a_mistaken_recovery_left_out_are_reported_and_salvaged() {
@@ -53,20 +54,21 @@ async fn images_that_a_mistaken_recovery_left_out_are_reported_and_salvaged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn salvaging_the_only_node_saves_its_access_policy() {
+async fn salvaging_the_only_node_saves_its_policies() {
     scenario("salvage-policies", LIMIT, async {
-        let mut site = Site::start(Plan::of(1)).await?;
-        let (file, rules) = (
-            site.cluster.root().join("access.yaml"),
-            "{version: 1, rules: [{who: [anyone], can: [pull], repos: [public]}]}",
-        );
-        std::fs::write(&file, rules)?;
-        site.ends(0, &format!("access set {}", file.display())).await?;
+        let (_old, mut site) = with_mock(1).await?;
+        let access = "rules: [{who: [anyone], can: [pull], repos: [public]}]";
+        site.set_policy(0, "access", access).await?;
+        site.set_rule("mode: copy").await?;
         site.cluster.nodes[0].kill();
         let (_, salvaged, layout) = salvage(&site, 0, "raft", &[]).await?;
-        let saved = format!("{layout}/trow-access.yaml");
-        ensure!(salvaged["policies"] == json!({"access": saved}), "{salvaged}");
-        ensure!(std::fs::read_to_string(saved)? == rules);
+        let saved = |kind: &str| format!("{layout}/trow-{kind}.yaml");
+        let expected = json!({"access": saved("access"), "replication": saved("replication")});
+        ensure!(salvaged["policies"] == expected, "{salvaged}");
+        for kind in ["access", "replication"] {
+            let original = site.cluster.root().join(format!("{kind}.yaml"));
+            ensure!(std::fs::read(saved(kind))? == std::fs::read(original)?, "the {kind} policy differs");
+        }
         site.done()
     })
     .await;
