@@ -16,6 +16,9 @@ use crate::repository::Repo;
 
 /// The delays before a download is resumed, in seconds. They start over once it makes progress.
 const RESUME_DELAYS: [u64; 4] = [0, 1, 2, 4];
+/// The size of the largest blob that needs no download slot, in bytes. Such a blob would mostly use its slot to wait
+/// for the commit, and would queue behind large layers. The remote's `concurrency` still applies.
+const SMALL_BLOB_MAX: u64 = 1 << 20;
 
 /// Makes a blob available in the local repository. Returns the number of bytes downloaded, or `None` if neither side
 /// has the blob.
@@ -45,7 +48,7 @@ pub(crate) async fn copy(repo: &Repo, digest: Digest, size: u64) -> Result<Optio
             return Ok(Some(0));
         }
     }
-    let _permit = repo.rule.downloads.acquire().await;
+    let _permit = if size > SMALL_BLOB_MAX { Some(repo.rule.downloads.acquire().await) } else { None };
     let quota = cx.quotas.check_upload(&cx.metadata, &repo.local, size).await;
     quota.map_err(|error| CopyError::Rejected(error.message().to_owned()))?;
     let Some(body) = repo.remote()?.blob(&repo.source, &digest, 0).await? else { return Ok(None) };

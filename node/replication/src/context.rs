@@ -21,7 +21,7 @@ use trow_raft_types::{Digest, RepoName};
 use crate::error::CopyError;
 use crate::metrics::RelayCounters;
 
-/// The number of blobs that a rule downloads at a time.
+/// The number of large blobs that a rule downloads at a time.
 pub(crate) const DOWNLOADS: usize = 8;
 
 /// The dependencies of replication.

@@ -20,7 +20,7 @@ pub(crate) struct RuleHandle {
     pub(crate) rule: Rule,
     /// The ID of its rows. A rule that is not set has the ID 0, and no rows.
     pub(crate) id: u64,
-    /// Limits the concurrent blob downloads.
+    /// Limits the concurrent downloads of large blobs.
     pub(crate) downloads: Arc<Semaphore>,
 }
 

@@ -5,7 +5,7 @@ use chaos_tests::image::Image;
 use chaos_tests::kubernetes::until;
 use chaos_tests::metrics;
 use chaos_tests::report::scenario;
-use chaos_tests::upstream::{Kind, Rule, Twist, Upstream};
+use chaos_tests::upstream::{Hold, Kind, Rule, Twist, Upstream};
 use serde_json::Value;
 
 use super::rules::{add, add_referrer, is_idle, signature_tag, with_mock};
@@ -155,6 +155,34 @@ async fn a_miss_is_503_while_the_source_is_down_until_the_rule_has_caught_up() {
         ensure!(site.nodes[0].tags("app").await?.to_string().contains(r#"["1","failed"]"#));
         let answer = site.nodes[0].manifest("app", "2").await?;
         ensure!(answer.status == 404 && answer.header("warning").is_some(), "{answer:?}");
+        site.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_small_image_is_copied_while_eight_large_downloads_are_stalled() {
+    scenario("replication-download-slots", LIMIT, async {
+        let ((old, site), hold) = (with_mock(1).await?, Hold::default());
+        let large: Vec<Image> = (0..10).map(|_| Image::random(&[2 << 20])).collect();
+        for (tag, image) in large.iter().enumerate() {
+            old.add("large", &tag.to_string(), image);
+            old.rule(Rule::new(Twist::Half(1000, hold.clone())).path(image.blobs[1].0.hex()));
+        }
+        site.set_rule("mode: copy").await?;
+        hold.reached(8, SOON).await?;
+
+        let small = add(&old, "small", "1");
+        site.ends(0, "replication run move").await?;
+        let is_copied = async || site.pulls("small", "1", &small).await.map(|()| true);
+        until("the small image is copied", SOON, is_copied).await?;
+        let layers = large.iter().map(|image| format!("/v2/large/blobs/{}", image.blobs[1].0));
+        let started = layers.filter(|path| old.asked("GET", path) > 0).count();
+        ensure!(started == 8, "{started} large downloads have started");
+
+        hold.release();
+        site.until_idle().await?;
+        ensure!(site.findings(0).await?.is_empty());
         site.done()
     })
     .await;
