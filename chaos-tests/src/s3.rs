@@ -47,10 +47,18 @@ impl S3 {
     /// # Errors
     /// It does not start.
     pub async fn start(server: Server, dir: &Path) -> Result<Option<S3>> {
+        S3::at("127.0.0.1", server, dir).await
+    }
+
+    /// Like [`S3::start`], but listens on the IP address `host`.
+    ///
+    /// # Errors
+    /// It does not start.
+    pub async fn at(host: &str, server: Server, dir: &Path) -> Result<Option<S3>> {
         let name = format!("{server:?}").to_lowercase();
         let Some(program) = require::installed_tool(&name, "run .ci/tools") else { return Ok(None) };
         let (tool, ports) = (Tool::new(&name, dir)?.program(&program), Ports::take());
-        let address = format!("127.0.0.1:{}", ports.of(0, 0));
+        let address = format!("{host}:{}", ports.of(0, 0));
         let mut command = Command::new(program);
         command.env_clear().env("HOME", tool.home()).current_dir(tool.home());
         match server {
@@ -80,7 +88,7 @@ impl S3 {
             .with_allow_http(true)
             .with_no_system_certificates(true)
             .with_proxy_url(crate::tool::NOWHERE)
-            .with_proxy_excludes("127.0.0.1");
+            .with_proxy_excludes(host);
         let bucket = client.with_bucket_name(BUCKET).with_client_options(options).build()?;
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let process =

@@ -11,6 +11,7 @@ mod drain;
 mod gitops;
 mod ingress;
 mod install;
+mod migration;
 mod mirror;
 mod newcomer;
 mod outage;
