@@ -21,6 +21,8 @@ pub struct Dev {
     /// As printed once all were ready.
     pub nodes: Vec<serde_json::Value>,
     token_file: String,
+    /// Kills the nodes. On their own they would shut down gracefully, and write to the directory after it is deleted.
+    _nodes: cleanup::Cleanup,
     ports: Ports,
 }
 
@@ -51,9 +53,12 @@ impl Dev {
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(log)
-            .process_group(cleanup::group())
+            .process_group(0)
             .spawn()
             .unwrap();
+        // The group no longer exists after `terminate`.
+        let kill_group = r#"kill -s KILL -- "-$1" 2>/dev/null || true"#;
+        let _nodes = cleanup::Cleanup::new(kill_group, &[&child.id().to_string()]).unwrap();
         let mut line = String::new();
         let out = child.stdout.take().unwrap();
         std::io::BufRead::read_line(&mut std::io::BufReader::new(out), &mut line).unwrap();
@@ -61,7 +66,7 @@ impl Dev {
             .unwrap_or_else(|_| panic!("{line}\n{}", std::fs::read_to_string(dir.join("dev.log")).unwrap()));
         let nodes = said["nodes"].as_array().unwrap().clone();
         let token_file = format!("{}/cluster/admin.token", data_dir.display());
-        Dev { child, nodes, token_file, ports }
+        Dev { child, nodes, token_file, _nodes, ports }
     }
 
     /// A node's field, as text.
@@ -160,7 +165,6 @@ impl Dev {
 }
 
 impl Drop for Dev {
-    /// Its nodes end with it.
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();

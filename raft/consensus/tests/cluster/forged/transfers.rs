@@ -200,7 +200,9 @@ fn a_node_that_is_too_old_for_its_leaders_state_ends_and_says_why() {
     let (_, here) = module_path!().split_once("::").expect("a module of this program");
     child.args(["--exact", &format!("{here}::child_that_is_too_old"), "--nocapture", "--test-threads=1"]);
     child.env(CHILD, "1").env("RUST_LOG", "trow_raft=info").stdin(Stdio::null());
-    let output = child.output().expect("it runs");
+    // The child exits without running destructors, so it cannot delete its own data.
+    let dir = tempfile::tempdir().expect("directory");
+    let output = child.env("TMPDIR", dir.path()).output().expect("it runs");
     let said = [output.stdout, output.stderr].concat();
     let said = String::from_utf8_lossy(&said);
     assert_eq!(output.status.code(), Some(1), "{said}");
