@@ -7,7 +7,7 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::stream;
@@ -107,6 +107,15 @@ impl fmt::Display for Tally {
     }
 }
 
+/// Bounds the disk space that a long run uses. Clients that are over the limit pull instead of pushing.
+#[derive(Clone, Copy, Debug)]
+pub struct PushLimit {
+    /// Bytes that may be pushed at any speed.
+    pub burst: u64,
+    /// Further bytes for each second since the start.
+    pub per_second: u64,
+}
+
 /// What the clients share.
 #[derive(Debug)]
 pub struct Shared {
@@ -118,6 +127,8 @@ pub struct Shared {
     big: Mutex<Vec<Digest>>,
     /// Big blobs that may still be pushed.
     big_left: AtomicUsize,
+    pushed_bytes: AtomicU64,
+    push_limit: OnceLock<PushLimit>,
     tally: Mutex<Tally>,
     done: AtomicU64,
     stop: AtomicBool,
@@ -146,6 +157,8 @@ impl Mixed {
             acked: Mutex::default(),
             big: Mutex::default(),
             big_left: AtomicUsize::new(big),
+            pushed_bytes: AtomicU64::new(0),
+            push_limit: OnceLock::new(),
             tally: Mutex::default(),
             done: AtomicU64::new(0),
             stop: AtomicBool::new(false),
@@ -157,6 +170,13 @@ impl Mixed {
             clients.spawn(one.work());
         }
         Mixed { shared, clients }
+    }
+
+    /// Limits the bytes that all clients push together. Only the first call has an effect.
+    #[must_use]
+    pub fn with_push_limit(self, limit: PushLimit) -> Self {
+        self.shared.push_limit.get_or_init(|| limit);
+        self
     }
 
     /// Lets each client finish what it is doing.
@@ -192,6 +212,13 @@ impl Shared {
     /// Everything acknowledged so far.
     pub fn acked(&self) -> Vec<Acked> {
         lock(&self.acked).clone()
+    }
+
+    fn is_over_push_limit(&self) -> bool {
+        let pushed = self.pushed_bytes.load(Ordering::Relaxed);
+        // In milliseconds, so that pushes are spread evenly and not bunched at the start of each second.
+        let millis = self.elapsed().as_millis() as u64;
+        self.push_limit.get().is_some_and(|limit| pushed > limit.burst + limit.per_second * millis / 1000)
     }
 }
 
@@ -237,6 +264,7 @@ impl One {
             let (what, ended) = match dice {
                 0..15 if self.may_push_big() => ("push 64 MiB", self.push_blob(Content::random(BIG)).await),
                 0..15 => ("pull 64 MiB", self.pull_big().await),
+                15..360 if self.shared.is_over_push_limit() => ("pull blob", self.pull_blob().await),
                 15..45 => ("push 1 MiB", self.push_blob(Content::random(MIDDLE)).await),
                 45..200 => ("push blob", self.push_blob(Content::random(len)).await),
                 200..360 => ("push image", self.push_image(len >> 3).await),
@@ -292,6 +320,7 @@ impl One {
         (content, from, to): (Content, u64, u64),
         extra: &[(&str, String)],
     ) -> Result<Reply, Unknown> {
+        self.shared.pushed_bytes.fetch_add(to - from, Ordering::Relaxed);
         let sent = self.http.send(method, path, |mut request| {
             request = request.header(CONTENT_TYPE, "application/octet-stream");
             for (name, value) in extra {

@@ -8,13 +8,15 @@ use super::{Release, Reviews, SlowLayers};
 use crate::audit;
 use crate::check::Expect;
 use crate::load::Acked;
-use crate::mixed::Mixed;
+use crate::mixed::{Mixed, PushLimit};
 use crate::report::judge;
 
 /// Clients that push and pull at once.
 const CLIENTS: usize = 4;
 /// Blobs of 64 MiB that they push.
 const BIG: usize = 2;
+/// Unlimited, the clients fill the volumes by more than 1 GiB a minute, and a story can take 40 minutes.
+const PUSH_LIMIT: PushLimit = PushLimit { burst: 512 << 20, per_second: 1 << 20 };
 /// Whoever makes Pods.
 const PEOPLE: usize = 2;
 /// What the policy lets run, and what it does not.
@@ -37,7 +39,7 @@ impl Users {
     /// # Errors
     /// There is nobody to ask.
     pub async fn begin(trow: &Release) -> Result<Self> {
-        let clients = Mixed::start(CLIENTS, [trow.target().await?], BIG);
+        let clients = Mixed::start(CLIENTS, [trow.target().await?], BIG).with_push_limit(PUSH_LIMIT);
         Ok(Users { trow: trow.clone(), clients, people: None, lines: None })
     }
 
