@@ -178,6 +178,16 @@ impl Registries {
         manifests::describe(&registry, name, reference).await
     }
 
+    /// Like [`Self::manifest_info`], but fetches the manifest in the same request if the upstream has no pull limit.
+    async fn manifest_info_with_body(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+    ) -> Result<ManifestInfo, UpstreamError> {
+        let registry = self.registry(name)?;
+        manifests::describe_with_body(&registry, name, reference).await
+    }
+
     /// Checks that the upstream's rate limit currently allows fetching a manifest.
     ///
     /// # Errors

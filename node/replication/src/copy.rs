@@ -13,6 +13,7 @@ use trow_api_oci::registry::manifest::append::appends;
 use trow_api_policy::replication::Decision;
 use trow_api_spec::image::attachment::{Subject, cosign_tags};
 use trow_api_spec::manifest::parse::ParsedManifest;
+use trow_cache::upstream::ManifestInfo;
 use trow_raft_state::replication::QueueRow;
 use trow_raft_types::replication::{CopyAction, LocalState, QueueCause, RuleStep, Settlement};
 use trow_raft_types::{Digest, Reference};
@@ -53,7 +54,10 @@ impl Job<'_> {
     ) -> BoxFuture<'_, Result<(), CopyError>> {
         async move {
             // In this order, a response that arrives late cannot replace a newer copy.
-            let (local, source) = (self.repo.state(&reference)?, self.repo.resolve(&reference).await?);
+            let local = self.repo.state(&reference)?;
+            let is_new = local.target.is_none() && local.seen.is_none();
+            let found = self.repo.describe(&reference, is_new).await?;
+            let source = found.as_ref().map(|info| info.digest);
             let decision = match Decision::of(local, source) {
                 Decision::Keep | Decision::Conflict if self.is_approved && source.is_some() => Decision::Copy,
                 decision => decision,
@@ -62,7 +66,7 @@ impl Job<'_> {
             if let Some(digest) = source.filter(|_| decision != Decision::Keep) {
                 let mut subjects = Vec::new();
                 let is_stored =
-                    self.manifest(digest, decision == Decision::Copy, &mut subjects, depth).await?;
+                    self.manifest(digest, found, decision == Decision::Copy, &mut subjects, depth).await?;
                 if !is_stored && decision == Decision::Copy {
                     return Err(CopyError::Broken(format!("the source lacks the manifest {digest}")));
                 }
@@ -105,6 +109,7 @@ impl Job<'_> {
     fn manifest<'s>(
         &'s mut self,
         digest: Digest,
+        known: Option<ManifestInfo>,
         is_needed: bool,
         subjects: &'s mut Vec<Digest>,
         depth: usize,
@@ -122,7 +127,7 @@ impl Job<'_> {
             let (repo, reference) = (self.repo, Reference::Digest(digest));
             let local = repo.state(&reference)?;
             let parsed = match repo.local_manifest(&digest)? {
-                None if is_needed || local.seen.is_none() => repo.source_manifest(&digest).await?,
+                None if is_needed || local.seen.is_none() => repo.source_manifest(&digest, known).await?,
                 here => here,
             };
             let Some(mut parsed) = parsed else { return Ok(false) };
@@ -130,7 +135,7 @@ impl Job<'_> {
             let needs_children = local.target.is_none() || self.is_approved;
             for child in parsed.manifest.children.clone() {
                 parsed.manifest.marks.is_sparse |=
-                    !self.manifest(child, needs_children, subjects, depth + 1).await?;
+                    !self.manifest(child, None, needs_children, subjects, depth + 1).await?;
             }
             if local.target.is_none() {
                 let cx = &repo.rule.cx;

@@ -97,7 +97,20 @@ impl Repo {
 
     /// Returns the source's digest for a reference.
     pub(crate) async fn resolve(&self, reference: &Reference) -> Result<Option<Digest>, CopyError> {
-        match self.remote()?.resolve(&self.source, reference).await? {
+        Ok(self.describe(reference, false).await?.map(|info| info.digest))
+    }
+
+    /// Resolves a reference at the source. If the caller `needs_body`, the result usually has it.
+    pub(crate) async fn describe(
+        &self,
+        reference: &Reference,
+        needs_body: bool,
+    ) -> Result<Option<ManifestInfo>, CopyError> {
+        let found = match needs_body {
+            true => self.remote()?.resolve_with_body(&self.source, reference).await?,
+            false => self.remote()?.resolve(&self.source, reference).await?,
+        };
+        match found {
             Some(ManifestInfo { media_type, .. })
                 if media_type.starts_with("application/vnd.docker.distribution.manifest.v1") =>
             {
@@ -105,15 +118,24 @@ impl Repo {
                     "it is a Docker schema 1 image: pull and push it again to convert it".into(),
                 ))
             }
-            found => Ok(found.map(|info| info.digest)),
+            found => Ok(found),
         }
     }
 
-    /// Fetches a manifest from the source, and validates it like a pushed one.
-    pub(crate) async fn source_manifest(&self, digest: &Digest) -> Result<Option<ParsedManifest>, CopyError> {
-        let found = self.remote()?.manifest(&self.source, &Reference::Digest(*digest)).await?;
-        let parsed =
-            found.map(|manifest| parse(*digest, Some(&manifest.media_type), manifest.bytes)).transpose();
+    /// Validates a manifest of the source like a pushed one. It is fetched unless `known` has its body.
+    pub(crate) async fn source_manifest(
+        &self,
+        digest: &Digest,
+        known: Option<ManifestInfo>,
+    ) -> Result<Option<ParsedManifest>, CopyError> {
+        let found = match known.filter(|info| info.digest == *digest) {
+            Some(ManifestInfo { media_type, bytes: Some(bytes), .. }) => Some((media_type, bytes)),
+            _ => {
+                let fetched = self.remote()?.manifest(&self.source, &Reference::Digest(*digest)).await?;
+                fetched.map(|manifest| (manifest.media_type, manifest.bytes))
+            }
+        };
+        let parsed = found.map(|(media_type, bytes)| parse(*digest, Some(&media_type), bytes)).transpose();
         parsed.map_err(|error| unsupported(digest, error.message()))
     }
 

@@ -36,10 +36,12 @@ async fn nothing_that_the_source_sends_changes_a_copied_image_or_passes_verifica
             on(Kind::Blob, Twist::Answer(404)),
             on(Kind::Referrers, Twist::Answer(503)),
         ];
-        for fault in faults {
+        for (number, fault) in faults.into_iter().enumerate() {
             let what = format!("{fault:?}");
             old.rule(fault);
             let next = add(&old, "app", "moving");
+            let (new_tag, new) = (format!("new{number}"), Image::random(&[100]));
+            old.add("app", &new_tag, &new);
             site.ends(0, "replication run move").await?;
             site.until_rule(SOON, has_trouble).await.context(what.clone())?;
             site.findings(1).await.context(what.clone())?;
@@ -48,6 +50,7 @@ async fn nothing_that_the_source_sends_changes_a_copied_image_or_passes_verifica
             old.behave();
             site.ends(0, "replication run move").await?;
             site.until_rule(SOON, |rule| is_idle(rule) && !has_trouble(rule)).await.context(what.clone())?;
+            site.pulls("app", &new_tag, &new).await.context(what.clone())?;
             site.pulls("app", "moving", &next).await.context(what)?;
             current = next;
         }

@@ -8,7 +8,9 @@ use chaos_tests::upstream::{Dialect, Guard, Rule, Twist, Upstream};
 use reqwest::Method;
 use serde_json::Value;
 
-use super::rules::{HOST, ROBOT, add, add_referrer, index, remote, remote_with_login, signature_tag};
+use super::rules::{
+    HOST, ROBOT, add, add_referrer, index, remote, remote_with_login, signature_tag, with_mock,
+};
 use crate::reclaim::site::{LIMIT, SOON, Site};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -122,6 +124,34 @@ async fn a_remote_that_leads_to_this_cluster_is_an_error_and_not_an_empty_source
         .await?;
         ensure!(site.nodes[0].manifest("app", "2").await?.status == 503);
         site.says(1, "replication verify move", "set connect_to").await?;
+        site.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_image_needs_one_manifest_request_unless_the_source_limits_pulls() {
+    scenario("replication-requests", LIMIT, async {
+        let (old, site) = with_mock(1).await?;
+        let requests = |reference: &str| {
+            ["HEAD", "GET"].map(|method| old.asked(method, &format!("/v2/app/manifests/{reference}")))
+        };
+        add(&old, "app", "first");
+        site.set_rule("mode: copy").await?;
+        site.until_idle().await?;
+        let image = add(&old, "app", "new");
+        site.pass().await?;
+        site.pulls("app", "new", &image).await?;
+        let counts = [requests("new"), requests(&image.digest.to_string())];
+        ensure!(counts == [[0, 1], [0, 0]], "{counts:?}");
+
+        // Another tag of a copied image now costs no pull.
+        old.rule(Rule::new(Twist::Header("ratelimit-remaining", "90;w=21600".into())));
+        old.add("app", "alias", &image);
+        site.pass().await?;
+        site.pulls("app", "alias", &image).await?;
+        let counts = [requests("alias"), requests(&image.digest.to_string())];
+        ensure!(counts == [[1, 0], [0, 0]], "{counts:?}");
         site.done()
     })
     .await;

@@ -9,7 +9,7 @@ use trow_raft_types::{Digest, Reference};
 
 use super::error::UpstreamError;
 use super::metrics::RequestKind;
-use super::registry::{Registry, RegistryRequest, needs_get};
+use super::registry::{Registry, RegistryRequest, RegistryResponse, needs_get};
 
 /// The largest manifest, in bytes.
 const BYTES_MAX: usize = 4 << 20;
@@ -83,12 +83,47 @@ pub(super) async fn describe(
     }
 }
 
+/// Like [`describe`], but starts with GET unless that may count against a pull limit. HEAD still decides if the GET
+/// returns no manifest that can be checked against a digest.
+pub(super) async fn describe_with_body(
+    registry: &Registry,
+    name: &UpstreamName,
+    reference: &Reference,
+) -> Result<ManifestInfo, UpstreamError> {
+    if !registry.has_unlimited_pulls() {
+        return describe(registry, name, reference).await;
+    }
+    let get = async {
+        let answer = registry.get(request(Method::GET, name, reference)).await?;
+        let is_checked = matches!(reference, Reference::Digest(_))
+            || header_digest(registry, answer.response.headers())?.is_some();
+        Ok((read(registry, reference, answer).await?, is_checked))
+    };
+    let unchecked = match get.await {
+        Ok((manifest, true)) => return Ok(manifest.into()),
+        Ok((manifest, false)) => Some(manifest),
+        // A signed schema 1 manifest ends up here too, because its digest is not that of its body.
+        Err(UpstreamError::Bad(_) | UpstreamError::NotFound) => None,
+        Err(other) => return Err(other),
+    };
+    let info = describe(registry, name, reference).await?;
+    Ok(unchecked.filter(|manifest| manifest.digest == info.digest).map_or(info, ManifestInfo::from))
+}
+
 pub(super) async fn fetch(
     registry: &Registry,
     name: &UpstreamName,
     reference: &Reference,
 ) -> Result<Manifest, UpstreamError> {
-    let answer = registry.get(request(Method::GET, name, reference)).await?;
+    read(registry, reference, registry.get(request(Method::GET, name, reference)).await?).await
+}
+
+/// Reads the manifest in the response to a GET, and checks its digest.
+async fn read(
+    registry: &Registry,
+    reference: &Reference,
+    answer: RegistryResponse,
+) -> Result<Manifest, UpstreamError> {
     let named = header_digest(registry, answer.response.headers())?;
     let media_type = media_type(answer.response.headers());
     let bytes = registry.read(answer, BYTES_MAX).await?;

@@ -48,6 +48,8 @@ pub(super) struct RateLimiter {
     /// The earliest time for the next request.
     free_at: Mutex<Instant>,
     pauses: Mutex<Backoffs>,
+    /// Whether the upstream has shown a pull limit. `None` until it has shown one or served a manifest.
+    has_pull_limit: Mutex<Option<bool>>,
 }
 
 /// The end of the backoff that the upstream requested, by request class.
@@ -84,6 +86,7 @@ impl RateLimiter {
             rate,
             free_at: Mutex::new(Instant::now()),
             pauses: Mutex::default(),
+            has_pull_limit: Mutex::default(),
         }
     }
 
@@ -132,13 +135,28 @@ impl RateLimiter {
         }
     }
 
-    /// Pauses manifest requests while a response shows that at most a fifth of the quota is left. A HEAD request,
-    /// which is not counted, precedes each of them and extends the pause.
+    /// Pauses manifest requests while a response shows that at most a fifth of the quota is left. Once a quota is
+    /// known, a HEAD request, which is not counted, precedes each of them and extends the pause.
     pub(super) fn keep_reserve(&self, headers: &HeaderMap) {
         if remaining(headers).zip(limit(headers)).is_some_and(|(left, limit)| left <= limit / 5) {
             let mut pauses = self.pauses.lock().unwrap_or_else(PoisonError::into_inner);
             pauses.manifests = pauses.manifests.max(Some(Instant::now() + QUOTA_BACKOFF));
         }
+    }
+
+    /// Records whether the response to a manifest request shows a pull limit, by its headers or by 429.
+    pub(super) fn record_pull_limit(&self, status: StatusCode, headers: &HeaderMap) {
+        let mut has_limit = self.has_pull_limit.lock().unwrap_or_else(PoisonError::into_inner);
+        if remaining(headers).is_some() || status == StatusCode::TOO_MANY_REQUESTS {
+            *has_limit = Some(true);
+        } else if status.is_success() {
+            has_limit.get_or_insert(false);
+        }
+    }
+
+    /// Returns whether the upstream has served a manifest, and has never shown a pull limit.
+    pub(super) fn has_unlimited_pulls(&self) -> bool {
+        *self.has_pull_limit.lock().unwrap_or_else(PoisonError::into_inner) == Some(false)
     }
 
     /// Reserves a slot for a request arriving at `now`, and returns the time at which it may be sent.

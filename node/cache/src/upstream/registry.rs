@@ -86,6 +86,11 @@ impl Registry {
         exhausted.map_err(|exhausted| self.unavailable(exhausted.why, exhausted.retry))
     }
 
+    /// Returns whether background requests have shown that fetching a manifest counts against no limit.
+    pub(super) fn has_unlimited_pulls(&self) -> bool {
+        self.limiter.has_unlimited_pulls()
+    }
+
     /// Sends a request and returns the response if its status is successful.
     pub(super) async fn get(&self, request: RegistryRequest<'_>) -> Result<RegistryResponse, UpstreamError> {
         let answer = self.exchange(request).await?;
@@ -231,6 +236,9 @@ impl Registry {
         self.limiter.record_response(class, response.status(), response.headers());
         if self.transport.settings.purpose == Purpose::Background {
             self.limiter.keep_reserve(response.headers());
+            if request.kind == RequestKind::Manifest {
+                self.limiter.record_pull_limit(response.status(), response.headers());
+            }
         }
         self.transport.meter.record_limits(&self.transport.host, response.headers());
         Ok(response)

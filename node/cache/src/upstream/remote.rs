@@ -84,6 +84,15 @@ impl Remote {
         self.found(self.registries.manifest_info(&self.name_of(repo)?, reference).await)
     }
 
+    /// Resolves a manifest that the caller expects to need. The result usually has the body, which saves a request.
+    pub async fn resolve_with_body(
+        &self,
+        repo: &RepoName,
+        reference: &Reference,
+    ) -> Result<Option<ManifestInfo>, UpstreamError> {
+        self.found(self.registries.manifest_info_with_body(&self.name_of(repo)?, reference).await)
+    }
+
     /// Fetches a manifest and checks its digest.
     pub async fn manifest(
         &self,

@@ -8,6 +8,7 @@ mod limits;
 mod lists;
 mod login;
 pub(super) mod loopback;
+mod manifest_with_body;
 mod proxied;
 mod redirected_registry;
 mod redirects;

@@ -114,7 +114,7 @@ impl<'a> Checker<'a> {
             None if self.repo.state(&Reference::Digest(digest))?.seen.is_some() => {
                 return Ok(Verdict(ChangedHere, format!("the manifest {digest} was deleted here")));
             }
-            None => match self.repo.source_manifest(&digest).await? {
+            None => match self.repo.source_manifest(&digest, None).await? {
                 Some(parsed) => {
                     (parsed, Verdict(Missing, format!("the manifest {digest} has not been copied")))
                 }
