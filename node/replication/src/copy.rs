@@ -30,6 +30,8 @@ struct Job<'a> {
     repo: &'a Repo,
     /// Whether the source overrides local changes.
     is_approved: bool,
+    /// Whether the item has failed before. HEAD may then be enough to reject it again.
+    is_retry: bool,
     /// The references that are handled or being handled.
     references: HashSet<Reference>,
     /// The manifests that are stored with all their parts.
@@ -41,7 +43,8 @@ struct Job<'a> {
 /// Handles the reference of a queue row, and removes the row.
 pub(crate) async fn handle(repo: &Repo, reference: &Reference, queued: &QueueRow) -> Result<(), CopyError> {
     let references = HashSet::from([reference.clone()]);
-    let mut job = Job { repo, is_approved: queued.is_approved, references, stored: HashSet::new(), bytes: 0 };
+    let (is_approved, is_retry) = (queued.is_approved, !queued.reason.is_empty());
+    let mut job = Job { repo, is_approved, is_retry, references, stored: HashSet::new(), bytes: 0 };
     job.reference(reference.clone(), Some(queued.revision), 0).await
 }
 
@@ -56,7 +59,7 @@ impl Job<'_> {
             // In this order, a response that arrives late cannot replace a newer copy.
             let local = self.repo.state(&reference)?;
             let is_new = local.target.is_none() && local.seen.is_none();
-            let found = self.repo.describe(&reference, is_new).await?;
+            let found = self.repo.describe(&reference, is_new && !self.is_retry).await?;
             let source = found.as_ref().map(|info| info.digest);
             let decision = match Decision::of(local, source) {
                 Decision::Keep | Decision::Conflict if self.is_approved && source.is_some() => Decision::Copy,

@@ -145,6 +145,16 @@ async fn a_new_image_needs_one_manifest_request_unless_the_source_limits_pulls()
         let counts = [requests("new"), requests(&image.digest.to_string())];
         ensure!(counts == [[0, 1], [0, 0]], "{counts:?}");
 
+        // The retries of an unsupported image cost no pulls.
+        let schema_1 = "application/vnd.docker.distribution.manifest.v1+prettyjws";
+        old.rule(Rule::new(Twist::Header("content-type", schema_1.into())).path("/manifests/legacy"));
+        old.add_manifest("app", Some("legacy"), r#"{"schemaVersion":1}"#.into());
+        site.pass().await?;
+        site.pass().await?;
+        site.says(0, "replication status", "it is a Docker schema 1 image").await?;
+        let [heads, gets] = requests("legacy");
+        ensure!(heads > 0 && gets == 1, "{heads} HEADs and {gets} GETs");
+
         // Another tag of a copied image now costs no pull.
         old.rule(Rule::new(Twist::Header("ratelimit-remaining", "90;w=21600".into())));
         old.add("app", "alias", &image);
