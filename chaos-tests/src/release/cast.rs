@@ -60,10 +60,15 @@ impl Cast {
         cast.sort_by_key(|(class, _)| order.iter().position(|other| other == class));
 
         let losses: Vec<usize> = (0..cast.len()).filter(|at| cast[*at].0.loses_disk()).collect();
-        // A damaged state may cost the disk long after it struck.
+        // Corrupt metadata or a corrupt log may cost the disk long after the fault, when the clients have started.
+        let delay = |at: usize| match cast[at].0 {
+            Class::DamagedState => 2,
+            Class::LogBitFlip => 1,
+            _ => 0,
+        };
         let early = match losses[..] {
-            [one, other] if cast[one].0 == Class::DamagedState => Some(other),
-            [one, other] => Some(if rng.random() { one } else { other }),
+            [one, other] if delay(one) == delay(other) => Some(if rng.random() { one } else { other }),
+            [one, other] => Some(std::cmp::min_by_key(one, other, |at| delay(*at))),
             _ => None,
         };
         let lost_early = early.map(|at| cast.remove(at));
@@ -98,6 +103,17 @@ mod tests {
             assert!(matches!(cast.early[..], [(Class::Remove, _)]), "{cast:?}");
             let on_doomed = cast.later.iter().filter(|(_, node)| cast.doomed.contains(node));
             assert_eq!(on_doomed.map(|(class, _)| *class).collect::<Vec<_>>(), [Class::DamagedState]);
+        }
+    }
+
+    #[test]
+    fn the_disk_that_is_lost_before_clients_push_is_not_that_of_a_corrupt_log() {
+        let nodes = Nodes { members: &[0, 1, 2, 3, 4], old: None, spare: Some(5) };
+        for other in [Class::EmptiedDisk, Class::Remove] {
+            for seed in 0..50 {
+                let cast = Cast::of(&[Class::LogBitFlip, other], nodes, &mut StdRng::seed_from_u64(seed));
+                assert!(matches!(cast.early[..], [(class, _)] if class == other), "{cast:?}");
+            }
         }
     }
 }

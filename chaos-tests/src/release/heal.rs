@@ -1,7 +1,7 @@
 //! What a supervisor and an operator do once all faults are lifted, and no more than that.
 //!
 //! A member that does not run is started. A node that has left is emptied, and a spare one joins while there are fewer
-//! than five. The cluster must then settle by itself.
+//! than five. A scrub that was aborted by injected read errors is repeated. The cluster must then settle by itself.
 
 use std::time::{Duration, Instant};
 
@@ -28,9 +28,9 @@ pub(super) async fn settle(site: &mut Site) -> Result<Value> {
         let why = match step(site, &leaving, &mut starts, turn).await {
             Ok(status) => {
                 site.members = site.members_of(&status)?;
-                site.machines
-                    .iter_mut()
-                    .for_each(|machine| (machine.may_end, machine.is_leaving) = (false, false));
+                for machine in &mut site.machines {
+                    (machine.may_end, machine.is_leaving, machine.had_read_errors) = (false, false, false);
+                }
                 return Ok(status);
             }
             Err(why) => why,
@@ -83,6 +83,13 @@ async fn step(site: &mut Site, leaving: &[usize], starts: &mut [usize], turn: us
     if format!("{health}{status}").contains(PREVIOUS_METADATA) {
         for node in members.keys() {
             let _ = std::fs::remove_dir_all(site.node(*node).data_dir.join(PREVIOUS_METADATA));
+        }
+    }
+    for node in members.keys().filter(|node| site.machines[**node].had_read_errors) {
+        let aborted = format!("{} aborted its last scrub", site.name(*node));
+        if health.to_string().contains(&aborted) {
+            eprintln!("  {aborted}, so trow scrub runs again");
+            site.try_command(*node, &["scrub"]).await?;
         }
     }
     // Copies that are too many may take a minute to go, and no promise rests on that. The end of a run waits for them.

@@ -45,6 +45,8 @@ pub(super) struct Machine {
     pub filler: Option<Class>,
     /// Bits of its log were flipped in this round.
     pub corrupt_log: Option<CorruptLog>,
+    /// Its blob reads failed in this round, which may have aborted a scrub.
+    pub had_read_errors: bool,
     /// A fault may end the process that runs now.
     pub may_end: bool,
     /// It is drained or removed, and ends when it has left.

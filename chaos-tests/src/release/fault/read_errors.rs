@@ -16,6 +16,7 @@ impl Strike<'_> {
     /// Only layers that no client reads are affected, so a failed read of one that was not pulled here is the scrub's.
     pub(super) async fn fail_reads(&mut self) -> Result<Struck> {
         let trace = self.trace("unreadable");
+        self.site.machines[self.node].had_read_errors = true;
         let (site, node) = (&*self.site, &self.site.cluster.nodes[self.node]);
         let machine = &site.machines[self.node];
         let mut layers = until("the node has three layers", PATIENCE, async || {
@@ -58,9 +59,10 @@ impl Strike<'_> {
                 let _ = site.try_command(self.node, &["scrub"]).await;
             }
         };
+        // The command joins a pass that is running. On a full disk, that pass first waits a minute for repairs.
         let scrubbed = tokio::select! {
             never = scrubs => never,
-            scrubbed = until("a read fails during a scrub", EFFECT, async || {
+            scrubbed = until("a read fails during a scrub", PATIENCE, async || {
                 ensure!(has_failed(others), "it has read none of {} files", others.len());
                 Ok(())
             }) => scrubbed,

@@ -91,6 +91,7 @@ impl Site {
                 is_off: false,
                 filler: None,
                 corrupt_log: None,
+                had_read_errors: false,
                 may_end: false,
                 pid: None,
                 is_leaving: false,
