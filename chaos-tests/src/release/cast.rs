@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn the_disk_that_is_lost_before_clients_push_is_not_that_of_a_corrupt_log() {
+    fn an_emptied_or_removed_member_is_lost_before_a_member_with_a_corrupt_log() {
         let nodes = Nodes { members: &[0, 1, 2, 3, 4], old: None, spare: Some(5) };
         for other in [Class::EmptiedDisk, Class::Remove] {
             for seed in 0..50 {

@@ -108,7 +108,8 @@ impl Repo {
     ) -> Result<Option<ManifestInfo>, CopyError> {
         let found = match needs_body {
             true => self.remote()?.resolve_with_body(&self.source, reference).await?,
-            false => self.remote()?.resolve(&self.source, reference).await?,
+            // A body from this request may not have been checked against a digest.
+            false => self.remote()?.resolve(&self.source, reference).await?.map(ManifestInfo::without_body),
         };
         match found {
             Some(ManifestInfo { media_type, .. })

@@ -166,3 +166,25 @@ async fn a_new_image_needs_one_manifest_request_unless_the_source_limits_pulls()
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_manifest_without_a_digest_header_is_tagged_only_if_the_source_serves_it_by_digest() {
+    scenario("replication-no-digest-header", LIMIT, async {
+        let (old, site) = with_mock(1).await?;
+        old.rule(Rule::new(Twist::Without("docker-content-digest")));
+        let current = add(&old, "app", "moving");
+        site.set_rule("mode: copy").await?;
+        site.until_idle().await?;
+        // Like a body that was altered in transit, these have digests that the source does not know.
+        for tag in ["moving", "new"] {
+            let path = format!("/manifests/{}", add(&old, "app", tag).digest);
+            old.rule(Rule::new(Twist::Answer(404)).path(path));
+        }
+        site.pass().await?;
+        site.pulls("app", "moving", &current).await?;
+        site.lacks("app", "new").await?;
+        site.says(0, "replication status", "the source lacks the manifest").await?;
+        site.done()
+    })
+    .await;
+}

@@ -45,6 +45,14 @@ pub struct Manifest {
     pub bytes: Bytes,
 }
 
+impl ManifestInfo {
+    /// Drops the body, so that it must be fetched by digest. That confirms a digest that was computed from the body.
+    #[must_use]
+    pub fn without_body(self) -> ManifestInfo {
+        ManifestInfo { bytes: None, ..self }
+    }
+}
+
 impl From<Manifest> for ManifestInfo {
     fn from(manifest: Manifest) -> ManifestInfo {
         let Manifest { digest, media_type, bytes } = manifest;
@@ -83,31 +91,28 @@ pub(super) async fn describe(
     }
 }
 
-/// Like [`describe`], but starts with GET unless that may count against a pull limit. HEAD still decides if the GET
-/// returns no manifest that can be checked against a digest.
+/// Like [`describe`], but starts with GET unless that may count against a pull limit. The result has the body only if
+/// it matches a digest from the request or the response headers.
 pub(super) async fn describe_with_body(
     registry: &Registry,
     name: &UpstreamName,
     reference: &Reference,
 ) -> Result<ManifestInfo, UpstreamError> {
-    if !registry.has_unlimited_pulls() {
-        return describe(registry, name, reference).await;
+    if registry.has_unlimited_pulls() {
+        let get = async {
+            let answer = registry.get(request(Method::GET, name, reference)).await?;
+            let is_checked = matches!(reference, Reference::Digest(_))
+                || header_digest(registry, answer.response.headers())?.is_some();
+            let info = ManifestInfo::from(read(registry, reference, answer).await?);
+            Ok(if is_checked { info } else { info.without_body() })
+        };
+        match get.await {
+            // HEAD can still identify a signed schema 1 manifest, whose digest excludes its signatures.
+            Err(UpstreamError::Bad(_) | UpstreamError::NotFound) => {}
+            result => return result,
+        }
     }
-    let get = async {
-        let answer = registry.get(request(Method::GET, name, reference)).await?;
-        let is_checked = matches!(reference, Reference::Digest(_))
-            || header_digest(registry, answer.response.headers())?.is_some();
-        Ok((read(registry, reference, answer).await?, is_checked))
-    };
-    let unchecked = match get.await {
-        Ok((manifest, true)) => return Ok(manifest.into()),
-        Ok((manifest, false)) => Some(manifest),
-        // A signed schema 1 manifest ends up here too, because its digest is not that of its body.
-        Err(UpstreamError::Bad(_) | UpstreamError::NotFound) => None,
-        Err(other) => return Err(other),
-    };
-    let info = describe(registry, name, reference).await?;
-    Ok(unchecked.filter(|manifest| manifest.digest == info.digest).map_or(info, ManifestInfo::from))
+    describe(registry, name, reference).await.map(ManifestInfo::without_body)
 }
 
 pub(super) async fn fetch(

@@ -51,16 +51,11 @@ async fn no_pull_is_spent_on_resolving_once_any_response_has_announced_a_limit()
 }
 
 #[tokio::test]
-async fn a_body_without_a_digest_is_used_only_if_head_confirms_it() {
-    for (sent, expected) in [(BODY, Some(BODY.as_bytes())), (OTHER_BODY, None)] {
-        let (last, methods) = resolve(2, move |seen| match seen.method {
-            Method::GET => with(200, &[("content-type", MANIFEST)], sent),
-            _ => manifest(BODY),
-        })
-        .await;
+async fn a_body_without_a_digest_header_is_never_returned() {
+    for tags in [1, 2] {
+        let (last, _) = resolve(tags, |_| with(200, &[("content-type", MANIFEST)], BODY)).await;
         let info = last.unwrap();
-        assert_eq!(methods, ["HEAD", "GET", "HEAD"]);
-        assert_eq!((info.digest, info.bytes.as_deref()), (Digest::sha256(BODY.as_bytes()), expected));
+        assert_eq!((info.digest, info.bytes), (Digest::sha256(BODY.as_bytes()), None), "{tags}");
     }
 }
 
