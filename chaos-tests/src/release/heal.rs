@@ -13,6 +13,8 @@ use super::site::{FOUNDERS, Site};
 
 /// A node is started so often at most.
 const STARTS: usize = 3;
+/// The maximum number of repeated scrubs. The first may join a pass that has already had read errors.
+const SCRUBS: usize = 3;
 /// Where a node keeps the metadata of a cluster that was replaced.
 const PREVIOUS_METADATA: &str = "raft.before";
 
@@ -24,8 +26,9 @@ pub(super) async fn settle(site: &mut Site) -> Result<Value> {
     let leaving: Vec<usize> =
         (0..site.machines.len()).filter(|node| site.machines[*node].is_leaving).collect();
     let (end, mut starts) = (Instant::now() + PATIENCE, vec![0; site.machines.len()]);
+    let mut scrubs = 0;
     for turn in 0.. {
-        let why = match step(site, &leaving, &mut starts, turn).await {
+        let why = match step(site, &leaving, &mut starts, &mut scrubs, turn).await {
             Ok(status) => {
                 site.members = site.members_of(&status)?;
                 for machine in &mut site.machines {
@@ -45,7 +48,13 @@ pub(super) async fn settle(site: &mut Site) -> Result<Value> {
     unreachable!("the time is up before")
 }
 
-async fn step(site: &mut Site, leaving: &[usize], starts: &mut [usize], turn: usize) -> Result<Value> {
+async fn step(
+    site: &mut Site,
+    leaving: &[usize],
+    starts: &mut [usize],
+    scrubs: &mut usize,
+    turn: usize,
+) -> Result<Value> {
     let mut start = |site: &mut Site, node: usize| {
         if site.runs(node) || starts[node] == STARTS {
             return Ok(());
@@ -85,12 +94,12 @@ async fn step(site: &mut Site, leaving: &[usize], starts: &mut [usize], turn: us
             let _ = std::fs::remove_dir_all(site.node(*node).data_dir.join(PREVIOUS_METADATA));
         }
     }
-    for node in members.keys().filter(|node| site.machines[**node].had_read_errors) {
-        let aborted = format!("{} aborted its last scrub", site.name(*node));
-        if health.to_string().contains(&aborted) {
-            eprintln!("  {aborted}, so trow scrub runs again");
-            site.try_command(*node, &["scrub"]).await?;
-        }
+    let faulty = members.keys().filter(|node| site.machines[**node].had_read_errors);
+    let faulty: Vec<String> = faulty.map(|node| site.name(*node)).collect();
+    if *scrubs < SCRUBS && needs_scrub(&status, &faulty) {
+        eprintln!("  read errors aborted a scrub, so trow scrub runs again");
+        *scrubs += 1;
+        site.try_command(asked, &["scrub"]).await?;
     }
     // Copies that are too many may take a minute to go, and no promise rests on that. The end of a run waits for them.
     let only_surplus = reports_surplus(&health)
@@ -107,7 +116,41 @@ async fn step(site: &mut Site, leaving: &[usize], starts: &mut [usize], turn: us
     Ok(status)
 }
 
+/// Whether a scrub was aborted, but only on the `faulty` nodes. `trow scrub` runs on every member, so it would also
+/// clear an abort that no fault explains.
+fn needs_scrub(status: &Value, faulty: &[String]) -> bool {
+    let has_aborted = |member: &&Value| {
+        member["problems"].as_array().into_iter().flatten().any(|problem| problem["kind"] == "scrub_aborted")
+    };
+    let aborted: Vec<&Value> =
+        status["members"].as_array().into_iter().flatten().filter(has_aborted).collect();
+    !aborted.is_empty() && aborted.iter().all(|member| faulty.iter().any(|name| member["name"] == *name))
+}
+
 /// Whether a health response reports misplaced replicas, in the wording of this version or the previous one.
 pub(super) fn reports_surplus(health: &serde_json::Value) -> bool {
     ["misplaced on", "belong on"].iter().any(|words| health.to_string().contains(words))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_scrub_is_repeated_only_if_injected_errors_explain_every_abort() {
+        let status = |aborted: &[&str]| {
+            let member = |name: &str| {
+                let kind = if aborted.contains(&name) { "scrub_aborted" } else { "deletion_failed" };
+                json!({"name": name, "problems": [{"kind": kind}]})
+            };
+            json!({"members": [member("n1"), member("n2")]})
+        };
+        let faulty = ["n1".to_owned()];
+        assert!(needs_scrub(&status(&["n1"]), &faulty));
+        for aborted in [&[][..], &["n2"], &["n1", "n2"]] {
+            assert!(!needs_scrub(&status(aborted), &faulty), "{aborted:?}");
+        }
+    }
 }
