@@ -6,7 +6,8 @@
 //! the target, and it stands for election only once its own log does.
 //!
 //! A node that may have lost its vote too rejects entries until it has adopted the highest vote of the others. It could
-//! otherwise acknowledge a leader that its own forgotten vote has deposed.
+//! otherwise acknowledge a leader that its own forgotten vote has deposed. Its list of voters may be outdated until then, so
+//! it learns the leader from the rejected requests, and lets that leader confirm itself with a quorum of the current voters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -20,6 +21,7 @@ use trow_raft_types::NodeId;
 use super::{Components, Metadata};
 use crate::log_store::Loss;
 use crate::network::{client, vote_reply_from, vote_request_to};
+use crate::proto::raft as pb;
 use crate::types::{LogId, TypeConfig, Vote};
 
 /// The interval between queries to the voters.
@@ -54,6 +56,8 @@ struct Inner {
     loss: Option<Loss>,
     target: Option<Target>,
     problem: Option<LogProblem>,
+    /// The last node whose entries or snapshot were rejected because the vote is not restored yet.
+    rejected_leader: Option<NodeId>,
 }
 
 /// The log position that covers everything this node may have lost.
@@ -65,7 +69,7 @@ type Responses = BTreeMap<NodeId, VoteResponse<TypeConfig>>;
 impl Abstention {
     pub(super) fn new(loss: Option<Loss>) -> Abstention {
         let problem = loss.map(|_| LogProblem::Abstaining { waits_for: Vec::new() });
-        Abstention(Mutex::new(Inner { loss, target: None, problem }))
+        Abstention(Mutex::new(Inner { loss, problem, ..Inner::default() }))
     }
 
     pub(super) fn is_abstaining(&self) -> bool {
@@ -73,8 +77,14 @@ impl Abstention {
     }
 
     /// Returns whether this node's vote is intact or restored, so that it may accept entries and snapshots.
-    pub(super) fn knows_vote(&self) -> bool {
-        self.lock().loss != Some(Loss::EntriesAndVote)
+    /// Otherwise, records `leader` to be queried.
+    pub(super) fn may_follow(&self, leader: NodeId) -> bool {
+        let mut inner = self.lock();
+        let knows_vote = inner.loss != Some(Loss::EntriesAndVote);
+        if !knows_vote {
+            inner.rejected_leader = Some(leader);
+        }
+        knows_vote
     }
 
     /// Returns whether this node may vote for a candidate whose log ends at `last`.
@@ -126,8 +136,10 @@ pub(super) async fn run(metadata: Metadata) {
     tracing::warn!(last_entry = kept, "the end of the log is unreadable, abstaining from elections");
     let (target, is_only_voter) = loop {
         let voters = node.status.voters();
-        let responses = node.query(&voters).await;
-        if let Some(target) = target(node.settings.id, &voters, node.log.vote(), loss, &responses)
+        // The confirmation comes first, so that the leader's response covers everything committed before it.
+        let confirmed = node.confirmed_leader().await;
+        let responses = node.query(&voters.iter().copied().chain(confirmed).collect()).await;
+        if let Some(target) = target(node.settings.id, &voters, node.log.vote(), loss, confirmed, &responses)
             && (loss == Loss::Entries || node.adopt_highest_vote(&responses).await)
         {
             break (target, voters.len() == 1 && voters.contains(&node.settings.id));
@@ -138,7 +150,8 @@ pub(super) async fn run(metadata: Metadata) {
         sleep(POLL_INTERVAL).await;
     };
     let problem = Some(LogProblem::Abstaining { waits_for: Vec::new() });
-    *node.abstention.lock() = Inner { loss: Some(Loss::Entries), target: Some(target), problem };
+    *node.abstention.lock() =
+        Inner { loss: Some(Loss::Entries), target: Some(target), problem, rejected_leader: None };
     while node.log.last() < target.0 {
         sleep(POLL_INTERVAL).await;
     }
@@ -155,12 +168,14 @@ pub(super) async fn run(metadata: Metadata) {
     node.raft.runtime_config().elect(true);
 }
 
-/// Derives the target from the other voters' `responses`, or returns `None` if they are insufficient.
+/// Derives the target from the `responses` of the other voters and the `confirmed` leader, or returns `None` if they are
+/// insufficient.
 fn target(
     me: NodeId,
     voters: &BTreeSet<NodeId>,
     own_vote: Option<Vote>,
     loss: Loss,
+    confirmed: Option<NodeId>,
     responses: &Responses,
 ) -> Option<Target> {
     if voters.iter().all(|voter| *voter == me || responses.contains_key(voter)) {
@@ -169,15 +184,23 @@ fn target(
     // A restarted leader reports its vote as uncommitted, so this leader still has every entry that it sent.
     let leads = |node: &NodeId, vote: &Vote| vote.committed && vote.leader_id.node_id == node.0;
     let leaders = responses.iter().filter(|(node, response)| leads(node, &response.vote));
-    let leader = leaders.map(|(_, response)| response).max_by_key(|response| response.vote.leader_id)?;
-    let is_current = |vote: &Vote| vote.leader_id <= leader.vote.leader_id;
-    let has_majority =
-        || responses.values().filter(|other| is_current(&other.vote)).count() > voters.len() / 2;
-    let is_recent = own_vote.as_ref().is_none_or(is_current) && (loss == Loss::Entries || has_majority());
+    let (id, leader) = leaders.max_by_key(|(_, response)| response.vote.leader_id)?;
+    let is_recent = own_vote.is_none_or(|vote| vote.leader_id <= leader.vote.leader_id)
+        && (loss == Loss::Entries || confirmed == Some(*id));
     is_recent.then_some(Target(leader.last_log_id))
 }
 
 impl Components {
+    /// Returns the rejected leader if a quorum confirms it. That quorum excludes this node, which rejects heartbeats too.
+    async fn confirmed_leader(&self) -> Option<NodeId> {
+        let leader = self.abstention.lock().rejected_leader?;
+        // A vote in the request would count as this node's confirmation.
+        let request = pb::ReadIndexRequest { vote: None };
+        let call = async { client(&self.settings.connect, leader).await?.read_index(request).await };
+        let result = timeout(QUERY_TIMEOUT, call).await.ok()?.ok()?.into_inner().result?;
+        matches!(result, pb::read_index_reply::Result::Index(_)).then_some(leader)
+    }
+
     /// Returns the vote and last log ID of each other voter that responds. Uses a Pre-Vote, which returns both
     /// and has no side effects.
     async fn query(&self, voters: &BTreeSet<NodeId>) -> Responses {
@@ -213,7 +236,6 @@ impl Components {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::raft as pb;
     use crate::wire;
 
     fn entry(index: u64) -> Option<LogId> {
@@ -222,12 +244,21 @@ mod tests {
 
     /// Node 1 has voted for node 2 in term 2. Each response is a node, the term in which it follows node 2, and its last index.
     fn target_of(voters: u64, loss: Loss, responses: &[(u64, u64, u64)]) -> Option<Target> {
+        target_with(voters, loss, None, responses)
+    }
+
+    fn target_with(
+        voters: u64,
+        loss: Loss,
+        confirmed: Option<u64>,
+        responses: &[(u64, u64, u64)],
+    ) -> Option<Target> {
         let response = |&(node, term, last): &(u64, u64, u64)| {
             (NodeId(node), VoteResponse::new(Vote::new_committed(term, 2), entry(last), false))
         };
         let (voters, responses) =
             ((1..=voters).map(NodeId).collect(), responses.iter().map(response).collect());
-        target(NodeId(1), &voters, Some(Vote::new_committed(2, 2)), loss, &responses)
+        target(NodeId(1), &voters, Some(Vote::new_committed(2, 2)), loss, confirmed.map(NodeId), &responses)
     }
 
     #[test]
@@ -244,9 +275,11 @@ mod tests {
     }
 
     #[test]
-    fn without_its_own_vote_a_node_needs_a_majority_that_confirms_the_leader() {
-        assert_eq!(target_of(5, Loss::EntriesAndVote, &[(2, 2, 9), (3, 2, 8)]), None);
-        let majority = [(2, 2, 9), (3, 2, 8), (4, 2, 8)];
-        assert_eq!(target_of(5, Loss::EntriesAndVote, &majority), Some(Target(entry(9))));
+    fn without_its_own_vote_a_node_needs_a_leader_that_a_quorum_has_confirmed() {
+        let responses = [(2, 2, 9), (3, 2, 8)];
+        let target = |confirmed| target_with(5, Loss::EntriesAndVote, confirmed, &responses);
+        assert_eq!(target(None), None);
+        assert_eq!(target(Some(3)), None);
+        assert_eq!(target(Some(2)), Some(Target(entry(9))));
     }
 }

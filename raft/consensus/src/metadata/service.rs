@@ -92,8 +92,8 @@ impl Service {
         Ok(pb::VoteReply { granted: reply.granted && may_grant, ..reply })
     }
 
-    fn require_known_vote(&self) -> Result<(), Status> {
-        match self.abstention.knows_vote() {
+    fn require_known_vote(&self, leader: NodeId) -> Result<(), Status> {
+        match self.abstention.may_follow(leader) {
             true => Ok(()),
             false => Err(Status::unavailable("the log was rebuilt, and its vote is not restored yet")),
         }
@@ -128,7 +128,7 @@ impl Raft for Service {
             judged => (judged.map_err(|error| self.validator.reject_invalid(peer, &error))?, true),
         };
         self.validator.check_vote(peer, &rpc.vote)?;
-        self.require_known_vote()?;
+        self.require_known_vote(peer)?;
         let (prev, abstains) = (rpc.prev_log_id, self.abstention.is_abstaining());
         let _installing = self.installer.installing.restrict(&mut rpc).await?;
         let rpc = match self.status.committed_under(&rpc.vote) {
@@ -180,7 +180,7 @@ impl Raft for Service {
         request: Request<Streaming<pb::SnapshotPart>>,
     ) -> Result<Response<pb::SnapshotReply>, Status> {
         let peer = self.validator.authorize_peer(&request)?;
-        self.require_known_vote()?;
+        self.require_known_vote(peer)?;
         Ok(Response::new(self.snapshots.receive(peer, request.into_inner()).await?))
     }
 
