@@ -1,7 +1,7 @@
 //! What a supervisor and an operator do once all faults are lifted, and no more than that.
 //!
 //! A member that does not run is started. A node that has left is emptied, and a spare one joins while there are fewer
-//! than five. A scrub that was aborted by injected read errors is repeated. The cluster must then settle by itself.
+//! than five. A scrub that was aborted by injected read errors is repeated. The cluster must then settle automatically.
 
 use std::time::{Duration, Instant};
 
