@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares a `copy` rule with `crane copy`, from Distribution to a new cluster of three nodes.
 
-    chaos-tests/replication_bench.py target/release/trow
+    chaos-tests/bench/replication_bench.py target/release/trow
 
 crane copies several repositories at a time. Each run ends when the cluster has created all replicas.
 """

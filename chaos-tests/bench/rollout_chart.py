@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Draws the throughput of a pushed layer against the number of nodes, from the output of `rollout_bench.py --json`.
 
-    python3 chaos-tests/rollout_chart.py rollout.json > docs/reference/rollout-throughput.svg
+    python3 chaos-tests/bench/rollout_chart.py rollout.json > docs/reference/rollout-throughput.svg
 """
 
 import argparse

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures how three nodes behave while a registry grows to a million manifests, and how fast it serves them.
 
-    python3 chaos-tests/scale_bench.py target/release/trow
+    python3 chaos-tests/bench/scale_bench.py target/release/trow
 
 First, `trow bench fill` pushes the manifests. Meanwhile, probes send one request at a time to each node. For every
 100,000 manifests, the script prints the push rate and the slowest response of each probe:

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures how long crane takes to push and pull an image, with Trow and with other registries in the same run.
 
-    python3 chaos-tests/client_bench.py target/release/trow --zot /path/to/zot --distribution /path/to/registry
+    python3 chaos-tests/bench/client_bench.py target/release/trow --zot /path/to/zot --distribution /path/to/registry
 
 The image has 12 layers and 190 MiB of random data, which is new in each round. Its files are in /dev/shm, so that only
 the registries use the disk. The registries take turns, in a random order in each round. After each

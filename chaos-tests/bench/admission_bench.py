@@ -25,7 +25,7 @@ WORKERS, ROUNDS, SECONDS = 4, 5, 3
 RATE = 2000
 
 def review(image: str) -> bytes:
-    r = json.load(open(HERE + '/../api/admission/tests/http/reviews/pod-create.json'))
+    r = json.load(open(HERE + '/../../api/admission/tests/http/reviews/pod-create.json'))
     pod = r['request']['object']
     pod['spec']['containers'][0]['image'] = image
     pod['metadata']['annotations']['example.com/filler'] = ''

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """How much slower pulls and pushes through two nodes are while the disk of the third is slow, or stalls.
 
-    unshare --mount chaos-tests/slow_disk_bench.py target/release/trow
+    unshare --mount chaos-tests/bench/slow_disk_bench.py target/release/trow
 
 Starts three nodes on loopback, each on an ext4 disk in a file, and runs the same load before, during and after each fault.
 The time until a fault is noticed is part of it. Takes root, and the blkio controller of cgroup v1.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """How much slower pulls and pushes are while half of a store is reclaimed.
 
-    chaos-tests/reclaim_bench.py target/release/trow --blobs 100000
+    chaos-tests/bench/reclaim_bench.py target/release/trow --blobs 100000
 
 Starts three nodes on loopback, fills them, and runs the same load before, during and after the reclaim.
 """

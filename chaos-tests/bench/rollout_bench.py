@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Benchmarks a rollout: many clients pull the same image at once, and each node's network link is the limit.
 
-    python3 chaos-tests/rollout_bench.py target/release/trow --nodes 3,9 --cap 25 --only pushed,cached
+    python3 chaos-tests/bench/rollout_bench.py target/release/trow --nodes 3,9 --cap 25 --only pushed,cached
 
 Requires root, tc, nft and docker-registry. Runs in a private network namespace, where each node's outgoing traffic is
 capped (see capped_cluster.py). Incoming traffic, the clients and the upstream registry are not capped.

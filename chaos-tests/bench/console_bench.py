@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """How long the console's pages about images take in a large registry.
 
-    chaos-tests/console_bench.py target/release/trow --manifests 100000 --repositories 1
-    chaos-tests/console_bench.py target/release/trow --manifests 1000000 --repositories 1000
+    chaos-tests/bench/console_bench.py target/release/trow --manifests 100000 --repositories 1
+    chaos-tests/bench/console_bench.py target/release/trow --manifests 1000000 --repositories 1000
 
 Starts nodes on loopback and fills them with `trow bench fill`. With --data-dir, the next run finds them filled.
 """
