@@ -2,7 +2,7 @@
 #
 #   docker build -f node/image/Dockerfile -t trow:local .
 #
-# It is for machines like the one that builds it. `.ci/release` makes one for amd64 and arm64.
+# It is for machines like the one that builds it. `.ci/package` makes one for amd64 and arm64.
 
 # Debian 12, whose C library finds names by /etc/hosts and DNS without further files.
 ARG RUST=docker.io/library/rust:1.95.0-slim-bookworm
