@@ -10,11 +10,20 @@ nsenter --net=/proc/1/ns/net ip link set "$name" master eth0 up
 ip route add 10.96.0.0/16 dev eth0 # services: kube-proxy changes the address once there is a way
 sysctl -qw net.ipv4.ip_forward=1
 
+cgroup_version=1; [ ! -e /sys/fs/cgroup/cgroup.controllers ] || cgroup_version=2
 umount -lR /sys; mount -t sysfs sysfs /sys
-mount -t tmpfs tmpfs /sys/fs/cgroup
-sed -n 's/.*:\([a-z]\+\):.*/\1/p' /proc/self/cgroup | while read -r c; do
-	mkdir "/sys/fs/cgroup/$c"; mount -t cgroup -o "$c" "$c" "/sys/fs/cgroup/$c"
-done
+if [ "$cgroup_version" = 2 ]; then
+	# In this cgroup namespace, the machine's cgroup is the root. It must be empty to delegate its controllers to the Pods.
+	mount -t cgroup2 cgroup2 /sys/fs/cgroup
+	mkdir /sys/fs/cgroup/system; echo $$ > /sys/fs/cgroup/system/cgroup.procs
+	read -ra controllers < /sys/fs/cgroup/cgroup.controllers
+	echo "${controllers[@]/#/+}" > /sys/fs/cgroup/cgroup.subtree_control
+else
+	mount -t tmpfs tmpfs /sys/fs/cgroup
+	sed -n 's/.*:\([a-z]\+\):.*/\1/p' /proc/self/cgroup | while read -r c; do
+		mkdir "/sys/fs/cgroup/$c"; mount -t cgroup -o "$c" "$c" "/sys/fs/cgroup/$c"
+	done
+fi
 # The kubelet wants three of these kernel settings, and would change them for everybody: let it find them. By the fourth it
 # knows one start of the machine from the next.
 for s in vm/overcommit_memory=1 kernel/panic=10 kernel/panic_on_oops=1 "kernel/random/boot_id=$(cat /proc/sys/kernel/random/uuid)"; do

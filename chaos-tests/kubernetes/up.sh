@@ -2,7 +2,7 @@
 # up.sh [MACHINES] [CLUSTER] [BIN]: starts a cluster of so many machines (default 1, at most 9), or adds those that it lacks, and
 # returns when they are ready. All that it writes lies in the folder CLUSTER (default /tmp/k8s-node; not below /etc, /run or /var);
 # BIN is build.sh's folder (default /tmp/k8s-bin).
-# The cluster has its own network, processes, mounts and cgroups: it changes nothing outside, and reaches nothing outside.
+# The cluster has its own network, processes, mounts and cgroups, and reaches nothing outside. README.md lists the host requirements.
 # CLUSTER/in COMMAND... runs a command beside the machines, CLUSTER/node-1/in COMMAND... on one: CLUSTER/in kubectl get pods -A
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd); machines=${1:-1}
