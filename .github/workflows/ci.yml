@@ -13,12 +13,42 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  test:
+  default:
+    name: Lints and default suite
+    runs-on: ubuntu-24.04
+    timeout-minutes: 100
+    env:
+      RUSTUP_TOOLCHAIN: 1.95.0
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+      - run: .ci/run default
+      - name: Show the disk usage
+        if: always()
+        run: df -h
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: logs-default
+          path: target/ci
+
+  system:
+    name: System suite
     runs-on: ubuntu-24.04
     container:
-      image: rust:1-bookworm
-      # The tests mount loop devices, and start containers and Kubernetes.
-      options: --privileged --init
+      image: rust:1.95.0-bookworm
+      # The tests mount loop devices, and start containers and Kubernetes. The root of a private cgroup namespace
+      # contains the job's processes, so it could not delegate controllers to the Kubernetes nodes.
+      options: --privileged --init --cgroupns=host
+      volumes:
+        # The tests create overlays here, which cannot be on the container's own overlayfs.
+        - /tmp
+        - /lib/modules:/lib/modules:ro
     timeout-minutes: 100
     steps:
       - uses: actions/checkout@v5
@@ -31,11 +61,28 @@ jobs:
           go-version: "1.26"
           check-latest: true
           cache: false
+      # For MinIO and Garage, and for prebuilt Kubernetes, Helm, cosign and nextest.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: rustup component add clippy rustfmt
-      - run: .ci/run
+      # A container's /dev does not get the devices that the kernel adds later.
+      - name: Create the loop device files
+        run: |
+          for minor in $(seq 0 63); do
+            [ -e "/dev/loop$minor" ] || mknod -m 660 "/dev/loop$minor" b 7 "$minor"
+          done
+      - name: Load the bridge filter for Kubernetes
+        run: |
+          apt-get update
+          apt-get install -y --no-install-recommends kmod
+          modprobe br_netfilter
+      - run: .ci/run system
+      - name: Show the disk usage
+        if: always()
+        run: df -h
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
-          name: logs
+          name: logs-system
           path: target/ci
