@@ -61,8 +61,8 @@ pub fn previous() -> Option<PathBuf> {
 
 fn build_from_history(name: &str) -> Option<PathBuf> {
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..");
-    let status =
-        as_typed(Command::new(root.join(".ci/released"))).arg(name).status().expect(".ci/released runs");
+    let script = root.join(".ci/build-previous");
+    let status = as_typed(Command::new(script)).arg(name).status().expect(".ci/build-previous runs");
     if status.code() == Some(3) {
         crate::require::not_run(&format!("the commit of the {name} version is not in this clone"));
         return None;

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, bail};
 use crate::suite::Suite;
 use crate::workspace;
 
-/// The exit code of `.ci/released` in a shallow clone. The tests then report that they were skipped.
+/// The exit code of `.ci/build-previous` in a shallow clone. The tests then report that they were skipped.
 const COMMIT_MISSING: u8 = 3;
 
 /// Builds the binary for `variable` unless the user has set it, and passes its path to the tests.
@@ -49,7 +49,7 @@ fn build(options: &[&str], binary: &str) -> Result<PathBuf> {
 fn build_from_history(version: &str) -> Result<Option<PathBuf>> {
     let target_dir = workspace::target_dir()?;
     match workspace::exit_code(
-        workspace::script("released").arg(version).env("CARGO_TARGET_DIR", &target_dir),
+        workspace::script("build-previous").arg(version).env("CARGO_TARGET_DIR", &target_dir),
     )? {
         0 => Ok(Some(target_dir.join(version).join("trow"))),
         COMMIT_MISSING => Ok(None),

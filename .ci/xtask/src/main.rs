@@ -67,7 +67,7 @@ fn main() -> ExitCode {
             return usage_error("`generate` takes no arguments, `screenshot` or `fixture NAME`");
         }
         ("package", _) => {
-            workspace::exit_code(workspace::script("release").args(arguments)).map(ExitCode::from)
+            workspace::exit_code(workspace::script("package").args(arguments)).map(ExitCode::from)
         }
         ("provide", [variable]) => binaries::provide(&variable.to_string_lossy()).map(|()| ExitCode::SUCCESS),
         _ => return usage_error(&format!("unknown task `{task}`")),

@@ -80,7 +80,7 @@ impl fmt::Display for Report {
             tests.iter().try_for_each(|test| writeln!(f, "{label} {test}"))?;
         }
         if self.has_skipped() {
-            writeln!(f, "Skipped tests need root, or tools that `cargo xtask setup` installs.")?;
+            writeln!(f, "Skipped tests need root, a kernel feature, or tools from `cargo xtask setup`.")?;
         }
         write!(
             f,

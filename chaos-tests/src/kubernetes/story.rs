@@ -57,6 +57,9 @@ fn can_run() -> bool {
         require::not_run("starting machines takes root");
         return false;
     }
+    if !require::kubernetes_host() {
+        return false;
+    }
     if !programs().join("built").is_file() {
         require::not_run("Kubernetes is not installed");
         return false;

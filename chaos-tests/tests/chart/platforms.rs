@@ -156,7 +156,7 @@ fn only_the_default_image_names_another_project_and_it_gets_a_warning() {
     assert!(install("replicas=3").contains("different project"));
     let own = install("image.repository=registry.test/trow,metrics.rules=true");
     assert!(!own.contains("different project") && !own.contains("trow-registry"));
-    for file in ["Chart.yaml", "../../node/debian/control", "../../.ci/release"] {
+    for file in ["Chart.yaml", "../../node/debian/control", "../../.ci/package"] {
         assert!(!std::fs::read_to_string(chart().join(file)).unwrap().contains("trow-registry"), "{file}");
     }
 }

@@ -35,6 +35,9 @@ async fn images_and_settings_survive_an_upgrade_and_images_a_purge() -> Result<(
         require::not_run("installing a package takes root");
         return Ok(());
     }
+    if !require::systemd_host() {
+        return Ok(());
+    }
     let scratch = tempfile::tempdir()?;
     let given = scratch.path().join("given");
     std::fs::create_dir(&given)?;
