@@ -162,12 +162,13 @@ fn replicas(verdict: &mut Diagnosis, status: &ClusterStatus) {
     if moving > 0 {
         verdict.add_finding(Severity::Repairing, format!("{} moving", count_with_verb(moving, "partition")));
     }
-    verdict.advise(match verdict.has_advice() {
-        true => {
-            "nothing else: replication is automatic; use `trow cluster wait --for settled` to wait for it"
-        }
-        false => "nothing: replication is automatic; use `trow cluster wait --for settled` to wait for it",
-    });
+    // Waiting may not help while a node is down, and that node's own advice says what does.
+    if !down {
+        let nothing = if verdict.has_advice() { "nothing else" } else { "nothing" };
+        verdict.advise(format!(
+            "{nothing}: replication is automatic; use `trow cluster wait --for settled` to wait for it"
+        ));
+    }
     let longest = status.members.iter().filter_map(|member| member.missing?.done_in_ms).max();
     if let Some(ms) = longest.filter(|_| moving > 0 && status.stateful_set.is_some()) {
         // Add 50 percent, plus Helm's default of five minutes.

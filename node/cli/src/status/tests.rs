@@ -185,13 +185,12 @@ fn a_silent_node_is_named_with_the_time_that_is_left() {
         verdict(&degraded),
         "DEGRADED: n3 has been unreachable for 40 s; 14 blobs are below 3 replicas\n  to do: restart n3; otherwise \
          its replicas are rebuilt on other nodes in 9 min 19 s\n  to do: if n3 is permanently lost: `trow cluster \
-         remove n3`\n  to do: nothing else: replication is automatic; use `trow cluster wait --for settled` to wait \
-         for it"
+         remove n3`"
     );
     // A node that was only slow for a moment still has all its copies.
     degraded.members[2] = down("n3", 3_000, Some(597_000));
     assert!(verdict(&degraded).contains("n3 has been unreachable for 3 s"), "{}", verdict(&degraded));
-    assert!(!verdict(&degraded).contains("remove"), "{}", verdict(&degraded));
+    assert_eq!(verdict(&degraded).matches("to do:").count(), 1, "{}", verdict(&degraded));
     degraded.members[2].last_seen_ms = None;
     assert!(!verdict(&degraded).contains("remove"), "{}", verdict(&degraded));
     degraded.members[2].silent_ms = Some(31_000);
