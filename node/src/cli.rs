@@ -206,6 +206,9 @@ mod tests {
         for line in [
             "serve --check --config trow.toml --join a:1 --join b:1 --bootstrap-expect 3 --webhook-listen 127.0.0.1:1",
             "dev --nodes 5 --base-port 6000 --data-dir d --config f --output json",
+            "dev stop n2 n3 --data-dir d",
+            "dev start n3",
+            "dev restart",
             "cluster init --out dir",
             "cluster status --output json --server http://127.0.0.1:1 --token-file t",
             "cluster status --watch",

@@ -4,6 +4,8 @@
 mod cached;
 #[path = "program/dev.rs"]
 mod dev;
+#[path = "program/dev_control.rs"]
+mod dev_control;
 #[path = "program/environment.rs"]
 mod environment;
 #[path = "program/moved.rs"]

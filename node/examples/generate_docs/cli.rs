@@ -34,8 +34,10 @@ pub fn page() -> String {
 fn section(command: &Command, depth: usize, page: &mut String) {
     write!(page, "\n{} {}\n\n{}\n", "#".repeat(depth), name(command), sentence(&about(command))).unwrap();
     // A group does nothing by itself.
-    if visible(command).next().is_none() {
+    if !command.is_subcommand_required_set() {
         let usage = command.clone().render_usage().to_string();
+        // Further lines are about the subcommands.
+        let usage = usage.lines().next().unwrap();
         write!(page, "\n```text\n{}\n```\n", usage.trim_start_matches("Usage: ")).unwrap();
         arguments(command.get_arguments().filter(|argument| !argument.is_global_set()), page);
     }

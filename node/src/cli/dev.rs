@@ -1,33 +1,40 @@
 //! `trow dev`: a cluster on loopback, with one process per node.
 //!
-//! The nodes exit with this process, even if it is killed. Each node is a plain `trow serve` with the printed
-//! command, and is not restarted if it exits.
+//! The nodes exit with this process, even if it is killed. Each node is a plain `trow serve`, and is not
+//! restarted automatically.
 
+mod control;
 mod plan;
 mod process;
+mod socket;
+mod supervisor;
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
-use indicatif::ProgressBar;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use trow_cli::failure::Failure;
 use trow_cli::output::{Output, note, print_json, print_line};
 use trow_cli::table::Table;
 
 use super::serve::Collector;
-use plan::{Plan, PlannedNode};
+use control::{Control, command_line};
+use plan::Plan;
 use process::Process;
+use socket::Listener;
+use supervisor::Supervisor;
 
 /// The interval at which the nodes are checked.
 const POLL: Duration = Duration::from_millis(100);
-/// After this long, a message lists the nodes that are not ready yet.
-const SLOW_START: Duration = Duration::from_secs(15);
+const DEFAULT_DATA_DIR: &str = "trow-dev";
 
 /// `trow dev`.
 #[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
 pub struct Dev {
+    #[command(subcommand)]
+    control: Option<Control>,
     /// Number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=50))]
     nodes: u16,
@@ -35,9 +42,9 @@ pub struct Dev {
     #[arg(long, default_value_t = 5000)]
     base_port: u16,
     /// Data directory; reuse it to restart the cluster with its data
-    #[arg(long, value_name = "DIR", default_value = "trow-dev")]
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DATA_DIR)]
     data_dir: PathBuf,
-    /// Configuration file for all nodes
+    /// Configuration file for all nodes [default: trow.toml in the data directory, which is created if missing]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -48,8 +55,11 @@ pub struct Dev {
 }
 
 impl Dev {
-    /// Runs the nodes until SIGINT or SIGTERM, each with the flags `logging`.
+    /// Runs the nodes until SIGINT or SIGTERM, each with the flags `logging`, or runs the subcommand.
     pub(super) fn run(self, logging: &[String]) -> Result<(), Failure> {
+        if let Some(control) = self.control {
+            return control.run();
+        }
         if let Some(endpoint) = self.collector.endpoint().filter(|endpoint| !endpoint.is_empty()) {
             trow_server::traces::parse_endpoint(endpoint)
                 .map_err(|why| Failure::Usage(Collector::invalid(&why)))?;
@@ -70,33 +80,29 @@ impl Dev {
         let catch = |kind| signal(kind).map_err(|error| Failure::Failed(format!("catch signals: {error}")));
         let mut signals =
             Signals { int: catch(SignalKind::interrupt())?, term: catch(SignalKind::terminate())? };
-        let mut nodes = Vec::new();
-        for node in &plan.nodes {
-            match Process::start(node) {
-                Ok(process) => nodes.push(process),
-                Err(failure) => {
-                    process::stop(nodes, stop_within).await;
-                    return Err(failure);
-                }
-            }
-        }
-        let ready = tokio::select! {
-            ready = until_ready(&mut nodes) => ready.map(|()| true),
-            () = signals.any() => Ok(false),
+        let mut supervisor = Supervisor::new(plan, stop_within)?;
+        let done = tokio::select! {
+            // Ctrl-C also reaches the nodes, whose exit is then not a failure.
+            biased;
+            () = signals.any() => Ok(()),
+            failed = self.run_nodes(plan, &mut supervisor) => failed,
         };
-        let done = match ready {
-            Ok(true) => self.print_nodes(plan, &nodes),
-            Ok(false) => {
-                process::stop(nodes, stop_within).await;
-                return Ok(());
-            }
-            Err(failure) => Err(failure),
-        };
-        if done.is_ok() {
-            watch(&mut nodes, &mut signals).await;
-        }
-        process::stop(nodes, stop_within).await;
+        supervisor.stop_all().await;
         done
+    }
+
+    /// Returns only if the nodes fail to start.
+    async fn run_nodes(&self, plan: &Plan, supervisor: &mut Supervisor<'_>) -> Result<(), Failure> {
+        supervisor.start_all().await?;
+        // The nodes have locked their directories by now, so no other `trow dev` is using the socket.
+        let listener = Listener::bind(&plan.data_dir).inspect_err(|error| {
+            let dir = plan.data_dir.display();
+            note(&format_args!(
+                "`trow dev stop` and `start` are unavailable: create a socket in {dir}: {error}"
+            ));
+        });
+        self.print_nodes(plan, supervisor.nodes())?;
+        supervisor.watch(listener.ok().as_ref(), &self.data_dir).await
     }
 
     fn print_nodes(&self, plan: &Plan, nodes: &[Process]) -> Result<(), Failure> {
@@ -122,11 +128,18 @@ impl Dev {
                 }
                 print_line(&table.to_string())?;
                 let client = plan.nodes.first().map(|node| node.client.to_string()).unwrap_or_default();
+                let last = plan.nodes.last().map_or("", |node| &node.name);
                 print_line(&format!(
                     "\nThe console is at http://{client}/ui/: log in as admin with the token in \
-                     {dir}/cluster/admin.token.\nPush and pull through any node, for example {client}/NAME:TAG. \
-                     Logs are in {dir}/n*.log. Press Ctrl-C to stop.",
-                    dir = plan.data_dir.display()
+                     {dir}/cluster/admin.token.\n\
+                     Push and pull through any node, for example {client}/NAME:TAG.\n\
+                     The settings are in {config}, and the logs in {dir}/n*.log.\n\
+                     Stop a node with `{stop}`, and start it again with `{start}`.\n\
+                     Press Ctrl-C to stop the cluster.",
+                    dir = plan.data_dir.display(),
+                    config = plan.config.display(),
+                    stop = command_line(&["stop", last], &self.data_dir),
+                    start = command_line(&["start", last], &self.data_dir),
                 ))
             }
         }
@@ -143,52 +156,6 @@ impl Signals {
         tokio::select! {
             _ = self.int.recv() => {}
             _ = self.term.recv() => {}
-        }
-    }
-}
-
-/// Waits until all nodes are ready. Fails if one exits first.
-async fn until_ready(nodes: &mut [Process]) -> Result<(), Failure> {
-    let http =
-        reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(Duration::from_secs(2)).build();
-    let http = http.map_err(|error| Failure::Failed(format!("create the HTTP client: {error}")))?;
-    let bar = ProgressBar::new_spinner();
-    bar.enable_steady_tick(POLL);
-    let began = Instant::now();
-    let mut noted = false;
-    loop {
-        let mut waiting = Vec::new();
-        for node in nodes.iter_mut() {
-            node.check_running()?;
-            if let Err(why) = node.check_ready(&http).await {
-                waiting.push(format!("{}: {why}", node.planned().name));
-            }
-        }
-        if waiting.is_empty() {
-            return Ok(());
-        }
-        bar.set_message(waiting.join("; "));
-        if !noted && began.elapsed() > SLOW_START {
-            noted = true;
-            note(&format_args!("not ready yet: {}", waiting.join("; ")));
-        }
-        tokio::time::sleep(POLL).await;
-    }
-}
-
-/// Waits for a signal. If a node exits, prints the command that restarts it.
-async fn watch(nodes: &mut [Process], signals: &mut Signals) {
-    loop {
-        tokio::select! {
-            () = signals.any() => return,
-            () = tokio::time::sleep(POLL) => {}
-        }
-        for node in nodes.iter_mut() {
-            if let Some(status) = node.take_exit_status() {
-                let PlannedNode { name, serve_command, .. } = node.planned();
-                let command = plan::quoted(serve_command);
-                note(&format_args!("{name} has exited ({status}). Restart it with: {command}"));
-            }
         }
     }
 }

@@ -97,6 +97,12 @@ impl Dev {
         })
     }
 
+    /// Runs a subcommand of `trow dev` against this cluster.
+    pub fn control(&self, arguments: &[&str]) -> Run {
+        let data_dir = Path::new(self.field(0, "data_dir")).parent().unwrap();
+        trow(&[&["dev"], arguments, &["--data-dir", data_dir.to_str().unwrap()]].concat())
+    }
+
     fn signal(&self, node: usize, signal: Signal) {
         let pid = i32::try_from(self.nodes[node]["pid"].as_u64().unwrap()).unwrap();
         kill_process(Pid::from_raw(pid).unwrap(), signal).unwrap();

@@ -1,5 +1,7 @@
 //! The addresses, directories and commands of the nodes of `trow dev`.
 
+use std::fs::File;
+use std::io::{ErrorKind, Write as _};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,13 +14,18 @@ use crate::cli::serve::ServeFlags;
 
 /// The connect timeout for checking a loopback port.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The initial content of the default configuration file.
+const DEFAULT_CONFIG: &str = include_str!("trow.toml");
 
 /// All nodes.
 pub(super) struct Plan {
     /// Absolute.
     pub(super) data_dir: PathBuf,
     cluster_dir: PathBuf,
-    config: Option<PathBuf>,
+    /// Absolute.
+    pub(super) config: PathBuf,
+    /// Whether `config` is the file in the data directory, and not one that the user named.
+    is_default_config: bool,
     pub(super) nodes: Vec<PlannedNode>,
 }
 
@@ -32,9 +39,25 @@ pub(super) struct PlannedNode {
     pub(super) webhook: SocketAddr,
     pub(super) data_dir: PathBuf,
     pub(super) log: PathBuf,
-    /// The command that starts the node from any directory, if no Trow or OpenTelemetry variables are set.
-    pub(super) serve_command: Vec<String>,
+    /// The `trow serve` command, for a child of this process.
+    pub(super) command: Vec<String>,
     flags: ServeFlags,
+}
+
+impl PlannedNode {
+    /// Returns the command that starts the node from any directory, if no Trow or OpenTelemetry variables are set.
+    pub(super) fn standalone_command(&self) -> Vec<String> {
+        [environment(), self.command.clone()].concat()
+    }
+
+    /// Returns the node's addresses on which a process is listening.
+    pub(super) fn ports_in_use(&self) -> Vec<String> {
+        [self.client, self.peer, self.ops, self.webhook]
+            .iter()
+            .filter(|address| std::net::TcpStream::connect_timeout(address, CONNECT_TIMEOUT).is_ok())
+            .map(SocketAddr::to_string)
+            .collect()
+    }
 }
 
 impl Plan {
@@ -50,7 +73,8 @@ impl Plan {
             std::path::absolute(path).map_err(|error| Failure::Usage(format!("{}: {error}", path.display())))
         };
         let data_dir = absolute(data_dir)?;
-        let config = config.map(absolute).transpose()?;
+        let is_default_config = config.is_none();
+        let config = config.map_or_else(|| Ok(data_dir.join("trow.toml")), absolute)?;
         let cluster_dir = data_dir.join("cluster");
         let port = |node: u16, offset: u16| {
             let port = u32::from(base) + 10 * u32::from(node) + u32::from(offset);
@@ -67,7 +91,6 @@ impl Plan {
         let founders = usize::from(count).min(VOTERS_MAX);
         let exe = std::env::current_exe()
             .map_err(|error| Failure::Failed(format!("locate the trow binary: {error}")))?;
-        let prefix = environment(config.is_some());
         let mut nodes = Vec::new();
         for node in 0..count {
             let name = format!("n{}", node + 1);
@@ -86,13 +109,10 @@ impl Plan {
                 bootstrap_expect: founder.then(|| founders.to_string()),
                 ..ServeFlags::default()
             };
-            let mut serve_command = prefix.clone();
-            serve_command.extend([exe.display().to_string(), "serve".to_owned()]);
-            if let Some(config) = &config {
-                serve_command.extend(["--config".to_owned(), config.display().to_string()]);
-            }
-            serve_command.extend(flags.arguments());
-            serve_command.extend_from_slice(common_flags);
+            let mut command = vec![exe.display().to_string(), "serve".to_owned()];
+            command.extend(["--config".to_owned(), config.display().to_string()]);
+            command.extend(flags.arguments());
+            command.extend_from_slice(common_flags);
             nodes.push(PlannedNode {
                 client: port(node, 0)?,
                 peer: port(node, 1)?,
@@ -101,20 +121,16 @@ impl Plan {
                 log: data_dir.join(format!("{name}.log")),
                 data_dir: dir,
                 name,
-                serve_command,
+                command,
                 flags,
             });
         }
-        Ok(Plan { data_dir, cluster_dir, config, nodes })
+        Ok(Plan { data_dir, cluster_dir, config, is_default_config, nodes })
     }
 
     /// Fails if one of the ports is in use, since another cluster there would be mistaken for this one.
     pub(super) fn check_ports(&self) -> Result<(), Failure> {
-        let addresses = self.nodes.iter().flat_map(|node| [node.client, node.peer, node.ops, node.webhook]);
-        let taken: Vec<String> = addresses
-            .filter(|address| std::net::TcpStream::connect_timeout(address, CONNECT_TIMEOUT).is_ok())
-            .map(|address| address.to_string())
-            .collect();
+        let taken: Vec<String> = self.nodes.iter().flat_map(PlannedNode::ports_in_use).collect();
         if taken.is_empty() {
             return Ok(());
         }
@@ -124,7 +140,7 @@ impl Plan {
         )))
     }
 
-    /// Creates the data directory and, on the first run, the cluster directory.
+    /// Creates the data directory and, on the first run, the cluster directory and the configuration file.
     pub(super) fn prepare(&self) -> Result<(), Failure> {
         std::fs::create_dir_all(&self.data_dir)
             .map_err(|error| Failure::Failed(format!("create {}: {error}", self.data_dir.display())))?;
@@ -132,19 +148,34 @@ impl Plan {
             trow_cluster::directory::create(&self.cluster_dir)
                 .map_err(|error| Failure::Failed(error.to_string()))?;
         }
-        Ok(())
+        self.write_default_config()
+    }
+
+    /// Creates the default configuration file if it is used and does not exist.
+    pub(super) fn write_default_config(&self) -> Result<(), Failure> {
+        if !self.is_default_config {
+            return Ok(());
+        }
+        match File::create_new(&self.config).and_then(|mut file| file.write_all(DEFAULT_CONFIG.as_bytes())) {
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => {
+                Err(Failure::Failed(format!("create {}: {error}", self.config.display())))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Validates the configuration, so that the user sees an error once instead of in every node's log. Returns
     /// the shutdown timeout.
     pub(super) fn check_config(&self) -> Result<Duration, Failure> {
+        // The default file is written later, and sets nothing.
+        let file = (!self.is_default_config || self.config.exists()).then(|| self.config.clone());
         let mut stop_within = Duration::ZERO;
         for node in &self.nodes {
             let mut flags = node.flags.clone();
             // With these the check would look for the cluster directory, which does not exist before the first run.
             flags.join.clear();
             flags.bootstrap_expect = None;
-            let sources = Sources::with_process_env(flags.values(), self.config.clone());
+            let sources = Sources::with_process_env(flags.values(), file.clone());
             let config = Config::load(sources).map_err(|problems| Failure::Usage(problems.to_string()))?;
             stop_within = config.server.shutdown_timeout;
         }
@@ -165,23 +196,20 @@ pub(super) const NOT_INHERITED: [&str; 7] = [
 
 /// Returns the `env` prefix that makes the command work anywhere: the variables for settings and traces, and
 /// the working directory for relative paths in the configuration.
-fn environment(config: bool) -> Vec<String> {
+fn environment() -> Vec<String> {
     // Collector headers may contain secrets, which must not appear in a command line.
     let counts = |name: &str| match name.strip_prefix("OTEL_") {
         Some(name) => !name.ends_with("HEADERS"),
         None => name.starts_with("TROW_") && !NOT_INHERITED.contains(&name),
     };
     let variables = std::env::vars().filter(|(name, _)| counts(name));
-    let mut prefix: Vec<String> = variables.map(|(name, value)| format!("{name}={value}")).collect();
-    prefix.sort();
-    match std::env::current_dir() {
-        Ok(dir) if config => prefix.splice(0..0, ["-C".to_owned(), dir.display().to_string()]).for_each(drop),
-        _ => {}
+    let mut variables: Vec<String> = variables.map(|(name, value)| format!("{name}={value}")).collect();
+    variables.sort();
+    let mut prefix = vec!["/usr/bin/env".to_owned()];
+    if let Ok(dir) = std::env::current_dir() {
+        prefix.extend(["-C".to_owned(), dir.display().to_string()]);
     }
-    if !prefix.is_empty() {
-        prefix.insert(0, "/usr/bin/env".to_owned());
-    }
-    prefix
+    [prefix, variables].concat()
 }
 
 /// Quotes a command for a shell.
@@ -219,6 +247,21 @@ mod tests {
     #[test]
     fn ports_beyond_the_last_are_a_usage_error() {
         assert!(matches!(Plan::new(3, 65530, Path::new("/d"), None, &[]), Err(Failure::Usage(_))));
+    }
+
+    #[test]
+    fn the_default_configuration_sets_nothing_and_its_examples_are_valid() {
+        assert_eq!(DEFAULT_CONFIG.parse::<toml::Table>().unwrap(), toml::Table::new());
+        let dir = tempfile::tempdir().unwrap();
+        let users = dir.path().join("users");
+        std::fs::write(&users, "").unwrap();
+        let examples = DEFAULT_CONFIG.lines().filter_map(|line| line.strip_prefix("# "));
+        let examples: Vec<_> =
+            examples.filter(|line| line.starts_with('[') || line.contains(" = ")).collect();
+        assert!(examples.contains(&"[auth]"), "{examples:?}");
+        let text = examples.join("\n").replace("users.htpasswd", users.to_str().unwrap());
+        std::fs::write(dir.path().join("trow.toml"), text).unwrap();
+        Plan::new(3, 6000, dir.path(), None, &[]).unwrap().check_config().unwrap();
     }
 
     #[test]

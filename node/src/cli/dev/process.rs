@@ -21,6 +21,7 @@ pub(super) struct Process {
     pid: u32,
     node_id: Option<String>,
     log_began: u64,
+    /// Whether the node's exit was requested or has been reported.
     reported: bool,
 }
 
@@ -34,7 +35,7 @@ impl Process {
         let log = open().map_err(|error| failed("open its log", error))?;
         let log_began = log.metadata().map(|meta| meta.len()).unwrap_or(0);
         let (program, arguments) = planned
-            .serve_command
+            .command
             .split_first()
             .ok_or_else(|| Failure::Failed(format!("start {}: no command", planned.name)))?;
         let both = || log.try_clone().map(Stdio::from).map_err(|error| failed("open its log", error));
@@ -69,7 +70,7 @@ impl Process {
 
     /// Describes the node for `trow dev --output json`.
     pub(super) fn document(&self) -> serde_json::Value {
-        let PlannedNode { name, client, peer, ops, webhook, data_dir, serve_command, .. } = &self.planned;
+        let PlannedNode { name, client, peer, ops, webhook, data_dir, .. } = &self.planned;
         serde_json::json!({
             "name": name,
             "node_id": self.node_id,
@@ -79,7 +80,7 @@ impl Process {
             "ops": ops.to_string(),
             "webhook": webhook.to_string(),
             "data_dir": data_dir,
-            "serve_command": serve_command,
+            "serve_command": self.planned.standalone_command(),
         })
     }
 
@@ -93,9 +94,13 @@ impl Process {
         status
     }
 
+    pub(super) fn is_running(&mut self) -> bool {
+        !matches!(self.child.try_wait(), Ok(Some(_)))
+    }
+
     /// Fails with the tail of the log if the node has exited.
     pub(super) fn check_running(&mut self) -> Result<(), Failure> {
-        let Some(status) = self.take_exit_status() else { return Ok(()) };
+        let Ok(Some(status)) = self.child.try_wait() else { return Ok(()) };
         let log = self.log_tail();
         let why = format!("{} exited ({status}) before it was ready: {log}", self.planned.name);
         Err(if status.code() == Some(2) { Failure::Usage(why) } else { Failure::Failed(why) })
@@ -141,8 +146,8 @@ impl Process {
     }
 
     fn signal(&self, signal: Signal) {
-        let pid = i32::try_from(self.pid).ok().and_then(Pid::from_raw);
-        if let Some(pid) = pid.filter(|_| !self.reported)
+        // A child that was reaped has no ID, which another process may have by now.
+        if let Some(pid) = self.child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?))
             && let Err(error) = kill_process(pid, signal)
         {
             tracing::debug!(node = self.planned.name, cause = %error, "node exited before it was signalled");
@@ -150,10 +155,11 @@ impl Process {
     }
 }
 
-/// Stops all nodes concurrently and waits for them. Each should exit within `stop_within`.
-pub(super) async fn stop(mut nodes: Vec<Process>, stop_within: Duration) {
+/// Stops the nodes concurrently and waits for them. Each should exit within `stop_within`.
+pub(super) async fn stop(mut nodes: Vec<&mut Process>, stop_within: Duration) {
     for node in &mut nodes {
-        if node.take_exit_status().is_none() {
+        // A second signal would cut a node's shutdown short.
+        if !std::mem::replace(&mut node.reported, true) {
             node.signal(Signal::TERM);
         }
     }
