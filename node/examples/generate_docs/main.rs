@@ -12,7 +12,7 @@ fn main() -> std::io::Result<()> {
 /// Returns each file with the content that it must have.
 fn files() -> [(PathBuf, String); 4] {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
-    let openapi = trow_server::admin::openapi();
+    let openapi = trow_admin::openapi();
     [
         (docs.join("reference/cli.md"), cli::page()),
         (docs.join("reference/admin-api.md"), admin_api::page(&openapi)),

@@ -16,6 +16,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
+use trow_admin::status::is_settled;
 use trow_api_admin::zones::SharedZones;
 use trow_api_oci::ManifestCache;
 use trow_blobs::replica_counts::ReplicaCounter;
@@ -27,8 +28,6 @@ use trow_cluster::problems::Problems;
 use trow_raft_consensus::Metadata;
 use trow_raft_consensus::metadata::View;
 use trow_raft_types::MemberState;
-
-use crate::admin::status::is_settled;
 
 /// A member counts as down after this long without contact.
 const DOWN_AFTER: Duration = Duration::from_secs(2);

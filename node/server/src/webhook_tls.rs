@@ -3,6 +3,7 @@
 //! The certificate comes from files (`webhook.tls`), or from a CA that the cluster creates and rotates itself.
 //! That CA's key is encrypted in the metadata. Admission decisions are made in `api/admission`.
 
+mod admin;
 mod authority;
 mod client_auth;
 mod keyring;
@@ -23,9 +24,8 @@ use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
 use tokio_util::sync::CancellationToken;
 
 pub use client_auth::check as check_client_ca;
-pub use keyring::WebhookCaError;
 pub use renewer::ServerNames;
-pub use trust::{Bundle, Trust, TrustError};
+pub use trust::{Trust, TrustError};
 
 use trow_blobs::ClusterState;
 use trow_cluster::directory::ClusterDir;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+use trow_admin::audit::AuditQueries;
 use trow_audit::Audit;
 use trow_audit::events::EventDispatcher;
 use trow_audit::peers::AuditClient;
@@ -13,7 +14,6 @@ use trow_blobs::store::blocking;
 use super::cluster::Cluster;
 use super::disk::OnDisk;
 use super::health::Health;
-use crate::admin::audit::AuditQueries;
 use crate::config::Config;
 
 /// Opens the audit log before the Raft log is applied. Nothing is written yet, because this version may still

@@ -8,6 +8,8 @@ use axum::Router;
 use tokio::net::TcpSocket;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use trow_admin::recovery::restore::Restore;
+use trow_admin::{self as admin, Admin};
 use trow_api_oci::upstreams::Upstreams;
 use trow_api_oci::{Api, Auth};
 use trow_blobs::peers::PeerBlobs;
@@ -24,10 +26,8 @@ use super::content::{Content, with_imports};
 use super::health::ApiMetrics;
 use super::members::ClusterMembers;
 use super::{kubernetes, ready};
-use crate::admin::{self, Admin};
 use crate::listener::{self, Limits};
 use crate::ops::{self, Readiness};
-use crate::recovery::restore::Restore;
 use crate::tls::certificate::ServerTls;
 use crate::webhook_tls::Trust;
 
@@ -64,7 +64,7 @@ pub(super) fn router(
             all_nodes: AllNodes { state: (&cluster.metadata).into(), cache: content.cache.clone() },
             hostnames: settings.hostnames.clone(),
         },
-        trust,
+        webhook_ca: Arc::new(trust),
         images: admin::images::Images::new(
             cluster.metadata.clone(),
             content.gc,

@@ -4,6 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio::task::JoinSet;
+use trow_admin::StatsCollector;
+use trow_admin::recovery::survivors::QuorumRecovery;
+use trow_admin::recovery::{ClusterReplacer, RecoveryTransport};
 use trow_api_admin::clock;
 use trow_api_admission::{Explainer, Namespaces, SeenImages};
 use trow_api_oci::ManifestCache;
@@ -31,9 +34,6 @@ use super::cluster::Cluster;
 use super::disk::OnDisk;
 use super::{settings, wiring};
 use crate::config::Config;
-use crate::recovery::survivors::QuorumRecovery;
-use crate::recovery::{ClusterReplacer, RecoveryTransport};
-use crate::stats::StatsCollector;
 
 /// The components that serve clients and peers.
 pub(super) struct Content {

@@ -6,6 +6,9 @@ use std::sync::atomic::AtomicBool;
 
 use futures::future::BoxFuture;
 use tokio::task::JoinSet;
+use trow_admin::GetStatefulSet;
+use trow_admin::policy::GetPolicySource;
+use trow_admin::recovery::restore::AllowBootstrap;
 use trow_api_admission::{Namespaces, NoNamespaces};
 use trow_blobs::gc::in_use::ListWorkloads;
 use trow_cluster::directory::ClusterFiles;
@@ -22,10 +25,7 @@ use super::cluster::Cluster;
 use super::content::Content;
 use super::policy_store::ClusterPolicyStore;
 use super::ready::NO_MEMBER;
-use crate::admin::GetStatefulSet;
-use crate::admin::policy::GetPolicySource;
 use crate::config::Config;
-use crate::recovery::restore::AllowBootstrap;
 use crate::webhook_tls::{Trust, TrustError};
 
 /// Starts the background tasks, most of which are active only on the leader.

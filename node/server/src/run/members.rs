@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use futures::future::join_all;
+use trow_admin::survey::{MemberReport, Members, SurveyKind};
 use trow_blobs::peers::PeerBlobs;
 use trow_blobs::replica_counts::ReplicaCounter;
 use trow_blobs::store::Store;
@@ -13,7 +14,6 @@ use trow_raft_types::{Digest, NodeId, PartitionId};
 
 use super::cluster::Cluster;
 use super::content::Content;
-use crate::admin::survey::{MemberReport, Members, SurveyKind};
 
 /// The maximum age of a member's last status for it to count as slow rather than unreachable.
 const STATUS_AGE_MAX: Duration = Duration::from_secs(2);

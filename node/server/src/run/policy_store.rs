@@ -1,13 +1,12 @@
 //! Lets the `ImagePolicy` controller store a policy in the same way as the admin API.
 
 use async_trait::async_trait;
+use trow_admin::error::AdminError;
+use trow_admin::policy::{check_level, commit_policy};
 use trow_api_admission::Explainer;
 use trow_api_policy::image_policy::Policy;
 use trow_kubernetes::{CommitError, PolicyStore};
 use trow_raft_consensus::Metadata;
-
-use crate::admin::error::AdminError;
-use crate::admin::policy::{check_level, commit_policy};
 
 pub(super) struct ClusterPolicyStore {
     pub(super) metadata: Metadata,

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use trow_admin::distinct;
 use trow_api_admin::types::node::PeerInodes;
 use trow_api_oci::ManifestCache;
 use trow_blobs::candidates::{HEALTHY_WITHIN, PeerLoad};
@@ -27,7 +28,6 @@ use trow_raft_types::{Member, MemberState};
 use trow_replication::DiskSpace;
 
 use super::cluster::Cluster;
-use crate::admin::distinct;
 
 /// Returns the interface to other nodes that repair and removal use.
 pub(super) fn other_nodes(peers: &PeerBlobs, statuses: Peers) -> PeerOps {

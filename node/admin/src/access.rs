@@ -1,0 +1,163 @@
+//! `access`: gets and sets the access policy, explains its decisions and revokes tokens.
+//!
+//! A policy is validated before it is set, so an invalid one never replaces the policy in effect.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use futures::future::join_all;
+use trow_api_admin::endpoints::access::SetAccessPolicy;
+use trow_api_admin::types::access::{AccessExplainRequest, AccessExplainResponse, RevocationResponse};
+use trow_api_admin::types::policy::{PolicyResponse, SetPolicyResponse};
+use trow_api_oci::Auth;
+use trow_api_policy::access::check::{Accounts, Validator};
+use trow_api_policy::access::oidc::{ProviderProblem, TokenRejection};
+use trow_api_policy::access::{AccessPolicy, Caller, explain};
+use trow_api_policy::image_policy::{Invalid, LENGTH_MAX};
+use trow_api_spec::Prefixes;
+use trow_blobs::store::blocking;
+use trow_raft_types::command::ACCESS_LEVEL;
+use trow_raft_types::{Command, Outcome, Rejection};
+
+use super::error::AdminError;
+use super::metadata::{
+    READ_BEFORE_WRITE_TIMEOUT, accepted, commit, commit_response, propagate_access, read_or_stale,
+};
+use super::request;
+use crate::metadata::Committed;
+
+/// Returns the access policy or, if none is set, the default derived from the configuration.
+pub(super) async fn get(auth: &Auth, prefixes: &Prefixes) -> Result<PolicyResponse, AdminError> {
+    let (view, stale) = read_or_stale(&auth.parts().metadata).await;
+    let (rules, accounts) = (&auth.parts().rules, auth.accounts()?);
+    let Some(row) = view.access()? else {
+        return Ok(PolicyResponse {
+            document: Some(rules.default_text()),
+            stale,
+            ..PolicyResponse::default()
+        });
+    };
+    let (text, limits) = (String::from_utf8_lossy(&row.document).into_owned(), rules.limits());
+    let prefixes = prefixes.clone();
+    let get = move || {
+        let document = AccessPolicy::parse(&text).map_err(AdminError::Policy)?;
+        let mut warnings = Validator::new(&document, &accounts).warnings(limits, &prefixes);
+        warnings.extend(document.protection_warnings(&view)?);
+        Ok(PolicyResponse { revision: Some(row.revision), document: Some(text), warnings, stale })
+    };
+    blocking(get).await
+}
+
+pub(super) async fn set(
+    auth: &Auth,
+    prefixes: &Prefixes,
+    caller: &Caller,
+    query: SetAccessPolicy,
+    body: Body,
+) -> Result<Committed<SetPolicyResponse>, AdminError> {
+    let (metadata, limits) = (&auth.parts().metadata, auth.parts().rules.limits());
+    let text = request::text(body, "an access policy", LENGTH_MAX).await?;
+    metadata.check_level(ACCESS_LEVEL)?;
+    let (document, text) = blocking(move || (AccessPolicy::parse(&text), text)).await;
+    let document = document.map_err(AdminError::Policy)?;
+    super::syntax::check(metadata, "access policy", |syntax| super::syntax::access_policy(&text, syntax))?;
+    let view = metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?;
+    let current = view.access()?;
+    let (unmatched, document) = blocking(move || (document.protection_warnings(&view), document)).await;
+    let accounts = auth.accounts()?;
+    let check = Validator::new(&document, &accounts);
+    let (mut mistakes, mut warnings) = (check.errors(), check.warnings(limits, prefixes));
+    warnings.extend(unmatched?);
+    let problems = join_all(document.issuers.iter().map(|issuer| auth.parts().verifier.check(issuer))).await;
+    for (issuer, problem) in document.issuers.iter().zip(problems) {
+        let (field, line) = (format!("issuers.{}", issuer.name), issuer.line);
+        match problem {
+            Some(ProviderProblem::Error(why)) => mistakes.push(Invalid { field, line, column: 1, why }),
+            Some(ProviderProblem::Warning(why)) => warnings.push(format!("line {line}: {field}: {why}")),
+            None => {}
+        }
+    }
+    if !mistakes.is_empty() {
+        return Err(AdminError::Policy(mistakes));
+    }
+    if let Some(current) = current.filter(|_| check.administrator_line().is_none()) {
+        check_lockout(&String::from_utf8_lossy(&current.document), &accounts, caller, query.force)?;
+    }
+    let command = Command::SetAccess { base: query.revision, document: text.into() };
+    let applied = metadata.propose(caller.name(), command).await?;
+    if let Outcome::Rejected(Rejection::RevisionDiffers { current }) = applied.outcome {
+        return Err(AdminError::Conflict(format!(
+            "the access policy was not set, because it has changed to revision {current}: see `trow access diff`"
+        )));
+    }
+    let applied = accepted(applied)?;
+    warnings.extend(propagate_access(metadata, applied.index).await);
+    tracing::info!(revision = applied.index, warnings = warnings.len(), "access policy updated");
+    let (revision, log_id) = (applied.index, applied.index);
+    Ok(commit_response(SetPolicyResponse { revision, converted: false, warnings, log_id }, &applied))
+}
+
+/// Rejects a policy without administrators if the `current` policy has any.
+fn check_lockout(current: &str, accounts: &Accounts, caller: &Caller, force: bool) -> Result<(), AdminError> {
+    let current = AccessPolicy::parse(current).unwrap_or_default();
+    let Some(line) = Validator::new(&current, accounts).administrator_line() else { return Ok(()) };
+    let why = format!(
+        "the access policy was not set: it grants `cluster: [admin]` to no existing user or robot account, so all \
+         current administrators (line {line} of the current policy) would be locked out; add one, or use --force \
+         with the admin token"
+    );
+    match (force, caller) {
+        (true, Caller::Admin) => Ok(()),
+        (true, _) => Err(AdminError::Denied(format!("{why}, which this request did not use"))),
+        (false, _) => Err(AdminError::Conflict(why)),
+    }
+}
+
+pub(super) async fn explain(
+    auth: &Auth,
+    prefixes: &Prefixes,
+    question: AccessExplainRequest,
+) -> Result<AccessExplainResponse, AdminError> {
+    let repo = explain::repository(&question.repository, prefixes).map_err(AdminError::BadRequest)?;
+    let (_, stale) = read_or_stale(&auth.parts().metadata).await;
+    let (rules, accounts) = (auth.parts().rules.get()?, auth.accounts()?);
+    let mut answer = AccessExplainResponse {
+        repository: repo.to_string(),
+        revision: rules.revision(),
+        immutable: rules.immutable_tags(&repo).0,
+        stale,
+        ..AccessExplainResponse::default()
+    };
+    match (question.who, question.token) {
+        (None, None) => {
+            answer.holders = Some(blocking(move || explain::grantees(&rules, &accounts, &repo)).await)
+        }
+        (Some(who), None) => {
+            let explained = explain::for_name(&rules, Some(&accounts), &who, question.claims, &repo);
+            answer.caller = Some(explained.map_err(AdminError::BadRequest)?);
+        }
+        (None, Some(token)) => match auth.verify_oidc_token(&rules, token.trim()).await {
+            Ok((holder, _)) => {
+                answer.caller =
+                    Some(explain::for_permissions(&rules.permissions(Caller::Oidc(Arc::new(holder))), &repo));
+            }
+            Err(TokenRejection::Invalid(why)) => answer.refused = Some(why),
+            Err(TokenRejection::Unavailable(why)) => return Err(AdminError::Unavailable(why)),
+        },
+        (Some(_), Some(_)) => {
+            return Err(AdminError::BadRequest("specify either `who` or `token`".to_owned()));
+        }
+    }
+    Ok(answer)
+}
+
+pub(super) async fn log_out(
+    auth: &Auth,
+    caller: &Caller,
+) -> Result<Committed<RevocationResponse>, AdminError> {
+    let metadata = &auth.parts().metadata;
+    let applied = commit(metadata, caller.name(), Command::LogOut).await?;
+    let warnings = Vec::from_iter(propagate_access(metadata, applied.index).await);
+    tracing::info!(index = applied.index, "revoked all sessions and tokens");
+    Ok(commit_response(RevocationResponse { log_id: applied.index, warnings }, &applied))
+}

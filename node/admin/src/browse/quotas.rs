@@ -1,0 +1,85 @@
+//! `GET quotas` and `POST quotas/free`: quota usage, for the teams that it limits.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::response::Response;
+use trow_api_admin::audit::record::FREED;
+use trow_api_admin::endpoints::repository::{FreeUnreferenced, ListQuotas, may_free};
+use trow_api_admin::types::gc::BlobTotals;
+use trow_api_admin::types::images::{QuotaList, QuotaUsage};
+use trow_api_policy::retention::RetentionPolicy;
+use trow_api_policy::retention::usage::{QuotaReport, Usage};
+use trow_api_spec::pattern::Pattern;
+use trow_blobs::gc::steps::StepRunner;
+use trow_blobs::gc::unused::free_unreferenced;
+use trow_raft_types::RepoName;
+
+use super::{Browse, BrowseError, Viewer, serve};
+use crate::error::AdminError;
+use crate::request::Request;
+
+/// How long a request waits for usage to be computed.
+const WAIT: Duration = Duration::from_secs(5);
+
+pub(crate) async fn list(request: Request<ListQuotas>) -> Result<QuotaList, Response> {
+    let (browse, viewer) = (&request.admin.browse, Viewer::new(request.permissions.clone()));
+    serve(&request, &viewer, async {
+        let ListQuotas { repo } = request.parameters()?;
+        repo.as_ref().map_or(Ok(()), |repo| viewer.check_untagged(repo, "quotas"))?;
+        let (stale, viewer) = (browse.is_stale().await, viewer.clone());
+        let report = report(browse).await?;
+        let quotas = browse.read(move |view| {
+            if report.quotas.is_empty() || (viewer.sees_all && repo.is_none()) {
+                return Ok(report.quotas.iter().cloned().map(QuotaUsage::from).collect());
+            }
+            let mut repos = repo.map_or_else(|| viewer.repos(view), |repo| Ok(vec![repo]))?;
+            repos.retain(|repo| viewer.sees_untagged(repo));
+            Ok(report.quotas.iter().filter_map(|usage| visible(usage, &viewer, &repos)).collect())
+        });
+        Ok(QuotaList { quotas: quotas.await?, stale })
+    })
+    .await
+}
+
+/// Returns the quota if it applies to any of `repos`, without names that are hidden from the caller.
+fn visible(usage: &Usage, viewer: &Viewer, repos: &[RepoName]) -> Option<QuotaUsage> {
+    repos.iter().find(|repo| usage.quota.repos.matches(repo))?;
+    let is_used = |text: &String| {
+        text.parse::<Pattern>().is_ok_and(|pattern| repos.iter().any(|repo| pattern.matches(repo.as_str())))
+    };
+    let mut quota = QuotaUsage::from(usage.clone());
+    quota.repos.retain(|pattern| viewer.sees_all || is_used(pattern));
+    quota.unreferenced_in.retain(|repo, _| viewer.sees_untagged(repo));
+    Some(quota)
+}
+
+/// Returns the usage of all quotas, which may lag in a large registry.
+pub(super) async fn report(browse: &Browse) -> Result<Arc<QuotaReport>, AdminError> {
+    let why = || AdminError::Unavailable("quota usage is being calculated: try again".to_owned());
+    browse.quotas.get(&browse.metadata, WAIT).await.ok_or_else(why)
+}
+
+pub(crate) async fn free(request: Request<FreeUnreferenced>) -> Result<BlobTotals, Response> {
+    let (admin, viewer) = (&request.admin, Viewer::new(request.permissions.clone()));
+    serve(&request, &viewer, async {
+        let FreeUnreferenced { repo } = request.parameters()?;
+        viewer.check(&repo)?;
+        if !may_free(&request.permissions, &repo) {
+            return Err(BrowseError::Denied(format!(
+                "freeing blobs in {repo} requires `push` or `delete` permission"
+            )));
+        }
+        let steps = StepRunner::for_request(&admin.metadata, request.actor());
+        if !steps.read(RetentionPolicy::load).await?.limits.iter().any(|quota| quota.repos.matches(&repo)) {
+            let why = format!(
+                "{repo} has no quota: garbage collection removes its unreferenced blobs after gc.grace"
+            );
+            return Err(AdminError::Conflict(why).into());
+        }
+        let free =
+            admin.images.change(async { Ok(free_unreferenced(&steps, &admin.images.metrics, &repo).await?) });
+        Ok(request.audited((repo.as_str(), FREED), free).await?)
+    })
+    .await
+}

@@ -1,0 +1,63 @@
+//! `cache` and `cache/pins`: lists, pins and purges images in the pull-through cache.
+//!
+//! Responses are bounded and carry a cursor for the next request. No files are deleted here: each node deletes
+//! a blob itself once no manifest references it.
+
+mod list;
+mod names;
+mod purge;
+mod recent;
+mod registries;
+
+use trow_api_admin::types::cache::PinResponse;
+use trow_api_spec::UpstreamImage;
+use trow_raft_consensus::Metadata;
+use trow_raft_types::Command;
+
+use super::error::AdminError;
+use super::metadata::{PROPAGATION_TIMEOUT, READ_BEFORE_WRITE_TIMEOUT, commit, commit_response};
+use crate::metadata::Committed;
+pub(super) use list::list;
+use names::image;
+pub(super) use purge::purge;
+pub(super) use registries::registries;
+
+/// Pins an image, whether or not it is cached yet.
+pub(super) async fn pin(
+    metadata: &Metadata,
+    actor: &str,
+    name: &str,
+) -> Result<Committed<PinResponse>, AdminError> {
+    let image = image(name)?;
+    set_pin(metadata, actor, &image, true).await
+}
+
+/// Removes a pin.
+pub(super) async fn unpin(
+    metadata: &Metadata,
+    actor: &str,
+    name: &str,
+) -> Result<Committed<PinResponse>, AdminError> {
+    let image = image(name)?;
+    let view = metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?;
+    if !view.is_pinned(image.name.as_stored(), &image.reference)? {
+        return Err(AdminError::NotFound(format!("{image} is not pinned: see `trow cache list`")));
+    }
+    drop(view);
+    set_pin(metadata, actor, &image, false).await
+}
+
+async fn set_pin(
+    metadata: &Metadata,
+    actor: &str,
+    image: &UpstreamImage,
+    pinned: bool,
+) -> Result<Committed<PinResponse>, AdminError> {
+    let pin = vec![(image.name.as_stored().clone(), image.reference.clone())];
+    let (add, remove) = if pinned { (pin, Vec::new()) } else { (Vec::new(), pin) };
+    let applied = commit(metadata, actor, Command::SetPins { add, remove }).await?;
+    metadata.wait_applied_everywhere(applied.index, PROPAGATION_TIMEOUT).await;
+    tracing::info!(%image, pinned, index = applied.index, "cache pins updated");
+    let document = PinResponse { image: image.to_string(), pinned, log_id: applied.index };
+    Ok(commit_response(document, &applied))
+}

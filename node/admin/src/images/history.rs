@@ -1,0 +1,99 @@
+//! `GET images/history` and `POST images/restore`: lists a tag's previous targets and rolls the tag back.
+
+use std::collections::BTreeMap;
+
+use trow_api_admin::endpoints::images::{GetTagHistory, RestoreTag};
+use trow_api_admin::types::images::TagHistoryEntry;
+use trow_api_admin::types::target::Target;
+use trow_api_policy::access::AccessRules;
+use trow_blobs::gc::steps::StepRunner;
+use trow_raft_state::{StateError, TagMove, View};
+use trow_raft_types::{Reference, RepoName, Tag};
+
+use super::undelete::{Deleted, is_restorable};
+use crate::blob::rfc3339;
+use crate::error::AdminError;
+use crate::images::not_found;
+
+fn tag_of(image: &Target) -> Result<(RepoName, Tag), AdminError> {
+    match &image.reference {
+        Some(Reference::Tag(tag)) => Ok((image.repo.clone(), tag.clone())),
+        _ => Err(AdminError::BadRequest(format!("specify a tag, as in {}:latest", image.repo))),
+    }
+}
+
+/// Returns the tag's history, newest first.
+pub(crate) async fn history(
+    steps: &StepRunner,
+    query: GetTagHistory,
+) -> Result<Vec<TagHistoryEntry>, AdminError> {
+    let (repo, tag) = tag_of(&query.image)?;
+    let places = steps.read(move |view| read_history(view, &repo, &tag)).await?;
+    if places.is_empty() { Err(not_found(&query.image)) } else { Ok(places) }
+}
+
+/// Rolls the tag back and returns the restored history entry.
+pub(crate) async fn restore(
+    steps: &StepRunner,
+    rules: &AccessRules,
+    query: RestoreTag,
+) -> Result<TagHistoryEntry, AdminError> {
+    let ((repo, tag), image, to) = (tag_of(&query.image)?, query.image.clone(), query.to);
+    let places = history(steps, GetTagHistory { image: query.image }).await?;
+    let current = places.iter().find(|place| place.state == "current");
+    let (seen, current) = (current.map_or(0, |place| place.log_id), current.map(|place| place.digest));
+    let place = places.into_iter().find(|place| to.map_or(place.log_id != seen, |to| to == place.digest));
+    let Some(place) = place.filter(|place| place.restorable) else {
+        return Err(AdminError::NotFound(format!(
+            "{image} has no such history entry, or its manifest no longer exists: see `trow tag history {image}`"
+        )));
+    };
+    let digest = place.digest;
+    // The command is rejected if the tag has changed since the read, so a push cannot race with this check.
+    if let Some(current) =
+        current.filter(|current| *current != digest && rules.immutable_tags(&repo).contains(&tag))
+    {
+        return Err(AdminError::Conflict(format!(
+            "{image} is immutable under the access policy and points to {current}: use another tag"
+        )));
+    }
+    let mut all = steps.read(move |view| Deleted::read(view, &repo)?.parts_of(view, &repo, digest)).await?;
+    if let Some(part) = all.missing.first() {
+        let anyway = format!("use `trow undelete {}@{digest}` to restore it anyway", image.repo);
+        return Err(AdminError::Conflict(format!(
+            "that index lists {part}, which was permanently deleted; {anyway}"
+        )));
+    }
+    all.tags.push((tag, digest, seen));
+    all.execute(steps, &image.repo, || false).await?;
+    tracing::info!(%image, %digest, "restored tag");
+    Ok(place)
+}
+
+fn read_history(view: &View, repo: &RepoName, tag: &Tag) -> Result<Vec<TagHistoryEntry>, StateError> {
+    let former = view.former_tag(repo, tag)?.into_iter();
+    let former =
+        former.map(|one| (one.tag, if one.was_deleted { "deleted" } else { "moved" }, Some(one.change)));
+    let mut places = BTreeMap::new();
+    for (row, state, ending) in former.chain(view.tag(repo, tag)?.map(|row| (row, "current", None))) {
+        let last = TagMove { digest: row.digest, revision: row.revision, at: row.at, by: row.by };
+        places.insert(row.revision, (last, state, ending));
+        for earlier in row.history {
+            places.entry(earlier.revision).or_insert((earlier, "moved", None));
+        }
+    }
+    let mut documents = Vec::new();
+    for (TagMove { digest, revision, at, by }, state, ending) in places.into_values().rev() {
+        documents.push(TagHistoryEntry {
+            digest,
+            at: rfc3339(at),
+            by,
+            log_id: revision,
+            state: state.to_owned(),
+            ended_at: ending.as_ref().and_then(|ending| rfc3339(ending.at)),
+            ended_by: ending.map(|ending| ending.by),
+            restorable: is_restorable(view, repo, &digest)?,
+        });
+    }
+    Ok(documents)
+}

@@ -1,0 +1,177 @@
+//! The retention policy, its deletion plan, and the workloads that use an image.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use axum::body::Body;
+use trow_api_admin::endpoints::images::ListImageUsers;
+use trow_api_admin::endpoints::policy::SetRetentionPolicy;
+use trow_api_admin::types::images::{
+    ImageWorkload, InUseTracking, PlannedDeletion, RetentionPlan, WorkloadList,
+};
+use trow_api_admin::types::policy::{PolicyResponse, SetPolicyResponse};
+use trow_api_admin::types::target::Target;
+use trow_api_policy::image_policy::LENGTH_MAX;
+use trow_api_policy::retention::plan::{Clock, PendingDeletion};
+use trow_api_policy::retention::usage::Usage;
+use trow_api_policy::retention::{self, RetentionPolicy};
+use trow_api_spec::ImageName;
+use trow_blobs::gc::steps::StepRunner;
+use trow_blobs::gc::{Settings, in_use};
+use trow_blobs::store::blocking;
+use trow_raft_consensus::Metadata;
+use trow_raft_state::{StateError, View};
+use trow_raft_types::command::HISTORY_LEVEL;
+use trow_raft_types::{Command, Outcome, Reference, Rejection, RepoName};
+
+use crate::error::AdminError;
+use crate::metadata::{Committed, accepted, commit_response, read_or_stale};
+use crate::request;
+
+pub(crate) async fn get(metadata: &Metadata) -> Result<PolicyResponse, AdminError> {
+    let (view, stale) = read_or_stale(metadata).await;
+    let (revision, document) = view
+        .retention()?
+        .map(|row| (row.revision, String::from_utf8_lossy(&row.document).into_owned()))
+        .unzip();
+    let warnings = blocking(move || RetentionPolicy::load(&view)?.warnings(&view)).await?;
+    Ok(PolicyResponse { revision, document, warnings, stale })
+}
+
+async fn read(body: Body) -> Result<(RetentionPolicy, String), AdminError> {
+    let text = request::text(body, "a retention policy", LENGTH_MAX).await?;
+    Ok((RetentionPolicy::parse(&text).map_err(AdminError::Policy)?, text))
+}
+
+pub(crate) async fn set(
+    metadata: &Metadata,
+    actor: &str,
+    settings: Settings,
+    query: SetRetentionPolicy,
+    body: Body,
+) -> Result<Committed<SetPolicyResponse>, AdminError> {
+    let (rules, text) = read(body).await?;
+    crate::syntax::check(metadata, "retention policy", |syntax| RetentionPolicy::parse_as(&text, syntax))?;
+    if !rules.ignored_pullers.is_empty() {
+        metadata.check_level(HISTORY_LEVEL).map_err(|error| {
+            AdminError::Conflict(format!(
+                "the retention policy was not set, because it has `ignorePullsBy`: {error}"
+            ))
+        })?;
+    }
+    let view = metadata.local();
+    let (unmatched, rules) = blocking(move || (rules.warnings(&view), rules)).await;
+    let unmatched = unmatched?;
+    let applied = metadata
+        .propose(actor, Command::SetRetention { base: query.revision, document: text.into() })
+        .await?;
+    if let Outcome::Rejected(Rejection::RevisionDiffers { current }) = applied.outcome {
+        return Err(AdminError::Conflict(format!(
+            "the retention policy was not set, because it has changed to revision {current}: see `trow retention \
+             diff`"
+        )));
+    }
+    let applied = accepted(applied)?;
+    tracing::info!(revision = applied.index, deletes = rules.deletion_enabled, "retention policy updated");
+    let warnings = [
+        (!settings.tracks_running, "images in use are not tracked, because retention.running is false"),
+        (settings.interval.is_zero(), "nothing is deleted while gc.interval is 0"),
+        (!settings.deletion_enabled, "nothing is deleted while registry.delete is false"),
+    ];
+    let warnings = warnings
+        .iter()
+        .filter(|(holds, _)| *holds && rules.deletion_enabled)
+        .map(|(_, text)| (*text).to_owned())
+        .chain(unmatched)
+        .collect();
+    let log_id = applied.index;
+    Ok(commit_response(SetPolicyResponse { revision: log_id, converted: false, warnings, log_id }, &applied))
+}
+
+/// Plans deletions under the policy in `body`, or under the current policy.
+pub(crate) async fn plan(
+    steps: &StepRunner,
+    settings: Settings,
+    after: Option<RepoName>,
+    body: Option<Body>,
+) -> Result<RetentionPlan, AdminError> {
+    let rules = Arc::new(match body {
+        Some(body) => read(body).await?.0,
+        None => steps.read(RetentionPolicy::load).await?,
+    });
+    let deletes = deletes(&rules, settings);
+    let running = in_use_tracking(&steps.metadata.local(), settings)?;
+    let mut plan = RetentionPlan { running, deletes, due: Vec::new(), limits: Vec::new(), next: None };
+    for limit in if after.is_none() { rules.limits.clone() } else { Vec::new() } {
+        plan.limits.push(steps.read(move |view| Usage::read(view, limit)).await?.into());
+    }
+    let clock = Clock { now: SystemTime::now(), grace: settings.grace };
+    for repo in steps.read(move |view| view.repos(after.as_ref().map(RepoName::as_str), usize::MAX)).await? {
+        let (rules, name) = (rules.clone(), repo.clone());
+        let due = steps.read(move |view| retention::plan::plan(view, &rules, &name, clock)).await?.due;
+        plan.due.extend(due.into_iter().map(|due| planned(&repo, due)));
+        if steps.is_time_up() {
+            return Ok(RetentionPlan { next: Some(repo), ..plan });
+        }
+    }
+    Ok(plan)
+}
+
+/// Returns whether `rules` delete images with these settings.
+pub(crate) fn deletes(rules: &RetentionPolicy, settings: Settings) -> bool {
+    rules.deletion_enabled && settings.deletion_enabled && !settings.interval.is_zero()
+}
+
+pub(crate) fn planned(repo: &RepoName, due: PendingDeletion) -> PlannedDeletion {
+    PlannedDeletion {
+        image: Target::of(repo, due.reference).to_string(),
+        rule: format!("delete[{}]", due.rule),
+        in_ms: u64::try_from(due.notice_remaining.as_millis()).unwrap_or(u64::MAX),
+    }
+}
+
+pub(crate) async fn users(
+    steps: &StepRunner,
+    settings: Settings,
+    query: ListImageUsers,
+) -> Result<WorkloadList, AdminError> {
+    let as_a_pod_names_it = query.image.parse::<ImageName>().ok().map(|name| Target {
+        reference: name.digest.map(Reference::Digest).or(name.tag.map(Reference::Tag)),
+        repo: name.path,
+    });
+    let read = move |view: &View| {
+        for image in query.image.parse::<Target>().ok().into_iter().chain(as_a_pod_names_it) {
+            if let Some(users) = users_of(view, &image)? {
+                return Ok(Ok(WorkloadList { running: in_use_tracking(view, settings)?, users }));
+            }
+        }
+        Ok(Err(AdminError::NotFound(format!("no image {:?} was pushed to this registry", query.image))))
+    };
+    steps.read(read).await?
+}
+
+/// Returns the workloads that use `image`, or `None` if it does not exist.
+fn users_of(view: &View, image: &Target) -> Result<Option<Vec<ImageWorkload>>, StateError> {
+    let (manifests, time, mut users) = (super::target::manifests(image, view)?, view.time()?, Vec::new());
+    for manifest in &manifests {
+        for one in retention::running::workloads(view, &image.repo, manifest)? {
+            let gone_ms = one.gone_since.map(|since| time.saturating_sub(since));
+            users.extend(one.users.into_iter().map(|user| ImageWorkload {
+                user,
+                digest: one.digest,
+                gone_ms,
+            }));
+        }
+    }
+    users.sort_by(|a, b| (&a.user, a.digest, a.gone_ms).cmp(&(&b.user, b.digest, b.gone_ms)));
+    users.dedup_by(|a, b| a.user == b.user && a.digest == b.digest);
+    Ok((!manifests.is_empty()).then_some(users))
+}
+
+fn in_use_tracking(view: &View, settings: Settings) -> Result<InUseTracking, StateError> {
+    Ok(match settings.tracks_running {
+        false => InUseTracking::Off,
+        true if in_use::is_fresh(view, settings.tick)? => InUseTracking::Fresh,
+        true => InUseTracking::Stale,
+    })
+}

@@ -1,0 +1,349 @@
+//! `POST images/undelete`: restores deleted images with everything needed to pull and verify them.
+//!
+//! Tags are restored last, so an interrupted run leaves no tag without its content. A tag that has been reused
+//! is left unchanged.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use trow_api_admin::endpoints::images::UndeleteImages;
+use trow_api_admin::types::images::ImageChanges;
+use trow_api_admin::types::target::Target;
+use trow_api_policy::retention::{Quota, usage};
+use trow_api_spec::image::attachment::Subject;
+use trow_blobs::gc::steps::StepRunner;
+use trow_raft_state::{ChangeInfo, Page, StateError, Undoable, View};
+use trow_raft_types::limits::STEP;
+use trow_raft_types::{Command, Digest, Reference, RepoName, Tag};
+
+use crate::error::AdminError;
+
+/// The time within which two deletions by the same user count as one operation, such as deleting a repository.
+const SAME_OPERATION_MS: u64 = 60_000;
+
+/// The manifests and tags to restore.
+#[derive(Default)]
+pub(crate) struct Restoration {
+    manifests: Vec<Digest>,
+    /// The tags, in the format of [`Command::Restore`].
+    pub(super) tags: Vec<(Tag, Digest, u64)>,
+    /// Child manifests that cannot be restored.
+    pub(super) missing: BTreeSet<Digest>,
+    /// The attachments of these manifests in other repositories.
+    elsewhere: Vec<(RepoName, Restoration)>,
+}
+
+/// The deleted manifests and tags of one repository.
+pub(super) struct Deleted {
+    manifests: Vec<Digest>,
+    tags: BTreeMap<Tag, Digest>,
+    /// The attachment manifests and tags, by subject.
+    attachments: BTreeMap<Subject, Vec<(Option<Tag>, Digest)>>,
+    /// Whether attachments that were deleted separately, before their subject, stay deleted.
+    skips_revoked: bool,
+}
+
+pub(crate) async fn undelete(
+    steps: &StepRunner,
+    UndeleteImages { image, dry_run }: UndeleteImages,
+) -> Result<ImageChanges, AdminError> {
+    let target = image.clone();
+    let all = steps.read(move |view| Deleted::read(view, &target.repo)?.select(view, &target)).await?;
+    all.check_not_empty(&image)?;
+    if dry_run {
+        return Ok(ImageChanges {
+            attachments: all.elsewhere.iter().flat_map(|(repo, some)| some.names(repo)).collect(),
+            tags: all.tags.into_iter().map(|(tag, ..)| tag).collect(),
+            manifests: all.manifests,
+            missing: all.missing,
+            done: true,
+            ..ImageChanges::default()
+        });
+    }
+    tracing::info!(%image, "restoring deleted images");
+    all.execute(steps, &image.repo, || steps.is_time_up()).await
+}
+
+impl Deleted {
+    pub(super) fn read(view: &View, repo: &RepoName) -> Result<Deleted, StateError> {
+        let mut tags = BTreeMap::new();
+        // The latest target of each tag is visited last.
+        for found in Page::all(|from| view.former_tags(repo, from)) {
+            let (tag, former) = found?;
+            match view.tag(repo, &tag)?.is_none() && is_restorable(view, repo, &former.tag.digest)? {
+                true => tags.insert(tag, former.tag.digest),
+                false => tags.remove(&tag),
+            };
+        }
+        let (manifests, mut attachments) = (view.deleted_in(repo)?, BTreeMap::<_, Vec<_>>::new());
+        let referrers =
+            manifests.iter().map(|(digest, subject)| (subject.as_ref().map(Subject::of), None, *digest));
+        let tagged = tags.iter().map(|(tag, digest)| (Subject::of_tag(tag, digest), Some(tag), *digest));
+        for (subject, tag, digest) in referrers.chain(tagged) {
+            if let Some(subject) = subject {
+                attachments.entry(subject).or_default().push((tag.cloned(), digest));
+            }
+        }
+        Ok(Deleted {
+            manifests: manifests.into_iter().map(|(digest, _)| digest).collect(),
+            tags,
+            attachments,
+            skips_revoked: false,
+        })
+    }
+
+    fn select(self, view: &View, target: &Target) -> Result<Restoration, StateError> {
+        let is_named = |(tag, digest): &(&Tag, &Digest)| match &target.reference {
+            None => true,
+            Some(Reference::Tag(named)) => named == *tag,
+            Some(Reference::Digest(named)) => named == *digest,
+        };
+        let tags: Vec<_> =
+            self.tags.iter().filter(is_named).map(|(tag, digest)| (tag.clone(), *digest, 0)).collect();
+        let mut all = match (&target.reference, tags.first()) {
+            (None, _) => Restoration { manifests: self.manifests.clone(), ..Restoration::default() }
+                .with_missing(view, &target.repo)?
+                .with_detached_attachments(view, &target.repo)?,
+            (Some(Reference::Digest(digest)), _) | (_, Some((_, digest, _))) => {
+                self.parts_of(view, &target.repo, *digest)?
+            }
+            _ => Restoration::default(),
+        };
+        all.tags.extend(tags);
+        Ok(all)
+    }
+
+    /// Returns the deleted parts of an image: its manifest, its children and their attachments.
+    pub(super) fn parts_of(
+        &self,
+        view: &View,
+        repo: &RepoName,
+        image: Digest,
+    ) -> Result<Restoration, StateError> {
+        self.parts_in_repo(view, repo, vec![image])?.with_detached_attachments(view, repo)
+    }
+
+    fn parts_in_repo(
+        &self,
+        view: &View,
+        repo: &RepoName,
+        roots: Vec<Digest>,
+    ) -> Result<Restoration, StateError> {
+        let (mut next, mut seen, mut parts) = (roots, BTreeSet::new(), Restoration::default());
+        while let Some(digest) = next.pop() {
+            if !seen.insert(digest) {
+                continue;
+            }
+            let Some(deleted) = view.deleted(repo, &digest)? else {
+                // A signature that was deleted from an existing image stays deleted.
+                next.extend(view.manifest(repo, &digest)?.into_iter().flat_map(|row| row.children));
+                continue;
+            };
+            parts.manifests.push(digest);
+            next.extend(deleted.manifest.children);
+            for (tag, attachment) in self.attachments.get(&Subject::of(&digest)).into_iter().flatten() {
+                if self.skips_revoked && is_revoked(view, repo, (tag.as_ref(), attachment), &deleted.change)?
+                {
+                    continue;
+                }
+                parts.tags.extend(tag.clone().map(|tag| (tag, *attachment, 0)));
+                next.push(*attachment);
+            }
+        }
+        parts.manifests.reverse();
+        parts.with_missing(view, repo)
+    }
+}
+
+impl Restoration {
+    /// Plans the restore of one image on behalf of its team. Revoked attachments stay deleted, as do those in
+    /// repositories that `may_change` rejects.
+    pub(crate) fn for_team(
+        view: &View,
+        image: &Target,
+        may_change: impl Fn(&RepoName) -> bool,
+    ) -> Result<Restoration, StateError> {
+        let mut all =
+            Deleted { skips_revoked: true, ..Deleted::read(view, &image.repo)? }.select(view, image)?;
+        all.elsewhere.retain(|(repo, _)| may_change(repo));
+        Ok(all)
+    }
+
+    pub(crate) fn check_not_empty(&self, image: &Target) -> Result<(), AdminError> {
+        if self.manifests.is_empty() && self.tags.is_empty() {
+            return Err(AdminError::NotFound(format!(
+                "nothing to restore for {image}: it is not deleted, or gc.grace has expired"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Returns the bytes that restoring these manifests in `repo` would add to `quota`.
+    pub(crate) fn added_bytes(&self, view: &View, repo: &RepoName, quota: &Quota) -> Result<u64, StateError> {
+        let parts =
+            std::iter::once((repo, self)).chain(self.elsewhere.iter().map(|(repo, some)| (repo, some)));
+        let (mut seen, mut bytes) = (BTreeSet::new(), 0_u64);
+        for (repo, some) in parts.filter(|(repo, _)| quota.repos.matches(repo)) {
+            for digest in &some.manifests {
+                let Some(deleted) = view.deleted(repo, digest)? else { continue };
+                for blob in deleted.manifest.referenced_blobs() {
+                    if seen.insert(*blob) && !usage::is_counted(view, quota, repo, blob)? {
+                        bytes = bytes.saturating_add(view.blob(blob)?.map_or(0, |row| row.size));
+                    }
+                }
+            }
+        }
+        Ok(bytes)
+    }
+
+    fn with_missing(mut self, view: &View, repo: &RepoName) -> Result<Restoration, StateError> {
+        for digest in &self.manifests {
+            for child in view.deleted(repo, digest)?.into_iter().flat_map(|deleted| deleted.manifest.children)
+            {
+                if !is_restorable(view, repo, &child)? {
+                    self.missing.insert(child);
+                }
+            }
+        }
+        Ok(self)
+    }
+
+    /// Adds the attachments in other repositories that were deleted after the last copy of their subject, as retention
+    /// does. One that was deleted while any repository had its subject was revoked on purpose.
+    fn with_detached_attachments(mut self, view: &View, repo: &RepoName) -> Result<Restoration, StateError> {
+        let mut attached: BTreeMap<Subject, Vec<(RepoName, Reference)>> = BTreeMap::new();
+        // The log index since which another repository has contained each manifest.
+        let mut copied_at = BTreeMap::new();
+        for digest in &self.manifests {
+            let mut first = u64::MAX;
+            for other in view.repos_with_manifest(digest)? {
+                first = view.manifest(&other, digest)?.map_or(first, |row| first.min(row.push_order().index));
+            }
+            attached.insert(Subject::of(digest), Vec::new());
+            copied_at.insert(Subject::of(digest), first);
+        }
+        if attached.is_empty() {
+            return Ok(self);
+        }
+        let mut copies = BTreeSet::new();
+        // Oldest first.
+        for undoable in Page::all(|from| view.undoable(from)) {
+            let Undoable { repo: other, reference, since } = undoable?;
+            let subject = match &reference {
+                Reference::Tag(tag) => Subject::from_tag_name(tag),
+                Reference::Digest(digest) => {
+                    if let Some(revoked) = attached.get_mut(&Subject::of(digest)) {
+                        revoked.clear();
+                        copies.insert((other.clone(), Subject::of(digest)));
+                    }
+                    view.deleted(&other, digest)?
+                        .and_then(|one| one.manifest.subject)
+                        .as_ref()
+                        .map(Subject::of)
+                }
+            };
+            // An attachment in the same repository as a copy of its subject belongs to that copy.
+            if let Some(subject) = subject.filter(|_| other != *repo)
+                && let Some(attachments) = attached.get_mut(&subject)
+                && since.index < copied_at[&subject]
+                && !subject.is_in(view, &other)?
+                && !copies.contains(&(other.clone(), subject))
+            {
+                attachments.push((other, reference));
+            }
+        }
+        let mut found: BTreeMap<RepoName, BTreeSet<Reference>> = BTreeMap::new();
+        for (other, reference) in attached.into_values().flatten() {
+            found.entry(other).or_default().insert(reference);
+        }
+        for (other, references) in found {
+            let (deleted, mut roots, mut tags) = (Deleted::read(view, &other)?, Vec::new(), Vec::new());
+            for reference in references {
+                match reference {
+                    Reference::Digest(digest) => roots.push(digest),
+                    Reference::Tag(tag) => {
+                        let target = deleted.tags.get(&tag).filter(|to| Subject::of_tag(&tag, to).is_some());
+                        roots.extend(target);
+                        tags.extend(target.map(|digest| (tag, *digest, 0)));
+                    }
+                }
+            }
+            let mut parts = deleted.parts_in_repo(view, &other, roots)?;
+            parts.tags.extend(tags);
+            parts.tags.sort();
+            parts.tags.dedup();
+            self.elsewhere.push((other, parts));
+        }
+        Ok(self)
+    }
+
+    /// Returns the names of the tags and untagged manifests.
+    fn names(&self, repo: &RepoName) -> Vec<String> {
+        let tagged: BTreeSet<&Digest> = self.tags.iter().map(|(_, digest, _)| digest).collect();
+        let untagged = self.manifests.iter().filter(|digest| !tagged.contains(digest));
+        let tags = self.tags.iter().map(|(tag, ..)| format!("{repo}:{tag}"));
+        tags.chain(untagged.map(|digest| format!("{repo}@{digest}"))).collect()
+    }
+
+    fn commands(&self, repo: &RepoName) -> Vec<Command> {
+        let mut all: Vec<_> =
+            self.manifests.rchunks(STEP).rev().map(|some| (some.to_vec(), Vec::new())).collect();
+        let mut tags = self.tags.chunks(STEP).map(<[_]>::to_vec);
+        // Restore an image and its signature tags in one step. Once the image exists, a retry would not find them.
+        if let Some((_, with_it)) = all.last_mut() {
+            *with_it = tags.next().unwrap_or_default();
+        }
+        all.extend(tags.map(|some| (Vec::new(), some)));
+        all.into_iter()
+            .map(|(manifests, tags)| Command::Restore { repo: repo.clone(), manifests, tags })
+            .collect()
+    }
+
+    /// Commits the restore in steps until `is_time_up`, and always takes at least one step.
+    pub(crate) async fn execute(
+        self,
+        steps: &StepRunner,
+        repo: &RepoName,
+        is_time_up: impl Fn() -> bool,
+    ) -> Result<ImageChanges, AdminError> {
+        let mut restored = ImageChanges { missing: self.missing.clone(), ..ImageChanges::default() };
+        // These come first, because they are found only while their subject is deleted.
+        for (other, attachments) in &self.elsewhere {
+            for command in attachments.commands(other) {
+                steps.commit(command).await?;
+            }
+            restored.attachments.extend(attachments.names(other));
+        }
+        for (step, command) in self.commands(repo).into_iter().enumerate() {
+            if step > 0 && is_time_up() {
+                return Ok(restored);
+            }
+            if let Command::Restore { manifests, tags, .. } = &command {
+                restored.manifests.extend(manifests);
+                restored.tags.extend(tags.iter().map(|(tag, ..)| tag.clone()));
+            }
+            steps.commit(command).await?;
+        }
+        Ok(ImageChanges { done: true, ..restored })
+    }
+}
+
+/// Returns whether the manifest exists or can be restored.
+pub(crate) fn is_restorable(view: &View, repo: &RepoName, digest: &Digest) -> Result<bool, StateError> {
+    Ok(view.manifest(repo, digest)?.is_some() || view.deleted(repo, digest)?.is_some())
+}
+
+/// Returns whether an attachment was deleted before its subject, and not as part of the same operation.
+fn is_revoked(
+    view: &View,
+    repo: &RepoName,
+    (tag, digest): (Option<&Tag>, &Digest),
+    subject: &ChangeInfo,
+) -> Result<bool, StateError> {
+    let deletion = match tag {
+        Some(tag) => view.former_tag(repo, tag)?.pop().map(|former| former.change),
+        None => view.deleted(repo, digest)?.map(|deleted| deleted.change),
+    };
+    let is_separate =
+        |own: &ChangeInfo| own.by != subject.by || subject.at.saturating_sub(own.at) > SAME_OPERATION_MS;
+    Ok(deletion.is_some_and(|own| own.index < subject.index && is_separate(&own)))
+}

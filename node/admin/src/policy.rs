@@ -1,0 +1,149 @@
+//! `policy`: gets and sets the image policy, and explains its decisions.
+//!
+//! A policy is parsed before it is set, so that every node can read it. A response that no quorum confirmed is
+//! marked as stale. A policy that a Kubernetes object manages cannot be set here.
+
+mod explain;
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use futures::future::BoxFuture;
+use trow_api_admin::types::errors::NO_QUORUM;
+use trow_api_admin::types::policy::{PolicyResponse, SetPolicyResponse};
+use trow_api_admission::Explainer;
+use trow_api_policy::image_policy::{self, Invalid, LENGTH_MAX, Policy};
+use trow_kubernetes::Origin;
+use trow_raft_consensus::{Metadata, ProposeError};
+use trow_raft_types::{Applied, Command, Outcome, Rejection};
+
+use super::error::AdminError;
+use super::metadata::{PROPAGATION_TIMEOUT, accepted, commit_response, read_or_stale};
+use super::request;
+use crate::metadata::Committed;
+pub(super) use explain::explain;
+
+/// Determines the source of the image policy.
+pub type GetPolicySource = Arc<dyn Fn() -> BoxFuture<'static, Origin> + Send + Sync>;
+
+/// Returns the current policy.
+pub(super) async fn get(metadata: &Metadata, explainer: &Explainer) -> Result<PolicyResponse, AdminError> {
+    let (view, stale) = read_or_stale(metadata).await;
+    let Some(row) = view.policy()? else {
+        return Ok(PolicyResponse { stale, ..PolicyResponse::default() });
+    };
+    let text = String::from_utf8_lossy(&row.document).into_owned();
+    let warnings = match Policy::parse(&text) {
+        Ok(policy) => explainer.warnings(&policy)?,
+        Err(invalid) => unreadable(invalid),
+    };
+    Ok(PolicyResponse { revision: Some(row.revision), document: Some(text), warnings, stale })
+}
+
+/// Replaces the policy, if it still has the revision that the query names.
+pub(super) async fn set(
+    metadata: &Metadata,
+    actor: &str,
+    explainer: &Explainer,
+    origin: &GetPolicySource,
+    base: Option<u64>,
+    body: Body,
+) -> Result<Committed<SetPolicyResponse>, AdminError> {
+    let text = request::text(body, "a policy", LENGTH_MAX).await?;
+    let doubt = check_source(origin().await)?;
+    let converted = image_policy::convert(&text).map_err(AdminError::Policy)?;
+    let (document, converted) = match converted {
+        Some(document) => (document, true),
+        None => (text, false),
+    };
+    let policy = Policy::parse(&document).map_err(AdminError::Policy)?;
+    let (applied, mut warnings) = commit_policy(metadata, explainer, actor, base, document, &policy).await?;
+    warnings.extend(doubt);
+    let log_id = applied.index;
+    Ok(commit_response(SetPolicyResponse { revision: log_id, converted, warnings, log_id }, &applied))
+}
+
+/// Sets `document`, parsed as `policy`, on behalf of `actor` if the current revision is `base`. Waits for all
+/// reachable nodes to apply it, and returns the result with any warnings.
+///
+/// # Errors
+/// Fails if the policy was not set, or the outcome is unknown.
+pub async fn commit_policy(
+    metadata: &Metadata,
+    explainer: &Explainer,
+    actor: &str,
+    base: Option<u64>,
+    document: String,
+    policy: &Policy,
+) -> Result<(Applied, Vec<String>), AdminError> {
+    check_level(metadata, &document, policy)?;
+    // Compute warnings first, so that an error means that the policy was not set.
+    let warnings = explainer.warnings(policy)?;
+    let command = Command::SetPolicy { base, document: document.into() };
+    let applied = metadata.propose(actor, command).await.map_err(propose_error)?;
+    if let (Some(base), Outcome::Rejected(Rejection::RevisionDiffers { current })) = (base, &applied.outcome)
+    {
+        return Err(AdminError::Conflict(revision_conflict_message(base, *current)));
+    }
+    let applied = accepted(applied)?;
+    metadata.wait_applied_everywhere(applied.index, PROPAGATION_TIMEOUT).await;
+    tracing::info!(revision = applied.index, by = actor, warnings = warnings.len(), "image policy updated");
+    Ok((applied, warnings))
+}
+
+/// Rejects the change if a Kubernetes object manages the policy. Only warns if that is unknown, because an
+/// unreachable API server must not prevent relaxing the policy.
+fn check_source(origin: Origin) -> Result<Option<String>, AdminError> {
+    match origin {
+        Origin::Commands => Ok(None),
+        Origin::Object { object, edit } => Err(AdminError::Conflict(format!(
+            "the policy is managed by {object}: edit it with `{edit}`. If that object is deleted, its policy \
+             remains in effect and can be changed here"
+        ))),
+        Origin::Unknown { object, edit, why } => Ok(Some(format!(
+            "failed to check whether {object} exists: {why}. If it does, it will override this policy once the API \
+             is reachable: also update it with `{edit}`"
+        ))),
+    }
+}
+
+/// Rejects a policy that a member may be too old to parse, since that member would deny every image.
+///
+/// # Errors
+/// Fails if the policy requires a higher feature level. The message says when that will be active.
+pub fn check_level(metadata: &Metadata, document: &str, policy: &Policy) -> Result<(), AdminError> {
+    super::syntax::check(metadata, "policy", |syntax| Policy::parse_as(document, syntax))?;
+    metadata.check_level(policy.level()).map_err(|error| {
+        AdminError::Conflict(format!("the policy was not set, because `match` uses a selector: {error}"))
+    })
+}
+
+/// Maps a failed or indeterminate proposal to an error.
+fn propose_error(error: ProposeError) -> AdminError {
+    let unavailable = AdminError::Unavailable;
+    match error {
+        ProposeError::NoLeader => {
+            unavailable(format!("the policy was not set: {NO_QUORUM}, and retry once the quorum is restored"))
+        }
+        ProposeError::Busy => unavailable(format!("the policy was not set: {error}; try again")),
+        ProposeError::Unknown(why) => unavailable(format!(
+            "it is unknown whether the policy was set: {why}. Check with `trow policy get` once the quorum is \
+             restored. Retrying is safe, and a retry with a revision fails if the first attempt succeeded"
+        )),
+        other => other.into(),
+    }
+}
+
+fn unreadable(invalid: Vec<Invalid>) -> Vec<String> {
+    invalid.iter().map(|invalid| format!("this version cannot parse it: {invalid}")).collect()
+}
+
+fn revision_conflict_message(base: u64, current: u64) -> String {
+    match (base, current) {
+        (_, 0) => format!("expected revision {base}, but no policy is set: use revision 0"),
+        (0, _) => format!("a policy already exists with revision {current}: review it and use that revision"),
+        _ => format!(
+            "the policy is now at revision {current}, not {base}: review the changes and use that revision"
+        ),
+    }
+}

@@ -1,0 +1,204 @@
+//! `robots`: creates, lists, rotates and deletes robot accounts. A secret appears in one response only.
+
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use trow_api_admin::types::access::{
+    RevocationResponse, RobotAccount, RobotList, RobotRequest, RobotSecretResponse,
+};
+use trow_api_oci::Auth;
+use trow_api_oci::auth::robot::{new_secret, now};
+use trow_api_policy::access::{Caller, ROBOT_PREFIX, RobotCaller, is_valid_name};
+use trow_raft_types::{Command, Outcome, Rejection, Robot, RobotSecret};
+
+use super::blob::rfc3339;
+use super::error::AdminError;
+use super::metadata::{
+    READ_BEFORE_WRITE_TIMEOUT, accepted, commit_response, propagate_access, read_or_stale,
+};
+use crate::metadata::Committed;
+
+/// The default time for which the previous secret remains valid after a rotation.
+const OVERLAP: Duration = Duration::from_secs(24 * 3600);
+/// The maximum lifetime or overlap.
+const TIME_MAX: Duration = Duration::from_secs(100 * 366 * 24 * 3600);
+/// The maximum number of groups per robot account.
+const GROUPS_MAX: usize = 64;
+
+/// A robot account name without its prefix. The prefix is optional when parsing.
+pub(super) struct RobotName(String);
+
+impl FromStr for RobotName {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<RobotName, &'static str> {
+        let name = text.strip_prefix(ROBOT_PREFIX).unwrap_or(text);
+        let why = "a robot account name must be at most 64 lower-case letters, digits, '.', '_' and '-', and start \
+            with a letter or digit";
+        is_valid_name(name).then(|| RobotName(name.to_owned())).ok_or(why)
+    }
+}
+
+pub(super) async fn list(auth: &Auth) -> Result<RobotList, AdminError> {
+    let (view, stale) = read_or_stale(&auth.parts().metadata).await;
+    Ok(RobotList {
+        robots: view.robots()?.iter().map(|(name, row)| document(name, &row.robot)).collect(),
+        stale,
+    })
+}
+
+pub(super) async fn create(
+    auth: &Auth,
+    actor: &str,
+    RobotName(name): RobotName,
+    asked: RobotRequest,
+) -> Result<Committed<RobotSecretResponse>, AdminError> {
+    let expires = asked.expires.ok_or_else(|| {
+        AdminError::BadRequest("expires is missing: specify a duration such as 90d, or never".to_owned())
+    })?;
+    if auth.is_user(&format!("{ROBOT_PREFIX}{name}")) {
+        return Err(AdminError::Conflict(format!(
+            "{ROBOT_PREFIX}{name} is a user in auth.htpasswd: choose another name"
+        )));
+    }
+    let (life, (secret, hash)) = (parse_lifetime(&expires)?, new_secret());
+    let robot = Robot {
+        groups: groups(asked.groups.unwrap_or_default())?,
+        secret: RobotSecret { hash, expires_at: life.map(|life| now() + life) },
+        previous: None,
+        secret_lifetime: life,
+        created_at: now(),
+        created_by: actor.to_owned(),
+    };
+    put(auth, actor, (name, 0), robot, secret).await
+}
+
+pub(super) async fn rotate(
+    auth: &Auth,
+    actor: &str,
+    RobotName(name): RobotName,
+    asked: RobotRequest,
+) -> Result<Committed<RobotSecretResponse>, AdminError> {
+    let overlap = asked.overlap.as_deref().map(|text| milliseconds("overlap", text)).transpose()?;
+    let row = auth
+        .parts()
+        .metadata
+        .read(READ_BEFORE_WRITE_TIMEOUT)
+        .await?
+        .robot(&name)?
+        .ok_or_else(|| unknown(&name))?;
+    let (old, (secret, hash)) = (row.robot, new_secret());
+    let life = asked.expires.as_deref().map_or(Ok(old.secret_lifetime), parse_lifetime)?;
+    let until = (now() + overlap.unwrap_or(OVERLAP.as_millis() as u64))
+        .min(old.secret.expires_at.unwrap_or(u64::MAX));
+    let robot = Robot {
+        groups: asked.groups.map_or(Ok(old.groups), groups)?,
+        secret: RobotSecret { hash, expires_at: life.map(|life| now() + life) },
+        // With no overlap, drop the old secret immediately, regardless of other nodes' clocks.
+        previous: (overlap != Some(0)).then_some(RobotSecret { expires_at: Some(until), ..old.secret }),
+        secret_lifetime: life,
+        ..old
+    };
+    put(auth, actor, (name, row.revision), robot, secret).await
+}
+
+/// Stores the robot account if its current revision is `base`.
+async fn put(
+    auth: &Auth,
+    actor: &str,
+    (name, base): (String, u64),
+    robot: Robot,
+    secret: String,
+) -> Result<Committed<RobotSecretResponse>, AdminError> {
+    let (metadata, shown) = (&auth.parts().metadata, document(&name, &robot));
+    let applied = metadata.propose(actor, Command::PutRobot { name: name.clone(), base, robot }).await?;
+    if let Outcome::Rejected(Rejection::RevisionDiffers { .. }) = applied.outcome {
+        return Err(AdminError::Conflict(match base {
+            0 => {
+                format!("{} already exists: use `trow robot rotate {name}` for a new secret", shown.name)
+            }
+            _ => format!("{} was changed concurrently: check it and try again", shown.name),
+        }));
+    }
+    let applied = accepted(applied)?;
+    let missed = propagate_access(metadata, applied.index).await;
+    tracing::info!(robot = shown.name, index = applied.index, "issued robot account secret");
+    let caller = RobotCaller { name: shown.name.clone(), groups: shown.groups.clone(), expires_at: None };
+    let is_named = auth.parts().rules.get()?.permissions(Caller::Robot(Arc::new(caller))).has_explicit_rule();
+    let warning = format!(
+        "no rule matches {} or its groups yet, so it has only the permissions of `anyone`: see `trow access`",
+        shown.name
+    );
+    let warnings = (!is_named).then_some(warning).into_iter().chain(missed).collect();
+    Ok(commit_response(
+        RobotSecretResponse { robot: shown, secret, warnings, log_id: applied.index },
+        &applied,
+    ))
+}
+
+pub(super) async fn delete(
+    auth: &Auth,
+    actor: &str,
+    RobotName(name): RobotName,
+) -> Result<Committed<RevocationResponse>, AdminError> {
+    let metadata = &auth.parts().metadata;
+    let applied = metadata.propose(actor, Command::RemoveRobot { name: name.clone() }).await?;
+    if applied.outcome == Outcome::Rejected(Rejection::NotFound) {
+        return Err(unknown(&name));
+    }
+    let applied = accepted(applied)?;
+    let warnings = Vec::from_iter(propagate_access(metadata, applied.index).await);
+    tracing::info!(robot = name, index = applied.index, "deleted robot account");
+    Ok(commit_response(RevocationResponse { log_id: applied.index, warnings }, &applied))
+}
+
+fn document(name: &str, robot: &Robot) -> RobotAccount {
+    RobotAccount {
+        name: format!("{ROBOT_PREFIX}{name}"),
+        groups: robot.groups.clone(),
+        expires_at: robot.secret.expires_at.and_then(rfc3339),
+        expired: robot.secret.expires_at.is_some_and(|end| end <= now()),
+        previous_until: robot
+            .previous
+            .and_then(|it| it.expires_at)
+            .filter(|end| now() < *end)
+            .and_then(rfc3339),
+        created_at: rfc3339(robot.created_at),
+        created_by: robot.created_by.clone(),
+    }
+}
+
+fn unknown(name: &str) -> AdminError {
+    AdminError::NotFound(format!("{ROBOT_PREFIX}{name} not found: see `trow robot list`"))
+}
+
+fn parse_lifetime(text: &str) -> Result<Option<u64>, AdminError> {
+    match (text != "never").then(|| milliseconds("expires", text)).transpose()? {
+        Some(0) => Err(AdminError::BadRequest("expires: expected more than 0s, or never".to_owned())),
+        life => Ok(life),
+    }
+}
+
+fn milliseconds(field: &str, text: &str) -> Result<u64, AdminError> {
+    let time = trow_api_policy::duration::parse_period(text).ok().filter(|time| *time <= TIME_MAX);
+    let why = || {
+        format!("{field}: expected a duration of at most 100 years, such as 90d, 12h or 30min, not {text:?}")
+    };
+    time.map(|time| time.as_millis() as u64).ok_or_else(|| AdminError::BadRequest(why()))
+}
+
+fn groups(mut groups: Vec<String>) -> Result<Vec<String>, AdminError> {
+    groups.sort();
+    groups.dedup();
+    match groups.iter().find(|group| !is_valid_name(group)) {
+        Some(bad) => Err(AdminError::BadRequest(format!(
+            "{bad:?}: a group name must be at most 64 lower-case letters, digits, '.', '_' and '-', without the \
+             group: prefix"
+        ))),
+        None if groups.len() > GROUPS_MAX => {
+            Err(AdminError::BadRequest(format!("a robot account can be in at most {GROUPS_MAX} groups")))
+        }
+        None => Ok(groups),
+    }
+}
