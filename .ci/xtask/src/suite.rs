@@ -23,7 +23,7 @@ const NEED_TOOLS: &str = "
     | package(trow-blobs) & test(/^store::tests::crash::/)
     | test(=store::tests::a_full_disk_refuses_writes_serves_reads_and_recovers)
     | test(=store::tests::a_push_takes_the_space_of_a_copy_that_is_being_read)
-    | test(=listener::close::tests::nobody_is_connected_who_is_not_accepted)
+    | test(=close::tests::nobody_is_connected_who_is_not_accepted)
     | test(=upstream::tests::without_rules_it_answers_as_docker_registry_does)";
 
 /// Other tests that are too slow for the default suite.

@@ -1,6 +1,6 @@
-//! See `trow_server::fuzzing::request_heads`.
+//! See `trow_listener::fuzzing::request_heads`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    trow_server::fuzzing::request_heads(bytes);
+    trow_listener::fuzzing::request_heads(bytes);
 });

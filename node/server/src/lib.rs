@@ -1,16 +1,13 @@
-//! A Trow node: its configuration, its listeners and the wiring of the other crates.
+//! A Trow node: its configuration and the wiring of the other crates.
 //!
 //! - [`run`] starts and stops a node with the settings from [`config`].
-//! - `listener` accepts client connections. `ops` and `metrics` are for monitoring.
+//! - `ops` and `metrics` are for monitoring.
 //! - `users` and `oidc` supply credentials. `tls` and `webhook_tls` supply the listeners' certificates.
 
 // `println!` and `eprintln!` panic if the output is closed.
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
 pub mod config;
-#[cfg(any(test, feature = "fuzzing"))]
-pub mod fuzzing;
-mod listener;
 pub mod logging;
 mod metrics;
 mod oidc;

@@ -47,10 +47,10 @@ use tokio_util::sync::CancellationToken;
 use trow_cluster::former_members;
 use trow_cluster::peers::probe;
 use trow_kubernetes::{Kubernetes, is_scaled_down};
+use trow_listener as listener;
 use trow_raft_types::Planted;
 
 use crate::config::{Config, Sources};
-use crate::listener;
 use end::{ExitReason, Signals};
 use ready::Startup;
 use stop::Running;

@@ -29,9 +29,9 @@ pub use trust::{Trust, TrustError};
 
 use trow_blobs::ClusterState;
 use trow_cluster::directory::ClusterDir;
+use trow_listener as listener;
 use trow_tls::client_certificate::ClientVerifier;
 
-use crate::listener;
 use crate::tls::certificate::{self, CertificateError};
 use crate::tls::files::CertificateFiles;
 use keyring::Keyring;

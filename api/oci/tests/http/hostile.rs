@@ -21,8 +21,8 @@
 //! | a peer's wrong bytes with right checksums | not served whole, not kept, not committed | node: `blobs::tests::hostile`, `blobs::tests::reads`, `blobs::repair::tests` |
 //! | a peer's path that climbs; a peer of another cluster | 400 or 404; closed | node: `blobs::tests::hostile`, `cluster::peers::tests` |
 //! | a member's forged lengths, indices, entries, votes, snapshots | an error, nothing changes | raft: `tests/cluster/forged.rs`; node: `cluster::peers::tests::forged` |
-//! | slow heads, half-open connections, more than there are places | closed, disturb nobody, wait | node: `server::listener::tests` |
-//! | two lengths, two encodings, two hosts | 400 | node: `server::listener::tests` |
+//! | slow heads, half-open connections, more than there are places | closed, disturb nobody, wait | `node/listener`: `tests` |
+//! | two lengths, two encodings, two hosts | 400 | `node/listener`: `tests` |
 
 use reqwest::Method;
 use serde_json::json;

@@ -19,6 +19,7 @@ use trow_cluster::trace_context;
 use trow_console as console;
 use trow_console::Node;
 use trow_kubernetes::Kubernetes;
+use trow_listener::{self as listener, Limits};
 use trow_raft_consensus::Metadata;
 
 use super::cluster::Cluster;
@@ -26,7 +27,6 @@ use super::content::{Content, with_imports};
 use super::health::ApiMetrics;
 use super::members::ClusterMembers;
 use super::{kubernetes, ready};
-use crate::listener::{self, Limits};
 use crate::ops::{self, Readiness};
 use crate::tls::certificate::ServerTls;
 use crate::webhook_tls::Trust;

@@ -85,7 +85,7 @@ async fn exit_after(limit: Duration) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::listener::Limits;
+    use trow_listener::Limits;
 
     #[test]
     fn the_parts_of_a_stop_add_up_to_no_more_than_it_may_take() {

@@ -15,6 +15,7 @@ use trow_api_admission as admission;
 use trow_api_admission::{Admission, Namespaces};
 use trow_api_spec::Prefixes;
 use trow_cluster::trace_context;
+use trow_listener as listener;
 use trow_raft_consensus::Metadata;
 
 use super::clients::BACKLOG;
@@ -24,7 +25,6 @@ use super::disk::OnDisk;
 use super::health::ApiMetrics;
 use super::ready;
 use crate::config::Config;
-use crate::listener;
 use crate::webhook_tls::{self, ServerNames, Settings, Trust, WebhookTls};
 
 /// The interval at which to check for a certificate.

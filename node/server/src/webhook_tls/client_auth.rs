@@ -10,11 +10,10 @@ use std::sync::Arc;
 use rustls::pki_types::CertificateDer;
 use rustls::{CertificateError, Error, OtherError, RootCertStore};
 use tokio_util::sync::CancellationToken;
+use trow_listener::Epoch;
 use trow_tls::client_certificate::{ClientCas, ClientVerifier};
 use trow_tls::watch::{self, Content};
 use x509_parser::extensions::GeneralName;
-
-use crate::listener::Epoch;
 
 /// The certificate is signed by a trusted CA, but matches no allowed name.
 #[derive(Debug, thiserror::Error)]

@@ -168,8 +168,8 @@ impl World {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let router = Router::new().route("/", get(|| async { "here" }));
-        let limits = crate::listener::Limits::default();
-        tokio::spawn(crate::listener::serve(
+        let limits = trow_listener::Limits::default();
+        tokio::spawn(trow_listener::serve(
             listener,
             router,
             Some(tls.listener_tls.clone()),

@@ -45,16 +45,16 @@ struct Server {
 }
 
 async fn start(tls: &CertificateFiles) -> Server {
-    start_with(tls, crate::listener::Limits::default()).await
+    start_with(tls, trow_listener::Limits::default()).await
 }
 
-async fn start_with(tls: &CertificateFiles, limits: crate::listener::Limits) -> Server {
+async fn start_with(tls: &CertificateFiles, limits: trow_listener::Limits) -> Server {
     let closing = CancellationToken::new();
     let config = load_and_watch(tls, closing.clone()).unwrap().config;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let router = Router::new().route("/", get(|| async { "here" }));
-    tokio::spawn(crate::listener::serve(listener, router, Some(config.into()), limits, closing.clone()));
+    tokio::spawn(trow_listener::serve(listener, router, Some(config.into()), limits, closing.clone()));
     Server { address, closing }
 }
 
@@ -188,7 +188,7 @@ async fn handshakes_that_do_not_go_on_are_closed_and_disturb_nobody() {
     let dir = tempfile::tempdir().unwrap();
     let (tls, made) = (files(dir.path()), made());
     write(&tls, &made.cert, &made.key);
-    let limits = crate::listener::Limits { head_timeout: Duration::from_secs(2), ..Default::default() };
+    let limits = trow_listener::Limits { head_timeout: Duration::from_secs(2), ..Default::default() };
     let server = start_with(&tls, limits).await;
     let begun = Instant::now();
     let mut slow = Vec::new();

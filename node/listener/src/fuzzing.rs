@@ -1,9 +1,18 @@
-//! The request framing target for [`crate::fuzzing`].
+//! The entry point for the request framing target in `chaos-tests/fuzz`.
 
 use super::framing::{BadHead, Framing, HeadProblem, Position};
 
 /// A small limit, so that some heads exceed it.
 const HEAD_MAX: usize = 512;
+
+/// Checks the bytes of a client's connection, and returns whether they are valid. The first byte is the size of
+/// the pieces in which they arrive.
+pub fn request_heads(bytes: &[u8]) -> bool {
+    match bytes.split_first() {
+        Some((piece, stream)) => heads(stream, usize::from(*piece).max(1)),
+        None => false,
+    }
+}
 
 /// Asserts that input parses the same way whole and in chunks of `piece` bytes.
 pub(crate) fn heads(bytes: &[u8], piece: usize) -> bool {
@@ -45,5 +54,19 @@ fn assert_justified(bad: &BadHead) {
         HeadProblem::Host => assert!(head.ends_with(b"\n")),
         HeadProblem::Method => assert!(head.len() == 1 && !head[0].is_ascii_alphanumeric()),
         HeadProblem::TooLarge => assert!(head.len() > HEAD_MAX),
+    }
+}
+
+#[cfg(test)]
+#[path = "../../../chaos-tests/fuzz/replay.rs"]
+mod replay;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_corpus_of_request_heads_is_followed_alike_in_any_pieces() {
+        replay::corpus("request_heads", request_heads);
     }
 }

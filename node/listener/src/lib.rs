@@ -5,13 +5,16 @@
 //! - A request that another HTTP parser could interpret differently is rejected (`framing.rs`).
 //! - When the listener closes, every connected client receives its response (`close.rs`).
 
+// `println!` and `eprintln!` panic if the output is closed.
+#![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
+
 mod activity;
 mod body;
 mod close;
 mod connection;
 mod framing;
 #[cfg(any(test, feature = "fuzzing"))]
-pub(crate) mod fuzzing;
+pub mod fuzzing;
 mod limits;
 mod rejection;
 mod stream;
@@ -26,6 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use futures::future::BoxFuture;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -40,7 +44,18 @@ pub use tls::{Epoch, Tls};
 /// Serves `router` on `listener` until `closing`. It then accepts clients for another `limits.shutdown_delay`,
 /// and closes each connection after its response. Finally it waits up to `limits.drain_timeout` for in-flight
 /// requests. The router must respond to requests marked as `RejectedRequest`.
-pub async fn serve(
+pub fn serve(
+    listener: TcpListener,
+    router: Router,
+    tls: Option<Tls>,
+    limits: Limits,
+    closing: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    // Boxed, so that it is compiled with this crate's optimization level and not with the caller's.
+    Box::pin(run(listener, router, tls, limits, closing))
+}
+
+async fn run(
     listener: TcpListener,
     router: Router,
     tls: Option<Tls>,
