@@ -91,8 +91,13 @@ impl<R> Clone for Call<R> {
 /// Parameters that are `None` or `false` are omitted, so that an older server accepts a request that does not use a
 /// newer parameter. A list repeats its parameter.
 pub fn uri<E: Endpoint>(endpoint: &E) -> String {
-    let (mut path, mut query) = (format!("{BASE_PATH}{}", E::PATH), String::new());
-    let Ok(Value::Object(parameters)) = serde_json::to_value(endpoint) else {
+    uri_with_parameters(E::PATH, serde_json::to_value(endpoint))
+}
+
+// Not generic, so that it is compiled once and not for each endpoint.
+fn uri_with_parameters(path: &str, endpoint: serde_json::Result<Value>) -> String {
+    let (mut path, mut query) = (format!("{BASE_PATH}{path}"), String::new());
+    let Ok(Value::Object(parameters)) = endpoint else {
         unreachable!("an endpoint is a struct with named fields");
     };
     for (name, value) in parameters {

@@ -1,5 +1,7 @@
 //! Generates the OpenAPI document from endpoint declarations.
 
+use std::borrow::Cow;
+
 use aide::generate::{self, GenContext};
 use aide::openapi::{
     Components, Info, MediaType, OpenApi, Operation, Parameter, PathItem, ReferenceOr, RequestBody, Response,
@@ -8,8 +10,8 @@ use aide::openapi::{
 use aide::operation::{ParamLocation, parameters_from_schema};
 use aide::transform::TransformOpenApi;
 use http::Method;
-use schemars::Schema;
 use schemars::generate::SchemaSettings;
+use schemars::{Schema, SchemaGenerator};
 
 use crate::endpoint::{Access, BASE_PATH, Endpoint, Format, Json};
 use crate::types::errors::ErrorResponse;
@@ -17,11 +19,39 @@ use crate::types::errors::ErrorResponse;
 /// The extension field that states an operation's permission.
 pub const PERMISSION: &str = "x-trow-permission";
 
-/// Adds one endpoint to a document, under a tag. This is the type of [`describe`].
-pub type Describe = fn(&mut OpenApi, &mut GenContext, &str);
+/// What the document needs of an endpoint. It is not generic, so that the code below is compiled once.
+pub struct Description {
+    tag: &'static str,
+    method: Method,
+    path: &'static str,
+    access: Access,
+    name: fn() -> Cow<'static, str>,
+    parameters: fn(&mut SchemaGenerator) -> Schema,
+    body: Content,
+    response: Content,
+}
 
-/// Returns the document for the given tags and endpoints.
-pub fn document(endpoints: &[(&str, Describe)]) -> OpenApi {
+/// [`Format::content`] of a body's format.
+type Content = fn(&mut SchemaGenerator) -> Vec<(&'static str, Schema)>;
+
+impl Description {
+    /// Describes the endpoint `E`, under a tag.
+    pub fn of<E: Endpoint>(tag: &'static str) -> Description {
+        Description {
+            tag,
+            method: E::METHOD,
+            path: E::PATH,
+            access: E::ACCESS,
+            name: E::schema_name,
+            parameters: E::json_schema,
+            body: E::Body::content,
+            response: E::Response::content,
+        }
+    }
+}
+
+/// Returns the document for the given endpoints.
+pub fn document(endpoints: &[Description]) -> OpenApi {
     let mut api = OpenApi {
         info: Info {
             title: "Trow admin API".to_owned(),
@@ -36,7 +66,7 @@ pub fn document(endpoints: &[(&str, Describe)]) -> OpenApi {
         let settings =
             SchemaSettings::draft2020_12().with(|it| it.definitions_path = "/components/schemas".into());
         context.schema = settings.into_generator();
-        endpoints.iter().for_each(|(tag, describe)| describe(&mut api, context, tag));
+        endpoints.iter().for_each(|endpoint| add(&mut api, context, endpoint));
         context.schema.take_definitions(true)
     });
     let schemas =
@@ -58,16 +88,18 @@ pub fn document(endpoints: &[(&str, Describe)]) -> OpenApi {
     api
 }
 
-/// Adds the endpoint `E` to a document.
-pub fn describe<E: Endpoint>(api: &mut OpenApi, context: &mut GenContext, tag: &str) {
+/// Adds an endpoint to a document.
+fn add(api: &mut OpenApi, context: &mut GenContext, endpoint: &Description) {
+    let tag = endpoint.tag;
     if api.tags.iter().all(|known| known.name != tag) {
         api.tags.push(Tag { name: tag.to_owned(), ..Tag::default() });
     }
-    let operation = Operation { tags: vec![tag.to_owned()], ..operation::<E>(context) };
+    let operation = Operation { tags: vec![tag.to_owned()], ..operation(context, endpoint) };
     let paths = &mut api.paths.get_or_insert_default().paths;
-    let item = paths.entry(format!("/{}", E::PATH)).or_insert_with(|| ReferenceOr::Item(PathItem::default()));
+    let item =
+        paths.entry(format!("/{}", endpoint.path)).or_insert_with(|| ReferenceOr::Item(PathItem::default()));
     let item = item.as_item_mut().expect("paths are never references");
-    *match E::METHOD {
+    *match endpoint.method.clone() {
         Method::GET => &mut item.get,
         Method::PUT => &mut item.put,
         Method::POST => &mut item.post,
@@ -76,28 +108,28 @@ pub fn describe<E: Endpoint>(api: &mut OpenApi, context: &mut GenContext, tag: &
     } = Some(operation);
 }
 
-fn operation<E: Endpoint>(context: &mut GenContext) -> Operation {
-    let schema = E::json_schema(&mut context.schema);
+fn operation(context: &mut GenContext, endpoint: &Description) -> Operation {
+    let schema = (endpoint.parameters)(&mut context.schema);
     let text = schema.get("description").and_then(|text| text.as_str()).unwrap_or_default();
     let (summary, description) =
         text.split_once("\n\n").map_or((text, None), |(first, rest)| (first, Some(rest)));
-    let permission = match E::ACCESS {
+    let permission = match endpoint.access {
         Access::Cluster(permission) => permission.to_string(),
         Access::Authenticated => "authenticated".to_owned(),
         Access::PerRepository => "pull".to_owned(),
     };
-    let body = content::<E::Body>(context).map(|content| RequestBody {
+    let body = content(context, endpoint.body).map(|content| RequestBody {
         content: content.collect(),
         required: true,
         ..RequestBody::default()
     });
-    let success = response::<E::Response>(context, "Success.");
-    let error = response::<Json<ErrorResponse>>(context, "An error.");
+    let success = response(context, endpoint.response, "Success.");
+    let error = response(context, Json::<ErrorResponse>::content, "An error.");
     Operation {
-        operation_id: Some(E::schema_name().into_owned()),
+        operation_id: Some((endpoint.name)().into_owned()),
         summary: Some(summary.to_owned()),
         description: description.map(str::to_owned),
-        parameters: parameters(context, &schema, E::PATH).into_iter().map(ReferenceOr::Item).collect(),
+        parameters: parameters(context, &schema, endpoint.path).into_iter().map(ReferenceOr::Item).collect(),
         request_body: body.map(ReferenceOr::Item),
         responses: Some(Responses {
             responses: [(StatusCode::Code(200), success)].into_iter().collect(),
@@ -105,7 +137,7 @@ fn operation<E: Endpoint>(context: &mut GenContext) -> Operation {
             ..Responses::default()
         }),
         // An empty requirement means that anonymous callers are accepted too.
-        security: match E::ACCESS {
+        security: match endpoint.access {
             Access::PerRepository => [None, Some("bearer"), Some("basic")]
                 .map(|scheme| scheme.map(|name| (name.to_owned(), Vec::new())).into_iter().collect())
                 .into(),
@@ -123,19 +155,20 @@ fn parameters(context: &mut GenContext, schema: &Schema, path: &str) -> Vec<Para
     in_path.into_iter().filter(is_in_path).chain(in_query.into_iter().filter(|it| !is_in_path(it))).collect()
 }
 
-fn response<F: Format>(context: &mut GenContext, description: &str) -> ReferenceOr<Response> {
-    let content = content::<F>(context).into_iter().flatten().collect();
+fn response(context: &mut GenContext, format: Content, description: &str) -> ReferenceOr<Response> {
+    let content = content(context, format).into_iter().flatten().collect();
     ReferenceOr::Item(Response { description: description.to_owned(), content, ..Response::default() })
 }
 
 /// Returns the media types of a format, or `None` for an empty body.
-fn content<F: Format>(
+fn content(
     context: &mut GenContext,
-) -> Option<impl Iterator<Item = (String, MediaType)> + use<F>> {
+    format: Content,
+) -> Option<impl Iterator<Item = (String, MediaType)> + use<>> {
     let media_type = |(name, schema): (&str, Schema)| {
         (name.to_owned(), MediaType { schema: Some(object(schema)), ..MediaType::default() })
     };
-    let content = F::content(&mut context.schema);
+    let content = format(&mut context.schema);
     (!content.is_empty()).then(|| content.into_iter().map(media_type))
 }
 

@@ -15,12 +15,13 @@ use crate::http::middleware::CommonMiddleware;
 
 /// Builds the router of the client listener. Requires a Tokio runtime.
 pub fn router(api: Api) -> Router {
-    router_with(api, |_| Router::new())
+    router_with(api, Box::new(|_| Router::new()))
 }
 
 /// Like [`router`], but adds the routes that `pages` returns. `pages` receives a router for in-process calls to
 /// `/v2` and the admin API. Those calls are not counted or logged separately.
-pub fn router_with(api: Api, pages: impl FnOnce(Router) -> Router) -> Router {
+pub fn router_with(api: Api, pages: Box<dyn FnOnce(Router) -> Router + '_>) -> Router {
+    // Not generic, or the handlers would be compiled again in the caller's crate.
     let common = CommonMiddleware::new(&api.node, api.metrics.clone(), api.link_trace);
     let admin = api.admin.clone();
     let handler = Arc::new(handler::Handler::new(api));

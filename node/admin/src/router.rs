@@ -18,7 +18,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method};
 use serde::Serialize;
 use trow_api_admin::endpoint::{Access, BASE_PATH, Binary, Either, Endpoint, Json, JsonLines};
-use trow_api_admin::openapi::{self, Describe};
+use trow_api_admin::openapi::{self, Description};
 use trow_api_admin::types::target::Target;
 use trow_api_oci::Auth;
 use trow_api_oci::audit::RequestTarget;
@@ -35,7 +35,7 @@ use super::request::Request;
 #[derive(Default)]
 pub(super) struct Routes {
     paths: BTreeMap<&'static str, MethodRouter<Arc<Admin>>>,
-    descriptions: Vec<(&'static str, Describe)>,
+    descriptions: Vec<Description>,
     tag: &'static str,
 }
 
@@ -60,7 +60,7 @@ impl Routes {
             response.map(|result| result.map_or_else(Err::into_response, R::into_reply)).boxed()
         };
         self.add_route(E::METHOD, E::PATH, E::ACCESS, Arc::new(run));
-        self.descriptions.push((self.tag, openapi::describe::<E>));
+        self.descriptions.push(Description::of::<E>(self.tag));
     }
 
     // Not generic, so that axum's machinery is compiled once and not for each endpoint.

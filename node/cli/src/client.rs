@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use clap::Args;
+use futures::future::LocalBoxFuture;
 use futures::stream::{self, LocalBoxStream, StreamExt as _};
 use reqwest::{Body, RequestBuilder, Response, StatusCode, Url};
 use rustls::pki_types::ServerName;
@@ -56,8 +57,16 @@ fn server_name(text: &str) -> Result<ServerName<'static>, &'static str> {
 
 /// Runs a command's async work to completion.
 pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let mut result = None;
+    run_to_completion(Box::pin(async { result = Some(work.await) }))?;
+    result.expect("the future has completed")
+}
+
+/// Not generic, so that Tokio's scheduler is compiled once and not for each command.
+fn run_to_completion(work: LocalBoxFuture<'_, ()>) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| Failure::Failed(format!("start the runtime: {error}")))?.block_on(work)
+    runtime.map_err(|error| Failure::Failed(format!("start the runtime: {error}")))?.block_on(work);
+    Ok(())
 }
 
 /// An error from an admin API request.
@@ -223,6 +232,11 @@ impl Client {
         call: &Call<Json<T>>,
         request: RequestBuilder,
     ) -> Result<T, ClientError> {
+        call.decode(&self.response_body(request).await?).map_err(invalid_response)
+    }
+
+    /// Sends a request, and returns the body of a successful response.
+    async fn response_body(&self, request: RequestBuilder) -> Result<Bytes, ClientError> {
         let no_server = |error| self.connection_error(&error);
         let reply = request.send().await.map_err(no_server)?;
         let status = reply.status();
@@ -230,7 +244,7 @@ impl Client {
         if !status.is_success() {
             return Err(self.response_error(status, &body));
         }
-        call.decode(&body).map_err(invalid_response)
+        Ok(body)
     }
 
     /// Posts `question` to `path` of the admin API, and passes each response line to `on_line` as it arrives.

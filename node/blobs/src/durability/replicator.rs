@@ -8,6 +8,7 @@
 //! new generation invalidates all older evidence.
 
 use futures::StreamExt as _;
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use tokio::time::timeout;
 use tracing::debug;
@@ -97,7 +98,17 @@ impl QuorumReplicator {
     ///
     /// # Errors
     /// Too few members are reachable or have free space.
-    pub async fn reach_quorum(
+    pub fn reach_quorum<'a>(
+        &'a self,
+        digest: &'a Digest,
+        evidence: &'a mut Vec<Evidence>,
+        refused: Option<RequiredReplicas>,
+    ) -> BoxFuture<'a, Result<(), UploadError>> {
+        // Boxed, so that the crates that call this do not compile it again.
+        Box::pin(self.reach_quorum_unboxed(digest, evidence, refused))
+    }
+
+    async fn reach_quorum_unboxed(
         &self,
         digest: &Digest,
         evidence: &mut Vec<Evidence>,

@@ -102,7 +102,18 @@ impl PeerBlobs {
     }
 
     /// Sends a request. An unsuccessful response is parsed as a [`Fault`].
-    pub async fn send(
+    pub fn send(
+        &self,
+        node: NodeId,
+        limit: Duration,
+        request: http::request::Builder,
+        body: Body,
+    ) -> BoxFuture<'_, Result<Response<Body>, PeerError>> {
+        // Boxed, so that the crates that call this do not compile it again.
+        Box::pin(self.send_unboxed(node, limit, request, body))
+    }
+
+    async fn send_unboxed(
         &self,
         node: NodeId,
         limit: Duration,

@@ -1,5 +1,7 @@
 //! Helpers for running blocking work.
 
+use std::any::Any;
+
 use tokio::task::JoinHandle;
 
 #[cfg(test)]
@@ -12,7 +14,13 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
         scheduler::wait_for_disk().await;
         return work();
     }
-    join_blocking(&mut tokio::task::spawn_blocking(work)).await
+    let result = join_blocking(&mut spawn_boxed(Box::new(move || Box::new(work())))).await;
+    *result.downcast().expect("the task returns the result of `work`")
+}
+
+/// Not generic, so that Tokio's task code is compiled once and not for each of the many callers.
+fn spawn_boxed(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> JoinHandle<Box<dyn Any + Send>> {
+    tokio::task::spawn_blocking(work)
 }
 
 /// Awaits a blocking task and propagates its panic. If the runtime shuts down without running the task, this

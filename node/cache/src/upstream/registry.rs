@@ -7,6 +7,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
+use futures::future::BoxFuture;
 use http::header::ACCEPT_ENCODING;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use reqwest::{Response, Url};
@@ -98,7 +99,15 @@ impl Registry {
     }
 
     /// Sends a request and returns the response regardless of its status.
-    pub(super) async fn exchange(
+    pub(super) fn exchange<'a>(
+        &'a self,
+        request: RegistryRequest<'a>,
+    ) -> BoxFuture<'a, Result<RegistryResponse, UpstreamError>> {
+        // Boxed, so that the crates that call this do not compile it again.
+        Box::pin(self.exchange_unboxed(request))
+    }
+
+    async fn exchange_unboxed(
         &self,
         request: RegistryRequest<'_>,
     ) -> Result<RegistryResponse, UpstreamError> {

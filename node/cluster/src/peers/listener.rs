@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::body::Body;
+use futures::future::BoxFuture;
 use http::{HeaderMap, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
@@ -26,10 +27,10 @@ use tonic::Status;
 use tower::ServiceExt as _;
 use tracing::{Instrument as _, Span};
 use trow_api_admin::text::with_causes;
-use trow_raft_consensus::PeerId;
 use trow_raft_consensus::metadata::Service;
 use trow_raft_consensus::proto::raft::direct_call::Call;
 use trow_raft_consensus::proto::raft::direct_reply::Reply;
+use trow_raft_consensus::{Metadata, PeerId};
 use trow_raft_types::NodeId;
 
 use super::counted_stream::{CountedStream, Socket, socket};
@@ -58,6 +59,14 @@ pub struct PeerRoutes {
     pub blobs: Router,
 }
 
+impl PeerRoutes {
+    /// Returns the Raft services of `metadata`, together with `blobs`.
+    pub fn new(metadata: &Metadata, blobs: Router) -> PeerRoutes {
+        let raft = tonic::service::Routes::new(metadata.service());
+        PeerRoutes { raft, direct: Some(metadata.direct_service()), blobs }
+    }
+}
+
 /// The reason why a connection was rejected.
 #[derive(Debug, thiserror::Error)]
 enum AcceptError {
@@ -80,7 +89,17 @@ struct Services {
 }
 
 /// Serves peers on `listener` until `closing` is cancelled, then drains in-flight requests with a timeout.
-pub async fn serve(listener: TcpListener, peers: Peers, routes: PeerRoutes, closing: CancellationToken) {
+pub fn serve(
+    listener: TcpListener,
+    peers: Peers,
+    routes: PeerRoutes,
+    closing: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    // Boxed, so that it is compiled with this crate's optimization level and not with the caller's.
+    Box::pin(run(listener, peers, routes, closing))
+}
+
+async fn run(listener: TcpListener, peers: Peers, routes: PeerRoutes, closing: CancellationToken) {
     let grpc = routes.raft.add_service(control::service(peers.clone())).prepare().into_axum_router();
     let (services, blobs) = (Arc::new(Services { grpc, direct: routes.direct }), routes.blobs);
     let unproven = Arc::new(Semaphore::new(MAX_UNAUTHENTICATED));

@@ -103,12 +103,13 @@ pub(super) fn router(
         admin: admin::router(admin),
         link_trace: trace_context::adopt,
     };
-    trow_api_oci::router_with(api, |api| {
+    let pages = |api: Router| {
         // Some load balancers always check `/`. The console passes on the requests for it that are not from a browser.
         let root = Router::new().route("/", ops::public_readiness(readiness.clone()));
         let pages = if has_console { console::router(node, api.merge(root)) } else { root };
         pages.merge(ops::public_router(readiness))
-    })
+    };
+    trow_api_oci::router_with(api, Box::new(pages))
 }
 
 /// Listens from the time this node has caught up until `closing`, and sets `open` when it starts. In-flight

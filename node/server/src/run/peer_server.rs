@@ -23,17 +23,12 @@ pub(super) struct PeerServer {
 pub(super) fn start(listener: TcpListener, cluster: &Cluster, content: &Content) -> PeerServer {
     let Cluster { peers, metadata, audit, .. } = cluster;
     poll::start(peers, metadata, content.status.clone());
-    let raft = tonic::service::Routes::new(metadata.service());
     let blobs = content.blobs.peer_router().merge(content.cache.peer_router());
     let blobs =
         blobs.merge(scrub::peers::router(content.scrub.clone())).merge(content.survivors.peer_router());
     let blobs =
         blobs.merge(content.stats.peer_router()).merge(removal::peers::router(content.removal.clone()));
-    let routes = PeerRoutes {
-        raft,
-        direct: Some(metadata.direct_service()),
-        blobs: blobs.merge(audit.clone().peer_router()),
-    };
+    let routes = PeerRoutes::new(metadata, blobs.merge(audit.clone().peer_router()));
     let closing = CancellationToken::new();
     let task = tokio::spawn(listener::serve(listener, peers.clone(), routes, closing.clone()));
     PeerServer { task, closing }
