@@ -17,7 +17,7 @@ use clap::{Arg, Command, CommandFactory as _, FromArgMatches as _, Parser, Subco
 
 use trow_cli::failure::Failure;
 use trow_cli::output::{self, note};
-use trow_server::logging;
+use trow_telemetry::logging;
 
 use node_files::NodeFiles;
 pub use serve::Collector;

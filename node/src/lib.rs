@@ -11,7 +11,7 @@ mod salvage;
 
 use std::process::ExitCode;
 
-use trow_server::{logging, traces};
+use trow_telemetry::{logging, traces};
 
 use cli::{Cli, Collector};
 

@@ -8,12 +8,10 @@
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
 pub mod config;
-pub mod logging;
 mod metrics;
 mod oidc;
 mod ops;
 pub mod run;
 mod tls;
-pub mod traces;
 mod users;
 mod webhook_tls;

@@ -61,7 +61,7 @@ impl Dev {
             return control.run();
         }
         if let Some(endpoint) = self.collector.endpoint().filter(|endpoint| !endpoint.is_empty()) {
-            trow_server::traces::parse_endpoint(endpoint)
+            trow_telemetry::traces::parse_endpoint(endpoint)
                 .map_err(|why| Failure::Usage(Collector::invalid(&why)))?;
         }
         let common_flags: Vec<String> = logging.iter().cloned().chain(self.collector.arguments()).collect();

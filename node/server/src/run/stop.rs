@@ -78,7 +78,7 @@ async fn hand_over(listeners: JoinHandle<anyhow::Result<()>>, metadata: &Metadat
 async fn exit_after(limit: Duration) {
     tokio::time::sleep(limit).await;
     tracing::warn!(seconds = limit.as_secs(), "shutdown timed out, exiting without a checkpoint");
-    crate::logging::finish();
+    trow_telemetry::logging::finish();
     std::process::exit(0);
 }
 
