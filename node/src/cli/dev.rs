@@ -67,9 +67,9 @@ impl Dev {
         let common_flags: Vec<String> = logging.iter().cloned().chain(self.collector.arguments()).collect();
         let plan =
             Plan::new(self.nodes, self.base_port, &self.data_dir, self.config.as_deref(), &common_flags)?;
-        let stop_within = plan.check_config()?;
+        let stop_within = plan.check_initial_config()?;
         plan.check_ports()?;
-        plan.prepare()?;
+        let _lock = plan.prepare()?;
         // The kernel signals the nodes when the thread that spawned them exits, so spawn them from this one.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::Failed(format!("start the runtime: {error}")))?;
@@ -94,7 +94,6 @@ impl Dev {
     /// Returns only if the nodes fail to start.
     async fn run_nodes(&self, plan: &Plan, supervisor: &mut Supervisor<'_>) -> Result<(), Failure> {
         supervisor.start_all().await?;
-        // The nodes have locked their directories by now, so no other `trow dev` is using the socket.
         let listener = Listener::bind(&plan.data_dir).inspect_err(|error| {
             let dir = plan.data_dir.display();
             note(&format_args!(

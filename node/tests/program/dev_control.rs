@@ -52,18 +52,27 @@ fn control_commands_name_what_prevents_them() {
     assert!(absent.err.contains("no `trow dev` is running in"), "{}", absent.err);
     trow(&["dev", "--config", "other.toml", "restart"]).expect(2);
 
-    let dev = Dev::start(dir.path(), 1);
-    let unknown = dev.control(&["stop", "n1", "n2"]).expect(2);
-    assert!(unknown.err.contains(r#"there is no node "n2": choose from n1"#), "{}", unknown.err);
+    let dev = Dev::start(dir.path(), 2);
+    let unknown = dev.control(&["stop", "n1", "n3"]).expect(2);
+    assert!(unknown.err.contains(r#"there is no node "n3": choose from n1, n2"#), "{}", unknown.err);
     assert!(is_listening(&dev, 0));
 
-    dev.control(&["stop"]).expect(0);
-    let _started_by_hand = dev.restart(0);
+    dev.control(&["stop", "n1"]).expect(0);
+    let started_by_hand = dev.restart(0);
     until("the node to listen", || is_listening(&dev, 0).then_some(()));
-    for command in ["stop", "start"] {
-        let foreign = dev.control(&[command, "n1"]).expect(1);
+    for command in ["stop", "start", "restart"] {
+        let foreign = dev.control(&[command]).expect(1);
         assert!(foreign.err.contains("a process that `trow dev` did not start"), "{}", foreign.err);
+        assert!(is_listening(&dev, 1), "`{command}` failed, but stopped n2");
     }
+
+    drop(started_by_hand);
+    dev.control(&["stop"]).expect(0);
+    let (_, port) = dev.field(0, "client").rsplit_once(':').unwrap();
+    let data_dir = dir.path().join("dev");
+    let second =
+        trow(&["dev", "--nodes=2", "--base-port", port, "--data-dir", data_dir.to_str().unwrap()]).expect(1);
+    assert!(second.err.contains("another `trow dev` is running"), "{}", second.err);
 }
 
 #[test]
@@ -78,6 +87,11 @@ fn the_configuration_file_is_created_once_and_applied_unless_another_is_named() 
     let invalid = dev.control(&["restart"]).expect(2);
     assert!(invalid.err.contains("server.console"), "{}", invalid.err);
     assert!(has_console(&dev));
+
+    // Recreating it would silently turn off authentication.
+    std::fs::remove_file(&file).unwrap();
+    let missing = dev.control(&["restart"]).expect(2);
+    assert!(missing.err.contains("trow.toml") && !file.exists(), "{}", missing.err);
 
     let edited = created + NO_CONSOLE;
     std::fs::write(&file, &edited).unwrap();

@@ -51,7 +51,7 @@ impl Nodes {
         socket::send(&self.data_dir, &Request { action, nodes: self.names.clone() })
     }
 
-    /// Polls for readiness, so that `trow dev` remains free to start the other nodes that a quorum needs.
+    /// Polls for readiness, so that `trow dev` remains free to serve other requests.
     fn start(&self, action: Action) -> Result<(), Failure> {
         self.send(action)?;
         let deadline = Instant::now() + READY_TIMEOUT;
@@ -63,10 +63,10 @@ impl Nodes {
             }
             if Instant::now() > deadline {
                 return Err(Failure::Unavailable(format!(
-                    "running, but not ready after {} s: {}; a node needs a quorum, so start the others with `{}`",
+                    "running, but not ready after {} s: {}; see the logs in {}",
                     READY_TIMEOUT.as_secs(),
                     waiting.join("; "),
-                    command_line(&["start"], &self.data_dir)
+                    self.data_dir.display()
                 )));
             }
             std::thread::sleep(POLL);

@@ -1,6 +1,6 @@
 //! The addresses, directories and commands of the nodes of `trow dev`.
 
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::io::{ErrorKind, Write as _};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -141,18 +141,28 @@ impl Plan {
     }
 
     /// Creates the data directory and, on the first run, the cluster directory and the configuration file.
-    pub(super) fn prepare(&self) -> Result<(), Failure> {
-        std::fs::create_dir_all(&self.data_dir)
-            .map_err(|error| Failure::Failed(format!("create {}: {error}", self.data_dir.display())))?;
+    /// Returns a lock that keeps another `trow dev` out of the directory, even while all nodes are stopped.
+    pub(super) fn prepare(&self) -> Result<File, Failure> {
+        let dir = self.data_dir.display();
+        let lock = std::fs::create_dir_all(&self.data_dir)
+            .and_then(|()| File::open(&self.data_dir))
+            .map_err(|error| Failure::Failed(format!("create {dir}: {error}")))?;
+        // Some network file systems cannot lock a directory. The nodes' own locks still protect the data.
+        if let Err(TryLockError::WouldBlock) = lock.try_lock() {
+            return Err(Failure::Failed(format!(
+                "another `trow dev` is running in {dir}: stop it, or start its nodes with `trow dev start`"
+            )));
+        }
         if !self.cluster_dir.join("ca.crt").exists() {
             trow_cluster::directory::create(&self.cluster_dir)
                 .map_err(|error| Failure::Failed(error.to_string()))?;
         }
-        self.write_default_config()
+        self.write_default_config()?;
+        Ok(lock)
     }
 
     /// Creates the default configuration file if it is used and does not exist.
-    pub(super) fn write_default_config(&self) -> Result<(), Failure> {
+    fn write_default_config(&self) -> Result<(), Failure> {
         if !self.is_default_config {
             return Ok(());
         }
@@ -167,15 +177,23 @@ impl Plan {
     /// Validates the configuration, so that the user sees an error once instead of in every node's log. Returns
     /// the shutdown timeout.
     pub(super) fn check_config(&self) -> Result<Duration, Failure> {
-        // The default file is written later, and sets nothing.
-        let file = (!self.is_default_config || self.config.exists()).then(|| self.config.clone());
+        self.check_with(Some(&self.config))
+    }
+
+    /// Like [`Plan::check_config`], but before [`Plan::prepare`] has created the default file.
+    pub(super) fn check_initial_config(&self) -> Result<Duration, Failure> {
+        let is_to_be_created = self.is_default_config && self.config.symlink_metadata().is_err();
+        self.check_with((!is_to_be_created).then_some(&self.config))
+    }
+
+    fn check_with(&self, file: Option<&PathBuf>) -> Result<Duration, Failure> {
         let mut stop_within = Duration::ZERO;
         for node in &self.nodes {
             let mut flags = node.flags.clone();
             // With these the check would look for the cluster directory, which does not exist before the first run.
             flags.join.clear();
             flags.bootstrap_expect = None;
-            let sources = Sources::with_process_env(flags.values(), file.clone());
+            let sources = Sources::with_process_env(flags.values(), file.cloned());
             let config = Config::load(sources).map_err(|problems| Failure::Usage(problems.to_string()))?;
             stop_within = config.server.shutdown_timeout;
         }

@@ -95,10 +95,12 @@ impl<'p> Supervisor<'p> {
             )));
         }
         let is_selected = |node: &&mut Process| names.is_empty() || names.contains(&node.planned().name);
+        // Check first, so that a command that fails has stopped no node.
         if matches!(action, Action::Start | Action::Restart) {
-            // An invalid configuration must not stop a running node.
             self.stop_within = self.stop_within.max(self.plan.check_config()?);
-            self.plan.write_default_config()?;
+        }
+        if action != Action::Check {
+            self.nodes.iter_mut().filter(is_selected).try_for_each(check_not_started_elsewhere)?;
         }
         if matches!(action, Action::Stop | Action::Restart) {
             process::stop(self.nodes.iter_mut().filter(is_selected).collect(), self.stop_within).await;
@@ -111,12 +113,10 @@ impl<'p> Supervisor<'p> {
                     node.check_running()?;
                     state.not_ready = node.check_ready(&self.http).await.err();
                 }
-                Action::Stop => check_not_started_elsewhere(node)?,
-                Action::Start | Action::Restart if node.is_running() => {}
-                Action::Start | Action::Restart => {
-                    check_not_started_elsewhere(node)?;
-                    *node = Process::start(node.planned())?;
+                Action::Start | Action::Restart if !node.is_running() => {
+                    *node = Process::start(node.planned())?
                 }
+                Action::Start | Action::Restart | Action::Stop => {}
             }
             states.push(state);
         }
@@ -125,7 +125,10 @@ impl<'p> Supervisor<'p> {
 }
 
 /// Fails if something listens on the ports of a node that has exited, such as that node started with `trow serve`.
-fn check_not_started_elsewhere(node: &Process) -> Result<(), Failure> {
+fn check_not_started_elsewhere(node: &mut Process) -> Result<(), Failure> {
+    if node.is_running() {
+        return Ok(());
+    }
     match node.planned().ports_in_use().first() {
         None => Ok(()),
         Some(address) => Err(Failure::Failed(format!(
