@@ -11,6 +11,7 @@ use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
+use tower::util::MapRequestLayer;
 use tracing::{Instrument, Span};
 use trow_api_spec::{Error, Problem};
 
@@ -46,6 +47,19 @@ impl CommonMiddleware {
 /// Marks a request that the listener could not parse. The request fails with this error regardless of its path.
 #[derive(Clone, Copy, Debug)]
 pub struct RejectedRequest(pub Problem, pub &'static str);
+
+/// Returns the reason to reject a request, if there is one.
+pub type RejectionCheck = Arc<dyn Fn(&Request) -> Option<RejectedRequest> + Send + Sync>;
+
+/// Marks the requests to `router` that `check` rejects.
+pub fn mark_rejected(router: Router, check: RejectionCheck) -> Router {
+    router.layer(MapRequestLayer::new(move |mut request: Request| {
+        if let Some(rejected) = check(&request) {
+            request.extensions_mut().insert(rejected);
+        }
+        request
+    }))
+}
 
 /// Responds to a [`RejectedRequest`] with its error, and passes all other requests on.
 pub async fn reject_marked(request: Request, next: Next) -> Response {

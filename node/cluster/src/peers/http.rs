@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
+use futures::future::BoxFuture;
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Request, Response, Uri};
 use hyper_util::client::legacy;
@@ -46,7 +47,12 @@ impl PeerHttp {
     ///
     /// # Errors
     /// The peer is unreachable or did not respond.
-    pub async fn call(&self, mut request: Request<Body>) -> Result<Response<Body>, DialError> {
+    pub fn call(&self, request: Request<Body>) -> BoxFuture<'_, Result<Response<Body>, DialError>> {
+        // Boxed, so that the crates that call this do not compile hyper's client again.
+        Box::pin(self.call_unboxed(request))
+    }
+
+    async fn call_unboxed(&self, mut request: Request<Body>) -> Result<Response<Body>, DialError> {
         let mut parts = request.uri().clone().into_parts();
         parts.scheme = Some(Scheme::HTTP);
         parts.authority = Authority::try_from(dns_name(self.node)).ok();

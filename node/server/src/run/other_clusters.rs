@@ -5,13 +5,12 @@
 //! operator requests it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::Request;
 use http::Method;
-use tower::util::MapRequestLayer;
-use trow_api_oci::http::middleware::RejectedRequest;
+use trow_api_oci::http::middleware::{RejectedRequest, mark_rejected};
 use trow_api_spec::Problem;
 use trow_cluster::origin::{Relation, Replacement, Role};
 use trow_cluster::peers::{Peers, Sighting};
@@ -102,12 +101,13 @@ fn report(problems: &Problems, sightings: &[Sighting]) {
 /// Makes `router` respond to writes with 503 while a second cluster has precedence.
 pub(super) fn reject_writes(peers: &Peers, router: Router) -> Router {
     let peers = peers.clone();
-    router.layer(MapRequestLayer::new(move |mut request: Request| {
-        if is_write(request.method(), request.uri().path()) && peers.is_read_only() {
-            request.extensions_mut().insert(RejectedRequest(Problem::Unavailable, READ_ONLY));
-        }
-        request
-    }))
+    mark_rejected(
+        router,
+        Arc::new(move |request| {
+            let is_rejected = is_write(request.method(), request.uri().path()) && peers.is_read_only();
+            is_rejected.then_some(RejectedRequest(Problem::Unavailable, READ_ONLY))
+        }),
+    )
 }
 
 /// Returns whether a request is a write. Logins, backups and queries do not count, because the operator needs

@@ -1,11 +1,10 @@
 //! Rejects client requests while the metadata is known to be wrong. Peer requests are still served.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use axum::Router;
-use axum::extract::Request;
-use tower::util::MapRequestLayer;
-use trow_api_oci::http::middleware::RejectedRequest;
+use trow_api_oci::http::middleware::{RejectedRequest, mark_rejected};
 use trow_api_spec::Problem;
 
 use super::StateScrub;
@@ -24,11 +23,13 @@ impl StateScrub {
     /// Makes `router` return 503 while there is a [rejection reason](StateScrub::rejection_reason).
     pub fn guard(&self, router: Router) -> Router {
         let refuses = self.rejects_clients.clone();
-        router.layer(MapRequestLayer::new(move |mut request: Request| {
-            if refuses.load(Ordering::Relaxed) && !EXEMPT_PATHS.contains(&request.uri().path()) {
-                request.extensions_mut().insert(RejectedRequest(Problem::Unavailable, REJECTION_MESSAGE));
-            }
-            request
-        }))
+        mark_rejected(
+            router,
+            Arc::new(move |request| {
+                let is_rejected =
+                    refuses.load(Ordering::Relaxed) && !EXEMPT_PATHS.contains(&request.uri().path());
+                is_rejected.then_some(RejectedRequest(Problem::Unavailable, REJECTION_MESSAGE))
+            }),
+        )
     }
 }
