@@ -271,13 +271,16 @@ mod tests {
     fn the_default_configuration_sets_nothing_and_its_examples_are_valid() {
         assert_eq!(DEFAULT_CONFIG.parse::<toml::Table>().unwrap(), toml::Table::new());
         let dir = tempfile::tempdir().unwrap();
-        let users = dir.path().join("users");
-        std::fs::write(&users, "").unwrap();
         let examples = DEFAULT_CONFIG.lines().filter_map(|line| line.strip_prefix("# "));
         let examples: Vec<_> =
             examples.filter(|line| line.starts_with('[') || line.contains(" = ")).collect();
         assert!(examples.contains(&"[auth]"), "{examples:?}");
-        let text = examples.join("\n").replace("users.htpasswd", users.to_str().unwrap());
+        let mut text = examples.join("\n");
+        for (name, content) in [("users.htpasswd", ""), ("config.json", r#"{"auths":{}}"#)] {
+            let file = dir.path().join(name);
+            std::fs::write(&file, content).unwrap();
+            text = text.replace(name, file.to_str().unwrap());
+        }
         std::fs::write(dir.path().join("trow.toml"), text).unwrap();
         Plan::new(3, 6000, dir.path(), None, &[]).unwrap().check_config().unwrap();
     }
