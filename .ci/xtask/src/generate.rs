@@ -21,12 +21,18 @@ pub fn docs() -> Result<()> {
     Ok(())
 }
 
-/// Writes the README's screenshot of the console.
+/// Writes the README's screenshots of the console.
 pub fn screenshot() -> Result<()> {
-    let picture = workspace::target_dir()?.join("console/readme.png");
-    let _ = fs::remove_file(&picture);
-    run_scenario("console", "cluster::the_headline")?;
-    copy(&picture, &workspace::root().join("docs/console.png"))
+    let (dir, pictures) =
+        (workspace::target_dir()?.join("console"), ["console-image.png", "console-denial.png"]);
+    for picture in pictures {
+        let _ = fs::remove_file(dir.join(picture));
+    }
+    run_scenario("console", "images::readme::")?;
+    for picture in pictures {
+        copy(&dir.join(picture), &workspace::root().join("docs").join(picture))?;
+    }
+    Ok(())
 }
 
 /// Adds the data directories that the previous version writes to `chaos-tests/released/<name>`.

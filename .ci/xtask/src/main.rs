@@ -21,7 +21,7 @@ Usage:
   cargo xtask lint                                         run all lints
   cargo xtask docs                                         build the manual and check its links
   cargo xtask generate                                     write the reference pages and the chart's files
-  cargo xtask generate screenshot                          write the README's screenshot
+  cargo xtask generate screenshot                          write the README's screenshots
   cargo xtask generate fixture NAME                        add a data fixture of the previous version
   cargo xtask package [--program FILE]                     build the release artifacts
   cargo xtask setup                                        install test tools and linters (root, Debian)

@@ -12,7 +12,7 @@ use crate::tool::Tool;
 use crate::upstream::Upstream;
 
 /// The programs that [`follow`] needs.
-pub const TOOLS: &[&str] = &["docker", "dockerd", "unshare", "busybox"];
+pub const TOOLS: &[&str] = &["docker", "dockerd", "unshare", "busybox", "htpasswd"];
 
 /// Runs the steps of `page`, with `ports` in place of the default ports.
 ///
@@ -37,10 +37,11 @@ pub async fn follow(page: &str, ports: &Ports) -> Result<()> {
         .env("DOCKER_HOST", &daemon.host)
         .env("NO_PROXY", &format!("127.0.0.1,{OUTSIDE}"))
         .env("TROW_SERVER", &format!("http://127.0.0.1:{}", ports.base()));
-    std::fs::write(bash.home().join("hub.toml"), hub.settings("docker.io"))?;
+    // `trow dev` keeps an existing file, and the tutorial appends to it.
+    std::fs::create_dir(bash.home().join("trow-dev"))?;
+    std::fs::write(bash.home().join("trow-dev/trow.toml"), hub.settings("docker.io"))?;
 
-    let mut page =
-        page.replace("trow dev\n", &format!("trow dev --base-port {} --config hub.toml\n", ports.base()));
+    let mut page = page.replace("trow dev\n", &format!("trow dev --base-port {}\n", ports.base()));
     for (port, node, listener) in [(":5000", 0, 0), (":5003", 0, 3), (":5010", 1, 0), (":5020", 2, 0)] {
         page = page.replace(port, &format!(":{}", ports.of(node, listener)));
     }

@@ -1,13 +1,12 @@
 //! The page Cluster says how the cluster is, as the command does, without being loaded again.
 
-use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use chaos_tests::browser::Browser;
 use chaos_tests::report::scenario;
 use reqwest::Method;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::site::{PASSWORD, STEP, STORY, Site};
 
@@ -48,7 +47,7 @@ async fn repair() -> Result<()> {
     site.cluster.nodes[2].start()?;
     headline(&browser, REPAIRING).await?;
     browser.wait_for("#nodes", "replicating", STEP).await?;
-    picture_of_the_readme(&browser).await?;
+    browser.screenshot("cluster-repairing").await?;
     site.cluster.settled(STEP * 2).await?;
     headline(&browser, WELL).await?;
     ensure!(browser.run("return window.isTheSamePage").await? == true, "the page was loaded again");
@@ -90,22 +89,6 @@ async fn letters(site: &Site) -> Result<Vec<String>> {
     let partitions: Value = serde_json::from_slice(&answer.body)?;
     let nodes = partitions["nodes"].as_array().into_iter().flatten();
     Ok(nodes.map(|node| node["state"].as_str().unwrap_or_default().to_owned()).collect())
-}
-
-/// The README shows this page, with its headline as the alternative text. `cargo xtask generate screenshot` copies it.
-async fn picture_of_the_readme(browser: &Browser) -> Result<()> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    browser.screenshot("cluster-repairing").await?;
-    // The font of a machine without a desktop is not what people will see. Debian has this one as fonts-inter.
-    browser.run("document.body.style.fontFamily = 'Inter, var(--sans)'").await?;
-    let height = browser.run("return figures.getBoundingClientRect().bottom + 16").await?;
-    let clip = json!({ "x": 0, "y": 0, "width": 1360, "height": height, "scale": 1 });
-    browser.picture(clip, &chaos_tests::report::target_dir().join("console/readme.png")).await?;
-    browser.run("document.body.style.fontFamily = ''").await?;
-    ensure!(
-        std::fs::read_to_string(root.join("README.md"))?.contains(&format!("{REPAIRING}](docs/console.png)"))
-    );
-    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -53,13 +53,13 @@ async fn run() -> Result<()> {
 }
 
 /// The port that is kept free for a node's webhooks.
-fn webhook_address(client: &str) -> Result<String> {
+pub fn webhook_address(client: &str) -> Result<String> {
     let (host, port) = client.rsplit_once(':').context("an address")?;
     Ok(format!("{host}:{}", port.parse::<u16>()? + 3))
 }
 
 /// Asks as an API server does about a Pod with one image.
-async fn review(webhook: &Webhook, namespace: &str, pod: &str, image: &str) -> Result<Verdict> {
+pub async fn review(webhook: &Webhook, namespace: &str, pod: &str, image: &str) -> Result<Verdict> {
     let object = json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": { "name": pod, "namespace": namespace },
         "spec": { "containers": [{ "name": "app", "image": image }] },

@@ -1,8 +1,8 @@
-//! Both tutorials, with the test cluster in place of kind and k3s, and a local registry in place of Docker Hub.
+//! The tutorials, with the test cluster in place of kind and k3s, and a local registry in place of Docker Hub.
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use chaos_tests::kubernetes::{App, Kubernetes, OUTSIDE, story};
 use chaos_tests::ports::Ports;
 use chaos_tests::tool::Tool;
@@ -12,6 +12,7 @@ use chaos_tests::{binary, require, tutorial};
 
 const KUBERNETES_PAGE: &str = include_str!("../../../docs/get-started/kubernetes.md");
 const LAPTOP_PAGE: &str = include_str!("../../../docs/get-started/laptop.md");
+const K3S_PAGE: &str = include_str!("../../../docs/platforms/k3s-rke2.md");
 const CHARTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../charts");
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -37,7 +38,7 @@ async fn with_helm(kubernetes: Kubernetes) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_laptop_tutorial_works_as_written() {
+async fn the_k3s_steps_work_after_the_laptop_tutorial() {
     if require::tools(laptop::TOOLS) {
         story(1, Duration::from_secs(600), with_trow_dev).await;
     }
@@ -46,11 +47,12 @@ async fn the_laptop_tutorial_works_as_written() {
 async fn with_trow_dev(kubernetes: Kubernetes) -> Result<()> {
     let ports = Ports::take();
     share_loopback_port(&kubernetes, ports.base()).await?;
-    let page = LAPTOP_PAGE
+    let (_, k3s) = K3S_PAGE.split_once("## Try k3s on a laptop").context("the k3s steps are missing")?;
+    let k3s = k3s
         .replace("sudo k3s ", "")
         .replace("sudo ", "")
         .replace("/var/lib/rancher/k3s/agent", &kubernetes.dir.join("node-1").display().to_string());
-    laptop::follow(&page, &ports).await
+    laptop::follow(&format!("{LAPTOP_PAGE}{k3s}"), &ports).await
 }
 
 /// Forwards a loopback port of the Kubernetes node to the control plane's network, where Trow runs. In k3s, the node
