@@ -54,7 +54,7 @@ cluster:
   existingSecret: ""         # Secret with the files from `trow cluster init`. By default, Trow generates it.
 
 persistence:
-  size: 20Gi                 # Size of each Trow node's volume. To change it later, follow "Resize volumes" in the manual.
+  size: 20Gi                 # Size of each Trow node's volume. To change it later, follow "Expand volumes" in the manual.
   storageClass: ""           # StorageClass of the data volumes. If empty, the default StorageClass is used.
   accessModes: [ReadWriteOnce] # Access modes of the data volumes.
   labels: {}                 # Labels for the data volume claims. Immutable after the installation.
