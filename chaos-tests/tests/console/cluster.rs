@@ -31,6 +31,7 @@ async fn repair() -> Result<()> {
     headline(&browser, WELL).await?;
     same_as_the_command(&site, WELL).await?;
     browser.wait_for("#figures", "Fault tolerance\n1 node", STEP).await?;
+    ensure!(!browser.text("#figures").await?.contains("Feature level"));
     browser.run("window.isTheSamePage = true").await?;
 
     site.cluster.nodes[2].kill();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 use trow_api_admin::text::human_duration;
 use trow_api_admin::types::cluster::HealthSummary;
-use trow_api_admin::types::status::ClusterStatus;
+use trow_api_admin::types::status::{ClusterStatus, PendingFeatureLevel};
 
 use crate::markup::{self, counted, number};
 
@@ -47,11 +47,27 @@ pub(super) fn all(status: &ClusterStatus, verdict: &HealthSummary, policy: &str)
                 }
             }
             div { dt { "Version" } dd.wrap { (versions(status)) } }
+            (feature_level(status.level, status.level_rise, status.members.iter().map(|member| member.max_level)))
+        }
+    }
+}
+
+/// Renders the feature level, but only during an upgrade: while a member supports a higher one.
+fn feature_level(
+    level: u32,
+    rise: Option<PendingFeatureLevel>,
+    mut supported: impl Iterator<Item = u32>,
+) -> Markup {
+    html! {
+        @if rise.is_some() || supported.any(|highest| highest > level) {
             div {
                 dt { "Feature level" }
                 dd {
-                    (status.level)
-                    @if let Some(rise) = status.level_rise { ", rising to " (rise.level) " in " (human_duration(rise.in_ms)) }
+                    (level)
+                    @match rise {
+                        Some(rise) => { ", rising to " (rise.level) " in " (human_duration(rise.in_ms)) }
+                        None => { ", until all nodes are upgraded" }
+                    }
                 }
             }
         }
@@ -80,4 +96,18 @@ fn versions(status: &ClusterStatus) -> String {
         false => format!("{version} on {}", markup::list(names)),
     });
     said.collect::<Vec<_>>().join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_feature_level_is_shown_only_during_an_upgrade() {
+        let shown = |rise, supported: [u32; 3]| feature_level(13, rise, supported.into_iter()).into_string();
+        assert_eq!(shown(None, [13, 13, 13]), "");
+        assert!(shown(None, [13, 14, 13]).contains("<dd>13, until all nodes are upgraded</dd>"));
+        let rise = PendingFeatureLevel { level: 14, in_ms: 45_000 };
+        assert!(shown(Some(rise), [14, 14, 14]).contains("<dd>13, rising to 14 in 45 s</dd>"));
+    }
 }
