@@ -55,13 +55,16 @@ pub fn renderings(helm: &Helm) -> Generated {
 pub fn value_tables() -> Generated {
     let table = values::table(&fs::read_to_string(chart().join("values.yaml")).unwrap());
     let (begin, end) = ("<!-- made from values.yaml -->\n", "<!-- up to here -->\n");
-    let with_table = |page: PathBuf| {
+    let with_table = |page: PathBuf, table: &str| {
         let text = fs::read_to_string(&page).unwrap();
         let (head, rest) = text.split_once(begin).expect("the page marks the start of the table");
         let (_, tail) = rest.split_once(end).expect("the page marks the end of the table");
         (page, format!("{head}{begin}{table}{end}{tail}"))
     };
-    [chart().join("README.md"), root().join("docs/reference/chart-values.md")].map(with_table).into()
+    vec![
+        with_table(chart().join("README.md"), &table),
+        with_table(root().join("docs/reference/chart-values.md"), &values::sections(&table)),
+    ]
 }
 
 /// Returns the chart's copies of the alerts and the dashboard.

@@ -1,11 +1,39 @@
 //! The table of values, from `values.yaml` with its comments.
 
+/// The values that most installations set.
+const COMMON: [&str; 10] = [
+    "image.repository",
+    "image.tag",
+    "persistence.size",
+    "persistence.storageClass",
+    "hostnames",
+    "ingress.enabled",
+    "auth.existingSecret",
+    "mirror.enabled",
+    "backup.enabled",
+    "config",
+];
+
+const HEADER: &str = "| Value | Default | Description |\n|---|---|---|\n";
+
+/// Returns the sections of the manual's reference page: the common values, and then the whole `table`.
+///
+/// # Panics
+/// A common value is not in the table.
+pub fn sections(table: &str) -> String {
+    let row = |name| {
+        let row = table.lines().find(|row| row.starts_with(&format!("| `{name}` |")));
+        row.unwrap_or_else(|| panic!("the chart has no value {name}"))
+    };
+    format!("\n## Common values\n\n{HEADER}{}\n\n## All values\n\n{table}", COMMON.map(row).join("\n"))
+}
+
 /// One row for each value, in the order of the file.
 ///
 /// # Panics
 /// A value has no comment, or is not on one line.
 pub fn table(values: &str) -> String {
-    let mut table = "| Value | Default | Description |\n|---|---|---|\n".to_owned();
+    let mut table = HEADER.to_owned();
     let mut parents: Vec<&str> = Vec::new();
     for line in values.lines() {
         let depth = line.len() - line.trim_start().len();
