@@ -246,16 +246,40 @@ fn every_setting_in_the_documents_exists() {
 }
 
 #[test]
-fn the_page_on_compatibility_names_every_data_format() {
+fn every_data_format_has_its_fixture_and_its_feature_level_documented() {
     let root = root();
-    let page = std::fs::read_to_string(root.join("docs/reference/compatibility.md")).unwrap();
+    let fixtures = std::fs::read_to_string(root.join("chaos-tests/README.md")).unwrap();
     for entry in std::fs::read_dir(root.join("chaos-tests/released")).unwrap().map(Result::unwrap) {
         let name = entry.file_name().into_string().unwrap();
-        let named = page.contains(&format!("(../../chaos-tests/released/{name})"));
-        assert!(named || entry.path().is_file(), "it does not name the data that {name} wrote");
+        let named = fixtures.contains(&format!("(released/{name})"));
+        assert!(named || entry.path().is_file(), "chaos-tests/README.md does not list the fixture {name}");
     }
     let level = trow_raft_types::command::LEVEL;
-    assert!(page.contains(&format!("\n| {level} | ")), "it has no line for feature level {level}");
+    let page = std::fs::read_to_string(root.join("docs/reference/compatibility.md")).unwrap();
+    assert!(
+        page.contains(&format!("\n| {level} | ")),
+        "compatibility.md has no row for feature level {level}"
+    );
+}
+
+#[test]
+fn only_the_pages_on_upgrades_say_at_which_feature_level_something_changes() {
+    let docs = root().join("docs");
+    let is_exempt = |document: &Document| {
+        document.path.starts_with(docs.join("development"))
+            || ["compatibility.md", "upgrade.md"].iter().any(|page| document.path.ends_with(page))
+    };
+    let names_a_level = |line: &str| {
+        // The name of the level can be a link, which the number follows.
+        let line = line.replace("#feature-levels)", "level");
+        line.split("level ").skip(1).any(|rest| rest.starts_with(|c: char| c.is_ascii_digit()))
+    };
+    assert!(names_a_level("Below [feature level](compatibility.md#feature-levels) 12, it fails."));
+    for document in manuals().iter().filter(|document| !is_exempt(document)) {
+        let text = std::fs::read_to_string(&document.path).unwrap();
+        let line = text.lines().find(|line| names_a_level(line));
+        assert_eq!(line, None, "{}: move this to reference/compatibility.md", document.path.display());
+    }
 }
 
 #[test]

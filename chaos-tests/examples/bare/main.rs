@@ -7,7 +7,7 @@
 //! A push has Trow's hashes, files, syncs and TLS between nodes, on plain threads. There are no elections, sessions, state,
 //! rights, checksums or logging, and no fault is survived. Reads are answered so that `trow bench run` can check what it
 //! pushed; they ask no quorum and check nothing, so only pushes compare with Trow's.
-//! `docs/reference/component-benchmarks.md` has the command.
+//! `docs/development/component-benchmarks.md` has the command.
 
 mod blobs;
 mod http;

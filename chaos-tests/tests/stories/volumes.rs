@@ -13,9 +13,10 @@ async fn volumes_grow_under_load_and_nobody_notices() {
     story(1, Duration::from_secs(600), run).await;
 }
 
-/// The page's commands, each of its blocks one script.
+/// The commands under "Expand volumes", each of its blocks one script.
 fn typed() -> Vec<String> {
-    let blocks = PAGE.split("```").skip(1).step_by(2);
+    let section = PAGE.split("\n## ").find(|section| section.starts_with("Expand volumes\n")).unwrap();
+    let blocks = section.split("```").skip(1).step_by(2);
     blocks.map(|block| block.trim().lines().map(|line| format!("{}\n", line.trim())).collect()).collect()
 }
 

@@ -97,6 +97,6 @@ fn anchor(heading: &str) -> String {
 fn arguments(line: &str) -> Option<Vec<String>> {
     let line = line.replace("cargo run --release -- ", "trow ");
     let words = line.split_whitespace().skip_while(|word| word.contains('='));
-    let mut words = words.take_while(|word| !matches!(*word, "<" | ">" | "|" | "#" | "&"));
+    let mut words = words.take_while(|word| !matches!(*word, "<" | ">" | "|" | "#" | "&" | "&&"));
     (words.next()? == "trow").then(|| words.map(|word| word.trim_matches(['\'', '"']).to_owned()).collect())
 }

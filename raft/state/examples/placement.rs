@@ -1,7 +1,7 @@
 //! How the planner spreads ten million blobs over 3 to 100 equal nodes, and how many copies move when one joins or dies.
 //!
 //! `cargo run --release -p trow-raft-state --example placement` prints the table in
-//! `docs/reference/component-benchmarks.md`.
+//! `docs/development/component-benchmarks.md`.
 
 use std::collections::BTreeMap;
 use std::error::Error;
