@@ -271,7 +271,7 @@ fn only_the_pages_on_upgrades_say_at_which_feature_level_something_changes() {
     };
     let names_a_level = |line: &str| {
         // The name of the level can be a link, which the number follows.
-        let line = line.replace("#feature-levels)", "level");
+        let line = line.to_lowercase().replace("#feature-levels)", "level");
         line.split("level ").skip(1).any(|rest| rest.starts_with(|c: char| c.is_ascii_digit()))
     };
     assert!(names_a_level("Below [feature level](compatibility.md#feature-levels) 12, it fails."));

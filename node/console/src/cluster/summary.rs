@@ -14,6 +14,8 @@ pub(super) fn all(status: &ClusterStatus, verdict: &HealthSummary, policy: &str)
     let blobs = &status.blobs;
     let each = u64::from(status.rf).min(status.members.len() as u64);
     let some = |count: u64| if count == 0 { "none".to_owned() } else { number(count) };
+    let supported: Vec<_> =
+        status.members.iter().map(|member| (member.name.as_str(), member.max_level)).collect();
     html! {
         h2 { "Summary" }
         dl.facts {
@@ -47,31 +49,22 @@ pub(super) fn all(status: &ClusterStatus, verdict: &HealthSummary, policy: &str)
                 }
             }
             div { dt { "Version" } dd.wrap { (versions(status)) } }
-            (feature_level(status.level, status.level_rise, status.members.iter().map(|member| member.max_level)))
+            (feature_level(status.level, status.level_rise, &supported))
         }
     }
 }
 
-/// Renders the feature level, but only during an upgrade: while a member supports a higher one.
-fn feature_level(
-    level: u32,
-    rise: Option<PendingFeatureLevel>,
-    mut supported: impl Iterator<Item = u32>,
-) -> Markup {
-    html! {
-        @if rise.is_some() || supported.any(|highest| highest > level) {
-            div {
-                dt { "Feature level" }
-                dd {
-                    (level)
-                    @match rise {
-                        Some(rise) => { ", rising to " (rise.level) " in " (human_duration(rise.in_ms)) }
-                        None => { ", until all nodes are upgraded" }
-                    }
-                }
-            }
-        }
-    }
+/// Renders the feature level, but only during an upgrade. `supported` has each member's name and highest level.
+fn feature_level(level: u32, rise: Option<PendingFeatureLevel>, supported: &[(&str, u32)]) -> Markup {
+    let lagging = supported.iter().filter(|(_, highest)| *highest <= level);
+    let lagging: Vec<&str> = lagging.map(|(name, _)| *name).collect();
+    let progress = match rise {
+        Some(rise) => format!("rising to {} in {}", rise.level, human_duration(rise.in_ms)),
+        None if lagging.len() == supported.len() => return html! {},
+        None if lagging.is_empty() => "waiting to be raised".to_owned(),
+        None => format!("waiting for the upgrade of {}", markup::list(&lagging)),
+    };
+    html! { div { dt { "Feature level" } dd.wrap { (level) ", " (progress) } } }
 }
 
 fn log_progress(status: &ClusterStatus) -> String {
@@ -104,10 +97,13 @@ mod tests {
 
     #[test]
     fn the_feature_level_is_shown_only_during_an_upgrade() {
-        let shown = |rise, supported: [u32; 3]| feature_level(13, rise, supported.into_iter()).into_string();
+        let shown = |rise, [a, b, c]: [u32; 3]| {
+            feature_level(13, rise, &[("n1", a), ("n2", b), ("n3", c)]).into_string()
+        };
         assert_eq!(shown(None, [13, 13, 13]), "");
-        assert!(shown(None, [13, 14, 13]).contains("<dd>13, until all nodes are upgraded</dd>"));
+        assert!(shown(None, [13, 14, 13]).contains(">13, waiting for the upgrade of n1 and n3<"));
+        assert!(shown(None, [14, 14, 14]).contains(">13, waiting to be raised<"));
         let rise = PendingFeatureLevel { level: 14, in_ms: 45_000 };
-        assert!(shown(Some(rise), [14, 14, 14]).contains("<dd>13, rising to 14 in 45 s</dd>"));
+        assert!(shown(Some(rise), [14, 14, 14]).contains(">13, rising to 14 in 45 s<"));
     }
 }
