@@ -6,8 +6,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use object_store::ObjectStoreExt as _;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AwsAuthorizer, AwsCredential};
+use object_store::client::{HttpConnector as _, HttpRequestBody, ReqwestConnector};
+use object_store::{ClientOptions, ObjectStoreExt as _};
 
 use crate::kubernetes::until;
 use crate::ports::Ports;
@@ -24,7 +25,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(90);
 /// An implementation of S3.
 #[derive(Clone, Copy, Debug)]
 pub enum Server {
-    /// MinIO.
+    /// MinIO. Its bucket has versioning and Object Lock.
     Minio,
     /// Garage, which ignores conditional writes.
     Garage,
@@ -63,7 +64,7 @@ impl S3 {
         command.env_clear().env("HOME", tool.home()).current_dir(tool.home());
         match server {
             Server::Minio => {
-                std::fs::create_dir_all(tool.home().join("data").join(BUCKET))?;
+                std::fs::create_dir_all(tool.home().join("data"))?;
                 command.args(["server", "--address", &address, "data"]);
                 command.envs([("MINIO_ROOT_USER", KEY_ID), ("MINIO_ROOT_PASSWORD", SECRET)]);
                 command.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")]);
@@ -84,18 +85,19 @@ impl S3 {
             variables(&address).into_iter().try_fold(AmazonS3Builder::new(), |client, (name, value)| {
                 anyhow::Ok(client.with_config(name.to_lowercase().parse()?, value))
             })?;
-        let options = object_store::ClientOptions::new()
+        let options = ClientOptions::new()
             .with_allow_http(true)
             .with_no_system_certificates(true)
             .with_proxy_url(crate::tool::NOWHERE)
             .with_proxy_excludes(host);
-        let bucket = client.with_bucket_name(BUCKET).with_client_options(options).build()?;
+        let bucket = client.with_bucket_name(BUCKET).with_client_options(options.clone()).build()?;
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let process =
             command.process_group(crate::cleanup::group()).spawn().context("start the S3 server")?;
         let s3 = S3 { address, bucket, process, _ports: ports };
-        if let Server::Garage = server {
-            set_up_garage(&tool.with(&["-c", "garage.toml"])).await?;
+        match server {
+            Server::Minio => set_up_minio(&s3.address, &options).await?,
+            Server::Garage => set_up_garage(&tool.with(&["-c", "garage.toml"])).await?,
         }
         let is_ready = async || Ok(s3.bucket.put(&"ready".into(), "x".into()).await.map(|_| true)?);
         until("the bucket accepts writes", START_TIMEOUT, is_ready).await?;
@@ -110,6 +112,20 @@ pub fn variables(address: &str) -> [(&'static str, String); 3] {
         ("AWS_ACCESS_KEY_ID", KEY_ID.to_owned()),
         ("AWS_SECRET_ACCESS_KEY", SECRET.to_owned()),
     ]
+}
+
+/// Creates the bucket. Object Lock also enables versioning.
+async fn set_up_minio(address: &str, options: &ClientOptions) -> Result<()> {
+    let client = ReqwestConnector::default().connect(options)?;
+    let key = AwsCredential { key_id: KEY_ID.to_owned(), secret_key: SECRET.to_owned(), token: None };
+    let create = async || {
+        let mut request = hyper::Request::put(format!("http://{address}/{BUCKET}"))
+            .header("x-amz-bucket-object-lock-enabled", "true")
+            .body(HttpRequestBody::empty())?;
+        AwsAuthorizer::new(&key, "s3", "us-east-1").try_authorize(&mut request, None)?;
+        Ok(client.execute(request).await?.status().is_success())
+    };
+    until("MinIO creates the bucket", START_TIMEOUT, create).await.map(drop)
 }
 
 async fn set_up_garage(garage: &Tool) -> Result<()> {

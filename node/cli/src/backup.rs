@@ -130,7 +130,7 @@ impl Backup {
         if let Some(name) = rolled_back.iter().rfind(|name| !report.pruned.removed.contains(name)) {
             note(&format_args!(
                 "warning: the cluster has no record of the backup {name}, so it may have been rolled back to an older \
-                 volume snapshot. That backup may have the last copy of later images, and is deleted one gc.grace after \
+                 volume snapshot, unless that run was killed at its very end. That backup may have the last copy of later images, and is deleted one gc.grace after \
                  it exceeds --keep. To get them back, run `trow restore {dir} --backup {name}` on a new cluster"
             ));
         }
@@ -176,7 +176,7 @@ impl Backup {
     async fn run_attempt(&self, attempt: &Attempt<'_>) -> Result<Option<Report>, Failure> {
         let Attempt { client, backups, begun, hold, listed, .. } = attempt;
         let copy = async {
-            let writer = backups.begin(&begun.clusters).await?;
+            let writer = backups.begin(begun.id, &begun.clusters).await?;
             let (storage, verify, needed) = (&*backups.storage, self.verify, RefCell::default());
             let copier = Copier { client, hold, storage, writer: &*writer, verify, listed, needed };
             let make_space =
@@ -202,16 +202,20 @@ impl Backup {
         }
 
         let (writer, backup, copied, removed_for_space) = copied?;
-        backup.finish(&*writer, &copied.contents).await?;
+        backup.complete(&*writer).await?;
         let crate::backup_dir::Backup { name, mut description } = backup;
         description.documents.clear();
         let (missing_blobs, mut pruned) = (copied.lost.missing, PruneResult::default());
         let complete = missing_blobs.is_empty();
+        // A node of an earlier version reports no history, and cannot record this either. This comes before anything
+        // else can fail, because the next backup takes a missing record for a rollback.
+        if complete && begun.history.is_some() {
+            record_success(client, hold).await;
+        }
+        let outcome =
+            format!("The backup {name} is written, but no older one was pruned. Run the backup again.");
+        writer.finish(copied.contents.entries()).await.map_err(|why| with_outcome(&outcome)(why.into()))?;
         if complete {
-            // A node of an earlier version reports no history, and cannot record this either.
-            if begun.history.is_some() {
-                record_success(client, hold).await;
-            }
             let keep_hold = async {
                 renew(client, hold).await;
                 std::future::pending().await

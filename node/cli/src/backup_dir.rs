@@ -14,11 +14,11 @@ mod rollback;
 use std::path::Path;
 use std::rc::Rc;
 
-use trow_raft_types::ClusterId;
+use trow_raft_types::{BackupId, ClusterId};
 
 use crate::backup_storage::{DESCRIPTIONS, Storage, Writer, file_state};
 use crate::failure::Failure;
-use crate::image_layout::{LayoutError, UNFINISHED};
+use crate::image_layout::LayoutError;
 pub use contents::{Contents, LostBlobs};
 pub use description::{BackupDescription, FORMAT};
 pub use prune::{PruneOptions, PruneResult};
@@ -61,13 +61,9 @@ pub fn is_backup_directory(dir: &Path) -> bool {
 }
 
 impl BackupDir {
-    async fn has(&self, name: &str) -> Result<bool, LayoutError> {
-        Ok(self.storage.list("").await?.iter().any(|found| found == name))
-    }
-
     /// Returns the names of the complete backups, oldest first.
     async fn names(&self) -> Result<Vec<String>, LayoutError> {
-        let files = self.storage.list(DESCRIPTIONS).await?;
+        let files = self.storage.descriptions().await?.unwrap_or_default();
         let names = files.iter().filter_map(|file| file.strip_suffix(".json"));
         let mut names: Vec<String> = names.filter(|name| number(name).is_some()).map(str::to_owned).collect();
         names.sort_by_key(|name| number(name));
@@ -84,17 +80,17 @@ impl BackupDir {
     /// Returns the backup with this name or number, or the newest if none is given.
     ///
     /// # Errors
-    /// Fails if there is no such backup, or if none is given and the last run was interrupted.
+    /// Fails if there is no such backup, or if none is given and the last run was interrupted before it was complete.
     pub async fn select(&self, wanted: Option<&str>) -> Result<Backup, BackupError> {
-        let (names, is_cut_off, dir) =
-            (self.names().await?, self.has(UNFINISHED).await?, self.storage.path(""));
+        let (names, unfinished, dir) =
+            (self.names().await?, self.storage.unfinished().await?, self.storage.path(""));
         let dir = dir.display();
         let is_wanted = |name: &&String| {
             wanted.is_some_and(|wanted| *name == wanted || number(name) == wanted.parse().ok())
         };
         let why = match (names.iter().find(is_wanted), names.last(), wanted) {
             (Some(name), ..) => return Ok(self.read(name).await?),
-            (_, None, _) if is_cut_off => format!(
+            (_, None, _) if unfinished.is_some() => format!(
                 "the only backup in {dir} was interrupted or is still running: run `trow backup` again to resume it"
             ),
             (_, None, _) => format!(
@@ -103,11 +99,16 @@ impl BackupDir {
             (_, _, Some(wanted)) => {
                 format!("backup {wanted:?} not found in {dir}; available: {}", names.join(", "))
             }
-            (_, Some(last), None) if is_cut_off => format!(
-                "the last backup to {dir} was interrupted or is still running: run `trow backup` again, or use the \
-                 last complete one with --backup {last}"
-            ),
-            (_, Some(last), None) => return Ok(self.read(last).await?),
+            (_, Some(last), None) => {
+                let backup = self.read(last).await?;
+                if unfinished.is_none_or(|marker| marker.backup == Some(backup.description.id)) {
+                    return Ok(backup);
+                }
+                format!(
+                    "the last backup to {dir} was interrupted or is still running: run `trow backup` again, or use \
+                     the last complete one with --backup {last}"
+                )
+            }
         };
         Err(BackupError::Unsuitable(why))
     }
@@ -116,10 +117,10 @@ impl BackupDir {
     ///
     /// # Errors
     /// Fails if the directory has other content, which later pruning would delete, or is not writable.
-    pub async fn begin(&self, clusters: &[ClusterId]) -> Result<Rc<dyn Writer>, BackupError> {
+    pub async fn begin(&self, id: BackupId, clusters: &[ClusterId]) -> Result<Rc<dyn Writer>, BackupError> {
         let dir = self.storage.path("");
         let dir = dir.display();
-        if !self.has(DESCRIPTIONS).await? && !self.storage.blobs().await?.is_empty() {
+        if self.storage.descriptions().await?.is_none() && !self.storage.blobs().await?.is_empty() {
             return Err(BackupError::Unsuitable(format!(
                 "{dir} is an image layout but not a backup: use a new or empty directory"
             )));
@@ -145,7 +146,7 @@ impl BackupDir {
                 last.description.cluster_id
             )));
         }
-        Ok(self.storage.begin().await?)
+        Ok(self.storage.begin(id).await?)
     }
 
     /// Assigns the next name to a new backup, and detects whether its cluster was rolled back.
@@ -170,10 +171,9 @@ impl Backup {
     ///
     /// # Errors
     /// Fails on an I/O error.
-    pub async fn finish(&self, writer: &dyn Writer, contents: &Contents) -> Result<(), LayoutError> {
+    pub async fn complete(&self, writer: &dyn Writer) -> Result<(), LayoutError> {
         let json = serde_json::to_vec_pretty(&self.description).expect("a description has only string keys");
-        writer.write(&format!("{}.json", self.name), json).await?;
-        writer.finish(contents.entries()).await
+        writer.write(&format!("{}.json", self.name), json).await
     }
 }
 

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures::stream::{self, LocalBoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use indicatif::ProgressBar;
-use trow_raft_types::{Digest, Hasher};
+use trow_raft_types::{BackupId, Digest, Hasher};
 
 use crate::failure::Failure;
 use crate::image_layout::{Blob, BlobSource, Chunks, Entry, LayoutError, LayoutWriter, file_name};
@@ -28,14 +28,23 @@ const FILE_MAX: usize = 64 << 20;
 /// A download from the cluster.
 pub type Download<'a> = LocalBoxStream<'a, Result<Bytes, Failure>>;
 
+/// The marker of a layout that a backup has begun to change.
+pub struct Unfinished {
+    /// That backup, if the marker names it.
+    pub backup: Option<BackupId>,
+}
+
 /// Read access to the files. Names are relative to the directory or prefix.
 #[async_trait(?Send)]
 pub trait Storage: BlobSource {
     /// Returns the full name of a file, for messages.
     fn path(&self, name: &str) -> PathBuf;
 
-    /// Returns the names of the files and directories in `dir`, which need not exist.
-    async fn list(&self, dir: &str) -> Result<Vec<String>, LayoutError>;
+    /// Returns the names of the files in [`DESCRIPTIONS`], or `None` if no backup was ever started.
+    async fn descriptions(&self) -> Result<Option<Vec<String>>, LayoutError>;
+
+    /// Returns the marker of a running or interrupted backup.
+    async fn unfinished(&self) -> Result<Option<Unfinished>, LayoutError>;
 
     /// Returns the size of every blob, without reading any.
     async fn blobs(&self) -> Result<HashMap<Digest, u64>, LayoutError>;
@@ -47,7 +56,7 @@ pub trait Storage: BlobSource {
     async fn verify(&self, blob: Blob, progress: &ProgressBar) -> Result<(), LayoutError>;
 
     /// Marks the layout as unfinished and opens it for writing. Fails if it has unrelated content.
-    async fn begin(&self) -> Result<Rc<dyn Writer>, LayoutError>;
+    async fn begin(&self, backup: BackupId) -> Result<Rc<dyn Writer>, LayoutError>;
 }
 
 /// Write access to the files. A file appears complete or not at all, and a blob only if its digest matches.

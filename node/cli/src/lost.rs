@@ -95,7 +95,7 @@ impl Lost {
 
 async fn repair(storage: &dyn Storage, common: &Common) -> Result<Repaired, Failure> {
     // The index is not needed, so the directory of an interrupted backup works too.
-    if !storage.list("").await?.iter().any(|name| name == "blobs") {
+    if storage.descriptions().await?.is_none() && storage.blobs().await?.is_empty() {
         return Err(LayoutError::NoLayout(storage.path("")).into());
     }
     let client = common.server.client()?;

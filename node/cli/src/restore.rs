@@ -16,7 +16,7 @@ use trow_api_admin::endpoints::backup::{
     AllowBootstrap, BeginRestore, CancelRestore, FinishRestore, GetRestore,
 };
 use trow_api_admin::endpoints::cluster::GetStatus;
-use trow_api_admin::endpoints::policy::SetImagePolicy;
+use trow_api_admin::endpoints::policy::{GetImagePolicy, SetImagePolicy};
 use trow_api_admin::text::pluralize;
 use trow_api_admin::types::backup::RestoreStatus;
 use trow_api_admin::types::status::ClusterStatus;
@@ -52,6 +52,7 @@ restored, and `trow lost list` shows the images that cannot be pulled.";
 const UNCHANGED: &str = "Nothing was changed.";
 const UNFINISHED: &str =
     "The restore is unfinished. Run it again to resume, or abort it with `trow restore --cancel`.";
+const NO_POLICY: &str = "The restore did not start, because the backup's image policy could not be set.";
 /// The timeout for the cluster to bootstrap.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum number of corrupt files listed.
@@ -281,19 +282,23 @@ async fn begin(client: &Client, backup: &BackupDescription) -> Result<(), Failur
         with_retries(async || Ok(client.call(AllowBootstrap {}).await?)).await?;
         sleep(Duration::from_millis(500)).await;
     }
-    // Set the policy first, or every image would be allowed during the upload. This is rejected if the cluster
-    // already has one.
+    // Set the policy first, or every image would be allowed during the upload.
     if let Some(policy) = backup.documents.get("policy") {
-        let set = async || match client
-            .call(Call::yaml(SetImagePolicy { revision: Some(0) }, policy.clone()))
-            .await
-        {
-            Ok(_) | Err(ClientError::Rejected(_)) => Ok(()),
-            Err(error) => Err(error.into()),
-        };
-        with_retries(set).await?;
+        with_retries(async || ensure_policy(client, policy).await).await.map_err(with_outcome(NO_POLICY))?;
     }
     with_retries(async || Ok(client.call(BeginRestore { id: id() }).await?)).await.map(drop)
+}
+
+/// Sets the image policy, unless the cluster already has one.
+async fn ensure_policy(client: &Client, policy: &str) -> Result<(), Failure> {
+    match client.call(Call::yaml(SetImagePolicy { revision: Some(0) }, policy.to_owned())).await {
+        // The rejection may come from a proxy, or from an `ImagePolicy` that is not in effect yet.
+        Err(ClientError::Rejected(why)) => match client.call(GetImagePolicy::default()).await {
+            Ok(current) if current.document.is_some() => Ok(()),
+            _ => Err(Failure::Unavailable(why)),
+        },
+        set => Ok(set.map(drop)?),
+    }
 }
 
 async fn finish(client: &Client, storage: &dyn Storage, report: &Report) -> Result<ClusterId, Failure> {
@@ -303,5 +308,44 @@ async fn finish(client: &Client, storage: &dyn Storage, report: &Report) -> Resu
     match client.call_and_wait(Call::streamed(request), Some(rows)).await? {
         RestoreStatus::Done { cluster_id } => Ok(cluster_id),
         other => Err(Failure::Failed(format!("invalid response from the server: {other:?}"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read as _, Write as _};
+
+    use clap::{Command, FromArgMatches as _};
+
+    use super::*;
+    use crate::client::Server;
+
+    /// Runs `ensure_policy` against a server that sends these statuses and bodies in turn.
+    fn ensure(responses: [(u16, &'static str); 2]) -> Result<(), Failure> {
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("--server=http://{}", listener.local_addr().unwrap());
+        std::thread::spawn(move || {
+            for ((status, body), client) in responses.into_iter().zip(listener.incoming()) {
+                let (mut client, length) = (client.unwrap(), body.len());
+                assert!(client.read(&mut [0; 4096]).unwrap() > 0);
+                write!(
+                    client,
+                    "HTTP/1.1 {status} X\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
+                )
+                .unwrap();
+                let _ = client.read_to_end(&mut Vec::new());
+            }
+        });
+        let flags = Server::augment_args(Command::new("trow")).get_matches_from(["trow", &url]);
+        block_on(ensure_policy(&Server::from_arg_matches(&flags).unwrap().client()?, "version: 1"))
+    }
+
+    #[test]
+    fn a_rejected_image_policy_is_tolerated_only_if_the_cluster_has_one() {
+        let (none, some) = (r#"{"warnings": []}"#, r#"{"document": "version: 1", "warnings": []}"#);
+        assert!(ensure([(409, ""), (200, some)]).is_ok());
+        assert!(matches!(ensure([(502, ""), (200, none)]), Err(Failure::Unavailable(_))));
+        assert!(matches!(ensure([(404, ""), (404, "")]), Err(Failure::Unavailable(_))));
     }
 }

@@ -178,7 +178,7 @@ async fn corrupt() -> Result<()> {
     says(on(&old, BACKUP).env("AWS_SECRET_ACCESS_KEY", "wrong"), 1, "check AWS_SECRET_ACCESS_KEY").await?;
     says(&mut on(&old, "backup s3://absent/trow"), 1, "create the bucket").await?;
     says(&mut on(&old, "backup s3://backups"), 1, "is neither empty").await?;
-    says(&mut on(&old, BACKUP), 0, "is complete").await?;
+    says(on(&old, BACKUP).env("AWS_CHECKSUM_ALGORITHM", "sha256"), 0, "is complete").await?;
     says(&mut on(&new, BACKUP), 1, "contains backups of another cluster").await?;
 
     s3.bucket.put(&object(&hit.blobs[1].0), vec![0; 10_000].into()).await?;

@@ -150,7 +150,7 @@ impl Contents {
     }
 
     /// Returns the layout's index: an entry for each tag, and one for each untagged manifest.
-    pub(super) fn entries(&self) -> Vec<Entry> {
+    pub fn entries(&self) -> Vec<Entry> {
         let entry = |repo: &RepoName, tag: Option<&Tag>, digest: Digest, order: Option<PushOrder>| {
             let manifest = self.manifests.get(&(repo.clone(), digest))?;
             let subject = tag.map_or_else(|| manifest.subject.clone(), |tag| Subject::of_tag(tag, &digest));

@@ -22,7 +22,7 @@ use crate::image_layout::LayoutError;
 
 /// The file of running grace periods, next to the descriptions. If it is lost, every grace period restarts.
 const PENDING: &str = "pending-deletion.json";
-/// The number of files deleted after each check of the lock. S3 deletes up to this many in one request.
+/// The number of files deleted after each check of the lock.
 const BATCH: usize = 1000;
 
 /// The parameters for pruning.

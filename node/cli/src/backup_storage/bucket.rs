@@ -1,32 +1,44 @@
 //! Backups under a prefix of an S3 bucket.
 //!
 //! Some stores ignore conditional writes, so the bucket has no lock. The caller locks it in the cluster.
+//! Some keep listing a folder after its last object is deleted, so only objects count as content.
 
+mod advice;
 mod connect;
+mod responses;
+#[cfg(test)]
+mod tests;
 mod write;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::str::FromStr;
-use std::sync::Arc;
+use std::sync::Once;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
 use indicatif::ProgressBar;
+use object_store::aws::AmazonS3;
+use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::path::Path;
-use object_store::{GetOptions, GetRange, ObjectStore, ObjectStoreExt as _};
-use trow_raft_types::Digest;
+use object_store::{GetOptions, GetRange, ObjectStore as _, ObjectStoreExt as _};
+use trow_raft_types::{BackupId, Digest};
 
-use super::{DESCRIPTIONS, FILE_MAX, Storage, Writer, read_verified};
+use super::{DESCRIPTIONS, FILE_MAX, Storage, Unfinished, Writer, file_state, read_verified};
 use crate::failure::Failure;
 use crate::image_layout::{Blob, BlobSource, Chunks, LayoutError, MARKER, VERSION, file_name};
+use crate::output::note;
 use crate::transfer::resume::resuming;
+use responses::Truncated;
 
-/// The object that marks the layout as unfinished. A bucket has no empty directories.
+/// The object that marks the layout as unfinished. It contains the ID of the backup that wrote it.
 const UNFINISHED_OBJECT: &str = "trow-unfinished/backup";
+const TRUNCATED: &str =
+    "the store truncates listings and cannot continue them, because it lacks ListObjectsV2";
 
 /// A bucket and a prefix, which may be empty.
 #[derive(Clone, Debug, PartialEq)]
@@ -38,7 +50,7 @@ pub struct BucketUrl {
 #[derive(Clone)]
 pub(super) struct Bucket {
     url: BucketUrl,
-    store: Arc<dyn ObjectStore>,
+    store: AmazonS3,
 }
 
 impl FromStr for BucketUrl {
@@ -71,7 +83,7 @@ impl Bucket {
         let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
         let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
         let store = connect::open(&url.bucket, variables, use_instance_role).map_err(Failure::Usage)?;
-        Ok(Bucket { url: url.clone(), store: Arc::new(store) })
+        Ok(Bucket { url: url.clone(), store })
     }
 
     fn key(&self, name: &str) -> Path {
@@ -89,12 +101,50 @@ impl Bucket {
     }
 
     fn error(&self, name: &str, error: &object_store::Error) -> LayoutError {
-        LayoutError::Remote(self.path(name), connect::describe(error))
+        LayoutError::Remote(self.path(name), advice::describe(error))
     }
 
     async fn put(&self, name: &str, content: impl Into<Bytes>) -> Result<(), LayoutError> {
         let put = self.store.put(&self.key(name), content.into().into()).await;
         put.map(drop).map_err(|error| self.error(name, &error))
+    }
+
+    /// Passes the name, relative to `dir`, and the size of each object below `dir` to `visit`, until that breaks.
+    /// Returns `false` if the store ends the listing early.
+    async fn visit(
+        &self,
+        dir: &str,
+        mut visit: impl FnMut(&str, u64) -> ControlFlow<()>,
+    ) -> Result<bool, LayoutError> {
+        let prefix = format!("{}/", self.key(dir));
+        let (prefix, mut next) = (prefix.trim_start_matches('/'), PaginatedListOptions::default());
+        loop {
+            let page = self.store.list_paginated(Some(prefix), next.clone()).await;
+            let page = page.map_err(|error| self.error(dir, &error))?;
+            let keys = page.result.objects.iter().map(|object| (object.location.as_ref(), object.size));
+            let mut names = keys.clone().filter_map(|(key, size)| Some((key.strip_prefix(prefix)?, size)));
+            if names.any(|(name, size)| visit(name, size).is_break()) {
+                return Ok(true);
+            }
+            let last = keys.map(|(key, _)| key.to_owned()).next_back();
+            match page.page_token.filter(|token| !token.is_empty()) {
+                Some(token) if next.page_token.as_ref() == Some(&token) => return Ok(false),
+                Some(token) => next.page_token = Some(token),
+                None if page.result.extensions.get::<Truncated>().is_none() => return Ok(true),
+                None if last > next.offset => (next.offset, next.page_token) = (last, None),
+                None => return Ok(false),
+            }
+        }
+    }
+
+    /// Returns whether any object below the prefix has content. A web console creates a folder as an empty object.
+    async fn has_content(&self) -> Result<bool, LayoutError> {
+        let mut found = false;
+        let is_complete = self.visit("", |_, size| {
+            found = size > 0;
+            if found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        Ok(!is_complete.await? || found)
     }
 
     async fn download(self, blob: Blob, offset: u64) -> Result<Chunks, LayoutError> {
@@ -135,25 +185,39 @@ impl Storage for Bucket {
         format!("{}/{name}", self.url).trim_end_matches('/').into()
     }
 
-    async fn list(&self, dir: &str) -> Result<Vec<String>, LayoutError> {
-        let prefix = self.key(dir);
-        let listed = self.store.list_with_delimiter(Some(&prefix)).await;
-        let listed = listed.map_err(|error| self.error(dir, &error))?;
-        let keys = listed.objects.into_iter().map(|object| object.location).chain(listed.common_prefixes);
-        // A web console creates a folder as an empty object with the name of the prefix.
-        Ok(keys.filter(|key| *key != prefix).filter_map(|key| key.filename().map(str::to_owned)).collect())
+    async fn descriptions(&self) -> Result<Option<Vec<String>>, LayoutError> {
+        let mut names = BTreeSet::new();
+        let is_complete = self.visit(DESCRIPTIONS, |name, _| {
+            names.insert(name.to_owned());
+            ControlFlow::Continue(())
+        });
+        if !is_complete.await? {
+            return Err(LayoutError::Remote(
+                self.path(DESCRIPTIONS),
+                format!("{TRUNCATED}; use another store"),
+            ));
+        }
+        Ok((!names.is_empty()).then(|| names.into_iter().collect()))
+    }
+
+    async fn unfinished(&self) -> Result<Option<Unfinished>, LayoutError> {
+        let marker = file_state(self.read(UNFINISHED_OBJECT).await)?.ok();
+        Ok(marker.map(|id| Unfinished { backup: String::from_utf8_lossy(&id).parse().ok() }))
     }
 
     async fn blobs(&self) -> Result<HashMap<Digest, u64>, LayoutError> {
-        let prefix = self.key("blobs");
-        let blob = |object: object_store::ObjectMeta| {
-            let name = object.location.as_ref().strip_prefix(prefix.as_ref())?.strip_prefix('/')?;
-            let (algorithm, hex) = name.split_once('/')?;
-            Some((format!("{algorithm}:{hex}").parse().ok()?, object.size))
-        };
-        let blobs =
-            self.store.list(Some(&prefix)).try_filter_map(|object| std::future::ready(Ok(blob(object))));
-        blobs.try_collect().await.map_err(|error| self.error("blobs", &error))
+        let mut blobs = HashMap::new();
+        let is_complete = self.visit("blobs", |name, size| {
+            blobs.extend(name.replacen('/', ":", 1).parse().ok().map(|digest: Digest| (digest, size)));
+            ControlFlow::Continue(())
+        });
+        // This costs time and space, but is safe: a blob that is not listed is neither trusted nor deleted.
+        if !is_complete.await? {
+            static WARNED: Once = Once::new();
+            let effect = "Unlisted blobs are transferred again, and are never pruned";
+            WARNED.call_once(|| note(&format_args!("warning: {TRUNCATED}. {effect}")));
+        }
+        Ok(blobs)
     }
 
     async fn read(&self, name: &str) -> Result<Bytes, LayoutError> {
@@ -172,18 +236,17 @@ impl Storage for Bucket {
         Ok(())
     }
 
-    async fn begin(&self) -> Result<Rc<dyn Writer>, LayoutError> {
-        let names = self.list("").await?;
-        if !names.iter().any(|name| name == MARKER) {
-            if !names.is_empty() {
+    async fn begin(&self, backup: BackupId) -> Result<Rc<dyn Writer>, LayoutError> {
+        if file_state(self.read(MARKER).await)?.is_err() {
+            if self.has_content().await? {
                 return Err(LayoutError::NotEmpty(self.path("")));
             }
             self.put(MARKER, serde_json::json!({ "imageLayoutVersion": VERSION }).to_string()).await?;
         }
-        if !names.iter().any(|name| name == DESCRIPTIONS) {
+        if self.descriptions().await?.is_none() {
             self.put(&format!("{DESCRIPTIONS}/initialized"), Bytes::new()).await?;
         }
-        self.put(UNFINISHED_OBJECT, Bytes::new()).await?;
+        self.put(UNFINISHED_OBJECT, backup.to_string()).await?;
         Ok(Rc::new(self.clone()))
     }
 }

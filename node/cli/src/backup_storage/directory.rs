@@ -13,12 +13,13 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use indicatif::ProgressBar;
 use trow_raft_disk::atomic_file;
-use trow_raft_types::Digest;
+use trow_raft_types::{BackupId, Digest};
 
-use super::{DESCRIPTIONS, Download, FILE_MAX, Storage, Writer};
+use super::{DESCRIPTIONS, Download, FILE_MAX, Storage, Unfinished, Writer};
 use crate::failure::Failure;
 use crate::image_layout::{
     Blob, BlobList, BlobSource, Chunks, Content, Entry, Layout, LayoutError, LayoutWriter, PartialBlob,
+    UNFINISHED,
 };
 use crate::transfer::{download_file, run_blocking};
 
@@ -52,16 +53,20 @@ impl Storage for Directory {
         if name.is_empty() { self.dir.clone() } else { self.dir.join(name) }
     }
 
-    async fn list(&self, dir: &str) -> Result<Vec<String>, LayoutError> {
-        let dir = self.path(dir);
+    async fn descriptions(&self) -> Result<Option<Vec<String>>, LayoutError> {
+        let dir = self.path(DESCRIPTIONS);
         let files = match fs::read_dir(&dir) {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-                return Ok(Vec::new());
+                return Ok(None);
             }
             files => files.map_err(LayoutError::io(&dir))?,
         };
         let names = files.map(|file| Ok(file?.file_name().to_string_lossy().into_owned()));
-        names.collect::<Result<_, _>>().map_err(LayoutError::io(&dir))
+        names.collect::<Result<_, _>>().map(Some).map_err(LayoutError::io(&dir))
+    }
+
+    async fn unfinished(&self) -> Result<Option<Unfinished>, LayoutError> {
+        Ok(self.path(UNFINISHED).exists().then_some(Unfinished { backup: None }))
     }
 
     async fn blobs(&self) -> Result<HashMap<Digest, u64>, LayoutError> {
@@ -84,7 +89,7 @@ impl Storage for Directory {
         run_blocking(move || layout.verify(blob, |chunk| progress.inc(chunk.len() as u64))).await
     }
 
-    async fn begin(&self) -> Result<Rc<dyn Writer>, LayoutError> {
+    async fn begin(&self, _backup: BackupId) -> Result<Rc<dyn Writer>, LayoutError> {
         let (writer, descriptions) = (LayoutWriter::replacing_index(&self.dir)?, self.path(DESCRIPTIONS));
         fs::create_dir_all(&descriptions).map_err(LayoutError::io(&descriptions))?;
         Ok(Rc::new(DirectoryWriter { descriptions, layout: self.layout.clone(), writer: Arc::new(writer) }))

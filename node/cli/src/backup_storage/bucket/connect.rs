@@ -1,13 +1,15 @@
-//! Configures the S3 client from the `AWS_*` variables, and explains its errors.
+//! Configures the S3 client from the `AWS_*` variables.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::client::{HttpClient, HttpConnector};
 use object_store::{ClientConfigKey, ClientOptions};
 use reqwest::Url;
-use trow_tls::{handshake_error, server_certificate, trusted_certificates};
+use trow_tls::{server_certificate, trusted_certificates};
+
+use super::responses::Inspecting;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for uploading one part, and for each read of a download. A whole download has no limit.
@@ -20,21 +22,6 @@ const CREDENTIALS: [&[&str]; 4] = [
     &["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"],
     &["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
     &["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"],
-];
-
-/// The advice for each S3 error code.
-const ADVICE: [(&str, &str); 8] = [
-    ("NoSuchBucket", "create the bucket, or check its name"),
-    ("InvalidAccessKeyId", "check AWS_ACCESS_KEY_ID, and AWS_ENDPOINT_URL for a store other than Amazon S3"),
-    ("SignatureDoesNotMatch", "check AWS_SECRET_ACCESS_KEY"),
-    ("AuthorizationHeaderMalformed", "check AWS_REGION"),
-    ("RequestTimeTooSkewed", "correct this machine's clock"),
-    ("InvalidObjectState", "restore the object from its archive storage class"),
-    ("ExpiredToken", "renew the credentials"),
-    (
-        "AccessDenied",
-        "check the credentials, and that they may list, get, put and delete objects under the prefix",
-    ),
 ];
 
 /// Builds HTTP clients that verify certificates like Trow's other clients.
@@ -54,7 +41,7 @@ impl HttpConnector for Connector {
             .tls_backend_preconfigured(self.0.clone())
             .build();
         client
-            .map(HttpClient::new)
+            .map(|client| HttpClient::new(Inspecting(HttpClient::new(client))))
             .map_err(|error| object_store::Error::Generic { store: "S3", source: error.into() })
     }
 }
@@ -65,6 +52,14 @@ pub(super) fn open(
     variables: impl Iterator<Item = (String, String)>,
     use_instance_role: bool,
 ) -> Result<AmazonS3, String> {
+    let builder = configure(variables, use_instance_role)?;
+    builder.with_bucket_name(bucket).build().map_err(|error| format!("invalid AWS_* variables: {error}"))
+}
+
+pub(super) fn configure(
+    variables: impl Iterator<Item = (String, String)>,
+    use_instance_role: bool,
+) -> Result<AmazonS3Builder, String> {
     // A Kubernetes Secret that was created from a file often has a trailing newline.
     let trim =
         |(name, value): (String, String)| (name, value.trim_start_matches('\u{feff}').trim().to_owned());
@@ -77,25 +72,27 @@ pub(super) fn open(
                     or pass --instance-role. Profiles are not read: see `aws configure export-credentials`"
             .to_owned());
     }
-    let mut builder = AmazonS3Builder::new();
+    let endpoint = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"]
+        .iter()
+        .find_map(|name| variables.get(*name));
+    // Not every store has bulk deletion.
+    let mut builder = AmazonS3Builder::new().with_disable_bulk_delete(true);
+    // Amazon S3 requires checksums in buckets with Object Lock. Some other stores reject them.
+    if endpoint.is_none() {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
     for (name, value) in &variables {
         let Ok(key) = name.to_ascii_lowercase().parse::<AmazonS3ConfigKey>() else { continue };
         check(name, value)?;
         builder = builder.with_config(key, value);
     }
-    let endpoint = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"]
-        .iter()
-        .find_map(|name| variables.get(*name));
     let unusable = |why: &dyn std::fmt::Display| format!("AWS_CA_BUNDLE: {why}");
     let roots =
         variables.get("AWS_CA_BUNDLE").map(|file| trusted_certificates::read(file.as_ref())).transpose();
     let tls = server_certificate::with_extra_roots(roots.map_err(|why| unusable(&why))?.unwrap_or_default());
-    builder
-        .with_bucket_name(bucket)
+    Ok(builder
         .with_allow_http(endpoint.is_some_and(|url| url.starts_with("http://")))
-        .with_http_connector(Connector(tls.map_err(|why| unusable(&why))?))
-        .build()
-        .map_err(|error| format!("invalid AWS_* variables: {error}"))
+        .with_http_connector(Connector(tls.map_err(|why| unusable(&why))?)))
 }
 
 /// Rejects values that cannot be part of a URL or a header.
@@ -117,26 +114,6 @@ fn check(name: &str, value: &str) -> Result<(), String> {
         }
         _ => Ok(()),
     }
-}
-
-/// Returns the cause of a failed request, and what to do.
-pub(super) fn describe(error: &object_store::Error) -> String {
-    if let Some(cause) = handshake_error::find(error) {
-        return format!("{}; set AWS_CA_BUNDLE for a private CA", handshake_error::describe(cause));
-    }
-    let text = error.to_string();
-    let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once("</")?.0);
-    let advice = element("Code").and_then(|code| ADVICE.iter().find(|(known, _)| *known == code));
-    let advice =
-        advice.map_or("check AWS_ENDPOINT_URL, AWS_REGION and the credentials", |(_, advice)| advice);
-    let root = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source()).last();
-    let cause = match (element("Code"), root.map(ToString::to_string)) {
-        (Some(code), _) => format!("the store returned {code}: {}", element("Message").unwrap_or_default()),
-        (None, Some(root)) if !text.contains(&root) => format!("{text}: {root}"),
-        (None, _) => text.clone(),
-    };
-    let cause: String = cause.chars().filter(|c| !c.is_control()).take(600).collect();
-    format!("{}; {advice}", cause.trim_end_matches('.'))
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use indicatif::ProgressBar;
-use object_store::{ObjectStoreExt as _, WriteMultipart};
+use object_store::{ObjectStore as _, ObjectStoreExt as _, WriteMultipart};
 use trow_raft_types::{Algorithm, Digest, Hasher};
 
 use super::{Bucket, UNFINISHED_OBJECT};
@@ -76,7 +76,12 @@ impl Bucket {
     }
 
     async fn delete(&self, name: &str) -> Result<(), LayoutError> {
-        match self.store.delete(&self.key(name)).await {
+        self.deleted(name, self.store.delete(&self.key(name)).await)
+    }
+
+    /// Converts the result of a deletion. Some stores report an object that is already gone as an error.
+    fn deleted(&self, name: &str, result: object_store::Result<()>) -> Result<(), LayoutError> {
+        match result {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(self.error(name, &error)),
         }
@@ -133,8 +138,11 @@ impl Writer for Bucket {
 
     async fn remove_blobs(&self, digests: &[Digest]) -> Result<(), LayoutError> {
         let keys: Vec<_> = digests.iter().map(|digest| Ok(self.key(&file_name(digest)))).collect();
-        let deleted = self.store.delete_stream(stream::iter(keys).boxed()).try_collect::<Vec<_>>().await;
-        deleted.map(drop).map_err(|error| self.error("blobs", &error))
+        let mut results = self.store.delete_stream(stream::iter(keys).boxed());
+        while let Some(result) = results.next().await {
+            self.deleted("blobs", result.map(drop))?;
+        }
+        Ok(())
     }
 
     fn disk_usage(&self, _digests: &[Digest]) -> u64 {
