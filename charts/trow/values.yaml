@@ -180,6 +180,7 @@ podSecurityContext:
   seccompProfile: { type: RuntimeDefault } # Seccomp profile. You can also add any other field of a Pod security context.
 securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } } # Security context of Trow's container in all Pods except the mirror's.
 
+terminationGracePeriodSeconds: 600 # Time that a Trow Pod has to stop. All but 60 seconds are available to drain it in a scale-down, or to wait for the quorum in a rollout.
 priorityClassName: ""        # PriorityClass of the Trow and mirror Pods. Use `system-cluster-critical` if the namespace allows it.
 serviceAccount:
   create: true               # Create a ServiceAccount for the Trow Pods.

@@ -35,6 +35,20 @@ fn scaling_and_webhook_rules_do_not_restart_pods() {
 }
 
 #[test]
+fn a_node_knows_its_grace_period_and_a_hung_one_does_not_get_it() {
+    let Some(helm) = Helm::new() else { return };
+    for (value, seconds) in [("null", 600), ("7200000", 7_200_000)] {
+        let pod = pod_template(&helm, "statefulset", &format!("terminationGracePeriodSeconds={value}"));
+        assert!(pod.contains(&format!("\n      terminationGracePeriodSeconds: {seconds}\n")), "{pod}");
+        assert!(
+            pod.contains(&format!("POD_GRACE_PERIOD_SECONDS\n              value: \"{seconds}\"")),
+            "{pod}"
+        );
+        assert!(pod.contains("\n            terminationGracePeriodSeconds: 60\n"), "{pod}");
+    }
+}
+
+#[test]
 fn the_config_map_keeps_the_files_that_old_pods_need() {
     let Some(helm) = Helm::new() else { return };
     let map = object(&helm, "configmap", "webhook.enabled=false,auth.existingSecret=users").unwrap();

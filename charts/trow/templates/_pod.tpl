@@ -10,7 +10,7 @@ priorityClassName: {{ . }}
 {{ . }}
 {{- end }}
 # Allows a node to hand over its blobs during a scale-down, or to wait while the quorum depends on it.
-terminationGracePeriodSeconds: 21600
+terminationGracePeriodSeconds: {{ include "trow.gracePeriod" . }}
 {{ include "trow.podSecurityContext" . }}
 {{- if .Values.tls.existingSecret }}
 # Lets the CLI in this Pod connect with a hostname that the certificate covers.
@@ -49,6 +49,8 @@ containers:
     imagePullPolicy: {{ .Values.image.pullPolicy }}
     args: [serve]
     env:
+      - name: POD_GRACE_PERIOD_SECONDS
+        value: {{ include "trow.gracePeriod" . | quote }}
       {{- include "trow.env" . | nindent 6 }}
     {{- with .Values.extraEnvFrom }}
     envFrom:
@@ -73,6 +75,8 @@ containers:
       periodSeconds: 10
       timeoutSeconds: 5
       failureThreshold: 6
+      # A hung process does not react to SIGTERM.
+      terminationGracePeriodSeconds: 60
     readinessProbe:
       httpGet:
         path: /readyz
@@ -100,6 +104,11 @@ volumes:
     configMap:
       name: {{ include "trow.name" . }}
   {{- include "trow.volumes" . | nindent 2 }}
+{{- end }}
+
+{{/* `--reuse-values` omits this value if the release predates it. */}}
+{{- define "trow.gracePeriod" -}}
+{{ .Values.terminationGracePeriodSeconds | default 600 | int64 }}
 {{- end }}
 
 {{/* The node selector, tolerations and pull secrets of all Pods except the mirror's. */}}

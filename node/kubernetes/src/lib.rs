@@ -76,6 +76,10 @@ use trow_api_admin::types::status::StatefulSetInfo;
 /// The polling interval for the StatefulSet, and the delay before a retry.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_secs(1);
+/// The variable with the Pod's termination grace period. It is not a setting, because the chart must also work with
+/// earlier images, which reject unknown settings.
+const GRACE_PERIOD: &str = "POD_GRACE_PERIOD_SECONDS";
+const GRACE_PERIOD_OF_EARLIER_CHARTS: Duration = Duration::from_secs(6 * 3600);
 
 /// This node's handle to Kubernetes. Cheap to clone.
 #[derive(Clone)]
@@ -88,6 +92,8 @@ pub struct Kubernetes {
     bootstrap_blocker: Arc<ArcSwapOption<String>>,
     /// The labels of namespaces.
     namespaces: Arc<LabelCache>,
+    /// The Pod's termination grace period.
+    pub grace_period: Duration,
 }
 
 impl Kubernetes {
@@ -119,6 +125,14 @@ impl Kubernetes {
             scale: watch::Sender::new(None),
             bootstrap_blocker: Arc::default(),
             namespaces: Arc::default(),
+            grace_period: match std::env::var(GRACE_PERIOD) {
+                Err(_) => GRACE_PERIOD_OF_EARLIER_CHARTS,
+                Ok(text) => {
+                    let seconds: u32 =
+                        text.trim().parse().context(format!("{GRACE_PERIOD}: expected seconds"))?;
+                    Duration::from_secs(seconds.into())
+                }
+            },
         })
     }
 

@@ -15,6 +15,7 @@ mod cluster;
 mod content;
 mod disk;
 mod end;
+mod grace_period;
 mod health;
 mod initial_sync;
 mod keep_quorum;
@@ -43,6 +44,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use trow_cluster::former_members;
 use trow_cluster::peers::probe;
@@ -52,6 +54,7 @@ use trow_raft_types::Planted;
 
 use crate::config::{Config, Sources};
 use end::{ExitReason, Signals};
+use grace_period::Deadlines;
 use ready::Startup;
 use stop::Running;
 
@@ -202,16 +205,19 @@ async fn run_once(
     if let Ok(ExitReason::Replaced(replacement)) = &ended {
         replaced_cluster::begin(replacement, data_dir, &peers, &metadata).await?;
     }
+    let mut shutdown_timeout = config.server.shutdown_timeout;
     if let (Ok(ExitReason::Stopped), Some(kubernetes)) = (&ended, kubernetes) {
-        keep_quorum::wait(kubernetes, &cluster, &mut signals).await;
+        let deadlines = Deadlines::after(Instant::now(), kubernetes.grace_period);
+        keep_quorum::wait(kubernetes, &cluster, &mut signals, deadlines.wait).await;
         if is_scaled_down(kubernetes).await {
             // Clients move to the other nodes, which also receive this node's blobs.
             closing.cancel();
-            leave::leave(kubernetes, &cluster, &mut signals).await;
+            leave::leave(kubernetes, &cluster, &mut signals, deadlines.wait).await;
         }
+        shutdown_timeout = deadlines.limit(shutdown_timeout, Instant::now());
     }
     let running = Running { health, closing, listeners, uploads: content.blobs, tasks, cluster, peer_server };
-    running.stop(config.server.shutdown_timeout).await;
+    running.stop(shutdown_timeout).await;
     if matches!(
         (&ended, metadata.fork()),
         (Ok(ExitReason::Replaced(_)), _) | (Ok(ExitReason::Removed), Some(_))

@@ -99,7 +99,26 @@ fn down(verdict: &mut Diagnosis, status: &ClusterStatus, member: &MemberStatus) 
     if !status.quorum {
         return;
     }
-    let start = Remedies::of(status).restart(name);
+    let may_be_lost = member
+        .silent_ms
+        .or(member.last_seen_ms)
+        .is_some_and(|ms| Duration::from_millis(ms) >= POSSIBLY_LOST_AFTER);
+    let remedies = Remedies::of(status);
+    if remedies.has_departed(member) {
+        verdict.advise(format!(
+            "keep the {} of {name} until it has left the cluster, because it may have the only replica of some blobs",
+            remedies.disk()
+        ));
+        verdict.advise(format!("if its drain makes no progress, {}", remedies.start(&[name])));
+        if may_be_lost {
+            verdict.advise(format!(
+                "only if its {} is permanently lost: `trow cluster remove {name}`",
+                remedies.disk()
+            ));
+        }
+        return;
+    }
+    let start = remedies.restart(name);
     let up = status.members.iter().filter(|member| member.state == "up").count() as u64;
     let room = up >= u64::from(status.rf);
     verdict.advise(match (room, member.repair_in_ms) {
@@ -115,11 +134,7 @@ fn down(verdict: &mut Diagnosis, status: &ClusterStatus, member: &MemberStatus) 
         }
     });
     // Removing a node that was only slow would discard its replicas.
-    if member
-        .silent_ms
-        .or(member.last_seen_ms)
-        .is_some_and(|ms| Duration::from_millis(ms) >= POSSIBLY_LOST_AFTER)
-    {
+    if may_be_lost {
         let down = status.members.iter().filter(|member| member.is_down()).count();
         // A new blob has only this many replicas when it is acknowledged.
         let may_have_last_replica = down >= write_quorum(status.rf, status.members.len());

@@ -79,8 +79,16 @@ fn degraded(finding: &str, status: &ClusterStatus) -> String {
     {
         return format!("{} {}.", member.name, problem.text);
     }
+    let remedies = Remedies::of(status);
+    if let Some(who) = MemberNames::of(status, &|member| remedies.has_departed(member)) {
+        let disk = remedies.disk();
+        return who.say(
+            &format!("stopped before it had left the cluster: keep its {disk}."),
+            &format!("stopped before they had left the cluster: keep their {disk}s."),
+        );
+    }
     match MemberNames::of(status, &MemberStatus::is_down) {
-        Some(who) if Remedies::of(status).is_manual() => {
+        Some(who) if remedies.is_manual() => {
             who.say("is unreachable: restart it.", "are unreachable: restart them.")
         }
         Some(who) => who.say("is unreachable: check its Pod.", "are unreachable: check their Pods."),

@@ -35,7 +35,7 @@ fn membership(verdict: &mut Diagnosis, member: &MemberStatus) {
             verdict.add_finding(Severity::Changing, format!("{name} is joining"));
             verdict.advise("nothing: it becomes a full member when it has caught up");
         }
-        "draining" => {
+        "draining" if !member.is_down() => {
             verdict.add_finding(Severity::Changing, format!("{name} is draining"));
             verdict.advise(format!(
                 "keep {name} running until it has left; use `trow cluster drain {name}` to wait for that"

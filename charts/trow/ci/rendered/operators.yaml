@@ -2283,7 +2283,7 @@ spec:
       # A Service named trow would give Pods TROW_PORT and others, which look like settings.
       enableServiceLinks: false
       # Allows a node to hand over its blobs during a scale-down, or to wait while the quorum depends on it.
-      terminationGracePeriodSeconds: 21600
+      terminationGracePeriodSeconds: 600
       securityContext:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
@@ -2309,6 +2309,8 @@ spec:
           imagePullPolicy: IfNotPresent
           args: [serve]
           env:
+            - name: POD_GRACE_PERIOD_SECONDS
+              value: "600"
             - name: TROW_CONFIG
               value: /trow-settings/trow.toml
             - name: TROW_DATA_DIR
@@ -2343,6 +2345,8 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            # A hung process does not react to SIGTERM.
+            terminationGracePeriodSeconds: 60
           readinessProbe:
             httpGet:
               path: /readyz

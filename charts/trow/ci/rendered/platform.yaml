@@ -681,7 +681,7 @@ spec:
       imagePullSecrets:
       - name: company
       # Allows a node to hand over its blobs during a scale-down, or to wait while the quorum depends on it.
-      terminationGracePeriodSeconds: 21600
+      terminationGracePeriodSeconds: 600
       securityContext:
         fsGroup: 1000680000
         fsGroupChangePolicy: OnRootMismatch
@@ -731,6 +731,8 @@ spec:
           imagePullPolicy: IfNotPresent
           args: [serve]
           env:
+            - name: POD_GRACE_PERIOD_SECONDS
+              value: "600"
             - name: TROW_CONFIG
               value: /trow-settings/trow.toml
             - name: TROW_DATA_DIR
@@ -768,6 +770,8 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            # A hung process does not react to SIGTERM.
+            terminationGracePeriodSeconds: 60
           readinessProbe:
             httpGet:
               path: /readyz

@@ -336,6 +336,14 @@ fn a_voter_that_is_stalled_or_not_ready_or_reports_a_problem_degrades_the_cluste
 }
 
 #[test]
+fn a_node_that_stopped_during_its_drain_must_keep_its_disk() {
+    let draining = MemberStatus { state: "draining".into(), ..down("n3", 1000, None) };
+    let text = verdict(&status(vec![member("n1"), member("n2"), draining]));
+    assert!(text.starts_with("DEGRADED") && text.contains("keep the disk of n3"), "{text}");
+    assert!(text.contains("start n3") && !text.contains("running") && !text.contains("remove"), "{text}");
+}
+
+#[test]
 fn advice_to_give_up_a_node_warns_if_it_may_have_the_last_replica() {
     let three = status(vec![member("n1"), member("n2"), down("n3", 60_000, None)]);
     assert!(!verdict(&three).contains("last replica"));

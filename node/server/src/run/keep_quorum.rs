@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use trow_api_admin::types::node::{LOG_DIVERGED, LOG_INCOMPLETE};
 use trow_cluster::peers::{PeerStatus, poll};
 use trow_cluster::problems::member_name;
@@ -17,8 +17,6 @@ use super::end::Signals;
 use crate::ops::STOPPING;
 
 const STOP_DELAYED: &str = "stop_delayed";
-/// The longest delay. The chart's termination grace period is an hour longer.
-const LIMIT: Duration = Duration::from_secs(5 * 3600);
 const POLL: Duration = Duration::from_secs(1);
 /// A cluster that has had no leader for this long has no quorum to protect.
 const ELECTION: Duration = Duration::from_secs(10);
@@ -26,12 +24,17 @@ const ELECTION: Duration = Duration::from_secs(10);
 const REPEAT: Duration = Duration::from_secs(1800);
 
 /// Keeps serving until the other voters have a quorum without this node, and then reports it as stopping.
-/// A second signal ends the wait.
-pub(super) async fn wait(kubernetes: &Kubernetes, cluster: &Cluster, signals: &mut Signals) {
+/// A second signal or the deadline ends the wait.
+pub(super) async fn wait(
+    kubernetes: &Kubernetes,
+    cluster: &Cluster,
+    signals: &mut Signals,
+    deadline: Instant,
+) {
     tokio::select! {
         () = until_dispensable(kubernetes, cluster) => {}
         () = signals.next() => tracing::warn!("received second signal, stopping without waiting for other voters"),
-        () = sleep(LIMIT) => emit_warning(kubernetes, "QuorumWaitExpired", "stopping although the quorum depends on this node").await,
+        () = sleep_until(deadline) => emit_warning(kubernetes, "QuorumWaitExpired", "stopping although the quorum depends on this node").await,
     }
     cluster.readiness.stop();
     cluster.problems.clear(STOP_DELAYED);

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use trow_api_admin::text::pluralize;
 use trow_cluster::drain::drain_blocker;
-use trow_kubernetes::{Kubernetes, are_all_stopping, emit_event};
+use trow_kubernetes::{Kubernetes, are_all_stopping, emit_event, emit_warning};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 use trow_raft_types::command::SYSTEM;
@@ -18,11 +18,20 @@ use super::end::Signals;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const REPORT_INTERVAL: Duration = Duration::from_secs(300);
 
-/// Drains this node and returns when the cluster has removed it. A second signal aborts the wait, and the other
-/// nodes then finish the drain once this node has been unreachable for `repair.grace`.
-pub(super) async fn leave(kubernetes: &Kubernetes, cluster: &Cluster, signals: &mut Signals) {
+/// Drains this node and returns when the cluster has removed it. A second signal or the deadline aborts the wait. The
+/// other nodes then finish the drain if they have replicas of all its blobs.
+pub(super) async fn leave(
+    kubernetes: &Kubernetes,
+    cluster: &Cluster,
+    signals: &mut Signals,
+    deadline: Instant,
+) {
     tokio::select! {
         () = signals.next() => tracing::warn!("received second signal, exiting before drain completed"),
+        () = sleep_until(deadline) => {
+            let text = "is out of time, exiting before drain completed: keep its volume, and see `trow cluster status`";
+            emit_warning(kubernetes, "DrainIncomplete", &format!("{} {text}", cluster.peers.me().name)).await;
+        }
         left = until_removed(kubernetes, cluster) => match left {
             Ok(()) => {}
             Err(error) => tracing::error!(cause = %error, "failed to read the metadata store, exiting before drain completed"),

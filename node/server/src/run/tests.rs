@@ -3,6 +3,7 @@
 mod image_policy;
 mod keep_quorum;
 mod other_keys;
+mod scale_down;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -23,13 +24,16 @@ const SECRET: &str = "/api/v1/namespaces/apps/secrets/trow-cluster";
 const BUDGET: &str = "/apis/policy/v1/namespaces/apps/poddisruptionbudgets/trow";
 const WEBHOOKS: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/trow.apps";
 
-/// The addresses of one Pod.
+/// The addresses and settings of one Pod.
 struct Place {
     name: String,
     client: SocketAddr,
     peer: SocketAddr,
     ops: SocketAddr,
     webhook: SocketAddr,
+    /// Further variables, without `TROW_`.
+    settings: &'static [(&'static str, &'static str)],
+    grace_period: Duration,
 }
 
 fn places(count: usize) -> Vec<Place> {
@@ -38,7 +42,15 @@ fn places(count: usize) -> Vec<Place> {
     let free: Vec<SocketAddr> = bound.iter().map(|listener| listener.local_addr().unwrap()).collect();
     let place = |(at, four): (usize, &[SocketAddr])| {
         let [client, peer, ops, webhook] = four.try_into().unwrap();
-        Place { name: format!("trow-{at}"), client, peer, ops, webhook }
+        Place {
+            name: format!("trow-{at}"),
+            client,
+            peer,
+            ops,
+            webhook,
+            settings: &[],
+            grace_period: LIMIT * 2,
+        }
     };
     free.chunks(4).enumerate().map(place).collect()
 }
@@ -59,7 +71,8 @@ fn config(dir: &Path, places: &[Place], ordinal: usize) -> (Config, Sources) {
         ("KUBERNETES_POD", place.name.clone()),
         ("KUBERNETES_WEBHOOKS", dir.join("webhooks.yaml").display().to_string()),
     ];
-    let env: BTreeMap<_, _> = env.into_iter().map(|(key, value)| (format!("TROW_{key}"), value)).collect();
+    let env = env.into_iter().chain(place.settings.iter().map(|(key, value)| (*key, (*value).to_owned())));
+    let env: BTreeMap<_, _> = env.map(|(key, value)| (format!("TROW_{key}"), value)).collect();
     let sources = Sources { env, ..Sources::default() };
     std::fs::write(dir.join("webhooks.yaml"), WEBHOOK).unwrap();
     (Config::load(sources.clone()).unwrap(), sources)
@@ -74,7 +87,8 @@ struct Pod {
 impl Pod {
     fn start(api: &FakeApi, dir: &Path, places: &[Place], ordinal: usize) -> Pod {
         let (config, sources) = config(dir, places, ordinal);
-        let kubernetes = Kubernetes::of_fake(api, i32::try_from(ordinal).unwrap());
+        let mut kubernetes = Kubernetes::of_fake(api, i32::try_from(ordinal).unwrap());
+        kubernetes.grace_period = places[ordinal].grace_period;
         let (stop, signals) = mpsc::channel(1);
         let ended = tokio::spawn(async move {
             run_once(&config, &sources, Planted::NONE, Signals::for_test(signals), Some(&kubernetes)).await
@@ -97,11 +111,16 @@ async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     }
 }
 
+/// Returns the cluster status, or null if the node does not respond.
+async fn status(dir: &Path, place: &Place) -> Value {
+    let asked = client().get(format!("http://{}/-/trow/v1/status", place.client));
+    let Ok(answer) = asked.bearer_auth(token(dir)).send().await else { return Value::Null };
+    answer.json().await.unwrap_or_default()
+}
+
 /// Names and states of the members, as a node tells an administrator.
 async fn members(dir: &Path, place: &Place) -> Vec<(String, String)> {
-    let asked = client().get(format!("http://{}/-/trow/v1/status", place.client));
-    let Ok(answer) = asked.bearer_auth(token(dir)).send().await else { return Vec::new() };
-    let status: Value = answer.json().await.unwrap_or_default();
+    let status = status(dir, place).await;
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let rows = status["members"].as_array().cloned().unwrap_or_default();
     rows.iter().map(|row| (text(&row["name"]), text(&row["state"]))).collect()
