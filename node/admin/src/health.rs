@@ -1,6 +1,6 @@
 //! `GET health`: whether the cluster is currently healthy or settled.
 //!
-//! Healthy means that every member has applied the log and reports no problem, every voter is ready, no
+//! Healthy means that every member has applied the log, has the same metadata and reports no problem, every voter is ready, no
 //! restore is running and no blob is lost. Settled adds that every blob has its replicas.
 //!
 //! The response covers all writes acknowledged before the request: it starts from a confirmed read and checks
@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use tokio::time::{Duration, Instant, sleep};
 use trow_api_admin::types::status::HealthResponse;
 use trow_cluster::peers::PeerStatus;
+use trow_cluster::problems::member_name;
 use trow_raft_consensus::Metadata;
 use trow_raft_consensus::metadata::View;
 use trow_raft_state::{StateError, placement};
@@ -19,7 +20,7 @@ use trow_raft_types::{Member, MemberState, NodeId};
 
 use super::error::AdminError;
 use super::metadata::{PROPAGATION_TIMEOUT, READ_TIMEOUT};
-use super::status::is_settled;
+use super::status::{divergence, is_settled};
 use super::survey::{MemberReport, Members, SURVEY_TIMEOUT, SurveyKind};
 
 /// How long to wait for in-flight replicas before reporting failure.
@@ -70,6 +71,13 @@ pub(super) async fn get(
     let end = Instant::now() + WAIT;
     let problem = loop {
         let answers = cluster.survey(question, SURVEY_TIMEOUT).await;
+        if let Some(node) = divergence::find(metadata.id(), metadata.state_hashes(0), &answers).first() {
+            break Some(Problem::persistent(format!(
+                "{} {}",
+                member_name(metadata, *node),
+                divergence::problem().text
+            )));
+        }
         // Check the latest metadata, in which no partition may be about to move.
         let problem = problem(&metadata.local(), &metadata.voters(), settled, index, since, &answers)?;
         match problem {

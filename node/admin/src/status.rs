@@ -1,5 +1,6 @@
 //! `GET status`: the cluster, its members and its blobs.
 
+pub(crate) mod divergence;
 mod lag;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,6 +62,7 @@ async fn collect(admin: &Admin) -> Result<ClusterStatus, AdminError> {
     let lagging = lag::find(&**cluster, &answers, confirmed_index).await;
     let cluster = ClusterView {
         lagging,
+        diverged: divergence::find(metadata.id(), metadata.state_hashes(0), &answers),
         quorum,
         view,
         leadership: metadata.leadership(),
@@ -93,6 +95,7 @@ struct ClusterView {
     voters: BTreeSet<NodeId>,
     reports: BTreeMap<NodeId, MemberReport>,
     lagging: BTreeMap<NodeId, Lag>,
+    diverged: BTreeSet<NodeId>,
     me: NodeId,
     grace: Duration,
     cluster: Arc<dyn Members>,
@@ -192,7 +195,8 @@ impl ClusterView {
             let known = reported.filter(|text| !text.is_empty()).unwrap_or(recorded);
             (!known.is_empty()).then(|| known.clone())
         };
-        let health = report.and_then(|report| report.health.clone()).unwrap_or_default();
+        let mut health = report.and_then(|report| report.health.clone()).unwrap_or_default();
+        health.problems.extend(self.diverged.contains(&member.id).then(divergence::problem));
         let silent_for = answer.and_then(|answer| answer.since_last_contact);
         let last_seen_ms = if up { Some(0) } else { silent_for.map(|silent| silent.as_millis() as u64) };
         MemberStatus {

@@ -29,6 +29,8 @@ pub struct PeerStatus {
     pub state_hash: u64,
     /// The last multiple of 16 not above `applied`.
     pub state_hash_at: u64,
+    /// The state hash at `applied`; `None` from a node of an earlier version.
+    pub applied_hash: Option<u64>,
     /// The highest feature level that it supports.
     pub max_level: u32,
     /// Its Trow version. Empty if the node runs an earlier version.

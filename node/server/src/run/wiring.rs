@@ -148,6 +148,7 @@ pub(super) fn status(
                 leader: leadership.leader,
                 state_hash,
                 state_hash_at,
+                applied_hash: trow_raft_state::check::stored_hash(&view).ok().map(|(_, hash)| hash),
                 max_level: max_level(),
                 version: env!("CARGO_PKG_VERSION").to_owned(),
                 disk: PeerDisk {

@@ -23,14 +23,19 @@ impl RecentHashes {
 }
 
 impl Machine {
-    /// Records the current state hash. Must be called after each batch.
+    /// Records the current state hash, and the last one that the batch stored for the status. Must be called after
+    /// each batch.
     pub(super) fn record_hash(&self) {
-        let now = stored_hash(&self.view());
-        let mut hashes = self.0.hashes.lock();
-        if hashes.len() == MAX_HASHES {
-            hashes.pop_front();
+        let view = self.view();
+        let reported = view.state_hash().map(|(hash, index)| (index, hash));
+        let (new, mut hashes) = ([reported, stored_hash(&view)], self.0.hashes.lock());
+        for (index, hash) in new.into_iter().flatten() {
+            if hashes.back().is_none_or(|(last, _)| *last < index) {
+                hashes.push_back((index, hash));
+            }
         }
-        hashes.extend(now);
+        let excess = hashes.len().saturating_sub(MAX_HASHES);
+        hashes.drain(..excess);
     }
 
     /// Returns the known state hashes by log index, from `from` onwards.
