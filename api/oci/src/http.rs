@@ -5,6 +5,7 @@ pub(crate) mod access_log;
 pub mod body;
 pub(crate) mod etag;
 pub mod headers;
+pub(crate) mod large_manifests;
 pub mod memory_budget;
 pub mod metrics;
 pub mod middleware;

@@ -3,8 +3,7 @@
 //! The images are stored like pushed ones, in a repository that only administrators can access directly. An
 //! imported tag takes precedence over the upstream's, so a name means the same image to every caller.
 //!
-//! Like the cache, this reads the local metadata without a quorum. An import waits until the reachable nodes have
-//! applied each manifest.
+//! This reads the local metadata. Before a client's request by name, the router confirms it with a quorum.
 
 mod lists;
 

@@ -21,6 +21,7 @@ use trow_raft_types::{Reference, RepoName};
 use crate::audit::{RequestEvent, RequestKind};
 use crate::auth::{self, AccessRequest, Authenticator, Sender, token_endpoint};
 use crate::http::body::RequestBody;
+use crate::http::large_manifests::LargeManifests;
 use crate::http::memory_budget::MemoryBudget;
 use crate::http::middleware::RouteLabel;
 use crate::http::{headers, task};
@@ -47,6 +48,7 @@ pub(super) struct Handler {
     is_loop: LoopCheck,
     authenticator: Authenticator,
     form_memory: MemoryBudget,
+    large_manifests: LargeManifests,
     resolver: RepositoryResolver,
     upstreams: WithImports,
     endpoints: Endpoints,
@@ -100,6 +102,7 @@ impl Handler {
             is_loop: api.is_loop,
             authenticator: Authenticator::new(api.auth),
             form_memory: token_endpoint::form_memory(),
+            large_manifests: LargeManifests::default(),
             resolver: resolver.clone(),
             upstreams: WithImports::new(api.metadata.clone(), api.blobs.clone(), api.upstreams.clone()),
             endpoints: Endpoints {
@@ -213,6 +216,12 @@ impl Handler {
                 Err(Error::method_not_allowed(other.methods(), &head.method))
             }
         };
+        let answer = match answer {
+            Ok(response) if pulled.is_some() && LargeManifests::applies_to(&response) => {
+                Box::pin(self.large_manifests.admit(response)).await
+            }
+            other => other,
+        };
         match (&answer, pulled) {
             (Ok(response), Some(reference)) if response.status() == StatusCode::OK => {
                 self.record_pull(access, sender, &reference, response);
@@ -291,10 +300,22 @@ impl Handler {
                 }
             });
         }
+        // Imported tags change in this cluster, so they follow the same rules as pushed ones.
+        let is_by_name = matches!(
+            request.route,
+            Route::Manifest(_, Reference::Tag(_)) | Route::Tags(_) | Route::Referrers(..)
+        );
+        let warning = match name.imported().filter(|_| is_by_name) {
+            Some(repo) if metadata.local().repo_exists(&repo)? => {
+                reader.by_name(|_| Ok(Some(()))).await?.warning
+            }
+            _ => None,
+        };
         let (path, query, headers) = (head.uri.path(), &request.query, &head.headers);
         let upstream_request = UpstreamRequest { upstreams, reader, metrics, name, path, query, headers };
         let mut response =
             proxy::endpoints::dispatch(&upstream_request, &request.route, &head.method).await?;
+        headers::warning(&mut response, warning);
         if let Route::Manifest(_, reference) = &request.route
             && let Some((repo, digest)) = imported::find(&metadata.local(), name, reference)?
         {

@@ -22,6 +22,7 @@ async fn names_are_answered_as_stale_and_misses_not_at_all() {
     let refusing = peers.registry_with(1, refusing).await;
     let registry = peers.registry(1).await;
     let text = registry.push_image("a", "v1", "layer").await;
+    registry.push_image_as_admin("f/imported_from/docker.io/library/a", "v1", "layer").await;
     let fresh = registry.get("/v2/a/manifests/v1").await;
     assert_eq!((fresh.status().as_u16(), warning(&fresh)), (200, ""));
 
@@ -34,7 +35,8 @@ async fn names_are_answered_as_stale_and_misses_not_at_all() {
     tokio::time::timeout(BOUND, lost).await.unwrap();
 
     let began = Instant::now();
-    let names = ["/v2/a/manifests/v1", "/v2/a/tags/list", "/v2/_catalog", &referrers()];
+    let imported = "/v2/f/docker.io/library/a/manifests/v1";
+    let names = ["/v2/a/manifests/v1", imported, "/v2/a/tags/list", "/v2/_catalog", &referrers()];
     let answers = join_all(names.map(|path| registry.get(path)));
     let refused = join_all(names.map(|path| refusing.get(path)));
     let (answers, refused) = tokio::join!(answers, refused);
