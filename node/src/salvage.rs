@@ -12,7 +12,7 @@ use trow_api_spec::image::imported;
 use trow_cli::image_layout::{Blob, BlobList, Entry, LayoutError, LayoutWriter, Manifest};
 use trow_raft_disk::atomic_file;
 use trow_raft_state::{Page, View};
-use trow_raft_types::{Digest, RepoName, Tag};
+use trow_raft_types::{Digest, RepoName, Tag, Visibility};
 
 /// The file that marks a layout as salvaged. Another run may replace the index of such a layout.
 pub const MARKER: &str = "trow-salvaged";
@@ -61,7 +61,8 @@ pub fn write_policies(
 /// The metadata cannot be read, or the layout cannot be written.
 pub fn write(view: &View, after: u64, stores: &[PathBuf], writer: &LayoutWriter) -> anyhow::Result<Salvaged> {
     let (mut salvaged, mut entries) = (Salvaged::default(), Vec::new());
-    let mut copier = Copier { view, stores, writer, copied: BTreeSet::new() };
+    let unknown_visibility = (!view.robots()?.is_empty()).then_some(Visibility::Restricted);
+    let mut copier = Copier { view, stores, writer, unknown_visibility, copied: BTreeSet::new() };
     for repo in view.repos(None, usize::MAX)? {
         let mut wanted = Vec::new();
         for row in Page::all(|from| view.tag_rows(&repo, from)) {
@@ -95,6 +96,8 @@ struct Copier<'a> {
     view: &'a View,
     stores: &'a [PathBuf],
     writer: &'a LayoutWriter,
+    /// What an imported image of unknown visibility gets. Robot accounts make it require a login, but are not salvaged.
+    unknown_visibility: Option<Visibility>,
     /// The blobs that were verified already; many images share them.
     copied: BTreeSet<Blob>,
 }
@@ -154,12 +157,13 @@ impl Copier<'_> {
             Some(subject) => deleted.contains(&subject) || subject.is_in(self.view, repo)?,
             None => false,
         };
+        let otherwise = self.unknown_visibility.filter(|_| repo.is_imported());
         Ok(Some(
             Entry::new(repo, tag, &manifest)
                 .with_own_subject(has_own_subject)
                 .with_absent_layers(absent)
                 .with_absent_manifests(absent_platforms)
-                .with_visibility(imported::visibility(self.view, repo, &root)?),
+                .with_visibility(imported::visibility(self.view, repo, &root)?.or(otherwise)),
         ))
     }
 

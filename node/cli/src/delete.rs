@@ -139,6 +139,11 @@ impl Undelete {
                 "warning: an index lists {part}, which was permanently deleted: that platform cannot be pulled"
             ));
         }
+        for name in &restored.revoked {
+            note(&format_args!(
+                "{name} was deleted separately and stays deleted, unless you undelete it by name"
+            ));
+        }
         common.print(&restored, |restored| match dry_run {
             true => format!("{}{} would be restored", listed(&image, restored), summary(restored)),
             false => format!("restored {}", summary(restored)),
@@ -158,6 +163,7 @@ fn repeat_until_done(
         all.tags.extend(more.tags);
         all.missing.extend(more.missing);
         all.attachments.extend(more.attachments);
+        all.revoked.extend(more.revoked);
         all.incomplete.extend(more.incomplete);
         all.done = more.done;
         bar.set_message(format!("{} so far", summary(&all)));

@@ -99,12 +99,21 @@ impl Salvage {
     fn text(&self, Salvaged { images, incomplete, policies }: &Salvaged) -> String {
         let list = |names: &[String]| names.iter().map(|name| format!("\n  {name}")).collect::<String>();
         let mut text = String::new();
-        if !policies.is_empty() {
-            let set = policies.iter().map(|(command, file)| format!("trow {command} set {}", file.display()));
+        let set = policies.iter().filter(|(command, _)| **command != "replication");
+        let set: Vec<_> =
+            set.map(|(command, file)| format!("trow {command} set {}", file.display())).collect();
+        if !set.is_empty() {
             text = format!(
                 "Review and set these policies before the import. Without its access policy, a new registry may let \
                  anyone pull.{}\nRobot accounts are not salvaged: create them again.\n",
-                list(&set.collect::<Vec<_>>())
+                list(&set)
+            );
+        }
+        if let Some(file) = policies.get("replication") {
+            text += &format!(
+                "The replication policy is in {}, but its rules' progress and record of deletions are not salvaged. If \
+                 you set it again, every rule starts over, even a finished one, and copies deleted and purged images.\n",
+                file.display()
             );
         }
         text += &match images.len() as u64 {

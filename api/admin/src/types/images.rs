@@ -19,6 +19,9 @@ pub struct ImageChanges {
     /// The attachments of these manifests that are restored in other repositories.
     #[serde(default)]
     pub attachments: Vec<String>,
+    /// The attachments that stay deleted, because they were deleted separately from their image.
+    #[serde(default)]
+    pub revoked: Vec<String>,
     /// The remaining images that cannot be pulled completely because they reference the deleted manifest.
     #[serde(default)]
     pub incomplete: Vec<String>,

@@ -139,6 +139,8 @@ async fn imported_upstream_images_survive_purge_loss_backup_and_salvage_and_stay
             ("", "require a login", 401),
             (" --public", "need no login", 200),
             (" --private", "are private", 401),
+            (" --public", "are private", 401),
+            (" --public --override-private", "need no login", 200),
         ] {
             inside.says(0, &format!("{import}{flag}"), said).await?;
             ensure!(

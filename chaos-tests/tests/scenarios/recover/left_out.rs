@@ -2,6 +2,7 @@
 
 use anyhow::ensure;
 use chaos_tests::cluster::Plan;
+use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
 use rustix::process::Signal;
 use serde_json::json;
@@ -60,6 +61,11 @@ async fn salvaging_the_only_node_saves_its_policies() {
         let access = "rules: [{who: [anyone], can: [pull], repos: [public]}]";
         site.set_policy(0, "access", access).await?;
         site.set_rule("mode: copy").await?;
+        site.ends(0, "robot create ci --expires 1d").await?;
+        let token = std::fs::read_to_string(&site.cluster.admin.token_file)?;
+        let admin = site.nodes[0].clone().authorized(&format!("Bearer {}", token.trim()));
+        let pushed = Image::random(&[10]).push(&admin, "f/imported_from/example.com/app", "1").await?;
+        ensure!(pushed.status == 201, "{pushed}");
         site.cluster.nodes[0].kill();
         let (_, salvaged, layout) = salvage(&site, 0, "raft", &[]).await?;
         let saved = |kind: &str| format!("{layout}/trow-{kind}.yaml");
@@ -69,6 +75,15 @@ async fn salvaging_the_only_node_saves_its_policies() {
             let original = site.cluster.root().join(format!("{kind}.yaml"));
             ensure!(std::fs::read(saved(kind))? == std::fs::read(original)?, "the {kind} policy differs");
         }
+        let index = std::fs::read_to_string(format!("{layout}/index.json"))?;
+        ensure!(
+            index.contains("restricted"),
+            "an image that required a login is salvaged without that: {index}"
+        );
+        let mut salvage = tokio::process::Command::new(&site.cluster.admin.program);
+        salvage.arg("salvage").arg(site.cluster.nodes[0].data_dir.join("raft")).arg(&layout);
+        let text = String::from_utf8(salvage.output().await?.stdout)?;
+        ensure!(text.contains("trow access set") && !text.contains("trow replication set"), "{text}");
         site.done()
     })
     .await;

@@ -1,7 +1,9 @@
 //! `POST images/undelete`: restores deleted images with everything needed to pull and verify them.
 //!
 //! Tags are restored last, so an interrupted run leaves no tag without its content. A tag that has been reused
-//! is left unchanged.
+//! is left unchanged. A revoked attachment is restored only if it is named.
+
+mod revoked;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,14 +13,12 @@ use trow_api_admin::types::target::Target;
 use trow_api_policy::retention::{Quota, usage};
 use trow_api_spec::image::attachment::Subject;
 use trow_blobs::gc::steps::StepRunner;
-use trow_raft_state::{ChangeInfo, Page, StateError, Undoable, View};
+use trow_raft_state::{Page, StateError, Undoable, View};
 use trow_raft_types::limits::STEP;
 use trow_raft_types::{Command, Digest, Reference, RepoName, Tag};
 
 use crate::error::AdminError;
-
-/// The time within which two deletions by the same user count as one operation, such as deleting a repository.
-const SAME_OPERATION_MS: u64 = 60_000;
+use revoked::Attachment;
 
 /// The manifests and tags to restore.
 #[derive(Default)]
@@ -28,6 +28,10 @@ pub(crate) struct Restoration {
     pub(super) tags: Vec<(Tag, Digest, u64)>,
     /// Child manifests that cannot be restored.
     pub(super) missing: BTreeSet<Digest>,
+    /// The attachments that stay deleted.
+    revoked: BTreeSet<Reference>,
+    /// The numbers of leading manifests and tags that are restored before all others.
+    leading: (usize, usize),
     /// The attachments of these manifests in other repositories.
     elsewhere: Vec<(RepoName, Restoration)>,
 }
@@ -37,9 +41,7 @@ pub(super) struct Deleted {
     manifests: Vec<Digest>,
     tags: BTreeMap<Tag, Digest>,
     /// The attachment manifests and tags, by subject.
-    attachments: BTreeMap<Subject, Vec<(Option<Tag>, Digest)>>,
-    /// Whether attachments that were deleted separately, before their subject, stay deleted.
-    skips_revoked: bool,
+    attachments: BTreeMap<Subject, Vec<Attachment>>,
 }
 
 pub(crate) async fn undelete(
@@ -52,6 +54,7 @@ pub(crate) async fn undelete(
     if dry_run {
         return Ok(ImageChanges {
             attachments: all.elsewhere.iter().flat_map(|(repo, some)| some.names(repo)).collect(),
+            revoked: all.revoked_names(&image.repo),
             tags: all.tags.into_iter().map(|(tag, ..)| tag).collect(),
             manifests: all.manifests,
             missing: all.missing,
@@ -87,29 +90,48 @@ impl Deleted {
             manifests: manifests.into_iter().map(|(digest, _)| digest).collect(),
             tags,
             attachments,
-            skips_revoked: false,
         })
     }
 
     fn select(self, view: &View, target: &Target) -> Result<Restoration, StateError> {
-        let is_named = |(tag, digest): &(&Tag, &Digest)| match &target.reference {
-            None => true,
-            Some(Reference::Tag(named)) => named == *tag,
-            Some(Reference::Digest(named)) => named == *digest,
+        let Some(reference) = &target.reference else { return self.all(view, &target.repo) };
+        let is_named = |(tag, digest): &(&Tag, &Digest)| match reference {
+            Reference::Tag(named) => named == *tag,
+            Reference::Digest(named) => named == *digest,
         };
         let tags: Vec<_> =
             self.tags.iter().filter(is_named).map(|(tag, digest)| (tag.clone(), *digest, 0)).collect();
-        let mut all = match (&target.reference, tags.first()) {
-            (None, _) => Restoration { manifests: self.manifests.clone(), ..Restoration::default() }
-                .with_missing(view, &target.repo)?
-                .with_detached_attachments(view, &target.repo)?,
-            (Some(Reference::Digest(digest)), _) | (_, Some((_, digest, _))) => {
+        let mut all = match (reference, tags.first()) {
+            (Reference::Digest(digest), _) | (_, Some((_, digest, _))) => {
                 self.parts_of(view, &target.repo, *digest)?
             }
             _ => Restoration::default(),
         };
         all.tags.extend(tags);
         Ok(all)
+    }
+
+    /// Returns the deleted content of a whole repository. Attachments come first, because those of an image that
+    /// exists count as revoked when an interrupted run is repeated.
+    fn all(self, view: &View, repo: &RepoName) -> Result<Restoration, StateError> {
+        let revoked = revoked::in_repository(view, repo, &self)?;
+        let attached: BTreeSet<&Digest> =
+            self.attachments.values().flatten().map(|(_, digest)| digest).collect();
+        let is_kept = |digest: &Digest| !revoked.contains(&Reference::Digest(*digest));
+        let manifests = self.manifests.iter().copied().filter(is_kept);
+        let (mut manifests, other_manifests): (Vec<_>, Vec<_>) =
+            manifests.partition(|digest| attached.contains(digest));
+        let tags = self.tags.iter().map(|(tag, digest)| (tag.clone(), *digest, 0));
+        let tags = tags
+            .filter(|(tag, digest, _)| is_kept(digest) && !revoked.contains(&Reference::Tag(tag.clone())));
+        let (mut tags, other_tags): (Vec<_>, Vec<_>) =
+            tags.partition(|(_, digest, _)| attached.contains(digest));
+        let leading = (manifests.len(), tags.len());
+        manifests.extend(other_manifests);
+        tags.extend(other_tags);
+        Restoration { manifests, tags, revoked, leading, ..Restoration::default() }
+            .with_missing(view, repo)?
+            .with_detached_attachments(view, repo)
     }
 
     /// Returns the deleted parts of an image: its manifest, its children and their attachments.
@@ -130,7 +152,8 @@ impl Deleted {
     ) -> Result<Restoration, StateError> {
         let (mut next, mut seen, mut parts) = (roots, BTreeSet::new(), Restoration::default());
         while let Some(digest) = next.pop() {
-            if !seen.insert(digest) {
+            // The index that stands in for the referrers API may list a revoked attachment.
+            if !seen.insert(digest) || parts.revoked.contains(&Reference::Digest(digest)) {
                 continue;
             }
             let Some(deleted) = view.deleted(repo, &digest)? else {
@@ -140,13 +163,15 @@ impl Deleted {
             };
             parts.manifests.push(digest);
             next.extend(deleted.manifest.children);
-            for (tag, attachment) in self.attachments.get(&Subject::of(&digest)).into_iter().flatten() {
-                if self.skips_revoked && is_revoked(view, repo, (tag.as_ref(), attachment), &deleted.change)?
-                {
+            for attachment @ (tag, manifest) in
+                self.attachments.get(&Subject::of(&digest)).into_iter().flatten()
+            {
+                if revoked::was_deleted_before(view, repo, attachment, &deleted.change)? {
+                    parts.revoked.insert(revoked::reference(attachment));
                     continue;
                 }
-                parts.tags.extend(tag.clone().map(|tag| (tag, *attachment, 0)));
-                next.push(*attachment);
+                parts.tags.extend(tag.clone().map(|tag| (tag, *manifest, 0)));
+                next.push(*manifest);
             }
         }
         parts.manifests.reverse();
@@ -155,26 +180,32 @@ impl Deleted {
 }
 
 impl Restoration {
-    /// Plans the restore of one image on behalf of its team. Revoked attachments stay deleted, as do those in
-    /// repositories that `may_change` rejects.
+    /// Plans the restore of one image on behalf of its team. Attachments stay deleted in the repositories that
+    /// `may_change` rejects.
     pub(crate) fn for_team(
         view: &View,
         image: &Target,
         may_change: impl Fn(&RepoName) -> bool,
     ) -> Result<Restoration, StateError> {
-        let mut all =
-            Deleted { skips_revoked: true, ..Deleted::read(view, &image.repo)? }.select(view, image)?;
+        let mut all = Deleted::read(view, &image.repo)?.select(view, image)?;
         all.elsewhere.retain(|(repo, _)| may_change(repo));
         Ok(all)
     }
 
     pub(crate) fn check_not_empty(&self, image: &Target) -> Result<(), AdminError> {
-        if self.manifests.is_empty() && self.tags.is_empty() {
-            return Err(AdminError::NotFound(format!(
-                "nothing to restore for {image}: it is not deleted, or gc.grace has expired"
-            )));
+        if !self.manifests.is_empty() || !self.tags.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        let why = match self.revoked_names(&image.repo).first() {
+            None => "it is not deleted, or gc.grace has expired".to_owned(),
+            Some(name) => format!("attachments such as {name} are restored only if you name them"),
+        };
+        Err(AdminError::NotFound(format!("nothing to restore for {image}: {why}")))
+    }
+
+    fn revoked_names(&self, repo: &RepoName) -> Vec<String> {
+        let name = |reference: &Reference| Target { repo: repo.clone(), reference: Some(reference.clone()) };
+        self.revoked.iter().map(|reference| name(reference).to_string()).collect()
     }
 
     /// Returns the bytes that restoring these manifests in `repo` would add to `quota`.
@@ -285,14 +316,18 @@ impl Restoration {
     }
 
     fn commands(&self, repo: &RepoName) -> Vec<Command> {
-        let mut all: Vec<_> =
-            self.manifests.rchunks(STEP).rev().map(|some| (some.to_vec(), Vec::new())).collect();
-        let mut tags = self.tags.chunks(STEP).map(<[_]>::to_vec);
-        // Restore an image and its signature tags in one step. Once the image exists, a retry would not find them.
-        if let Some((_, with_it)) = all.last_mut() {
-            *with_it = tags.next().unwrap_or_default();
+        let (manifests, tags) = (self.manifests.split_at(self.leading.0), self.tags.split_at(self.leading.1));
+        let mut all = Vec::new();
+        for (manifests, tags) in [(manifests.0, tags.0), (manifests.1, tags.1)] {
+            let mut steps: Vec<_> =
+                manifests.rchunks(STEP).rev().map(|some| (some.to_vec(), Vec::new())).collect();
+            let mut tags = tags.chunks(STEP).map(<[_]>::to_vec);
+            // Restore an image and its signature tags in one step. Once the image exists, a retry would not find them.
+            if let Some((_, with_it)) = steps.last_mut() {
+                *with_it = tags.next().unwrap_or_default();
+            }
+            all.extend(steps.into_iter().chain(tags.map(|some| (Vec::new(), some))));
         }
-        all.extend(tags.map(|some| (Vec::new(), some)));
         all.into_iter()
             .map(|(manifests, tags)| Command::Restore { repo: repo.clone(), manifests, tags })
             .collect()
@@ -323,27 +358,11 @@ impl Restoration {
             }
             steps.commit(command).await?;
         }
-        Ok(ImageChanges { done: true, ..restored })
+        Ok(ImageChanges { done: true, revoked: self.revoked_names(repo), ..restored })
     }
 }
 
 /// Returns whether the manifest exists or can be restored.
 pub(crate) fn is_restorable(view: &View, repo: &RepoName, digest: &Digest) -> Result<bool, StateError> {
     Ok(view.manifest(repo, digest)?.is_some() || view.deleted(repo, digest)?.is_some())
-}
-
-/// Returns whether an attachment was deleted before its subject, and not as part of the same operation.
-fn is_revoked(
-    view: &View,
-    repo: &RepoName,
-    (tag, digest): (Option<&Tag>, &Digest),
-    subject: &ChangeInfo,
-) -> Result<bool, StateError> {
-    let deletion = match tag {
-        Some(tag) => view.former_tag(repo, tag)?.pop().map(|former| former.change),
-        None => view.deleted(repo, digest)?.map(|deleted| deleted.change),
-    };
-    let is_separate =
-        |own: &ChangeInfo| own.by != subject.by || subject.at.saturating_sub(own.at) > SAME_OPERATION_MS;
-    Ok(deletion.is_some_and(|own| own.index < subject.index && is_separate(&own)))
 }

@@ -27,3 +27,48 @@ async fn a_repository_is_deleted_from_its_last_digest_so_that_no_step_scans_dele
     let deleted = node.ask("DELETE", "images?image=app").await.body;
     assert_eq!(deleted["manifests"].as_array().unwrap()[..STEP], digests[1..]);
 }
+
+/// Stores an empty index under `tags`, as a referrer of `subject` if there is one.
+async fn push(node: &Node, repo: &str, name: &str, subject: Option<Digest>, tags: &[&str]) -> Digest {
+    let media_type = "application/vnd.oci.image.index.v1+json";
+    let mut json = serde_json::json!({ "schemaVersion": 2, "manifests": [], "annotations": { "n": name } });
+    if let Some(subject) = subject {
+        json["subject"] = serde_json::json!({ "mediaType": media_type, "digest": subject, "size": 1 });
+    }
+    let (digest, repo) = (Digest::sha256(json.to_string().as_bytes()), repo.parse().unwrap());
+    let manifest = parse(digest, Some(media_type), json.to_string().into()).unwrap().manifest;
+    let tags = tags.iter().map(|tag| tag.parse().unwrap()).collect();
+    node.done(Command::PutManifest { repo, manifest, tags, condition: None, sparse: false }).await;
+    digest
+}
+
+#[tokio::test]
+async fn a_revoked_attachment_is_restored_only_if_it_is_named() {
+    let node = Node::start().await;
+    for (repo, deleted, undo) in [
+        ("image", "image", "images/undelete?image=image:v1"),
+        ("tag", "tag", "images/restore?image=tag:v1"),
+        ("whole", "whole", "images/undelete?image=whole"),
+        ("other", "other:v1", "images/undelete?image=other"),
+    ] {
+        let image = push(&node, repo, "image", None, &["v1"]).await;
+        let tag = format!("sha256-{}.sig", image.hex());
+        let signature = push(&node, repo, "signature", None, &[&tag]).await;
+        let revoked = push(&node, repo, "revoked", Some(image), &[]).await;
+        let kept = push(&node, repo, "kept", Some(image), &[]).await;
+        let name: trow_raft_types::RepoName = repo.parse().unwrap();
+        for digest in [signature, revoked] {
+            let deletion = Command::DeleteManifest { repo: name.clone(), digest };
+            assert_eq!(node.metadata.propose("team", deletion).await.unwrap().outcome, Outcome::Done);
+        }
+        assert_eq!(node.ask("DELETE", &format!("images?image={deleted}")).await.status, 200);
+        let restored = node.ask("POST", undo).await;
+        assert_eq!(restored.status, 200, "{}", restored.body);
+
+        let has = |digest| node.metadata.local().manifest(&name, &digest).unwrap().is_some();
+        let is_signed = node.metadata.local().tag(&name, &tag.parse().unwrap()).unwrap().is_some();
+        assert_eq!((has(image), has(kept), has(revoked), is_signed), (true, true, false, false), "{undo}");
+        node.ask("POST", &format!("images/undelete?image={repo}@{revoked}")).await;
+        assert!(has(revoked), "{undo}");
+    }
+}

@@ -18,9 +18,12 @@ use crate::transfer::{LISTED_MAX, concurrently};
 /// The flags that set the visibility of upstream images.
 #[derive(Debug, Default, Args)]
 pub struct Flags {
-    /// Allow pulls by upstream name without a login, except for images that were private at their source
+    /// Allow pulls by upstream name without a login, except for images that are private here or at their source
     #[arg(long, conflicts_with = "private")]
     public: bool,
+    /// With --public, also open images that are private in this registry
+    #[arg(long, requires = "public")]
+    override_private: bool,
     /// Require a login for pulls by upstream name
     #[arg(long)]
     private: bool,
@@ -60,15 +63,24 @@ impl Flags {
         Ok(())
     }
 
-    /// Keeps the restrictions of existing images and tags, unless `--public` was passed.
+    /// Keeps the restrictions of existing images and tags, as far as no flag lifts them.
     pub async fn keep_stricter(&self, registry: &Registry, plan: &mut Repositories) -> Result<(), Failure> {
-        for (repo, contents) in plan.iter_mut().filter(|(repo, _)| repo.is_imported() && !self.public) {
+        for (repo, contents) in
+            plan.iter_mut().filter(|(repo, _)| repo.is_imported() && !self.override_private)
+        {
             let manifests = contents.manifests.keys().map(|digest| (Reference::Digest(*digest), *digest));
             let references: Vec<_> = manifests.chain(image_references(contents)).collect();
             let probes = concurrently(references, async |(reference, digest)| {
                 Ok((digest, registry.probe(repo, &reference).await?))
             });
-            inherit(contents, &probes.await?);
+            let mut probes = probes.await?;
+            probes.retain(|(_, probe)| !self.public || probe.visibility == Some(Visibility::Private));
+            if self.public && !probes.is_empty() {
+                note(&format_args!(
+                    "private images in {repo} stay private: to open them, add --override-private"
+                ));
+            }
+            inherit(contents, &probes);
         }
         Ok(())
     }

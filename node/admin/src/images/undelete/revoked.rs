@@ -1,0 +1,81 @@
+//! Finds the attachments that were deleted on purpose. They are restored only if they are named.
+
+use std::collections::BTreeSet;
+
+use trow_raft_state::{ChangeInfo, StateError, View};
+use trow_raft_types::{Digest, Reference, RepoName, Tag};
+
+use super::Deleted;
+
+/// The time within which two deletions by the same user count as one operation, such as deleting a repository.
+const SAME_OPERATION_MS: u64 = 60_000;
+
+/// A deleted attachment: its tag if that is what attaches it, and its manifest.
+pub(super) type Attachment = (Option<Tag>, Digest);
+
+pub(super) fn reference((tag, digest): &Attachment) -> Reference {
+    tag.clone().map_or(Reference::Digest(*digest), Reference::Tag)
+}
+
+/// Returns whether an attachment was deleted before `later`, and not as part of the same operation.
+pub(super) fn was_deleted_before(
+    view: &View,
+    repo: &RepoName,
+    attachment: &Attachment,
+    later: &ChangeInfo,
+) -> Result<bool, StateError> {
+    let is_separate =
+        |own: &ChangeInfo| own.by != later.by || later.at.saturating_sub(own.at) > SAME_OPERATION_MS;
+    Ok(deletion(view, repo, attachment)?.is_some_and(|own| own.index < later.index && is_separate(&own)))
+}
+
+/// Returns the revoked attachments of a whole repository.
+pub(super) fn in_repository(
+    view: &View,
+    repo: &RepoName,
+    deleted: &Deleted,
+) -> Result<BTreeSet<Reference>, StateError> {
+    let (mut revoked, mut latest) = (BTreeSet::new(), None);
+    for (subject, attachments) in &deleted.attachments {
+        let later = match subject.digest().map(|digest| view.deleted(repo, &digest)).transpose()?.flatten() {
+            Some(subject) => Some(subject.change),
+            None if subject.is_in(view, repo)? => None,
+            // The subject is elsewhere, so the repository's last deletion is the one to undo.
+            None if latest.is_some() => latest.clone(),
+            None => {
+                latest = latest_deletion(view, repo, deleted)?;
+                latest.clone()
+            }
+        };
+        for attachment in attachments {
+            if later.as_ref().map_or(Ok(true), |later| was_deleted_before(view, repo, attachment, later))? {
+                revoked.insert(reference(attachment));
+            }
+        }
+    }
+    Ok(revoked)
+}
+
+fn latest_deletion(
+    view: &View,
+    repo: &RepoName,
+    deleted: &Deleted,
+) -> Result<Option<ChangeInfo>, StateError> {
+    let tags = deleted.tags.iter().map(|(tag, digest)| (Some(tag.clone()), *digest));
+    let mut latest: Option<ChangeInfo> = None;
+    for one in deleted.manifests.iter().map(|digest| (None, *digest)).chain(tags) {
+        latest = latest.into_iter().chain(deletion(view, repo, &one)?).max_by_key(|change| change.index);
+    }
+    Ok(latest)
+}
+
+fn deletion(
+    view: &View,
+    repo: &RepoName,
+    (tag, digest): &Attachment,
+) -> Result<Option<ChangeInfo>, StateError> {
+    Ok(match tag {
+        Some(tag) => view.former_tag(repo, tag)?.pop().map(|former| former.change),
+        None => view.deleted(repo, digest)?.map(|deleted| deleted.change),
+    })
+}
