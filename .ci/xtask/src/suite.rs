@@ -15,7 +15,7 @@ const QUICK_SCENARIOS: &str = "
     | test(=alerts_and_dashboard_are_those_of_the_documentation)
     | test(=the_kubernetes_object_takes_the_language_of_policies)
     | test(=the_version_is_that_of_the_program)
-    | test(/^(growth|kills|pull_through::names|pull_through::warm|admission::copies)::/)";
+    | test(/^(growth|kills|pull_through::names|pull_through::warm|admission::copies|replication::model)::/)";
 
 /// Other tests that need root, strace or docker-registry.
 const NEED_TOOLS: &str = "

@@ -2,6 +2,7 @@
 //!
 //! The policy is one YAML document, described in `docs/reference/replication-policy.md`.
 
+mod overlap;
 mod parse;
 #[cfg(test)]
 mod tests;
@@ -188,6 +189,23 @@ impl Rule {
     /// Returns whether a pass reads the source's catalog.
     pub fn reads_catalog(&self) -> bool {
         self.may_read_catalog && self.has_wildcard()
+    }
+
+    /// Returns whether the rule has no tag filter.
+    pub fn selects_all_tags(&self) -> bool {
+        self.filter.is_none()
+    }
+
+    /// Returns whether the rule may find repositories that its earlier form `old` did not.
+    pub fn may_cover_more_than(&self, old: &Rule) -> bool {
+        self.repos.iter().any(|pattern| !old.repos.contains(pattern))
+            || (self.reads_catalog() && !old.reads_catalog())
+    }
+
+    /// Returns whether both rules would copy a local repository from the same place.
+    pub fn has_same_source(&self, other: &Rule, local: &RepoName) -> bool {
+        let source = |rule: &Rule| replace_prefix(local.as_str(), &rule.prefix.1, &rule.prefix.0);
+        self.remote == other.remote && source(self) == source(other)
     }
 
     /// Splits a repository's tags into the selected ones, and attachments that are copied only with their subject.

@@ -58,6 +58,9 @@ impl Pattern {
 
     /// Returns whether the pattern matches `name`.
     pub fn matches(&self, name: &str) -> bool {
+        if !self.0.contains('*') {
+            return *self.0 == *name;
+        }
         let pattern: Vec<&str> = self.0.split('/').collect();
         let name: Vec<&str> = name.split('/').collect();
         // `rest[i]` is whether the remaining pattern matches the name from segment `i`. It is computed back to front.

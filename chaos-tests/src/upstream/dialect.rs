@@ -21,7 +21,8 @@ pub enum Dialect {
     Distribution,
     /// zot 1.4. Referrers are 404 if there are none.
     Zot,
-    /// GitLab. Both lists have pages, an unknown repository is 401, and an unknown path is a web page.
+    /// GitLab. Both lists have pages, an unknown repository is 401, and an unknown path is a web page. The unlisted
+    /// tag `sha256-HEX` resolves to the manifest `sha256:HEX`.
     GitLab,
     /// Amazon ECR. Lists are unsorted text with absolute, opaque links, and manifests have no digest header.
     Ecr,
@@ -47,6 +48,15 @@ impl Dialect {
                 if is_unknown =>
             {
                 Reply::error(401, "UNAUTHORIZED").with(WWW_AUTHENTICATE, "")
+            }
+            (Dialect::GitLab, Kind::Manifest, 404) => {
+                match shelf.find_manifest(repo, &last.replacen('-', ":", 1)) {
+                    Some((digest, manifest)) => {
+                        Reply::of(StatusCode::OK, &manifest.media, Object::Plain(manifest.bytes))
+                            .with(HeaderName::from_static("docker-content-digest"), &digest)
+                    }
+                    None => reply,
+                }
             }
             (_, Kind::Catalog, 200) => {
                 let cached = (self == Dialect::Trow0).then(|| "f/docker/library/nginx".to_owned());

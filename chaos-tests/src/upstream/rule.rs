@@ -78,6 +78,8 @@ pub enum Twist {
     Slow(Duration),
     /// Sends the whole, whatever range is asked for.
     NoRange,
+    /// Omits this entry from the catalog or a tag list.
+    Omit(String),
 }
 
 /// What is done to which requests.

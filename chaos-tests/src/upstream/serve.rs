@@ -119,6 +119,9 @@ async fn answer(request: Request<Incoming>, shared: Arc<Shared>) -> Response<Bod
             Twist::Header(name, value) => {
                 reply.head.insert(*name, HeaderValue::from_str(value).expect("a header's value"));
             }
+            Twist::Omit(entry) if matches!(seen.kind, Kind::Catalog | Kind::Tags) => {
+                reply = omit(reply, entry)
+            }
             Twist::Without(name) => drop(reply.head.remove(*name)),
             _ => (),
         }
@@ -131,6 +134,16 @@ async fn answer(request: Request<Incoming>, shared: Arc<Shared>) -> Response<Bod
     *response.status_mut() = reply.status;
     *response.headers_mut() = reply.head;
     response
+}
+
+/// Removes an entry from the lists in a JSON response.
+fn omit(reply: Reply, entry: &str) -> Reply {
+    let Object::Plain(bytes) = &reply.object else { return reply };
+    let Ok(serde_json::Value::Object(mut fields)) = serde_json::from_slice(bytes) else { return reply };
+    for list in fields.values_mut().filter_map(serde_json::Value::as_array_mut) {
+        list.retain(|name| name != entry);
+    }
+    Reply::json(reply.status, &fields.into())
 }
 
 /// What a rule answers in the place of the registry.

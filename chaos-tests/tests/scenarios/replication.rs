@@ -2,8 +2,10 @@
 
 mod access;
 mod changes;
+mod deletions;
 mod faults;
 mod large_copy;
+mod model;
 mod relay;
 pub mod rules;
 mod sources;

@@ -21,9 +21,9 @@ async fn pulled_and_warmed_layers_reach_each_node_once_and_a_purge_deletes_them(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_caches_beside_the_previous_version_which_deletes_its_copies_on_rollback() {
-    if let Some(previous) = binary::previous() {
-        scenario("rollout rollback", Duration::from_secs(240), rollback(previous)).await;
+async fn a_node_caches_beside_the_oldest_version_which_deletes_its_copies_on_rollback() {
+    if let Some(oldest) = binary::released() {
+        scenario("rollout rollback", Duration::from_secs(240), rollback(oldest)).await;
     }
 }
 
@@ -73,8 +73,8 @@ async fn rollout() -> Result<()> {
     Ok(())
 }
 
-async fn rollback(previous: std::path::PathBuf) -> Result<()> {
-    let mut cluster = Cluster::start(Plan::of(4).config(WATERMARKS).program(previous.clone())).await?;
+async fn rollback(oldest: std::path::PathBuf) -> Result<()> {
+    let mut cluster = Cluster::start(Plan::of(4).config(WATERMARKS).program(oldest.clone())).await?;
     let image = Image::random(&[LAYER]);
     push(&cluster, &[("team/app", &image)]).await?;
     let hex = layer_hex(&image)?;
@@ -83,7 +83,7 @@ async fn rollback(previous: std::path::PathBuf) -> Result<()> {
         .iter()
         .position(|node| !node.held().contains(&hex))
         .context("all nodes have the layer")?;
-    for (program, copies) in [(binary::trow(), 1), (previous, 0)] {
+    for (program, copies) in [(binary::trow(), 1), (oldest, 0)] {
         let node = &mut cluster.nodes[index];
         node.kill();
         node.command[0] = program.display().to_string();

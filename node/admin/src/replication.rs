@@ -7,11 +7,11 @@ use futures::StreamExt as _;
 use trow_api_admin::endpoints::replication::{GetReplicationStatus, SetReplicationPolicy, VerifyRule};
 use trow_api_admin::types::policy::{PolicyResponse, SetPolicyResponse};
 use trow_api_admin::types::replication::ReplicationStatus;
+use trow_api_admin::types::target::Target;
 use trow_api_policy::image_policy::LENGTH_MAX;
 use trow_api_policy::replication::ReplicationPolicy;
 use trow_blobs::store::blocking;
 use trow_raft_consensus::Metadata;
-use trow_raft_types::RepoName;
 use trow_replication::RequestError;
 
 use super::Admin;
@@ -64,10 +64,15 @@ pub(super) async fn verify(r: Request<VerifyRule>) -> Result<Body, AdminError> {
     Ok(Body::from_stream(r.admin.replication.verify(&rule, policy).await?.map(line)))
 }
 
-/// Rejects a deletion that a migration could undo.
-pub(super) async fn check_deletion(admin: &Admin, repo: &RepoName) -> Result<(), AdminError> {
-    let Some(source) = admin.replication.migrations().source(repo)? else { return Ok(()) };
-    source.check_deletion().await.map_err(AdminError::Conflict)
+/// Rejects a deletion that a rule could undo.
+pub(super) async fn check_deletion(admin: &Admin, target: &Target) -> Result<(), AdminError> {
+    if let Some(source) = admin.replication.migrations().source(&target.repo)? {
+        source.check_deletion().await.map_err(AdminError::Conflict)?;
+    }
+    if target.reference.is_none() {
+        admin.replication.check_repository_deletion(&target.repo).await?;
+    }
+    Ok(())
 }
 
 impl From<RequestError> for AdminError {

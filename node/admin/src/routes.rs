@@ -170,7 +170,7 @@ fn images(routes: &mut Routes) {
     routes.add(async |r: Request<DeleteImages>| {
         let query = r.parameters()?;
         if !query.dry_run {
-            replication::check_deletion(&r.admin, &query.image.repo).await?;
+            replication::check_deletion(&r.admin, &query.image).await?;
         }
         r.admin.images.deletion(delete::delete(&steps(&r), r.permissions.rules(), query)).await
     });
@@ -178,7 +178,12 @@ fn images(routes: &mut Routes) {
         r.admin.images.change(undelete::undelete(&steps(&r), r.parameters()?)).await
     });
     routes.add(async |r: Request<PurgeImages>| {
-        r.admin.images.deletion(purge::purge(&steps(&r), r.permissions.rules(), r.parameters()?)).await
+        let query = r.parameters()?;
+        // A purge of named content is recorded, so a rule cannot undo it.
+        if !query.dry_run && query.image.reference.is_none() && query.layer.is_none() {
+            replication::check_deletion(&r.admin, &query.image).await?;
+        }
+        r.admin.images.deletion(purge::purge(&steps(&r), r.permissions.rules(), query)).await
     });
     routes.add(async |r: Request<ListPendingPurges>| ok(steps(&r).read(purge::pending_members).await?));
     routes.add(async |r: Request<GetTagHistory>| history::history(&steps(&r), r.parameters()?).await);

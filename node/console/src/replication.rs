@@ -34,6 +34,7 @@ fn section(rule: &RuleStatus) -> Markup {
     html! {
         h2.wrap { (rule.name) " " small { (rule.mode) " from " (rule.remote) } }
         (markup::remark(state, &summary))
+        @for warning in &rule.warnings { (markup::remark(State::Warn, warning)) }
         table { tbody {
             (row("Repositories processed", html! { (progress) }))
             (row("Tags copied", html! { (markup::number(rule.copied_tags)) }))

@@ -1,7 +1,7 @@
 //! Copies one blob, through the same path as an upload.
 
 use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use futures::{StreamExt as _, stream};
 use tokio::time::sleep;
 use trow_api_oci::{ByteStream, UploadError};
 use trow_cache::upstream::{BlobStream, UpstreamError};
-use trow_raft_types::{Command, Digest, Outcome, RepoName};
+use trow_raft_types::{Command, Digest, Outcome, Reference, RepoName};
 
 use crate::error::CopyError;
 use crate::repository::Repo;
@@ -19,6 +19,8 @@ const RESUME_DELAYS: [u64; 4] = [0, 1, 2, 4];
 /// The size of the largest blob that needs no download slot, in bytes. Such a blob would mostly use its slot to wait
 /// for the commit, and would queue behind large layers. The remote's `concurrency` still applies.
 const SMALL_BLOB_MAX: u64 = 1 << 20;
+/// The number of downloaded blobs that are remembered. That matters only until their manifests are stored.
+const DOWNLOADED_MAX: usize = 20_000;
 
 /// Makes a blob available in the local repository. Returns the number of bytes downloaded, or `None` if neither side
 /// has the blob.
@@ -34,10 +36,7 @@ pub(crate) async fn copy(repo: &Repo, digest: Digest, size: u64) -> Result<Optio
         return check_size(found).map(|()| Some(0));
     }
     let stored = repo.view().blob(&digest)?.filter(|blob| !blob.lost);
-    // The source is trusted only for the rule's own repositories. For any other blob, it must send the content.
-    let is_covered = |other: &RepoName| matches!(Repo::new(&repo.rule, other), Ok(Some(_)));
-    let linked_in = repo.view().repos_of(&digest)?.into_iter().find(is_covered);
-    if let Some((stored, from)) = stored.zip(linked_in) {
+    if let Some((stored, from)) = stored.zip(copied_to(repo, &digest)?) {
         // Without this, a manifest at the source could claim any blob of another team.
         if repo.remote()?.blob_size(&repo.source, &digest).await?.is_none() {
             return Ok(None);
@@ -53,9 +52,32 @@ pub(crate) async fn copy(repo: &Repo, digest: Digest, size: u64) -> Result<Optio
     quota.map_err(|error| CopyError::Rejected(error.message().to_owned()))?;
     let Some(body) = repo.remote()?.blob(&repo.source, &digest, 0).await? else { return Ok(None) };
     body.size.map_or(Ok(()), check_size)?;
-    upload(Download { repo: repo.clone(), digest, size, offset: 0, body: Some(body) })
-        .await
-        .map(|()| Some(size))
+    upload(Download { repo: repo.clone(), digest, size, offset: 0, body: Some(body) }).await?;
+    let mut downloaded = repo.rule.remote()?.downloaded.lock().unwrap_or_else(PoisonError::into_inner);
+    if downloaded.len() >= DOWNLOADED_MAX {
+        downloaded.clear();
+    }
+    downloaded.insert(digest);
+    Ok(Some(size))
+}
+
+/// Returns a repository of the rule that has the blob from the source. For any other blob, such as one that was pushed
+/// only here, the source must send the content.
+fn copied_to(repo: &Repo, blob: &Digest) -> Result<Option<RepoName>, CopyError> {
+    let is_downloaded =
+        repo.rule.remote()?.downloaded.lock().unwrap_or_else(PoisonError::into_inner).contains(blob);
+    let (view, record) = (repo.view(), repo.rule.record()?);
+    for other in view.repos_of(blob)? {
+        let is_copy = |manifest: &Digest| {
+            Ok(view.seen(&record, &other, &Reference::Digest(*manifest))?.is_some_and(|seen| !seen.is_local))
+        };
+        if Repo::new(&repo.rule, &other)?.is_some()
+            && (is_downloaded || view.any_manifest_referencing(&other, blob, is_copy)?)
+        {
+            return Ok(Some(other));
+        }
+    }
+    Ok(None)
 }
 
 async fn upload(download: Download) -> Result<(), CopyError> {

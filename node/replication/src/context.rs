@@ -1,6 +1,6 @@
 //! The node's components that all rules use.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tokio::sync::{OwnedMutexGuard, Semaphore};
@@ -73,6 +73,8 @@ pub(crate) struct RemoteClients {
     pub(crate) background: Remote,
     pub(crate) relay: Remote,
     pub(crate) bandwidth: RateLimiter,
+    /// The blobs that this node has recently downloaded from the remote.
+    pub(crate) downloaded: Mutex<HashSet<Digest>>,
 }
 
 impl Context {
@@ -85,6 +87,7 @@ impl Context {
                 name,
                 RemoteClients {
                     bandwidth: RateLimiter::new(settings.bandwidth),
+                    downloaded: Mutex::default(),
                     settings,
                     background,
                     relay,

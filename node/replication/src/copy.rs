@@ -3,33 +3,45 @@
 //! It stores the blobs, the child manifests, the manifest and its attachments, and sets the tag last. Every step can
 //! be repeated, and the queue row is removed with the last one.
 
+mod attachments;
 mod order;
 
 use std::collections::HashSet;
 
-use futures::future::{BoxFuture, try_join, try_join_all};
+use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use trow_api_oci::registry::manifest::append::appends;
 use trow_api_policy::replication::Decision;
-use trow_api_spec::image::attachment::{Subject, cosign_tags};
+use trow_api_spec::image::attachment::Subject;
 use trow_api_spec::manifest::parse::ParsedManifest;
 use trow_cache::upstream::ManifestInfo;
 use trow_raft_state::replication::QueueRow;
-use trow_raft_types::replication::{CopyAction, LocalState, QueueCause, RuleStep, Settlement};
+use trow_raft_types::command::SHARED_RECORD_LEVEL;
+use trow_raft_types::replication::{CopyAction, LocalState, RuleStep, Settlement};
 use trow_raft_types::{Digest, Reference};
 
 use crate::blob;
 use crate::context::DOWNLOADS;
 use crate::error::CopyError;
-use crate::repository::{DEPTH_MAX, Repo};
+use crate::repository::{DEPTH_MAX, Repo, not_served};
 
 /// The maximum number of manifests in one image, with its attachments.
 const MANIFESTS_MAX: usize = 10_000;
 
+/// The reason to store a manifest that was deleted here.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Need {
+    None,
+    /// An index that is being stored lists it.
+    Child,
+    /// It is the target of the reference that is being copied.
+    Target,
+}
+
 struct Job<'a> {
     repo: &'a Repo,
-    /// Whether the source overrides local changes.
-    is_approved: bool,
+    /// The log index up to which the source overrides local changes.
+    approved_at: Option<u64>,
     /// Whether the item has failed before. HEAD may then be enough to reject it again.
     is_retry: bool,
     /// The references that are handled or being handled.
@@ -43,8 +55,9 @@ struct Job<'a> {
 /// Handles the reference of a queue row, and removes the row.
 pub(crate) async fn handle(repo: &Repo, reference: &Reference, queued: &QueueRow) -> Result<(), CopyError> {
     let references = HashSet::from([reference.clone()]);
-    let (is_approved, is_retry) = (queued.is_approved, !queued.reason.is_empty());
-    let mut job = Job { repo, is_approved, is_retry, references, stored: HashSet::new(), bytes: 0 };
+    let approved_at = if queued.approved_at > 0 { queued.approved_at } else { queued.revision };
+    let (approved_at, is_retry) = (queued.is_approved.then_some(approved_at), !queued.reason.is_empty());
+    let mut job = Job { repo, approved_at, is_retry, references, stored: HashSet::new(), bytes: 0 };
     job.reference(reference.clone(), Some(queued.revision), 0).await
 }
 
@@ -58,18 +71,24 @@ impl Job<'_> {
         async move {
             // In this order, a response that arrives late cannot replace a newer copy.
             let local = self.repo.state(&reference)?;
+            if self.approved_at.is_some() && self.approved_at < Some(self.changed_at(&reference)?) {
+                self.approved_at = None;
+            }
             let is_new = local.target.is_none() && local.seen.is_none();
-            let found = self.repo.describe(&reference, is_new && !self.is_retry).await?;
-            let source = found.as_ref().map(|info| info.digest);
+            let Some(found) = self.repo.describe(&reference, is_new && !self.is_retry).await? else {
+                return self.absent(reference, local, completes).await;
+            };
+            let (digest, source) = (found.digest, Some(found.digest));
             let decision = match Decision::of(local, source) {
-                Decision::Keep | Decision::Conflict if self.is_approved && source.is_some() => Decision::Copy,
+                _ if self.is_purged(&digest)? => Decision::Keep,
+                Decision::Keep | Decision::Conflict if self.approved_at.is_some() => Decision::Copy,
                 decision => decision,
             };
             let mut action = CopyAction::Keep;
-            if let Some(digest) = source.filter(|_| decision != Decision::Keep) {
+            if decision != Decision::Keep {
                 let mut subjects = Vec::new();
-                let is_stored =
-                    self.manifest(digest, found, decision == Decision::Copy, &mut subjects, depth).await?;
+                let need = if decision == Decision::Copy { Need::Target } else { Need::None };
+                let is_stored = self.manifest(digest, Some(found), need, &mut subjects, depth).await?;
                 if !is_stored && decision == Decision::Copy {
                     return Err(CopyError::Broken(format!("the source lacks the manifest {digest}")));
                 }
@@ -95,10 +114,44 @@ impl Job<'_> {
         .boxed()
     }
 
+    /// Handles a reference for which the source responds with 404. A queued one that is still needed fails.
+    async fn absent(
+        &mut self,
+        reference: Reference,
+        local: LocalState,
+        completes: Option<u64>,
+    ) -> Result<(), CopyError> {
+        if completes.is_none() {
+            return Ok(());
+        }
+        if self.approved_at.is_some() || !self.repo.is_settled(&reference)? {
+            return Err(not_served());
+        }
+        // Below that level, a settlement without a digest would forget a deletion.
+        let source =
+            local.seen.filter(|_| self.repo.rule.cx.metadata.check_level(SHARED_RECORD_LEVEL).is_err());
+        self.settle(reference, local, source, CopyAction::Keep, completes).await
+    }
+
+    /// Returns the log index of the last push or deletion of a reference here, or 0.
+    fn changed_at(&self, reference: &Reference) -> Result<u64, CopyError> {
+        let pushed_at = match reference {
+            Reference::Tag(tag) => self.repo.view().tag(&self.repo.local, tag)?.map_or(0, |row| row.revision),
+            Reference::Digest(_) => 0,
+        };
+        Ok(self.repo.deletion(reference)?.map_or(pushed_at, |deletion| deletion.index.max(pushed_at)))
+    }
+
+    /// Returns whether a manifest was purged, and no later approval overrides that.
+    fn is_purged(&self, digest: &Digest) -> Result<bool, CopyError> {
+        Ok(self.repo.is_purged(digest, self.approved_at.unwrap_or(0))?)
+    }
+
     /// Returns whether the access policy lets the tag move to `new`. Adding signatures is always allowed.
     fn may_move(&self, reference: &Reference, local: LocalState, new: Digest) -> Result<bool, CopyError> {
         let (Reference::Tag(tag), Some(old)) = (reference, local.target) else { return Ok(true) };
-        if self.is_approved || !self.repo.rule.cx.access.get()?.immutable_tags(&self.repo.local).contains(tag)
+        if self.approved_at.is_some()
+            || !self.repo.rule.cx.access.get()?.immutable_tags(&self.repo.local).contains(tag)
         {
             return Ok(true);
         }
@@ -108,12 +161,12 @@ impl Job<'_> {
     }
 
     /// Stores a manifest with its blobs and children, and adds them to `subjects`. Returns whether it is now stored.
-    /// One that was deleted here is stored again only if it `is_needed`.
+    /// One that was deleted here is stored again only if there is a `need`.
     fn manifest<'s>(
         &'s mut self,
         digest: Digest,
         known: Option<ManifestInfo>,
-        is_needed: bool,
+        need: Need,
         subjects: &'s mut Vec<Digest>,
         depth: usize,
     ) -> BoxFuture<'s, Result<bool, CopyError>> {
@@ -130,20 +183,36 @@ impl Job<'_> {
             let (repo, reference) = (self.repo, Reference::Digest(digest));
             let local = repo.state(&reference)?;
             let parsed = match repo.local_manifest(&digest)? {
-                None if is_needed || local.seen.is_none() => repo.source_manifest(&digest, known).await?,
+                None if need != Need::None || local.seen.is_none() => repo.source_manifest(&digest, known).await?,
                 here => here,
             };
             let Some(mut parsed) = parsed else { return Ok(false) };
+            let (was_deleted, is_purged) = (local.target.is_none() && local.seen.is_some(), self.is_purged(&digest)?);
+            // The index that stands in for the referrers API does not bring back a revoked attachment.
+            let is_listed_attachment = need != Need::Target && parsed.manifest.subject.is_some();
+            if is_listed_attachment && (is_purged || (was_deleted && self.approved_at.is_none())) {
+                return Ok(false);
+            }
+            if is_purged {
+                return Err(CopyError::Rejected(format!(
+                    "its manifest {digest} was purged here: to copy it anyway, run `trow replication approve {} IMAGE`",
+                    repo.rule.rule.name
+                )));
+            }
             self.bytes += copy_blobs(repo, &parsed).await?;
-            let needs_children = local.target.is_none() || self.is_approved;
+            let needs_children = local.target.is_none() || self.approved_at.is_some();
+            let need = if needs_children { Need::Child } else { Need::None };
             for child in parsed.manifest.children.clone() {
                 parsed.manifest.marks.is_sparse |=
-                    !self.manifest(child, None, needs_children, subjects, depth + 1).await?;
+                    !self.manifest(child, None, need, subjects, depth + 1).await?;
             }
             if local.target.is_none() {
                 let cx = &repo.rule.cx;
                 let quota = cx.quotas.check_manifest(&cx.metadata, &repo.local, &parsed.manifest).await;
                 quota.map_err(|error| CopyError::Rejected(error.message().to_owned()))?;
+                if was_deleted {
+                    self.forget_attachments(digest).await?;
+                }
                 parsed.manifest.source_order = Some(order::of_manifest(repo, &parsed).await?);
                 self.settle(
                     reference,
@@ -161,34 +230,6 @@ impl Job<'_> {
             Ok(true)
         }
         .boxed()
-    }
-
-    /// Copies the referrers of a manifest, and the tags under which clients keep its attachments.
-    async fn attachments(&mut self, subject: Digest, depth: usize) -> Result<(), CopyError> {
-        let repo = self.repo;
-        let tags = cosign_tags(&subject).chain(Subject::of(&subject).to_string().parse());
-        let tags =
-            tags.map(Reference::Tag).map(|tag| async move { Ok(repo.resolve(&tag).await?.map(|_| tag)) });
-        let (referrers, tags) = try_join(repo.referrers(&subject), try_join_all(tags)).await?;
-        for reference in
-            referrers.into_iter().flatten().map(Reference::Digest).chain(tags.into_iter().flatten())
-        {
-            if !self.references.insert(reference.clone()) {
-                continue;
-            }
-            // An approval does not extend to the attachments, which may have been added to here.
-            let was_approved = std::mem::take(&mut self.is_approved);
-            let copied = self.reference(reference.clone(), None, depth).await;
-            self.is_approved = was_approved;
-            match copied {
-                // Waiting cannot fix these, so the attachment fails on its own and the image is copied.
-                Err(CopyError::Broken(_) | CopyError::Unsupported(_)) => {
-                    repo.rule.enqueue(&[repo.item(reference)], QueueCause::Pass).await?;
-                }
-                other => other?,
-            }
-        }
-        Ok(())
     }
 
     async fn settle(

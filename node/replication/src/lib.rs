@@ -6,13 +6,16 @@
 //!
 //! - **Invariant:** nothing here deletes content, and content is stored only if its digest matches.
 //! - **Invariant:** a tag is set only after its image and its attachments are stored.
+//! - **Invariant:** a 404 of the source is no proof. It neither drops a queued item nor forgets a local deletion.
 
 mod blob;
 mod context;
 mod copy;
 mod error;
 mod metrics;
+mod ownership;
 mod pass;
+mod policy_change;
 mod relay;
 mod repository;
 mod requests;

@@ -1,6 +1,6 @@
 //! A pass: finds the source's repositories, lists each of them, and queues what differs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,15 +75,15 @@ pub(crate) async fn source_repositories(rule: &Arc<RuleHandle>) -> Result<BTreeS
 
 /// A request that shows whether something must be queued.
 enum Check {
-    /// Whether a reference still has the digest that was seen, if any.
-    Reference(Reference, Option<Digest>),
+    /// Whether the source has a reference with another digest than was seen, if any.
+    Reference(Reference),
     /// Whether a manifest has new referrers.
     Referrers(Digest),
 }
 
 /// Lists a repository, queues the references that differ, and removes the listing's queue row.
 pub(crate) async fn list(repo: &Repo, queued: &QueueRow) -> Result<(), CopyError> {
-    let (list, lister) = (repo.tags().await?.unwrap_or_default(), repo.clone());
+    let (list, lister) = (repo.tags().await?, repo.clone());
     let (mut differing, checks) = blocking(move || plan(&lister, list)).await?;
     let mut checks = stream::iter(checks).map(|check| run_check(repo, check)).buffer_unordered(REQUESTS);
     while let Some(found) = checks.try_next().await? {
@@ -106,56 +106,40 @@ fn plan(
     list: crate::repository::TagList,
 ) -> Result<(BTreeSet<Reference>, Vec<Check>), StateError> {
     let (view, mut checks, mut subjects) = (repo.view(), Vec::new(), BTreeSet::new());
-    let seen: BTreeMap<Reference, Digest> = view.seen_in(repo.rule.id, &repo.local)?.into_iter().collect();
-    let mut deleted_here = BTreeSet::new();
+    let seen = repo.seen()?;
     for reference in seen.keys() {
-        let manifest = match reference {
-            Reference::Digest(digest) => view.manifest(&repo.local, digest)?.map(|row| (*digest, row)),
-            Reference::Tag(tag) if view.tag(&repo.local, tag)?.is_some() => continue,
-            Reference::Tag(_) => None,
-        };
-        let Some((digest, row)) = manifest else {
-            deleted_here.insert(reference.clone());
-            continue;
-        };
+        let Reference::Digest(digest) = *reference else { continue };
+        let Some(row) = view.manifest(&repo.local, &digest)? else { continue };
         subjects.insert(Subject::of(&digest));
         checks.push(Check::Referrers(digest));
         let absent =
             row.children.into_iter().map(Reference::Digest).filter(|child| !seen.contains_key(child));
-        checks.extend(absent.map(|child| Check::Reference(child, None)));
+        checks.extend(absent.map(Check::Reference));
     }
     let (selected, mut attachments) = repo.rule.rule.select_tags(list.tags);
     attachments.retain(|tag| Subject::from_tag_name(tag).is_some_and(|subject| subjects.contains(&subject)));
     let tags = selected.into_iter().chain(attachments).map(Reference::Tag);
     let listed: BTreeSet<Reference> = tags.chain(list.digests.into_iter().map(Reference::Digest)).collect();
     let mut unseen = BTreeSet::new();
-    for reference in &listed {
-        match seen.get(reference) {
-            Some(digest) => checks.push(Check::Reference(reference.clone(), Some(*digest))),
-            None => drop(unseen.insert(reference.clone())),
+    for reference in listed {
+        match seen.contains_key(&reference) {
+            true => checks.push(Check::Reference(reference)),
+            false => drop(unseen.insert(reference)),
         }
     }
-    // What both sides have deleted is forgotten, so that it is copied if it returns.
-    let is_unlisted = |reference: &Reference| !listed.contains(reference);
-    let gone = deleted_here.into_iter().filter(is_unlisted);
-    checks.extend(gone.map(|reference| Check::Reference(reference, None)));
     Ok((unseen, checks))
 }
 
 /// Returns the references to queue. If the request fails for one image only, that image is queued, and fails there.
 async fn run_check(repo: &Repo, check: Check) -> Result<Vec<Reference>, CopyError> {
     let (reference, error) = match check {
-        Check::Reference(reference, listed) => {
-            match (repo.resolve(&reference).await, repo.state(&reference)?) {
-                (Ok(source), local) => {
-                    let is_gone = source.is_none() && local.target.is_none() && local.seen.is_some();
-                    let is_followed = listed.is_some() || matches!(reference, Reference::Digest(_));
-                    let is_new = is_followed && source.is_some() && source != local.seen;
-                    return Ok(Vec::from_iter((is_gone || is_new).then_some(reference)));
-                }
-                (Err(error), _) => (reference, error),
+        Check::Reference(reference) => match repo.resolve(&reference).await {
+            Ok(source) => {
+                let is_new = source.is_some() && source != repo.state(&reference)?.seen;
+                return Ok(Vec::from_iter(is_new.then_some(reference)));
             }
-        }
+            Err(error) => (reference, error),
+        },
         Check::Referrers(subject) => match repo.referrers(&subject).await {
             Ok(referrers) => {
                 let mut unseen = Vec::new();

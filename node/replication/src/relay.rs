@@ -43,7 +43,8 @@ pub(crate) fn source(cx: &Arc<Context>, local: &RepoName) -> Result<Option<Arc<d
     };
     let (rule, downloads) = (rule.clone(), cx.push_downloads.clone());
     let rule = Arc::new(RuleHandle { cx: cx.clone(), policy, revision, rule, id: row.id, downloads });
-    let has_caught_up = row.caught_up_at > 0;
+    let state = view.rule_repo(row.id, local)?;
+    let has_caught_up = row.caught_up_at > 0 && (state.is_known || !state.is_expected);
     Ok(Repo::new(&rule, local)?.map(|repo| Arc::new(Relay { repo, has_caught_up }) as Arc<dyn Source>))
 }
 
@@ -89,7 +90,9 @@ impl Relay {
         if !self.is_unseen(reference)? {
             return Ok(None);
         }
-        self.repo.absent_if_unknown(self.remote()?.resolve(&self.repo.source, reference).await).await
+        let found =
+            self.repo.absent_if_unknown(self.remote()?.resolve(&self.repo.source, reference).await).await?;
+        self.unless_purged(found)
     }
 
     async fn fetch(&self, reference: &Reference) -> Result<Option<ManifestInfo>, CopyError> {
@@ -97,7 +100,23 @@ impl Relay {
             return Ok(None);
         }
         let manifest = self.remote()?.manifest(&self.repo.source, reference).await;
-        Ok(self.repo.absent_if_unknown(manifest).await?.map(ManifestInfo::from))
+        self.unless_purged(self.repo.absent_if_unknown(manifest).await?.map(ManifestInfo::from))
+    }
+
+    fn unless_purged(&self, found: Option<ManifestInfo>) -> Result<Option<ManifestInfo>, CopyError> {
+        match found {
+            Some(manifest) if self.repo.is_purged(&manifest.digest, 0)? => Ok(None),
+            found => Ok(found),
+        }
+    }
+
+    /// Returns whether a blob may be relayed. Another image may need a purged one, and gets it only as a copy.
+    async fn may_relay(&self, blob: &Digest) -> Result<bool, CopyError> {
+        let is_incomplete = self.is_incomplete()?;
+        if is_incomplete && self.repo.is_purged(blob, 0)? {
+            return wait::limited(self.wait_for_copy(blob)).await.map(|()| false);
+        }
+        Ok(is_incomplete)
     }
 
     /// Moves references to the front of the queue. This also keeps their blobs relayed until they are copied.
@@ -125,10 +144,12 @@ impl Relay {
     }
 
     async fn size(&self, digest: &Digest) -> Result<Option<u64>, CopyError> {
-        if !self.is_incomplete()? {
+        if !self.may_relay(digest).await? {
             return Ok(None);
         }
-        self.repo.absent_if_unknown(self.remote()?.blob_size(&self.repo.source, digest).await).await
+        let size =
+            self.repo.absent_if_unknown(self.remote()?.blob_size(&self.repo.source, digest).await).await?;
+        stream::check_size(size, digest)
     }
 
     async fn relay_blob(
@@ -136,7 +157,7 @@ impl Relay {
         digest: &Digest,
         range: Option<Range<u64>>,
     ) -> Result<Option<(u64, ByteStream)>, CopyError> {
-        if !self.is_incomplete()? {
+        if !self.may_relay(digest).await? {
             return Ok(None);
         }
         let opened = self
@@ -144,7 +165,11 @@ impl Relay {
             .blob(&self.repo.source, digest, range.as_ref().map_or(0, |range| range.start))
             .await;
         let Some(blob) = self.repo.absent_if_unknown(opened).await? else { return Ok(None) };
-        let size = if blob.size.is_some() { blob.size } else { self.size(digest).await? };
+        let size = if blob.size.is_some() {
+            stream::check_size(blob.size, digest)?
+        } else {
+            self.size(digest).await?
+        };
         Ok(size.map(|size| (size, stream::relay(blob, range.unwrap_or(0..size), size, *digest))))
     }
 
@@ -183,7 +208,9 @@ impl Relay {
         }
         let mut unseen = std::collections::BTreeMap::new();
         for (digest, descriptor) in all.into_iter().flatten() {
-            unseen.extend(self.is_unseen(&Reference::Digest(digest))?.then_some((digest, descriptor)));
+            let is_relayed =
+                self.is_unseen(&Reference::Digest(digest))? && !self.repo.is_purged(&digest, 0)?;
+            unseen.extend(is_relayed.then_some((digest, descriptor)));
         }
         Ok(unseen.into_iter().collect())
     }

@@ -1,5 +1,6 @@
 //! One repository under a rule, on both sides.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use trow_api_oci::registry::blob::visible_size;
@@ -7,7 +8,7 @@ use trow_api_policy::replication::Mode;
 use trow_api_spec::manifest::parse::{ParsedManifest, parse};
 use trow_cache::upstream::remote::Remote;
 use trow_cache::upstream::{ManifestInfo, UpstreamError};
-use trow_raft_state::{StateError, View};
+use trow_raft_state::{ChangeInfo, StateError, View};
 use trow_raft_types::replication::{LocalState, WorkItem};
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
@@ -16,6 +17,8 @@ use crate::rule::RuleHandle;
 
 /// The maximum depth of nested indexes and of attachments of attachments.
 pub(crate) const DEPTH_MAX: usize = 16;
+/// A repository that need not exist. Any response but a server error shows that the source works.
+const PROBE_REPO: &str = "trow/probe";
 
 /// A local repository and its source. Cheap to clone.
 #[derive(Clone)]
@@ -70,13 +73,34 @@ impl Repo {
     }
 
     pub(crate) fn state(&self, reference: &Reference) -> Result<LocalState, StateError> {
-        self.view().local_state(self.rule.id, &self.local, reference)
+        self.view().local_state(&self.rule.record()?, &self.local, reference)
     }
 
-    /// Returns whether the rule has handled a tag of the source.
-    pub(crate) fn has_seen_tags(&self) -> Result<bool, StateError> {
-        let seen = self.view().seen_in(self.rule.id, &self.local)?;
-        Ok(seen.iter().any(|(reference, _)| matches!(reference, Reference::Tag(_))))
+    /// Returns the references that rules have handled, with the source's digests at the time.
+    pub(crate) fn seen(&self) -> Result<BTreeMap<Reference, Digest>, StateError> {
+        self.view().seen_in(&self.rule.record()?, &self.local)
+    }
+
+    /// Returns the last deletion of a reference here, if it is recorded.
+    pub(crate) fn deletion(&self, reference: &Reference) -> Result<Option<ChangeInfo>, StateError> {
+        Ok(self.view().seen(&self.rule.record()?, &self.local, reference)?.and_then(|seen| seen.deletion))
+    }
+
+    /// Returns whether a manifest or blob was purged after the log index `after`, and is not here as a manifest again.
+    pub(crate) fn is_purged(&self, digest: &Digest, after: u64) -> Result<bool, StateError> {
+        let view = self.view();
+        Ok(view.purged_at(&self.rule.record()?, digest)? > after
+            && view.manifest(&self.local, digest)?.is_none())
+    }
+
+    /// Returns whether a queued reference needs nothing from the source: it has arrived, or was changed or deleted
+    /// here. A tag that is as it was copied is queued because it has moved.
+    pub(crate) fn is_settled(&self, reference: &Reference) -> Result<bool, StateError> {
+        let LocalState { target, seen } = self.state(reference)?;
+        Ok(match reference {
+            Reference::Tag(_) => target != seen,
+            Reference::Digest(digest) => target.is_some() || seen.is_some() || self.is_purged(digest, 0)?,
+        })
     }
 
     /// Returns the size of a blob if it can be pulled from the local repository.
@@ -146,14 +170,29 @@ impl Repo {
         Ok(found.map(|all| all.into_iter().map(|(digest, _)| digest).collect()))
     }
 
-    /// Returns the source's tags, or `None` if it has no such repository.
-    pub(crate) async fn tags(&self) -> Result<Option<TagList>, CopyError> {
-        let names = self.absent_if_unknown(self.remote()?.tags(&self.source).await).await?;
-        if names.is_none() && self.is_named() {
-            let remote = &self.rule.rule.remote;
-            return Err(CopyError::Broken(format!("the remote {remote} has no repository {}", self.source)));
+    /// Returns the source's tags. A repository that clients have created here has none.
+    pub(crate) async fn tags(&self) -> Result<TagList, CopyError> {
+        match self.absent_if_unknown(self.remote()?.tags(&self.source).await).await? {
+            None if self.is_expected()? => Err(self.no_tag_list()),
+            names => Ok(names.into_iter().flatten().collect()),
         }
-        Ok(names.map(TagList::from_iter))
+    }
+
+    /// Returns the error for a 404 in place of the tag list of a repository that should exist.
+    pub(crate) fn no_tag_list(&self) -> CopyError {
+        let (remote, source) = (&self.rule.rule.remote, &self.source);
+        match self.is_named() {
+            true => CopyError::Broken(format!("the remote {remote} has no repository {source}")),
+            // Registries also respond with 404 to a missing permission or a storage error, and so do proxies.
+            false => CopyError::Rejected(format!(
+                "the remote {remote} returns 404 for the tags of {source}: it is empty, deleted, hidden or unreadable"
+            )),
+        }
+    }
+
+    /// Returns whether the source has listed or served the repository, or an administrator has named it.
+    pub(crate) fn is_expected(&self) -> Result<bool, StateError> {
+        Ok(self.view().rule_repo(self.rule.id, &self.local)?.is_expected || self.is_named())
     }
 
     /// Treats a denial as a miss if the source has never shown the repository, and otherwise works. Harbor and others
@@ -166,33 +205,46 @@ impl Repo {
             return Ok(result?);
         }
         self.rule.remote()?.relay.check_login(&self.source).await?;
-        let is_expected = self.view().rule_repo(self.rule.id, &self.local)?.is_expected || self.is_named();
         let is_catalog_failing = self
             .rule
             .row()
             .is_ok_and(|row| !row.has_read_catalog && row.caught_up_at == 0 && !row.problem.is_empty());
-        if is_expected || is_catalog_failing { Ok(result?) } else { Ok(None) }
+        if self.is_expected()? || is_catalog_failing { Ok(result?) } else { Ok(None) }
     }
 
     fn is_named(&self) -> bool {
         self.rule.rule.named_repos().any(|name| name == self.source.as_str())
     }
 
-    /// Converts the failure of one request to an outage, if a request that must succeed fails too.
+    /// Converts the failure of one request to an outage, if requests that do not involve this repository fail too.
     pub(crate) async fn diagnose(&self, error: CopyError) -> CopyError {
-        let (CopyError::Remote(UpstreamError::Unavailable { why, .. }), Ok(remote)) = (&error, self.remote())
-        else {
-            return error;
+        let (CopyError::Remote(cause), Ok(remote)) = (&error, self.remote()) else { return error };
+        let is_down = |result: Result<(), UpstreamError>| match result {
+            Err(UpstreamError::Unavailable { why, .. }) => Some(why),
+            _ => None,
         };
-        if let Some(delay) = remote.rate_limited_for(&self.source) {
-            return CopyError::Outage(why.clone(), delay);
-        }
-        let absent = Reference::Digest(Digest::sha256(b""));
-        match remote.resolve(&self.source, &absent).await {
-            Err(UpstreamError::Unavailable { why, .. }) => CopyError::Outage(why, Default::default()),
-            _ => error,
-        }
+        let (absent, unrelated) =
+            (Reference::Digest(Digest::sha256(b"")), PROBE_REPO.parse().expect("a valid name"));
+        let outage = match cause {
+            UpstreamError::Unavailable { why, .. } => {
+                if let Some(delay) = remote.rate_limited_for(&self.source) {
+                    return CopyError::Outage(why.clone(), delay);
+                }
+                match is_down(remote.resolve(&self.source, &absent).await.map(drop)) {
+                    Some(why) => is_down(remote.resolve(&unrelated, &absent).await.map(drop)).map(|_| why),
+                    None => None,
+                }
+            }
+            UpstreamError::Denied(_) => is_down(remote.check_login(&self.source).await),
+            _ => None,
+        };
+        outage.map_or(error, |why| CopyError::Outage(why, Default::default()))
     }
+}
+
+/// Returns the error for a queued reference for which the source responds with 404.
+pub(crate) fn not_served() -> CopyError {
+    CopyError::Broken("it was queued, but the source does not serve it".to_owned())
 }
 
 fn unsupported(digest: &Digest, why: &str) -> CopyError {

@@ -1,87 +1,36 @@
-//! The requests of administrators: setting the policy, and running, approving and finishing a rule.
+//! The requests of administrators: running, approving and finishing a rule, and deleting its repositories.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use trow_api_admin::types::replication::{RUN_NAMES_MAX, RunResponse};
 use trow_api_admin::types::target::Target;
-use trow_api_policy::replication::{ReplicationPolicy, Rule};
-use trow_raft_types::command::REPLICATION_LEVEL;
+use trow_api_policy::replication::ReplicationPolicy;
+use trow_raft_state::replication::Lane;
 use trow_raft_types::replication::{QueueCause, RuleStep, WorkItem};
-use trow_raft_types::{Command, Outcome, Rejection};
+use trow_raft_types::{Command, Outcome, Rejection, RepoName};
 
 use crate::Replication;
 use crate::error::{CopyError, RequestError};
+use crate::ownership::Owners;
+use crate::pass::WAITING_MAX;
 use crate::repository::Repo;
 use crate::rule::RuleHandle;
 
 /// How long a request waits for a quorum.
-const READ_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a change waits for every reachable member to apply it.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long `run` looks for its names at the source. Those that it cannot check in time are queued.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 /// The number of names that it looks for at a time.
 const LOOKUPS: usize = 16;
+/// How long `finish` waits for images that were queued during the verification.
+const LATE_COPY_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Replication {
-    /// Sets the policy, which was parsed from `text`. Returns its revision and warnings.
-    ///
-    /// # Errors
-    /// Fails if this node cannot use a rule's remote, or if `base` is not the current revision.
-    pub async fn set_policy(
-        &self,
-        actor: &str,
-        (policy, text): (ReplicationPolicy, String),
-        base: Option<u64>,
-    ) -> Result<(u64, Vec<String>), RequestError> {
-        let cx = &self.0;
-        cx.metadata.check_level(REPLICATION_LEVEL)?;
-        cx.metadata.confirm(READ_TIMEOUT).await?;
-        let mut warnings = Vec::new();
-        for rule in &policy.rules {
-            let (name, row) = (&rule.name, cx.metadata.local().rule(&rule.name)?);
-            if row.is_some_and(|row| row.is_finished && row.identity == rule.spec().identity) {
-                warnings.push(format!(
-                    "the rule {name} is finished and has no effect: remove it, or rename it to start over"
-                ));
-                continue;
-            }
-            let remote =
-                cx.remote(rule).map_err(|why| RequestError::Conflict(format!("rule {name}: {why}")))?;
-            if remote.settings.connection.auth_file.is_some() && self.is_public(rule)? {
-                warnings.push(format!(
-                    "the rule {name} pulls with credentials, but the access policy lets anyone pull some of its repositories"
-                ));
-            }
-        }
-        let (before, rules) =
-            (cx.policy(&cx.metadata.local())?.1, policy.rules.iter().map(Rule::spec).collect::<Vec<_>>());
-        for old in before.rules.iter().filter(|old| !rules.contains(&old.spec())) {
-            if cx.metadata.local().rule(&old.name)?.is_some_and(|row| !row.is_finished) {
-                warnings.push(format!(
-                    "the unfinished rule {} was removed or replaced, so its progress and its record of local deletions are dropped",
-                    old.name
-                ));
-            }
-        }
-        Ok((
-            self.commit(actor, Command::SetReplication { base, document: text.into(), rules }).await?,
-            warnings,
-        ))
-    }
-
-    /// Returns whether anonymous callers can pull a sample of the rule's repositories.
-    fn is_public(&self, rule: &Rule) -> Result<bool, RequestError> {
-        let access = self.0.access.get()?;
-        let mut samples = rule
-            .patterns()
-            .filter_map(|pattern| rule.local_name(&pattern.replace("**", "x").replace('*', "x")));
-        Ok(samples.any(|repo| access.lets_anyone_pull(&repo)))
-    }
-
     /// Queues repositories and images by their names at the source, or starts a pass if there are none.
     ///
     /// # Errors
@@ -128,7 +77,16 @@ impl Replication {
             Some(WorkItem { reference: None, .. }) => {
                 return Err(RequestError::Invalid("name an image, as REPO:TAG or REPO@DIGEST".to_owned()));
             }
-            Some(item) => RuleStep::Queue { items: vec![item], cause: QueueCause::Approval },
+            Some(item) => {
+                if let (Some(repo), Some(reference)) = (Repo::new(&rule, &item.repo)?, &item.reference)
+                    && let Ok(Ok(None)) = timeout(LOOKUP_TIMEOUT, repo.resolve(reference)).await
+                {
+                    return Err(RequestError::Conflict(format!(
+                        "the source does not serve {item}: check the spelling"
+                    )));
+                }
+                RuleStep::Queue { items: vec![item], cause: QueueCause::Approval }
+            }
             None if rule.row().is_ok_and(|row| self.0.metadata.local().is_held(&row).unwrap_or(false)) => {
                 RuleStep::Approve
             }
@@ -137,10 +95,10 @@ impl Replication {
         self.commit(actor, rule.command(step)).await.map(drop)
     }
 
-    /// Marks a rule as finished.
+    /// Marks a rule as finished. Without `revision`, it abandons what is queued.
     ///
     /// # Errors
-    /// Fails if `revision` is not the current revision of the policy.
+    /// Fails if `revision` is not the current revision of the policy, or a queued image has not arrived.
     pub async fn finish(&self, actor: &str, name: &str, revision: Option<u64>) -> Result<(), RequestError> {
         let rule = self.unfinished_rule(name).await?;
         if revision.is_some_and(|revision| revision != rule.revision) {
@@ -148,7 +106,44 @@ impl Replication {
                 "the replication policy has changed: run the command again".to_owned(),
             ));
         }
-        self.commit(actor, rule.command(RuleStep::Finish)).await.map(drop)
+        let deadline = Instant::now() + LATE_COPY_TIMEOUT;
+        while let Some(item) = revision.map(|_| first_unsettled(&rule)).transpose()?.flatten() {
+            if Instant::now() >= deadline {
+                return Err(RequestError::Conflict(format!(
+                    "{item} is queued and has not arrived: run the command again"
+                )));
+            }
+            sleep(Duration::from_millis(200)).await;
+        }
+        let owners = Owners::of(&self.0.metadata.local(), &rule.policy)?;
+        let heirs: Vec<_> =
+            owners.transfers(&owners.finishing(name)).iter().map(|one| one.to.name.clone()).collect();
+        self.commit(actor, rule.command(RuleStep::Finish)).await?;
+        self.widen(actor, heirs).await;
+        Ok(())
+    }
+
+    /// Rejects the deletion of a whole repository into which a rule is still going to copy.
+    ///
+    /// # Errors
+    /// Fails if an image of the repository is waiting or has failed.
+    pub async fn check_repository_deletion(&self, repo: &RepoName) -> Result<(), RequestError> {
+        let view = self.0.metadata.read(READ_TIMEOUT).await?;
+        let policy = self.0.policy(&view)?.1;
+        let Some((rule, row)) = policy.owner(&view, repo)? else { return Ok(()) };
+        let listing = view
+            .queued(row.id, &WorkItem::listing(repo))?
+            .filter(|_| !view.rule_repo(row.id, repo).is_ok_and(|state| state.is_known));
+        let item = match view.queued_in(row.id, repo, 1)?.pop() {
+            Some(reference) => WorkItem::of(repo, reference),
+            None if listing.is_some() => WorkItem::listing(repo),
+            None => return Ok(()),
+        };
+        Err(RequestError::Conflict(format!(
+            "the rule {0} has not copied {item} yet, which would bring the repository back: wait for it, delete single \
+             images, or remove the repository from the rule; see `trow replication status {0}`",
+            rule.name
+        )))
     }
 
     pub(crate) async fn rule_to_verify(
@@ -185,7 +180,7 @@ impl Replication {
         Ok(Arc::new(RuleHandle { downloads: cx.push_downloads.clone(), cx, policy, revision, rule, id }))
     }
 
-    async fn commit(&self, actor: &str, command: Command) -> Result<u64, RequestError> {
+    pub(crate) async fn commit(&self, actor: &str, command: Command) -> Result<u64, RequestError> {
         let applied = self.0.metadata.propose(actor, command).await?;
         let why = match applied.outcome {
             Outcome::Done => {
@@ -206,16 +201,29 @@ impl Replication {
     }
 }
 
-/// Returns whether both sides lack a repository or image.
+/// Returns a queued image of the rule that has not arrived.
+fn first_unsettled(rule: &Arc<RuleHandle>) -> Result<Option<WorkItem>, RequestError> {
+    for lane in [Lane::Urgent, Lane::Soon, Lane::Normal, Lane::Failed] {
+        for item in rule.cx.metadata.local().lane(rule.id, lane, WAITING_MAX as usize)? {
+            // An item that has a new owner is handed over first.
+            let (repo, Some(reference)) = (Repo::new(rule, &item.repo)?, &item.reference) else { continue };
+            if !repo.map_or(Ok(false), |repo| repo.is_settled(reference))? {
+                return Ok(Some(item));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Returns whether the source lacks a repository or image that would otherwise have to arrive.
 async fn is_absent(rule: &Arc<RuleHandle>, item: &WorkItem) -> Result<bool, CopyError> {
     let Some(repo) = Repo::new(rule, &item.repo)? else { return Ok(false) };
     Ok(match &item.reference {
         Some(reference) => {
-            repo.state(reference)?.target.is_none() && repo.resolve(reference).await?.is_none()
+            let is_here = repo.state(reference)?.target.is_some() && repo.is_settled(reference)?;
+            !is_here && repo.resolve(reference).await?.is_none()
         }
-        None => {
-            repo.remote()?.tags(&repo.source).await?.is_none() && !repo.view().repo_exists(&repo.local)?
-        }
+        None => repo.remote()?.tags(&repo.source).await?.is_none(),
     })
 }
 

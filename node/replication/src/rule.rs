@@ -5,9 +5,9 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use trow_api_policy::replication::{ReplicationPolicy, Rule};
 use trow_raft_state::StateError;
-use trow_raft_state::replication::RuleRow;
+use trow_raft_state::replication::{Record, RuleRow};
 use trow_raft_types::replication::{QUEUE_BATCH, QueueCause, RuleStep, WorkItem};
-use trow_raft_types::{Command, Outcome, Rejection, RepoName};
+use trow_raft_types::{Command, Outcome, Reference, Rejection, RepoName};
 
 use crate::context::{Context, RemoteClients};
 use crate::error::CopyError;
@@ -42,6 +42,35 @@ impl RuleHandle {
             .rule(&self.rule.name)?
             .filter(|row| row.id == self.id)
             .ok_or(CopyError::Stale)
+    }
+
+    /// Returns the rule's record. A rule that is not set has that of its remote.
+    pub(crate) fn record(&self) -> Result<Record, StateError> {
+        let view = self.cx.metadata.local();
+        match view.rule(&self.rule.name)?.filter(|row| row.id == self.id) {
+            Some(row) => Ok(row.record()),
+            None => view.record_of_remote(&self.rule.remote),
+        }
+    }
+
+    /// Removes an item that no longer belongs to the rule. Its new owner takes it over if that has the same source.
+    pub(crate) async fn hand_over(&self, item: &WorkItem) -> Result<(), CopyError> {
+        let view = self.cx.metadata.local();
+        let is_expected = view.rule_repo(self.id, &item.repo)?.is_expected || item.reference.is_some();
+        let is_tag = matches!(item.reference, Some(Reference::Tag(_)));
+        let owner = self.policy.owner(&view, &item.repo)?.filter(|(owner, row)| {
+            let is_wanted = is_expected && (!is_tag || owner.selects_all_tags());
+            row.id != self.id && is_wanted && owner.has_same_source(&self.rule, &item.repo)
+        });
+        drop(view);
+        if let Some((owner, row)) = owner {
+            let step = RuleStep::Queue { items: vec![item.clone()], cause: QueueCause::Pass };
+            let command = Command::Replicate { rule: owner.name.clone(), id: row.id, step };
+            if self.cx.metadata.propose(&self.actor(), command).await?.outcome != Outcome::Done {
+                return Err(CopyError::Stale);
+            }
+        }
+        self.commit(RuleStep::Skip(item.clone())).await
     }
 
     /// Returns the earlier rule that a repository belongs to, if there is one.

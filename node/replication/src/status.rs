@@ -4,19 +4,25 @@ use trow_api_admin::clock;
 use trow_api_admin::types::replication::{Phase, ReplicationStatus, RuleFailure, RuleStatus};
 use trow_api_policy::replication::ReplicationPolicy;
 use trow_raft_state::replication::Lane;
-use trow_raft_state::{StateError, View};
+use trow_raft_state::{PolicyKind, StateError, View};
 
-/// Returns the status of all rules, or of the one named `only`, with up to `failures_max` failures each.
+use crate::ownership::Owners;
+
+/// How long the status mentions the repositories that a new policy has moved, in milliseconds.
+const TRANSFER_NOTICE: u64 = 24 * 3_600_000;
+
+/// Returns the status of all rules, or of the one named `only`, with up to `failures_max` failures each. If that is
+/// 0, there are no warnings either.
 ///
 /// # Errors
 /// Fails if the metadata store cannot be read.
 pub fn status(view: &View, only: Option<&str>, failures_max: usize) -> Result<ReplicationStatus, StateError> {
-    let mut rules = Vec::new();
-    for rule in ReplicationPolicy::load(view)?
-        .rules
-        .into_iter()
-        .filter(|rule| only.is_none_or(|name| rule.name == name))
-    {
+    let (policy, mut rules) = (ReplicationPolicy::load(view)?, Vec::new());
+    let (owners, replaced) =
+        (Owners::of(view, &policy)?, if failures_max > 0 { recently_replaced(view)? } else { None });
+    let transfers =
+        replaced.as_ref().map(|old| Owners::of(view, old)).transpose()?.map(|old| old.transfers(&owners));
+    for rule in policy.rules.iter().filter(|rule| only.is_none_or(|name| rule.name == name)) {
         let Some(row) = view.rule(&rule.name)? else { continue };
         let phase = match () {
             () if row.is_finished => Phase::Finished,
@@ -33,11 +39,14 @@ pub fn status(view: &View, only: Option<&str>, failures_max: usize) -> Result<Re
                 attempts: queued.attempts,
             });
         }
+        let mut warnings = if failures_max > 0 { owners.warnings(rule) } else { Vec::new() };
+        let gained = transfers.iter().flatten().filter(|transfer| transfer.to.name == rule.name);
+        warnings.extend(gained.map(|transfer| format!("with the current policy, {transfer}")));
         let time = |millis: u64| (millis > 0).then(|| clock::timestamp(millis));
         rules.push(RuleStatus {
-            name: rule.name,
+            name: rule.name.clone(),
             mode: rule.mode.as_str().to_owned(),
-            remote: rule.remote,
+            remote: rule.remote.clone(),
             phase,
             listing: !row.is_finished
                 && (row.is_pass_requested || !row.has_read_catalog || row.waiting_listings > 0),
@@ -59,7 +68,19 @@ pub fn status(view: &View, only: Option<&str>, failures_max: usize) -> Result<Re
             conflicts: row.conflicts,
             problem: Some(row.problem).filter(|problem| !problem.is_empty() && phase == Phase::Active),
             failures,
+            warnings,
         });
     }
     Ok(ReplicationStatus { revision: view.replication_revision()?, rules, stale: false })
+}
+
+/// Returns the previous policy, if it was replaced within [`TRANSFER_NOTICE`].
+fn recently_replaced(view: &View) -> Result<Option<ReplicationPolicy>, StateError> {
+    let row = match view.revisions(PolicyKind::Replication)?.as_slice() {
+        [.., (previous, _), (_, current)] if clock::now().saturating_sub(current.at) < TRANSFER_NOTICE => {
+            view.policy_at(PolicyKind::Replication, *previous)?
+        }
+        _ => None,
+    };
+    Ok(row.and_then(|row| ReplicationPolicy::parse(&String::from_utf8_lossy(&row.document)).ok()))
 }

@@ -1,4 +1,4 @@
-//! Compares a rule's source with this registry, independently of the queue. Changes nothing.
+//! Compares a rule's source with this registry: what the source lists now, and what was queued. Changes nothing.
 
 mod image;
 
@@ -10,13 +10,15 @@ use futures::{Stream, StreamExt as _, stream};
 use tokio::sync::mpsc;
 use trow_api_admin::text::truncate;
 use trow_api_admin::types::replication::{Finding, VerifyCounts, VerifyEvent, VerifyResult};
+use trow_api_policy::replication::Mode;
 use trow_api_spec::image::attachment::Subject;
 use trow_raft_types::name::CACHED_PREFIX;
 use trow_raft_types::{Digest, Reference};
 
 use crate::error::CopyError;
+use crate::ownership::Owners;
 use crate::pass;
-use crate::repository::{DEPTH_MAX, Repo};
+use crate::repository::{DEPTH_MAX, Repo, TagList};
 use crate::rule::RuleHandle;
 use image::{Checker, Verdict};
 
@@ -105,6 +107,15 @@ impl Verification {
                 .to_owned(),
         )
         .await;
+        if rule.mode == Mode::Migrate {
+            let imports = "if the source is another Trow, its imported upstream images under f/ are not migrated: move \
+                           them with `trow export` and `trow import`";
+            self.note(imports.to_owned()).await;
+        }
+        let owners = Owners::of(&self.rule.cx.metadata.local(), &self.rule.policy);
+        for transfer in owners.iter().flat_map(|owners| owners.transfers(&owners.finishing(&rule.name))) {
+            self.note(format!("when this rule is finished, {transfer}")).await;
+        }
     }
 
     fn has_given_up(&self) -> bool {
@@ -127,10 +138,7 @@ impl Verification {
             .local_name(name)
             .ok_or_else(|| unsupported("the repository name is not valid here"))?;
         match self.rule.earlier_owner(&local)? {
-            Some(other)
-                if other.source_name(&local).is_some_and(|source| source.as_str() == name)
-                    && other.remote == self.rule.rule.remote =>
-            {
+            Some(other) if other.has_same_source(&self.rule.rule, &local) => {
                 self.note(format!("the repositories of the earlier rule {} are not checked", other.name))
                     .await;
                 return Ok(());
@@ -143,18 +151,11 @@ impl Verification {
         let reserved = || unsupported("the name is reserved here, or is an upstream prefix: use `prefix`");
         let repo = Repo::new(&self.rule, &local)?.ok_or_else(reserved)?;
         // The catalog may be the only evidence that the repository exists, so a denial is an error.
-        let list = match repo.remote()?.tags(&repo.source).await? {
-            Some(names) => names.into_iter().collect(),
-            // Some registries respond with 404 to a missing permission or a storage error.
-            None if repo.has_seen_tags()? => {
-                let why = "the source no longer has this repository, or hides it from these credentials";
-                return Err(CopyError::Rejected(why.to_owned()));
-            }
-            None => {
-                self.note(format!("the source has no tag list for {name}")).await;
-                repo.tags().await?.unwrap_or_default()
-            }
-        };
+        let names = repo.remote()?.tags(&repo.source).await?;
+        if names.is_none() {
+            self.report(local.to_string(), repo.no_tag_list().into()).await;
+        }
+        let list: TagList = names.into_iter().flatten().collect();
         for tag in &list.invalid {
             self.report(
                 format!("{local}:{}", truncate(tag, 200)),
@@ -162,18 +163,22 @@ impl Verification {
             )
             .await;
         }
+        let checker = Checker::new(self, &repo)?;
         let (selected, mut attachments) = self.rule.rule.select_tags(list.tags);
-        let checker = Checker::new(self, &repo);
         let mut next: BTreeSet<Reference> = selected.into_iter().map(Reference::Tag).collect();
         next.extend(list.digests.into_iter().map(Reference::Digest));
+        let mut unlisted = checker.known()?;
+        unlisted.retain(|reference| !next.contains(reference));
+        attachments.retain(|tag| !unlisted.contains(&Reference::Tag(tag.clone())));
         // Each round checks the attachments of the manifests that the previous one found.
         for round in 0..=DEPTH_MAX {
             stream::iter(next)
                 .for_each_concurrent(REFERENCES_AT_ONCE, |one| self.reference(&checker, one, true))
                 .await;
             if round == 0 {
-                let untagged = stream::iter(checker.untagged()?);
-                untagged
+                unlisted
+                    .retain(|one| !matches!(one, Reference::Digest(digest) if checker.has_checked(digest)));
+                stream::iter(std::mem::take(&mut unlisted))
                     .for_each_concurrent(REFERENCES_AT_ONCE, |one| self.reference(&checker, one, false))
                     .await;
             }
@@ -197,7 +202,7 @@ impl Verification {
         Err(unsupported("its attachments are nested too deeply"))
     }
 
-    /// Checks a reference. Unless it `is_listed`, it may have been deleted at the source.
+    /// Checks a reference. Unless it `is_listed` or queued, it may have been deleted at the source.
     async fn reference(&self, checker: &Checker<'_>, reference: Reference, is_listed: bool) {
         if self.has_given_up() {
             return;

@@ -235,7 +235,7 @@ impl Worker {
 /// Handles an item, and records its failure. Returns an error only if other items would fail too.
 async fn handle(rule: &Arc<RuleHandle>, item: &WorkItem, queued: &QueueRow) -> Result<(), CopyError> {
     let Some(repo) = Repo::new(rule, &item.repo)? else {
-        return rule.commit(RuleStep::Skip(item.clone())).await;
+        return rule.hand_over(item).await;
     };
     let mut error = CopyError::Stale;
     for _ in 0..STALE_ATTEMPTS {

@@ -120,12 +120,14 @@ tables! {
     Rule = "rule",
     /// rule ID, repository → its state under the rule.
     RuleRepo = "rule_repo",
-    /// rule ID, repository, reference → the source's digest when the rule last handled the reference.
+    /// record ID, repository, reference → the source's digest when a rule last handled it, and its deletion here.
     Seen = "seen",
     /// rule ID, repository, optional reference → an item that is waiting or has failed.
     Queue = "queue",
     /// rule ID, lane, position, repository, optional reference → nothing: the queue in order.
     QueueOrder = "queue_order",
+    /// record ID, digest → the log index at which the manifest or blob was purged.
+    PurgeRecord = "purge_record",
 }
 
 /// Marks a link that is unreferenced because its manifest was deleted, and has not been requested since.

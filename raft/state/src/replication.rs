@@ -1,7 +1,9 @@
 //! The rows of replication rules, and their keys.
 
+mod record;
+
 use prost::Message as _;
-use trow_raft_types::replication::{LocalState, WorkItem};
+use trow_raft_types::replication::WorkItem;
 use trow_raft_types::{Reference, RepoName};
 
 use crate::StateError;
@@ -9,9 +11,11 @@ use crate::key::{self, Table};
 pub use crate::proto::{Queued as QueueRow, Rule as RuleRow, RuleRepo as RuleRepoRow};
 use crate::row::Row;
 use crate::rows::Rows;
+pub use record::{Record, Seen};
 
-/// The tables whose keys start with a rule's ID.
-pub(crate) const TABLES: [Table; 4] = [Table::RuleRepo, Table::Seen, Table::Queue, Table::QueueOrder];
+/// The tables whose keys start with the ID of a rule or a record.
+pub(crate) const TABLES: [Table; 5] =
+    [Table::RuleRepo, Table::Seen, Table::Queue, Table::QueueOrder, Table::PurgeRecord];
 
 /// A part of a rule's queue. Within each kind of item, a lower number has a higher priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -83,26 +87,20 @@ pub(crate) fn decode_item(key: &[u8]) -> Option<WorkItem> {
     }
 }
 
-/// Returns the local state of a reference under the rule with this ID.
-pub(crate) fn local_state(
-    rows: &impl Rows,
-    rule: u64,
-    repo: &RepoName,
-    reference: &Reference,
-) -> Result<LocalState, StateError> {
-    let target = match reference {
-        Reference::Tag(tag) => rows.tag(repo, tag)?.map(|row| row.digest),
-        Reference::Digest(digest) => {
-            rows.has(Table::Manifest, &key::repo_digest(repo, digest))?.then_some(*digest)
-        }
-    };
-    let seen = rows.get(Table::Seen, &seen_key(rule, repo, reference))?;
-    Ok(LocalState { target, seen: seen.as_deref().and_then(key::only_digest) })
+/// Returns all rules with their names.
+pub(crate) fn rules(rows: &impl Rows) -> Result<Vec<(String, RuleRow)>, StateError> {
+    rows.collect(Table::Rule, &[], |name, row| {
+        Some((String::from_utf8(name.to_vec()).ok()?, Row::decode(row)?))
+    })
 }
 
-/// Returns the lowest rule ID that has rows in `table` although no rule has it.
+/// Returns the lowest ID that has rows in `table` although no rule uses it.
 pub(crate) fn first_orphan(rows: &impl Rows, table: Table) -> Result<Option<u64>, StateError> {
-    let live = rows.collect(Table::Rule, &[], |_, row| Some(<RuleRow as Row>::decode(row)?.id))?;
+    let ids = |(_, rule): (_, RuleRow)| match table {
+        Table::Seen | Table::PurgeRecord => rule.record().0,
+        _ => vec![rule.id],
+    };
+    let live: Vec<u64> = rules(rows)?.into_iter().flat_map(ids).collect();
     let mut from = 0;
     loop {
         let mut found = None;
@@ -123,13 +121,15 @@ pub(crate) fn is_valid(table: Table, key: &[u8], value: &[u8]) -> bool {
     match table {
         Table::Rule => {
             std::str::from_utf8(key).is_ok()
-                && <RuleRow as Row>::decode(value).is_some_and(|row| row.id < u64::MAX)
+                && <RuleRow as Row>::decode(value)
+                    .is_some_and(|row| row.id < u64::MAX && !row.records.contains(&u64::MAX))
         }
         Table::RuleRepo => {
             decode_item(rest).is_some_and(|item| item.reference.is_none())
                 && <RuleRepoRow as Row>::decode(value).is_some()
         }
-        Table::Seen => key::split_pin(rest).is_some() && key::only_digest(value).is_some(),
+        Table::Seen => key::split_pin(rest).is_some() && Seen::decode(value).is_some(),
+        Table::PurgeRecord => key::only_digest(rest).is_some() && value.len() == 8,
         Table::Queue => decode_item(rest).is_some() && <QueueRow as Row>::decode(value).is_some(),
         Table::QueueOrder => rest.get(9..).and_then(decode_item).is_some(),
         _ => false,

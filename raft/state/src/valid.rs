@@ -47,9 +47,12 @@ pub(super) fn row(table: Table, key: &[u8], value: &[u8]) -> bool {
         Table::Policy | Table::Retention | Table::Access | Table::Roles | Table::Replication => {
             number(key).is_some()
         }
-        Table::Rule | Table::RuleRepo | Table::Seen | Table::Queue | Table::QueueOrder => {
-            replication::is_valid(table, key, value)
-        }
+        Table::Rule
+        | Table::RuleRepo
+        | Table::Seen
+        | Table::Queue
+        | Table::QueueOrder
+        | Table::PurgeRecord => replication::is_valid(table, key, value),
         Table::Robot => std::str::from_utf8(key).is_ok() && RobotRow::decode(value).is_some(),
         Table::Delivered => std::str::from_utf8(key).is_ok() && number(value).is_some(),
         Table::Revision => key.len() == 9 && RevisionRow::decode(value).is_some(),

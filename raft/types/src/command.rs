@@ -19,7 +19,7 @@ use crate::robot::Robot;
 
 /// The highest feature level that this version supports. Levels 5, 9 and 11 add no commands. Level 5 introduced
 /// policies that match namespace labels.
-pub const LEVEL: u32 = 14;
+pub const LEVEL: u32 = 15;
 
 /// The feature level that introduced garbage collection, undo and retention.
 pub const RECLAIM_LEVEL: u32 = 6;
@@ -48,6 +48,9 @@ pub const IMPORT_LEVEL: u32 = 13;
 
 /// The feature level that introduced replication rules, and backup holds that lock their destination.
 pub const REPLICATION_LEVEL: u32 = 14;
+
+/// The feature level from which the rules of one remote share a record, which includes local deletions and purges.
+pub const SHARED_RECORD_LEVEL: u32 = 15;
 
 /// Returns the highest feature level that this process supports.
 ///
@@ -324,6 +327,9 @@ impl Command {
     pub fn level(&self) -> u32 {
         match self {
             Command::Probe => LEVEL + 1,
+            Command::Replicate { step: RuleStep::Widen | RuleStep::Discard { .. }, .. } => {
+                SHARED_RECORD_LEVEL
+            }
             Command::HoldForBackup { destination: Some(_), .. }
             | Command::SetReplication { .. }
             | Command::Replicate { .. }

@@ -17,7 +17,7 @@ pub const QUEUE_BATCH: usize = 256;
 pub struct RuleSpec {
     /// The rule's name.
     pub name: String,
-    /// The rule's mode, remote and prefix, in any stable form. If this changes, the rule's state is dropped.
+    /// The rule's mode, remote and prefix, separated by spaces. If this changes, the rule's progress is dropped.
     pub identity: String,
 }
 
@@ -78,7 +78,7 @@ pub struct Settlement {
     pub policy: u64,
     /// The state that the worker read. The step is rejected if it has changed.
     pub expected: LocalState,
-    /// The digest at the source, if the source has the reference.
+    /// The digest at the source. Without it and `completes`, a deleted reference is forgotten, and can be copied again.
     pub source: Option<Digest>,
     /// The change to make.
     pub action: CopyAction,
@@ -118,6 +118,10 @@ pub enum RuleStep {
     Approve,
     /// Marks the rule as finished, which counts as a pull of every image.
     Finish,
+    /// Records that the rule has gained repositories, so that it has not caught up, and requests a pass.
+    Widen,
+    /// Removes a batch of a repository's rows from the rule's record, if `policy` is still the current revision.
+    Discard { repo: RepoName, policy: u64 },
 }
 
 impl WorkItem {

@@ -58,6 +58,9 @@ pub struct RuleStatus {
     pub conflicts: u64,
     /// The failures that are retried next.
     pub failures: Vec<RuleFailure>,
+    /// Warnings about repositories that belong to an earlier rule, or did until that was finished.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// Whether a rule is running.

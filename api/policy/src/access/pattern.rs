@@ -86,6 +86,16 @@ fn segments(name: &str) -> impl Iterator<Item = &str> + Clone {
 }
 
 impl RepoPattern {
+    /// Returns the pattern as text, with `*` for each placeholder.
+    pub(super) fn to_glob(&self) -> String {
+        let segments = self.0.iter().map(|segment| match segment {
+            Segment::Any => "**",
+            Segment::Text(text) => text,
+            Segment::User | Segment::Namespace => "*",
+        });
+        segments.collect::<Vec<_>>().join("/")
+    }
+
     pub(super) fn matches(&self, name: &str, values: Placeholders<'_>) -> bool {
         // `rest` is the unmatched part of the name. On a mismatch, backtrack to `retry`, just after the last `**`.
         let (mut at, mut rest) = (0, segments(name));

@@ -142,6 +142,13 @@ impl AccessRules {
         TagPatterns(here.flat_map(|it| it.tags.iter().cloned()).collect())
     }
 
+    /// Returns the repository patterns of the rules for `anyone`.
+    pub fn patterns_for_anyone(&self) -> Vec<String> {
+        let for_anyone =
+            self.by_name.get(&Principal::Anyone).into_iter().flat_map(|mentions| &mentions.rules);
+        for_anyone.flat_map(|at| &self.policy.rules[*at].repos).map(|pattern| pattern.to_glob()).collect()
+    }
+
     /// Returns whether a rule allows `anyone` to pull from `repo`.
     pub fn lets_anyone_pull(&self, repo: &RepoName) -> bool {
         let for_anyone =

@@ -92,3 +92,26 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn an_example_is_found_if_a_rule_overlaps_with_a_pattern() {
+    for (fields, other, overlaps) in [
+        ("", "shop/**", true),
+        ("repos: [shop/*]", "*/web", true),
+        ("repos: [a/b/**]", "**/c/d", true),
+        ("repos: ['team-*']", "*-prod", true),
+        ("repos: [library/nginx], prefix: {source: library, target: base}", "base/*", true),
+        ("prefix: {source: library, target: base}", "*/nginx", true),
+        ("prefix: {target: old}", "shop/**", false),
+        ("repos: [shop/*]", "shop/*/*", false),
+    ] {
+        let (rule, pattern) =
+            (parse(&format!("mode: copy, from: old, {fields}")).unwrap(), other.parse::<Pattern>().unwrap());
+        let examples = rule.examples(&[other.to_owned()]);
+        assert_eq!(
+            examples.iter().any(|name| pattern.matches(name.as_str())),
+            overlaps,
+            "{fields}: {examples:?}"
+        );
+    }
+}

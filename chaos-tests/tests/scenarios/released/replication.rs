@@ -10,7 +10,7 @@ use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::kubernetes::until;
 use chaos_tests::upstream::Upstream;
 use serde_json::Value;
-use trow_raft_types::command::REPLICATION_LEVEL;
+use trow_raft_types::command::{REPLICATION_LEVEL, SHARED_RECORD_LEVEL};
 
 use super::record::administered;
 use super::writer::Writer;
@@ -33,14 +33,17 @@ pub fn progress(status: &Value) -> Value {
 
 impl Writer {
     /// Leaves a paused rule with a copied tag, a deleted one and a failed one. The deleted tag is 404 only as long as
-    /// the rule remembers it.
+    /// the rule remembers it. From level 15 on, there is a purged one too.
     pub async fn migration(&mut self, cluster: &Cluster, upstream: &Upstream) -> Result<()> {
-        if cluster.admin.status(&self.next()).await?["level"].as_u64() < Some(REPLICATION_LEVEL.into()) {
+        let level = cluster.admin.status(&self.next()).await?["level"].as_u64();
+        if level < Some(REPLICATION_LEVEL.into()) {
             return Ok(());
         }
         let (copied, file) = (Image::random(&[100]), cluster.root().join("replication.yaml"));
         upstream.add(REPO, "copied", &copied);
         upstream.add(REPO, "deleted", &copied);
+        let purged = (level >= Some(SHARED_RECORD_LEVEL.into())).then(|| Image::random(&[100]));
+        purged.iter().for_each(|image| upstream.add(REPO, "purged", image));
         upstream.add_manifest(REPO, Some("broken"), Image::random(&[100]).manifest);
         let trow = async |arguments: &[&str]| {
             let (code, output, error) = cluster.admin.run(&cluster.nodes[0].client, arguments).await?;
@@ -59,6 +62,10 @@ impl Writer {
             until("the repository is copied", Duration::from_secs(60), is_idle).await?;
         }
         self.delete(&format!("/v2/{REPO}/manifests/deleted")).await?;
+        if purged.is_some() {
+            trow(&["delete", &format!("{REPO}:purged"), "--purge"]).await?;
+            self.record.gone.push(format!("/v2/{REPO}/manifests/purged"));
+        }
         self.keep(format!("/v2/{REPO}/manifests/copied"), copied.digest, Some(MANIFEST), None);
         for path in ["/-/trow/v1/replication", "/-/trow/v1/replication/status"] {
             let document = administered(&self.next(), path, &self.token).await?;

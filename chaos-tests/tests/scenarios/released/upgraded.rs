@@ -13,6 +13,7 @@ use chaos_tests::mixed::{Mixed, Shared};
 use chaos_tests::report::{judge, scenario};
 use chaos_tests::upstream::Upstream;
 use chaos_tests::{audit, binary, fault};
+use trow_raft_types::command::SYNTAX_LEVEL;
 
 use super::opened::{alone, risen};
 use super::record::Record;
@@ -104,7 +105,9 @@ async fn three(released: &Path, fixture: Option<&str>) -> Result<()> {
     if record.level < 5 {
         set_policy(&cluster, LABELS, 1, "for the nodes to upgrade").await?;
     }
-    set_policy(&cluster, RELAXED, 1, "the previous version cannot parse it").await?;
+    if record.level < SYNTAX_LEVEL.into() {
+        set_policy(&cluster, RELAXED, 1, "the previous version cannot parse it").await?;
+    }
     for index in 0..3 {
         stop(&mut cluster, index)?;
     }

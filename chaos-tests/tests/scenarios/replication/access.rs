@@ -38,7 +38,9 @@ async fn run() -> Result<()> {
     let rejected = site.set_policy(1, "replication", "rules: {move: {mode: migrate, from: old}}").await?;
     ensure!(rejected.contains("trow access set") && old.seen().is_empty(), "{rejected}");
     site.set_policy(0, "access", ACCESS).await?;
-    site.set_rule("mode: migrate, paused: true").await?;
+    let warned =
+        site.set_policy(0, "replication", "rules: {move: {mode: migrate, from: old, paused: true}}").await?;
+    ensure!(warned.contains("lets anyone pull"), "{warned}");
     check(&site.nodes[1], &secret).await?;
     site.set_rule("mode: migrate").await?;
     site.until_idle().await?;
@@ -118,14 +120,14 @@ async fn a_rejected_login_does_not_make_images_look_absent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_source_cannot_claim_a_blob_of_a_repository_outside_its_rule() {
+async fn a_source_cannot_claim_a_blob_that_was_pushed_only_here() {
     scenario("replication-claimed-blob", LIMIT, async {
         let (old, site) = with_mock(1).await?;
         let secret = site.push("private/app", "1").await?;
         // The source knows the digests and sizes, but not the content.
         old.add("public/app", "1", &secret);
         old.rule(Rule::new(Twist::Wrong(0)).path("/blobs/"));
-        site.set_rule("mode: copy, repos: ['public/**']").await?;
+        site.set_rule("mode: copy").await?;
         site.until_idle().await?;
         site.lacks("public/app", "1").await?;
         ensure!(site.nodes[0].pull_blob("public/app", &secret.blobs[1].0).await?.status == 404);

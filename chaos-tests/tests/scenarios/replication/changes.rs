@@ -146,3 +146,21 @@ async fn run_copies_untagged_images_and_reports_the_names_that_do_not_exist() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_is_not_newer_for_arriving_in_a_later_pass() {
+    scenario("replication-order", LIMIT, async {
+        let (old, site) = with_mock(1).await?;
+        let _ = ["1.8", "1.12"].map(|tag| add(&old, "app", tag));
+        site.set_rule("mode: copy, highest: 1").await?;
+        site.until_idle().await?;
+        site.set_rule("mode: copy, highest: 2").await?;
+        ensure!(site.until_idle().await?["copied_tags"] == 2);
+        site.set_policy(0, "retention", "delete: [{repos: ['**'], tags: ['*'], unless: {newest: 1}}]")
+            .await?;
+        let plan = site.ends(0, "retention plan").await?;
+        ensure!(!plan.contains("1.12"), "{plan}");
+        site.done()
+    })
+    .await;
+}

@@ -1,15 +1,16 @@
 //! A source that fails, or sends wrong data.
 
 use anyhow::{Context as _, ensure};
+use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::kubernetes::until;
 use chaos_tests::metrics;
 use chaos_tests::report::scenario;
-use chaos_tests::upstream::{Hold, Kind, Rule, Twist, Upstream};
+use chaos_tests::upstream::{Guard, Hold, Kind, Rule, Twist, Upstream};
 use serde_json::Value;
 
-use super::rules::{add, add_referrer, is_idle, signature_tag, with_mock};
-use crate::reclaim::site::{LIMIT, SOON};
+use super::rules::{HOST, ROBOT, add, add_referrer, is_idle, remote_with_login, signature_tag, with_mock};
+use crate::reclaim::site::{LIMIT, SOON, Site};
 
 fn has_trouble(rule: &Value) -> bool {
     rule["failed"] != 0 || rule["problem"].is_string()
@@ -35,6 +36,7 @@ async fn nothing_that_the_source_sends_changes_a_copied_image_or_passes_verifica
             on(Kind::Blob, Twist::Wrong(50)),
             on(Kind::Blob, Twist::Answer(404)),
             on(Kind::Referrers, Twist::Answer(503)),
+            on(Kind::Manifest, Twist::Header("warning", "299 - \"stale: no quorum\"".to_owned())),
         ];
         for (number, fault) in faults.into_iter().enumerate() {
             let what = format!("{fault:?}");
@@ -186,6 +188,30 @@ async fn a_small_image_is_copied_while_eight_large_downloads_are_stalled() {
         hold.release();
         site.until_idle().await?;
         ensure!(site.findings(0).await?.is_empty());
+        site.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn repositories_that_the_source_rejects_or_cannot_read_do_not_stall_the_others() {
+    scenario("replication-failing-repositories", LIMIT, async {
+        let (dir, old) = (tempfile::tempdir()?, Upstream::start().await?);
+        for (repo, status) in [("a400", 400), ("a401", 401), ("a403", 403), ("a405", 405), ("a500", 500)] {
+            add(&old, repo, "1");
+            old.rule(Rule::new(Twist::Answer(status)).kind(Kind::Token).path(repo));
+        }
+        add(&old, "broken", "1");
+        old.rule(Rule::new(Twist::Answer(503)).path("/v2/broken/"));
+        let (image, user) = (add(&old, "works", "1"), Some((ROBOT.0.to_owned(), ROBOT.1.to_owned())));
+        old.guard(Some(Guard::Bearer { realm: format!("http://{HOST}{}", Guard::REALM), user }));
+        let site =
+            Site::start(Plan::of(1).config(&remote_with_login(&old.address, dir.path(), ROBOT)?)).await?;
+        site.set_policy(0, "access", "rules: [{who: [anyone], can: [pull], repos: ['**']}]").await?;
+        site.set_rule("mode: copy").await?;
+        let rule = site.until_idle().await?;
+        ensure!(rule["failed"] == 6 && rule["problem"].is_null(), "{rule}");
+        site.pulls("works", "1", &image).await?;
         site.done()
     })
     .await;

@@ -20,6 +20,9 @@ pub const HOST: &str = "registry.test";
 /// The remote's account. Harbor's robot accounts have such names.
 pub const ROBOT: (&str, &str) = ("robot$trow+copy", "secret");
 
+/// An access policy that lets anonymous clients delete.
+pub const ANYONE_DELETES: &str = "rules: [{who: [anyone], can: [push, delete], repos: ['**']}]";
+
 /// Returns the settings of a remote at `address`, which end inside its table.
 pub fn remote(address: &str) -> String {
     format!(

@@ -73,6 +73,8 @@ async fn migrate(dialect: Dialect) -> Result<()> {
         "the bucket got credentials"
     );
     drop((old, bucket));
+    let list: Value = serde_json::from_slice(&site.nodes[0].tags("shop/b").await?.body)?;
+    ensure!(list["tags"] == serde_json::json!(["1", "2", "3"]), "{list}");
     for (repo, reference, image) in &images {
         site.pulls(repo, reference, image).await?;
     }

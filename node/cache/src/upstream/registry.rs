@@ -8,7 +8,7 @@ use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use futures::future::BoxFuture;
-use http::header::ACCEPT_ENCODING;
+use http::header::{ACCEPT_ENCODING, WARNING};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use reqwest::{Response, Url};
 use tokio::time::timeout;
@@ -24,7 +24,7 @@ use super::limit_headers::retry_after;
 use super::metrics::{InFlight, RequestKind};
 use super::rate_limit::{Permit, RateLimiter, RequestClass};
 use super::settings::Purpose;
-use super::token_service::{self, CATALOG};
+use super::token_service::{self, CATALOG, NO_SCOPE};
 use super::tokens::Tokens;
 use super::transport::{Request, Transport};
 use super::via::ViaName;
@@ -179,7 +179,7 @@ impl Registry {
     ) -> Result<Response, UpstreamError> {
         let (scope, path) = match request.kind {
             RequestKind::Catalog => (CATALOG, CATALOG.to_owned()),
-            _ if request.path.is_empty() => (request.name.repo().as_str(), String::new()),
+            _ if request.path.is_empty() => (NO_SCOPE, String::new()),
             _ => (request.name.repo().as_str(), format!("{}/{}", request.name.repo(), request.path)),
         };
         let header = self.tokens.header(scope, login.as_ref()).await?;
@@ -282,7 +282,14 @@ impl Registry {
 
     fn status_error(&self, response: &Response) -> Option<UpstreamError> {
         let retry = || retry_after(response.headers()).unwrap_or(RETRY);
+        let is_stale = || {
+            let mut warnings = response.headers().get_all(WARNING).iter();
+            warnings.any(|warning| warning.as_bytes().starts_with(b"299 - \"stale:"))
+        };
         Some(match response.status().as_u16() {
+            200 | 206 | 404 if self.transport.settings.purpose != Purpose::Cache && is_stale() => {
+                self.unavailable("warns that its response may be stale", RETRY)
+            }
             200 | 206 => return None,
             404 => UpstreamError::NotFound,
             401 | 403 => UpstreamError::denied(&self.transport.host),

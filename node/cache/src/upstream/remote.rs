@@ -139,7 +139,7 @@ impl Remote {
         self.found(lists::referrers(&*self.registries.registry(&name)?, &name, subject).await)
     }
 
-    /// Checks that the remote accepts the credentials at all, as `docker login` does.
+    /// Checks that the remote accepts the credentials at all, as `docker login` does. `repo` selects them.
     pub async fn check_login(&self, repo: &RepoName) -> Result<(), UpstreamError> {
         let (name, kind) = (&self.name_of(repo)?, RequestKind::Tags);
         let (path, query, headers) = Default::default();

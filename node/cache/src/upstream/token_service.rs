@@ -18,10 +18,14 @@ use super::credentials::Credential;
 use super::error::{RETRY, UpstreamError};
 use super::limit_headers::retry_after;
 use super::metrics::RequestKind;
+use super::settings::Purpose;
 use super::transport::{Request, Transport, host_port};
 
 /// Stands for the catalog in place of a repository name.
 pub(super) const CATALOG: &str = "_catalog";
+
+/// Stands for no repository, in a request that only checks the login.
+pub(super) const NO_SCOPE: &str = "_none";
 
 const REJECTED: &str = "rejected the request: check the credentials";
 /// Registries whose token service is known to be on another host: the registry's host, and the service's.
@@ -61,17 +65,27 @@ pub(super) async fn get(
     let (host, limit) = (&transport.host, transport.settings.timeout);
     let realm = check_realm(transport, realm, login.is_some())?;
     let scope = match repository {
-        CATALOG => "registry:catalog:*".to_owned(),
-        _ => format!("repository:{repository}:pull"),
+        NO_SCOPE => None,
+        CATALOG => Some("registry:catalog:*".to_owned()),
+        _ => Some(format!("repository:{repository}:pull")),
     };
     let asked = Instant::now();
-    let response = transport.send(RequestKind::Token, &request(&realm, service, &scope, login)).await?;
+    let response =
+        transport.send(RequestKind::Token, &request(&realm, service, scope.as_deref(), login)).await?;
     let at = host_port(&realm);
     let status = response.status();
     if !status.is_success() {
         let retry = retry_after(response.headers()).unwrap_or(RETRY);
         return Err(match status.as_u16() {
             403 if login.is_none() => UpstreamError::denied(host),
+            // Services reject single repositories with any of these. Replication checks the login separately.
+            code @ (400 | 401 | 403..=405)
+                if transport.settings.purpose != Purpose::Cache && (scope.is_some() || login.is_none()) =>
+            {
+                UpstreamError::Denied(format!(
+                    "upstream {host}: access denied: token service {at} returned {code}"
+                ))
+            }
             401 | 403 => {
                 let why = format!("token service {at} {REJECTED}");
                 UpstreamError::unavailable(host, why, RETRY)
@@ -134,9 +148,9 @@ fn is_trusted_realm(transport: &Transport, realm: &Url) -> bool {
     realm.origin() == endpoint.origin() || (realm.scheme() == "https" && is_known) || (is_secure && is_named)
 }
 
-fn request(realm: &Url, service: Option<&str>, scope: &str, login: Option<&Credential>) -> Request {
+fn request(realm: &Url, service: Option<&str>, scope: Option<&str>, login: Option<&Credential>) -> Request {
     let mut url = realm.clone();
-    let mut parameters = vec![("scope", scope)];
+    let mut parameters = Vec::from_iter(scope.map(|scope| ("scope", scope)));
     parameters.extend(service.map(|service| ("service", service)));
     let (mut method, mut form) = (Method::GET, None);
     match login {
@@ -169,5 +183,6 @@ pub(super) fn basic(login: &Credential) -> Option<HeaderValue> {
 
 /// Returns whether `error` is a token service's rejection of the credentials.
 pub(super) fn is_rejection(error: &UpstreamError) -> bool {
-    matches!(error, UpstreamError::Unavailable { why, .. } if why.ends_with(REJECTED))
+    matches!(error, UpstreamError::Denied(_))
+        || matches!(error, UpstreamError::Unavailable { why, .. } if why.ends_with(REJECTED))
 }

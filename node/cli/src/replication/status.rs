@@ -53,6 +53,7 @@ fn details(rule: &RuleStatus) -> String {
         (_, None) => lines.push("The first pass is not complete.".to_owned()),
     }
     lines.extend(rule.last_relayed_at.iter().map(|time| format!("Last relayed pull: {time}.")));
+    lines.extend(rule.warnings.iter().map(|warning| format!("Warning: {}.", printable(warning))));
     lines.extend(rule.problem.iter().map(|problem| format!("Stalled: {}", printable(problem))));
     lines.extend(
         rule.failures

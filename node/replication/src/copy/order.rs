@@ -1,13 +1,11 @@
 //! The push order of copies, which retention uses to find the newest images.
 //!
-//! The order in which images are copied means nothing. A migration uses their build times. Otherwise, the images of one
-//! pass tie, and are newer than those of earlier passes.
+//! The order in which images are copied means nothing, so their build times are used. Images without one tie.
 
 use futures::TryStreamExt as _;
 use serde::Deserialize;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use trow_api_policy::replication::Mode;
 use trow_api_spec::manifest::parse::ParsedManifest;
 use trow_raft_types::{ClusterId, Digest, SourceOrder};
 
@@ -37,28 +35,25 @@ struct Config {
 
 /// Returns the order of a manifest whose parts are stored. An index is as new as its newest child.
 pub(super) async fn of_manifest(repo: &Repo, parsed: &ParsedManifest) -> Result<SourceOrder, CopyError> {
-    if repo.rule.rule.mode != Mode::Migrate {
-        return batch(repo);
-    }
     let mut position = created(repo, &parsed.manifest.bytes).await.unwrap_or(0);
     for child in &parsed.manifest.children {
         position = position.max(of_tag(repo, child)?.position);
     }
-    Ok(SourceOrder { position, ..batch(repo)? })
+    Ok(SourceOrder { position, ..batch(repo) })
 }
 
 /// Returns the order of a tag that is about to point to a stored manifest.
 pub(super) fn of_tag(repo: &Repo, manifest: &Digest) -> Result<SourceOrder, CopyError> {
-    let batch = batch(repo)?;
+    let batch = batch(repo);
     let order = repo.view().manifest(&repo.local, manifest)?.and_then(|row| row.push_order().source);
     Ok(order.filter(|order| order.id == batch.id).unwrap_or(batch))
 }
 
-fn batch(repo: &Repo) -> Result<SourceOrder, CopyError> {
-    let pass = if repo.rule.rule.mode == Mode::Migrate { 0 } else { repo.rule.row()?.pass_started_at };
-    let hash = Digest::sha256(format!("{} {pass}", repo.rule.rule.remote).as_bytes());
+fn batch(repo: &Repo) -> SourceOrder {
+    // The stored orders of earlier copies have the ID of exactly this text.
+    let hash = Digest::sha256(format!("{} 0", repo.rule.rule.remote).as_bytes());
     let id = hash.as_bytes().first_chunk().copied().map_or(0, u64::from_be_bytes);
-    Ok(SourceOrder { id: ClusterId(id), position: 0 })
+    SourceOrder { id: ClusterId(id), position: 0 }
 }
 
 /// Returns an image's build time in Unix milliseconds, if its config has a plausible one.

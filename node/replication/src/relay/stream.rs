@@ -8,6 +8,18 @@ use trow_api_oci::ByteStream;
 use trow_cache::upstream::BlobStream;
 use trow_raft_types::{Digest, Hasher};
 
+use crate::error::CopyError;
+
+/// Rejects a blob that is empty at the source although it should not be. A response without a body cannot fail later.
+pub(super) fn check_size(size: Option<u64>, digest: &Digest) -> Result<Option<u64>, CopyError> {
+    match size {
+        Some(0) if *digest != Digest::of(digest.algorithm(), &[]) => {
+            Err(CopyError::Broken(format!("the source's file of the blob {digest} is empty")))
+        }
+        size => Ok(size),
+    }
+}
+
 /// Streams `range` of a blob of `size` bytes. The last chunk of a whole blob is withheld unless the digest matches.
 pub(super) fn relay(blob: BlobStream, range: Range<u64>, size: u64, digest: Digest) -> ByteStream {
     let Range { start, end } = range;
@@ -54,6 +66,12 @@ mod tests {
         assert_eq!(receive(&["abc", "def"], 0..6).await, ("abcdef".into(), true));
         assert_eq!(receive(&["Xbc", "def"], 0..6).await, ("Xbc".into(), false));
         assert_eq!(receive(&["abc"], 0..6).await, ("abc".into(), false));
+    }
+
+    #[test]
+    fn only_the_empty_blob_may_be_empty() {
+        assert!(check_size(Some(0), &Digest::sha256(b"")).is_ok());
+        assert!(check_size(Some(0), &Digest::sha256(b"abc")).is_err());
     }
 
     #[tokio::test]

@@ -1,4 +1,4 @@
-//! Makes a push or a deletion wait for the copies that it depends on.
+//! Makes a request wait for the copies that it depends on.
 
 use std::time::Duration;
 
@@ -17,11 +17,14 @@ use crate::error::CopyError;
 const PUSH_TIMEOUT: Duration = Duration::from_secs(60);
 const DELETION_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The number of urgent items that a pull looks through.
+const URGENT_MAX: usize = 1000;
 
-/// Limits the time that a push waits. The copies continue.
+/// Limits the time that a request waits. The copies continue.
 pub(super) async fn limited(copy: impl Future<Output = Result<(), CopyError>>) -> Result<(), CopyError> {
-    let late =
-        |_| CopyError::Local("the push depends on content that is still being copied; try again".to_owned());
+    let late = |_| {
+        CopyError::Local("the request depends on content that is still being copied; try again".to_owned())
+    };
     timeout(PUSH_TIMEOUT, copy).await.map_err(late)?
 }
 
@@ -58,6 +61,20 @@ impl Relay {
         Ok(())
     }
 
+    /// Waits until a blob is here, or no image that a client has pulled from the repository is being copied.
+    pub(super) async fn wait_for_copy(&self, blob: &Digest) -> Result<(), CopyError> {
+        let is_copying = || {
+            let urgent = self.repo.view().lane(self.repo.rule.id, Lane::Urgent, URGENT_MAX)?;
+            Ok::<_, CopyError>(
+                urgent.iter().any(|item| item.repo == self.repo.local) && self.check_running().is_ok(),
+            )
+        };
+        while self.repo.local_blob(blob)?.is_none() && is_copying()? {
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
     /// Copies the parts of a pushed manifest that only the source has. Stops at one that the source lacks too.
     pub(super) async fn copy_missing(
         &self,
@@ -78,10 +95,12 @@ impl Relay {
                     || self.repo.state(&Reference::Digest(*digest))?.target.is_some()
             } else {
                 blobs.push((*digest, parsed.sizes[digest]));
-                self.repo
-                    .absent_if_unknown(self.remote()?.blob_size(&self.repo.source, digest).await)
-                    .await?
-                    .is_some()
+                !self.repo.is_purged(digest, 0)?
+                    && self
+                        .repo
+                        .absent_if_unknown(self.remote()?.blob_size(&self.repo.source, digest).await)
+                        .await?
+                        .is_some()
             };
             if !exists {
                 return Ok(());

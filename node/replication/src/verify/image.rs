@@ -12,7 +12,7 @@ use trow_raft_types::{Digest, Reference};
 
 use super::{Verification, lock};
 use crate::error::CopyError;
-use crate::repository::{DEPTH_MAX, Repo};
+use crate::repository::{DEPTH_MAX, Repo, not_served};
 
 /// A result with its reason. The greater of two is the worse.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,6 +34,8 @@ impl From<CopyError> for Verdict {
 pub(super) struct Checker<'a> {
     verification: &'a Verification,
     pub(super) repo: &'a Repo,
+    /// The references that were waiting or had failed when the check began.
+    queued: BTreeSet<Reference>,
     /// The verdict on each manifest that was checked.
     checked: Mutex<HashMap<Digest, Verdict>>,
     /// The manifests whose attachments remain to be checked.
@@ -41,8 +43,18 @@ pub(super) struct Checker<'a> {
 }
 
 impl<'a> Checker<'a> {
-    pub(super) fn new(verification: &'a Verification, repo: &'a Repo) -> Checker<'a> {
-        Checker { verification, repo, checked: Mutex::default(), found: Mutex::default() }
+    pub(super) fn new(verification: &'a Verification, repo: &'a Repo) -> Result<Checker<'a>, CopyError> {
+        let (view, rule) = (repo.view(), &repo.rule);
+        let mut queued = BTreeSet::from_iter(view.queued_in(rule.id, &repo.local, usize::MAX)?);
+        // A former owner may not have handed these over yet.
+        for other in rule.policy.rules.iter().filter(|other| other.has_same_source(&rule.rule, &repo.local)) {
+            let Some(row) = view.rule(&other.name)?.filter(|row| !row.is_finished) else { continue };
+            let references = view.queued_in(row.id, &repo.local, usize::MAX)?.into_iter();
+            queued.extend(
+                references.filter(|one| matches!(one, Reference::Digest(_)) || rule.rule.selects_all_tags()),
+            );
+        }
+        Ok(Checker { verification, repo, queued, checked: Mutex::default(), found: Mutex::default() })
     }
 
     pub(super) fn has_checked(&self, digest: &Digest) -> bool {
@@ -53,28 +65,32 @@ impl<'a> Checker<'a> {
         std::mem::take(&mut lock(&self.found))
     }
 
-    /// Returns the manifests that the rule has copied or queued, but that no tag has led to.
-    pub(super) fn untagged(&self) -> Result<BTreeSet<Reference>, CopyError> {
-        let (view, id, name) = (self.repo.view(), self.repo.rule.id, &self.repo.local);
-        let mut all = view.queued_in(id, name, usize::MAX)?;
-        for (reference, digest) in view.seen_in(id, name)? {
-            all.extend(view.manifest(name, &digest)?.map(|_| reference));
+    /// Returns the references to check even if the source does not list them: the queued ones, and the copies.
+    pub(super) fn known(&self) -> Result<BTreeSet<Reference>, CopyError> {
+        let mut all = self.queued.clone();
+        for reference in self.repo.seen()?.into_keys() {
+            let is_followed =
+                matches!(reference, Reference::Digest(_)) || self.repo.rule.rule.selects_all_tags();
+            if is_followed && self.repo.state(&reference)?.target.is_some() {
+                all.insert(reference);
+            }
         }
-        Ok(all
-            .into_iter()
-            .filter(|one| matches!(one, Reference::Digest(digest) if !self.has_checked(digest)))
-            .collect())
+        Ok(all)
     }
 
-    /// Checks a reference. Returns `None` if the source does not have it.
+    /// Checks a reference. Returns `None` if the source does not have it, and it need not arrive.
     pub(super) async fn reference(&self, reference: &Reference) -> Result<Option<Verdict>, CopyError> {
-        let Some(source) = self.repo.resolve(reference).await? else { return Ok(None) };
+        let Some(source) = self.repo.resolve(reference).await? else {
+            let is_awaited = self.queued.contains(reference) && !self.repo.is_settled(reference)?;
+            return Ok(is_awaited.then(|| not_served().into()));
+        };
         let local = self.repo.state(reference)?;
         let (is_seen, here) = (local.seen == Some(source), local.target);
         let queued = self.repo.view().queued(self.repo.rule.id, &self.repo.item(reference.clone()))?;
         let failure = queued.map(|row| row.reason).unwrap_or_default();
         Ok(Some(match here {
             Some(here) if here == source => self.manifest(source, 0).await?,
+            _ if self.repo.is_purged(&source, 0)? => Verdict(ChangedHere, "it was purged here".to_owned()),
             Some(here) if is_seen => {
                 Verdict(ChangedHere, format!("it is {here} here, and {source} at the source"))
             }
@@ -111,7 +127,7 @@ impl<'a> Checker<'a> {
     async fn parts(&self, digest: Digest, depth: usize) -> Result<Verdict, CopyError> {
         let (parsed, mut verdict) = match self.repo.local_manifest(&digest)? {
             Some(parsed) => (parsed, SAME),
-            None if self.repo.state(&Reference::Digest(digest))?.seen.is_some() => {
+            None if self.repo.is_settled(&Reference::Digest(digest))? => {
                 return Ok(Verdict(ChangedHere, format!("the manifest {digest} was deleted here")));
             }
             None => match self.repo.source_manifest(&digest, None).await? {

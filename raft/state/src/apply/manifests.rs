@@ -9,7 +9,7 @@ use trow_raft_types::command::{NewManifest, TagCondition};
 use trow_raft_types::{Digest, PushOrder, Reference, Rejection, RepoName, Tag};
 
 use super::tags::{check_condition, set};
-use super::{Context, Effect, foreign_layers, links, undo};
+use super::{Context, Effect, foreign_layers, links, replication, undo};
 use crate::StateError;
 use crate::key::{self, Table};
 use crate::row::{self, ManifestRow, Row as _};
@@ -231,6 +231,7 @@ pub(super) fn remove(
     writer.entry_changes.image(repo, None, digest);
     writer.entry_changes.describe(repo, digest, &row);
     undo::keep_manifest(writer, cx, repo, digest, &row)?;
+    replication::record::deletion(writer, cx, repo, &Reference::Digest(*digest), *digest)?;
     writer.remove(Table::Due, &key::pin(repo, &Reference::Digest(*digest)))?;
     remove_edges(writer, cx, repo, digest, &row)?;
     writer.remove(Table::Manifest, &prefix)?;

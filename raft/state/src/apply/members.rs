@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use trow_raft_types::command::{DATA_SAFETY_LEVEL, RECLAIM_LEVEL, max_level};
+use trow_raft_types::command::{DATA_SAFETY_LEVEL, RECLAIM_LEVEL, SHARED_RECORD_LEVEL, max_level};
 use trow_raft_types::{ClusterId, Generation, Member, MemberState, NodeId, PartitionId, Rejection, Variant};
 
-use super::{Context, Effect, dedup, partitions};
+use super::{Context, Effect, dedup, partitions, replication};
 use crate::StateError;
 use crate::journal::{Change, MemberAction};
 use crate::key::{self, Table, meta};
@@ -195,6 +195,9 @@ pub(super) fn set_level(writer: &mut Writer<'_>, cx: &Context<'_>, level: u32) -
     }
     ensure_supported(level)?;
     writer.set_number(Table::Meta, meta::LEVEL, level.into())?;
+    if level >= SHARED_RECORD_LEVEL {
+        replication::record::share(writer)?;
+    }
     Ok(Ok(cx.index))
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use trow_raft_types::{Digest, NodeId, Rejection, RepoName};
 
-use super::{Context, Effect, links, manifests, undo};
+use super::{Context, Effect, links, manifests, replication, undo};
 use crate::key::{self, Table};
 use crate::row::DeletedManifest;
 use crate::rows::Rows;
@@ -33,6 +33,7 @@ pub(super) fn purge(
         }
         undo::discard_manifest(writer, repo, digest)?;
     }
+    replication::record::purge(writer, cx, manifests.iter().map(|(_, digest)| digest).chain(blobs))?;
     // Running backups also contain the purged content. They restart when they find their hold cancelled.
     writer.remove_prefix(Table::Backup, &[])?;
     let members = writer.members()?;

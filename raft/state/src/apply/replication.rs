@@ -3,7 +3,9 @@
 //! **Invariant:** no step deletes a tag, a manifest or a blob. A tag moves only if it is still as the worker read it.
 
 mod queue;
+pub(super) mod record;
 
+use trow_raft_types::command::SHARED_RECORD_LEVEL;
 use trow_raft_types::replication::{
     CopyAction, QUEUE_BATCH, QueueCause, RULES_MAX, RuleSpec, RuleStep, Settlement, WorkItem,
 };
@@ -12,7 +14,7 @@ use trow_raft_types::{Reference, Rejection};
 use super::{Context, Effect, document, manifests, retention, tags};
 use crate::journal::{Change, RuleAction};
 use crate::key::{self, Table, meta};
-use crate::replication::{self, RuleRow, seen_key};
+use crate::replication::{self, RuleRow, Seen, seen_key};
 use crate::rows::Rows;
 use crate::writer::Writer;
 use crate::{PolicyKind, StateError};
@@ -36,9 +38,10 @@ pub(super) fn set(
     if effect != Ok(cx.index) {
         return Ok(effect);
     }
-    for name in writer.suffixes(Table::Rule, &[])? {
-        if !rules.iter().any(|rule| rule.name.as_bytes() == name) {
-            writer.remove(Table::Rule, &name)?;
+    let before = replication::rules(writer)?;
+    for (name, _) in &before {
+        if !rules.iter().any(|rule| rule.name == *name) {
+            writer.remove(Table::Rule, name.as_bytes())?;
         }
     }
     let cluster = writer.number(Table::Meta, meta::CLUSTER)?;
@@ -46,19 +49,25 @@ pub(super) fn set(
         let old =
             writer.row::<RuleRow>(Table::Rule, name.as_bytes())?.filter(|old| old.identity == *identity);
         let id = cx.index.saturating_mul(RULES_MAX as u64).saturating_add(number);
-        let row = old.unwrap_or(RuleRow {
+        let mut row = old.unwrap_or(RuleRow {
             id,
             identity: identity.clone(),
             cluster,
             set_at: cx.now,
             ..RuleRow::default()
         });
+        if let Some((_, sibling)) = before.iter().find(|(_, other)| other.remote() == row.remote()) {
+            row.records.clone_from(&sibling.records);
+        }
         // The rule's filters may have changed.
         writer.put_row(
             Table::Rule,
             name.as_bytes(),
             &RuleRow { is_pass_requested: !row.is_finished, ..row },
         )?;
+    }
+    if cx.level >= SHARED_RECORD_LEVEL {
+        record::share(writer)?;
     }
     Ok(effect)
 }
@@ -67,14 +76,19 @@ pub(super) fn set(
 pub(super) fn drop_orphans(writer: &mut Writer<'_>, cx: &Context<'_>) -> Effect {
     for table in replication::TABLES {
         let Some(id) = replication::first_orphan(writer, table)? else { continue };
-        let mut keys = Vec::new();
-        writer.scan_prefix(table, &key::index(id), &mut |key, _| {
-            keys.push(key.to_vec());
-            Ok(keys.len() < DROP_BATCH)
-        })?;
-        keys.iter().try_for_each(|key| writer.remove(table, key).map(drop))?;
+        remove_some(writer, table, &key::index(id))?;
     }
     Ok(Ok(cx.index))
+}
+
+/// Removes the first [`DROP_BATCH`] rows with this prefix.
+fn remove_some(writer: &mut Writer<'_>, table: Table, prefix: &[u8]) -> Result<(), StateError> {
+    let mut keys = Vec::new();
+    writer.scan_prefix(table, prefix, &mut |key, _| {
+        keys.push(key.to_vec());
+        Ok(keys.len() < DROP_BATCH)
+    })?;
+    keys.iter().try_for_each(|key| writer.remove(table, key).map(drop))
 }
 
 /// Applies `Replicate`.
@@ -86,7 +100,9 @@ pub(super) fn step(
     step: &RuleStep,
 ) -> Effect {
     let rule = writer.row::<RuleRow>(Table::Rule, name.as_bytes())?;
-    let Some(mut rule) = rule.filter(|rule| rule.id == id && !rule.is_finished) else {
+    let Some(mut rule) =
+        rule.filter(|rule| rule.id == id && (!rule.is_finished || matches!(step, RuleStep::Discard { .. })))
+    else {
         return Ok(Err(Rejection::NotFound));
     };
     let cluster = writer.number(Table::Meta, meta::CLUSTER)?;
@@ -98,8 +114,12 @@ pub(super) fn step(
             return Ok(Err(Rejection::TooMany { limit: QUEUE_BATCH as u64 }));
         }
         RuleStep::Queue { items, cause } => {
+            let repos = rule.repos;
             items.iter().try_for_each(|item| Queue { writer, rule: &mut rule }.add(cx, item, *cause))?;
             match cause {
+                QueueCause::Request if rule.repos > repos && cx.level >= SHARED_RECORD_LEVEL => {
+                    fall_behind(cx, &mut rule)
+                }
                 QueueCause::Relay => rule.relayed_at = cx.now,
                 QueueCause::Approval => {
                     items.iter().for_each(|item| record(writer, RuleAction::Approved, Some(item)))
@@ -149,10 +169,23 @@ pub(super) fn step(
             let _ = retention::record_pulls(writer, cx, &[], true)?;
             record(writer, RuleAction::Finished, None);
         }
+        RuleStep::Widen => {
+            rule.is_pass_requested = true;
+            fall_behind(cx, &mut rule);
+        }
+        RuleStep::Discard { policy, .. } if *policy != writer.number(Table::Meta, meta::REPLICATION)? => {
+            return Ok(Err(Rejection::StaleBase));
+        }
+        RuleStep::Discard { repo, .. } => self::record::discard(writer, &rule.record(), repo)?,
     }
     advance_pass(cx, &mut rule);
     writer.put_row(Table::Rule, name.as_bytes(), &rule)?;
     Ok(Ok(cx.index))
+}
+
+/// Makes a rule count as not caught up. Its lag continues.
+fn fall_behind(cx: &Context<'_>, rule: &mut RuleRow) {
+    (rule.set_at, rule.caught_up_at) = (rule.set_at.max(rule.caught_up_at).min(cx.now), 0);
 }
 
 fn advance_pass(cx: &Context<'_>, rule: &mut RuleRow) {
@@ -160,7 +193,12 @@ fn advance_pass(cx: &Context<'_>, rule: &mut RuleRow) {
         if rule.pass_listed_at == 0 {
             rule.pass_listed_at = cx.now;
         }
-        if rule.waiting == 0 && rule.failed_listings == 0 {
+        // A pass proves nothing if it has found no repository, or began before the rule gained some.
+        let is_inconclusive = rule.repos == 0 || (rule.caught_up_at == 0 && rule.is_pass_requested);
+        if rule.waiting == 0
+            && rule.failed_listings == 0
+            && !(is_inconclusive && cx.level >= SHARED_RECORD_LEVEL)
+        {
             rule.caught_up_at = rule.pass_started_at;
         }
     }
@@ -170,9 +208,10 @@ fn settle(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
     rule: &mut RuleRow,
-    Settlement { repo, reference, policy, expected, source, action, order, bytes, .. }: &Settlement,
+    Settlement { repo, reference, policy, expected, source, action, order, completes, bytes }: &Settlement,
 ) -> Result<Result<(), Rejection>, StateError> {
-    let current = replication::local_state(writer, rule.id, repo, reference)?;
+    let record = rule.record();
+    let current = record.local_state(writer, repo, reference)?;
     // Images share manifests and signatures, so another task may have made the same change.
     let is_done = source.is_some() && current.target == *source && *action != CopyAction::Conflict;
     if *policy != writer.number(Table::Meta, meta::REPLICATION)? || (current != *expected && !is_done) {
@@ -189,6 +228,7 @@ fn settle(
                 return Ok(Err(rejection));
             }
             rule.copied_manifests += 1;
+            writer.remove(Table::PurgeRecord, &key::numbered(record.0[0], &key::digest(digest)))?;
         }
         (CopyAction::Tag, Reference::Tag(tag), Some(digest)) => {
             if !writer.has(Table::Manifest, &key::repo_digest(repo, digest))? {
@@ -199,10 +239,18 @@ fn settle(
         }
         _ => return Ok(Err(Rejection::Invalid)),
     }
-    match source {
-        Some(digest) => writer.put(Table::Seen, &seen_key(rule.id, repo, reference), &key::digest(digest))?,
-        None if current.target.is_none() => {
-            writer.remove(Table::Seen, &seen_key(rule.id, repo, reference))?;
+    match *source {
+        Some(digest) => {
+            let is_still_deleted = |old: &Seen| old.digest == digest && *action == CopyAction::Keep;
+            let deletion =
+                record.get(writer, repo, reference)?.filter(is_still_deleted).and_then(|old| old.deletion);
+            let seen = Seen { digest, is_local: false, deletion };
+            writer.put_row(Table::Seen, &seen_key(record.0[0], repo, reference), &seen)?;
+        }
+        None if current.target.is_none() && (completes.is_none() || cx.level < SHARED_RECORD_LEVEL) => {
+            for id in record.0 {
+                writer.remove(Table::Seen, &seen_key(id, repo, reference))?;
+            }
         }
         None => {}
     }

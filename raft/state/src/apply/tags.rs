@@ -4,7 +4,7 @@ use trow_raft_types::command::TagCondition;
 use trow_raft_types::limits::TAG_HISTORY;
 use trow_raft_types::{Digest, PushOrder, Reference, Rejection, RepoName, Tag};
 
-use super::{Context, Effect, undo};
+use super::{Context, Effect, replication, undo};
 use crate::StateError;
 use crate::key::{self, Table};
 use crate::row::{self, Row as _, TagMove, TagRow};
@@ -98,6 +98,7 @@ pub(super) fn remove(
     writer.remove(Table::TagOf, &key::tag_of(repo, &digest, tag))?;
     writer.remove(Table::Due, &key::pin(repo, &Reference::Tag(tag.clone())))?;
     undo::keep_tag(writer, cx, repo, tag, row, true)?;
+    replication::record::deletion(writer, cx, repo, &Reference::Tag(tag.clone()), digest)?;
     writer.entry_changes.image(repo, Some(tag), &digest);
     Ok(Some(digest))
 }

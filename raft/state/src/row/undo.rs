@@ -19,6 +19,17 @@ pub struct ChangeInfo {
     pub by: String,
 }
 
+impl ChangeInfo {
+    /// The time within which two deletions by the same user count as one operation, such as deleting a repository.
+    const SAME_OPERATION_MS: u64 = 60_000;
+
+    /// Returns whether this change came before `later`, and not as part of the same operation.
+    pub fn precedes(&self, later: &ChangeInfo) -> bool {
+        let is_separate = self.by != later.by || later.at.saturating_sub(self.at) > Self::SAME_OPERATION_MS;
+        self.index < later.index && is_separate
+    }
+}
+
 /// A deleted manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeletedManifest {

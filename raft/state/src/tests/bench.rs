@@ -116,8 +116,12 @@ impl Bench {
     }
 
     /// With the commands of all levels.
-    pub(super) fn raised(mut self) -> Bench {
-        self.done(Command::SetLevel { level: LEVEL });
+    pub(super) fn raised(self) -> Bench {
+        self.raised_to(LEVEL)
+    }
+
+    pub(super) fn raised_to(mut self, level: u32) -> Bench {
+        self.done(Command::SetLevel { level });
         self
     }
 

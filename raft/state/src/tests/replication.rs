@@ -1,12 +1,13 @@
 //! The state of replication rules.
 
+use trow_raft_types::command::REPLICATION_LEVEL;
 use trow_raft_types::replication::{
     CopyAction, LocalState, QueueCause, RuleSpec, RuleStep, Settlement, WorkItem,
 };
 use trow_raft_types::{Command, Digest, Outcome, Planted, Reference, Rejection};
 
 use super::bench::{Bench, manifest, put, repo, tag};
-use crate::replication::{Lane, RuleRow};
+use crate::replication::{Lane, RuleRow, Seen};
 
 const STALE: Outcome = Outcome::Rejected(Rejection::StaleBase);
 
@@ -43,7 +44,7 @@ fn queue(bench: &mut Bench, name: &str, cause: QueueCause) -> u64 {
 }
 
 fn state(bench: &Bench, name: &str) -> LocalState {
-    bench.view().local_state(rule(bench).id, &repo("app"), &Reference::Tag(tag(name))).unwrap()
+    bench.view().local_state(&rule(bench).record(), &repo("app"), &Reference::Tag(tag(name))).unwrap()
 }
 
 /// Returns the command with which a worker that reads the state now would copy a tag.
@@ -126,4 +127,108 @@ fn replacing_a_rule_drops_its_state_and_keeps_its_images() {
     bench.done(Command::DropRuleState);
     assert!(!bench.view().has_orphaned_rule_state().unwrap());
     assert_eq!(state(&bench, "3").seen, Some(a));
+}
+
+fn set_all(document: &'static str, rules: &[(&str, &str)]) -> Command {
+    let spec =
+        |(name, identity): &(&str, &str)| RuleSpec { name: name.to_string(), identity: identity.to_string() };
+    Command::SetReplication { base: None, document: document.into(), rules: rules.iter().map(spec).collect() }
+}
+
+fn delete(name: &str) -> Command {
+    Command::DeleteTag { repo: repo("app"), tag: tag(name), condition: None }
+}
+
+fn drop_orphans(bench: &mut Bench) {
+    while bench.view().has_orphaned_rule_state().unwrap() {
+        bench.done(Command::DropRuleState);
+    }
+}
+
+#[test]
+fn a_record_lasts_as_long_as_any_rule_of_its_remote() {
+    let (mut bench, [a, b]) = cluster();
+    bench.done(set("1", "copy old"));
+    bench.done(copy(&bench, "1", a, None));
+    bench.done(delete("1"));
+    bench.done(Command::Purge { manifests: vec![(repo("app"), b)], blobs: Vec::new() });
+    let remembers = |bench: &Bench| {
+        (state(bench, "1").seen == Some(a), bench.view().purged_at(&rule(bench).record(), &b).unwrap() > 0)
+    };
+    bench.done(set_all("2", &[("other", "migrate old"), ("move", "copy new")]));
+    assert_eq!(remembers(&bench), (false, false));
+    drop_orphans(&mut bench);
+    bench.done(set("3", "migrate old"));
+    drop_orphans(&mut bench);
+    assert_eq!(remembers(&bench), (true, true));
+    bench.done(set("4", "copy new"));
+    bench.done(set("5", "copy old"));
+    assert_eq!(remembers(&bench), (false, false));
+}
+
+#[test]
+fn a_repository_is_discarded_from_a_record_only_under_the_same_policy() {
+    let (mut bench, [a, _]) = cluster();
+    bench.done(copy(&bench, "1", a, None));
+    bench.done(step(&bench, RuleStep::Finish));
+    let (policy, record) = (bench.view().replication_revision().unwrap(), rule(&bench).record());
+    assert_eq!(bench.run(step(&bench, RuleStep::Discard { repo: repo("app"), policy: policy - 1 })), STALE);
+    assert_eq!(bench.view().recorded_repos(&record).unwrap(), [repo("app")].into());
+    bench.done(step(&bench, RuleStep::Discard { repo: repo("app"), policy }));
+    assert_eq!(state(&bench, "1").seen, None);
+}
+
+#[test]
+fn a_deleted_push_is_recorded_but_does_not_pass_for_a_copy_when_it_returns() {
+    let (mut bench, [a, _]) = cluster();
+    let push = || put("app", &manifest("a", &[], &[]), &["1"]);
+    queue(&mut bench, "other", QueueCause::Pass);
+    bench.done(push());
+    bench.done(delete("1"));
+    assert_eq!(state(&bench, "1"), LocalState { target: None, seen: Some(a) });
+    bench.done(push());
+    assert_eq!(state(&bench, "1"), LocalState { target: Some(a), seen: None });
+}
+
+#[test]
+fn a_rule_that_gains_repositories_has_not_caught_up_until_it_has_listed_them() {
+    let (mut bench, _) = cluster();
+    let list = |bench: &mut Bench, name, cause| {
+        let completes =
+            bench.done(step(bench, RuleStep::Queue { items: vec![WorkItem::listing(&repo(name))], cause }));
+        let meanwhile = rule(bench).caught_up_at;
+        bench.done(step(bench, RuleStep::Listed { repo: repo(name), completes }));
+        (meanwhile > 0, rule(bench).caught_up_at > 0)
+    };
+    bench.done(step(&bench, RuleStep::BeginPass));
+    bench.done(step(&bench, RuleStep::EndCatalog));
+    assert_eq!(rule(&bench).caught_up_at, 0, "it has found nothing");
+    assert_eq!(list(&mut bench, "app", QueueCause::Request), (false, true));
+    assert_eq!(list(&mut bench, "app", QueueCause::Request), (true, true));
+    assert_eq!(list(&mut bench, "new", QueueCause::Request), (false, true));
+    bench.done(step(&bench, RuleStep::Widen));
+    assert_eq!(list(&mut bench, "app", QueueCause::Pass), (false, false));
+    bench.done(step(&bench, RuleStep::BeginPass));
+    bench.done(step(&bench, RuleStep::EndCatalog));
+    assert!(rule(&bench).caught_up_at > 0);
+}
+
+#[test]
+fn separate_records_are_written_as_before_and_merge_when_the_level_rises() {
+    let mut bench = Bench::born(Planted::NONE, 1, 1).raised_to(REPLICATION_LEVEL);
+    let image = manifest("a", &[], &[]);
+    bench.done(put("app", &image, &[]));
+    bench.done(set_all("1", &[("another", "copy old"), ("move", "copy old")]));
+    bench.done(copy(&bench, "1", image.digest, None));
+    bench.done(delete("1"));
+    let seen = |bench: &Bench| {
+        let record = bench.view().rule("another").unwrap().unwrap().record();
+        bench.view().seen(&record, &repo("app"), &Reference::Tag(tag("1"))).unwrap()
+    };
+    assert!(seen(&bench).is_none() && rule(&bench).records.is_empty());
+    assert_eq!(bench.run(step(&bench, RuleStep::Widen)), Outcome::Rejected(Rejection::LevelUnsupported));
+    let mut bench = bench.raised();
+    bench.done(set_all("2", &[("another", "copy old")]));
+    drop_orphans(&mut bench);
+    assert_eq!(seen(&bench), Some(Seen { digest: image.digest, is_local: false, deletion: None }));
 }

@@ -1,12 +1,16 @@
 //! Queries for replication rules and their queues. A rule's rows are looked up by [`RuleRow::id`].
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use trow_raft_types::replication::{LocalState, WorkItem};
 use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::{View, unreadable};
 use crate::StateError;
 use crate::key::{self, Table, meta};
-use crate::replication::{self, Lane, QueueRow, RuleRepoRow, RuleRow, decode_item, item_key, repo_key};
+use crate::replication::{
+    self, Lane, QueueRow, Record, RuleRepoRow, RuleRow, Seen, decode_item, item_key, repo_key,
+};
 use crate::row::{PolicyRow, Row as _};
 use crate::rows::Rows as _;
 
@@ -43,20 +47,67 @@ impl View {
         Ok(all.into_iter().filter(|(_, row)| row.is_expected).map(|(repo, _)| repo).collect())
     }
 
-    /// Returns the local state of a reference under a rule.
+    /// Returns the record that the rules of a remote share. It is empty if there is none.
+    pub fn record_of_remote(&self, remote: &str) -> Result<Record, StateError> {
+        let rule = replication::rules(&self.rows)?.into_iter().find(|(_, rule)| rule.remote() == remote);
+        Ok(Record(rule.map(|(_, rule)| rule.records).unwrap_or_default()))
+    }
+
+    /// Returns the local state of a reference according to a record.
     pub fn local_state(
         &self,
-        rule: u64,
+        record: &Record,
         repo: &RepoName,
         reference: &Reference,
     ) -> Result<LocalState, StateError> {
-        replication::local_state(&self.rows, rule, repo, reference)
+        record.local_state(&self.rows, repo, reference)
     }
 
-    /// Returns the references of a repository that a rule has seen, with their digests at the time.
-    pub fn seen_in(&self, rule: u64, repo: &RepoName) -> Result<Vec<(Reference, Digest)>, StateError> {
-        self.rows.collect(Table::Seen, &repo_key(rule, repo), |reference, digest| {
-            Some((std::str::from_utf8(reference).ok()?.parse().ok()?, key::only_digest(digest)?))
+    /// Returns what a record says about a reference.
+    pub fn seen(
+        &self,
+        record: &Record,
+        repo: &RepoName,
+        reference: &Reference,
+    ) -> Result<Option<Seen>, StateError> {
+        record.get(&self.rows, repo, reference)
+    }
+
+    /// Returns the references of a repository that rules have handled, with the source's digests at the time.
+    pub fn seen_in(
+        &self,
+        record: &Record,
+        repo: &RepoName,
+    ) -> Result<BTreeMap<Reference, Digest>, StateError> {
+        let mut all = BTreeMap::new();
+        for id in record.0.iter().rev() {
+            let read = |reference: &[u8], row: &[u8]| {
+                Some((std::str::from_utf8(reference).ok()?.parse().ok()?, Seen::decode(row)?))
+            };
+            let rows: Vec<(Reference, Seen)> = self.rows.collect(Table::Seen, &repo_key(*id, repo), read)?;
+            all.extend(
+                rows.into_iter()
+                    .filter(|(_, seen)| !seen.is_local)
+                    .map(|(reference, seen)| (reference, seen.digest)),
+            );
+        }
+        Ok(all)
+    }
+
+    /// Returns the log index at which a manifest or blob was last purged according to a record, or 0.
+    pub fn purged_at(&self, record: &Record, digest: &Digest) -> Result<u64, StateError> {
+        record.purged_at(&self.rows, digest)
+    }
+
+    /// Returns the repositories that have rows in a record.
+    pub fn recorded_repos(&self, record: &Record) -> Result<BTreeSet<RepoName>, StateError> {
+        record.repos(&self.rows)
+    }
+
+    /// Returns whether a repository has rows in a record.
+    pub fn is_recorded(&self, record: &Record, repo: &RepoName) -> Result<bool, StateError> {
+        record.0.iter().try_fold(false, |found, id| {
+            Ok(found || self.rows.has_prefix(Table::Seen, &repo_key(*id, repo))?)
         })
     }
 

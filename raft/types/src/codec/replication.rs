@@ -33,6 +33,10 @@ pub(super) fn encode(step: &RuleStep) -> Step {
         RuleStep::Hold => Step::Hold(Nothing {}),
         RuleStep::Approve => Step::Approve(Nothing {}),
         RuleStep::Finish => Step::Finish(Nothing {}),
+        RuleStep::Widen => Step::Widen(Nothing {}),
+        RuleStep::Discard { repo, policy } => {
+            Step::Discard(proto::DiscardRecord { repo: repo.to_string(), policy: *policy })
+        }
     }
 }
 
@@ -58,6 +62,8 @@ pub(super) fn decode(step: Option<Step>) -> Result<RuleStep, CodecError> {
         Step::Hold(_) => RuleStep::Hold,
         Step::Approve(_) => RuleStep::Approve,
         Step::Finish(_) => RuleStep::Finish,
+        Step::Widen(_) => RuleStep::Widen,
+        Step::Discard(it) => RuleStep::Discard { repo: decode::repo(&it.repo)?, policy: it.policy },
     })
 }
 
@@ -157,6 +163,7 @@ mod tests {
         ]);
         steps.extend([RuleStep::RequestPass, RuleStep::BeginPass, RuleStep::EndCatalog]);
         steps.extend([RuleStep::Hold, RuleStep::Approve, RuleStep::Finish]);
+        steps.extend([RuleStep::Widen, RuleStep::Discard { repo: repo.clone(), policy: 8 }]);
         for step in steps {
             assert_eq!(decode(Some(encode(&step))).unwrap(), step);
         }

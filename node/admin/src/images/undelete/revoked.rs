@@ -7,9 +7,6 @@ use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 use super::Deleted;
 
-/// The time within which two deletions by the same user count as one operation, such as deleting a repository.
-const SAME_OPERATION_MS: u64 = 60_000;
-
 /// A deleted attachment: its tag if that is what attaches it, and its manifest.
 pub(super) type Attachment = (Option<Tag>, Digest);
 
@@ -24,9 +21,7 @@ pub(super) fn was_deleted_before(
     attachment: &Attachment,
     later: &ChangeInfo,
 ) -> Result<bool, StateError> {
-    let is_separate =
-        |own: &ChangeInfo| own.by != later.by || later.at.saturating_sub(own.at) > SAME_OPERATION_MS;
-    Ok(deletion(view, repo, attachment)?.is_some_and(|own| own.index < later.index && is_separate(&own)))
+    Ok(deletion(view, repo, attachment)?.is_some_and(|own| own.precedes(later)))
 }
 
 /// Returns the revoked attachments of a whole repository.

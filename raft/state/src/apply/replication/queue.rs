@@ -1,6 +1,7 @@
 //! The queue of a replication rule. All changes go through [`Queue::replace`], which maintains its order and counts.
 
 use trow_raft_types::RepoName;
+use trow_raft_types::command::SHARED_RECORD_LEVEL;
 use trow_raft_types::replication::{QueueCause, WorkItem};
 
 use crate::StateError;
@@ -49,6 +50,9 @@ impl Queue<'_, '_> {
         };
         row.revision = cx.index;
         row.is_approved |= cause == QueueCause::Approval;
+        if cause == QueueCause::Approval && cx.level >= SHARED_RECORD_LEVEL {
+            row.approved_at = cx.index;
+        }
         self.replace(item, Some(row))
     }
 

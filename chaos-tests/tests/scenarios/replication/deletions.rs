@@ -1,0 +1,154 @@
+//! A 404 of the source proves nothing, and a deletion here is final.
+
+use anyhow::ensure;
+use chaos_tests::image::Image;
+use chaos_tests::report::scenario;
+use chaos_tests::upstream::{Dialect, Kind, Rule, Twist};
+use reqwest::Method;
+
+use super::rules::{ANYONE_DELETES, add, add_referrer, index, signature_tag, with_mock};
+use crate::reclaim::site::{LIMIT, SOON};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_404_neither_drops_a_queued_image_nor_undoes_a_deletion() {
+    scenario("replication-404", LIMIT, async {
+        let (old, site) = with_mock(1).await?;
+        let [untagged, ..] = ["moved", "moved", "deleted"].map(|tag| add(&old, "app", tag));
+        site.set_rule("mode: migrate").await?;
+        site.until_idle().await?;
+        site.ends(0, "delete app:deleted").await?;
+        site.set_rule("mode: migrate, paused: true").await?;
+        site.ends(0, &format!("replication run move app@{}", untagged.digest)).await?;
+        add(&old, "hidden", "1");
+        old.rule(Rule::new(Twist::Answer(404)).path("/v2/app/"));
+        old.rule(Rule::new(Twist::Answer(404)).path("/v2/hidden/"));
+        site.set_rule("mode: migrate").await?;
+        ensure!(site.until_idle().await?["failed"] == 3);
+        let queued = format!("app@{} broken_at_source", untagged.digest);
+        ensure!(site.findings(1).await? == ["app failed", &queued, "hidden failed"]);
+
+        old.behave();
+        site.says(0, "replication finish move", "trow export").await?;
+        site.pulls("app", &untagged.digest.to_string(), &untagged).await?;
+        site.lacks("app", "deleted").await?;
+        site.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_image_returns_with_its_attachments_except_the_revoked_ones() {
+    scenario("replication-attachments", LIMIT, async {
+        let (old, site) = with_mock(1).await?;
+        site.set_policy(0, "access", ANYONE_DELETES).await?;
+        old.imitate(Dialect::Distribution);
+        let image = add(&old, "app", "rc");
+        let (tag, revoked) = (signature_tag(&image.digest), add_referrer(&old, "app", &image)?);
+        let signature = add(&old, "app", &tag);
+        old.add_manifest("app", tag.strip_suffix(".sig"), index(&[&revoked]));
+        site.set_rule("mode: copy").await?;
+        site.until_idle().await?;
+        let node = &site.nodes[0];
+        let revocation = node.request(Method::DELETE, &format!("/v2/app/manifests/{}", revoked.digest));
+        ensure!(node.send("DELETE", revocation).await?.status == 202);
+        let added = add_referrer(&old, "app", &image)?;
+        old.add_manifest("app", tag.strip_suffix(".sig"), index(&[&revoked, &added]));
+        site.pass().await?;
+        site.lacks("app", &revoked.digest.to_string()).await?;
+
+        site.ends(0, "delete app").await?;
+        old.add("app", "release", &image);
+        site.pass().await?;
+        site.pulls("app", &tag, &signature).await?;
+        site.pulls("app", &added.digest.to_string(), &added).await?;
+        site.lacks("app", &revoked.digest.to_string()).await?;
+        site.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_incomplete_repository_cannot_be_deleted_and_relays_nothing_that_was_purged() {
+    scenario("replication-purge", LIMIT, async {
+        let (old, site) = with_mock(1).await?;
+        let leaked = add(&old, "app", "leaked");
+        old.add_manifest("app", Some("broken"), Image::random(&[100]).manifest);
+        site.set_rule("mode: migrate").await?;
+        site.until_idle().await?;
+        for line in ["delete app", "delete app --purge"] {
+            site.says(1, line, "has not copied app:broken").await?;
+        }
+        site.ends(0, "delete app:leaked --purge").await?;
+        old.add("app", "alias", &leaked);
+        site.lacks("app", "alias").await?;
+        site.pass().await?;
+        site.lacks("app", "alias").await?;
+        ensure!(site.nodes[0].pull_blob("app", &leaked.blobs[1].0).await?.status == 404);
+        site.ends(0, "replication approve move app:alias").await?;
+        site.until_idle().await?;
+        site.pulls("app", "alias", &leaked).await?;
+        site.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_waiting_approval_does_not_apply_to_a_later_push_or_deletion() {
+    scenario("replication-approval", LIMIT, async {
+        let (old, site) = with_mock(1).await?;
+        let _ = ["pushed", "deleted"].map(|tag| add(&old, "app", tag));
+        site.set_rule("mode: copy").await?;
+        site.until_idle().await?;
+        old.rule(Rule::new(Twist::Answer(503)).kind(Kind::Manifest));
+        for tag in ["pushed", "deleted"] {
+            site.ends(0, &format!("replication approve move app:{tag}")).await?;
+        }
+        site.until_rule(SOON, |rule| rule["problem"].is_string()).await?;
+        let fix = site.push("app", "pushed").await?;
+        site.ends(0, "delete app:deleted").await?;
+        old.behave();
+        site.pass().await?;
+        site.pulls("app", "pushed", &fix).await?;
+        site.lacks("app", "deleted").await?;
+        site.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deletion_outlasts_its_rule_until_no_rule_of_the_remote_covers_the_repository() {
+    scenario("replication-owners", LIMIT, async {
+        let (old, site) = with_mock(1).await?;
+        let [image, _] = ["deleted", "kept"].map(|tag| add(&old, "shop/web", tag));
+        add(&old, "bank/api", "1");
+        let set = async |rules: &str| site.set_policy(0, "replication", &format!("rules: {{{rules}}}")).await;
+        let (shop, all) =
+            ("shop: {from: old, mode: migrate, repos: [shop/**]}", "move: {from: old, mode: migrate}");
+        ensure!(set(&format!("{shop}, {all}")).await?.contains("the rule move is shadowed"));
+        site.says(0, "replication status move", "belong to the earlier rule shop").await?;
+        site.ends(0, "delete shop/web:deleted").await?;
+        site.says(0, "replication finish shop", "from the rule shop to move").await?;
+        site.says(0, "replication status move", "the rule shop is finished").await?;
+        site.lacks("shop/web", "deleted").await?;
+        ensure!(!set(all).await?.contains("warning"));
+        site.says(0, "replication status move", "with the current policy, repositories such as shop/")
+            .await?;
+        site.pass().await?;
+        site.lacks("shop/web", "deleted").await?;
+
+        ensure!(
+            set("move: {from: old, mode: migrate, repos: [bank/**]}")
+                .await?
+                .contains("covers shop/web any more")
+        );
+        site.until_rule(SOON, |rule| rule["caught_up_at"].is_string()).await?;
+        old.rule(Rule::new(Twist::Answer(503)));
+        set(all).await?;
+        ensure!(site.nodes[0].manifest("shop/web", "deleted").await?.status == 503);
+        old.behave();
+        site.pass().await?;
+        site.pulls("shop/web", "deleted", &image).await?;
+        site.done()
+    })
+    .await;
+}

@@ -1,0 +1,154 @@
+//! Sets the replication policy, and explains its effects.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use trow_api_policy::replication::{ReplicationPolicy, Rule};
+use trow_blobs::store::blocking;
+use trow_raft_state::View;
+use trow_raft_types::command::{REPLICATION_LEVEL, SHARED_RECORD_LEVEL};
+use trow_raft_types::replication::RuleStep;
+use trow_raft_types::{Command, Outcome, RepoName};
+
+use crate::Replication;
+use crate::error::RequestError;
+use crate::ownership::Owners;
+use crate::requests::READ_TIMEOUT;
+
+/// How long `set` waits for records to be discarded. That continues afterwards.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The effects of a new policy.
+#[derive(Default)]
+struct Effects {
+    warnings: Vec<String>,
+    /// The rules that keep their state and gain repositories.
+    widened: BTreeSet<String>,
+    /// The repositories that leave a record, each with a rule that has that record.
+    uncovered: Vec<(String, RepoName)>,
+}
+
+impl Replication {
+    /// Sets the policy, which was parsed from `text`. Returns its revision and warnings.
+    ///
+    /// # Errors
+    /// Fails if this node cannot use a rule's remote, or if `base` is not the current revision.
+    pub async fn set_policy(
+        &self,
+        actor: &str,
+        (policy, text): (ReplicationPolicy, String),
+        base: Option<u64>,
+    ) -> Result<(u64, Vec<String>), RequestError> {
+        self.0.metadata.check_level(REPLICATION_LEVEL)?;
+        self.0.metadata.confirm(READ_TIMEOUT).await?;
+        let (rules, this) = (policy.rules.iter().map(Rule::spec).collect(), self.clone());
+        let Effects { warnings, widened, uncovered } = blocking(move || this.effects(&policy)).await?;
+        let revision =
+            self.commit(actor, Command::SetReplication { base, document: text.into(), rules }).await?;
+        self.widen(actor, widened).await;
+        let discard = tokio::spawn(self.clone().discard(actor.to_owned(), revision, uncovered));
+        let _ = tokio::time::timeout(DISCARD_TIMEOUT, discard).await;
+        Ok((revision, warnings))
+    }
+
+    fn effects(&self, policy: &ReplicationPolicy) -> Result<Effects, RequestError> {
+        let (view, mut effects) = (self.0.metadata.local(), Effects::default());
+        let (before, is_shared) = (self.0.policy(&view)?.1, view.level()? >= SHARED_RECORD_LEVEL);
+        let (old_owners, owners) = (Owners::of(&view, &before)?, Owners::of(&view, policy)?);
+        for rule in &policy.rules {
+            effects.warnings.extend(self.check_rule(&view, rule)?.into_iter().chain(owners.warnings(rule)));
+        }
+        let successor = |old: &Rule| policy.rules.iter().find(|rule| rule.spec() == old.spec());
+        for old in &before.rules {
+            match (successor(old), view.rule(&old.name)?) {
+                (Some(rule), _) if rule.may_cover_more_than(old) => {
+                    effects.widened.insert(rule.name.clone());
+                }
+                (None, Some(row)) if !row.is_finished => effects.warnings.push(format!(
+                    "the unfinished rule {} was removed or replaced, so its progress and its {} are dropped",
+                    old.name,
+                    if is_shared { "queue" } else { "record of local deletions" }
+                )),
+                _ => {}
+            }
+        }
+        for transfer in old_owners.transfers(&owners) {
+            effects.widened.insert(transfer.to.name.clone());
+            effects.warnings.push(transfer.to_string());
+        }
+        let remotes: BTreeSet<&String> =
+            before.rules.iter().filter(|_| is_shared).map(|rule| &rule.remote).collect();
+        for remote in remotes {
+            let rules: Vec<&Rule> = policy.rules.iter().filter(|rule| rule.remote == *remote).collect();
+            let mut repos = view.recorded_repos(&view.record_of_remote(remote)?)?;
+            repos.retain(|repo| rules.iter().all(|rule| rule.source_name(repo).is_none()));
+            let Some(example) = repos.first() else { continue };
+            let others =
+                if repos.len() > 1 { format!(" and {} more", repos.len() - 1) } else { String::new() };
+            effects.warnings.push(format!(
+                "no rule of the remote {remote} covers {example}{others} any more, so that record of local deletions \
+                 is discarded: a later rule would copy the deleted images again"
+            ));
+            // The leader drops the whole record of a remote without rules.
+            if let Some(rule) = rules.first() {
+                effects.uncovered.extend(repos.into_iter().map(|repo| (rule.name.clone(), repo)));
+            }
+        }
+        Ok(effects)
+    }
+
+    /// Fails if the rule cannot run, and otherwise returns a warning if there is one.
+    fn check_rule(&self, view: &View, rule: &Rule) -> Result<Option<String>, RequestError> {
+        let name = &rule.name;
+        if view.rule(name)?.is_some_and(|row| row.is_finished && row.identity == rule.spec().identity) {
+            return Ok(Some(format!(
+                "the rule {name} is finished and copies nothing: remove it, or rename it to start over"
+            )));
+        }
+        let remote =
+            self.0.remote(rule).map_err(|why| RequestError::Conflict(format!("rule {name}: {why}")))?;
+        let access = self.0.access.get()?;
+        let is_public =
+            || rule.examples(&access.patterns_for_anyone()).iter().any(|repo| access.lets_anyone_pull(repo));
+        Ok((remote.settings.connection.auth_file.is_some() && is_public()).then(|| {
+            format!("the rule {name} pulls with credentials, but the access policy lets anyone pull some of its repositories")
+        }))
+    }
+
+    /// Makes rules that have gained repositories start a pass, and no longer count as caught up.
+    pub(crate) async fn widen(&self, actor: &str, rules: impl IntoIterator<Item = String>) {
+        for rule in rules {
+            let is_supported = self.0.metadata.check_level(SHARED_RECORD_LEVEL).is_ok();
+            self.try_step(actor, &rule, if is_supported { RuleStep::Widen } else { RuleStep::RequestPass })
+                .await;
+        }
+    }
+
+    /// Discards the rows of these repositories. After a failure the rest is kept, until the policy is set again.
+    async fn discard(self, actor: String, policy: u64, uncovered: Vec<(String, RepoName)>) {
+        for (rule, repo) in uncovered {
+            let has_rows = || {
+                let view = self.0.metadata.local();
+                view.rule(&rule)
+                    .ok()
+                    .flatten()
+                    .is_some_and(|row| view.is_recorded(&row.record(), &repo).unwrap_or(false))
+            };
+            while has_rows() {
+                if !self.try_step(&actor, &rule, RuleStep::Discard { repo: repo.clone(), policy }).await {
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Proposes a step that follows a change which has already succeeded. Returns whether it was applied.
+    async fn try_step(&self, actor: &str, rule: &str, step: RuleStep) -> bool {
+        let Ok(Some(id)) = self.0.metadata.local().rule(rule).map(|row| row.map(|row| row.id)) else {
+            return false;
+        };
+        let applied =
+            self.0.metadata.propose(actor, Command::Replicate { rule: rule.to_owned(), id, step }).await;
+        applied.is_ok_and(|applied| applied.outcome == Outcome::Done)
+    }
+}

@@ -1,0 +1,77 @@
+//! Changes to the record of a remote that do not come from copying: deletions, purges, sharing and discarding.
+
+use std::collections::BTreeSet;
+
+use trow_raft_types::command::SHARED_RECORD_LEVEL;
+use trow_raft_types::{Digest, Reference, RepoName};
+
+use super::remove_some;
+use crate::apply::Context;
+use crate::key::{self, Table};
+use crate::replication::{self, Record, RuleRow, Seen, repo_key, seen_key};
+use crate::rows::Rows as _;
+use crate::writer::Writer;
+use crate::{ChangeInfo, StateError};
+
+/// Gives the rules of each remote one record, which consists of their own. It has no effect on shared records.
+pub(in crate::apply) fn share(writer: &mut Writer<'_>) -> Result<(), StateError> {
+    let mut rules = replication::rules(writer)?;
+    // Those of unfinished rules are more recent, so they are read first.
+    rules.sort_by_key(|(_, rule)| rule.is_finished);
+    for (name, rule) in rules.iter().filter(|(_, rule)| rule.records.is_empty()) {
+        let siblings = rules.iter().filter(|(_, other)| other.remote() == rule.remote());
+        let records = siblings.map(|(_, other)| other.id).collect();
+        writer.put_row(Table::Rule, name.as_bytes(), &RuleRow { records, ..rule.clone() })?;
+    }
+    Ok(())
+}
+
+/// Records that a reference to `digest` was deleted here.
+pub(in crate::apply) fn deletion(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    repo: &RepoName,
+    reference: &Reference,
+    digest: Digest,
+) -> Result<(), StateError> {
+    if cx.level < SHARED_RECORD_LEVEL {
+        return Ok(());
+    }
+    for (_, rule) in replication::rules(writer)? {
+        let record = rule.record();
+        let (digest, is_local) = match record.get(writer, repo, reference)? {
+            Some(seen) if !seen.is_local => (seen.digest, false),
+            Some(_) => (digest, true),
+            // The source may have the same image, although no pass has found it yet.
+            None if !rule.is_finished && writer.has(Table::RuleRepo, &repo_key(rule.id, repo))? => {
+                (digest, true)
+            }
+            None => continue,
+        };
+        let deletion = ChangeInfo { index: cx.index, time: cx.time, at: cx.now, by: cx.actor.to_owned() };
+        let seen = Seen { digest, is_local, deletion: Some(deletion) };
+        writer.put_row(Table::Seen, &seen_key(record.0[0], repo, reference), &seen)?;
+    }
+    Ok(())
+}
+
+/// Records that manifests and blobs were purged. Like the purge, this applies to all repositories.
+pub(in crate::apply) fn purge<'d>(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    digests: impl Iterator<Item = &'d Digest>,
+) -> Result<(), StateError> {
+    let rules = replication::rules(writer)?;
+    let ids: BTreeSet<u64> = rules.iter().filter_map(|(_, rule)| rule.records.first().copied()).collect();
+    for digest in digests {
+        for id in &ids {
+            writer.set_number(Table::PurgeRecord, &key::numbered(*id, &key::digest(digest)), cx.index)?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes a batch of a repository's rows.
+pub(super) fn discard(writer: &mut Writer<'_>, record: &Record, repo: &RepoName) -> Result<(), StateError> {
+    record.0.iter().try_for_each(|id| remove_some(writer, Table::Seen, &repo_key(*id, repo)))
+}
