@@ -80,6 +80,17 @@ fn copied_to(repo: &Repo, blob: &Digest) -> Result<Option<RepoName>, CopyError> 
     Ok(None)
 }
 
+/// Completes a purge that these blobs' downloads have overtaken since the log index `began`. Blobs in use are kept.
+pub(crate) async fn purge_again(repo: &Repo, blobs: &[Digest], began: u64) -> Result<(), CopyError> {
+    for blob in blobs {
+        if repo.purged_at(blob)? > began && repo.view().blob(blob)?.is_some() {
+            let purge = Command::Purge { manifests: Vec::new(), blobs: vec![*blob] };
+            repo.rule.cx.metadata.propose(&repo.rule.actor(), purge).await?;
+        }
+    }
+    Ok(())
+}
+
 async fn upload(download: Download) -> Result<(), CopyError> {
     let (repo, digest) = (download.repo.clone(), download.digest);
     let (blobs, failure) = (&repo.rule.cx.blobs, Arc::new(OnceLock::new()));

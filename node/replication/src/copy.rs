@@ -32,7 +32,9 @@ const MANIFESTS_MAX: usize = 10_000;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Need {
     None,
-    /// An index that is being stored lists it.
+    /// The index that stands in for the referrers API lists it. That does not bring back a revoked attachment.
+    Attachment,
+    /// Another index that is being stored lists it.
     Child,
     /// It is the target of the reference that is being copied.
     Target,
@@ -48,6 +50,8 @@ struct Job<'a> {
     references: HashSet<Reference>,
     /// The manifests that are stored with all their parts.
     stored: HashSet<Digest>,
+    /// The indexes that stand in for the referrers API.
+    referrers_indexes: HashSet<Digest>,
     /// The bytes downloaded since the last commit.
     bytes: u64,
 }
@@ -57,7 +61,15 @@ pub(crate) async fn handle(repo: &Repo, reference: &Reference, queued: &QueueRow
     let references = HashSet::from([reference.clone()]);
     let approved_at = if queued.approved_at > 0 { queued.approved_at } else { queued.revision };
     let (approved_at, is_retry) = (queued.is_approved.then_some(approved_at), !queued.reason.is_empty());
-    let mut job = Job { repo, approved_at, is_retry, references, stored: HashSet::new(), bytes: 0 };
+    let mut job = Job {
+        repo,
+        approved_at,
+        is_retry,
+        references,
+        stored: HashSet::new(),
+        referrers_indexes: HashSet::new(),
+        bytes: 0,
+    };
     job.reference(reference.clone(), Some(queued.revision), 0).await
 }
 
@@ -79,6 +91,8 @@ impl Job<'_> {
                 return self.absent(reference, local, completes).await;
             };
             let (digest, source) = (found.digest, Some(found.digest));
+            self.referrers_indexes
+                .extend(attachments::is_referrers_tag(&reference, &digest).then_some(digest));
             let decision = match Decision::of(local, source) {
                 _ if self.is_purged(&digest)? => Decision::Keep,
                 Decision::Keep | Decision::Conflict if self.approved_at.is_some() => Decision::Copy,
@@ -186,11 +200,15 @@ impl Job<'_> {
                 None if need != Need::None || local.seen.is_none() => repo.source_manifest(&digest, known).await?,
                 here => here,
             };
-            let Some(mut parsed) = parsed else { return Ok(false) };
+            let Some(mut parsed) = parsed else {
+                // A child that is not seen is looked for in every pass.
+                if need == Need::Child {
+                    self.forget(reference).await?;
+                }
+                return Ok(false);
+            };
             let (was_deleted, is_purged) = (local.target.is_none() && local.seen.is_some(), self.is_purged(&digest)?);
-            // The index that stands in for the referrers API does not bring back a revoked attachment.
-            let is_listed_attachment = need != Need::Target && parsed.manifest.subject.is_some();
-            if is_listed_attachment && (is_purged || (was_deleted && self.approved_at.is_none())) {
+            if need == Need::Attachment && (is_purged || (was_deleted && self.approved_at.is_none())) {
                 return Ok(false);
             }
             if is_purged {
@@ -199,9 +217,18 @@ impl Job<'_> {
                     repo.rule.rule.name
                 )));
             }
+            let began = repo.view().applied()?;
             self.bytes += copy_blobs(repo, &parsed).await?;
+            if repo.is_purged(&digest, began)? {
+                blob::purge_again(repo, &parsed.manifest.blobs, began).await?;
+                return Err(CopyError::Stale);
+            }
             let needs_children = local.target.is_none() || self.approved_at.is_some();
-            let need = if needs_children { Need::Child } else { Need::None };
+            let need = match needs_children {
+                true if self.referrers_indexes.contains(&digest) => Need::Attachment,
+                true => Need::Child,
+                false => Need::None,
+            };
             for child in parsed.manifest.children.clone() {
                 parsed.manifest.marks.is_sparse |=
                     !self.manifest(child, None, need, subjects, depth + 1).await?;
@@ -232,6 +259,16 @@ impl Job<'_> {
         .boxed()
     }
 
+    /// Forgets that a reference was deleted here, if it still is.
+    async fn forget(&mut self, reference: Reference) -> Result<(), CopyError> {
+        match self.repo.state(&reference)? {
+            local @ LocalState { target: None, seen: Some(_) } => {
+                self.settle(reference, local, None, CopyAction::Keep, None).await
+            }
+            _ => Ok(()),
+        }
+    }
+
     async fn settle(
         &mut self,
         reference: Reference,
@@ -244,8 +281,20 @@ impl Job<'_> {
         let tagged = source.filter(|_| action == CopyAction::Tag);
         let order = tagged.map(|digest| order::of_tag(self.repo, &digest)).transpose()?;
         let (policy, bytes) = (rule.revision, std::mem::take(&mut self.bytes));
-        let settlement =
-            Settlement { repo, reference, policy, expected, source, action, order, completes, bytes };
+        let purged_at = source.map(|digest| self.repo.purged_at(&digest)).transpose()?.unwrap_or(0);
+        let purged_at = purged_at.min(self.approved_at.unwrap_or(0));
+        let settlement = Settlement {
+            repo,
+            reference,
+            policy,
+            expected,
+            source,
+            action,
+            order,
+            completes,
+            bytes,
+            purged_at,
+        };
         rule.commit(RuleStep::Settle(Box::new(settlement))).await
     }
 }

@@ -4,7 +4,7 @@
 //! references that differ, and `copy` handles each of those. The queue is in the metadata store, so the next leader
 //! continues it. During a migration, every node serves what is not copied yet from the source (`relay`).
 //!
-//! - **Invariant:** nothing here deletes content, and content is stored only if its digest matches.
+//! - **Invariant:** nothing here deletes content that was not purged, and content is stored only if its digest matches.
 //! - **Invariant:** a tag is set only after its image and its attachments are stored.
 //! - **Invariant:** a 404 of the source is no proof. It neither drops a queued item nor forgets a local deletion.
 

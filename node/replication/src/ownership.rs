@@ -86,8 +86,8 @@ impl std::fmt::Display for Transfer<'_> {
             "repositories such as {example} change their owner from the rule {} to {}",
             from.name, to.name
         )?;
-        if from.remote != to.remote {
-            write!(f, ", which has another remote and may copy images that were deleted here")?;
+        if !from.has_same_source(to, example) {
+            write!(f, ", which has another source and may replace copied tags or bring back deleted ones")?;
         }
         Ok(())
     }

@@ -107,13 +107,12 @@ fn plan(
 ) -> Result<(BTreeSet<Reference>, Vec<Check>), StateError> {
     let (view, mut checks, mut subjects) = (repo.view(), Vec::new(), BTreeSet::new());
     let seen = repo.seen()?;
-    for reference in seen.keys() {
+    for reference in &seen {
         let Reference::Digest(digest) = *reference else { continue };
         let Some(row) = view.manifest(&repo.local, &digest)? else { continue };
         subjects.insert(Subject::of(&digest));
         checks.push(Check::Referrers(digest));
-        let absent =
-            row.children.into_iter().map(Reference::Digest).filter(|child| !seen.contains_key(child));
+        let absent = row.children.into_iter().map(Reference::Digest).filter(|child| !seen.contains(child));
         checks.extend(absent.map(Check::Reference));
     }
     let (selected, mut attachments) = repo.rule.rule.select_tags(list.tags);
@@ -122,7 +121,7 @@ fn plan(
     let listed: BTreeSet<Reference> = tags.chain(list.digests.into_iter().map(Reference::Digest)).collect();
     let mut unseen = BTreeSet::new();
     for reference in listed {
-        match seen.contains_key(&reference) {
+        match seen.contains(&reference) {
             true => checks.push(Check::Reference(reference)),
             false => drop(unseen.insert(reference)),
         }

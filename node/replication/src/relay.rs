@@ -23,7 +23,7 @@ use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 use crate::context::Context;
 use crate::error::CopyError;
-use crate::repository::{Repo, TagList};
+use crate::repository::{Repo, TagList, not_served};
 use crate::rule::RuleHandle;
 
 /// How far the recorded time of the last relayed pull may fall behind, in milliseconds.
@@ -67,6 +67,15 @@ impl Relay {
         SourceError { is_tolerable: error.is_tolerable && matches!(queued, Ok(None)), ..error }
     }
 
+    /// Rejects a 404 for a reference that is queued, which shows that the source has it.
+    fn unless_awaited<T>(&self, reference: &Reference, found: Option<T>) -> Result<Option<T>, CopyError> {
+        let is_queued = || self.repo.view().queued(self.repo.rule.id, &self.repo.item(reference.clone()));
+        match found {
+            None if is_queued()?.is_some() && !self.repo.is_settled(reference)? => Err(not_served()),
+            found => Ok(found),
+        }
+    }
+
     /// Counts the result of a pull.
     fn counted<T>(&self, result: Result<Option<T>, CopyError>) -> SourceResult<Option<T>> {
         self.repo.rule.cx.relayed.count(&result);
@@ -92,7 +101,7 @@ impl Relay {
         }
         let found =
             self.repo.absent_if_unknown(self.remote()?.resolve(&self.repo.source, reference).await).await?;
-        self.unless_purged(found)
+        self.unless_purged(self.unless_awaited(reference, found)?)
     }
 
     async fn fetch(&self, reference: &Reference) -> Result<Option<ManifestInfo>, CopyError> {
@@ -100,7 +109,8 @@ impl Relay {
             return Ok(None);
         }
         let manifest = self.remote()?.manifest(&self.repo.source, reference).await;
-        self.unless_purged(self.repo.absent_if_unknown(manifest).await?.map(ManifestInfo::from))
+        let found = self.repo.absent_if_unknown(manifest).await?.map(ManifestInfo::from);
+        self.unless_purged(self.unless_awaited(reference, found)?)
     }
 
     fn unless_purged(&self, found: Option<ManifestInfo>) -> Result<Option<ManifestInfo>, CopyError> {

@@ -1,6 +1,6 @@
 //! One repository under a rule, on both sides.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use trow_api_oci::registry::blob::visible_size;
@@ -76,9 +76,15 @@ impl Repo {
         self.view().local_state(&self.rule.record()?, &self.local, reference)
     }
 
-    /// Returns the references that rules have handled, with the source's digests at the time.
-    pub(crate) fn seen(&self) -> Result<BTreeMap<Reference, Digest>, StateError> {
-        self.view().seen_in(&self.rule.record()?, &self.local)
+    /// Returns the references that rules have handled.
+    pub(crate) fn seen(&self) -> Result<BTreeSet<Reference>, StateError> {
+        let all = self.view().seen_in(&self.rule.record()?, &self.local)?;
+        Ok(all.into_iter().filter(|(_, seen)| !seen.is_local).map(|(reference, _)| reference).collect())
+    }
+
+    /// Returns the log index at which a manifest or blob was last purged, or 0.
+    pub(crate) fn purged_at(&self, digest: &Digest) -> Result<u64, StateError> {
+        self.view().purged_at(&self.rule.record()?, digest)
     }
 
     /// Returns the last deletion of a reference here, if it is recorded.
@@ -88,9 +94,7 @@ impl Repo {
 
     /// Returns whether a manifest or blob was purged after the log index `after`, and is not here as a manifest again.
     pub(crate) fn is_purged(&self, digest: &Digest, after: u64) -> Result<bool, StateError> {
-        let view = self.view();
-        Ok(view.purged_at(&self.rule.record()?, digest)? > after
-            && view.manifest(&self.local, digest)?.is_none())
+        Ok(self.purged_at(digest)? > after && self.view().manifest(&self.local, digest)?.is_none())
     }
 
     /// Returns whether a queued reference needs nothing from the source: it has arrived, or was changed or deleted

@@ -78,6 +78,8 @@ pub struct Settlement {
     pub policy: u64,
     /// The state that the worker read. The step is rejected if it has changed.
     pub expected: LocalState,
+    /// The log index of the last purge of `source` that the worker knew of, or 0. A later one prevents storing it.
+    pub purged_at: u64,
     /// The digest at the source. Without it and `completes`, a deleted reference is forgotten, and can be copied again.
     pub source: Option<Digest>,
     /// The change to make.

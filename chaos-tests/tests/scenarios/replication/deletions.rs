@@ -26,6 +26,7 @@ async fn a_404_neither_drops_a_queued_image_nor_undoes_a_deletion() {
         ensure!(site.until_idle().await?["failed"] == 3);
         let queued = format!("app@{} broken_at_source", untagged.digest);
         ensure!(site.findings(1).await? == ["app failed", &queued, "hidden failed"]);
+        ensure!(site.nodes[0].manifest("app", &untagged.digest.to_string()).await?.status == 503);
 
         old.behave();
         site.says(0, "replication finish move", "trow export").await?;
@@ -57,8 +58,12 @@ async fn an_image_returns_with_its_attachments_except_the_revoked_ones() {
         site.lacks("app", &revoked.digest.to_string()).await?;
 
         site.ends(0, "delete app").await?;
-        old.add("app", "release", &image);
+        // An attestation can also be a child of the image's index.
+        old.add_manifest("app", Some("release"), index(&[&image, &added]));
+        old.rule(Rule::new(Twist::Answer(404)).path(format!("manifests/{}", image.digest)).times(1));
         site.pass().await?;
+        site.pass().await?;
+        site.pulls("app", &image.digest.to_string(), &image).await?;
         site.pulls("app", &tag, &signature).await?;
         site.pulls("app", &added.digest.to_string(), &added).await?;
         site.lacks("app", &revoked.digest.to_string()).await?;

@@ -72,3 +72,17 @@ async fn a_revoked_attachment_is_restored_only_if_it_is_named() {
         assert!(has(revoked), "{undo}");
     }
 }
+
+#[tokio::test]
+async fn a_repository_of_signatures_is_restored_without_a_single_one_that_was_deleted() {
+    let node = Node::start().await;
+    let image = push(&node, "app", "image", None, &["v1"]).await;
+    let revoked = push(&node, "signatures", "revoked", Some(image), &[]).await;
+    push(&node, "signatures", "kept", Some(image), &[]).await;
+    node.done(Command::DeleteManifest { repo: "signatures".parse().unwrap(), digest: revoked }).await;
+    assert_eq!(node.ask("POST", "images/undelete?image=signatures").await.status, 404);
+    node.ask("DELETE", "images?image=signatures").await;
+    let restored = node.ask("POST", "images/undelete?image=signatures").await.body;
+    assert_eq!(restored["manifests"].as_array().map(Vec::len), Some(1));
+    assert_eq!(restored["revoked"], serde_json::json!([format!("signatures@{revoked}")]));
+}

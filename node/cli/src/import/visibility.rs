@@ -81,6 +81,9 @@ impl Flags {
                 ));
             }
             inherit(contents, &probes);
+            if self.public {
+                close_parents(contents, &probes);
+            }
         }
         Ok(())
     }
@@ -161,6 +164,17 @@ fn inherit(contents: &mut Contents, probes: &[(Digest, Probe)]) {
     }
 }
 
+/// Makes an index private if it would otherwise open one of these private manifests by listing it.
+fn close_parents(contents: &mut Contents, private: &[(Digest, Probe)]) {
+    let private: BTreeSet<Digest> = private.iter().filter_map(|(_, probe)| probe.digest).collect();
+    for (root, visibility) in contents.visibility.clone() {
+        let parts = contents.parts(root);
+        if visibility == Visibility::Public && !parts.is_disjoint(&private) {
+            parts.difference(&private).for_each(|part| contents.restrict(*part, Visibility::Private));
+        }
+    }
+}
+
 /// Returns the tags of the images, and the digests of the untagged images.
 fn image_references(contents: &Contents) -> Vec<(Reference, Digest)> {
     let tagged: BTreeSet<_> = contents.tags.values().collect();
@@ -211,10 +225,8 @@ mod tests {
     use crate::client::registry::WriteAccess;
     use crate::image_layout::{Blob, Manifest};
 
-    #[test]
-    fn a_new_platform_or_a_new_image_under_a_private_tag_is_private_too() {
-        let [index, platform, old] = [b"i", b"p", b"o"].map(|name| Digest::sha256(name));
-        let manifest = |digest, children: &[Digest]| Manifest {
+    fn manifest(digest: Digest, children: &[Digest]) -> Manifest {
+        Manifest {
             file: Blob { digest, size: 1 },
             media_type: String::new(),
             blobs: Vec::new(),
@@ -222,7 +234,27 @@ mod tests {
             children: children.iter().map(|digest| Blob { digest: *digest, size: 1 }).collect(),
             subject: None,
             is_sparse: false,
-        };
+        }
+    }
+
+    #[test]
+    fn an_index_that_lists_a_private_image_is_not_made_public() {
+        let ([index, image], mut contents) =
+            ([b"i", b"p"].map(|name| Digest::sha256(name)), Contents::default());
+        contents.add(manifest(index, &[image]));
+        contents.add(manifest(image, &[]));
+        contents.restrict(index, Visibility::Public);
+        let visibility = Some(Visibility::Private);
+        close_parents(
+            &mut contents,
+            &[(image, Probe { digest: Some(image), access: WriteAccess::Allowed, visibility, level: 0 })],
+        );
+        assert_eq!(contents.visibility, [(index, Visibility::Private)].into());
+    }
+
+    #[test]
+    fn a_new_platform_or_a_new_image_under_a_private_tag_is_private_too() {
+        let [index, platform, old] = [b"i", b"p", b"o"].map(|name| Digest::sha256(name));
         let (public, private) = (Some(Visibility::Public), Some(Visibility::Private));
         for (recorded, existing, current, expected) in [
             (None, index, private, [None, private]),

@@ -2,20 +2,22 @@
 
 use futures::future::{try_join, try_join_all};
 use trow_api_spec::image::attachment::{Subject, cosign_tags};
-use trow_raft_types::replication::{CopyAction, QueueCause};
+use trow_blobs::store::blocking;
+use trow_raft_types::replication::QueueCause;
 use trow_raft_types::{Digest, Reference};
 
 use super::Job;
 use crate::error::CopyError;
 
-/// Returns the tag of the index that stands in for the referrers API.
-fn referrers_tag(subject: &Digest) -> Option<Reference> {
-    Subject::of(subject).to_string().parse().ok().map(Reference::Tag)
+/// Returns whether a reference is the tag of the index that stands in for the referrers API.
+pub(super) fn is_referrers_tag(reference: &Reference, target: &Digest) -> bool {
+    let Reference::Tag(tag) = reference else { return false };
+    Subject::of_tag(tag, target).is_some_and(|subject| subject.to_string() == tag.as_str())
 }
 
 /// Returns the tags under which clients keep the attachments of a manifest.
 fn tags(subject: &Digest) -> impl Iterator<Item = Reference> + use<> {
-    cosign_tags(subject).map(Reference::Tag).chain(referrers_tag(subject))
+    cosign_tags(subject).chain(Subject::of(subject).to_string().parse()).map(Reference::Tag)
 }
 
 impl Job<'_> {
@@ -52,19 +54,17 @@ impl Job<'_> {
     /// were deleted earlier, stay deleted. This must precede the manifest, because a retry would find that stored.
     pub(super) async fn forget_attachments(&mut self, subject: Digest) -> Result<(), CopyError> {
         let repo = self.repo;
-        let mut referrers = repo.referrers(&subject).await?;
-        if let (None, Some(tag)) = (&referrers, referrers_tag(&subject))
-            && let Some(index) = repo.resolve(&tag).await?.filter(|index| *index != subject)
-        {
-            referrers = repo.source_manifest(&index, None).await?.map(|parsed| parsed.manifest.children);
-        }
-        let with_subject = repo.deletion(&Reference::Digest(subject))?;
-        for reference in referrers.into_iter().flatten().map(Reference::Digest).chain(tags(&subject)) {
-            let (local, own) = (repo.state(&reference)?, repo.deletion(&reference)?);
-            let is_revoked =
-                with_subject.as_ref().is_some_and(|later| own.is_none_or(|own| own.precedes(later)));
-            if local.target.is_none() && local.seen.is_some() && !is_revoked {
-                self.settle(reference, local, None, CopyAction::Keep, None).await?;
+        let Some(with_subject) = repo.deletion(&Reference::Digest(subject))? else { return Ok(()) };
+        let (view, record, name) = (repo.view(), repo.rule.record()?, repo.local.clone());
+        for (reference, seen) in blocking(move || view.seen_in(&record, &name)).await? {
+            let is_attached = match &reference {
+                Reference::Tag(tag) => {
+                    Subject::of_tag(tag, &seen.digest).is_some_and(|of| of.matches(&subject))
+                }
+                Reference::Digest(_) => seen.subject == Some(subject),
+            };
+            if is_attached && seen.deletion.is_some_and(|own| !own.precedes(&with_subject)) {
+                self.forget(reference).await?;
             }
         }
         Ok(())

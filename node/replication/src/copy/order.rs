@@ -20,6 +20,13 @@ const CONFIG_MAX: u64 = 1 << 20;
 #[derive(Deserialize)]
 struct Image {
     config: Descriptor,
+    annotations: Option<Annotations>,
+}
+
+#[derive(Deserialize)]
+struct Annotations {
+    #[serde(rename = "org.opencontainers.image.created")]
+    created: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -56,15 +63,23 @@ fn batch(repo: &Repo) -> SourceOrder {
     SourceOrder { id: ClusterId(id), position: 0 }
 }
 
-/// Returns an image's build time in Unix milliseconds, if its config has a plausible one.
+/// Returns an image's build time in Unix milliseconds, if it has a plausible one. Helm charts and other artifacts have
+/// it only in an annotation.
 async fn created(repo: &Repo, manifest: &[u8]) -> Option<u64> {
-    let Descriptor { digest, size } = serde_json::from_slice::<Image>(manifest).ok()?.config;
+    let Image { config, annotations } = serde_json::from_slice(manifest).ok()?;
+    let from_config = read_config(repo, config).await.and_then(|config| plausible(&config.created));
+    from_config.or_else(|| plausible(&annotations?.created?))
+}
+
+async fn read_config(repo: &Repo, Descriptor { digest, size }: Descriptor) -> Option<Config> {
     repo.local_blob(&digest).ok()?.filter(|_| size <= CONFIG_MAX)?;
     let chunks: Vec<_> =
         repo.rule.cx.blobs.open(&digest, size, 0..size).await.ok()?.try_collect().await.ok()?;
-    let time =
-        OffsetDateTime::parse(&serde_json::from_slice::<Config>(&chunks.concat()).ok()?.created, &Rfc3339)
-            .ok()?;
+    serde_json::from_slice(&chunks.concat()).ok()
+}
+
+fn plausible(time: &str) -> Option<u64> {
+    let time = OffsetDateTime::parse(time, &Rfc3339).ok()?;
     let is_plausible = time.unix_timestamp() >= EARLIEST && time <= OffsetDateTime::now_utc();
     is_plausible.then(|| (time.unix_timestamp_nanos() / 1_000_000) as u64)
 }

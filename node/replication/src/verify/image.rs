@@ -68,7 +68,7 @@ impl<'a> Checker<'a> {
     /// Returns the references to check even if the source does not list them: the queued ones, and the copies.
     pub(super) fn known(&self) -> Result<BTreeSet<Reference>, CopyError> {
         let mut all = self.queued.clone();
-        for reference in self.repo.seen()?.into_keys() {
+        for reference in self.repo.seen()? {
             let is_followed =
                 matches!(reference, Reference::Digest(_)) || self.repo.rule.rule.selects_all_tags();
             if is_followed && self.repo.state(&reference)?.target.is_some() {

@@ -231,7 +231,7 @@ pub(super) fn remove(
     writer.entry_changes.image(repo, None, digest);
     writer.entry_changes.describe(repo, digest, &row);
     undo::keep_manifest(writer, cx, repo, digest, &row)?;
-    replication::record::deletion(writer, cx, repo, &Reference::Digest(*digest), *digest)?;
+    replication::record::deletion(writer, cx, repo, &Reference::Digest(*digest), *digest, row.subject)?;
     writer.remove(Table::Due, &key::pin(repo, &Reference::Digest(*digest)))?;
     remove_edges(writer, cx, repo, digest, &row)?;
     writer.remove(Table::Manifest, &prefix)?;

@@ -208,7 +208,7 @@ fn settle(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
     rule: &mut RuleRow,
-    Settlement { repo, reference, policy, expected, source, action, order, completes, bytes }: &Settlement,
+    Settlement { repo, reference, policy, expected, source, action, order, completes, bytes, purged_at }: &Settlement,
 ) -> Result<Result<(), Rejection>, StateError> {
     let record = rule.record();
     let current = record.local_state(writer, repo, reference)?;
@@ -223,12 +223,14 @@ fn settle(
         (CopyAction::Keep, ..) => {}
         (CopyAction::Conflict, ..) => rule.conflicts += 1,
         (CopyAction::Store(manifest), Reference::Digest(digest), _) if manifest.digest == *digest => {
+            if record.purged_at(writer, digest)? > *purged_at {
+                return Ok(Err(Rejection::StaleBase));
+            }
             let put = manifests::Put { repo, manifest, tags: &[], condition: None, sparse: false };
             if let Err(rejection) = manifests::put(writer, cx, &put)? {
                 return Ok(Err(rejection));
             }
             rule.copied_manifests += 1;
-            writer.remove(Table::PurgeRecord, &key::numbered(record.0[0], &key::digest(digest)))?;
         }
         (CopyAction::Tag, Reference::Tag(tag), Some(digest)) => {
             if !writer.has(Table::Manifest, &key::repo_digest(repo, digest))? {
@@ -242,9 +244,9 @@ fn settle(
     match *source {
         Some(digest) => {
             let is_still_deleted = |old: &Seen| old.digest == digest && *action == CopyAction::Keep;
-            let deletion =
-                record.get(writer, repo, reference)?.filter(is_still_deleted).and_then(|old| old.deletion);
-            let seen = Seen { digest, is_local: false, deletion };
+            let old = record.get(writer, repo, reference)?.filter(is_still_deleted);
+            let (deletion, subject) = old.map(|old| (old.deletion, old.subject)).unwrap_or_default();
+            let seen = Seen { digest, is_local: false, deletion, subject };
             writer.put_row(Table::Seen, &seen_key(record.0[0], repo, reference), &seen)?;
         }
         None if current.target.is_none() && (completes.is_none() || cx.level < SHARED_RECORD_LEVEL) => {

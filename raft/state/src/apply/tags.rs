@@ -98,7 +98,7 @@ pub(super) fn remove(
     writer.remove(Table::TagOf, &key::tag_of(repo, &digest, tag))?;
     writer.remove(Table::Due, &key::pin(repo, &Reference::Tag(tag.clone())))?;
     undo::keep_tag(writer, cx, repo, tag, row, true)?;
-    replication::record::deletion(writer, cx, repo, &Reference::Tag(tag.clone()), digest)?;
+    replication::record::deletion(writer, cx, repo, &Reference::Tag(tag.clone()), digest, None)?;
     writer.entry_changes.image(repo, Some(tag), &digest);
     Ok(Some(digest))
 }

@@ -29,6 +29,8 @@ pub struct Seen {
     pub is_local: bool,
     /// The last deletion here since then.
     pub deletion: Option<ChangeInfo>,
+    /// The subject of the deleted manifest, if it was a referrer.
+    pub subject: Option<Digest>,
 }
 
 impl Row for Seen {
@@ -37,15 +39,22 @@ impl Row for Seen {
     /// Encodes the digest, followed by the deletion if there is one.
     fn encode(&self) -> Vec<u8> {
         let deletion = self.deletion.clone().map(|ChangeInfo { index, time, at, by }| {
-            proto::SeenDeletion { index, time, at, by, is_local: self.is_local }.encode_to_vec()
+            let subject = self.subject.as_ref().map(key::digest).unwrap_or_default().into();
+            proto::SeenDeletion { index, time, at, by, is_local: self.is_local, subject }.encode_to_vec()
         });
         [key::digest(&self.digest), deletion.unwrap_or_default()].concat()
     }
 
     fn decode(bytes: &[u8]) -> Option<Seen> {
         let (digest, rest) = key::split_digest(bytes)?;
-        let proto::SeenDeletion { index, time, at, by, is_local } = prost::Message::decode(rest).ok()?;
-        Some(Seen { digest, is_local, deletion: (index > 0).then_some(ChangeInfo { index, time, at, by }) })
+        let proto::SeenDeletion { index, time, at, by, is_local, subject } =
+            prost::Message::decode(rest).ok()?;
+        Some(Seen {
+            digest,
+            is_local,
+            subject: key::only_digest(&subject),
+            deletion: (index > 0).then_some(ChangeInfo { index, time, at, by }),
+        })
     }
 }
 

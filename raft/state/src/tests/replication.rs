@@ -59,6 +59,7 @@ fn copy(bench: &Bench, name: &str, source: Digest, completes: Option<u64>) -> Co
         order: None,
         completes,
         bytes: 0,
+        purged_at: 0,
     };
     step(bench, RuleStep::Settle(Box::new(settlement)))
 }
@@ -218,17 +219,49 @@ fn separate_records_are_written_as_before_and_merge_when_the_level_rises() {
     let mut bench = Bench::born(Planted::NONE, 1, 1).raised_to(REPLICATION_LEVEL);
     let image = manifest("a", &[], &[]);
     bench.done(put("app", &image, &[]));
-    bench.done(set_all("1", &[("another", "copy old"), ("move", "copy old")]));
+    let outdated = manifest("b", &[], &[]);
+    bench.done(put("app", &outdated, &[]));
+    bench.done(set_all("0", &[("another", "copy old")]));
+    let id = bench.view().rule("another").unwrap().unwrap().id;
+    bench.done(set_all("1", &[("move", "copy old"), ("another", "copy old")]));
+    let Command::Replicate { step: earlier, .. } = copy(&bench, "1", outdated.digest, None) else { panic!() };
+    bench.done(Command::Replicate { rule: "another".into(), id, step: earlier });
     bench.done(copy(&bench, "1", image.digest, None));
     bench.done(delete("1"));
     let seen = |bench: &Bench| {
         let record = bench.view().rule("another").unwrap().unwrap().record();
         bench.view().seen(&record, &repo("app"), &Reference::Tag(tag("1"))).unwrap()
     };
-    assert!(seen(&bench).is_none() && rule(&bench).records.is_empty());
+    assert!(seen(&bench).unwrap().digest == outdated.digest && rule(&bench).records.is_empty());
     assert_eq!(bench.run(step(&bench, RuleStep::Widen)), Outcome::Rejected(Rejection::LevelUnsupported));
     let mut bench = bench.raised();
     bench.done(set_all("2", &[("another", "copy old")]));
     drop_orphans(&mut bench);
-    assert_eq!(seen(&bench), Some(Seen { digest: image.digest, is_local: false, deletion: None }));
+    assert_eq!(
+        seen(&bench),
+        Some(Seen { digest: image.digest, is_local: false, deletion: None, subject: None })
+    );
+}
+
+#[test]
+fn a_manifest_is_not_stored_after_a_purge_that_its_copy_did_not_know_of() {
+    let (mut bench, [a, _]) = cluster();
+    let purged_at = bench.done(Command::Purge { manifests: vec![(repo("app"), a)], blobs: Vec::new() });
+    let store = |bench: &Bench, purged_at| {
+        let settlement = Settlement {
+            repo: repo("other"),
+            reference: Reference::Digest(a),
+            policy: bench.view().replication_revision().unwrap(),
+            expected: LocalState::default(),
+            source: Some(a),
+            action: CopyAction::Store(Box::new(manifest("a", &[], &[]))),
+            order: None,
+            completes: None,
+            bytes: 0,
+            purged_at,
+        };
+        step(bench, RuleStep::Settle(Box::new(settlement)))
+    };
+    assert_eq!(bench.run(store(&bench, 0)), STALE);
+    bench.done(store(&bench, purged_at));
 }

@@ -73,23 +73,13 @@ impl View {
         record.get(&self.rows, repo, reference)
     }
 
-    /// Returns the references of a repository that rules have handled, with the source's digests at the time.
-    pub fn seen_in(
-        &self,
-        record: &Record,
-        repo: &RepoName,
-    ) -> Result<BTreeMap<Reference, Digest>, StateError> {
+    /// Returns all rows of a repository in a record.
+    pub fn seen_in(&self, record: &Record, repo: &RepoName) -> Result<BTreeMap<Reference, Seen>, StateError> {
         let mut all = BTreeMap::new();
         for id in record.0.iter().rev() {
-            let read = |reference: &[u8], row: &[u8]| {
-                Some((std::str::from_utf8(reference).ok()?.parse().ok()?, Seen::decode(row)?))
-            };
-            let rows: Vec<(Reference, Seen)> = self.rows.collect(Table::Seen, &repo_key(*id, repo), read)?;
-            all.extend(
-                rows.into_iter()
-                    .filter(|(_, seen)| !seen.is_local)
-                    .map(|(reference, seen)| (reference, seen.digest)),
-            );
+            all.extend(self.rows.collect(Table::Seen, &repo_key(*id, repo), |reference, row| {
+                Some((std::str::from_utf8(reference).ok()?.parse::<Reference>().ok()?, Seen::decode(row)?))
+            })?);
         }
         Ok(all)
     }

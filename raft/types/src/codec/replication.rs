@@ -91,6 +91,7 @@ fn encode_settlement(it: &Settlement) -> proto::Settlement {
         order: it.order.map(|order| proto::SourceOrder { id: order.id.0, position: order.position }),
         completes: it.completes,
         bytes: it.bytes,
+        purged_at: it.purged_at,
         action: Some(match &it.action {
             CopyAction::Keep => Action::Keep(Nothing {}),
             CopyAction::Store(manifest) => {
@@ -114,6 +115,7 @@ fn decode_settlement(it: proto::Settlement) -> Result<Settlement, CodecError> {
         order: it.order.map(|order| SourceOrder { id: ClusterId(order.id), position: order.position }),
         completes: it.completes,
         bytes: it.bytes,
+        purged_at: it.purged_at,
         action: match it.action.ok_or(CodecError::Unknown { what: "a replication action" })? {
             Action::Keep(_) => CopyAction::Keep,
             Action::Store(manifest) => CopyAction::Store(Box::new(decode::manifest(*manifest)?)),
@@ -143,6 +145,7 @@ mod tests {
                 order: Some(SourceOrder::unknown(4)),
                 completes: Some(0),
                 bytes: 5,
+                purged_at: 9,
             }))
         };
         let items = vec![item.clone(), WorkItem::listing(&repo)];

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use trow_raft_state::{ChangeInfo, StateError, View};
+use trow_raft_state::{ChangeInfo, Page, StateError, View};
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 use super::Deleted;
@@ -31,21 +31,27 @@ pub(super) fn in_repository(
     deleted: &Deleted,
 ) -> Result<BTreeSet<Reference>, StateError> {
     let (mut revoked, mut latest) = (BTreeSet::new(), None);
+    let mut oldest_remaining = u64::MAX;
+    for row in Page::all(|from| view.manifests_of(repo, from)) {
+        oldest_remaining = oldest_remaining.min(row?.1.index);
+    }
     for (subject, attachments) in &deleted.attachments {
-        let later = match subject.digest().map(|digest| view.deleted(repo, &digest)).transpose()?.flatten() {
-            Some(subject) => Some(subject.change),
-            None if subject.is_in(view, repo)? => None,
-            // The subject is elsewhere, so the repository's last deletion is the one to undo.
-            None if latest.is_some() => latest.clone(),
-            None => {
-                latest = latest_deletion(view, repo, deleted)?;
-                latest.clone()
-            }
-        };
+        let with_subject = subject.digest().map(|digest| view.deleted(repo, &digest)).transpose()?.flatten();
         for attachment in attachments {
-            if later.as_ref().map_or(Ok(true), |later| was_deleted_before(view, repo, attachment, later))? {
-                revoked.insert(reference(attachment));
-            }
+            let Some(own) = deletion(view, repo, attachment)? else { continue };
+            let is_revoked = match &with_subject {
+                Some(subject) => own.precedes(&subject.change),
+                None if subject.is_in(view, repo)? => true,
+                // The subject is elsewhere, and this repository was not deleted as a whole.
+                None if oldest_remaining < own.index && subject.exists(view)? => true,
+                None => {
+                    if latest.is_none() {
+                        latest = latest_deletion(view, repo, deleted)?;
+                    }
+                    latest.as_ref().is_some_and(|latest| own.precedes(latest))
+                }
+            };
+            revoked.extend(is_revoked.then(|| reference(attachment)));
         }
     }
     Ok(revoked)

@@ -1,8 +1,10 @@
 //! Changes to the record of a remote that do not come from copying: deletions, purges, sharing and discarding.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use trow_raft_types::command::SHARED_RECORD_LEVEL;
+use trow_raft_types::replication::RULES_MAX;
 use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::remove_some;
@@ -16,8 +18,8 @@ use crate::{ChangeInfo, StateError};
 /// Gives the rules of each remote one record, which consists of their own. It has no effect on shared records.
 pub(in crate::apply) fn share(writer: &mut Writer<'_>) -> Result<(), StateError> {
     let mut rules = replication::rules(writer)?;
-    // Those of unfinished rules are more recent, so they are read first.
-    rules.sort_by_key(|(_, rule)| rule.is_finished);
+    // A rule that was finished, or shadowed by one that was added later, has outdated rows. Those are read last.
+    rules.sort_by_key(|(_, rule)| (rule.is_finished, Reverse(rule.id / RULES_MAX as u64), rule.id));
     for (name, rule) in rules.iter().filter(|(_, rule)| rule.records.is_empty()) {
         let siblings = rules.iter().filter(|(_, other)| other.remote() == rule.remote());
         let records = siblings.map(|(_, other)| other.id).collect();
@@ -33,6 +35,7 @@ pub(in crate::apply) fn deletion(
     repo: &RepoName,
     reference: &Reference,
     digest: Digest,
+    subject: Option<Digest>,
 ) -> Result<(), StateError> {
     if cx.level < SHARED_RECORD_LEVEL {
         return Ok(());
@@ -49,7 +52,7 @@ pub(in crate::apply) fn deletion(
             None => continue,
         };
         let deletion = ChangeInfo { index: cx.index, time: cx.time, at: cx.now, by: cx.actor.to_owned() };
-        let seen = Seen { digest, is_local, deletion: Some(deletion) };
+        let seen = Seen { digest, is_local, deletion: Some(deletion), subject };
         writer.put_row(Table::Seen, &seen_key(record.0[0], repo, reference), &seen)?;
     }
     Ok(())
