@@ -87,7 +87,7 @@ impl std::fmt::Display for Transfer<'_> {
             from.name, to.name
         )?;
         if !from.has_same_source(to, example) {
-            write!(f, ", which has another source and may replace copied tags or bring back deleted ones")?;
+            write!(f, ", which has another source and may bring back deleted tags")?;
         }
         Ok(())
     }

@@ -97,7 +97,7 @@ pub(crate) fn rules(rows: &impl Rows) -> Result<Vec<(String, RuleRow)>, StateErr
 /// Returns the lowest ID that has rows in `table` although no rule uses it.
 pub(crate) fn first_orphan(rows: &impl Rows, table: Table) -> Result<Option<u64>, StateError> {
     let ids = |(_, rule): (_, RuleRow)| match table {
-        Table::Seen | Table::PurgeRecord => rule.record().0,
+        Table::Seen | Table::PurgeRecord => rule.record().ids,
         _ => vec![rule.id],
     };
     let live: Vec<u64> = rules(rows)?.into_iter().flat_map(ids).collect();

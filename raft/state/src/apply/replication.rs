@@ -246,11 +246,13 @@ fn settle(
             let is_still_deleted = |old: &Seen| old.digest == digest && *action == CopyAction::Keep;
             let old = record.get(writer, repo, reference)?.filter(is_still_deleted);
             let (deletion, subject) = old.map(|old| (old.deletion, old.subject)).unwrap_or_default();
-            let seen = Seen { digest, is_local: false, deletion, subject };
-            writer.put_row(Table::Seen, &seen_key(record.0[0], repo, reference), &seen)?;
+            let has_mapping = cx.level >= SHARED_RECORD_LEVEL && matches!(reference, Reference::Tag(_));
+            let mapping = has_mapping.then(|| rule.mapping());
+            let seen = Seen { digest, is_local: false, deletion, subject, mapping };
+            writer.put_row(Table::Seen, &seen_key(record.ids[0], repo, reference), &seen)?;
         }
         None if current.target.is_none() && (completes.is_none() || cx.level < SHARED_RECORD_LEVEL) => {
-            for id in record.0 {
+            for id in record.ids {
                 writer.remove(Table::Seen, &seen_key(id, repo, reference))?;
             }
         }

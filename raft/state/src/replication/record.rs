@@ -16,9 +16,14 @@ use crate::row::Row;
 use crate::rows::Rows;
 use crate::{ChangeInfo, StateError, proto};
 
-/// The key prefixes of a record's rows. New rows get the first. The others are from rules that had their own records.
+/// A record, as one rule reads it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Record(pub(crate) Vec<u64>);
+pub struct Record {
+    /// The key prefixes of its rows. New rows get the first. The others are from rules that had their own records.
+    pub(crate) ids: Vec<u64>,
+    /// The rule's ID and [mapping](Seen::mapping), unless the rule is not set.
+    pub(crate) reader: Option<(u64, String)>,
+}
 
 /// What a record says about one reference.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,30 +36,33 @@ pub struct Seen {
     pub deletion: Option<ChangeInfo>,
     /// The subject of the deleted manifest, if it was a referrer.
     pub subject: Option<Digest>,
+    /// For a tag, how the rule that handled it maps the source's names to local ones. Separate records lack this.
+    pub mapping: Option<String>,
 }
 
 impl Row for Seen {
     const TABLE: &'static str = "seen";
 
-    /// Encodes the digest, followed by the deletion if there is one.
+    /// Encodes the digest, followed by the other fields. Those take no space if they are empty.
     fn encode(&self) -> Vec<u8> {
-        let deletion = self.deletion.clone().map(|ChangeInfo { index, time, at, by }| {
-            let subject = self.subject.as_ref().map(key::digest).unwrap_or_default().into();
-            proto::SeenDeletion { index, time, at, by, is_local: self.is_local, subject }.encode_to_vec()
-        });
-        [key::digest(&self.digest), deletion.unwrap_or_default()].concat()
+        let mut details = proto::SeenDetails {
+            is_local: self.is_local,
+            subject: self.subject.as_ref().map(key::digest).unwrap_or_default().into(),
+            mapping: self.mapping.clone(),
+            ..Default::default()
+        };
+        if let Some(ChangeInfo { index, time, at, by }) = self.deletion.clone() {
+            details = proto::SeenDetails { index, time, at, by, ..details };
+        }
+        [key::digest(&self.digest), details.encode_to_vec()].concat()
     }
 
     fn decode(bytes: &[u8]) -> Option<Seen> {
         let (digest, rest) = key::split_digest(bytes)?;
-        let proto::SeenDeletion { index, time, at, by, is_local, subject } =
+        let proto::SeenDetails { index, time, at, by, is_local, subject, mapping } =
             prost::Message::decode(rest).ok()?;
-        Some(Seen {
-            digest,
-            is_local,
-            subject: key::only_digest(&subject),
-            deletion: (index > 0).then_some(ChangeInfo { index, time, at, by }),
-        })
+        let deletion = (index > 0).then_some(ChangeInfo { index, time, at, by });
+        Some(Seen { digest, is_local, deletion, subject: key::only_digest(&subject), mapping })
     }
 }
 
@@ -66,7 +74,21 @@ impl RuleRow {
 
     /// Returns the rule's record.
     pub fn record(&self) -> Record {
-        Record(if self.records.is_empty() { vec![self.id] } else { self.records.clone() })
+        let ids = if self.records.is_empty() { vec![self.id] } else { self.records.clone() };
+        Record { ids, reader: Some((self.id, self.mapping())) }
+    }
+
+    /// Returns the rule's two prefixes without their common last components. Rules of one remote that cover the same
+    /// local repository copy it from the same source if, and only if, this is equal.
+    pub(crate) fn mapping(&self) -> String {
+        let mut prefixes = self.identity.split(' ').skip(2);
+        let [mut source, mut local]: [Vec<&str>; 2] =
+            std::array::from_fn(|_| prefixes.next().unwrap_or_default().split_terminator('/').collect());
+        while !source.is_empty() && source.last() == local.last() {
+            source.pop();
+            local.pop();
+        }
+        [source.join("/"), local.join("/")].join(" ")
     }
 }
 
@@ -77,10 +99,31 @@ impl Record {
         repo: &RepoName,
         reference: &Reference,
     ) -> Result<Option<Seen>, StateError> {
-        self.0
-            .iter()
-            .find_map(|id| rows.row(Table::Seen, &seen_key(*id, repo, reference)).transpose())
-            .transpose()
+        Ok(self.find(rows, repo, reference)?.map(|(_, seen)| seen))
+    }
+
+    /// Returns a row with its key prefix.
+    fn find(
+        &self,
+        rows: &impl Rows,
+        repo: &RepoName,
+        reference: &Reference,
+    ) -> Result<Option<(u64, Seen)>, StateError> {
+        for id in &self.ids {
+            if let Some(seen) = rows.row(Table::Seen, &seen_key(*id, repo, reference))? {
+                return Ok(Some((*id, seen)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns whether the tag of a row is known to come from the reader's source repository.
+    fn is_from_same_source(&self, id: u64, seen: &Seen) -> bool {
+        self.reader.as_ref().is_none_or(|(rule, own)| match &seen.mapping {
+            Some(mapping) => mapping == own,
+            // A deletion moves a row to the first prefix.
+            None => id == *rule && (seen.deletion.is_none() || self.ids.len() == 1),
+        })
     }
 
     pub(crate) fn local_state(
@@ -95,14 +138,19 @@ impl Record {
                 rows.has(Table::Manifest, &key::repo_digest(repo, digest))?.then_some(*digest)
             }
         };
-        // A local image that has returned must not pass for a copy, which would follow the source.
-        let seen = self.get(rows, repo, reference)?.filter(|seen| !seen.is_local || target.is_none());
-        Ok(LocalState { target, seen: seen.map(|seen| seen.digest) })
+        // A copy follows the source. A local image that has returned must not pass for one, nor another source's copy.
+        let seen = self.find(rows, repo, reference)?.filter(|(id, seen)| match (target, reference) {
+            (None, _) => true,
+            _ if seen.is_local => false,
+            (Some(target), Reference::Tag(_)) => target != seen.digest || self.is_from_same_source(*id, seen),
+            (Some(_), Reference::Digest(_)) => true,
+        });
+        Ok(LocalState { target, seen: seen.map(|(_, seen)| seen.digest) })
     }
 
     /// Returns the log index at which a manifest or blob was last purged, or 0.
     pub(crate) fn purged_at(&self, rows: &impl Rows, digest: &Digest) -> Result<u64, StateError> {
-        self.0
+        self.ids
             .first()
             .map_or(Ok(0), |id| rows.number(Table::PurgeRecord, &key::numbered(*id, &key::digest(digest))))
     }
@@ -110,7 +158,7 @@ impl Record {
     /// Returns the repositories that have rows.
     pub(crate) fn repos(&self, rows: &impl Rows) -> Result<BTreeSet<RepoName>, StateError> {
         let mut repos = BTreeSet::new();
-        for id in &self.0 {
+        for id in &self.ids {
             let (prefix, mut from) = (key::index(*id), Some(key::index(*id).to_vec()));
             while let Some(start) = from.take() {
                 rows.scan(Table::Seen, &start, None, &mut |key, _| {

@@ -168,6 +168,20 @@ fn a_record_lasts_as_long_as_any_rule_of_its_remote() {
 }
 
 #[test]
+fn a_copy_follows_only_the_repository_that_it_came_from_but_its_deletion_counts_for_all() {
+    let (mut bench, [a, _]) = cluster();
+    bench.done(set("1", "migrate old prod "));
+    bench.done(copy(&bench, "1", a, None));
+    for (document, identity, seen) in [("2", "copy old prod/app app", Some(a)), ("3", "copy old dev ", None)]
+    {
+        bench.done(set(document, identity));
+        assert_eq!(state(&bench, "1"), LocalState { target: Some(a), seen }, "{identity}");
+    }
+    bench.done(delete("1"));
+    assert_eq!(state(&bench, "1"), LocalState { target: None, seen: Some(a) });
+}
+
+#[test]
 fn a_repository_is_discarded_from_a_record_only_under_the_same_policy() {
     let (mut bench, [a, _]) = cluster();
     bench.done(copy(&bench, "1", a, None));
@@ -239,7 +253,7 @@ fn separate_records_are_written_as_before_and_merge_when_the_level_rises() {
     drop_orphans(&mut bench);
     assert_eq!(
         seen(&bench),
-        Some(Seen { digest: image.digest, is_local: false, deletion: None, subject: None })
+        Some(Seen { digest: image.digest, is_local: false, deletion: None, subject: None, mapping: None })
     );
 }
 

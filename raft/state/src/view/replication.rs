@@ -50,7 +50,7 @@ impl View {
     /// Returns the record that the rules of a remote share. It is empty if there is none.
     pub fn record_of_remote(&self, remote: &str) -> Result<Record, StateError> {
         let rule = replication::rules(&self.rows)?.into_iter().find(|(_, rule)| rule.remote() == remote);
-        Ok(Record(rule.map(|(_, rule)| rule.records).unwrap_or_default()))
+        Ok(Record { ids: rule.map(|(_, rule)| rule.records).unwrap_or_default(), reader: None })
     }
 
     /// Returns the local state of a reference according to a record.
@@ -76,7 +76,7 @@ impl View {
     /// Returns all rows of a repository in a record.
     pub fn seen_in(&self, record: &Record, repo: &RepoName) -> Result<BTreeMap<Reference, Seen>, StateError> {
         let mut all = BTreeMap::new();
-        for id in record.0.iter().rev() {
+        for id in record.ids.iter().rev() {
             all.extend(self.rows.collect(Table::Seen, &repo_key(*id, repo), |reference, row| {
                 Some((std::str::from_utf8(reference).ok()?.parse::<Reference>().ok()?, Seen::decode(row)?))
             })?);
@@ -96,7 +96,7 @@ impl View {
 
     /// Returns whether a repository has rows in a record.
     pub fn is_recorded(&self, record: &Record, repo: &RepoName) -> Result<bool, StateError> {
-        record.0.iter().try_fold(false, |found, id| {
+        record.ids.iter().try_fold(false, |found, id| {
             Ok(found || self.rows.has_prefix(Table::Seen, &repo_key(*id, repo))?)
         })
     }

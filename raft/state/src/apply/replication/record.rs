@@ -42,18 +42,18 @@ pub(in crate::apply) fn deletion(
     }
     for (_, rule) in replication::rules(writer)? {
         let record = rule.record();
-        let (digest, is_local) = match record.get(writer, repo, reference)? {
-            Some(seen) if !seen.is_local => (seen.digest, false),
-            Some(_) => (digest, true),
+        let (digest, is_local, mapping) = match record.get(writer, repo, reference)? {
+            Some(seen) if !seen.is_local => (seen.digest, false, seen.mapping),
+            Some(_) => (digest, true, None),
             // The source may have the same image, although no pass has found it yet.
             None if !rule.is_finished && writer.has(Table::RuleRepo, &repo_key(rule.id, repo))? => {
-                (digest, true)
+                (digest, true, None)
             }
             None => continue,
         };
         let deletion = ChangeInfo { index: cx.index, time: cx.time, at: cx.now, by: cx.actor.to_owned() };
-        let seen = Seen { digest, is_local, deletion: Some(deletion), subject };
-        writer.put_row(Table::Seen, &seen_key(record.0[0], repo, reference), &seen)?;
+        let seen = Seen { digest, is_local, deletion: Some(deletion), subject, mapping };
+        writer.put_row(Table::Seen, &seen_key(record.ids[0], repo, reference), &seen)?;
     }
     Ok(())
 }
@@ -76,5 +76,5 @@ pub(in crate::apply) fn purge<'d>(
 
 /// Removes a batch of a repository's rows.
 pub(super) fn discard(writer: &mut Writer<'_>, record: &Record, repo: &RepoName) -> Result<(), StateError> {
-    record.0.iter().try_for_each(|id| remove_some(writer, Table::Seen, &repo_key(*id, repo)))
+    record.ids.iter().try_for_each(|id| remove_some(writer, Table::Seen, &repo_key(*id, repo)))
 }
