@@ -202,7 +202,8 @@ impl Job<'_> {
             };
             let Some(mut parsed) = parsed else {
                 // A child that is not seen is looked for in every pass.
-                if need == Need::Child {
+                if need == Need::Child && !self.is_purged(&digest)? {
+                    self.forget_attachments(digest).await?;
                     self.forget(reference).await?;
                 }
                 return Ok(false);

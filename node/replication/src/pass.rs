@@ -31,6 +31,8 @@ pub(crate) async fn start(rule: Arc<RuleHandle>, is_requested: bool) -> Result<(
             .await?;
     }
     rule.commit(RuleStep::BeginPass).await?;
+    // That may have consumed the request of a new policy. The next worker repeats a pass that has not read the catalog.
+    rule.ensure_current()?;
     let (names, selector) = (source_repositories(&rule).await?, rule.clone());
     let listings = blocking(move || {
         let mut listings = Vec::new();

@@ -44,7 +44,13 @@ impl RuleHandle {
             .ok_or(CopyError::Stale)
     }
 
-    /// Returns the rule's record. A rule that is not set has that of its remote.
+    /// Fails if the policy has changed since this handle was created.
+    pub(crate) fn ensure_current(&self) -> Result<(), CopyError> {
+        let is_current = self.cx.metadata.local().replication_revision()? == self.revision;
+        if is_current { Ok(()) } else { Err(CopyError::Stale) }
+    }
+
+    /// Returns the rule's record. A rule that is not set uses its remote's.
     pub(crate) fn record(&self) -> Result<Record, StateError> {
         let view = self.cx.metadata.local();
         match view.rule(&self.rule.name)?.filter(|row| row.id == self.id) {

@@ -146,6 +146,8 @@ impl Worker {
     /// Starts the work that is due, and publishes the reason if there is no progress.
     async fn step(&mut self) -> Result<(), CopyError> {
         let row = self.rule.row()?;
+        // The pass that a new policy requests must not run with the old filters.
+        self.rule.ensure_current()?;
         if !std::mem::replace(&mut self.was_pass_requested, row.is_pass_requested) && row.is_pass_requested {
             (self.pass_backoff, self.queue_backoff) = Default::default();
         }
