@@ -87,6 +87,8 @@ impl Run<'_> {
         // A new rule has an empty queue, so nothing that the source has deleted can keep it from passing.
         self.set_rules(&[("last", "migrate", "**")]).await?;
         self.pass().await?;
+        // The rule may still be waiting out a 429.
+        until("the rule is idle", SOON, async || Ok(self.active_rules().await?.iter().all(is_idle))).await?;
         ensure!(self.verify().await?, "the verification fails although the source works");
         self.check().await
     }
