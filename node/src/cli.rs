@@ -6,6 +6,7 @@
 mod compatibility;
 mod dev;
 mod discard;
+mod help;
 mod node_config;
 mod node_files;
 mod salvage;
@@ -44,7 +45,7 @@ const LOG: &str = "info";
 
 const EXIT_CODES: &str = "\
 To get started, run `trow serve` for a single node or `trow dev` for a local three-node cluster, then push to \
-127.0.0.1:5000.
+127.0.0.1:5000. To use an existing registry, run `trow login HOST` and `trow ls`.
 
 Exit codes: 0 success; 1 failed, denied or timed out; 2 usage or configuration error; 3 server unreachable or no \
 quorum; 4 backup or restore incomplete.
@@ -115,7 +116,9 @@ fn without_empty_variables(command: Command) -> Command {
 impl Cli {
     /// Parses the process arguments. For `--help` or invalid arguments, prints a message and exits.
     pub fn from_process_args() -> Cli {
-        let typed = without_empty_variables(Cli::command()).get_matches();
+        let command = help::grouped(without_empty_variables(Cli::command()));
+        let arguments = help::with_connection_flags_last(&command, std::env::args_os().collect());
+        let typed = command.get_matches_from(arguments);
         Cli::from_arg_matches(&typed).unwrap_or_else(|error| error.exit())
     }
 
@@ -204,6 +207,10 @@ mod tests {
     #[test]
     fn every_command_is_typed_as_documented() {
         for line in [
+            "login registry.example.com -u ann --password-stdin --ca-file ca.pem",
+            "ls team/app --match v* -n 10 -o json",
+            "inspect registry.example.com:5000/team/app:v1 --platform linux/arm64",
+            "delete team/app:v1 team/app:v2",
             "serve --check --config trow.toml --join a:1 --join b:1 --bootstrap-expect 3 --webhook-listen 127.0.0.1:1",
             "dev --nodes 5 --base-port 6000 --data-dir d --config f --output json",
             "dev stop n2 n3 --data-dir d",

@@ -8,6 +8,8 @@ mod dev;
 mod dev_control;
 #[path = "program/environment.rs"]
 mod environment;
+#[path = "program/login.rs"]
+mod login;
 #[path = "program/moved.rs"]
 mod moved;
 #[path = "program/node_config.rs"]
@@ -18,6 +20,10 @@ mod policy;
 mod policy_size;
 #[path = "program/run.rs"]
 mod run;
+#[path = "program/team.rs"]
+mod team;
+#[path = "program/team_images.rs"]
+mod team_images;
 #[path = "program/typed.rs"]
 mod typed;
 #[path = "program/webhook.rs"]

@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::endpoint::{BASE_PATH, Binary, Empty, Endpoint, Json, Yaml};
+use crate::endpoint::{Access, BASE_PATH, Binary, Empty, Endpoint, Json, Yaml};
 
 /// A request whose response has the format `R`.
 pub struct Call<R> {
@@ -21,6 +21,8 @@ pub struct Call<R> {
     pub uri: String,
     /// The request body.
     pub body: Bytes,
+    /// Whether the endpoint can change anything.
+    pub is_change: bool,
     response: PhantomData<fn() -> R>,
 }
 
@@ -66,7 +68,9 @@ impl<R> Call<R> {
     }
 
     fn new<E: Endpoint<Response = R>>(endpoint: &E, body: Bytes) -> Call<R> {
-        Call { method: E::METHOD, uri: uri(endpoint), body, response: PhantomData }
+        let is_change =
+            E::METHOD != Method::GET && [Access::ADMIN, Access::PerRepository].contains(&E::ACCESS);
+        Call { method: E::METHOD, uri: uri(endpoint), body, is_change, response: PhantomData }
     }
 }
 

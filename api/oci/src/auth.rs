@@ -35,5 +35,6 @@ pub(crate) use scope::Resource;
 pub(crate) use sender::Sender;
 pub use session::Session;
 pub use settings::AuthSettings;
+pub use token_endpoint::CLI_CLIENT_ID;
 pub use tokens::TokenKey;
 pub use users::{Busy, Users};

@@ -51,7 +51,7 @@ pub enum Verb {
 }
 
 /// A cluster-wide permission.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ClusterPermission {
     /// Read the cluster's status and policies.

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use axum::body::Body;
 use futures::future::join_all;
 use trow_api_admin::endpoints::access::SetAccessPolicy;
-use trow_api_admin::types::access::{AccessExplainRequest, AccessExplainResponse, RevocationResponse};
+use trow_api_admin::types::access::{
+    AccessExplainRequest, AccessExplainResponse, Identity, IdentityKind, RevocationResponse,
+};
 use trow_api_admin::types::policy::{PolicyResponse, SetPolicyResponse};
 use trow_api_oci::Auth;
 use trow_api_policy::access::check::{Accounts, Validator};
@@ -149,6 +151,25 @@ pub(super) async fn explain(
         }
     }
     Ok(answer)
+}
+
+/// Describes the caller.
+pub(super) async fn identity(auth: &Auth, caller: &Caller) -> Result<Identity, AdminError> {
+    let (_, stale) = read_or_stale(&auth.parts().metadata).await;
+    let permissions = auth.parts().rules.get()?.permissions(caller.clone());
+    Ok(Identity {
+        name: caller.name().to_owned(),
+        kind: match caller {
+            Caller::Anonymous => IdentityKind::Anonymous,
+            Caller::User(_) => IdentityKind::User,
+            Caller::Robot(_) => IdentityKind::Robot,
+            Caller::Oidc(_) => IdentityKind::Oidc,
+            Caller::Admin => IdentityKind::Admin,
+        },
+        groups: permissions.groups().iter().cloned().collect(),
+        rules: permissions.caller_rules(),
+        stale,
+    })
 }
 
 pub(super) async fn log_out(

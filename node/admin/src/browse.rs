@@ -5,6 +5,7 @@
 //!   all of its repositories, as in the error of a push that exceeds it.
 //! - All reads and counts happen on demand.
 
+pub(super) mod changes;
 mod count;
 pub(super) mod deleted;
 pub(super) mod expiring;
@@ -15,6 +16,7 @@ mod layers;
 mod listing;
 mod listing_cache;
 mod manifests;
+pub(super) mod names;
 mod platforms;
 pub(super) mod pullers;
 mod pulls;

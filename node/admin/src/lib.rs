@@ -89,6 +89,8 @@ pub struct Admin {
     pub scrub: CollectPasses,
     /// Authenticates and authorizes requests.
     pub auth: Auth,
+    /// `server.hostnames`.
+    pub hostnames: Vec<String>,
     /// The repository prefixes that map to upstream registries.
     pub prefixes: trow_api_spec::Prefixes,
     /// Queries the audit log.

@@ -19,7 +19,7 @@ use trow_blobs::gc::steps::StepRunner;
 use trow_raft_state::PolicyKind;
 
 use super::error::AdminError;
-use super::images::{delete, gc, history, purge, retention, undelete};
+use super::images::{gc, purge, retention};
 use super::request::{Request, parsed};
 use super::router::Routes;
 use super::{
@@ -135,6 +135,7 @@ fn accounts(routes: &mut Routes) {
     routes.add(async |r: Request<ExplainAccess>| {
         access::explain(&r.admin.auth, &r.admin.prefixes, r.json().await?).await
     });
+    routes.add(async |r: Request<GetIdentity>| access::identity(&r.admin.auth, r.permissions.caller()).await);
     routes
         .add(async |r: Request<RevokeSessions>| access::log_out(&r.admin.auth, r.permissions.caller()).await);
     routes.add(async |r: Request<ListRobots>| robots::list(&r.admin.auth).await);
@@ -158,38 +159,29 @@ fn images(routes: &mut Routes) {
     routes.add(async |r: Request<GetImagePulls>| {
         browse::pullers::get(&r.admin, &r.permissions, r.parameters()?).await
     });
+    routes.add(browse::names::resolve);
     routes.add(browse::search);
     routes.add(browse::quotas::list);
     routes.add(browse::quotas::free);
     routes.add(browse::expiring::list);
     routes.add(browse::deleted::list);
-    routes.add(browse::deleted::restore);
+    routes.add(browse::changes::restore_deleted);
     routes.add(async |r: Request<ListImageUsers>| {
         retention::users(&steps(&r), r.admin.images.settings, r.parameters()?).await
     });
-    routes.add(async |r: Request<DeleteImages>| {
-        let query = r.parameters()?;
-        if !query.dry_run {
-            replication::check_deletion(&r.admin, &query.image).await?;
-        }
-        r.admin.images.deletion(delete::delete(&steps(&r), r.permissions.rules(), query)).await
-    });
-    routes.add(async |r: Request<UndeleteImages>| {
-        r.admin.images.change(undelete::undelete(&steps(&r), r.parameters()?)).await
-    });
+    routes.add(browse::changes::delete);
+    routes.add(browse::changes::undelete);
     routes.add(async |r: Request<PurgeImages>| {
         let query = r.parameters()?;
         // A purge of named content is recorded, so a rule cannot undo it.
         if !query.dry_run && query.image.reference.is_none() && query.layer.is_none() {
             replication::check_deletion(&r.admin, &query.image).await?;
         }
-        r.admin.images.deletion(purge::purge(&steps(&r), r.permissions.rules(), query)).await
+        r.admin.images.deletion(purge::purge(&steps(&r), &r.permissions, query)).await
     });
     routes.add(async |r: Request<ListPendingPurges>| ok(steps(&r).read(purge::pending_members).await?));
-    routes.add(async |r: Request<GetTagHistory>| history::history(&steps(&r), r.parameters()?).await);
-    routes.add(async |r: Request<RestoreTag>| {
-        r.admin.images.change(history::restore(&steps(&r), r.permissions.rules(), r.parameters()?)).await
-    });
+    routes.add(browse::changes::history);
+    routes.add(browse::changes::restore_tag);
 }
 
 fn pull_through_cache(routes: &mut Routes) {

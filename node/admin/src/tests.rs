@@ -181,6 +181,7 @@ impl Node {
             members: Arc::new(FakeMembers { held: held.clone(), reports: Vec::new() }),
             status_cache: Default::default(),
             scrub: Arc::new(|_| Box::pin(async { Ok(Default::default()) })),
+            hostnames: Vec::new(),
             prefixes: Default::default(),
             audit: super::audit::AuditQueries {
                 logs: no_audit_logs(),

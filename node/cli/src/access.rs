@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::{Args, Subcommand};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use trow_api_admin::client::Call;
 use trow_api_admin::client::IntoCall;
 use trow_api_admin::endpoints::access::RevokeSessions;
@@ -120,13 +120,6 @@ pub struct Assumed {
     /// Token claim to assume for ISSUER:SUBJECT (repeatable)
     #[arg(long, value_name = "NAME=VALUE", value_parser = claim)]
     claim: Vec<(String, String)>,
-}
-
-/// The reply of the token service to a login.
-#[derive(Deserialize)]
-struct LoginReply {
-    refresh_token: Option<String>,
-    refresh_expires_in: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -277,16 +270,10 @@ fn read_token(path: &Path) -> Result<String, Failure> {
 }
 
 fn login(common: &Common) -> Result<(), Failure> {
-    let (token, client) = (read_token(Path::new("-"))?, common.server.client()?);
+    let (token, client) = (read_token(Path::new("-"))?, common.server.client_with(None)?);
     // The token identifies the caller. No user can have this name.
-    let form = [
-        ("grant_type", "password"),
-        ("username", "anonymous"),
-        ("password", &token),
-        ("access_type", "offline"),
-    ];
-    let reply: LoginReply = block_on(async { Ok(client.request_token(&form).await?) })?;
-    let Some((password, expires_in)) = reply.refresh_token.zip(reply.refresh_expires_in) else {
+    let login = block_on(async { Ok(client.request_login("anonymous", &token, false).await?) })?;
+    let Some((password, expires_in)) = login else {
         return Err(Failure::Failed(
             "the token is not from an OIDC provider in the access policy".to_owned(),
         ));

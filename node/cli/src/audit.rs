@@ -1,6 +1,5 @@
 //! `trow audit`: queries the audit log.
 
-use std::borrow::Cow;
 use std::future::ready;
 
 use clap::Args;
@@ -8,10 +7,10 @@ use futures::TryStreamExt as _;
 use trow_api_admin::audit::filter::{RepoFilter, parse_since, parse_types};
 use trow_api_admin::audit::record::{AuditRecord, PREFIX, RecordData, kind};
 use trow_api_admin::endpoints::audit::QueryAudit;
-use trow_api_admin::text::is_deceptive;
 
 use super::client::block_on;
 use super::common::Common;
+use super::escape::{escape, escape_json};
 use super::failure::Failure;
 use super::output::{Output, note, print};
 
@@ -61,7 +60,9 @@ impl Audit {
                 .filter(|line| !line.is_empty() && !self.is_too_late(line))
             {
                 match (self.common.output, std::mem::take(&mut is_first)) {
-                    (Output::Json, _) => shown.extend((escape_json(line) + "\n").bytes()),
+                    (Output::Json, _) => {
+                        shown.extend((escape_json(&String::from_utf8_lossy(line)) + "\n").bytes())
+                    }
                     (Output::Table, true) => shown.extend((row(HEAD) + &describe(line)?).bytes()),
                     (Output::Table, false) => shown.extend(describe(line)?.bytes()),
                 }
@@ -89,22 +90,14 @@ impl Audit {
     }
 }
 
-/// Escapes the characters that JSON allows in strings, but that can control a terminal or reverse text.
-fn escape_json(line: &[u8]) -> String {
-    let mut text = String::with_capacity(line.len());
-    for c in String::from_utf8_lossy(line).chars() {
-        if is_deceptive(c) { text += &format!("\\u{:04x}", u32::from(c)) } else { text.push(c) }
-    }
-    text
-}
-
 const HEAD: [&str; 6] = ["TIME", "TYPE", "ACTOR", "SOURCE", "NODE", "DETAILS"];
 
 /// Formats a row. Column widths are fixed, because rows are printed as they arrive.
 fn row(cells: [&str; 6]) -> String {
     let [time, kind, who, from, node, what] =
         cells.map(|cell| if cell.is_empty() { "-".into() } else { escape(cell) });
-    format!("{time:<24}  {kind:<17}  {who:<16}  {from:<15}  {node:<8}  {what}\n")
+    let who = console::pad_str(&who, 16, console::Alignment::Left, None);
+    format!("{time:<24}  {kind:<17}  {who}  {from:<15}  {node:<8}  {what}\n")
 }
 
 fn describe(text: &[u8]) -> Result<String, Failure> {
@@ -127,16 +120,6 @@ fn describe(text: &[u8]) -> Result<String, Failure> {
     Ok(row([&line.time, line.kind.strip_prefix(PREFIX).unwrap_or(&line.kind), who, from, node, &what]))
 }
 
-/// Escapes everything but printable ASCII. Other characters can control a terminal, reverse text or
-/// impersonate another name.
-pub(crate) fn escape(text: &str) -> Cow<'_, str> {
-    let is_plain = |c: char| (' '..='~').contains(&c) && c != '\\';
-    if text.chars().all(is_plain) {
-        return text.into();
-    }
-    text.chars().map(|c| if is_plain(c) { c.to_string() } else { c.escape_default().to_string() }).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use trow_api_admin::audit::record::kind;
@@ -155,10 +138,5 @@ mod tests {
         let row = describe(line.as_bytes()).unwrap();
         assert!(row.trim_end().bytes().all(|byte| (b' '..=b'~').contains(&byte)), "{row:?}");
         assert!(row.contains(r"\u{1b}[2J\u{9b}a\u{202e}") && row.ends_with("no\\r\\nrow\n"), "{row}");
-    }
-
-    #[test]
-    fn json_output_escapes_terminal_and_direction_controls() {
-        assert_eq!(escape_json("\"a\u{9b}\u{202e}é\"".as_bytes()), r#""a\u009b\u202eé""#);
     }
 }

@@ -76,7 +76,7 @@ pub enum Bench {
         #[arg(long)]
         keep: bool,
         /// Output format
-        #[arg(long, default_value = "table")]
+        #[arg(long, short, default_value = "table")]
         output: Output,
     },
     /// Fill the registry with small manifests, which are not deleted afterwards
@@ -89,7 +89,7 @@ pub enum Bench {
         #[arg(long)]
         resume: bool,
         /// Output format
-        #[arg(long, default_value = "table")]
+        #[arg(long, short, default_value = "table")]
         output: Output,
     },
     /// Measure random reads of the manifests from `trow bench fill`
@@ -101,7 +101,7 @@ pub enum Bench {
         #[command(flatten)]
         manifests: Manifests,
         /// Output format
-        #[arg(long, default_value = "table")]
+        #[arg(long, short, default_value = "table")]
         output: Output,
     },
 }

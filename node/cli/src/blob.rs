@@ -17,7 +17,7 @@ pub enum Blob {
         /// Blob digest, as sha256:<64 hex digits>
         digest: String,
         /// Output format
-        #[arg(long, default_value = "table")]
+        #[arg(long, short, default_value = "table")]
         output: Output,
         #[command(flatten)]
         server: Server,

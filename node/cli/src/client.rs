@@ -1,59 +1,40 @@
 //! The CLI's client for the admin API.
 //!
-//! The token is sent only to the server that the user specified. Redirects are not followed.
+//! Credentials are sent only to the server that they belong to. Redirects are not followed.
 
+pub(crate) mod address;
+pub(crate) mod credentials;
+mod docker;
+pub(crate) mod logins;
 pub mod registry;
+pub(crate) mod server;
 
-use std::path::PathBuf;
+use std::sync::Once;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use clap::Args;
 use futures::future::LocalBoxFuture;
 use futures::stream::{self, LocalBoxStream, StreamExt as _};
-use reqwest::{Body, RequestBuilder, Response, StatusCode, Url};
-use rustls::pki_types::ServerName;
+use reqwest::{Body, Method, RequestBuilder, Response, StatusCode, Url};
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 use trow_api_admin::client::{Call, IntoCall};
 use trow_api_admin::endpoint::{Json, JsonLines};
 use trow_api_admin::types::errors::{ErrorResponse, NO_QUORUM};
+use trow_api_oci::auth::CLI_CLIENT_ID;
 use trow_api_policy::image_policy::Invalid;
-use trow_tls::{server_certificate, trusted_certificates};
 
 use super::connect_error;
 use super::failure::Failure;
-
-/// The default locations of the admin token, for `trow serve`, `trow dev` and the Debian package.
-const TOKEN_FILES: [&str; 3] =
-    ["./data/cluster/admin.token", "./trow-dev/cluster/admin.token", "/var/lib/trow/cluster/admin.token"];
+use super::output::note;
+use credentials::{Credentials, TOKEN_FILES};
+pub use server::{CONNECTION, Server};
 
 /// The read timeout for a streamed response.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// The overall timeout for a streamed response, chosen to be longer than any takes.
 const STREAM_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
-
-/// The flags that say which server to call, and with which token.
-#[derive(Clone, Debug, Args)]
-pub struct Server {
-    /// URL of any node in the cluster
-    #[arg(long, value_name = "URL", env = "TROW_SERVER", default_value = "http://127.0.0.1:5000")]
-    server: String,
-    /// File containing the admin token, NAME:SECRET of a user or robot account, or an OIDC token [default: admin.token
-    /// in ./data/cluster, ./trow-dev/cluster or /var/lib/trow/cluster]
-    #[arg(long, value_name = "FILE", env = "TROW_TOKEN_FILE")]
-    token_file: Option<PathBuf>,
-    /// PEM file with the CA or server certificate to trust [default: the system's CAs]
-    #[arg(long, value_name = "FILE", env = "TROW_CA_FILE")]
-    ca_file: Option<PathBuf>,
-    /// Name to verify in the server's certificate [default: the host in --server]
-    #[arg(long, value_name = "NAME", env = "TROW_TLS_SERVER_NAME", value_parser = server_name)]
-    tls_server_name: Option<ServerName<'static>>,
-}
-
-fn server_name(text: &str) -> Result<ServerName<'static>, &'static str> {
-    ServerName::try_from(text.to_owned()).map_err(|_| "expected a host name or an address, without a port")
-}
 
 /// Runs a command's async work to completion.
 pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
@@ -107,85 +88,16 @@ impl From<ClientError> for Failure {
 pub struct Client {
     http: reqwest::Client,
     base: Url,
-    token: Option<Token>,
+    credentials: Option<Credentials>,
+    /// Whether the server comes from the saved login.
+    is_saved: bool,
 }
 
-/// The credentials from a token file, and its path.
-#[derive(Debug)]
-struct Token {
-    text: String,
-    file: PathBuf,
-}
-
-impl Token {
-    fn name_and_secret(&self) -> Option<(&str, &str)> {
-        self.text.split_once(':')
-    }
-
-    fn authenticate(&self, request: RequestBuilder) -> RequestBuilder {
-        match self.name_and_secret() {
-            Some((name, secret)) => request.basic_auth(name, Some(secret)),
-            None => request.bearer_auth(&self.text),
-        }
-    }
-}
-
-impl Server {
-    /// Creates a client for the server.
-    ///
-    /// # Errors
-    /// Fails if the address, the token file or the CA file is unusable.
-    pub fn client(&self) -> Result<Client, Failure> {
-        let usage = |why: String| Failure::Usage(why);
-        let base = Url::parse(&self.server).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
-        let base = base.ok_or_else(|| {
-            usage(format!(
-                "--server: expected an address such as http://127.0.0.1:5000, not {:?}",
-                self.server
-            ))
-        })?;
-        let mut builder = reqwest::Client::builder()
-            .connect_timeout(Duration::from_secs(5))
-            .timeout(Duration::from_secs(30))
-            .redirect(reqwest::redirect::Policy::none())
-            .no_proxy();
-        if self.ca_file.is_some() || self.tls_server_name.is_some() || base.scheme() == "https" {
-            let unusable = |why: &dyn std::fmt::Display| usage(format!("--ca-file: {why}"));
-            let named = self.ca_file.as_deref().map(trusted_certificates::read).transpose();
-            let named = named.map_err(|why| unusable(&why))?.unwrap_or_default();
-            let tls = match self.tls_server_name.clone() {
-                Some(name) => server_certificate::with_server_name(name, named),
-                None if named.is_empty() => server_certificate::with_extra_roots(named),
-                None => server_certificate::with_only_roots(named),
-            };
-            let mut tls = tls.map_err(|why| unusable(&why))?;
-            tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-            builder = builder.tls_backend_preconfigured(tls);
-        } else {
-            // The system may have no CA certificates.
-            builder = builder.tls_certs_only([]);
-        }
-        let http =
-            builder.build().map_err(|error| Failure::Failed(format!("create the HTTP client: {error}")))?;
-        Ok(Client { http, base, token: self.token()? })
-    }
-
-    /// Reads the token file. A missing default token is not an error, because an unreachable server is the more
-    /// useful failure to report.
-    fn token(&self) -> Result<Option<Token>, Failure> {
-        let read = |file: PathBuf| {
-            let text = std::fs::read_to_string(&file)
-                .map(|text| text.trim_start_matches('\u{feff}').trim().to_owned());
-            text.map(|text| Token { text, file })
-        };
-        match &self.token_file {
-            Some(file) => {
-                let error = |error| Failure::Usage(format!("--token-file {}: {error}", file.display()));
-                read(file.clone()).map(Some).map_err(error)
-            }
-            None => Ok(TOKEN_FILES.iter().find_map(|file| read(file.into()).ok())),
-        }
-    }
+/// The response of the token service to a login.
+#[derive(Deserialize)]
+struct LoginResponse {
+    refresh_token: Option<String>,
+    refresh_expires_in: Option<u64>,
 }
 
 impl Client {
@@ -208,11 +120,21 @@ impl Client {
         self.execute(&call, self.request(&call).body(body).timeout(STREAM_MAX)).await
     }
 
-    /// Posts a form to `/v2/token`, without the credentials of the token file.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
-    pub async fn request_token<T: DeserializeOwned>(&self, form: &[(&str, &str)]) -> Result<T, ClientError> {
+    /// Exchanges an OIDC token, or if `allow_password` is set also a password, for a login token. Returns the token and
+    /// its lifetime in seconds, or `None` if the server accepts the credentials but issues no such token.
+    pub(crate) async fn request_login(
+        &self,
+        user: &str,
+        password: &str,
+        allow_password: bool,
+    ) -> Result<Option<(String, u64)>, ClientError> {
+        let form = [
+            ("grant_type", "password"),
+            ("username", user),
+            ("password", password),
+            ("access_type", "offline"),
+        ];
+        let form = form.into_iter().chain(allow_password.then_some(("client_id", CLI_CLIENT_ID)));
         let url = format!("{}/v2/token", self.base.as_str().trim_end_matches('/'));
         let form = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
         let request =
@@ -220,7 +142,10 @@ impl Client {
         let reply = self.with_timeout(request.send()).await?;
         let (status, body) = (reply.status(), self.with_timeout(reply.bytes()).await?);
         match status {
-            StatusCode::OK => serde_json::from_slice(&body).map_err(invalid_response),
+            StatusCode::OK => {
+                let login: LoginResponse = serde_json::from_slice(&body).map_err(invalid_response)?;
+                Ok(login.refresh_token.zip(login.refresh_expires_in))
+            }
             // Here, 401 does not mean that the admin token is missing.
             StatusCode::UNAUTHORIZED => Err(self.response_error(StatusCode::FORBIDDEN, &body)),
             _ => Err(self.response_error(status, &body)),
@@ -308,13 +233,21 @@ impl Client {
     }
 
     fn request<R>(&self, call: &Call<R>) -> RequestBuilder {
-        let url = format!("{}{}", self.base.as_str().trim_end_matches('/'), call.uri);
-        let mut request = self.http.request(call.method.clone(), &url);
-        if !call.body.is_empty() {
-            request = request.body(call.body.clone());
+        let request = self.authenticated(call.method.clone(), &call.uri, call.is_change);
+        if call.body.is_empty() { request } else { request.body(call.body.clone()) }
+    }
+
+    /// Builds a request with the credentials. Before a command's first change, names a server that it did not specify.
+    fn authenticated(&self, method: Method, path: &str, is_change: bool) -> RequestBuilder {
+        static NAMED: Once = Once::new();
+        if is_change && self.is_saved {
+            NAMED
+                .call_once(|| note(&format_args!("using the saved server {}", address::display(&self.base))));
         }
-        match &self.token {
-            Some(token) => token.authenticate(request),
+        let request =
+            self.http.request(method, format!("{}{path}", self.base.as_str().trim_end_matches('/')));
+        match &self.credentials {
+            Some(credentials) => credentials.authenticate(request),
             None => request,
         }
     }
@@ -333,24 +266,18 @@ impl Client {
             return ClientError::Invalid(invalid);
         }
         match (status, response.message("\n")) {
-            (StatusCode::UNAUTHORIZED, why) => ClientError::Rejected(match &self.token {
-                // These are not in the format of a generated admin token.
-                Some(token) if token.text.contains([':', '.']) || token.text.starts_with("trow_") => format!(
-                    "the server rejected the credentials in {}: {}",
-                    token.file.display(),
-                    why.unwrap_or_else(|| status.to_string())
-                ),
-                Some(token) => format!(
-                    "the server rejected the admin token in {}: pass the admin.token from its cluster directory \
-                     with --token-file",
-                    token.file.display()
-                ),
-                None => format!(
-                    "the server requires the admin token, and none is readable in {}: pass the admin.token from its \
-                     cluster directory with --token-file",
-                    TOKEN_FILES.join(" or ")
-                ),
-            }),
+            (StatusCode::UNAUTHORIZED, why) => {
+                let (server, why) = (address::display(&self.base), why.unwrap_or_else(|| status.to_string()));
+                ClientError::Rejected(match &self.credentials {
+                    Some(_) if response.lacks_permission() => why,
+                    Some(credentials) => credentials.rejection(&server, &why),
+                    None => format!(
+                        "not logged in: run `trow login {server}`, or pass the admin token with --token-file; none is \
+                         readable in {}",
+                        TOKEN_FILES.join(" or ")
+                    ),
+                })
+            }
             (StatusCode::SERVICE_UNAVAILABLE, message) => {
                 ClientError::NoQuorum(message.unwrap_or_else(|| NO_QUORUM.to_owned()))
             }

@@ -31,7 +31,7 @@ pub enum Cluster {
         #[arg(long, value_name = "INTERVAL", num_args = 0..=1, default_missing_value = "2s", value_parser = trow_api_policy::duration::parse)]
         watch: Option<Duration>,
         /// Output format
-        #[arg(long, default_value = "table")]
+        #[arg(long, short, default_value = "table")]
         output: Output,
         #[command(flatten)]
         server: Server,
@@ -45,7 +45,7 @@ pub enum Cluster {
         #[arg(long, default_value = "60s", value_parser = trow_api_policy::duration::parse)]
         timeout: Duration,
         /// Output format
-        #[arg(long, default_value = "table")]
+        #[arg(long, short, default_value = "table")]
         output: Output,
         #[command(flatten)]
         server: Server,
@@ -58,7 +58,7 @@ pub enum Cluster {
         #[arg(long, default_value = "1h", value_parser = trow_api_policy::duration::parse)]
         timeout: Duration,
         /// Output format
-        #[arg(long, default_value = "table")]
+        #[arg(long, short, default_value = "table")]
         output: Output,
         #[command(flatten)]
         server: Server,
@@ -68,7 +68,7 @@ pub enum Cluster {
         /// Node name or ID
         node: String,
         /// Output format
-        #[arg(long, default_value = "table")]
+        #[arg(long, short, default_value = "table")]
         output: Output,
         #[command(flatten)]
         server: Server,
@@ -79,7 +79,7 @@ pub enum Cluster {
         #[arg(long)]
         finish: bool,
         /// Output format
-        #[arg(long, default_value = "table")]
+        #[arg(long, short, default_value = "table")]
         output: Output,
         #[command(flatten)]
         server: Server,

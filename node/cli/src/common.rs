@@ -8,13 +8,13 @@ use trow_api_admin::endpoint::Json;
 
 use super::client::{Server, block_on};
 use super::failure::Failure;
-use super::output::{Output, print_json, print_line};
+use super::output::{Output, note, print_json, print_line};
 
 /// The flags of every command that calls a server.
 #[derive(Debug, Args)]
 pub struct Common {
     /// Output format
-    #[arg(long, default_value = "table")]
+    #[arg(long, short, default_value = "table")]
     pub output: Output,
     #[command(flatten)]
     pub server: Server,
@@ -28,6 +28,14 @@ impl Common {
     ) -> Result<T, Failure> {
         let client = self.server.client()?;
         block_on(async { Ok(client.call(call).await?) })
+    }
+
+    /// Notes that the command has no credentials, which has this `effect` on its result.
+    pub(crate) fn note_if_anonymous(&self, effect: &str) -> Result<(), Failure> {
+        if self.server.connection()?.credentials.is_none() {
+            note(&format_args!("not logged in, so {effect}: run `trow login`"));
+        }
+        Ok(())
     }
 
     /// Prints a result as JSON, or as formatted by `text`.

@@ -15,6 +15,7 @@ use trow_raft_types::Digest;
 
 use super::common::Common;
 use super::failure::Failure;
+use super::image_name::ImageName;
 use super::output::note;
 use super::spinner::spinner;
 
@@ -24,15 +25,17 @@ const POLL: Duration = Duration::from_millis(250);
 /// `trow delete`.
 #[derive(Debug, Args)]
 pub struct Delete {
-    /// REPO (the whole repository), REPO:TAG or REPO@DIGEST
-    image: Target,
-    /// Delete even if the image is in use in Kubernetes or has an immutable tag
+    /// One or more of REPO:TAG and REPO@DIGEST, or one REPO to delete the whole repository (requires admin)
+    #[arg(required = true, value_name = "IMAGE")]
+    images: Vec<ImageName>,
+    /// Delete even if the image is in use in Kubernetes or has an immutable tag (requires admin)
     #[arg(long)]
     force: bool,
     /// Show what would be deleted
     #[arg(long)]
     dry_run: bool,
-    /// Permanently erase the image and its layers from every node, for example after a secret was pushed
+    /// Permanently erase the image and its layers from every node, for example after a secret was pushed (requires
+    /// admin)
     #[arg(long)]
     purge: bool,
     /// Purge only this layer, and keep shared base layers
@@ -51,8 +54,8 @@ pub struct Delete {
 /// `trow undelete`.
 #[derive(Debug, Args)]
 pub struct Undelete {
-    /// REPO (everything deleted in the repository), REPO:TAG or REPO@DIGEST
-    image: Target,
+    /// REPO:TAG, REPO@DIGEST, or REPO for everything deleted in the repository (requires admin)
+    image: ImageName,
     /// Show what would be restored
     #[arg(long)]
     dry_run: bool,
@@ -62,11 +65,41 @@ pub struct Undelete {
 
 impl Delete {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        let Delete { image, force, dry_run, common, .. } = &self;
-
-        if self.purge {
-            return self.purge();
+        // A stray space, as in `team/app v1`, must not delete a repository.
+        if self.images.len() > 1 && (self.purge || self.images.iter().any(ImageName::is_repository)) {
+            let why = "several images need a tag or a digest each; a repository and --purge take one name at a time";
+            return Err(Failure::Usage(why.to_owned()));
         }
+        let images =
+            self.images.iter().map(|name| name.resolve(&self.common)).collect::<Result<Vec<_>, _>>()?;
+        match &images[..] {
+            [image] if self.purge => self.purge(image),
+            [image] => self.delete(image),
+            several => self.delete_each(several),
+        }
+    }
+
+    /// Continues after an image that is rejected, but not after the server has become unavailable.
+    fn delete_each(&self, images: &[Target]) -> Result<(), Failure> {
+        let mut failed = 0;
+        for image in images {
+            match self.delete(image) {
+                Ok(()) | Err(Failure::OutputClosed) => {}
+                Err(Failure::Failed(why)) => {
+                    note(&format_args!("{image}: {why}"));
+                    failed += 1;
+                }
+                Err(other) => return Err(other),
+            }
+        }
+        match failed {
+            0 => Ok(()),
+            _ => Err(Failure::Failed(format!("{failed} of {} images could not be deleted", images.len()))),
+        }
+    }
+
+    fn delete(&self, image: &Target) -> Result<(), Failure> {
+        let Delete { force, dry_run, common, .. } = self;
         let deleted = repeat_until_done(
             common,
             DeleteImages { image: image.clone(), force: *force, dry_run: *dry_run },
@@ -87,9 +120,9 @@ impl Delete {
         })
     }
 
-    fn purge(&self) -> Result<(), Failure> {
+    fn purge(&self, image: &Target) -> Result<(), Failure> {
         let Delete { layer, with_shared, force, dry_run, .. } = *self;
-        let request = PurgeImages { image: self.image.clone(), layer, with_shared, force, dry_run };
+        let request = PurgeImages { image: image.clone(), layer, with_shared, force, dry_run };
         let mut purged = self.common.call(request)?;
         let (began, bar) = (Instant::now(), spinner(String::new()));
         while !self.dry_run && !purged.holders.is_empty() && began.elapsed() < self.timeout {
@@ -133,6 +166,7 @@ impl Delete {
 impl Undelete {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let Undelete { image, dry_run, common } = self;
+        let image = image.resolve(&common)?;
         let restored = repeat_until_done(&common, UndeleteImages { image: image.clone(), dry_run })?;
         for part in &restored.missing {
             note(&format_args!(

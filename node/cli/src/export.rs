@@ -59,7 +59,7 @@ pub struct Export {
     #[arg(long = "exclude-blobs", alias = "without", value_name = "FILE", conflicts_with = "list")]
     without: Option<PathBuf>,
     /// Output format
-    #[arg(long, default_value = "table")]
+    #[arg(long, short, default_value = "table")]
     output: Output,
     #[command(flatten)]
     login: Login,

@@ -30,6 +30,12 @@ pub enum Failure {
 }
 
 impl Failure {
+    /// Returns the outcome of printing a result, or a failure if no quorum confirmed that result.
+    pub(crate) fn if_stale(stale: bool, printed: Result<(), Failure>) -> Result<(), Failure> {
+        let why = "no quorum: this is the last known state; see `trow cluster status`";
+        if stale { Err(Failure::Unavailable(why.to_owned()).after(printed)) } else { printed }
+    }
+
     /// Returns the failure to report after printing a result: this one, unless printing also failed. A closed
     /// output does not hide it.
     pub fn after(self, printed: Result<(), Failure>) -> Failure {

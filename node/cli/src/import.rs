@@ -55,7 +55,7 @@ pub struct Import {
     #[arg(long, value_name = "DIR")]
     temp_dir: Option<PathBuf>,
     /// Output format
-    #[arg(long, default_value = "table")]
+    #[arg(long, short, default_value = "table")]
     output: Output,
     #[command(flatten)]
     login: Login,

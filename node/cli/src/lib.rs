@@ -19,12 +19,17 @@ mod common;
 mod connect_error;
 mod credential_provider;
 mod delete;
+mod escape;
 mod export;
 pub mod failure;
 mod gc;
 pub mod image_layout;
+mod image_name;
 mod import;
+mod inspect;
+mod login;
 mod lost;
+mod ls;
 mod new_cluster;
 pub mod output;
 mod policy;
@@ -43,6 +48,7 @@ mod tag;
 mod transfer;
 mod warm;
 mod webhook;
+mod whoami;
 
 use std::path::Path;
 
@@ -70,6 +76,17 @@ pub trait LocalNode {
 #[allow(missing_docs)]
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Log in to a registry, and save the login for later commands
+    Login(login::Login),
+    /// Remove a saved login from this machine
+    Logout(login::Logout),
+    /// Show your name, groups and permissions
+    Whoami(whoami::Whoami),
+    /// List repositories, or the images of one
+    #[command(alias = "list")]
+    Ls(ls::Ls),
+    /// Show the platforms, layers, labels and attachments of an image
+    Inspect(inspect::Inspect),
     /// Create cluster credentials, show cluster status and manage nodes
     #[command(subcommand)]
     Cluster(cluster::Cluster),
@@ -86,7 +103,7 @@ pub enum Command {
     /// List, pin and purge images in the pull-through cache
     #[command(subcommand)]
     Cache(cache::Cache),
-    /// Delete a tag, manifest or repository (reversible unless --purge is used)
+    /// Delete tags, manifests or a repository (reversible unless --purge is used)
     Delete(delete::Delete),
     /// Restore a deleted tag, manifest or repository within gc.grace
     Undelete(delete::Undelete),
@@ -145,6 +162,11 @@ impl Command {
     /// The reason for a non-zero exit code.
     pub fn run(self, node: &dyn LocalNode) -> Result<(), Failure> {
         match self {
+            Command::Login(login) => login.run(),
+            Command::Logout(logout) => logout.run(),
+            Command::Whoami(whoami) => whoami.run(),
+            Command::Ls(ls) => ls.run(),
+            Command::Inspect(inspect) => inspect.run(),
             Command::Cluster(cluster) => cluster.run(node),
             Command::Blob(blob) => blob.run(),
             Command::Lost(lost) => lost.run(),

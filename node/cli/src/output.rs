@@ -7,6 +7,7 @@ use std::io::{ErrorKind, Write as _};
 
 use clap::ValueEnum;
 
+use super::escape::escape_json;
 use super::failure::Failure;
 
 /// How results are written.
@@ -22,7 +23,7 @@ pub enum Output {
 pub fn print_json(value: &impl serde::Serialize) -> Result<(), Failure> {
     let text =
         serde_json::to_string(value).map_err(|error| Failure::Failed(format!("write JSON: {error}")))?;
-    print_line(&text)
+    print_line(&escape_json(&text))
 }
 
 /// Writes a line to standard output.

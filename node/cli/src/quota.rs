@@ -4,26 +4,33 @@ use clap::Subcommand;
 use trow_api_admin::endpoints::repository::{FreeUnreferenced, ListQuotas};
 use trow_api_admin::text::{human_bytes, pluralize};
 use trow_api_admin::types::images::{QuotaList, QuotaUsage};
-use trow_raft_types::RepoName;
 
 use super::common::Common;
 use super::failure::Failure;
+use super::image_name::ImageName;
 use super::table::Table;
 
 /// `trow quota`.
 #[derive(Debug, Subcommand)]
+#[command(after_help = "\
+Quotas are set under `limits` in the retention policy: edit the output of `trow retention get`, and apply it with \
+`trow retention set FILE`. For example:
+
+  version: 1
+  limits:
+    - { repos: [team-a/**], size: 50GiB }")]
 pub enum Quota {
     /// Show the quotas of the repositories that you can push to
     List {
         /// Show only the quotas of this repository
-        repo: Option<RepoName>,
+        repo: Option<ImageName>,
         #[command(flatten)]
         common: Common,
     },
     /// Remove the blobs of unfinished pushes from a repository; pushes in progress may fail
     Free {
         /// Repository name
-        repo: RepoName,
+        repo: ImageName,
         #[command(flatten)]
         common: Common,
     },
@@ -33,14 +40,19 @@ impl Quota {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match self {
             Quota::List { repo, common } => {
+                let repo = repo.map(|repo| repo.resolve_repository(&common)).transpose()?;
                 let list = common.call(ListQuotas { repo })?;
                 let printed = common.print(&list, format_list);
+                common.note_if_anonymous("only the quotas of anonymous clients are listed")?;
                 let stale = || Failure::Unavailable("no quorum: this is the last known usage".to_owned());
                 if list.stale { Err(stale().after(printed)) } else { printed }
             }
-            Quota::Free { repo, common } => common.print(&common.call(FreeUnreferenced { repo })?, |freed| {
-                format!("freed {} with {}", pluralize(freed.blobs, "blob"), human_bytes(freed.bytes))
-            }),
+            Quota::Free { repo, common } => {
+                let freed = common.call(FreeUnreferenced { repo: repo.resolve_repository(&common)? })?;
+                common.print(&freed, |freed| {
+                    format!("freed {} with {}", pluralize(freed.blobs, "blob"), human_bytes(freed.bytes))
+                })
+            }
         }
     }
 }

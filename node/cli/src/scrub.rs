@@ -31,7 +31,7 @@ const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(60);
 #[command(after_help = HELP)]
 pub struct Scrub {
     /// Output format
-    #[arg(long, default_value = "table")]
+    #[arg(long, short, default_value = "table")]
     output: Output,
     #[command(flatten)]
     server: Server,

@@ -1,5 +1,9 @@
 //! Text tables: every column is as wide as its widest cell.
 
+use console::{Alignment, measure_text_width, pad_str};
+
+use super::escape::escape;
+
 /// A header and its rows.
 pub struct Table {
     rows: Vec<Vec<String>>,
@@ -15,6 +19,23 @@ impl Table {
     pub fn row<const N: usize>(&mut self, cells: [String; N]) {
         self.rows.push(cells.to_vec());
     }
+
+    /// Adds a row whose cells may be missing or come from a client.
+    pub(crate) fn optional_row<const N: usize>(&mut self, cells: [Option<String>; N]) {
+        self.row(cells.map(|cell| escape(cell.as_deref().unwrap_or("-")).into_owned()));
+    }
+
+    /// Formats the table, or returns an empty string if it has only the header.
+    pub(crate) fn unless_empty(self) -> String {
+        if self.rows.len() > 1 { self.to_string() } else { String::new() }
+    }
+}
+
+/// Formats labels with their values, which may come from a client. A label without a value is omitted.
+pub(crate) fn fields<'l>(all: impl IntoIterator<Item = (&'l str, Option<String>)>) -> String {
+    let row =
+        |(label, value): (&str, Option<String>)| Some(vec![label.to_owned(), escape(&value?).into_owned()]);
+    Table { rows: all.into_iter().filter_map(row).collect() }.to_string()
 }
 
 impl std::fmt::Display for Table {
@@ -24,14 +45,17 @@ impl std::fmt::Display for Table {
             self.rows
                 .iter()
                 .filter_map(|row| row.get(column))
-                .map(|cell| cell.chars().count())
+                .map(|cell| measure_text_width(cell))
                 .max()
                 .unwrap_or(0)
         };
         let widths: Vec<usize> = (0..columns).map(width).collect();
         for (number, row) in self.rows.iter().enumerate() {
-            let cells: Vec<String> =
-                row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
+            let cells: Vec<String> = row
+                .iter()
+                .zip(&widths)
+                .map(|(cell, width)| pad_str(cell, *width, Alignment::Left, None).into_owned())
+                .collect();
             let line = cells.join("  ");
             let end = if number + 1 < self.rows.len() { "\n" } else { "" };
             write!(f, "{}{end}", line.trim_end())?;

@@ -3,11 +3,12 @@
 use clap::Subcommand;
 use trow_api_admin::endpoints::images::{GetTagHistory, RestoreTag};
 use trow_api_admin::types::images::TagHistoryEntry;
-use trow_api_admin::types::target::Target;
 use trow_raft_types::Digest;
 
 use super::common::Common;
+use super::escape::escape;
 use super::failure::Failure;
+use super::image_name::ImageName;
 use super::table::Table;
 
 /// `trow tag`.
@@ -16,14 +17,14 @@ pub enum Tag {
     /// Show the digests that a tag has pointed to, even if it was deleted
     History {
         /// Tag, as REPO:TAG
-        image: Target,
+        image: ImageName,
         #[command(flatten)]
         common: Common,
     },
     /// Roll a tag back to its previous digest
     Restore {
         /// Tag, as REPO:TAG
-        image: Target,
+        image: ImageName,
         /// Digest from the tag's history to restore instead
         #[arg(long, value_name = "DIGEST")]
         to: Option<Digest>,
@@ -36,10 +37,12 @@ impl Tag {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match self {
             Tag::History { image, common } => {
-                let places: Vec<TagHistoryEntry> = common.call(GetTagHistory { image })?;
+                let places: Vec<TagHistoryEntry> =
+                    common.call(GetTagHistory { image: image.resolve(&common)? })?;
                 common.print(&places, |places| history(places).to_string())
             }
             Tag::Restore { image, to, common } => {
+                let image = image.resolve(&common)?;
                 let place = common.call(RestoreTag { image: image.clone(), to })?;
                 common.print(&place, |place| format!("restored {image} to {}", place.digest))
             }
@@ -51,9 +54,9 @@ fn history(places: &[TagHistoryEntry]) -> Table {
     let mut table = Table::new(["SINCE", "ACTOR", "DIGEST", "STATE"]);
     for place in places {
         let ended = place.ended_at.as_ref().zip(place.ended_by.as_ref());
-        let ended = ended.map(|(at, by)| format!(" {at} by {}", by.escape_debug())).unwrap_or_default();
+        let ended = ended.map(|(at, by)| format!(" {at} by {}", escape(by))).unwrap_or_default();
         let gone = if place.restorable { "" } else { "; the manifest no longer exists" };
-        let (since, by) = (place.at.clone().unwrap_or_default(), place.by.escape_debug().to_string());
+        let (since, by) = (place.at.clone().unwrap_or_default(), escape(&place.by).into_owned());
         table.row([since, by, place.digest.to_string(), format!("{}{ended}{gone}", place.state)]);
     }
     table

@@ -46,7 +46,7 @@ pub struct Warm {
     #[arg(long)]
     all_nodes: bool,
     /// Output format
-    #[arg(long, default_value = "table")]
+    #[arg(long, short, default_value = "table")]
     output: Output,
     #[command(flatten)]
     server: Server,

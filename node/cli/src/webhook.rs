@@ -18,7 +18,7 @@ pub enum Webhook {
         #[arg(long)]
         replace: bool,
         /// Output format; `table` prints PEM
-        #[arg(long, default_value = "table")]
+        #[arg(long, short, default_value = "table")]
         output: Output,
         #[command(flatten)]
         server: Server,

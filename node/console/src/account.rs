@@ -1,7 +1,7 @@
 //! The account page: the session's expiry and the user's permissions.
 
 use maud::{Markup, html};
-use trow_api_admin::endpoints::access::ExplainAccess;
+use trow_api_admin::endpoints::access::GetIdentity;
 use trow_api_policy::access::{Caller, CallerRule, ClusterPermission};
 
 use super::{Failure, Page, PageRequest, Reply, markup};
@@ -23,30 +23,23 @@ pub(crate) fn handle(visit: &PageRequest) -> Result<Reply, Failure> {
         Caller::Oidc(_) => ("It also ends if the OIDC provider's configuration changes.", "token"),
         Caller::User(_) | Caller::Anonymous => ("Changing your password ends it immediately.", name),
     };
-    let plain = if visit.is_plain_http() { " --tls-verify=false" } else { "" };
+    let (plain, scheme) =
+        if visit.is_plain_http() { (" --tls-verify=false", "--insecure http") } else { ("", "https") };
     let main = html! {
         h1.wrap { "Logged in as " (name) " until " (markup::time(ends_at.saturating_mul(1000))) "." }
         p.lede { "Your session expires at that time. " (ends_by) }
         h2 { "Permissions" }
         (table(&permission_rows(visit)))
         h2 { "Command-line login" }
+        (markup::copy("Trow", &format!("trow login -u {} {scheme}://{}", markup::shell_word(user), visit.host())))
         (markup::copy("Docker", &format!("docker login -u {} {}", markup::shell_word(user), visit.host())))
         (markup::copy("Podman", &format!("podman login{plain} -u {} {}", markup::shell_word(user), visit.host())))
         (visit.form(&visit.link("logout", &[]), "acts", html! { button { "Log out" } }))
     };
-    let page = Page::new(name, main);
-    Ok(Reply::Page(match visit.may_cluster(ClusterPermission::View) {
-        true => page
-            .command(format!("trow access explain {} REPOSITORY", markup::shell_word(name)))
-            .json(&ExplainAccess {}),
-        false => page,
-    }))
+    Ok(Reply::Page(Page::new(name, main).command("trow whoami".to_owned()).json(&GetIdentity {})))
 }
 
 fn permission_rows(visit: &PageRequest) -> Vec<PermissionRow> {
-    if *visit.permissions().caller() == Caller::Admin {
-        return vec![of_cluster(ClusterPermission::Admin, "the admin token")];
-    }
     let of_rule = |rule: &CallerRule| {
         let verbs: Vec<String> = rule.can.iter().map(ToString::to_string).collect();
         let place = html! {

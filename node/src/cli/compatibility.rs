@@ -30,7 +30,9 @@ fn commands_and_flags_of_2e691615_keep_their_names_defaults_and_variables() {
         assert!(command.get_positionals().count() >= positionals.len(), "`{path}` has lost an argument");
         let accepted: Vec<String> = command.get_arguments().flat_map(spellings).collect();
         for flag in flags {
-            assert!(accepted.iter().any(|spelling| spelling == flag), "`{path}` has no {flag}: {accepted:?}");
+            // Where a saved login can replace the default server, that default is applied after parsing.
+            let spellings = [flag.to_owned(), flag.replace("--server=http://127.0.0.1:5000$", "--server=$")];
+            assert!(spellings.iter().any(|it| accepted.contains(it)), "`{path}` has no {flag}: {accepted:?}");
             checked += 1;
         }
     }

@@ -50,7 +50,7 @@ pub struct Dev {
     #[command(flatten)]
     collector: Collector,
     /// Output format
-    #[arg(long, default_value = "table")]
+    #[arg(long, short, default_value = "table")]
     output: Output,
 }
 

@@ -90,7 +90,7 @@ pub struct NodeConfig {
     #[arg(long, value_name = "DIR", env = "TROW_HOST_DIR")]
     host_dir: Option<PathBuf>,
     /// Output format
-    #[arg(long, default_value = "table")]
+    #[arg(long, short, default_value = "table")]
     output: Output,
 }
 

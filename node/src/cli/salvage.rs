@@ -41,7 +41,7 @@ pub struct Salvage {
     #[arg(long)]
     all: bool,
     /// Output format
-    #[arg(long, default_value = "table")]
+    #[arg(long, short, default_value = "table")]
     output: Output,
 }
 

@@ -44,6 +44,7 @@ pub fn command() -> Command {
     for (name, _) in std::env::vars().filter(|(name, _)| is_heard(name)) {
         command.env_remove(name);
     }
+    command.env("XDG_CONFIG_HOME", "/nonexistent").env("DOCKER_CONFIG", "/nonexistent");
     command
 }
 
@@ -54,10 +55,18 @@ pub fn trow(arguments: &[&str]) -> Run {
 
 /// Runs `trow` to its end, with these variables.
 pub fn trow_with(variables: &[(&str, &str)], arguments: &[&str]) -> Run {
-    let variables = variables.iter().copied();
-    let output = command().envs(variables).args(arguments).stdin(Stdio::null()).output().unwrap();
+    finish(command().envs(variables.iter().copied()).args(arguments), "")
+}
+
+/// Runs a prepared command to its end, with `input` on standard input.
+pub fn finish(command: &mut Command, input: &str) -> Run {
+    let line = command.get_args().map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
+    let mut child =
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    // The command may exit without reading it.
+    let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
+    let output = child.wait_with_output().unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let line = arguments.join(" ");
     Run { out: text(&output.stdout), err: text(&output.stderr), code: output.status.code(), line }
 }
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Access, Empty, Json, Yaml, endpoint};
 use crate::types::access::{
-    AccessExplainRequest, AccessExplainResponse, RevocationResponse, RobotList, RobotRequest,
+    AccessExplainRequest, AccessExplainResponse, Identity, RevocationResponse, RobotList, RobotRequest,
     RobotSecretResponse,
 };
 use crate::types::policy::{PolicyHistory, PolicyResponse, SetPolicyResponse};
@@ -42,6 +42,11 @@ endpoint!(SetAccessPolicy: PUT "access", Access::ADMIN, Yaml => Json<SetPolicyRe
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct ExplainAccess {}
 endpoint!(ExplainAccess: POST "access/explain", Access::VIEW, Json<AccessExplainRequest> => Json<AccessExplainResponse>);
+
+/// Returns the caller's name, groups and permissions.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct GetIdentity {}
+endpoint!(GetIdentity: GET "whoami", Access::Authenticated, Empty => Json<Identity>);
 
 /// Revokes all tokens and sessions.
 #[derive(Clone, Debug, Serialize, JsonSchema)]

@@ -6,7 +6,9 @@ use trow_api_policy::access::{ClusterPermission, Permissions, Verb};
 use trow_raft_types::RepoName;
 
 use crate::endpoint::{Access, Empty, Json, endpoint};
-use crate::types::browse::{ImageDetails, ImageList, ImagePulls, RepositoryList, SearchResults};
+use crate::types::browse::{
+    ImageDetails, ImageList, ImagePulls, RepositoryList, ResolvedName, SearchResults,
+};
 use crate::types::target::Target;
 
 /// Lists repositories with statistics.
@@ -53,6 +55,20 @@ pub struct GetImage {
     pub name: Target,
 }
 endpoint!(GetImage: GET "image", Access::PerRepository, Empty => Json<ImageDetails>);
+
+/// Removes this registry's host from an image name.
+///
+/// The first segment counts as a host if it is `host` or one of `server.hostnames`, unless the caller can see a
+/// repository with the full name.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ResolveName {
+    /// `REPO`, `REPO:TAG` or `REPO@DIGEST`, with or without the registry host.
+    pub name: String,
+    /// The host under which the client reaches this registry, with the port if it is not the default.
+    pub host: Option<String>,
+}
+endpoint!(ResolveName: GET "image/name", Access::PerRepository, Empty => Json<ResolvedName>);
 
 /// Lists the clients that pulled an image.
 ///

@@ -10,6 +10,7 @@ use crate::types::target::Target;
 
 /// Deletes a tag, a manifest or a repository.
 ///
+/// Requires a login with `delete` permission. A whole repository and `force` require `admin`.
 /// Repeat the request until the response reports `done`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -23,10 +24,12 @@ pub struct DeleteImages {
     #[serde(default)]
     pub dry_run: bool,
 }
-endpoint!(DeleteImages: DELETE "images", Access::ADMIN, Empty => Json<ImageChanges>);
+endpoint!(DeleteImages: DELETE "images", Access::PerRepository, Empty => Json<ImageChanges>);
 
 /// Undoes a deletion.
 ///
+/// Requires a login with `create` and `delete` permission, and fails with 409 if the image would exceed a quota.
+/// Administrators are exempt from quotas, and can also restore a whole repository.
 /// Repeat the request until the response reports `done`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -37,7 +40,7 @@ pub struct UndeleteImages {
     #[serde(default)]
     pub dry_run: bool,
 }
-endpoint!(UndeleteImages: POST "images/undelete", Access::ADMIN, Empty => Json<ImageChanges>);
+endpoint!(UndeleteImages: POST "images/undelete", Access::PerRepository, Empty => Json<ImageChanges>);
 
 /// Deletes an image and its blobs permanently.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -65,15 +68,20 @@ pub struct ListPendingPurges {}
 endpoint!(ListPendingPurges: GET "images/purge", Access::VIEW, Empty => Json<Vec<String>>);
 
 /// Returns the history of a tag, newest first.
+///
+/// Without `create`, `delete` or `view` permission, deleted tags and untagged images are omitted.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GetTagHistory {
     /// `REPO:TAG`, without the registry host.
     pub image: Target,
 }
-endpoint!(GetTagHistory: GET "images/history", Access::VIEW, Empty => Json<Vec<TagHistoryEntry>>);
+endpoint!(GetTagHistory: GET "images/history", Access::PerRepository, Empty => Json<Vec<TagHistoryEntry>>);
 
 /// Restores a tag to an earlier digest.
+///
+/// Requires a login with `push` permission to move the tag, and with `create` and `delete` to restore anything that
+/// was deleted.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreTag {
@@ -82,7 +90,7 @@ pub struct RestoreTag {
     /// The digest to restore. The default is the previous one.
     pub to: Option<Digest>,
 }
-endpoint!(RestoreTag: POST "images/restore", Access::ADMIN, Empty => Json<TagHistoryEntry>);
+endpoint!(RestoreTag: POST "images/restore", Access::PerRepository, Empty => Json<TagHistoryEntry>);
 
 /// Lists the Kubernetes workloads that use an image.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

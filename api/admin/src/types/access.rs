@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use trow_api_policy::access::CallerRule;
 use trow_api_policy::access::explain::{Explanation, Grantee};
 
 /// The request body of `POST access/explain`. Without `who` or `token`, it lists everyone with access.
@@ -38,6 +39,37 @@ pub struct AccessExplainResponse {
     pub holders: Option<Vec<Grantee>>,
     /// Whether the response may be outdated because no quorum confirmed it.
     pub stale: bool,
+}
+
+/// The response to `GET whoami`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Identity {
+    /// The caller's name, as in the audit log.
+    pub name: String,
+    /// The kind of credentials.
+    pub kind: IdentityKind,
+    /// The caller's groups.
+    pub groups: Vec<String>,
+    /// The rules that grant permissions to the caller.
+    pub rules: Vec<CallerRule>,
+    /// Whether the response may be outdated because no quorum confirmed it.
+    pub stale: bool,
+}
+
+/// The kind of a caller's credentials.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum IdentityKind {
+    /// No credentials.
+    Anonymous,
+    /// A user from `auth.htpasswd`.
+    User,
+    /// A robot account.
+    Robot,
+    /// An OIDC token.
+    Oidc,
+    /// The admin token.
+    Admin,
 }
 
 /// The response to a revocation.

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use trow_api_policy::access::Verb;
 use trow_raft_types::{Digest, RepoName, Tag};
 
+use super::target::Target;
+
 /// The `type` of a runnable container image.
 pub const IMAGE: &str = "image";
 
@@ -262,6 +264,13 @@ pub struct AllowedChanges {
     pub delete_image: bool,
     /// The reason that a deletion is blocked although the caller has delete permission.
     pub why_not: Option<String>,
+}
+
+/// The response to `GET image/name`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ResolvedName {
+    /// The name without the registry host.
+    pub name: Target,
 }
 
 /// The response to `GET image/pulls`.

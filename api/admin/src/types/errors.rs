@@ -26,7 +26,8 @@ pub struct ErrorEntry {
     pub code: String,
     /// What failed and why. The text can change between versions.
     pub message: String,
-    /// For `POLICY_INVALID`, an object with `field`, `line`, `column` and `why`.
+    /// For `POLICY_INVALID`, an object with `field`, `line`, `column` and `why`. For a missing cluster
+    /// permission, an object with `permission`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<Value>,
 }
@@ -56,6 +57,13 @@ impl ErrorResponse {
     pub fn message(&self, separator: &str) -> Option<String> {
         let messages: Vec<&str> = self.errors.iter().map(|error| error.message.as_str()).collect();
         (!messages.is_empty()).then(|| messages.join(separator))
+    }
+
+    /// Returns whether the credentials were valid but lack a permission. The status can then still be 401.
+    pub fn lacks_permission(&self) -> bool {
+        self.errors
+            .iter()
+            .any(|error| error.detail.as_ref().is_some_and(|detail| detail["permission"].is_string()))
     }
 
     /// Returns the errors of an invalid policy, if this is the response to one.

@@ -29,8 +29,10 @@ impl FromStr for Target {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Target, String> {
-        let wrong =
-            |why: &dyn fmt::Display| format!("expected REPO, REPO:TAG or REPO@DIGEST without a host: {why}");
+        let wrong = |why: &dyn fmt::Display| format!("expected REPO, REPO:TAG or REPO@DIGEST: {why}");
+        if let Some((host, _)) = text.split_once('/').filter(|(first, _)| first.contains(':')) {
+            return Err(wrong(&format_args!("omit the host {host:?}")));
+        }
         let (name, digest) = text.split_once('@').map_or((text, None), |(name, digest)| (name, Some(digest)));
         let (repo, tag) = name.split_once(':').map_or((name, None), |(repo, tag)| (repo, Some(tag)));
         let repo: RepoName = repo.parse().map_err(|why| wrong(&why))?;

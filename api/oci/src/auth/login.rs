@@ -155,7 +155,8 @@ impl Auth {
         };
         self.record_denial(who, head, client, &why);
         let has_any = ClusterPermission::ALL.iter().any(|(_, other)| rights.decide_cluster(*other).is_some());
-        Err(if has_any { Error::new(Problem::Denied, why) } else { unauthorized(why) })
+        let error = if has_any { Error::new(Problem::Denied, why) } else { unauthorized(why) };
+        Err(error.detail(serde_json::json!({ "permission": right })))
     }
 
     /// Authenticates a request and returns the permissions of the caller, who may be anonymous.

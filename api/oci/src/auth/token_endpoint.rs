@@ -1,7 +1,8 @@
 //! `/v2/token`: issues tokens that clients then send instead of a password.
 //!
 //! A client without credentials gets an anonymous token, and one with invalid credentials gets none. Refresh
-//! tokens are issued only for OIDC tokens: Docker stores them in place of the password, which a kubelet needs.
+//! tokens are issued only for OIDC tokens and to `trow login`: Docker stores them in place of the password, which a
+//! kubelet needs.
 
 use std::time::{Duration, SystemTime};
 
@@ -28,6 +29,8 @@ use crate::http::headers;
 use crate::http::memory_budget::MemoryBudget;
 use crate::http::query::Query;
 
+/// The `client_id` with which a password is exchanged for a login token.
+pub const CLI_CLIENT_ID: &str = "trow-cli";
 /// Maximum form size in bytes. GET requests carry the same data in the request head, which may be as large.
 const FORM_MAX: usize = 64 << 10;
 /// The memory budget for all forms in bytes, and how long a request waits for memory.
@@ -91,8 +94,13 @@ pub(crate) async fn handle(
         json!({ "token": token, "access_token": token, "expires_in": life, "scope": granted.join(" ") });
     let wants_login =
         parameters.get("offline_token") == Some("true") || parameters.get("access_type") == Some("offline");
-    // A login token gets no refresh token, or it could be renewed indefinitely.
-    if wants_login && matches!(ends, Expiry::OidcToken(_)) && rights.is_authenticated() {
+    let may_log_in = match ends {
+        Expiry::OidcToken(_) => true,
+        Expiry::Never => parameters.get("client_id") == Some(CLI_CLIENT_ID),
+        // Otherwise a login could be renewed indefinitely.
+        Expiry::LoginToken(_) => false,
+    };
+    if wants_login && may_log_in && rights.is_authenticated() {
         let life = settings.login_life.as_secs().max(1);
         reply["refresh_token"] = signer.issue_login(holder, now, life).into();
         reply["refresh_expires_in"] = life.into();

@@ -72,7 +72,7 @@ pub(crate) async fn delete(
     request: &HeaderMap,
 ) -> Result<Response, Error> {
     let condition = condition::from_headers(request)?;
-    check_not_running(&metadata.local(), &repo, &reference)?;
+    check_not_running(&metadata.local(), rights, &repo, &reference)?;
     let named = json!({ "name": &repo, "reference": reference.to_string() });
     let command = match reference {
         Reference::Tag(tag) => Command::DeleteTag { repo: repo.clone(), tag, condition },
@@ -97,7 +97,13 @@ pub(crate) async fn delete(
     Ok(response)
 }
 
-fn check_not_running(view: &View, repo: &RepoName, reference: &Reference) -> Result<(), Error> {
+fn check_not_running(
+    view: &View,
+    rights: &Permissions,
+    repo: &RepoName,
+    reference: &Reference,
+) -> Result<(), Error> {
     let Some(digest) = image::resolve(view, repo, reference)? else { return Ok(()) };
-    running::in_use_message(view, repo, &digest)?.map_or(Ok(()), |why| Err(Error::new(Problem::Running, why)))
+    running::in_use_message(view, rights, repo, &digest)?
+        .map_or(Ok(()), |why| Err(Error::new(Problem::Running, why)))
 }

@@ -1,10 +1,14 @@
 //! The rules that apply to a caller, in the form that is shown to that caller.
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
 use super::pattern::RepoPattern;
-use super::{ClusterPermission, Permissions, Verb};
+use super::permissions::ADMIN_TOKEN;
+use super::{Caller, ClusterPermission, Permissions, Verb};
 
 /// The permissions that one rule grants to a caller.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CallerRule {
     /// The rule's path, such as `rules[2]`, or the name of its Kubernetes binding.
     pub name: String,
@@ -21,6 +25,16 @@ pub struct CallerRule {
 impl Permissions {
     /// Returns the rules that grant permissions to an authenticated caller, in policy order.
     pub fn caller_rules(&self) -> Vec<CallerRule> {
+        if self.caller == Caller::Admin {
+            let (name, cluster) = (ADMIN_TOKEN.rule.to_owned(), vec![ClusterPermission::Admin]);
+            return vec![CallerRule {
+                name,
+                can: Vec::new(),
+                repos: Vec::new(),
+                except: Vec::new(),
+                cluster,
+            }];
+        }
         let filled = |patterns: &[RepoPattern]| {
             patterns.iter().filter_map(|pattern| pattern.substitute(self.placeholders())).collect()
         };

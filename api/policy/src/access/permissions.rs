@@ -30,7 +30,7 @@ pub struct Grant<'r> {
     pub line: Option<u64>,
 }
 
-const ADMIN_TOKEN: Grant<'static> = Grant { rule: "the admin token", line: None };
+pub(super) const ADMIN_TOKEN: Grant<'static> = Grant { rule: "the admin token", line: None };
 
 impl Permissions {
     /// Returns the caller.
@@ -123,7 +123,8 @@ impl Permissions {
         if self.is_admin() { TagPatterns::default() } else { self.rules.immutable_tags(repo) }
     }
 
-    fn is_admin(&self) -> bool {
+    /// Returns whether the caller has the `admin` permission.
+    pub fn is_admin(&self) -> bool {
         self.decide_cluster(ClusterPermission::Admin).is_some()
     }
 

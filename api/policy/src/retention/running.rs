@@ -7,6 +7,8 @@ use trow_raft_state::{StateError, View};
 use trow_raft_types::command::RunningImage;
 use trow_raft_types::{Digest, RepoName};
 
+use crate::access::{ClusterPermission, Permissions};
+
 /// Returns the workloads that use the manifest, or any image that shares a child manifest with it.
 ///
 /// Runtimes identify an image by its config, and report any digest under which they have seen that config: the
@@ -37,18 +39,27 @@ pub(super) fn workloads_of_part(view: &View, part: Digest) -> Result<Vec<Running
     Ok(users)
 }
 
-/// Returns the error message that rejects a manual delete, if workloads use the manifest.
+/// Returns the error message that rejects a manual delete, if workloads use the manifest. It names
+/// them only to a caller with the `view` permission.
 ///
 /// # Errors
 /// Fails if the metadata store cannot be read.
-pub fn in_use_message(view: &View, repo: &RepoName, digest: &Digest) -> Result<Option<String>, StateError> {
+pub fn in_use_message(
+    view: &View,
+    caller: &Permissions,
+    repo: &RepoName,
+    digest: &Digest,
+) -> Result<Option<String>, StateError> {
     let mut names = BTreeSet::new();
     for one in workloads(view, repo, digest)? {
         let lately = if one.gone_since.is_some() { " (in the last 14 days)" } else { "" };
         names.extend(one.users.iter().map(|user| format!("{user}{lately}")));
     }
-    let names = names.into_iter().collect::<Vec<_>>().join(", ");
     Ok((!names.is_empty()).then(|| {
+        let names = match caller.decide_cluster(ClusterPermission::View) {
+            Some(_) => Vec::from_iter(names).join(", "),
+            None => "a current or recent Kubernetes workload".to_owned(),
+        };
         format!("{repo}@{digest} is used by {names}; an administrator can delete it anyway with `trow delete --force`")
     }))
 }

@@ -1,21 +1,18 @@
-//! `GET images/deleted` and `POST images/deleted/restore`: undelete for the team that uses a repository.
+//! `GET images/deleted`: the deleted images of a repository that can still be restored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::response::Response;
-use trow_api_admin::endpoints::repository::{ListDeletedImages, RestoreDeletedImage, may_restore};
-use trow_api_admin::types::images::{DeletedImage, DeletedImages, ImageChanges};
+use trow_api_admin::endpoints::repository::ListDeletedImages;
+use trow_api_admin::types::images::{DeletedImage, DeletedImages};
 use trow_api_admin::types::target::Target;
-use trow_api_policy::access::ClusterPermission;
 use trow_api_spec::image::attachment::Subject;
-use trow_blobs::gc::steps::StepRunner;
 use trow_raft_state::{ChangeInfo, Page, StateError, View};
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
-use super::{BrowseError, Viewer, image, quotas, serve, top_n};
+use super::{Viewer, serve, top_n};
 use crate::blob::rfc3339;
-use crate::error::AdminError;
-use crate::images::undelete::{Restoration, is_restorable};
+use crate::images::undelete::is_restorable;
 use crate::request::Request;
 
 const DELETED_MAX: usize = 100;
@@ -99,37 +96,4 @@ fn restorable_tags(
         }
     }
     Ok(restorable)
-}
-
-pub(crate) async fn restore(request: Request<RestoreDeletedImage>) -> Result<ImageChanges, Response> {
-    let Request { admin, permissions, .. } = &request;
-    let viewer = Viewer::new(permissions.clone());
-    serve(&request, &viewer, async {
-        let RestoreDeletedImage { name } = request.parameters()?;
-        let repo = &name.repo;
-        viewer.check(repo)?;
-        if !may_restore(permissions, repo) {
-            return Err(BrowseError::Denied(format!("restoring images in {repo} requires both `create` and `delete` permission")));
-        }
-        image::reference(&name)?;
-        let report = quotas::report(&admin.browse).await?;
-        let (steps, target, caller) = (StepRunner::for_request(&admin.metadata, request.actor()), name.clone(), permissions.clone());
-        let plan = move |view: &View| {
-            let all = Restoration::for_team(view, &target, |other| may_restore(&caller, other))?;
-            // Otherwise, a team could delete its images, push others and then restore the first ones.
-            for usage in report.quotas.iter().filter(|_| caller.decide_cluster(ClusterPermission::Admin).is_none()) {
-                let added = all.added_bytes(view, &target.repo, &usage.quota)?;
-                if added > 0 && usage.used.saturating_add(added) > usage.quota.size {
-                    return Ok(None);
-                }
-            }
-            Ok(Some(all))
-        };
-        let all = steps.read(plan).await?.ok_or_else(|| {
-            AdminError::Conflict(format!("restoring {name} would exceed a quota: delete other images first, or ask an administrator to run `trow undelete`"))
-        })?;
-        all.check_not_empty(&name)?;
-        Ok(admin.images.change(all.execute(&steps, repo, || steps.is_time_up())).await?)
-    })
-    .await
 }

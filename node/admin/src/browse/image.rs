@@ -172,7 +172,7 @@ fn allowed_changes(
     if !may_delete || !rights.may(Verb::Delete, repo) {
         return Ok(AllowedChanges { move_tag, delete_tag: false, delete_image: false, why_not: None });
     }
-    let (runs, fixed) = (in_use_message(view, repo, digest)?, rights.undeletable_tags(repo));
+    let (runs, fixed) = (in_use_message(view, rights, repo, digest)?, rights.undeletable_tags(repo));
     let delete_tag = runs.is_none() && tag.is_some_and(|tag| !fixed.contains(tag));
     let immutable = first_immutable_tag(view, &fixed, repo, digest)?;
     let why_not = runs.or(immutable

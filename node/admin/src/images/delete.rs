@@ -3,7 +3,7 @@
 use trow_api_admin::endpoints::images::DeleteImages;
 use trow_api_admin::types::images::ImageChanges;
 use trow_api_admin::types::target::Target;
-use trow_api_policy::access::AccessRules;
+use trow_api_policy::access::Permissions;
 use trow_api_policy::retention::running::in_use_message;
 use trow_api_spec::image;
 use trow_blobs::gc::steps::StepRunner;
@@ -17,14 +17,14 @@ use crate::images::not_found;
 
 pub(crate) async fn delete(
     steps: &StepRunner,
-    rules: &AccessRules,
+    caller: &Permissions,
     DeleteImages { image, force, dry_run }: DeleteImages,
 ) -> Result<ImageChanges, AdminError> {
-    let fixed = if force { TagPatterns::default() } else { rules.immutable_tags(&image.repo) };
-    let (target, immutable) = (image.clone(), fixed.clone());
+    let fixed = if force { TagPatterns::default() } else { caller.rules().immutable_tags(&image.repo) };
+    let (target, immutable, caller) = (image.clone(), fixed.clone(), caller.clone());
     let read = move |view: &View| {
         let manifests = super::target::manifests(&target, view)?;
-        let runs = first_in_use(view, manifests.iter().map(|digest| (&target.repo, digest)))?;
+        let runs = first_in_use(view, &caller, manifests.iter().map(|digest| (&target.repo, digest)))?;
         let stays = match &target.reference {
             Some(Reference::Tag(tag)) if !manifests.is_empty() => {
                 immutable.contains(tag).then(|| immutable_message(&target.repo, tag))
@@ -95,9 +95,10 @@ fn indexes_listing(view: &View, target: &Target) -> Result<Vec<String>, StateErr
 /// Returns an error message for the first manifest that is in use. Deleting it requires `force`.
 pub(super) fn first_in_use<'m>(
     view: &View,
+    caller: &Permissions,
     mut manifests: impl Iterator<Item = (&'m RepoName, &'m Digest)>,
 ) -> Result<Option<String>, StateError> {
-    manifests.find_map(|(repo, digest)| in_use_message(view, repo, digest).transpose()).transpose()
+    manifests.find_map(|(repo, digest)| in_use_message(view, caller, repo, digest).transpose()).transpose()
 }
 
 /// Returns an error message if the manifest or a parent index has an `immutable` tag.
@@ -130,6 +131,6 @@ pub(crate) fn first_immutable_tag(
 
 fn immutable_message(repo: &RepoName, tag: &Tag) -> String {
     format!(
-        "{repo}:{tag} is immutable under the access policy: use `trow delete --force` to delete it anyway"
+        "{repo}:{tag} is immutable under the access policy: an administrator can delete it anyway with `trow delete --force`"
     )
 }

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use trow_api_admin::endpoints::browse::sees_untagged;
 use trow_api_admin::endpoints::images::{GetTagHistory, RestoreTag};
+use trow_api_admin::endpoints::repository::may_restore;
 use trow_api_admin::types::images::TagHistoryEntry;
 use trow_api_admin::types::target::Target;
-use trow_api_policy::access::AccessRules;
+use trow_api_policy::access::{Permissions, Verb};
 use trow_blobs::gc::steps::StepRunner;
 use trow_raft_state::{StateError, TagMove, View};
 use trow_raft_types::{Reference, RepoName, Tag};
 
-use super::undelete::{Deleted, is_restorable};
+use super::undelete::{Deleted, Limits, is_restorable};
 use crate::blob::rfc3339;
 use crate::error::AdminError;
 use crate::images::not_found;
@@ -25,23 +27,29 @@ fn tag_of(image: &Target) -> Result<(RepoName, Tag), AdminError> {
 /// Returns the tag's history, newest first.
 pub(crate) async fn history(
     steps: &StepRunner,
+    caller: &Permissions,
     query: GetTagHistory,
 ) -> Result<Vec<TagHistoryEntry>, AdminError> {
     let (repo, tag) = tag_of(&query.image)?;
-    let places = steps.read(move |view| read_history(view, &repo, &tag)).await?;
+    let with_untagged = sees_untagged(caller, &repo);
+    let places = steps.read(move |view| read_history(view, &repo, &tag, with_untagged)).await?;
     if places.is_empty() { Err(not_found(&query.image)) } else { Ok(places) }
 }
 
 /// Rolls the tag back and returns the restored history entry.
 pub(crate) async fn restore(
     steps: &StepRunner,
-    rules: &AccessRules,
+    caller: &Permissions,
+    limits: Limits,
     query: RestoreTag,
 ) -> Result<TagHistoryEntry, AdminError> {
     let ((repo, tag), image, to) = (tag_of(&query.image)?, query.image.clone(), query.to);
-    let places = history(steps, GetTagHistory { image: query.image }).await?;
+    let places = history(steps, caller, GetTagHistory { image: query.image }).await?;
     let current = places.iter().find(|place| place.state == "current");
     let (seen, current) = (current.map_or(0, |place| place.log_id), current.map(|place| place.digest));
+    if current.is_some() && !caller.may(Verb::Push, &repo) {
+        return Err(AdminError::Denied(format!("moving the tag {image} requires `push` permission")));
+    }
     let place = places.into_iter().find(|place| to.map_or(place.log_id != seen, |to| to == place.digest));
     let Some(place) = place.filter(|place| place.restorable) else {
         return Err(AdminError::NotFound(format!(
@@ -51,13 +59,23 @@ pub(crate) async fn restore(
     let digest = place.digest;
     // The command is rejected if the tag has changed since the read, so a push cannot race with this check.
     if let Some(current) =
-        current.filter(|current| *current != digest && rules.immutable_tags(&repo).contains(&tag))
+        current.filter(|current| *current != digest && caller.rules().immutable_tags(&repo).contains(&tag))
     {
         return Err(AdminError::Conflict(format!(
             "{image} is immutable under the access policy and points to {current}: use another tag"
         )));
     }
-    let mut all = steps.read(move |view| Deleted::read(view, &repo)?.parts_of(view, &repo, digest)).await?;
+    let (target, may_undelete) = (image.clone(), may_restore(caller, &repo));
+    let plan = move |view: &View| {
+        let all = Deleted::read(view, &repo)?.parts_of(view, &repo, digest)?;
+        if !may_undelete && (current.is_none() || all.has_manifests()) {
+            return Ok(Err(AdminError::Denied(format!(
+                "restoring {target} would undo a deletion, which requires both `create` and `delete` permission"
+            ))));
+        }
+        limits.apply(view, &target, all)
+    };
+    let mut all = steps.read(plan).await??;
     if let Some(part) = all.missing.first() {
         let anyway = format!("use `trow undelete {}@{digest}` to restore it anyway", image.repo);
         return Err(AdminError::Conflict(format!(
@@ -70,8 +88,14 @@ pub(crate) async fn restore(
     Ok(place)
 }
 
-fn read_history(view: &View, repo: &RepoName, tag: &Tag) -> Result<Vec<TagHistoryEntry>, StateError> {
-    let former = view.former_tag(repo, tag)?.into_iter();
+/// Unless `with_untagged` is set, omits the history before the tag was last deleted, and images without a tag.
+fn read_history(
+    view: &View,
+    repo: &RepoName,
+    tag: &Tag,
+    with_untagged: bool,
+) -> Result<Vec<TagHistoryEntry>, StateError> {
+    let former = view.former_tag(repo, tag)?.into_iter().filter(|_| with_untagged);
     let former =
         former.map(|one| (one.tag, if one.was_deleted { "deleted" } else { "moved" }, Some(one.change)));
     let mut places = BTreeMap::new();
@@ -84,6 +108,9 @@ fn read_history(view: &View, repo: &RepoName, tag: &Tag) -> Result<Vec<TagHistor
     }
     let mut documents = Vec::new();
     for (TagMove { digest, revision, at, by }, state, ending) in places.into_values().rev() {
+        if !with_untagged && view.tag_count(repo, &digest)? == 0 {
+            continue;
+        }
         documents.push(TagHistoryEntry {
             digest,
             at: rfc3339(at),

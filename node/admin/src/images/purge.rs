@@ -1,12 +1,11 @@
 //! `POST images/purge`: irreversibly removes an image and its blobs, such as after a secret was pushed.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use trow_api_admin::endpoints::images::PurgeImages;
 use trow_api_admin::types::images::ImagePurgeResponse;
 use trow_api_admin::types::target::Target;
-use trow_api_policy::access::AccessRules;
+use trow_api_policy::access::Permissions;
 use trow_blobs::gc::steps::StepRunner;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Command, Digest, Reference, RepoName};
@@ -29,12 +28,12 @@ struct Purge {
 
 pub(crate) async fn purge(
     steps: &StepRunner,
-    rules: &Arc<AccessRules>,
+    caller: &Permissions,
     query: PurgeImages,
 ) -> Result<ImagePurgeResponse, AdminError> {
     let (image, dry_run) = (query.image.clone(), query.dry_run);
-    let rules = rules.clone();
-    let Purge { manifests, blobs } = steps.read(move |view| Ok(plan(view, &rules, &query))).await??;
+    let caller = caller.clone();
+    let Purge { manifests, blobs } = steps.read(move |view| Ok(plan(view, &caller, &query))).await??;
     let images = manifests.iter().map(|(repo, digest)| format!("{repo}@{digest}")).collect();
     let blobs: Vec<Digest> = blobs.into_iter().collect();
     if !dry_run {
@@ -62,7 +61,7 @@ pub(crate) fn pending_members(view: &View) -> Result<Vec<String>, StateError> {
     Ok(names)
 }
 
-fn plan(view: &View, rules: &AccessRules, query: &PurgeImages) -> Result<Purge, AdminError> {
+fn plan(view: &View, caller: &Permissions, query: &PurgeImages) -> Result<Purge, AdminError> {
     let (image, mut purge) = (&query.image, resolve_target(view, &query.image)?);
     // A blob whose manifest was never pushed belongs to no repository once its repository is deleted.
     if let Some(layer) = query.layer
@@ -101,9 +100,9 @@ fn plan(view: &View, rules: &AccessRules, query: &PurgeImages) -> Result<Purge, 
             "a purge is limited to {PURGE_MAX} manifests and blobs: specify one image, or one blob with --layer"
         )));
     }
-    let runs = first_in_use(view, purge.manifests.iter().map(|(repo, digest)| (repo, digest)))?;
+    let runs = first_in_use(view, caller, purge.manifests.iter().map(|(repo, digest)| (repo, digest)))?;
     let immutable = |(repo, digest): &(RepoName, Digest)| {
-        first_immutable(view, &rules.immutable_tags(repo), repo, digest).transpose()
+        first_immutable(view, &caller.rules().immutable_tags(repo), repo, digest).transpose()
     };
     let stays = purge.manifests.iter().find_map(immutable).transpose()?;
     stays.or(runs).filter(|_| !query.force).map_or(Ok(purge), |why| Err(AdminError::Conflict(why)))

@@ -24,7 +24,5 @@ pub(super) fn links(target: &Target, view: &View) -> Result<Vec<Digest>, StateEr
 }
 
 pub(crate) fn not_found(target: &Target) -> AdminError {
-    AdminError::NotFound(format!(
-        "{target} not found in this registry; the name must not include the registry host"
-    ))
+    AdminError::NotFound(format!("{target} not found in this registry"))
 }

@@ -3,6 +3,7 @@
 //! Tags are restored last, so an interrupted run leaves no tag without its content. A tag that has been reused
 //! is left unchanged. A revoked attachment is restored only if it is named.
 
+mod limits;
 mod revoked;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use trow_api_admin::endpoints::images::UndeleteImages;
 use trow_api_admin::types::images::ImageChanges;
 use trow_api_admin::types::target::Target;
-use trow_api_policy::retention::{Quota, usage};
 use trow_api_spec::image::attachment::Subject;
 use trow_blobs::gc::steps::StepRunner;
 use trow_raft_state::{Page, StateError, Undoable, View};
@@ -18,11 +18,12 @@ use trow_raft_types::limits::STEP;
 use trow_raft_types::{Command, Digest, Reference, RepoName, Tag};
 
 use crate::error::AdminError;
+pub(crate) use limits::Limits;
 use revoked::Attachment;
 
 /// The manifests and tags to restore.
 #[derive(Default)]
-pub(crate) struct Restoration {
+pub(super) struct Restoration {
     manifests: Vec<Digest>,
     /// The tags, in the format of [`Command::Restore`].
     pub(super) tags: Vec<(Tag, Digest, u64)>,
@@ -46,10 +47,14 @@ pub(super) struct Deleted {
 
 pub(crate) async fn undelete(
     steps: &StepRunner,
+    limits: Limits,
     UndeleteImages { image, dry_run }: UndeleteImages,
 ) -> Result<ImageChanges, AdminError> {
     let target = image.clone();
-    let all = steps.read(move |view| Deleted::read(view, &target.repo)?.select(view, &target)).await?;
+    let plan = move |view: &View| {
+        limits.apply(view, &target, Deleted::read(view, &target.repo)?.select(view, &target)?)
+    };
+    let all = steps.read(plan).await??;
     all.check_not_empty(&image)?;
     if dry_run {
         return Ok(ImageChanges {
@@ -180,19 +185,12 @@ impl Deleted {
 }
 
 impl Restoration {
-    /// Plans the restore of one image on behalf of its team. Attachments stay deleted in the repositories that
-    /// `may_change` rejects.
-    pub(crate) fn for_team(
-        view: &View,
-        image: &Target,
-        may_change: impl Fn(&RepoName) -> bool,
-    ) -> Result<Restoration, StateError> {
-        let mut all = Deleted::read(view, &image.repo)?.select(view, image)?;
-        all.elsewhere.retain(|(repo, _)| may_change(repo));
-        Ok(all)
+    /// Returns whether any deleted manifest is restored.
+    pub(super) fn has_manifests(&self) -> bool {
+        !self.manifests.is_empty()
     }
 
-    pub(crate) fn check_not_empty(&self, image: &Target) -> Result<(), AdminError> {
+    fn check_not_empty(&self, image: &Target) -> Result<(), AdminError> {
         if !self.manifests.is_empty() || !self.tags.is_empty() {
             return Ok(());
         }
@@ -206,24 +204,6 @@ impl Restoration {
     fn revoked_names(&self, repo: &RepoName) -> Vec<String> {
         let name = |reference: &Reference| Target { repo: repo.clone(), reference: Some(reference.clone()) };
         self.revoked.iter().map(|reference| name(reference).to_string()).collect()
-    }
-
-    /// Returns the bytes that restoring these manifests in `repo` would add to `quota`.
-    pub(crate) fn added_bytes(&self, view: &View, repo: &RepoName, quota: &Quota) -> Result<u64, StateError> {
-        let parts =
-            std::iter::once((repo, self)).chain(self.elsewhere.iter().map(|(repo, some)| (repo, some)));
-        let (mut seen, mut bytes) = (BTreeSet::new(), 0_u64);
-        for (repo, some) in parts.filter(|(repo, _)| quota.repos.matches(repo)) {
-            for digest in &some.manifests {
-                let Some(deleted) = view.deleted(repo, digest)? else { continue };
-                for blob in deleted.manifest.referenced_blobs() {
-                    if seen.insert(*blob) && !usage::is_counted(view, quota, repo, blob)? {
-                        bytes = bytes.saturating_add(view.blob(blob)?.map_or(0, |row| row.size));
-                    }
-                }
-            }
-        }
-        Ok(bytes)
     }
 
     fn with_missing(mut self, view: &View, repo: &RepoName) -> Result<Restoration, StateError> {
@@ -334,7 +314,7 @@ impl Restoration {
     }
 
     /// Commits the restore in steps until `is_time_up`, and always takes at least one step.
-    pub(crate) async fn execute(
+    pub(super) async fn execute(
         self,
         steps: &StepRunner,
         repo: &RepoName,

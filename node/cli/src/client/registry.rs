@@ -1,7 +1,7 @@
 //! The CLI's client for the distribution API (`/v2`).
 //!
-//! Credentials are sent only to the server that the user specified, and a response that no quorum confirmed is
-//! an error. Transient failures, such as a leader election, are [`Failure::Unavailable`] and are retried.
+//! A response that no quorum confirmed is an error. Transient failures, such as a leader election, are
+//! [`Failure::Unavailable`] and are retried.
 
 mod probe;
 mod pull;
@@ -21,6 +21,7 @@ pub use probe::{Probe, WriteAccess};
 pub use pull::Fetched;
 pub use push::ManifestOptions;
 
+use super::credentials::{Credentials, Source};
 use super::{Client, STREAM_MAX, Server};
 use crate::failure::Failure;
 
@@ -32,7 +33,7 @@ pub const RETRY_DELAYS: [u64; 3] = [1, 2, 4];
 pub struct Login {
     #[command(flatten)]
     server: Server,
-    /// Authenticate as this user instead of using the admin token
+    /// Authenticate as this user instead of with a token file or the saved login
     #[arg(long, value_name = "NAME", requires = "password_file")]
     user: Option<String>,
     /// File containing the user's password
@@ -43,7 +44,6 @@ pub struct Login {
 /// Calls `/v2` of one server.
 pub struct Registry {
     client: Client,
-    user_and_password: Option<(String, String)>,
     /// Whether the registry is asked not to count requests as pulls for retention.
     pub ignores_pulls: bool,
 }
@@ -59,16 +59,17 @@ impl Login {
     /// # Errors
     /// Fails if a flag is invalid or the registry is unreachable.
     pub async fn connect(&self) -> Result<Registry, Failure> {
-        let read = |file: &PathBuf| match std::fs::read_to_string(file) {
-            Ok(password) => Ok(password.trim().to_owned()),
-            Err(error) => Err(Failure::Usage(format!("--password-file {}: {error}", file.display()))),
+        let client = match self.user.as_ref().zip(self.password_file.as_ref()) {
+            Some((user, file)) => {
+                let unreadable =
+                    |error| Failure::Usage(format!("--password-file {}: {error}", file.display()));
+                let secret = std::fs::read_to_string(file).map_err(unreadable)?.trim().to_owned();
+                let source = Source::File(file.clone());
+                self.server.client_with(Some(Credentials { user: Some(user.clone()), secret, source }))?
+            }
+            None => self.server.client()?,
         };
-        let password = self.password_file.as_ref().map(read).transpose()?;
-        let registry = Registry {
-            client: self.server.client()?,
-            user_and_password: self.user.clone().zip(password),
-            ignores_pulls: false,
-        };
+        let registry = Registry { client, ignores_pulls: false };
         // 401 is not an error here, since a registry that allows anonymous pulls also returns it.
         match registry.with_timeout(registry.request(Method::GET, "").send()).await?.status() {
             StatusCode::NOT_FOUND => Err(registry.client.response_error(StatusCode::NOT_FOUND, b"").into()),
@@ -93,15 +94,13 @@ pub async fn with_retries<T>(mut attempt: impl AsyncFnMut() -> Result<T, Failure
 impl Registry {
     /// Builds a request for `path` under `/v2/`.
     fn request(&self, method: Method, path: &str) -> RequestBuilder {
-        let url = format!("{}/v2/{path}", self.client.base.as_str().trim_end_matches('/'));
-        let mut request = self.client.http.request(method, url).timeout(STREAM_MAX);
+        let is_change = ![Method::GET, Method::HEAD].contains(&method);
+        let request =
+            self.client.authenticated(method, &format!("/v2/{path}"), is_change).timeout(STREAM_MAX);
         if self.ignores_pulls {
-            request = request.header(trow_api_oci::http::headers::IGNORE_PULL, "1");
-        }
-        match (&self.user_and_password, &self.client.token) {
-            (Some((user, password)), _) => request.basic_auth(user, Some(password)),
-            (None, Some(token)) => token.authenticate(request),
-            (None, None) => request,
+            request.header(trow_api_oci::http::headers::IGNORE_PULL, "1")
+        } else {
+            request
         }
     }
 
@@ -135,13 +134,20 @@ impl Registry {
         let why = response.message("\n").map(|why| format!(": {why}")).unwrap_or_default();
         let what = format!("the server returned {status} for {}{why}", reply.url().path());
         Err(match status.as_u16() {
-            401 => Failure::Denied(format!(
-                "{what}; pass this cluster's admin.token with --token-file, or use --user and --password-file"
-            )),
-            // A HEAD response has no body.
-            403 if why.is_empty() => {
-                Failure::Denied(format!("{what}: permission denied; see `trow access explain`"))
+            401 => {
+                let sent = self
+                    .client
+                    .credentials
+                    .as_ref()
+                    .map(|sent| format!(" (the request used {})", sent.source));
+                Failure::Denied(format!(
+                    "{what}{}; run `trow login`, pass this cluster's admin.token with --token-file, or use --user and \
+                     --password-file",
+                    sent.unwrap_or_default()
+                ))
             }
+            // A HEAD response has no body.
+            403 if why.is_empty() => Failure::Denied(format!("{what}: permission denied; see `trow whoami`")),
             403 => Failure::Denied(what),
             502..=504 => Failure::Unavailable(what),
             _ => Failure::Failed(what),

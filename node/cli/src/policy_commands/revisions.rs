@@ -8,8 +8,8 @@ use trow_api_admin::text::human_bytes;
 use trow_api_admin::types::policy::{PolicyHistory, PolicyResponse};
 
 use super::PolicyKind;
-use crate::audit::escape;
 use crate::common::Common;
+use crate::escape::escape;
 use crate::failure::Failure;
 use crate::output::{Output, note, print_json, print_line};
 use crate::table::Table;

@@ -53,6 +53,7 @@ pub(super) fn router(
         status_cache: admin::status::StatusCache::default(),
         scrub: scrub::peers::collect_passes(content.scrub.clone(), PeerBlobs::from_peers(&cluster.peers)),
         auth: auth.clone(),
+        hostnames: settings.hostnames.clone(),
         prefixes: settings.prefixes.clone(),
         audit,
         warming: admin::warm::Warming {

@@ -1,0 +1,127 @@
+//! Authorizes deleting, undeleting and rolling back images. Permissions are checked before anything is read.
+
+use axum::response::Response;
+use trow_api_admin::endpoints::images::{DeleteImages, GetTagHistory, RestoreTag, UndeleteImages};
+use trow_api_admin::endpoints::repository::{RestoreDeletedImage, may_restore};
+use trow_api_admin::types::images::{ImageChanges, TagHistoryEntry};
+use trow_api_admin::types::target::Target;
+use trow_api_policy::access::Verb;
+use trow_blobs::gc::steps::StepRunner;
+
+use super::{BrowseError, Viewer, image, quotas, serve};
+use crate::error::AdminError;
+use crate::images::undelete::Limits;
+use crate::images::{delete, history, undelete};
+use crate::replication;
+use crate::request::Request;
+
+pub(crate) async fn delete(request: Request<DeleteImages>) -> Result<ImageChanges, Response> {
+    let Request { admin, permissions, .. } = &request;
+    serve_logged_in(&request, async {
+        let query = request.parameters()?;
+        let repo = &query.image.repo;
+        require(&request, permissions.may(Verb::Delete, repo), &format!("delete from {repo}"), "`delete`")?;
+        require_admin(&request, query.image.reference.is_none(), "delete a whole repository")?;
+        require_admin(&request, query.force, "force a deletion")?;
+        if !query.dry_run {
+            replication::check_deletion(admin, &query.image).await?;
+        }
+        Ok(admin.images.deletion(delete::delete(&steps(&request), permissions, query)).await?)
+    })
+    .await
+}
+
+pub(crate) async fn undelete(request: Request<UndeleteImages>) -> Result<ImageChanges, Response> {
+    serve_logged_in(&request, async {
+        let query = request.parameters()?;
+        require_restore(&request, &query.image)?;
+        require_admin(&request, query.image.reference.is_none(), "undelete a whole repository")?;
+        restore(&request, query).await
+    })
+    .await
+}
+
+pub(crate) async fn restore_deleted(request: Request<RestoreDeletedImage>) -> Result<ImageChanges, Response> {
+    serve(&request, &Viewer::new(request.permissions.clone()), async {
+        let RestoreDeletedImage { name } = request.parameters()?;
+        require_restore(&request, &name)?;
+        image::reference(&name)?;
+        restore(&request, UndeleteImages { image: name, dry_run: false }).await
+    })
+    .await
+}
+
+async fn restore<E>(request: &Request<E>, query: UndeleteImages) -> Result<ImageChanges, BrowseError> {
+    let limits = limits(request).await?;
+    Ok(request.admin.images.change(undelete::undelete(&steps(request), limits, query)).await?)
+}
+
+pub(crate) async fn history(request: Request<GetTagHistory>) -> Result<Vec<TagHistoryEntry>, Response> {
+    let viewer = Viewer::new(request.permissions.clone());
+    serve(&request, &viewer, async {
+        let query = request.parameters()?;
+        viewer.check(&query.image.repo)?;
+        Ok(history::history(&steps(&request), &request.permissions, query).await?)
+    })
+    .await
+}
+
+pub(crate) async fn restore_tag(request: Request<RestoreTag>) -> Result<TagHistoryEntry, Response> {
+    let Request { admin, permissions, .. } = &request;
+    serve_logged_in(&request, async {
+        let query = request.parameters()?;
+        let repo = &query.image.repo;
+        // The tag's state decides which of the two is needed.
+        let is_allowed = permissions.may(Verb::Push, repo) || may_restore(permissions, repo);
+        require(&request, is_allowed, &format!("roll back tags in {repo}"), "`push`")?;
+        let limits = limits(&request).await?;
+        match admin.images.change(history::restore(&steps(&request), permissions, limits, query)).await {
+            Err(AdminError::Denied(why)) => Err(BrowseError::Denied(why)),
+            result => Ok(result?),
+        }
+    })
+    .await
+}
+
+/// Like [`serve`], but denies anonymous callers whatever the access policy grants them, as the console does.
+async fn serve_logged_in<E, T>(
+    request: &Request<E>,
+    handler: impl Future<Output = Result<T, BrowseError>>,
+) -> Result<T, Response> {
+    let checked = async {
+        match request.permissions.is_authenticated() {
+            true => handler.await,
+            false => Err(BrowseError::Denied(
+                "authentication required: log in, or send the admin token".to_owned(),
+            )),
+        }
+    };
+    serve(request, &Viewer::new(request.permissions.clone()), checked).await
+}
+
+fn require<E>(request: &Request<E>, is_allowed: bool, action: &str, needs: &str) -> Result<(), BrowseError> {
+    let why = || format!("{} may not {action}: this requires {needs} permission", request.actor());
+    is_allowed.then_some(()).ok_or_else(|| BrowseError::Denied(why()))
+}
+
+fn require_admin<E>(request: &Request<E>, applies: bool, action: &str) -> Result<(), BrowseError> {
+    require(request, !applies || request.permissions.is_admin(), action, "`admin`")
+}
+
+fn require_restore<E>(request: &Request<E>, Target { repo, .. }: &Target) -> Result<(), BrowseError> {
+    let is_allowed = may_restore(&request.permissions, repo);
+    require(request, is_allowed, &format!("restore images in {repo}"), "both `create` and `delete`")
+}
+
+async fn limits<E>(request: &Request<E>) -> Result<Limits, AdminError> {
+    if request.permissions.is_admin() {
+        return Ok(Limits::None);
+    }
+    // The usage must include a push that another node has just acknowledged.
+    request.admin.browse.is_stale().await;
+    Ok(Limits::Team(request.permissions.clone(), quotas::report(&request.admin.browse).await?))
+}
+
+fn steps<E>(request: &Request<E>) -> StepRunner {
+    StepRunner::for_request(&request.admin.metadata, request.actor())
+}

@@ -1,0 +1,48 @@
+//! `GET image/name`: decides whether the first segment of a name is this registry's host.
+
+use axum::response::Response;
+use trow_api_admin::endpoints::browse::ResolveName;
+use trow_api_admin::types::browse::ResolvedName;
+use trow_api_admin::types::target::Target;
+use trow_raft_state::{Page, StateError, View};
+use trow_raft_types::RepoName;
+
+use super::{Viewer, check_length, serve};
+use crate::error::AdminError;
+use crate::request::Request;
+
+pub(crate) async fn resolve(request: Request<ResolveName>) -> Result<ResolvedName, Response> {
+    let (admin, viewer) = (&request.admin, Viewer::new(request.permissions.clone()));
+    serve(&request, &viewer, async {
+        let ResolveName { name, host } = request.parameters()?;
+        check_length("name", &name)?;
+        let is_own =
+            |first: &str| admin.hostnames.iter().chain(&host).any(|own| own.eq_ignore_ascii_case(first));
+        let full = name.parse::<Target>();
+        let name = match name.split_once('/') {
+            Some((first, rest)) if is_own(first) => {
+                // A hidden repository is treated as absent, or the response would reveal that it exists.
+                let Some(full) = full.ok().filter(|full| viewer.sees(&full.repo)) else {
+                    return Ok(ResolvedName { name: rest.parse().map_err(AdminError::BadRequest)? });
+                };
+                let (repo, with_deleted) = (full.repo.clone(), viewer.sees_untagged(&full.repo));
+                admin.browse.is_stale().await;
+                let exists = admin.browse.read(move |view| exists(view, &repo, with_deleted)).await?;
+                if exists { Ok(full) } else { rest.parse() }
+            }
+            Some((first, _)) if first.contains(':') => Err(format!(
+                "{first} is not this registry: omit the host, or select that registry with --server"
+            )),
+            _ => full,
+        };
+        Ok(ResolvedName { name: name.map_err(AdminError::BadRequest)? })
+    })
+    .await
+}
+
+/// Returns whether the repository exists or, if `with_deleted` is set, can be undeleted.
+fn exists(view: &View, repo: &RepoName, with_deleted: bool) -> Result<bool, StateError> {
+    let has_former_tags = || Page::all(|from| view.former_tags(repo, from)).next().transpose();
+    Ok(view.repo_exists(repo)?
+        || with_deleted && (has_former_tags()?.is_some() || !view.deleted_in(repo)?.is_empty()))
+}

@@ -1,0 +1,77 @@
+//! Image names on the command line, which may start with the registry's host.
+
+use std::str::FromStr;
+
+use trow_api_admin::endpoints::browse::ResolveName;
+use trow_api_admin::types::target::Target;
+use trow_raft_types::RepoName;
+
+use super::client::{ClientError, address, block_on};
+use super::common::Common;
+use super::failure::Failure;
+
+/// `[HOST/]REPO`, optionally with a tag or a digest.
+#[derive(Clone, Debug)]
+pub struct ImageName {
+    text: String,
+    /// The meaning of the text, given that a first segment with a port is a host and any other is not.
+    literal: Target,
+}
+
+impl FromStr for ImageName {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<ImageName, String> {
+        let text =
+            ["docker://", "oci://"].iter().find_map(|scheme| text.strip_prefix(scheme)).unwrap_or(text);
+        let literal = match text.split_once('/') {
+            Some((first, rest)) if is_certainly_host(first) => rest.parse()?,
+            _ => text.parse()?,
+        };
+        Ok(ImageName { text: text.to_owned(), literal })
+    }
+}
+
+/// Returns whether a first segment has a port, or is a domain that no repository name can contain.
+fn is_certainly_host(first: &str) -> bool {
+    first.contains(':') || first.contains('.') && first.parse::<RepoName>().is_err()
+}
+
+impl ImageName {
+    /// Returns whether the name has neither a tag nor a digest.
+    pub(crate) fn is_repository(&self) -> bool {
+        self.literal.reference.is_none()
+    }
+
+    /// Returns the name without the host. Only the server knows its other host names and its repositories.
+    pub(crate) fn resolve(&self, common: &Common) -> Result<Target, Failure> {
+        let host = address::registry_host(&common.server.connection()?.base);
+        let Some((first, _)) = self.text.split_once('/') else { return Ok(self.literal.clone()) };
+        let (is_own, is_host) = (first.eq_ignore_ascii_case(host), is_certainly_host(first));
+        let may_be_host = is_own || is_host || first.contains('.') || first == "localhost";
+        if !may_be_host || is_own && is_host {
+            return Ok(self.literal.clone());
+        }
+        let (client, question) =
+            (common.server.client()?, ResolveName { name: self.text.clone(), host: Some(host.to_owned()) });
+        block_on(async {
+            match client.call(question).await {
+                Ok(resolved) => Ok(resolved.name),
+                // Earlier versions have no such route. Any other cause makes the command itself fail.
+                Err(ClientError::Rejected(_)) if !is_host => Ok(self.literal.clone()),
+                Err(error) => Err(error.into()),
+            }
+        })
+    }
+
+    /// Resolves a name that must not have a tag or a digest.
+    pub(crate) fn resolve_repository(&self, common: &Common) -> Result<RepoName, Failure> {
+        if !self.is_repository() {
+            return Err(Failure::Usage(format!(
+                "expected a repository without a tag or a digest, not {}",
+                self.text
+            )));
+        }
+        Ok(self.resolve(common)?.repo)
+    }
+}

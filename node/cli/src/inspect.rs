@@ -1,0 +1,169 @@
+//! `trow inspect`: shows the details of one image.
+
+use clap::Args;
+use trow_api_admin::endpoints::browse::GetImage;
+use trow_api_admin::text::{human_bytes, pluralize};
+use trow_api_admin::types::browse::{ImageConfig, ImageDetails, ManifestRef, PlatformDetails, PlatformImage};
+use trow_api_admin::types::target::Target;
+use trow_raft_types::Reference;
+
+use super::common::Common;
+use super::escape::escape;
+use super::failure::Failure;
+use super::image_name::ImageName;
+use super::ls::short_digest;
+use super::table::{Table, fields};
+
+/// `trow inspect`.
+#[derive(Debug, Args)]
+pub struct Inspect {
+    /// REPO:TAG or REPO@DIGEST; REPO alone means REPO:latest
+    image: ImageName,
+    /// Show the configuration and layers of this platform, such as linux/arm64 [default: the first]
+    #[arg(long)]
+    platform: Option<String>,
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Inspect {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        let mut name = self.image.resolve(&self.common)?;
+        name.reference = name.reference.or_else(|| "latest".parse().ok().map(Reference::Tag));
+        let details = self.common.call(GetImage { name: name.clone() })?;
+        let platforms = &details.image.platforms;
+        let selected = match &self.platform {
+            None => platforms.first(),
+            Some(wanted) => Some(find_platform(platforms, wanted).ok_or_else(|| {
+                let all: Vec<&str> = platforms.iter().filter_map(|part| part.platform.as_deref()).collect();
+                Failure::Failed(format!("{name} has no platform {wanted}, only: {}", escape(&all.join(", "))))
+            })?),
+        };
+        let printed = self.common.print(&details, |details| format_details(&name, details, selected));
+        Failure::if_stale(details.stale, printed)
+    }
+}
+
+/// Finds a platform by its name, with or without the variant.
+fn find_platform<'p>(all: &'p [PlatformImage], wanted: &str) -> Option<&'p PlatformImage> {
+    let find = |is_match: &dyn Fn(&str) -> bool| {
+        all.iter().find(|part| part.platform.as_deref().is_some_and(is_match))
+    };
+    find(&|name| name == wanted).or_else(|| find(&|name| name.starts_with(&format!("{wanted}/"))))
+}
+
+fn format_details(name: &Target, details: &ImageDetails, selected: Option<&PlatformImage>) -> String {
+    let mut sections = vec![summary(name, details), platforms(details).to_string()];
+    if let Some((part, inside)) = selected.and_then(|part| Some((part, part.inside.as_ref()?))) {
+        let platform = part.platform.clone().filter(|_| details.image.platform_count > 1);
+        sections.push(config(platform, inside.config.as_ref().unwrap_or(&ImageConfig::default())));
+        sections.push(layers(inside).unless_empty());
+    }
+    let mut annotations = Table::new(["ANNOTATION", "VALUE"]);
+    details
+        .annotations
+        .iter()
+        .for_each(|(key, value)| annotations.optional_row([key, value].map(|text| Some(text.clone()))));
+    let mut attached = Table::new(["ATTACHED", "DIGEST", "SIZE", "PUSHED", "BY"]);
+    for one in &details.attached {
+        let [kind, digest, size] =
+            [one.kind.clone(), one.digest.to_string(), human_bytes(one.bytes)].map(Some);
+        attached.optional_row([kind, digest, size, one.at.clone(), Some(one.by.clone())]);
+    }
+    let mut moves = Table::new(["EARLIER IMAGE", "TAGGED", "BY"]);
+    for one in &details.moves {
+        let deleted = if one.exists { "" } else { " (deleted)" };
+        moves.optional_row([
+            Some(format!("{}{deleted}", one.place.digest)),
+            one.at.clone(),
+            Some(one.by.clone()),
+        ]);
+    }
+    sections.extend([annotations, attached, moves].map(Table::unless_empty));
+    sections.retain(|section| !section.is_empty());
+    sections.join("\n\n")
+}
+
+fn summary(name: &Target, details: &ImageDetails) -> String {
+    let image = &details.image;
+    let more = image.tag_count.saturating_sub(image.tags.len() as u64);
+    let tags = image.tags.iter().map(ToString::to_string).chain((more > 0).then(|| format!("{more} more")));
+    let nodes = details.nodes.iter().map(|node| match node.complete {
+        Some(true) => node.node.clone(),
+        Some(false) => format!("{} (incomplete)", node.node),
+        None => format!("{} (no response)", node.node),
+    });
+    fields([
+        ("name", Some(name.to_string())),
+        ("digest", Some(image.digest.to_string())),
+        ("type", Some(image.kind.clone())),
+        ("tags", joined(tags, ", ")),
+        ("pushed", Some(format!("{} by {}", image.pushed_at.as_deref().unwrap_or("-"), image.by))),
+        ("verified with", joined(image.signed_by.iter().flatten().cloned(), ", ")),
+        ("part of", joined(details.listed_by.iter().map(other_image), ", ")),
+        ("attached to", details.subject.as_ref().map(other_image)),
+        ("compared with", details.compared_with.as_ref().map(other_image)),
+        ("stored on", joined(nodes, ", ")),
+        (
+            "missing",
+            (details.missing > 0)
+                .then(|| format!("{} of this image cannot be pulled", pluralize(details.missing, "part"))),
+        ),
+    ])
+}
+
+fn other_image(other: &ManifestRef) -> String {
+    other.tags.first().map_or_else(|| other.digest.to_string(), ToString::to_string)
+}
+
+fn joined(items: impl Iterator<Item = String>, separator: &str) -> Option<String> {
+    Some(items.collect::<Vec<_>>().join(separator)).filter(|text| !text.is_empty())
+}
+
+fn platforms(details: &ImageDetails) -> Table {
+    let mut table = Table::new(["PLATFORM", "DIGEST", "SIZE", "NEW", "BUILT"]);
+    for part in &details.image.platforms {
+        let inside = part.inside.as_ref();
+        table.optional_row([
+            part.platform.clone(),
+            Some(part.digest.to_string()),
+            part.bytes.map(human_bytes),
+            inside.and_then(|inside| inside.new_bytes).map(human_bytes),
+            inside.and_then(|inside| inside.built_at.clone()),
+        ]);
+    }
+    table
+}
+
+fn config(platform: Option<String>, config: &ImageConfig) -> String {
+    let words = |list: &[String]| joined(list.iter().cloned(), " ");
+    let settings = [
+        ("platform", platform),
+        ("entrypoint", words(&config.entrypoint)),
+        ("command", words(&config.cmd)),
+        ("user", config.user.clone()),
+        ("directory", config.working_dir.clone()),
+        ("ports", words(&config.ports)),
+    ];
+    let variables = config.env.iter().map(|variable| ("env", Some(variable.clone())));
+    let labels = config.labels.iter().map(|(key, value)| ("label", Some(format!("{key}={value}"))));
+    let omitted = ("note", config.truncated.then(|| "further entries are omitted".to_owned()));
+    fields(settings.into_iter().chain(variables).chain(labels).chain([omitted]))
+}
+
+fn layers(inside: &PlatformDetails) -> Table {
+    let mut table = Table::new(["LAYER", "SIZE", "NEW", "BUILD STEP OR FILE"]);
+    for layer in &inside.layers {
+        table.optional_row([
+            Some(short_digest(&layer.digest)),
+            Some(human_bytes(layer.bytes)),
+            layer.new.map(|is_new| if is_new { "yes" } else { "no" }.to_owned()),
+            layer.made_by.as_ref().map(|step| step.split_whitespace().collect::<Vec<_>>().join(" ")),
+        ]);
+    }
+    let more = inside.layer_count.saturating_sub(inside.layers.len() as u64);
+    if more > 0 {
+        table.optional_row([Some(format!("{more} more")), None, None, None]);
+    }
+    table
+}
