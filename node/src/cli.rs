@@ -73,7 +73,7 @@ impl From<LogFormat> for logging::Format {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Run a registry node (by default, a standalone registry that stores its data in ./data)
+    /// Run a registry node (by default, a standalone registry with its data in ./data)
     Serve(Box<serve::Serve>),
     /// Run a local multi-node cluster for development and evaluation
     Dev(dev::Dev),

@@ -18,6 +18,8 @@ mod node_config;
 mod policy;
 #[path = "program/policy_size.rs"]
 mod policy_size;
+#[path = "program/previews.rs"]
+mod previews;
 #[path = "program/run.rs"]
 mod run;
 #[path = "program/team.rs"]

@@ -83,6 +83,11 @@ impl Diagnosis {
         }
     }
 
+    /// Returns whether there is neither a finding nor a recommended action.
+    pub fn is_empty(&self) -> bool {
+        self.findings.is_empty() && self.advice.is_empty()
+    }
+
     fn has_advice(&self) -> bool {
         !self.advice.is_empty()
     }

@@ -3,22 +3,12 @@
 use std::borrow::Cow;
 use std::error::Error;
 
+pub use trow_api_policy::size::human_bytes;
+
 /// Formats an error and all of its causes on one line.
 pub fn with_causes(error: &(dyn Error + 'static)) -> String {
     let all: Vec<String> = anyhow::Chain::new(error).map(ToString::to_string).collect();
     all.join(": ")
-}
-
-/// Formats a size, such as `1.5 GiB`.
-pub fn human_bytes(bytes: u64) -> String {
-    const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
-    let mut value = bytes as f64;
-    let mut unit = 0;
-    while value >= 1024.0 && unit + 1 < UNITS.len() {
-        value /= 1024.0;
-        unit += 1;
-    }
-    if unit == 0 { format!("{bytes} B") } else { format!("{value:.1} {}", UNITS[unit]) }
 }
 
 /// Formats a count with a noun whose plural takes an s, such as `1 round` and `3 rounds`.

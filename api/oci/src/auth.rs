@@ -32,7 +32,7 @@ pub use client::{Client, InvalidNetwork, Network};
 pub use htpasswd::{Htpasswd, InvalidLine, Work};
 pub use login::{Auth, AuthParts};
 pub(crate) use scope::Resource;
-pub(crate) use sender::Sender;
+pub use sender::Sender;
 pub use session::Session;
 pub use settings::AuthSettings;
 pub use token_endpoint::CLI_CLIENT_ID;

@@ -48,6 +48,12 @@ pub fn is_ambiguous(text: &str) -> bool {
     }
 }
 
+/// Returns a warning if a duration that is usually short has the unit `M`.
+pub fn month_warning(text: &str) -> Option<String> {
+    let warning = || format!("the M in {text:?} means months: write `min`, or `months` if that is intended");
+    units(text).any(|unit| unit == "M").then(warning)
+}
+
 /// Returns whether a period is valid in [`Syntax::Strict`](crate::Syntax::Strict).
 pub(crate) fn is_strict(text: &str) -> bool {
     text == "0"

@@ -25,6 +25,8 @@ use crate::image_policy::Invalid;
 pub struct ReplicationPolicy {
     /// The rules, in order of precedence.
     pub rules: Vec<Rule>,
+    /// Warnings about values that are valid but probably unintended.
+    pub warnings: Vec<String>,
 }
 
 /// A rule that copies repositories from one remote.

@@ -8,6 +8,7 @@ mod order;
 mod parse;
 pub mod plan;
 pub mod running;
+pub mod unused;
 pub mod usage;
 mod warnings;
 

@@ -1,4 +1,4 @@
-//! Parses sizes in settings, flags and policies.
+//! Parses sizes in settings, flags and policies, and formats them for messages.
 
 /// The unit prefixes, in ascending order.
 const PREFIXES: [&str; 6] = ["", "k", "m", "g", "t", "p"];
@@ -29,6 +29,18 @@ fn multiplier(unit: &str) -> Option<u64> {
         None => (unit, 1000),
     };
     Some(base.pow(PREFIXES.iter().position(|known| *known == prefix)? as u32))
+}
+
+/// Formats a size, such as `1.5 GiB`.
+pub fn human_bytes(bytes: u64) -> String {
+    const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+    let mut value = bytes as f64;
+    let mut unit = 0;
+    while value >= 1024.0 && unit + 1 < UNITS.len() {
+        value /= 1024.0;
+        unit += 1;
+    }
+    if unit == 0 { format!("{bytes} B") } else { format!("{value:.1} {}", UNITS[unit]) }
 }
 
 /// Returns whether a size is valid in [`Syntax::Strict`](crate::Syntax::Strict).

@@ -10,11 +10,11 @@ use trow_api_admin::endpoints::access::SetAccessPolicy;
 use trow_api_admin::types::access::{
     AccessExplainRequest, AccessExplainResponse, Identity, IdentityKind, RevocationResponse,
 };
-use trow_api_admin::types::policy::{PolicyResponse, SetPolicyResponse};
+use trow_api_admin::types::policy::{PolicyCheck, PolicyResponse, SetPolicyResponse};
 use trow_api_oci::Auth;
 use trow_api_policy::access::check::{Accounts, Validator};
 use trow_api_policy::access::oidc::{ProviderProblem, TokenRejection};
-use trow_api_policy::access::{AccessPolicy, Caller, explain};
+use trow_api_policy::access::{AccessPolicy, Caller, Permissions, explain};
 use trow_api_policy::image_policy::{Invalid, LENGTH_MAX};
 use trow_api_spec::Prefixes;
 use trow_blobs::store::blocking;
@@ -50,13 +50,24 @@ pub(super) async fn get(auth: &Auth, prefixes: &Prefixes) -> Result<PolicyRespon
     blocking(get).await
 }
 
-pub(super) async fn set(
+pub(super) async fn check(
     auth: &Auth,
     prefixes: &Prefixes,
-    caller: &Caller,
-    query: SetAccessPolicy,
+    caller: &Permissions,
+    force: bool,
     body: Body,
-) -> Result<Committed<SetPolicyResponse>, AdminError> {
+) -> Result<PolicyCheck, AdminError> {
+    Ok(PolicyCheck { warnings: validate(auth, prefixes, caller, force, body).await?.1, converted: None })
+}
+
+/// Returns the text of a policy that `caller` could set, and its warnings.
+async fn validate(
+    auth: &Auth,
+    prefixes: &Prefixes,
+    caller: &Permissions,
+    force: bool,
+    body: Body,
+) -> Result<(String, Vec<String>), AdminError> {
     let (metadata, limits) = (&auth.parts().metadata, auth.parts().rules.limits());
     let text = request::text(body, "an access policy", LENGTH_MAX).await?;
     metadata.check_level(ACCESS_LEVEL)?;
@@ -70,7 +81,15 @@ pub(super) async fn set(
     let check = Validator::new(&document, &accounts);
     let (mut mistakes, mut warnings) = (check.errors(), check.warnings(limits, prefixes));
     warnings.extend(unmatched?);
-    let problems = join_all(document.issuers.iter().map(|issuer| auth.parts().verifier.check(issuer))).await;
+    // Only an administrator can make a node send requests to the addresses in a policy.
+    let problems = join_all(
+        document
+            .issuers
+            .iter()
+            .filter(|_| caller.is_admin())
+            .map(|issuer| auth.parts().verifier.check(issuer)),
+    )
+    .await;
     for (issuer, problem) in document.issuers.iter().zip(problems) {
         let (field, line) = (format!("issuers.{}", issuer.name), issuer.line);
         match problem {
@@ -83,8 +102,20 @@ pub(super) async fn set(
         return Err(AdminError::Policy(mistakes));
     }
     if let Some(current) = current.filter(|_| check.administrator_line().is_none()) {
-        check_lockout(&String::from_utf8_lossy(&current.document), &accounts, caller, query.force)?;
+        check_lockout(&String::from_utf8_lossy(&current.document), &accounts, caller.caller(), force)?;
     }
+    Ok((text, warnings))
+}
+
+pub(super) async fn set(
+    auth: &Auth,
+    prefixes: &Prefixes,
+    caller: &Permissions,
+    query: SetAccessPolicy,
+    body: Body,
+) -> Result<Committed<SetPolicyResponse>, AdminError> {
+    let (text, mut warnings) = validate(auth, prefixes, caller, query.force, body).await?;
+    let (metadata, caller) = (&auth.parts().metadata, caller.caller());
     let command = Command::SetAccess { base: query.revision, document: text.into() };
     let applied = metadata.propose(caller.name(), command).await?;
     if let Outcome::Rejected(Rejection::RevisionDiffers { current }) = applied.outcome {

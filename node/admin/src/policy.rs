@@ -10,13 +10,14 @@ use std::sync::Arc;
 use axum::body::Body;
 use futures::future::BoxFuture;
 use trow_api_admin::types::errors::NO_QUORUM;
-use trow_api_admin::types::policy::{PolicyResponse, SetPolicyResponse};
+use trow_api_admin::types::policy::{PolicyCheck, PolicyResponse, SetPolicyResponse};
 use trow_api_admission::Explainer;
 use trow_api_policy::image_policy::{self, Invalid, LENGTH_MAX, Policy};
 use trow_kubernetes::Origin;
 use trow_raft_consensus::{Metadata, ProposeError};
 use trow_raft_types::{Applied, Command, Outcome, Rejection};
 
+use super::Admin;
 use super::error::AdminError;
 use super::metadata::{PROPAGATION_TIMEOUT, accepted, commit_response, read_or_stale};
 use super::request;
@@ -38,6 +39,21 @@ pub(super) async fn get(metadata: &Metadata, explainer: &Explainer) -> Result<Po
         Err(invalid) => unreadable(invalid),
     };
     Ok(PolicyResponse { revision: Some(row.revision), document: Some(text), warnings, stale })
+}
+
+/// Checks a policy like [`set`], without setting it.
+pub(super) async fn check(admin: &Admin, body: Body) -> Result<PolicyCheck, AdminError> {
+    let text = request::text(body, "a policy", LENGTH_MAX).await?;
+    let converted = image_policy::convert(&text).map_err(AdminError::Policy)?;
+    let document = converted.as_ref().unwrap_or(&text);
+    let policy = Policy::parse(document).map_err(AdminError::Policy)?;
+    check_level(&admin.metadata, document, &policy)?;
+    let mut warnings = admin.explainer.warnings(&policy)?;
+    // A file is also checked before it is put into the Kubernetes object that manages the policy.
+    warnings.extend(
+        check_source((admin.policy_origin)().await).unwrap_or_else(|managed| Some(managed.to_string())),
+    );
+    Ok(PolicyCheck { warnings, converted })
 }
 
 /// Replaces the policy, if it still has the revision that the query names.

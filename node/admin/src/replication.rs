@@ -4,8 +4,10 @@ use std::convert::Infallible;
 
 use axum::body::Body;
 use futures::StreamExt as _;
-use trow_api_admin::endpoints::replication::{GetReplicationStatus, SetReplicationPolicy, VerifyRule};
-use trow_api_admin::types::policy::{PolicyResponse, SetPolicyResponse};
+use trow_api_admin::endpoints::replication::{
+    CheckReplicationPolicy, GetReplicationStatus, SetReplicationPolicy, VerifyRule,
+};
+use trow_api_admin::types::policy::{PolicyCheck, PolicyResponse, SetPolicyResponse};
 use trow_api_admin::types::replication::ReplicationStatus;
 use trow_api_admin::types::target::Target;
 use trow_api_policy::image_policy::LENGTH_MAX;
@@ -27,7 +29,14 @@ pub(super) async fn get(metadata: &Metadata) -> Result<PolicyResponse, AdminErro
     let policy =
         view.replication()?.map(|row| (row.revision, String::from_utf8_lossy(&row.document).into_owned()));
     let (revision, document) = policy.unzip();
-    Ok(PolicyResponse { revision, document, warnings: Vec::new(), stale })
+    let parsed = document.as_deref().and_then(|text| ReplicationPolicy::parse(text).ok());
+    Ok(PolicyResponse { revision, document, warnings: parsed.unwrap_or_default().warnings, stale })
+}
+
+pub(super) async fn check(r: Request<CheckReplicationPolicy>) -> Result<PolicyCheck, AdminError> {
+    let text = request::text(r.body(), "a replication policy", LENGTH_MAX).await?;
+    let policy = ReplicationPolicy::parse(&text).map_err(AdminError::Policy)?;
+    Ok(PolicyCheck { warnings: r.admin.replication.check_policy(policy).await?, converted: None })
 }
 
 pub(super) async fn set(

@@ -100,6 +100,7 @@ fn policies(routes: &mut Routes) {
         let Admin { metadata, explainer, policy_origin, .. } = &*r.admin;
         policy::set(metadata, r.actor(), explainer, policy_origin, r.parameters()?.revision, r.body()).await
     });
+    routes.add(async |r: Request<CheckImagePolicy>| policy::check(&r.admin, r.body()).await);
     routes.add(async |r: Request<ExplainImages>| policy::explain(&r.admin, &r.permissions, r.body()).await);
     routes.add(async |r: Request<GetRetentionPolicy>| {
         let current = retention::get(&r.admin.metadata);
@@ -111,6 +112,9 @@ fn policies(routes: &mut Routes) {
     routes.add(async |r: Request<SetRetentionPolicy>| {
         let Admin { metadata, images, .. } = &*r.admin;
         images.change(retention::set(metadata, r.actor(), images.settings, r.parameters()?, r.body())).await
+    });
+    routes.add(async |r: Request<CheckRetentionPolicy>| {
+        retention::check(&r.admin.metadata, r.admin.images.settings, r.body()).await
     });
     routes.add(async |r: Request<GetRetentionPlan>| {
         retention::plan(&steps(&r), r.admin.images.settings, r.parameters()?.after, None).await
@@ -130,7 +134,10 @@ fn accounts(routes: &mut Routes) {
         revisions::history(&r.admin.metadata, PolicyKind::Access).await
     });
     routes.add(async |r: Request<SetAccessPolicy>| {
-        access::set(&r.admin.auth, &r.admin.prefixes, r.permissions.caller(), r.parameters()?, r.body()).await
+        access::set(&r.admin.auth, &r.admin.prefixes, &r.permissions, r.parameters()?, r.body()).await
+    });
+    routes.add(async |r: Request<CheckAccessPolicy>| {
+        access::check(&r.admin.auth, &r.admin.prefixes, &r.permissions, r.parameters()?.force, r.body()).await
     });
     routes.add(async |r: Request<ExplainAccess>| {
         access::explain(&r.admin.auth, &r.admin.prefixes, r.json().await?).await
@@ -242,6 +249,7 @@ fn replication_rules(routes: &mut Routes) {
         revisions::history(&r.admin.metadata, PolicyKind::Replication).await
     });
     routes.add(replication::set);
+    routes.add(replication::check);
     routes.add(replication::status);
     routes.add(async |r: Request<RunRule>| {
         let (rule, names) = (r.parameters()?.rule, r.json().await?.names);

@@ -10,7 +10,9 @@ use serde::Serialize;
 use trow_api_admin::client::Call;
 use trow_api_admin::client::IntoCall;
 use trow_api_admin::endpoints::access::RevokeSessions;
-use trow_api_admin::endpoints::access::{ExplainAccess, GetAccessHistory, GetAccessPolicy, SetAccessPolicy};
+use trow_api_admin::endpoints::access::{
+    CheckAccessPolicy, ExplainAccess, GetAccessHistory, GetAccessPolicy, SetAccessPolicy,
+};
 use trow_api_admin::text::human_duration;
 use trow_api_admin::types::access::{AccessExplainRequest, AccessExplainResponse, RevocationResponse};
 use trow_api_policy::access::{AccessPolicy, AccessRules, AnonymousLimits, Verb, explain};
@@ -24,6 +26,7 @@ use super::policy_commands::{DiffArguments, PolicyKind, errors, file};
 const ACCESS: PolicyKind = PolicyKind {
     get: |revision| GetAccessPolicy { revision }.into_call(),
     history: || GetAccessHistory {}.into_call(),
+    check: |text| Call::yaml(CheckAccessPolicy::default(), text),
     command: "access",
     name: "the access policy",
     none: "no access policy is set: these defaults follow from the auth settings",
@@ -51,6 +54,9 @@ pub enum Access {
         /// Apply the policy even if it locks out all current administrators (requires the admin token)
         #[arg(long)]
         force: bool,
+        /// Print the diff and the warnings, and change nothing
+        #[arg(long)]
+        dry_run: bool,
         #[command(flatten)]
         common: Common,
     },
@@ -155,7 +161,10 @@ impl Access {
         match self {
             Access::Get { revision, common } => ACCESS.get(revision, &common),
             Access::History { common } => ACCESS.history(&common),
-            Access::Set { file, revision, force, common } => {
+            Access::Set { file, revision, force, dry_run: true, common } => {
+                ACCESS.dry_run(&file, revision, |text| Call::yaml(CheckAccessPolicy { force }, text), &common)
+            }
+            Access::Set { file, revision, force, common, .. } => {
                 ACCESS.set(&file, |text| Call::yaml(SetAccessPolicy { revision, force }, text), &common)
             }
             Access::Diff(arguments) => {
@@ -227,11 +236,11 @@ fn ask(
     common.call(Call::json(ExplainAccess {}, &AccessExplainRequest { repository, ..question }))
 }
 
-fn read_valid_policy(path: &Path, common: &Common) -> Result<(AccessPolicy, String), Failure> {
+fn read_valid_policy(path: &Path, common: &Common) -> Result<(AccessPolicy, file::PolicyFile), Failure> {
     let file = file::PolicyFile::read(path)?;
     let document = AccessPolicy::parse(&file.numbered())
         .map_err(|mistakes| errors::invalid(path, &mistakes, common.output))?;
-    Ok((document, file.text))
+    Ok((document, file))
 }
 
 fn test(answer: &AccessExplainResponse, verb: Verb, common: &Common) -> Result<(), Failure> {

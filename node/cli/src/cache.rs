@@ -1,5 +1,7 @@
 //! `trow cache`: manages the pull-through cache.
 
+use std::collections::{HashMap, HashSet};
+
 use clap::{Args, Subcommand};
 use trow_api_admin::client::IntoCall;
 use trow_api_admin::endpoint::Json;
@@ -146,7 +148,7 @@ async fn purge_all(client: &Client, images: &Selection) -> Result<CachePurgeResp
 fn format_list(all: &CachedImageList) -> String {
     let mut table =
         Table::new(["REPOSITORY", "TAG", "DIGEST", "SIZE", "CACHED", "NODES", "PINNED", "IDLE", "RECORDED"]);
-    for image in &all.images {
+    for image in &with_platforms(&all.images) {
         let size = |bytes| if image.blobs == 0 { "-".to_owned() } else { human_bytes(bytes) };
         table.row([
             image.repository.clone(),
@@ -168,6 +170,32 @@ fn format_list(all: &CachedImageList) -> String {
         text.push_str(&format!("\n\npins  {}", all.pins.join("\n      ")));
     }
     text
+}
+
+/// Adds the sizes of an index's cached platforms to its row. They keep a row only if they have a tag or pin of their own.
+fn with_platforms(manifests: &[CachedImage]) -> Vec<CachedImage> {
+    let by_name: HashMap<_, _> = manifests.iter().map(|one| ((&one.repository, &one.digest), one)).collect();
+    let (mut images, mut merged) = (Vec::new(), HashSet::new());
+    for one in manifests {
+        let mut image = one.clone();
+        for child in one.children.iter().filter_map(|digest| by_name.get(&(&one.repository, digest))) {
+            image.blobs += child.blobs;
+            image.size = image.size.saturating_add(child.size);
+            image.cached_bytes = image.cached_bytes.saturating_add(child.cached_bytes);
+            for part in &child.nodes {
+                match image.nodes.iter_mut().find(|node| node.node == part.node) {
+                    Some(node) => node.bytes = node.bytes.saturating_add(part.bytes),
+                    None => image.nodes.push(part.clone()),
+                }
+            }
+            if child.tags.is_empty() && child.children.is_empty() && (one.pinned || !child.pinned) {
+                merged.insert((&child.repository, &child.digest));
+            }
+        }
+        images.push(image);
+    }
+    images.retain(|image| !merged.contains(&(&image.repository, &image.digest)));
+    images
 }
 
 /// Lists the nodes that cache the image, with a size for those that have only part of it.
@@ -199,6 +227,7 @@ mod tests {
             tags: vec!["1".to_owned(), "1.27".to_owned()],
             digest: digest.clone(),
             media_type: "m".to_owned(),
+            children: vec![],
             blobs: 2,
             size: 2048,
             cached_bytes: 2048,
@@ -234,5 +263,17 @@ pins  docker.io/library/nginx:1
       quay.io/a:2"
         );
         assert_eq!(format_list(&CachedImageList::default()), "the cache is empty");
+
+        let platform =
+            CachedImage { tags: vec![], pinned: false, digest: "child".to_owned(), ..all.images[0].clone() };
+        let index = CachedImage {
+            tags: vec!["1".to_owned()],
+            children: vec![platform.digest.clone()],
+            ..all.images[1].clone()
+        };
+        let [image] = &with_platforms(&[platform, index])[..] else {
+            panic!("an index and its platform are one image")
+        };
+        assert_eq!((&image.tags[0][..], image.size, image.nodes.len()), ("1", 2048, 2));
     }
 }

@@ -109,6 +109,7 @@ impl Delete {
                 "warning: {index} lists this manifest, and cannot be pulled or exported completely without it"
             ));
         }
+        deleted.unused.advice().iter().for_each(|advice| note(advice));
         common.print(&deleted, |deleted| match dry_run {
             true => format!("{}{} would be deleted", listed(image, deleted), summary(deleted)),
             false => {
@@ -199,7 +200,7 @@ fn repeat_until_done(
         all.attachments.extend(more.attachments);
         all.revoked.extend(more.revoked);
         all.incomplete.extend(more.incomplete);
-        all.done = more.done;
+        (all.unused, all.done) = (more.unused, more.done);
         bar.set_message(format!("{} so far", summary(&all)));
     }
     Ok(all)

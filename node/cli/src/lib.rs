@@ -148,7 +148,7 @@ pub enum Command {
     /// Manage the CA of the admission webhook
     #[command(subcommand)]
     Webhook(webhook::Webhook),
-    /// Run as a kubelet credential provider that authenticates with service account tokens
+    /// Run as a kubelet credential provider for service account tokens
     CredentialProvider(credential_provider::CredentialProvider),
     /// Benchmark a registry or compare several
     #[command(subcommand)]

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use trow_api_admin::client::{Call, IntoCall};
 use trow_api_admin::endpoints::policy::{
-    ExplainImages, GetImagePolicy, GetImagePolicyHistory, SetImagePolicy,
+    CheckImagePolicy, ExplainImages, GetImagePolicy, GetImagePolicyHistory, SetImagePolicy,
 };
 use trow_api_admin::text::pluralize;
 use trow_api_admin::types::policy::{DEFAULT_NAMESPACE, ExplainRequest, ExplainResponse, ImageDecision};
@@ -28,6 +28,7 @@ use offline::OfflineFlags;
 const POLICY: PolicyKind = PolicyKind {
     get: |revision| GetImagePolicy { revision }.into_call(),
     history: || GetImagePolicyHistory {}.into_call(),
+    check: |text| Call::yaml(CheckImagePolicy::default(), text),
     command: "policy",
     name: "the policy",
     none: "no policy is set: every image is allowed",
@@ -66,6 +67,9 @@ outcome is unknown. Retrying is safe. With --revision, the retry fails if the fi
         /// Fail unless this is the current revision; 0 means that no policy is set
         #[arg(long, value_name = "N")]
         revision: Option<u64>,
+        /// Print the diff and the warnings, and change nothing
+        #[arg(long)]
+        dry_run: bool,
         #[command(flatten)]
         common: Common,
     },
@@ -152,7 +156,10 @@ impl Policy {
         match self {
             Policy::Get { revision, common } => POLICY.get(revision, &common),
             Policy::History { common } => POLICY.history(&common),
-            Policy::Set { file, revision, common } => {
+            Policy::Set { file, revision, dry_run: true, common } => {
+                POLICY.dry_run(&file, revision, POLICY.check, &common)
+            }
+            Policy::Set { file, revision, common, .. } => {
                 POLICY.set(&file, |text| Call::yaml(SetImagePolicy { revision }, text), &common)
             }
             Policy::Diff(arguments) => POLICY.diff(arguments, read_as_stored),
@@ -169,12 +176,15 @@ impl Policy {
     }
 }
 
-fn read_as_stored(path: &Path, common: &Common) -> Result<String, Failure> {
-    let file = file::PolicyFile::read(path)?;
+fn read_as_stored(path: &Path, common: &Common) -> Result<file::PolicyFile, Failure> {
+    let mut file = file::PolicyFile::read(path)?;
     let invalid = |problems: Vec<Invalid>| errors::invalid(path, &problems, common.output);
     Rules::parse(&file.numbered()).map_err(invalid)?;
     // `set` would convert an old configuration too.
-    Ok(language::convert(&file.text).map_err(invalid)?.unwrap_or(file.text))
+    if let Some(converted) = language::convert(&file.text).map_err(invalid)? {
+        file.text = converted;
+    }
+    Ok(file)
 }
 
 fn request_decisions(

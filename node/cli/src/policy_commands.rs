@@ -1,5 +1,6 @@
 //! The `get`, `set`, `history` and `diff` commands shared by the image, retention, replication and access policies.
 
+mod check;
 pub(crate) mod errors;
 pub(crate) mod file;
 mod revisions;
@@ -8,7 +9,7 @@ use std::path::Path;
 
 use trow_api_admin::client::Call;
 use trow_api_admin::endpoint::Json;
-use trow_api_admin::types::policy::{PolicyHistory, PolicyResponse, SetPolicyResponse};
+use trow_api_admin::types::policy::{PolicyCheck, PolicyHistory, PolicyResponse, SetPolicyResponse};
 
 use super::client::{ClientError, block_on};
 use super::common::Common;
@@ -23,6 +24,8 @@ pub(crate) struct PolicyKind {
     pub get: fn(Option<u64>) -> Call<Json<PolicyResponse>>,
     /// Returns the request that lists the revisions.
     pub history: fn() -> Call<Json<PolicyHistory>>,
+    /// Returns the request that checks the text of a policy.
+    pub check: fn(String) -> Call<Json<PolicyCheck>>,
     /// The command that manages it, such as `access`.
     pub command: &'static str,
     /// The name used in messages.
@@ -66,20 +69,13 @@ impl PolicyKind {
         let file = PolicyFile::read(path)?;
         let client = common.server.client()?;
         let (before, set) = block_on(async {
-            let before =
-                if file.revision.is_some() { client.call((self.get)(None)).await.ok() } else { None };
+            let before = client.call((self.get)(None)).await.ok();
             Ok((
                 before.map(|before| before.revision.unwrap_or(0)),
                 client.call(request(file.text.clone())).await,
             ))
         })?;
-        let mut set = set.map_err(|error| match error {
-            ClientError::Invalid(problems) => {
-                let problems: Vec<_> = problems.iter().map(|problem| file.locate(problem)).collect();
-                errors::rejected(path, &problems, common.output)
-            }
-            other => errors::other(other, common.output),
-        })?;
+        let mut set = set.map_err(|error| rejection(path, &file, error, common.output))?;
         set.warnings.iter_mut().for_each(|warning| *warning = file.renumber(warning));
         if let Some((saved, replaced)) = file.revision.zip(before)
             && saved != replaced
@@ -95,7 +91,10 @@ impl PolicyKind {
         match common.output {
             Output::Json => print_json(&set),
             Output::Table => {
-                set.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
+                print_warnings(&set.warnings);
+                if before == Some(0) {
+                    note(&"revisions are positions in the cluster's log, so they increase in uneven steps");
+                }
                 let converted = if set.converted {
                     ", converted from image_validation: `trow policy get` prints it"
                 } else {
@@ -105,4 +104,19 @@ impl PolicyKind {
             }
         }
     }
+}
+
+/// Reports why the server did not accept `file`.
+fn rejection(path: &Path, file: &PolicyFile, error: ClientError, output: Output) -> Failure {
+    match error {
+        ClientError::Invalid(problems) => {
+            let problems: Vec<_> = problems.iter().map(|problem| file.locate(problem)).collect();
+            errors::rejected(path, &problems, output)
+        }
+        other => errors::other(other, output),
+    }
+}
+
+pub(crate) fn print_warnings(warnings: &[String]) {
+    warnings.iter().for_each(|warning| note(&format_args!("warning: {warning}")));
 }

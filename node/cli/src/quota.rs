@@ -73,9 +73,10 @@ fn format_list(QuotaList { quotas, .. }: &QuotaList) -> String {
     for (repo, bytes) in &unreferenced {
         repos.row([repo.to_string(), human_bytes(**bytes)]);
     }
-    match (quotas.is_empty(), unreferenced.is_empty()) {
-        (true, _) => "no quota applies".to_owned(),
-        (_, true) => table(quotas).to_string(),
-        _ => format!("{}\n\n{repos}", table(quotas)),
-    }
+    let advice = quotas
+        .iter()
+        .filter_map(|quota| Some(format!("{}: {}", quota.repos.join(", "), quota.unused.advice()?)));
+    let parts = [table(quotas).to_string(), repos.unless_empty()].into_iter().chain(advice);
+    let parts: Vec<String> = parts.filter(|part| !part.is_empty()).collect();
+    if quotas.is_empty() { "no quota applies".to_owned() } else { parts.join("\n\n") }
 }

@@ -10,7 +10,8 @@ use clap::Subcommand;
 use serde_json::json;
 use trow_api_admin::client::{Call, IntoCall};
 use trow_api_admin::endpoints::replication::{
-    ApproveRule, GetReplicationHistory, GetReplicationPolicy, RunRule, SetReplicationPolicy,
+    ApproveRule, CheckReplicationPolicy, GetReplicationHistory, GetReplicationPolicy, RunRule,
+    SetReplicationPolicy,
 };
 use trow_api_admin::text::pluralize;
 use trow_api_admin::types::replication::{RUN_NAMES_MAX, RunRequest};
@@ -25,6 +26,7 @@ use super::transfer::with_outcome;
 const POLICY: PolicyKind = PolicyKind {
     get: |revision| GetReplicationPolicy { revision }.into_call(),
     history: || GetReplicationHistory {}.into_call(),
+    check: |text| Call::yaml(CheckReplicationPolicy::default(), text),
     command: "replication",
     name: "the replication policy",
     none: "no replication policy is set",
@@ -52,6 +54,9 @@ pub enum Replication {
         /// Fail unless this is the current revision
         #[arg(long, value_name = "N")]
         revision: Option<u64>,
+        /// Print the diff and the warnings, and change nothing
+        #[arg(long)]
+        dry_run: bool,
         #[command(flatten)]
         common: Common,
     },
@@ -116,7 +121,10 @@ impl Replication {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match self {
             Replication::Get { revision, common } => POLICY.get(revision, &common),
-            Replication::Set { file, revision, common } => {
+            Replication::Set { file, revision, dry_run: true, common } => {
+                POLICY.dry_run(&file, revision, POLICY.check, &common)
+            }
+            Replication::Set { file, revision, common, .. } => {
                 POLICY.set(&file, |text| Call::yaml(SetReplicationPolicy { revision }, text), &common)
             }
             Replication::History { common } => POLICY.history(&common),
@@ -125,7 +133,7 @@ impl Replication {
             Replication::Run { rule, names, common } => run(rule, names, &common),
             Replication::Verify { rule, file, common } => {
                 let policy = file.map(|file| read_valid_policy(&file, &common)).transpose()?;
-                verify::verify(&rule, policy.unwrap_or_default(), &common)
+                verify::verify(&rule, policy.map(|file| file.text).unwrap_or_default(), &common)
             }
             Replication::Approve { rule, image, common } => {
                 common.call(ApproveRule { rule: rule.clone(), image: image.clone() })?;
@@ -139,11 +147,11 @@ impl Replication {
     }
 }
 
-fn read_valid_policy(path: &Path, common: &Common) -> Result<String, Failure> {
+fn read_valid_policy(path: &Path, common: &Common) -> Result<file::PolicyFile, Failure> {
     let file = file::PolicyFile::read(path)?;
     ReplicationPolicy::parse(&file.numbered())
         .map_err(|mistakes| errors::invalid(path, &mistakes, common.output))?;
-    Ok(file.text)
+    Ok(file)
 }
 
 fn run(rule: String, mut names: Vec<String>, common: &Common) -> Result<(), Failure> {

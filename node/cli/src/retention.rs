@@ -7,7 +7,8 @@ use trow_api_admin::client::Call;
 use trow_api_admin::client::IntoCall;
 use trow_api_admin::endpoints::images::ListImageUsers;
 use trow_api_admin::endpoints::policy::{
-    GetRetentionHistory, GetRetentionPlan, GetRetentionPolicy, PreviewRetentionPlan, SetRetentionPolicy,
+    CheckRetentionPolicy, GetRetentionHistory, GetRetentionPlan, GetRetentionPolicy, PreviewRetentionPlan,
+    SetRetentionPolicy,
 };
 use trow_api_admin::text::human_duration;
 use trow_api_admin::types::images::{InUseTracking, RetentionPlan};
@@ -16,13 +17,15 @@ use trow_api_policy::retention::RetentionPolicy;
 use super::client::block_on;
 use super::common::Common;
 use super::failure::Failure;
-use super::policy_commands::{DiffArguments, PolicyKind, errors, file};
+use super::output::Output;
+use super::policy_commands::{DiffArguments, PolicyKind, errors, file, print_warnings};
 use super::spinner::spinner;
 use super::table::Table;
 
 const RULES: PolicyKind = PolicyKind {
     get: |revision| GetRetentionPolicy { revision }.into_call(),
     history: || GetRetentionHistory {}.into_call(),
+    check: |text| Call::yaml(CheckRetentionPolicy::default(), text),
     command: "retention",
     name: "the retention policy",
     none: "no retention policy is set: nothing is deleted, and there are no quotas",
@@ -47,6 +50,9 @@ pub enum Retention {
         /// Fail unless this is the current revision
         #[arg(long, value_name = "N")]
         revision: Option<u64>,
+        /// Print the diff and the warnings, and change nothing
+        #[arg(long)]
+        dry_run: bool,
         #[command(flatten)]
         common: Common,
     },
@@ -81,23 +87,34 @@ impl Retention {
         match self {
             Retention::Get { revision, common } => RULES.get(revision, &common),
             Retention::History { common } => RULES.history(&common),
-            Retention::Set { file, revision, common } => {
+            Retention::Set { file, revision, dry_run: true, common } => {
+                RULES.dry_run(&file, revision, RULES.check, &common)
+            }
+            Retention::Set { file, revision, common, .. } => {
                 RULES.set(&file, |text| Call::yaml(SetRetentionPolicy { revision }, text), &common)
             }
             Retention::Diff(arguments) => RULES.diff(arguments, read_valid_policy),
             Retention::Plan { file, common } => {
                 let rules = file.map(|file| read_valid_policy(&file, &common)).transpose()?;
-                common.print(&plan(rules.as_deref(), &common)?, format_plan)
+                let mut plan = plan(rules.as_ref().map(|file| file.text.as_str()), &common)?;
+                if let Some(file) = &rules {
+                    plan.warnings.iter_mut().for_each(|warning| *warning = file.renumber(warning));
+                }
+                let printed = common.print(&plan, format_plan);
+                if common.output == Output::Table {
+                    print_warnings(&plan.warnings);
+                }
+                printed
             }
         }
     }
 }
 
-fn read_valid_policy(path: &Path, common: &Common) -> Result<String, Failure> {
+fn read_valid_policy(path: &Path, common: &Common) -> Result<file::PolicyFile, Failure> {
     let file = file::PolicyFile::read(path)?;
     RetentionPolicy::parse(&file.numbered())
         .map_err(|mistakes| errors::invalid(path, &mistakes, common.output))?;
-    Ok(file.text)
+    Ok(file)
 }
 
 fn plan(rules: Option<&str>, common: &Common) -> Result<RetentionPlan, Failure> {

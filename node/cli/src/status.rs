@@ -36,20 +36,24 @@ pub(crate) fn report(status: &ClusterStatus) -> String {
         .as_ref()
         .map_or("none recorded".to_owned(), |at| format!("last succeeded at {at}"));
     let verdict = Diagnosis::of(status);
+    // The headline of a healthy cluster says it all.
+    let findings =
+        if verdict.is_empty() { String::new() } else { format!("\n{}", verdict.with_advice(status)) };
+    let state = match status.state_hash_at {
+        0 => String::new(),
+        at => format!(", state {} at {at}", status.state_hash),
+    };
     format!(
-        "{}\n{}{zones}\n\n{}\n\ncluster     {}{stale}\nquorum      {quorum}, leader {}, term {}, level {}, applied \
-         {}, state {} at {}{level}\npartitions  {} of {} ready, {} moving\nblobs       {} durable ({}), replication \
+        "{}{findings}{zones}\n\n{}\n\ncluster     {}{stale}\nquorum      {quorum}, leader {}, term {}, level {}, applied \
+         {}{state}{level}\npartitions  {} of {} ready, {} moving\nblobs       {} durable ({}), replication \
          factor {}, {}, {} misplaced, {} lost{scrub}\nbackup      {backup}\npolicy      {}",
         verdict.headline(status),
-        verdict.with_advice(status),
         members(status),
         status.cluster_id.as_deref().unwrap_or("(none yet)"),
         status.leader.as_deref().unwrap_or("-"),
         status.term,
         status.level,
         status.applied,
-        status.state_hash,
-        status.state_hash_at,
         status.partitions.ready,
         status.partitions.total,
         status.partitions.moving,
@@ -81,7 +85,11 @@ fn members(status: &ClusterStatus) -> Table {
             member.name.clone(),
             member.id.clone(),
             if member.zone.is_empty() { none() } else { member.zone.clone() },
-            member.role.clone(),
+            if status.leader.as_ref() == Some(&member.name) {
+                format!("leader,{}", member.role)
+            } else {
+                member.role.clone()
+            },
             member.state.clone(),
             member.client.clone().unwrap_or_else(none),
             member.peer.clone().unwrap_or_else(none),

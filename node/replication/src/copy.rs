@@ -236,7 +236,7 @@ impl Job<'_> {
             }
             if local.target.is_none() {
                 let cx = &repo.rule.cx;
-                let quota = cx.quotas.check_manifest(&cx.metadata, &repo.local, &parsed.manifest).await;
+                let quota = cx.quotas.check_manifest(&cx.metadata, None, &repo.local, &parsed.manifest).await;
                 quota.map_err(|error| CopyError::Rejected(error.message().to_owned()))?;
                 if was_deleted {
                     self.forget_attachments(digest).await?;

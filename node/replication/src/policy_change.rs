@@ -39,10 +39,8 @@ impl Replication {
         (policy, text): (ReplicationPolicy, String),
         base: Option<u64>,
     ) -> Result<(u64, Vec<String>), RequestError> {
-        self.0.metadata.check_level(REPLICATION_LEVEL)?;
-        self.0.metadata.confirm(READ_TIMEOUT).await?;
-        let (rules, this) = (policy.rules.iter().map(Rule::spec).collect(), self.clone());
-        let Effects { warnings, widened, uncovered } = blocking(move || this.effects(&policy)).await?;
+        let rules = policy.rules.iter().map(Rule::spec).collect();
+        let Effects { warnings, widened, uncovered } = self.confirmed_effects(policy).await?;
         let revision =
             self.commit(actor, Command::SetReplication { base, document: text.into(), rules }).await?;
         self.widen(actor, widened).await;
@@ -51,8 +49,24 @@ impl Replication {
         Ok((revision, warnings))
     }
 
+    /// Returns the warnings that setting the policy would cause.
+    ///
+    /// # Errors
+    /// Fails if this node cannot use a rule's remote.
+    pub async fn check_policy(&self, policy: ReplicationPolicy) -> Result<Vec<String>, RequestError> {
+        Ok(self.confirmed_effects(policy).await?.warnings)
+    }
+
+    async fn confirmed_effects(&self, policy: ReplicationPolicy) -> Result<Effects, RequestError> {
+        self.0.metadata.check_level(REPLICATION_LEVEL)?;
+        self.0.metadata.confirm(READ_TIMEOUT).await?;
+        let this = self.clone();
+        blocking(move || this.effects(&policy)).await
+    }
+
     fn effects(&self, policy: &ReplicationPolicy) -> Result<Effects, RequestError> {
-        let (view, mut effects) = (self.0.metadata.local(), Effects::default());
+        let (view, mut effects) =
+            (self.0.metadata.local(), Effects { warnings: policy.warnings.clone(), ..Effects::default() });
         let (before, is_shared) = (self.0.policy(&view)?.1, view.level()? >= SHARED_RECORD_LEVEL);
         let (old_owners, owners) = (Owners::of(&view, &before)?, Owners::of(&view, policy)?);
         for rule in &policy.rules {

@@ -133,6 +133,12 @@ fn read_file(path: &std::path::Path) -> Result<toml::Table, ConfigErrors> {
     text.parse().map_err(|error: toml::de::Error| {
         let line = error.span().map(|span| text[..span.start.min(text.len())].matches('\n').count() + 1);
         let at = line.map(|line| format!("line {line}: ")).unwrap_or_default();
-        problem(format!("{at}{}", error.message().trim()))
+        let content = line.and_then(|line| text.lines().nth(line - 1)).unwrap_or_default();
+        // In a string or a comment, the character is valid.
+        let mut syntax = content.split('#').take(1).flat_map(|code| code.split(['"', '\'']).step_by(2));
+        match syntax.any(|part| part.contains('\u{a0}')) {
+            true => problem(format!("{at}found a no-break space (U+00A0): replace it with a space")),
+            false => problem(format!("{at}{}", error.message().trim())),
+        }
     })
 }

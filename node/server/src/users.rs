@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use tokio_util::sync::CancellationToken;
 use trow_api_oci::auth::{Htpasswd, Users};
+use trow_api_policy::access::ROBOT_PREFIX;
 use trow_cluster::problems::Problems;
 use trow_tls::watch::{self, Content};
 
@@ -20,6 +21,15 @@ const PROBLEMS_MAX: usize = 20;
 /// Returns the errors found, each with the file name and line number.
 pub fn read(path: &Path) -> Result<Htpasswd, Vec<String>> {
     parse(path, &watch::read(path))
+}
+
+/// Returns a warning if a user's name looks like that of a robot account.
+pub fn name_warning(file: &Htpasswd) -> Option<String> {
+    let name = file.names().find(|name| name.starts_with(ROBOT_PREFIX))?;
+    Some(format!(
+        "the user {name:?} looks like a robot account in the audit log, but no rule for a robot account applies to it: \
+         rename it, or use `trow robot create`"
+    ))
 }
 
 fn parse(path: &Path, content: &Content) -> Result<Htpasswd, Vec<String>> {
@@ -64,6 +74,9 @@ fn reload(path: &Path, content: &Content, users: &Users, problems: &Problems) {
         tracing::info!(file = %path.display(), users = file.len(), "reloaded auth.htpasswd");
         if file.is_empty() {
             tracing::warn!(file = %path.display(), "auth.htpasswd no longer has any users");
+        }
+        if let Some(cause) = name_warning(&file) {
+            tracing::warn!(setting = "auth.htpasswd", cause, "setting is probably a mistake");
         }
         users.replace(file);
     }

@@ -31,7 +31,9 @@ pub(super) fn grouped(root: Command) -> Command {
         let _ = write!(template, "\n{heading}:\n");
         for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-            let _ = writeln!(template, "  {:<11}  {about}", command.get_name());
+            let name = command.get_name();
+            let gap = if name.len() > 11 { "\n             " } else { "" };
+            let _ = writeln!(template, "  {name:<11}{gap}  {about}");
         }
     }
     template.push_str(

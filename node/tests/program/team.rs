@@ -48,7 +48,7 @@ impl Registry {
         let (users, config) = (dir.path().join("users"), dir.path().join("trow.toml"));
         std::fs::write(&users, USERS.map(|name| format!("{name}:{HASH}\n")).concat()).unwrap();
         let settings = format!(
-            "[server]\nhostnames = [\"trow.test\"]\n[auth]\nanonymous_push = true\nhtpasswd = {users:?}\n"
+            "[server]\nhostnames = [\"trow.test\"]\n[remote.old]\nendpoint = \"https://old.invalid\"\n[auth]\nanonymous_push = true\nhtpasswd = {users:?}\n"
         );
         std::fs::write(&config, settings).unwrap();
         let node = Node::serve(dir.path(), &["--config", config.to_str().unwrap()]);

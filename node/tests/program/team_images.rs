@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::team::{MANIFEST, Registry, digest};
+use crate::team::{INDEX, MANIFEST, Registry, digest};
 
 const CALLERS: [&str; 10] =
     ["anonymous", "stranger", "reader", "creator", "pusher", "deleter", "owner", "viewer", "ops", "admin"];
@@ -169,4 +169,51 @@ fn ls_pages_through_what_the_caller_may_pull_and_inspect_prints_no_control_chara
     let details = reader.run("inspect team/app:1").expect(0).out;
     assert!(details.contains("linux/amd64") && details.contains(r"note=rôle\u{1b}[2J"), "{details}");
     reader.run("inspect team/app:1 --platform linux/arm64").expect(1);
+}
+
+#[test]
+fn the_platforms_of_a_deleted_index_are_named_with_a_command_that_frees_the_quota() {
+    let registry = Registry::start();
+    let platforms = ["amd64", "arm64", "s390x"].map(|architecture| {
+        let mut image = registry.image("team/app", "", &architecture.repeat(400));
+        image["platform"] = json!({ "os": "linux", "architecture": architecture });
+        image
+    });
+    let index = registry.manifest("team/app", "main", INDEX, json!({ "manifests": platforms }));
+    registry.manifest("team/app", "kept", INDEX, json!({ "manifests": [platforms[2]] }));
+    registry.image("hidden/app", "", "x");
+    registry.set("retention", "version: 1\nlimits: [{ repos: [team/**, hidden/**], size: 4KiB }]");
+    let owner = registry.logged_in("owner");
+    let deleted = owner.run(&format!("delete team/app@{}", digest(&index))).expect(0).err;
+
+    let push = || registry.send("owner", "POST", "/v2/team/other/blobs/uploads/", "text/plain", "");
+    let (denied, quotas) = (push(), owner.run("quota list").expect(0).out);
+    assert!(denied.status == 403 && denied.body.contains("of 4.0 KiB used"), "{}", denied.body);
+    for text in [&deleted, &denied.body, &quotas] {
+        assert!(text.contains("linux/amd64") && text.contains("linux/arm64"), "{text}");
+        assert!(!text.contains(digest(&platforms[2])) && !text.contains("hidden/app"), "{text}");
+    }
+    owner.run(denied.body.split("`trow ").nth(1).unwrap().split('`').next().unwrap()).expect(0);
+    crate::run::until("the quota to be free", || (push().status == 202).then_some(()));
+}
+
+#[test]
+fn an_anonymous_client_is_challenged_to_move_a_tag_unless_no_login_could_help() {
+    let registry = Registry::start();
+    let push = |user, image: &str, content: &str| {
+        let index =
+            json!({ "schemaVersion": 2, "manifests": [], "annotations": { "a": content } }).to_string();
+        registry.send(user, "PUT", &format!("/v2/{}", image.replace(':', "/manifests/")), INDEX, &index)
+    };
+    for (user, image, status) in [
+        ("anonymous", "public/app:main", 401),
+        ("anonymous", "public/app:v1", 403),
+        ("creator", "team/app:main", 403),
+    ] {
+        assert_eq!(push(user, image, "first").status, 201);
+        let denied = push(user, image, "second");
+        let is_challenged =
+            denied.header("www-authenticate").is_some_and(|it| it.contains("public/app:pull,push"));
+        assert_eq!((denied.status, is_challenged), (status, status == 401), "{user}: {image}");
+    }
 }

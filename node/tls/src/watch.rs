@@ -25,7 +25,13 @@ pub fn read(path: &Path) -> Content {
     match file {
         Ok(_) if bytes.len() as u64 > BYTES_MAX => Err("it is larger than 16 MiB".to_owned()),
         Ok(_) => Ok(bytes),
-        Err(error) => Err(format!("cannot be read: {error}")),
+        Err(error) => Err(match std::path::absolute(path).ok().filter(|_| path.is_relative()) {
+            Some(absolute) => format!(
+                "cannot be read: {error}; a relative path starts at the working directory, so this is {}",
+                absolute.display()
+            ),
+            None => format!("cannot be read: {error}"),
+        }),
     }
 }
 

@@ -8,7 +8,7 @@ use crate::types::access::{
     AccessExplainRequest, AccessExplainResponse, Identity, RevocationResponse, RobotList, RobotRequest,
     RobotSecretResponse,
 };
-use crate::types::policy::{PolicyHistory, PolicyResponse, SetPolicyResponse};
+use crate::types::policy::{PolicyCheck, PolicyHistory, PolicyResponse, SetPolicyResponse};
 
 /// Returns the access policy.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -34,6 +34,19 @@ pub struct SetAccessPolicy {
     pub force: bool,
 }
 endpoint!(SetAccessPolicy: PUT "access", Access::ADMIN, Yaml => Json<SetPolicyResponse>);
+
+/// Checks an access policy without setting it.
+///
+/// The errors and warnings are those of `PUT access`.
+/// OIDC providers are contacted only if the caller is an administrator.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CheckAccessPolicy {
+    /// As in `PUT access`.
+    #[serde(default)]
+    pub force: bool,
+}
+endpoint!(CheckAccessPolicy: POST "access/check", Access::VIEW, Yaml => Json<PolicyCheck>);
 
 /// Explains a caller's permissions on a repository.
 ///

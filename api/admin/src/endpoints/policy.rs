@@ -7,7 +7,7 @@ use trow_raft_types::RepoName;
 use crate::endpoint::{Access, Empty, Json, Yaml, endpoint};
 use crate::types::images::RetentionPlan;
 use crate::types::policy::{
-    ExplainRequest, ExplainResponse, PolicyHistory, PolicyResponse, SetPolicyResponse,
+    ExplainRequest, ExplainResponse, PolicyCheck, PolicyHistory, PolicyResponse, SetPolicyResponse,
 };
 
 /// Returns the image policy.
@@ -33,6 +33,14 @@ pub struct SetImagePolicy {
     pub revision: Option<u64>,
 }
 endpoint!(SetImagePolicy: PUT "policy", Access::ADMIN, Yaml => Json<SetPolicyResponse>);
+
+/// Checks an image policy without setting it.
+///
+/// The errors and warnings are those of `PUT policy`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CheckImagePolicy {}
+endpoint!(CheckImagePolicy: POST "policy/check", Access::VIEW, Yaml => Json<PolicyCheck>);
 
 /// Evaluates images against the image policy.
 ///
@@ -64,6 +72,14 @@ pub struct SetRetentionPolicy {
     pub revision: Option<u64>,
 }
 endpoint!(SetRetentionPolicy: PUT "retention", Access::ADMIN, Yaml => Json<SetPolicyResponse>);
+
+/// Checks a retention policy without setting it.
+///
+/// The errors and warnings are those of `PUT retention`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CheckRetentionPolicy {}
+endpoint!(CheckRetentionPolicy: POST "retention/check", Access::VIEW, Yaml => Json<PolicyCheck>);
 
 /// Returns a page of the images that the retention policy would delete.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]

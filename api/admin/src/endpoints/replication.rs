@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Access, Empty, Json, JsonLines, Yaml, endpoint};
-use crate::types::policy::{PolicyHistory, PolicyResponse, SetPolicyResponse};
+use crate::types::policy::{PolicyCheck, PolicyHistory, PolicyResponse, SetPolicyResponse};
 use crate::types::replication::{ReplicationStatus, RunRequest, RunResponse, VerifyEvent};
 
 /// Returns the replication policy.
@@ -28,6 +28,14 @@ pub struct SetReplicationPolicy {
     pub revision: Option<u64>,
 }
 endpoint!(SetReplicationPolicy: PUT "replication", Access::ADMIN, Yaml => Json<SetPolicyResponse>);
+
+/// Checks a replication policy without setting it.
+///
+/// The errors and warnings are those of `PUT replication`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CheckReplicationPolicy {}
+endpoint!(CheckReplicationPolicy: POST "replication/check", Access::ADMIN, Yaml => Json<PolicyCheck>);
 
 /// Returns the progress and failures of the replication rules.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]

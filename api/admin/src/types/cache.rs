@@ -29,6 +29,9 @@ pub struct CachedImage {
     pub digest: String,
     /// The media type returned by the upstream registry.
     pub media_type: String,
+    /// The digests of the child manifests, if this is an index. The cached ones have their own entries in order by name.
+    #[serde(default)]
+    pub children: Vec<String>,
     /// The number of referenced blobs.
     pub blobs: u64,
     /// The total size of those blobs in bytes, according to the manifest.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use trow_api_policy::retention::unused::UnusedManifests;
 use trow_api_policy::retention::usage::Usage;
 use trow_raft_types::{Digest, RepoName, Tag};
 
@@ -25,6 +26,9 @@ pub struct ImageChanges {
     /// The remaining images that cannot be pulled completely because they reference the deleted manifest.
     #[serde(default)]
     pub incomplete: Vec<String>,
+    /// The platforms of a deleted index that no tag or index uses any more. They are not deleted.
+    #[serde(default)]
+    pub unused: UnusedManifests,
     /// False if the request must be repeated to process the rest.
     pub done: bool,
 }
@@ -104,6 +108,9 @@ pub struct RetentionPlan {
     pub due: Vec<PlannedDeletion>,
     /// The quotas. Only on the first page.
     pub limits: Vec<QuotaUsage>,
+    /// Warnings about the policy. Only on the first page.
+    #[serde(default)]
+    pub warnings: Vec<String>,
     /// The `after` value for the next page. Null on the last page.
     pub next: Option<RepoName>,
 }
@@ -134,12 +141,22 @@ pub struct QuotaUsage {
     /// The size of the unreferenced blobs in each repository that has any and is visible to the caller.
     #[serde(default)]
     pub unreferenced_in: BTreeMap<RepoName, u64>,
+    /// Manifests that count although no tag or index uses them. Only in `GET quotas`, if half of the quota is used.
+    #[serde(default)]
+    pub unused: UnusedManifests,
 }
 
 impl From<Usage> for QuotaUsage {
-    fn from(Usage { quota, used, unreferenced, unreferenced_in }: Usage) -> QuotaUsage {
+    fn from(Usage { quota, used, unreferenced, unreferenced_in, .. }: Usage) -> QuotaUsage {
         let (repos, unreferenced_in) = (quota.repos.to_strings(), unreferenced_in.into_iter().collect());
-        QuotaUsage { repos, size: quota.size, used, unreferenced, unreferenced_in }
+        QuotaUsage {
+            repos,
+            size: quota.size,
+            used,
+            unreferenced,
+            unreferenced_in,
+            unused: UnusedManifests::default(),
+        }
     }
 }
 

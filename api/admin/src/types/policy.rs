@@ -60,6 +60,15 @@ pub struct SetPolicyResponse {
     pub log_id: u64,
 }
 
+/// The response to checking a policy that could be set.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct PolicyCheck {
+    /// Warnings about the policy.
+    pub warnings: Vec<String>,
+    /// The policy as it would be stored, if it is converted from an `image_validation` block.
+    pub converted: Option<String>,
+}
+
 /// The request body of `POST policy/explain`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -96,7 +96,7 @@ impl Htpasswd {
     }
 
     /// Returns the usernames.
-    pub(super) fn names(&self) -> impl Iterator<Item = &String> {
+    pub fn names(&self) -> impl Iterator<Item = &String> {
         self.users.keys()
     }
 

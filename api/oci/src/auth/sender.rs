@@ -7,7 +7,8 @@ use super::challenge::TokenError;
 use super::scope::{Resource, Scope};
 
 /// The authenticated sender of a request.
-pub(crate) struct Sender {
+#[derive(Clone)]
+pub struct Sender {
     /// The effective permissions. These are the anonymous ones if the token's scopes do not cover the request.
     pub(crate) rights: Permissions,
     /// The name of the account that the credentials or token belong to.

@@ -1,5 +1,6 @@
 //! Applies tag immutability and preconditions to the tags that only the source of a migration has.
 
+use trow_api_policy::access::Permissions;
 use trow_api_spec::Error;
 use trow_api_spec::image::attachment::Subject;
 use trow_raft_state::View;
@@ -8,7 +9,7 @@ use trow_raft_types::{Digest, Rejection, RepoName, Tag, TagPatterns};
 
 use super::{Source, tolerate};
 use crate::registry::errors::from_rejection;
-use crate::registry::propose::immutable;
+use crate::registry::propose::unmovable;
 
 /// A push of the manifest `digest` under some tags.
 pub(crate) struct TagPush<'a> {
@@ -17,6 +18,7 @@ pub(crate) struct TagPush<'a> {
     pub(crate) condition: Option<TagCondition>,
     /// The tags that the caller must not move.
     pub(crate) fixed: TagPatterns,
+    pub(crate) rights: &'a Permissions,
 }
 
 impl TagPush<'_> {
@@ -35,7 +37,7 @@ impl TagPush<'_> {
         let (Some(current), _) = tolerate(source.tag(tag).await)? else { return Ok(()) };
         let is_moved = self.fixed.contains(tag) && current != self.digest;
         if is_moved && Subject::of_tag(tag, &current).is_none() {
-            return Err(immutable(self.repo, tag, &current, "push another tag"));
+            return Err(unmovable(self.rights, self.repo, tag, &current, "push another tag"));
         }
         if self.condition.is_some_and(|condition| condition != TagCondition::Is(current)) {
             return Err(from_rejection(Rejection::ConditionFailed { current: Some(current) }));

@@ -194,7 +194,7 @@ impl Endpoints {
                     sparse,
                     memory,
                     repo: &repo,
-                    rights: &sender.rights,
+                    sender,
                     source: self.migrations.source(&repo)?,
                 };
                 push.put(&reference, query, request, body).await
@@ -210,7 +210,11 @@ impl Endpoints {
             Route::Uploads(repo) if method == Method::POST => {
                 let has_space = match repairs_lost_blob(metadata, query)? {
                     true => Ok(()),
-                    false => self.quotas.check_upload(metadata, &repo, body.length.unwrap_or_default()).await,
+                    false => {
+                        self.quotas
+                            .check_upload(metadata, Some(sender), &repo, body.length.unwrap_or_default())
+                            .await
+                    }
                 };
                 // Mounting a blob that the quota already counts adds nothing to it.
                 let mounted = query.get("mount").and_then(|digest| digest.parse().ok());

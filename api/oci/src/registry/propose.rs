@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use trow_api_policy::access::{Caller, Permissions};
 use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{Command, Digest, Outcome, Rejection, RepoName, Tag, TagPatterns};
 
 use super::errors;
+use crate::auth::unauthorized;
 
 /// How long a delete waits for the other nodes to apply it.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -46,8 +48,25 @@ pub(super) async fn propose_with_immutable_tags(
     errors::outcome(applied)
 }
 
+/// Returns the error for a push to a tag that the caller must not move. An anonymous client gets a challenge if a login
+/// could help, because oras and regctl send their credentials only after one.
+pub(crate) fn unmovable(
+    rights: &Permissions,
+    repo: &RepoName,
+    tag: &Tag,
+    digest: &Digest,
+    remedy: &str,
+) -> Error {
+    if *rights.caller() == Caller::Anonymous && !rights.rules().immutable_tags(repo).contains(tag) {
+        return unauthorized(format!(
+            "authentication required: moving the tag {repo}:{tag} requires `push` permission"
+        ));
+    }
+    immutable(repo, tag, digest, remedy)
+}
+
 /// Returns the error for a change to an immutable tag that points to `digest`.
-pub(crate) fn immutable(repo: &RepoName, tag: &Tag, digest: &Digest, remedy: &str) -> Error {
+fn immutable(repo: &RepoName, tag: &Tag, digest: &Digest, remedy: &str) -> Error {
     Error::new(Problem::Denied, format!("{repo}:{tag} is immutable and points to {digest}: {remedy}"))
 }
 

@@ -7,7 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
+use trow_api_policy::access::Verb;
+use trow_api_policy::retention::unused::UnusedManifests;
 use trow_api_policy::retention::usage::{self, QuotaReport, Usage};
+use trow_api_policy::size::human_bytes;
 use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
@@ -15,6 +18,7 @@ use trow_raft_types::command::NewManifest;
 use trow_raft_types::{Digest, RepoName};
 
 use super::cached_count::CachedCount;
+use crate::auth::Sender;
 
 /// The maximum time that a push waits for usage to be computed.
 const USAGE_TIMEOUT: Duration = Duration::from_millis(250);
@@ -30,20 +34,33 @@ impl Default for Quotas {
 
 impl Quotas {
     /// Fails with 403 if a quota of the repository has no space for a blob of `length` bytes, which may be unknown.
-    pub async fn check_upload(&self, metadata: &Metadata, repo: &RepoName, length: u64) -> Result<(), Error> {
+    /// `sender` is `None` for a replication rule.
+    pub async fn check_upload(
+        &self,
+        metadata: &Metadata,
+        sender: Option<&Sender>,
+        repo: &RepoName,
+        length: u64,
+    ) -> Result<(), Error> {
         let Some(report) = self.report(metadata, repo).await? else { return Ok(()) };
         for usage in report.of(repo) {
             let exceeds = |bytes: u64| bytes.saturating_add(length.max(1)) > usage.quota.size;
             if exceeds(usage.used) {
-                let needed =
-                    if length > 0 { format!(" (the blob needs {length} bytes)") } else { String::new() };
-                return Err(exceeded(usage, &format!("delete images or ask for a higher limit{needed}")));
+                let needed = if length > 0 {
+                    format!(" (the blob needs {})", human_bytes(length))
+                } else {
+                    String::new()
+                };
+                let remedy = format!("delete images or ask for a higher limit{needed}");
+                let (view, usage, sender, repo) =
+                    (metadata.local(), usage.clone(), sender.cloned(), repo.clone());
+                return blocking(move || Err(full(&view, &usage, sender.as_ref(), &repo, &remedy)?)).await;
             }
             if exceeds(usage.unreferenced) {
                 let remedy = format!(
-                    "the blobs of unfinished pushes ({} bytes) are also limited to that size: find and free them \
+                    "the blobs of unfinished pushes ({}) are also limited to that size: find and free them \
                      in the console or with `trow quota`, or ask for a higher limit",
-                    usage.unreferenced
+                    human_bytes(usage.unreferenced)
                 );
                 return Err(exceeded(usage, &remedy));
             }
@@ -56,25 +73,28 @@ impl Quotas {
     pub async fn check_manifest(
         &self,
         metadata: &Metadata,
+        sender: Option<&Sender>,
         repo: &RepoName,
         manifest: &NewManifest,
     ) -> Result<(), Error> {
         let Some(report) = self.report(metadata, repo).await? else { return Ok(()) };
         let blobs: Vec<Digest> =
             manifest.blobs.iter().chain(manifest.foreign_layers.iter().flatten()).copied().collect();
-        let (view, repo) = (metadata.local(), repo.clone());
+        let (view, sender, repo) = (metadata.local(), sender.cloned(), repo.clone());
         let check = move || {
             for usage in report.of(&repo) {
                 let (total, largest) = added_bytes(&view, usage, &repo, &blobs)?;
                 if total > 0 && usage.used.saturating_add(total - largest) > usage.quota.size {
-                    let remedy =
-                        format!("the image adds {total} bytes: delete images or ask for a higher limit");
-                    return Err(exceeded(usage, &remedy));
+                    let remedy = format!(
+                        "the image adds {}: delete images or ask for a higher limit",
+                        human_bytes(total)
+                    );
+                    return Err(full(&view, usage, sender.as_ref(), &repo, &remedy)?);
                 }
             }
             Ok(())
         };
-        tokio::task::spawn_blocking(check).await.map_err(|cause| Error::internal(&cause))?
+        blocking(check).await
     }
 
     /// Returns whether `blob` already counts towards all quotas of the repository.
@@ -124,9 +144,43 @@ fn added_bytes(
     Ok((total, largest))
 }
 
+async fn blocking(check: impl FnOnce() -> Result<(), Error> + Send + 'static) -> Result<(), Error> {
+    tokio::task::spawn_blocking(check).await.map_err(|cause| Error::internal(&cause))?
+}
+
+/// Returns the error for a full quota. It names the unused manifests in the repositories that the sender can push to.
+fn full(
+    view: &View,
+    usage: &Usage,
+    sender: Option<&Sender>,
+    repo: &RepoName,
+    remedy: &str,
+) -> Result<Error, StateError> {
+    let Some(sender) = sender else { return Ok(exceeded(usage, remedy)) };
+    let mut others = usage.repos.clone();
+    others.retain(|other| other != repo && sender.rights.may(Verb::Create, other));
+    let (in_scope, out_of_scope): (Vec<_>, Vec<_>) =
+        others.into_iter().partition(|other| sender.may_upload(other));
+    let unused = UnusedManifests::find(view, &[vec![repo.clone()], in_scope].concat())?.advice();
+    let advice = match unused {
+        Some(advice) => format!("; {advice}"),
+        // A token must reveal nothing about repositories outside its scopes.
+        None if !out_of_scope.is_empty() => {
+            "; `trow quota list` names any platforms that no tag or index uses".to_owned()
+        }
+        None => String::new(),
+    };
+    Ok(exceeded(usage, &format!("{remedy}{advice}")))
+}
+
 fn exceeded(usage: &Usage, remedy: &str) -> Error {
     let (repos, used, size) = (usage.quota.repos.to_strings(), usage.used, usage.quota.size);
-    let why = format!("quota exceeded for {}: {used} of {size} bytes used; {remedy}", repos.join(", "));
+    let why = format!(
+        "quota exceeded for {}: {} of {} used; {remedy}",
+        repos.join(", "),
+        human_bytes(used),
+        human_bytes(size)
+    );
     Error::new(Problem::Denied, why)
         .detail(json!({ "repos": repos, "used": used, "unreferenced": usage.unreferenced, "limit": size }))
 }

@@ -226,7 +226,10 @@ impl Handler {
             (Ok(response), Some(reference)) if response.status() == StatusCode::OK => {
                 self.record_pull(access, sender, &reference, response);
             }
-            (Err(error), _) if error.problem() == Problem::Denied => {
+            (Err(error), _)
+                if error.problem() == Problem::Denied
+                    || !reads && error.problem() == Problem::Unauthorized =>
+            {
                 self.authenticator.record_denial(access, sender, error.message());
             }
             _ => {}

@@ -40,7 +40,8 @@ async fn put(registry: &Registry, reference: &str, manifest: &Value) -> u16 {
 
 #[tokio::test]
 async fn signatures_can_be_added_but_not_removed_changed_or_buried() {
-    for policy in POLICIES {
+    // The client is anonymous, so it gets a challenge where a login could help.
+    for (policy, denied) in POLICIES.into_iter().zip([403, 401]) {
         let (registry, _, subject) = start(policy).await;
         let tag = format!("{subject}.sig");
         for keys in [&["a"][..], &["a", "b"], &["a", "b", "c"]] {
@@ -64,10 +65,10 @@ async fn signatures_can_be_added_but_not_removed_changed_or_buried() {
             extended(|manifest| manifest["artifactType"] = "application/x-other".into()),
         ];
         for (case, manifest) in rejected.iter().enumerate() {
-            assert_eq!(put(&registry, &tag, manifest).await, 403, "case {case}");
+            assert_eq!(put(&registry, &tag, manifest).await, denied, "case {case}");
         }
         let valid = extended(|_| ());
-        assert_eq!(put(&registry, &format!("{tag}?tag=v1"), &valid).await, 403);
+        assert_eq!(put(&registry, &format!("{tag}?tag=v1"), &valid).await, denied);
         assert_eq!(put(&registry, &tag, &valid).await, 201);
     }
 }
@@ -94,7 +95,7 @@ async fn an_index_of_referrers_can_gain_only_referrers() {
         referrers.push(crate::retention::put(&registry, None, &referrer).await);
     }
     let (a, b) = (referrers[0].as_str(), referrers[1].as_str());
-    for (parts, status) in [(&[a][..], 201), (&[a, &text], 403), (&[b], 403), (&[a, b], 201)] {
+    for (parts, status) in [(&[a][..], 201), (&[a, &text], 401), (&[b], 401), (&[a, b], 201)] {
         assert_eq!(put(&registry, &tag, &index(parts)).await, status);
     }
 }

@@ -38,7 +38,7 @@ async fn the_blobs_of_a_rejected_push_do_not_block_a_smaller_one() {
     large["layers"] = json!(layers.map(|layer| descriptor(&layer, LAYER)));
     let rejected = registry.put_manifest("team/app", "large", IMAGE, &large.to_string()).await;
     assert_eq!(rejected.status(), 403);
-    assert!(rejected.text().await.unwrap().contains("the image adds 600 bytes"));
+    assert!(rejected.text().await.unwrap().contains("the image adds 600 B"));
     assert_eq!(usage(&registry), (800, 600));
     registry.push_image("team/app", "small", &"s".repeat(100)).await;
     assert_eq!(usage(&registry), (900, 600));
@@ -52,7 +52,7 @@ async fn a_blob_that_does_not_fit_is_rejected_with_its_size() {
     let response = registry.request(Method::POST, &path).body(blob).send().await.unwrap();
     assert_eq!(response.status(), 403);
     let why = response.text().await.unwrap();
-    assert!(why.contains("800 of 1000 bytes used") && why.contains("the blob needs 300 bytes"), "{why}");
+    assert!(why.contains("800 B of 1000 B used") && why.contains("the blob needs 300 B"), "{why}");
 }
 
 #[tokio::test]
@@ -62,7 +62,7 @@ async fn blobs_without_a_manifest_have_their_own_limit() {
         registry.push_blob("team/app", letter.repeat(500).as_bytes()).await;
     }
     let (status, why) = upload(&registry, "team/other", "").await;
-    assert!(status == 403 && why.contains("unfinished pushes (1000 bytes)"), "{why}");
+    assert!(status == 403 && why.contains("unfinished pushes (1000 B)"), "{why}");
     assert_eq!(upload(&registry, "elsewhere", "").await.0, 202);
 }
 

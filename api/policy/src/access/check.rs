@@ -116,6 +116,9 @@ impl<'a> Validator<'a> {
             _ if self.exists(who) => None,
             Principal::Robot(name) => Some(format!("{name} does not exist or has expired")),
             Principal::Users => Some("auth.htpasswd has no users".to_owned()),
+            Principal::User(name) if self.groups.contains_key(name.as_str()) => {
+                Some(format!("user {name:?} not found in auth.htpasswd: for the group, write group:{name}"))
+            }
             _ => Some(format!("user {:?} not found in auth.htpasswd", who.to_string())),
         }
     }

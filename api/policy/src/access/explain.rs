@@ -101,6 +101,10 @@ pub fn for_name(
         Ok(Principal::User(name)) => {
             let is_unknown = accounts.is_some_and(|accounts| !accounts.users.contains(&name));
             note = is_unknown.then(|| format!("user {name:?} not found in auth.htpasswd"));
+            if rules.policy.groups.iter().any(|group| group.name == name) {
+                let before = note.map(|note| note + "; ").unwrap_or_default();
+                note = Some(format!("{before}{name} means a user: for the group, write group:{name}"));
+            }
             Caller::User(name.into())
         }
         Ok(Principal::Robot(name)) => {
@@ -159,6 +163,14 @@ pub fn for_permissions(rights: &Permissions, repo: &RepoName) -> Explanation {
             .filter(excepts)
             .map(|rule| format!("{} excludes {repo} with `except`", rule.name)),
     );
+    for rule in rights.rules.policy.rules.iter().filter(|rule| rule.allows(Verb::Pull, repo, values)) {
+        notes.extend(rule.who.iter().filter_map(|named| match named {
+            Principal::User(name) if *name != who && rights.groups.contains(name) => {
+                Some(format!("{} names the user {name}: for the group, write group:{name}", rule.name))
+            }
+            _ => None,
+        }));
+    }
     if repo.is_imported() {
         notes.push(
             "only administrators can use this name: others pull imported images by their upstream names"

@@ -20,10 +20,7 @@ pub(super) fn document(root: &Node, syntax: Syntax) -> Result<AccessPolicy, Vec<
     else {
         return r.finish(AccessPolicy::default());
     };
-    match top.get("version") {
-        Some(FieldValue { node: Node { value: Value::Number(1.0), .. }, .. }) => {}
-        other => r.error("version", other.map_or(top.at, |place| place.node.at), "must be the number 1"),
-    }
+    r.version(&top);
     // Track providers by name, so that an invalid one is not reported again at every reference to it.
     let mut known = Vec::new();
     let issuers = named_entries(&mut r, top.get("issuers"), |r, field, place| {
@@ -142,6 +139,16 @@ fn group(r: &mut Reader, field: &Field, place: FieldValue<'_>, issuers: &[String
 
 fn who(r: &mut Reader, place: &FieldValue<'_>, issuers: &[String]) -> Option<Principal> {
     let who = match &place.node.value {
+        // YAML reads `group: dev` as a mapping.
+        Value::Mapping(fields)
+            if fields.len() == 1 && (fields[0].key == "group" || issuers.contains(&fields[0].key)) =>
+        {
+            let name = if let Value::Text(name) = &fields[0].node.value { name } else { "NAME" };
+            let why =
+                format!("remove the space after the colon: write {:?}", format!("{}:{name}", fields[0].key));
+            r.error(&place.field, place.node.at, why);
+            return None;
+        }
         Value::Mapping(_) => claims(r, place)?,
         _ => r.parsed(place)?,
     };

@@ -84,7 +84,7 @@ pub(super) fn document(root: &Node, syntax: Syntax) -> Result<Document, Vec<Inva
 
 fn sections(reader: &mut Reader, root: &Node) -> Option<Document> {
     let fields = reader.fields(&FieldValue::new("", root), TOP)?;
-    version(reader, &fields);
+    reader.version(&fields);
     let keys = keys(reader, &fields);
     let mut signers = Vec::new();
     let top = settings(reader, &fields, &mut signers);
@@ -105,14 +105,6 @@ fn sections(reader: &mut Reader, root: &Node) -> Option<Document> {
     }
     let keys = keys.into_iter().filter_map(|(name, key)| Some((name, key?))).collect();
     Some(Document { top, overrides, keys, mutate })
-}
-
-fn version(reader: &mut Reader, top: &Fields<'_>) {
-    match top.get("version") {
-        Some(FieldValue { node: Node { value: Value::Number(1.0), .. }, .. }) => {}
-        Some(place) => reader.error(&place.field, place.node.at, "the only supported version is 1"),
-        None => reader.error("version", top.at, "is missing: add `version: 1`"),
-    }
 }
 
 fn settings(reader: &mut Reader, fields: &Fields<'_>, signers: &mut Vec<Signer>) -> PolicySettings {

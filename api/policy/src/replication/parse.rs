@@ -9,7 +9,7 @@ use trow_raft_types::{RepoName, Tag};
 use super::{Mode, ReplicationPolicy, Rule, TagFilter, is_valid_name};
 use crate::duration;
 use crate::yaml::reader::{FieldValue, Fields, Invalid, Reader};
-use crate::yaml::{Node, Syntax, Value};
+use crate::yaml::{Field, Node, Syntax, Value};
 
 const FIELDS: [&str; 11] =
     ["mode", "from", "repos", "tags", "except", "highest", "prefix", "every", "max_lag", "catalog", "paused"];
@@ -24,10 +24,7 @@ pub(super) fn policy(root: &Node) -> Result<ReplicationPolicy, Vec<Invalid>> {
     let Some(top) = r.fields(&FieldValue::new("", root), &["version", "rules"]) else {
         return r.finish(policy);
     };
-    match top.get("version") {
-        Some(FieldValue { node: Node { value: Value::Number(1.0), .. }, .. }) => {}
-        other => r.error("version", other.map_or(top.at, |place| place.node.at), "must be 1"),
-    }
+    r.version(&top);
     let Some(rules) = top.get("rules").and_then(|place| r.fields(&place, &[])) else {
         return r.finish(policy);
     };
@@ -41,6 +38,7 @@ pub(super) fn policy(root: &Node) -> Result<ReplicationPolicy, Vec<Invalid>> {
             r.error(&place.field, entry.at, NAME);
         }
         policy.rules.extend(rule(&mut r, &entry.key, &place));
+        policy.warnings.extend(month_warnings(&place));
     }
     r.finish(policy)
 }
@@ -85,17 +83,25 @@ fn rule(r: &mut Reader, name: &str, place: &FieldValue<'_>) -> Option<Rule> {
     Some(rule)
 }
 
+/// Warns about intervals such as `30M`, which is 30 months.
+fn month_warnings(rule: &FieldValue<'_>) -> Vec<String> {
+    let Value::Mapping(fields) = &rule.node.value else { return Vec::new() };
+    let warning = |field: &Field| {
+        let Value::Text(text) = &field.node.value else { return None };
+        let why =
+            duration::month_warning(text).filter(|_| ["every", "max_lag"].contains(&field.key.as_str()))?;
+        Some(format!("line {}: {}.{}: {why}", field.at.line, rule.field, field.key))
+    };
+    fields.iter().filter_map(warning).collect()
+}
+
 fn filter(r: &mut Reader, fields: &Fields<'_>) -> Option<TagFilter> {
     let pattern = |text: &str| text.replace('*', "x").parse::<Tag>().ok().map(|_| text.to_owned());
     let [tags, except] =
         ["tags", "except"].map(|key| list(r, fields, key, "expected a tag pattern such as v1.*", pattern));
-    let highest = r.not_empty(fields, "highest", EMPTY).and_then(|place| match place.node.value {
-        Value::Number(count) if count >= 1.0 && count.fract() == 0.0 => Some(count as usize),
-        _ => {
-            r.error(&place.field, place.node.at, "expected a positive integer such as 5");
-            None
-        }
-    });
+    let highest = r
+        .not_empty(fields, "highest", EMPTY)
+        .and_then(|place| r.integer(&place, 1, "a positive integer such as 5"));
     (tags.is_some() || except.is_some() || highest.is_some()).then(|| TagFilter {
         tags: tags.unwrap_or_else(|| vec!["*".to_owned()]),
         except: except.unwrap_or_default(),

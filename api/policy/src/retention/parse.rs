@@ -24,10 +24,7 @@ pub(super) fn rules(root: &Node, syntax: Syntax) -> Result<RetentionPolicy, Vec<
     ) else {
         return r.finish(RetentionPolicy::default());
     };
-    match top.get("version") {
-        Some(FieldValue { node: Node { value: Value::Number(1.0), .. }, .. }) => {}
-        other => r.error("version", other.map_or(top.at, |place| place.node.at), "must be 1"),
-    }
+    r.version(&top);
     let rules = RetentionPolicy {
         deletion_enabled: r.one_of(top.get("mode"), &[("plan", false), ("delete", true)]).unwrap_or_default(),
         delete: r.items(top.get("delete"), delete_rule),
@@ -78,10 +75,8 @@ fn deletes_everything(rule: &DeleteRule) -> bool {
 fn unless(r: &mut Reader, rule: &Fields<'_>) -> Option<Unless> {
     let place = r.not_empty(rule, "unless", EMPTY)?;
     let fields = r.fields(&place, &["newest", "pushed", "pulled", "size"])?;
-    let newest = value(r, &fields, "newest", "an integer such as 5", |value| match value {
-        Value::Number(count) if *count >= 0.0 && count.fract() == 0.0 => Some(*count as usize),
-        _ => None,
-    });
+    let newest =
+        r.not_empty(&fields, "newest", EMPTY).and_then(|place| r.integer(&place, 0, "an integer such as 5"));
     Some(Unless {
         newest,
         pushed: duration(r, &fields, "pushed"),

@@ -24,6 +24,8 @@ pub struct QuotaReport {
 pub struct Usage {
     /// The quota.
     pub quota: Quota,
+    /// The repositories that it covers.
+    pub repos: Vec<RepoName>,
     /// The total size of the distinct blobs that manifests reference.
     pub used: u64,
     /// The total size of the other distinct blobs, which belong to unfinished pushes.
@@ -54,7 +56,8 @@ impl Usage {
     /// # Errors
     /// Fails if the metadata store cannot be read.
     pub fn read(view: &View, quota: Quota) -> Result<Usage, StateError> {
-        let mut usage = Usage { quota, used: 0, unreferenced: 0, unreferenced_in: Vec::new() };
+        let mut usage =
+            Usage { quota, repos: Vec::new(), used: 0, unreferenced: 0, unreferenced_in: Vec::new() };
         // Whether each blob is referenced. The first 128 bits distinguish blobs, and need a quarter of the memory.
         let mut seen = HashMap::new();
         for repo in view.repos(None, usize::MAX)?.into_iter().filter(|repo| usage.quota.repos.matches(repo)) {
@@ -81,6 +84,7 @@ impl Usage {
                 unreferenced += if is_used { 0 } else { size };
                 seen.insert(key, is_used || before == Some(true));
             }
+            usage.repos.push(repo.clone());
             usage.unreferenced_in.extend((unreferenced > 0).then_some((repo, unreferenced)));
         }
         Ok(usage)

@@ -9,6 +9,7 @@ use super::{Field, Node, Position, Syntax, Value};
 
 /// The maximum number of errors reported.
 const ERRORS_MAX: usize = 100;
+const QUOTED_NUMBER: &str = "found text, expected a number: remove the quotes";
 
 /// A validation error in a policy.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, thiserror::Error)]
@@ -26,6 +27,13 @@ pub struct Invalid {
 
 fn prefix(field: &str) -> String {
     if field.is_empty() { String::new() } else { format!("{field}: ") }
+}
+
+/// Names the known word that differs from `text` only in case, hyphens and underscores.
+fn suggestion(text: &str, known: &[&str]) -> String {
+    let plain = |word: &str| word.replace(['_', '-'], "").to_ascii_lowercase();
+    let text = plain(text);
+    known.iter().find(|word| plain(word) == text).map(|word| format!(": write `{word}`")).unwrap_or_default()
 }
 
 /// A node with its field path, such as `allow[2].image`.
@@ -114,7 +122,11 @@ impl Reader {
         for field in all {
             let name = fields.path_of(&field.key);
             if !known.is_empty() && !known.contains(&field.key.as_str()) {
-                let why = format!("unknown field; expected one of {}", known.join(", "));
+                let why = format!(
+                    "unknown field; expected one of {}{}",
+                    known.join(", "),
+                    suggestion(&field.key, known)
+                );
                 self.error(&name, field.at, why);
             } else if let Some(first) = lines.get(field.key.as_str()) {
                 self.error(&name, field.at, format!("duplicate field, first set on line {first}"));
@@ -145,6 +157,32 @@ impl Reader {
             self.error(&fields.path_of(key), field.node.at, why);
         }
         (!empty).then(|| FieldValue { field: fields.path_of(key), node: &field.node })
+    }
+
+    /// Reports an error unless the policy has `version: 1`.
+    pub(crate) fn version(&mut self, top: &Fields<'_>) {
+        let Some(place) = top.get("version") else {
+            return self.error("version", top.at, "is missing: add `version: 1`");
+        };
+        match &place.node.value {
+            Value::Number(1.0) => {}
+            Value::Text(text) if text == "1" => self.error("version", place.node.at, QUOTED_NUMBER),
+            _ => self.error("version", place.node.at, "the only supported version is 1"),
+        }
+    }
+
+    /// Reads an integer of at least `min`. `expected` describes it in the error.
+    pub(crate) fn integer(&mut self, place: &FieldValue<'_>, min: u32, expected: &str) -> Option<usize> {
+        match &place.node.value {
+            Value::Number(count) if *count >= f64::from(min) && count.fract() == 0.0 => {
+                return Some(*count as usize);
+            }
+            Value::Text(text) if text.parse::<u64>().is_ok() => {
+                self.error(&place.field, place.node.at, QUOTED_NUMBER)
+            }
+            _ => self.error(&place.field, place.node.at, format!("expected {expected}")),
+        }
+        None
     }
 
     /// Reports an error if the field is missing.
@@ -216,7 +254,11 @@ impl Reader {
         let found = words.iter().find(|(word, _)| *word == text).map(|(_, value)| *value);
         if found.is_none() {
             let words: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
-            self.error(&place.field, place.node.at, format!("{text:?} is not one of {}", words.join(", ")));
+            self.error(
+                &place.field,
+                place.node.at,
+                format!("{text:?} is not one of {}{}", words.join(", "), suggestion(text, &words)),
+            );
         }
         found
     }

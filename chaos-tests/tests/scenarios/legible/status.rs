@@ -13,7 +13,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 
 const LIMIT: Duration = Duration::from_secs(60);
-const HEALTHY: &str = "healthy: 3 nodes are up, all blobs are fully replicated";
+const HEALTHY: &str = "The cluster is healthy: 3 nodes are up, and every image has 3 replicas.";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn status_begins_with_the_verdict_and_what_to_do() {

@@ -9,6 +9,7 @@ use trow_api_admin::endpoints::repository::{FreeUnreferenced, ListQuotas, may_fr
 use trow_api_admin::types::gc::BlobTotals;
 use trow_api_admin::types::images::{QuotaList, QuotaUsage};
 use trow_api_policy::retention::RetentionPolicy;
+use trow_api_policy::retention::unused::UnusedManifests;
 use trow_api_policy::retention::usage::{QuotaReport, Usage};
 use trow_api_spec::pattern::Pattern;
 use trow_blobs::gc::steps::StepRunner;
@@ -30,12 +31,26 @@ pub(crate) async fn list(request: Request<ListQuotas>) -> Result<QuotaList, Resp
         let (stale, viewer) = (browse.is_stale().await, viewer.clone());
         let report = report(browse).await?;
         let quotas = browse.read(move |view| {
-            if report.quotas.is_empty() || (viewer.sees_all && repo.is_none()) {
-                return Ok(report.quotas.iter().cloned().map(QuotaUsage::from).collect());
-            }
-            let mut repos = repo.map_or_else(|| viewer.repos(view), |repo| Ok(vec![repo]))?;
+            let is_all = report.quotas.is_empty() || (viewer.sees_all && repo.is_none());
+            let mut repos = if is_all {
+                Vec::new()
+            } else {
+                repo.clone().map_or_else(|| viewer.repos(view), |repo| Ok(vec![repo]))?
+            };
             repos.retain(|repo| viewer.sees_untagged(repo));
-            Ok(report.quotas.iter().filter_map(|usage| visible(usage, &viewer, &repos)).collect())
+            let mut quotas = Vec::new();
+            for usage in &report.quotas {
+                let quota = if is_all { Some(usage.clone().into()) } else { visible(usage, &viewer, &repos) };
+                let Some(quota) = quota else { continue };
+                let searched = usage
+                    .repos
+                    .iter()
+                    .filter(|repo| usage.used >= usage.quota.size / 2 && viewer.sees_untagged(repo));
+                let mut searched: Vec<RepoName> = searched.cloned().collect();
+                searched.sort_by_key(|other| Some(other) != repo.as_ref());
+                quotas.push(QuotaUsage { unused: UnusedManifests::find(view, &searched)?, ..quota });
+            }
+            Ok(quotas)
         });
         Ok(QuotaList { quotas: quotas.await?, stale })
     })

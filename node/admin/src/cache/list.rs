@@ -162,6 +162,7 @@ fn document(one: &CachedManifest, held: &[(NodeId, BTreeSet<Digest>)], page: &Pa
         tags: one.tags.iter().map(Tag::to_string).collect(),
         digest: one.cached.digest.to_string(),
         media_type: one.row.media_type.clone(),
+        children: one.row.children.iter().map(Digest::to_string).collect(),
         blobs: one.blobs.len() as u64,
         size: bytes(&|_| true),
         cached_bytes: bytes(&|blob| held.iter().any(|(_, has)| has.contains(blob))),

@@ -5,6 +5,7 @@ use trow_api_admin::types::images::ImageChanges;
 use trow_api_admin::types::target::Target;
 use trow_api_policy::access::Permissions;
 use trow_api_policy::retention::running::in_use_message;
+use trow_api_policy::retention::unused::UnusedManifests;
 use trow_api_spec::image;
 use trow_blobs::gc::steps::StepRunner;
 use trow_raft_state::{StateError, View};
@@ -75,6 +76,12 @@ pub(crate) async fn delete(
                 )
                 .await?;
         }
+    }
+    if let Some(Reference::Digest(digest)) = image.reference {
+        let repo = repo.clone();
+        // The deletion has succeeded even if this read fails.
+        deleted.unused =
+            steps.read(move |view| UnusedManifests::left_by(view, &repo, &digest)).await.unwrap_or_default();
     }
     Ok(deleted)
 }

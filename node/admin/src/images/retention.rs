@@ -9,7 +9,7 @@ use trow_api_admin::endpoints::policy::SetRetentionPolicy;
 use trow_api_admin::types::images::{
     ImageWorkload, InUseTracking, PlannedDeletion, RetentionPlan, WorkloadList,
 };
-use trow_api_admin::types::policy::{PolicyResponse, SetPolicyResponse};
+use trow_api_admin::types::policy::{PolicyCheck, PolicyResponse, SetPolicyResponse};
 use trow_api_admin::types::target::Target;
 use trow_api_policy::image_policy::LENGTH_MAX;
 use trow_api_policy::retention::plan::{Clock, PendingDeletion};
@@ -43,13 +43,17 @@ async fn read(body: Body) -> Result<(RetentionPolicy, String), AdminError> {
     Ok((RetentionPolicy::parse(&text).map_err(AdminError::Policy)?, text))
 }
 
-pub(crate) async fn set(
+pub(crate) async fn check(
     metadata: &Metadata,
-    actor: &str,
     settings: Settings,
-    query: SetRetentionPolicy,
     body: Body,
-) -> Result<Committed<SetPolicyResponse>, AdminError> {
+) -> Result<PolicyCheck, AdminError> {
+    let (rules, _) = validate(metadata, body).await?;
+    Ok(PolicyCheck { warnings: warnings(metadata, settings, &rules).await?, converted: None })
+}
+
+/// Reads a policy that every member can apply.
+async fn validate(metadata: &Metadata, body: Body) -> Result<(RetentionPolicy, String), AdminError> {
     let (rules, text) = read(body).await?;
     crate::syntax::check(metadata, "retention policy", |syntax| RetentionPolicy::parse_as(&text, syntax))?;
     if !rules.ignored_pullers.is_empty() {
@@ -59,20 +63,16 @@ pub(crate) async fn set(
             ))
         })?;
     }
-    let view = metadata.local();
-    let (unmatched, rules) = blocking(move || (rules.warnings(&view), rules)).await;
-    let unmatched = unmatched?;
-    let applied = metadata
-        .propose(actor, Command::SetRetention { base: query.revision, document: text.into() })
-        .await?;
-    if let Outcome::Rejected(Rejection::RevisionDiffers { current }) = applied.outcome {
-        return Err(AdminError::Conflict(format!(
-            "the retention policy was not set, because it has changed to revision {current}: see `trow retention \
-             diff`"
-        )));
-    }
-    let applied = accepted(applied)?;
-    tracing::info!(revision = applied.index, deletes = rules.deletion_enabled, "retention policy updated");
+    Ok((rules, text))
+}
+
+async fn warnings(
+    metadata: &Metadata,
+    settings: Settings,
+    rules: &RetentionPolicy,
+) -> Result<Vec<String>, StateError> {
+    let (view, policy) = (metadata.local(), rules.clone());
+    let unmatched = blocking(move || policy.warnings(&view)).await?;
     let warnings = [
         (!settings.tracks_running, "images in use are not tracked, because retention.running is false"),
         (settings.interval.is_zero(), "nothing is deleted while gc.interval is 0"),
@@ -84,6 +84,29 @@ pub(crate) async fn set(
         .map(|(_, text)| (*text).to_owned())
         .chain(unmatched)
         .collect();
+    Ok(warnings)
+}
+
+pub(crate) async fn set(
+    metadata: &Metadata,
+    actor: &str,
+    settings: Settings,
+    query: SetRetentionPolicy,
+    body: Body,
+) -> Result<Committed<SetPolicyResponse>, AdminError> {
+    let (rules, text) = validate(metadata, body).await?;
+    let warnings = warnings(metadata, settings, &rules).await?;
+    let applied = metadata
+        .propose(actor, Command::SetRetention { base: query.revision, document: text.into() })
+        .await?;
+    if let Outcome::Rejected(Rejection::RevisionDiffers { current }) = applied.outcome {
+        return Err(AdminError::Conflict(format!(
+            "the retention policy was not set, because it has changed to revision {current}: see `trow retention \
+             diff`"
+        )));
+    }
+    let applied = accepted(applied)?;
+    tracing::info!(revision = applied.index, deletes = rules.deletion_enabled, "retention policy updated");
     let log_id = applied.index;
     Ok(commit_response(SetPolicyResponse { revision: log_id, converted: false, warnings, log_id }, &applied))
 }
@@ -101,7 +124,10 @@ pub(crate) async fn plan(
     });
     let deletes = deletes(&rules, settings);
     let running = in_use_tracking(&steps.metadata.local(), settings)?;
-    let mut plan = RetentionPlan { running, deletes, due: Vec::new(), limits: Vec::new(), next: None };
+    let warnings =
+        if after.is_none() { warnings(&steps.metadata, settings, &rules).await? } else { Vec::new() };
+    let mut plan =
+        RetentionPlan { running, deletes, due: Vec::new(), limits: Vec::new(), warnings, next: None };
     for limit in if after.is_none() { rules.limits.clone() } else { Vec::new() } {
         plan.limits.push(steps.read(move |view| Usage::read(view, limit)).await?.into());
     }

@@ -7,7 +7,8 @@ use trow_api_admin::diff;
 use trow_api_admin::text::human_bytes;
 use trow_api_admin::types::policy::{PolicyHistory, PolicyResponse};
 
-use super::PolicyKind;
+use super::file::PolicyFile;
+use super::{PolicyKind, print_warnings};
 use crate::common::Common;
 use crate::escape::escape;
 use crate::failure::Failure;
@@ -58,16 +59,15 @@ impl PolicyKind {
         self.finish(common.print(&history, format), history.stale)
     }
 
-    /// Prints a diff. `read` validates a file and returns its text as it would be stored.
+    /// Prints a diff. `read` validates a file and returns it as it would be stored.
     pub(crate) fn diff(
         &self,
         DiffArguments { file, revision, from, common }: DiffArguments,
-        read: impl FnOnce(&Path, &Common) -> Result<String, Failure>,
+        read: impl FnOnce(&Path, &Common) -> Result<PolicyFile, Failure>,
     ) -> Result<(), Failure> {
+        let file = file.map(|path| read(&path, &common)).transpose()?;
         let new = match &file {
-            Some(path) => {
-                PolicyResponse { document: Some(read(path, &common)?), ..PolicyResponse::default() }
-            }
+            Some(file) => PolicyResponse { document: Some(file.text.clone()), ..PolicyResponse::default() },
             None => self.fetch(revision, &common)?,
         };
         let old = match (from, revision) {
@@ -76,28 +76,23 @@ impl PolicyKind {
         };
         let [before, after] = [&old, &new].map(|policy| policy.document.as_deref().unwrap_or_default());
         let (lines, stale) = (diff::lines(before, after), old.stale || new.stale);
+        let warnings =
+            file.as_ref().filter(|_| !stale).map(|file| self.warnings(file, &common)).unwrap_or_default();
         let printed = match common.output {
             Output::Json => print_json(&serde_json::json!({
                 "revision": old.revision,
                 "differs": !lines.is_empty(),
                 "lines": lines,
+                "warnings": warnings,
                 "stale": stale,
             })),
             Output::Table if lines.is_empty() => Ok(()),
             Output::Table if file.is_some() => print_line(&lines.join("\n")),
-            Output::Table => {
-                let format = |line: Option<_>| {
-                    line.map_or("...".to_owned(), |(change, text)| format!("{change}{text}"))
-                };
-                print_line(
-                    &diff::with_context(before, after, CONTEXT)
-                        .into_iter()
-                        .map(format)
-                        .collect::<Vec<_>>()
-                        .join("\n"),
-                )
-            }
+            Output::Table => print_line(&format_with_context(before, after)),
         };
+        if common.output == Output::Table {
+            print_warnings(&warnings);
+        }
         self.finish(printed, stale)
     }
 
@@ -110,4 +105,10 @@ impl PolicyKind {
         };
         Ok(PolicyResponse { stale: history.stale, ..self.fetch(Some(before), common)? })
     }
+}
+
+/// Formats the changed lines with the lines around them.
+pub(super) fn format_with_context(before: &str, after: &str) -> String {
+    let format = |line: Option<_>| line.map_or("...".to_owned(), |(change, text)| format!("{change}{text}"));
+    diff::with_context(before, after, CONTEXT).into_iter().map(format).collect::<Vec<_>>().join("\n")
 }

@@ -151,9 +151,12 @@ fn rebalancing_does_not_hide_that_there_are_too_few_nodes() {
 #[test]
 fn a_healthy_cluster_takes_one_line() {
     let healthy = status(["n1", "n2", "n3"].map(member).to_vec());
-    assert_eq!(verdict(&healthy), "healthy: 3 nodes are up, all blobs are fully replicated");
-    let alone = ClusterStatus { rf: 1, ..status(vec![member("n1")]) };
-    assert_eq!(verdict(&alone), "healthy: 1 node is up, all blobs are fully replicated");
+    let text = report(&ClusterStatus { state_hash_at: 0, ..healthy });
+    assert!(
+        text.starts_with("The cluster is healthy: 3 nodes are up, and every image has 3 replicas.\n\nNAME"),
+        "{text}"
+    );
+    assert!(text.matches("leader,voter").count() == 1 && !text.contains(", state "), "{text}");
 }
 
 #[test]

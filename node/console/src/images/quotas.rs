@@ -37,7 +37,7 @@ impl Quotas {
             @if !quotas.is_empty() {
                 h2 #quotas { @if quotas.len() == 1 { "Quota" } @else { "Quotas" } }
                 table { tbody { @for quota in quotas { (row(quota)) } } }
-                @for quota in quotas { (unfinished_pushes(visit, quota)) }
+                @for quota in quotas { (unused(quota)) (unfinished_pushes(visit, quota)) }
             }
         }
     }
@@ -67,6 +67,15 @@ fn warning(quota: &QuotaUsage) -> Markup {
         State::Bad,
         &format!("The quota of `{}` {why}, or ask for a higher limit", quota.repos.join(", ")),
     )
+}
+
+fn unused(quota: &QuotaUsage) -> Markup {
+    html! {
+        @if let Some(summary) = quota.unused.summary() {
+            p.soft.wrap { (markup::sentence(&summary)) " Unless they are pulled by digest, this command frees their space:" }
+            (markup::copy("", &quota.unused.command()))
+        }
+    }
 }
 
 fn unfinished_pushes(visit: &PageRequest, quota: &QuotaUsage) -> Markup {

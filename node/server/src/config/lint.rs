@@ -9,6 +9,7 @@ use trow_tls::{pem, watch};
 
 use super::reader::{ConfigError, Reader, format_key};
 use super::tree::Config;
+use crate::users;
 
 /// The durations that are usually days or months, so that `m` is probably not meant as minutes.
 const LONG_PERIODS: [&str; 2] = ["audit.keep", "scrub.interval"];
@@ -40,7 +41,9 @@ pub(super) fn warnings(config: &Config, r: &Reader) -> Vec<ConfigError> {
     let files = r.texts().filter_map(|(key, path)| {
         Some(r.describe(key, skipped_certificates(key, path).or_else(|| secret_with_bom(key, path))?))
     });
-    units.chain(ignored).chain(proxies).chain(files).collect()
+    let users = config.auth.htpasswd.as_deref().and_then(|path| users::read(path).ok());
+    let users = users.as_ref().and_then(users::name_warning).map(|why| r.describe("auth.htpasswd", why));
+    units.chain(ignored).chain(proxies).chain(files).chain(users).collect()
 }
 
 fn skipped_certificates(key: &str, path: &str) -> Option<String> {
@@ -63,8 +66,8 @@ fn secret_with_bom(key: &str, path: &str) -> Option<String> {
 fn unclear_unit(key: &str, text: &str) -> Option<String> {
     if LONG_PERIODS.contains(&key) && duration::is_ambiguous(text) {
         Some(format!("the m in {text:?} means minutes: write `months`, or `min` if that is intended"))
-    } else if SHORT_PERIODS.iter().any(|short| key.ends_with(short)) && text.trim_end().ends_with('M') {
-        Some(format!("the M in {text:?} means months: write `min`, or `months` if that is intended"))
+    } else if SHORT_PERIODS.iter().any(|short| key.ends_with(short)) {
+        duration::month_warning(text)
     } else {
         None
     }

@@ -210,9 +210,15 @@ impl Reader {
         let former: Vec<_> = self.requested.iter().filter_map(|path| former_path(path)).collect();
         self.requested.extend(former);
         let unknown: Vec<_> =
-            self.file.keys().filter(|path| !self.requested.contains(*path)).map(|p| format_key(p)).collect();
-        for key in unknown {
-            self.problem(format!("{key} ({})", self.file_name), "unknown setting");
+            self.file.keys().filter(|path| !self.requested.contains(*path)).cloned().collect();
+        for path in unknown {
+            let why = match &path[..] {
+                [section, host @ .., _] if section == "upstream" && host.len() > 1 => {
+                    format!("unknown setting: put the host in quotes, as in [upstream.{:?}]", host.join("."))
+                }
+                _ => "unknown setting".to_owned(),
+            };
+            self.problem(format!("{} ({})", format_key(&path), self.file_name), why);
         }
         let known: BTreeSet<String> = self.requested.iter().map(|path| variable(path)).collect();
         let sections: BTreeSet<String> = self

@@ -10,7 +10,6 @@ use axum::response::Response;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use serde_json::json;
-use trow_api_policy::access::Permissions;
 use trow_api_spec::image::attachment::Subject;
 use trow_api_spec::manifest::parse::{ParsedManifest, parse, size_mismatch};
 use trow_api_spec::text::excerpt;
@@ -24,6 +23,7 @@ use trow_raft_types::{
 };
 
 use super::{append, condition};
+use crate::auth::Sender;
 use crate::http::body::RequestBody;
 use crate::http::headers;
 use crate::http::memory_budget::MemoryBudget;
@@ -33,7 +33,7 @@ use crate::migration::{Source, tolerate};
 use crate::registry::blob::visible_size;
 use crate::registry::errors::{self, missing};
 use crate::registry::metadata_reader::MetadataReader;
-use crate::registry::propose::{immutable, wait_for_propagation};
+use crate::registry::propose::{unmovable, wait_for_propagation};
 use crate::registry::quota::Quotas;
 
 /// Maximum number of tags per push. The distribution-spec asks for at least 10.
@@ -53,7 +53,7 @@ pub(crate) struct ManifestPush<'a> {
     pub(crate) sparse: bool,
     pub(crate) memory: &'a MemoryBudget,
     pub(crate) repo: &'a RepoName,
-    pub(crate) rights: &'a Permissions,
+    pub(crate) sender: &'a Sender,
     /// The repository's old registry, if it is being migrated.
     pub(crate) source: Option<Arc<dyn Source>>,
 }
@@ -110,7 +110,7 @@ impl ManifestPush<'_> {
         parsed.manifest.source_order = source_order;
 
         let subject = parsed.manifest.subject;
-        self.quotas.check_manifest(self.metadata, self.repo, &parsed.manifest).await?;
+        self.quotas.check_manifest(self.metadata, Some(self.sender), self.repo, &parsed.manifest).await?;
         let index = self.commit(parsed.manifest, &tags, condition).await?;
         if self.repo.is_imported() {
             // Pulls by the upstream name read only the local metadata.
@@ -141,7 +141,13 @@ impl ManifestPush<'_> {
         condition: Option<TagCondition>,
     ) -> Result<(), Error> {
         let (repo, digest) = (self.repo, parsed.manifest.digest);
-        let push = TagPush { repo, digest, condition, fixed: self.rights.unmovable_tags(repo) };
+        let push = TagPush {
+            repo,
+            digest,
+            condition,
+            fixed: self.sender.rights.unmovable_tags(repo),
+            rights: &self.sender.rights,
+        };
         let look = |view: &View| self.references(view, parsed).map(Some);
         let references = self.reader.confirm(CHECK_WAIT, look).await?.value;
         let affected = push.affected(&self.metadata.local(), tags)?;
@@ -173,7 +179,7 @@ impl ManifestPush<'_> {
         tags: &[Tag],
         condition: Option<TagCondition>,
     ) -> Result<u64, Error> {
-        let (repo, actor) = (self.repo, self.rights.caller().name());
+        let (repo, actor) = (self.repo, self.sender.rights.caller().name());
         let command = |condition, sparse| Command::PutManifest {
             repo: repo.clone(),
             manifest: manifest.clone(),
@@ -181,7 +187,7 @@ impl ManifestPush<'_> {
             condition,
             sparse,
         };
-        let fixed = self.rights.unmovable_tags(repo);
+        let fixed = self.sender.rights.unmovable_tags(repo);
         let proposed =
             self.metadata.propose_with_immutable_tags(actor, command(condition, self.sparse), fixed);
         let applied = proposed.await.map_err(errors::from_propose_error)?;
@@ -189,7 +195,7 @@ impl ManifestPush<'_> {
             return errors::outcome(applied);
         };
         if Subject::of_tag(tag, digest).is_none() || tags != std::slice::from_ref(tag) {
-            return Err(immutable(repo, tag, digest, "push another tag"));
+            return Err(unmovable(&self.sender.rights, repo, tag, digest, "push another tag"));
         }
         let look = |view: &View| append::only_adds(view, repo, tag, digest, &manifest).map(Some);
         let unmoved = TagCondition::Is(*digest);
@@ -202,7 +208,8 @@ impl ManifestPush<'_> {
                 return errors::outcome(applied);
             }
         }
-        Err(immutable(
+        Err(unmovable(
+            &self.sender.rights,
             repo,
             tag,
             digest,
