@@ -26,6 +26,8 @@ mod run;
 mod team;
 #[path = "program/team_images.rs"]
 mod team_images;
+#[path = "program/team_pages.rs"]
+mod team_pages;
 #[path = "program/typed.rs"]
 mod typed;
 #[path = "program/webhook.rs"]

@@ -4,6 +4,7 @@
 //! and [`openapi`] derive requests and the OpenAPI document from those declarations. The other modules hold the
 //! formats and rules that both the server and its clients apply, such as the [`health`] summary.
 
+pub mod artifact;
 pub mod audit;
 pub mod client;
 pub mod clock;

@@ -9,6 +9,7 @@ pub mod backup;
 pub mod browse;
 pub mod cache;
 pub mod cluster;
+pub mod contents;
 pub mod errors;
 pub mod file_count;
 pub mod gc;

@@ -6,6 +6,7 @@
 
 mod caller;
 mod caller_rules;
+pub mod changes;
 pub mod check;
 pub mod explain;
 pub mod oidc;

@@ -1,5 +1,6 @@
 //! The pages about images, and the routes that they show.
 
+mod artifacts;
 mod changes;
 mod find;
 mod hostile;

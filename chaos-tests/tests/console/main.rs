@@ -1,5 +1,6 @@
 //! The console in a real browser, before real nodes. Pictures of the pages are kept in `target/console`.
 
+mod access;
 mod cache;
 mod cluster;
 mod every_page;

@@ -3,18 +3,20 @@
 //! A policy is validated before it is set, so an invalid one never replaces the policy in effect.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use futures::future::join_all;
-use trow_api_admin::endpoints::access::SetAccessPolicy;
+use trow_api_admin::endpoints::access::{CheckAccessPolicy, SetAccessPolicy};
 use trow_api_admin::types::access::{
     AccessExplainRequest, AccessExplainResponse, Identity, IdentityKind, RevocationResponse,
 };
 use trow_api_admin::types::policy::{PolicyCheck, PolicyResponse, SetPolicyResponse};
 use trow_api_oci::Auth;
+use trow_api_policy::access::changes::AccessChanges;
 use trow_api_policy::access::check::{Accounts, Validator};
 use trow_api_policy::access::oidc::{ProviderProblem, TokenRejection};
-use trow_api_policy::access::{AccessPolicy, Caller, Permissions, explain};
+use trow_api_policy::access::{AccessPolicy, AccessRules, Caller, Permissions, explain};
 use trow_api_policy::image_policy::{Invalid, LENGTH_MAX};
 use trow_api_spec::Prefixes;
 use trow_blobs::store::blocking;
@@ -27,6 +29,9 @@ use super::metadata::{
 };
 use super::request;
 use crate::metadata::Committed;
+
+/// The time limit for comparing the permissions of two policies.
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the access policy or, if none is set, the default derived from the configuration.
 pub(super) async fn get(auth: &Auth, prefixes: &Prefixes) -> Result<PolicyResponse, AdminError> {
@@ -54,10 +59,28 @@ pub(super) async fn check(
     auth: &Auth,
     prefixes: &Prefixes,
     caller: &Permissions,
-    force: bool,
+    query: CheckAccessPolicy,
     body: Body,
 ) -> Result<PolicyCheck, AdminError> {
-    Ok(PolicyCheck { warnings: validate(auth, prefixes, caller, force, body).await?.1, converted: None })
+    let (text, warnings) = validate(auth, prefixes, caller, query.force, body).await?;
+    let auth = auth.clone();
+    let changes = if query.changes { Some(blocking(move || changes(&auth, &text)).await?) } else { None };
+    Ok(PolicyCheck { warnings, converted: None, changes })
+}
+
+/// Compares a policy with the current one. Kubernetes Roles are the same in both, and are left out.
+fn changes(auth: &Auth, text: &str) -> Result<AccessChanges, AdminError> {
+    let (view, current) = (auth.parts().metadata.local(), &auth.parts().rules);
+    let old = view
+        .access()?
+        .map_or_else(|| current.default_text(), |row| String::from_utf8_lossy(&row.document).into_owned());
+    let rules = |text: &str| {
+        AccessPolicy::parse(text)
+            .map(|policy| AccessRules::new(policy, 0, Vec::new(), current.limits()))
+            .map_err(AdminError::Policy)
+    };
+    let (repos, deadline) = (view.repos(None, usize::MAX)?, Instant::now() + COMPARISON_TIMEOUT);
+    Ok(AccessChanges::between([&rules(&old)?, &rules(text)?], &auth.accounts()?, &repos, deadline))
 }
 
 /// Returns the text of a policy that `caller` could set, and its warnings.

@@ -1,17 +1,21 @@
 //! `GET repos`, `images`, `image` and `search`: browsing the registry, for callers with pull permission.
 //!
 //! - **Invariant:** no name or statistic in a response comes from a repository that is hidden from the
-//!   caller. Only `signed_by` depends on the digest alone, as in the image policy. The usage of a quota covers
-//!   all of its repositories, as in the error of a push that exceeds it.
+//!   caller. Only `signed_by` and the last pull depend on the digest alone, as in the image and retention
+//!   policies. The usage of a quota covers all of its repositories, as in the error of a push that exceeds it.
 //! - All reads and counts happen on demand.
 
+mod attached;
 pub(super) mod changes;
+pub(super) mod contents;
 mod count;
 pub(super) mod deleted;
+mod descriptions;
 pub(super) mod expiring;
 mod image;
 mod image_config;
 mod images;
+mod last_pulls;
 mod layers;
 mod listing;
 mod listing_cache;
@@ -55,6 +59,8 @@ const TEXT_MAX: usize = 1024;
 const LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum number of concurrent reader threads. Anonymous callers can browse, and must not starve pulls.
 const READERS: usize = 2;
+/// The maximum number of charts and SBOMs that are in memory at a time.
+const ARTIFACT_READERS: usize = 2;
 /// The maximum number of concurrent anonymous requests. Other callers never queue behind more than these.
 const ANONYMOUS_REQUESTS_MAX: usize = 4;
 
@@ -66,6 +72,8 @@ pub struct Browse {
     may_delete: bool,
     readers: Arc<Semaphore>,
     anonymous_requests: Arc<Semaphore>,
+    artifact_readers: Arc<Semaphore>,
+    configs: platforms::ConfigCache,
     listings: listing_cache::ListingCache,
     counter: count::Counter,
     pulls: pulls::PullCountCache,
@@ -100,6 +108,8 @@ impl Browse {
             may_delete,
             readers,
             anonymous_requests: strangers,
+            artifact_readers: Arc::new(Semaphore::new(ARTIFACT_READERS)),
+            configs: platforms::ConfigCache::default(),
             listings,
             counter,
             pulls,
@@ -198,9 +208,8 @@ pub(super) async fn get_image(request: Request<GetImage>) -> Result<ImageDetails
 }
 
 pub(super) async fn search(request: Request<Search>) -> Result<SearchResults, Response> {
-    let (browse, viewer) = (&request.admin.browse, Viewer::new(request.permissions.clone()));
-    serve(&request, &viewer, async { Ok(search::search(browse, &viewer, request.parameters()?).await?) })
-        .await
+    let (admin, viewer) = (&request.admin, Viewer::new(request.permissions.clone()));
+    serve(&request, &viewer, async { Ok(search::search(admin, &viewer, request.parameters()?).await?) }).await
 }
 
 /// Runs `handler` if the viewer can see any repository, and records denials in the audit log.

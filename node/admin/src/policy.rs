@@ -53,7 +53,7 @@ pub(super) async fn check(admin: &Admin, body: Body) -> Result<PolicyCheck, Admi
     warnings.extend(
         check_source((admin.policy_origin)().await).unwrap_or_else(|managed| Some(managed.to_string())),
     );
-    Ok(PolicyCheck { warnings, converted })
+    Ok(PolicyCheck { warnings, converted, changes: None })
 }
 
 /// Replaces the policy, if it still has the revision that the query names.

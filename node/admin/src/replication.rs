@@ -36,7 +36,7 @@ pub(super) async fn get(metadata: &Metadata) -> Result<PolicyResponse, AdminErro
 pub(super) async fn check(r: Request<CheckReplicationPolicy>) -> Result<PolicyCheck, AdminError> {
     let text = request::text(r.body(), "a replication policy", LENGTH_MAX).await?;
     let policy = ReplicationPolicy::parse(&text).map_err(AdminError::Policy)?;
-    Ok(PolicyCheck { warnings: r.admin.replication.check_policy(policy).await?, converted: None })
+    Ok(PolicyCheck { warnings: r.admin.replication.check_policy(policy).await?, ..PolicyCheck::default() })
 }
 
 pub(super) async fn set(

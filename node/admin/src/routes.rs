@@ -137,7 +137,7 @@ fn accounts(routes: &mut Routes) {
         access::set(&r.admin.auth, &r.admin.prefixes, &r.permissions, r.parameters()?, r.body()).await
     });
     routes.add(async |r: Request<CheckAccessPolicy>| {
-        access::check(&r.admin.auth, &r.admin.prefixes, &r.permissions, r.parameters()?.force, r.body()).await
+        access::check(&r.admin.auth, &r.admin.prefixes, &r.permissions, r.parameters()?, r.body()).await
     });
     routes.add(async |r: Request<ExplainAccess>| {
         access::explain(&r.admin.auth, &r.admin.prefixes, r.json().await?).await
@@ -166,6 +166,7 @@ fn images(routes: &mut Routes) {
     routes.add(async |r: Request<GetImagePulls>| {
         browse::pullers::get(&r.admin, &r.permissions, r.parameters()?).await
     });
+    routes.add(browse::contents::get);
     routes.add(browse::names::resolve);
     routes.add(browse::search);
     routes.add(browse::quotas::list);

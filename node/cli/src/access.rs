@@ -161,9 +161,12 @@ impl Access {
         match self {
             Access::Get { revision, common } => ACCESS.get(revision, &common),
             Access::History { common } => ACCESS.history(&common),
-            Access::Set { file, revision, force, dry_run: true, common } => {
-                ACCESS.dry_run(&file, revision, |text| Call::yaml(CheckAccessPolicy { force }, text), &common)
-            }
+            Access::Set { file, revision, force, dry_run: true, common } => ACCESS.dry_run(
+                &file,
+                revision,
+                |text| Call::yaml(CheckAccessPolicy { force, changes: false }, text),
+                &common,
+            ),
             Access::Set { file, revision, force, common, .. } => {
                 ACCESS.set(&file, |text| Call::yaml(SetAccessPolicy { revision, force }, text), &common)
             }

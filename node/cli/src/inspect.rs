@@ -1,9 +1,16 @@
 //! `trow inspect`: shows the details of one image.
 
+mod contents;
+
 use clap::Args;
-use trow_api_admin::endpoints::browse::GetImage;
+use serde::Serialize;
+use trow_api_admin::artifact;
+use trow_api_admin::endpoints::browse::{GetContents, GetImage};
 use trow_api_admin::text::{human_bytes, pluralize};
-use trow_api_admin::types::browse::{ImageConfig, ImageDetails, ManifestRef, PlatformDetails, PlatformImage};
+use trow_api_admin::types::browse::{
+    IMAGE, ImageConfig, ImageDetails, ManifestRef, PlatformDetails, PlatformImage,
+};
+use trow_api_admin::types::contents::ArtifactContents;
 use trow_api_admin::types::target::Target;
 use trow_raft_types::Reference;
 
@@ -11,7 +18,7 @@ use super::common::Common;
 use super::escape::escape;
 use super::failure::Failure;
 use super::image_name::ImageName;
-use super::ls::short_digest;
+use super::ls::{day, marks, short_digest};
 use super::table::{Table, fields};
 
 /// `trow inspect`.
@@ -22,8 +29,19 @@ pub struct Inspect {
     /// Show the configuration and layers of this platform, such as linux/arm64 [default: the first]
     #[arg(long)]
     platform: Option<String>,
+    /// For an SBOM, list only the packages whose name contains this text
+    #[arg(long, value_name = "TEXT")]
+    package: Option<String>,
     #[command(flatten)]
     common: Common,
+}
+
+#[derive(Serialize)]
+struct Report<'r> {
+    #[serde(flatten)]
+    details: &'r ImageDetails,
+    /// Null for an image.
+    contents: Option<ArtifactContents>,
 }
 
 impl Inspect {
@@ -39,7 +57,17 @@ impl Inspect {
                 Failure::Failed(format!("{name} has no platform {wanted}, only: {}", escape(&all.join(", "))))
             })?),
         };
-        let printed = self.common.print(&details, |details| format_details(&name, details, selected));
+        let contents = (details.image.kind != IMAGE).then(|| {
+            let name = Target::of(&name.repo, Reference::Digest(details.image.digest));
+            let unread = |why: Failure| ArtifactContents {
+                problem: Some(why.to_string()),
+                ..ArtifactContents::default()
+            };
+            self.common.call(GetContents { name, package: self.package.clone() }).unwrap_or_else(unread)
+        });
+        let printed = self
+            .common
+            .print(&Report { details: &details, contents }, |report| format_report(&name, report, selected));
         Failure::if_stale(details.stale, printed)
     }
 }
@@ -52,8 +80,15 @@ fn find_platform<'p>(all: &'p [PlatformImage], wanted: &str) -> Option<&'p Platf
     find(&|name| name == wanted).or_else(|| find(&|name| name.starts_with(&format!("{wanted}/"))))
 }
 
-fn format_details(name: &Target, details: &ImageDetails, selected: Option<&PlatformImage>) -> String {
-    let mut sections = vec![summary(name, details), platforms(details).to_string()];
+fn format_report(
+    name: &Target,
+    Report { details, contents }: &Report<'_>,
+    selected: Option<&PlatformImage>,
+) -> String {
+    let mut sections = vec![summary(name, details)];
+    if details.image.kind == IMAGE || details.image.platform_count > 1 {
+        sections.push(platforms(details).unless_empty());
+    }
     if let Some((part, inside)) = selected.and_then(|part| Some((part, part.inside.as_ref()?))) {
         let platform = part.platform.clone().filter(|_| details.image.platform_count > 1);
         sections.push(config(platform, inside.config.as_ref().unwrap_or(&ImageConfig::default())));
@@ -66,8 +101,7 @@ fn format_details(name: &Target, details: &ImageDetails, selected: Option<&Platf
         .for_each(|(key, value)| annotations.optional_row([key, value].map(|text| Some(text.clone()))));
     let mut attached = Table::new(["ATTACHED", "DIGEST", "SIZE", "PUSHED", "BY"]);
     for one in &details.attached {
-        let [kind, digest, size] =
-            [one.kind.clone(), one.digest.to_string(), human_bytes(one.bytes)].map(Some);
+        let [kind, digest, size] = [one.label(), one.digest.to_string(), human_bytes(one.bytes)].map(Some);
         attached.optional_row([kind, digest, size, one.at.clone(), Some(one.by.clone())]);
     }
     let mut moves = Table::new(["EARLIER IMAGE", "TAGGED", "BY"]);
@@ -80,6 +114,7 @@ fn format_details(name: &Target, details: &ImageDetails, selected: Option<&Platf
         ]);
     }
     sections.extend([annotations, attached, moves].map(Table::unless_empty));
+    sections.extend(contents.iter().flat_map(contents::sections));
     sections.retain(|section| !section.is_empty());
     sections.join("\n\n")
 }
@@ -96,10 +131,21 @@ fn summary(name: &Target, details: &ImageDetails) -> String {
     fields([
         ("name", Some(name.to_string())),
         ("digest", Some(image.digest.to_string())),
-        ("type", Some(image.kind.clone())),
+        (
+            "type",
+            Some(if image.kind == IMAGE {
+                IMAGE.to_owned()
+            } else {
+                format!("{} ({})", artifact::label(&image.kind), image.kind)
+            }),
+        ),
+        ("description", image.description.clone()),
         ("tags", joined(tags, ", ")),
         ("pushed", Some(format!("{} by {}", image.pushed_at.as_deref().unwrap_or("-"), image.by))),
-        ("verified with", joined(image.signed_by.iter().flatten().cloned(), ", ")),
+        ("restored by", image.restored_by.clone()),
+        ("last pulled", day(image.last_pulled_at.as_deref()).or_else(|| Some("none recorded".to_owned()))),
+        ("attached", marks(image)),
+        ("signed by", joined(image.signed_by.iter().flatten().cloned(), ", ")),
         ("part of", joined(details.listed_by.iter().map(other_image), ", ")),
         ("attached to", details.subject.as_ref().map(other_image)),
         ("compared with", details.compared_with.as_ref().map(other_image)),

@@ -1,9 +1,10 @@
 //! `trow ls`: lists repositories, or the images of one.
 
 use clap::{Args, ValueEnum};
+use trow_api_admin::artifact::{self, AttachmentKind};
 use trow_api_admin::endpoints::browse::{ImageOrder, ListImages, ListRepositories, RepositoryOrder};
 use trow_api_admin::text::human_bytes;
-use trow_api_admin::types::browse::{ImageList, ImageSummary, RepositoryList};
+use trow_api_admin::types::browse::{IMAGE, ImageList, ImageSummary, RepositoryList};
 use trow_api_admin::types::target::Target;
 use trow_raft_types::{Digest, RepoName};
 
@@ -18,6 +19,8 @@ use super::table::Table;
 const PAGE_MAX: usize = 500;
 /// The number of tags and of platforms in one row.
 const NAMES_SHOWN: usize = 3;
+/// The number of characters of a description in one row.
+const DESCRIPTION_SHOWN: usize = 50;
 
 /// `trow ls`.
 #[derive(Debug, Args)]
@@ -54,6 +57,8 @@ enum Sort {
     Name,
     /// Largest first; only for repositories.
     Size,
+    /// Most recently pulled first; only for repositories.
+    Pulled,
 }
 
 impl Ls {
@@ -75,6 +80,7 @@ impl Ls {
             Sort::Pushed => RepositoryOrder::Pushed,
             Sort::Name => RepositoryOrder::Name,
             Sort::Size => RepositoryOrder::TotalSize,
+            Sort::Pulled => RepositoryOrder::Pulled,
         });
         let page =
             |n, after| self.common.call(ListRepositories { pattern: self.pattern.clone(), order, n, after });
@@ -94,7 +100,7 @@ impl Ls {
         let order = Some(match self.sort {
             Sort::Pushed => ImageOrder::Newest,
             Sort::Name => ImageOrder::Name,
-            Sort::Size => {
+            Sort::Size | Sort::Pulled => {
                 return Err(Failure::Usage("images can be sorted by `pushed` or `name`".to_owned()));
             }
         });
@@ -131,22 +137,36 @@ impl Ls {
 }
 
 fn format_repositories(list: &RepositoryList) -> String {
-    let mut table = Table::new(["REPOSITORY", "TAGS", "SIZE", "NEWEST TAG", "PUSHED"]);
+    let mut table =
+        Table::new(["REPOSITORY", "TYPE", "TAGS", "SIZE", "NEWEST TAG", "PUSHED", "PULLED", "DESCRIPTION"]);
     for repo in &list.repos {
         let newest = repo.newest.as_ref();
         table.optional_row([
             Some(repo.name.to_string()),
+            repo.artifact.as_ref().map(|it| artifact::label(&it.kind).to_owned()),
             repo.tags.map(|count| count.to_string()),
             repo.total_bytes.map(human_bytes),
             newest.map(|newest| newest.tag.to_string()),
             newest.and_then(|newest| newest.at.clone()),
+            day(repo.last_pulled_at.as_deref()),
+            repo.artifact.as_ref().and_then(|it| it.description.as_deref()).map(abbreviate),
         ]);
     }
     if list.repos.is_empty() { "no repositories found".to_owned() } else { table.to_string() }
 }
 
 fn format_images(list: &ImageList) -> String {
-    let mut table = Table::new(["TAGS", "DIGEST", "PLATFORMS", "SIZE", "PUSHED", "BY"]);
+    let mut table = Table::new([
+        "TAGS",
+        "DIGEST",
+        "PLATFORMS OR TYPE",
+        "SIZE",
+        "PUSHED",
+        "BY",
+        "PULLED",
+        "ATTACHED",
+        "DESCRIPTION",
+    ]);
     for image in &list.images {
         let platforms: Vec<&str> =
             image.platforms.iter().filter_map(|part| part.platform.as_deref()).collect();
@@ -155,13 +175,40 @@ fn format_images(list: &ImageList) -> String {
             first_names(&tags, image.tag_count),
             // An untagged image can only be named by its whole digest.
             Some(if tags.is_empty() { image.digest.to_string() } else { short_digest(&image.digest) }),
-            first_names(&platforms, image.platform_count),
+            first_names(&platforms, image.platform_count)
+                .filter(|_| image.kind == IMAGE)
+                .or_else(|| Some(artifact::label(&image.kind).to_owned())),
             size(image),
             image.pushed_at.clone(),
             Some(image.by.clone()),
+            day(image.last_pulled_at.as_deref()),
+            marks(image),
+            image.description.as_deref().map(abbreviate),
         ]);
     }
     if list.images.is_empty() { "no images found".to_owned() } else { table.to_string() }
+}
+
+/// Names the kinds of attachments. Only a signature that the image policy has checked counts as verified.
+pub(crate) fn marks(image: &ImageSummary) -> Option<String> {
+    let mark = |kind: &AttachmentKind| match kind {
+        AttachmentKind::Signature if image.signed_by.is_some() => "signature (verified)",
+        AttachmentKind::Signature => "signature (unverified)",
+        other => other.mark(),
+    };
+    (!image.attachments.is_empty()).then(|| image.attachments.iter().map(mark).collect::<Vec<_>>().join(", "))
+}
+
+/// Returns the date of an RFC 3339 time. Pulls are recorded about once a day.
+pub(crate) fn day(time: Option<&str>) -> Option<String> {
+    time?.split('T').next().map(str::to_owned)
+}
+
+/// Shortens a description to the start of its first line.
+fn abbreviate(text: &str) -> String {
+    let start: String =
+        text.trim().lines().next().unwrap_or_default().chars().take(DESCRIPTION_SHOWN).collect();
+    if start.len() < text.trim().len() { start + "…" } else { start }
 }
 
 /// Joins the first few of `total` names.

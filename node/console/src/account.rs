@@ -31,9 +31,9 @@ pub(crate) fn handle(visit: &PageRequest) -> Result<Reply, Failure> {
         h2 { "Permissions" }
         (table(&permission_rows(visit)))
         h2 { "Command-line login" }
-        (markup::copy("Trow", &format!("trow login -u {} {scheme}://{}", markup::shell_word(user), visit.host())))
         (markup::copy("Docker", &format!("docker login -u {} {}", markup::shell_word(user), visit.host())))
         (markup::copy("Podman", &format!("podman login{plain} -u {} {}", markup::shell_word(user), visit.host())))
+        (markup::copy("Trow", &format!("trow login -u {} {scheme}://{}", markup::shell_word(user), visit.host())))
         (visit.form(&visit.link("logout", &[]), "acts", html! { button { "Log out" } }))
     };
     Ok(Reply::Page(Page::new(name, main).command("trow whoami".to_owned()).json(&GetIdentity {})))

@@ -105,7 +105,7 @@ fn table(visit: &PageRequest, found: &AuditEventList) -> Markup {
                     th scope="col" { "Time" } th scope="col" { "User" } th.wide-only scope="col" { "Action" } th.wide-only scope="col" { "Target" }
                     th.n.wide-only scope="col" { "Count" } th.wide-only scope="col" { "Source" }
                 } }
-                tbody { @for line in &lines { (entry::row(visit, line)) } }
+                tbody { @for group in lines.chunk_by(entry::is_same_operation) { (entry::row(visit, group)) } }
             }
         } @else if found.complete {
             p.first { "No matching records in this time range." }

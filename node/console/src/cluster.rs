@@ -34,7 +34,7 @@ pub(crate) async fn handle(visit: &PageRequest, rest: &str) -> Result<Reply, Fai
         p.lede #lede data-live { (lede(&status, &verdict)) }
         div #todo data-live { (recommended_actions(&verdict)) }
         div #nodes data-live { (nodes::all(&status, &placement)) }
-        div #figures data-live { (summary::all(&status, &verdict, &visit.link("policy/", &[]))) }
+        div #figures data-live { (summary::all(&status, &verdict, &visit.link("admission/", &[]))) }
         @if visit.is_logged_in() && visit.may_cluster(ClusterPermission::Admin) {
             p.acts { a href=(visit.link("nodes", &[])) { "Drain or remove a node" } }
         }

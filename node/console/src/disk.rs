@@ -12,6 +12,9 @@ use super::{Failure, Page, PageRequest, Reply, markup};
 const TITLE: &str = "Storage";
 
 pub(crate) async fn handle(visit: &PageRequest, rest: &str) -> Result<Reply, Failure> {
+    if let Some(rest) = rest.strip_prefix("retention") {
+        return super::retention::handle(visit, rest).await;
+    }
     if !rest.is_empty() {
         return Err(Failure::no_such_page());
     }
@@ -20,7 +23,7 @@ pub(crate) async fn handle(visit: &PageRequest, rest: &str) -> Result<Reply, Fai
     }
     if visit.is_post() {
         visit.call(RecountUsage {}).await?;
-        return Ok(Reply::SeeOther(visit.link("disk/", &[])));
+        return Ok(Reply::SeeOther(visit.link("storage/", &[])));
     }
     let usage: StorageUsage = visit.call(GetUsage {}).await?;
     let quotas = Quotas::fetch(visit, None).await;
@@ -28,6 +31,7 @@ pub(crate) async fn handle(visit: &PageRequest, rest: &str) -> Result<Reply, Fai
         h1.wrap { (headline(&usage)) }
         p.lede { (growth(&usage)) }
         (quotas.warnings())
+        p { a href=(visit.link("storage/retention", &[])) { "Retention policy and quotas" } }
         (nodes(&usage))
         (quotas.section(visit))
         (reclaimable_space(&usage))
@@ -142,7 +146,7 @@ fn reclaimable_space(usage: &StorageUsage) -> Markup {
 
 fn repositories(visit: &PageRequest, usage: &StorageUsage) -> Markup {
     let Some(counted_at) = &usage.counted_at else {
-        return html! { h2 { "Repositories" } p { (markup::counting()) " " a href=(visit.link("disk/", &[])) { "Refresh" } } };
+        return html! { h2 { "Repositories" } p { (markup::counting()) " " a href=(visit.link("storage/", &[])) { "Refresh" } } };
     };
     let most = usage.repos.first().map_or(0, |repo| repo.bytes);
     let rest = |what: &str, bytes| {
@@ -167,7 +171,7 @@ fn repositories(visit: &PageRequest, usage: &StorageUsage) -> Markup {
             }
         }
         @if visit.is_logged_in() && visit.may_cluster(ClusterPermission::Admin) {
-            (visit.form(&visit.link("disk/", &[]), "", html! { p.soft { (counted) button.plain { "Recalculate" } } }))
+            (visit.form(&visit.link("storage/", &[]), "", html! { p.soft { (counted) button.plain { "Recalculate" } } }))
         } @else {
             p.soft { (counted) }
         }

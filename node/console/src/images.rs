@@ -2,6 +2,7 @@
 
 mod change;
 mod commands;
+mod delete_tags;
 mod deleted;
 mod download;
 mod expiring;
@@ -16,9 +17,10 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use serde::de::DeserializeOwned;
+use trow_api_admin::artifact::{self, AttachmentKind};
 use trow_api_admin::client::IntoCall;
 use trow_api_admin::endpoint::Json;
-use trow_api_admin::types::browse::ManifestRef;
+use trow_api_admin::types::browse::{IMAGE, ImageSummary, ManifestRef};
 use trow_api_admin::types::target::Target;
 use trow_raft_types::{Reference, RepoName};
 
@@ -54,6 +56,7 @@ pub(crate) async fn handle(visit: &PageRequest, rest: &str) -> Result<Reply, Fai
     let Some(reference) = reference else {
         return match action {
             Some("free") => quotas::free(visit, &repo).await,
+            Some("delete-tags") if visit.is_post() => delete_tags::handle(visit, &repo).await,
             _ if visit.is_post() => Err(Failure::no_such_page()),
             _ => repository::page(visit, &repo).await.map(Reply::from),
         };
@@ -170,21 +173,35 @@ fn display_name(image: &ManifestRef) -> String {
     image.tags.first().map_or_else(|| short(&image.digest), ToString::to_string)
 }
 
-/// Returns a label for an artifact type.
-fn artifact_label(kind: &str) -> &'static str {
-    const WORDS: [(&str, &str); 12] = [
-        ("simplesigning", "Signature"),
-        (".sig.", "Signature"),
-        ("sigstore.bundle", "Signature or attestation"),
-        ("signature", "Signature"),
-        ("spdx", "SBOM"),
-        ("cyclonedx", "SBOM"),
-        ("syft", "SBOM"),
-        ("in-toto", "Attestation"),
-        ("dsse", "Attestation"),
-        ("sarif", "Scan"),
-        ("cncf.helm", "Helm chart"),
-        ("buildkit.cacheconfig", "Build cache"),
-    ];
-    WORDS.iter().find(|(part, _)| kind.contains(part)).map_or("Artifact", |(_, word)| word)
+/// Renders the marks of an image's attachments. They are neutral, because anyone who may push can attach anything.
+fn attachment_marks(image: &ImageSummary) -> Markup {
+    html! { @for kind in &image.attachments {
+        span.badge title="Attached, but not verified by this mark" {
+            @if *kind == AttachmentKind::Signature && image.signed_by.is_none() { "unverified " } (kind.mark())
+        }
+    } }
+}
+
+/// Renders the type of an artifact and its description, on one line below its name.
+fn about(kind: &str, description: Option<&str>) -> Markup {
+    html! {
+        @if kind != IMAGE || description.is_some() {
+            span.about title=[description] {
+                @if kind != IMAGE { b { (artifact::label(kind)) } " " }
+                @if let Some(text) = description { bdi { (text) } }
+            }
+        }
+    }
+}
+
+/// Renders the day of the last pull. A pull is recorded about once a day, so the hour would be misleading.
+fn last_pull(at: Option<&str>) -> Markup {
+    let ago = at.and_then(|at| humantime::parse_rfc3339(at).ok()).map(|at| at.elapsed().unwrap_or_default());
+    html! {
+        @match ago.map(|ago| ago.as_secs() / (24 * 3600)) {
+            None => span.soft { "none recorded" },
+            Some(0) => "within a day",
+            Some(days) => { (markup::counted(days, "day", "days")) " ago" }
+        }
+    }
 }

@@ -5,6 +5,7 @@
 //! - Pages work without JavaScript, load no external resources and use only relative links.
 //! - The console does no background work.
 
+mod access;
 mod account;
 mod activity;
 mod api;
@@ -12,17 +13,21 @@ mod assets;
 mod cache;
 mod cluster;
 mod disk;
+mod editor;
 mod failure;
 mod form;
 mod images;
 mod layout;
 mod links;
 mod login;
+mod markdown;
 mod markup;
 mod page;
 mod policy;
+mod policy_kind;
 mod replication;
 mod request;
+mod retention;
 mod routes;
 mod serve;
 

@@ -6,6 +6,7 @@ use maud::{Markup, Render, html};
 use time::OffsetDateTime;
 use trow_api_admin::clock::millis;
 use trow_api_admin::text::{human_bytes, join_names};
+use url::Url;
 
 use super::PageRequest;
 
@@ -94,6 +95,13 @@ pub(crate) fn sentence(text: &str) -> Markup {
     }
 }
 
+/// Parses an HTTP or HTTPS address. Credentials are rejected, because they can disguise the host.
+pub(crate) fn web_url(text: &str) -> Option<Url> {
+    let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\')
+        && (text.starts_with("https://") || text.starts_with("http://"));
+    Url::parse(text).ok().filter(|url| is_plain && url.username().is_empty() && url.password().is_none())
+}
+
 /// Quotes a word for a shell, if necessary.
 pub(crate) fn shell_word(word: &str) -> String {
     match word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-._:/@".contains(&byte)) {
@@ -173,7 +181,7 @@ pub(crate) fn short_digest(digest: &str) -> &str {
 /// Renders a repository name with all but its last segment dimmed.
 pub(crate) fn repo_name(name: &str) -> Markup {
     let (path, last) = name.split_at(name.rfind('/').map_or(0, |at| at + 1));
-    html! { @if !path.is_empty() { span.path { (path) } } (last) }
+    html! { @if !path.is_empty() { span.path { (path) } wbr; } (last) }
 }
 
 /// Renders a stacked bar of `parts`, each with its CSS class and its share of `total`.

@@ -2,7 +2,6 @@
 
 mod check;
 mod denied;
-mod draft;
 mod effects;
 mod pasted;
 pub(crate) mod text;
@@ -20,7 +19,7 @@ use trow_api_policy::access::ClusterPermission;
 use trow_api_policy::image_policy::Policy;
 
 use super::markup::{self, State};
-use super::{ApiError, Failure, Page, PageRequest, Reply};
+use super::{ApiError, Failure, Page, PageRequest, Reply, editor};
 use denied::Denials;
 
 const TITLE: &str = "Admission";
@@ -31,7 +30,7 @@ pub(crate) async fn handle(visit: &PageRequest, rest: &str) -> Result<Reply, Fai
     match rest {
         "" if visit.is_poll() => Ok(Page::unchanged(TITLE, visit).into()),
         "" => Ok(page(visit).await?.into()),
-        "try" => Box::pin(draft::handle(visit)).await,
+        "try" => Box::pin(editor::handle(visit, &effects::EDITOR)).await,
         _ => Err(Failure::no_such_page()),
     }
 }
@@ -131,7 +130,7 @@ async fn last_set(visit: &PageRequest) -> Option<Value> {
 
 fn check_form(visit: &PageRequest) -> Markup {
     html! {
-        form.row action=(visit.link("policy/", &[])) {
+        form.row action=(visit.link("admission/", &[])) {
             label.wide {
                 "Check an image "
                 input name="image" value=[visit.field("image")] placeholder="Image reference or error message" maxlength="4000"

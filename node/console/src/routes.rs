@@ -12,6 +12,7 @@ pub(crate) enum Section {
     Images,
     Cache,
     Policy,
+    Access,
     Activity,
     Disk,
     Replication,
@@ -19,22 +20,28 @@ pub(crate) enum Section {
 
 impl Section {
     /// All sections in navigation order, with their labels and paths.
-    pub(crate) const ALL: [(Section, &str, &str); 7] = [
+    pub(crate) const ALL: [(Section, &str, &str); 8] = [
         (Section::Cluster, "Cluster", ""),
         (Section::Images, "Images", "images/"),
         (Section::Cache, "Cache", "cache/"),
-        (Section::Policy, "Admission", "policy/"),
-        (Section::Activity, "Audit", "activity/"),
-        (Section::Disk, "Storage", "disk/"),
+        (Section::Policy, "Admission", "admission/"),
+        (Section::Access, "Access", "access/"),
+        (Section::Activity, "Audit", "audit/"),
+        (Section::Disk, "Storage", "storage/"),
         (Section::Replication, "Replication", "replication/"),
     ];
+
+    /// Further paths of some sections, which bookmarks may use.
+    const ALIASES: [(Section, &str); 3] =
+        [(Section::Policy, "policy/"), (Section::Activity, "activity/"), (Section::Disk, "disk/")];
 
     /// Returns the section of a path, and the rest of the path.
     pub(crate) fn of(path: &str) -> Option<(Section, &str)> {
         if matches!(path, "" | "nodes") {
             return Some((Section::Cluster, path));
         }
-        Section::ALL[1..].iter().find_map(|(section, _, start)| Some((*section, path.strip_prefix(start)?)))
+        let paths = Section::ALL[1..].iter().map(|(section, _, start)| (*section, *start));
+        paths.chain(Section::ALIASES).find_map(|(section, start)| Some((section, path.strip_prefix(start)?)))
     }
 
     pub(crate) fn is_open_to(self, visit: &PageRequest) -> bool {
@@ -54,6 +61,7 @@ impl Section {
             Section::Cluster | Section::Cache | Section::Disk | Section::Replication => {
                 visit.require(ClusterPermission::View)
             }
+            Section::Access => visit.require(ClusterPermission::Admin),
             Section::Activity => visit.require(ClusterPermission::Audit),
             Section::Images if rights.may_below(Verb::Pull, "") => Ok(()),
             Section::Images | Section::Policy => {
@@ -98,6 +106,7 @@ async fn page(visit: &PageRequest, section: Section, rest: &str) -> Result<Reply
         Section::Images => super::images::handle(visit, rest).boxed().await,
         Section::Cache => super::cache::handle(visit, rest).boxed().await,
         Section::Policy => super::policy::handle(visit, rest).boxed().await,
+        Section::Access => super::access::handle(visit, rest).boxed().await,
         Section::Activity => super::activity::handle(visit, rest).boxed().await,
         Section::Disk => super::disk::handle(visit, rest).boxed().await,
         Section::Replication => super::replication::handle(visit, rest).boxed().await,

@@ -45,6 +45,9 @@ pub struct CheckAccessPolicy {
     /// As in `PUT access`.
     #[serde(default)]
     pub force: bool,
+    /// Also compare its permissions with those of the current policy, for up to two seconds.
+    #[serde(default)]
+    pub changes: bool,
 }
 endpoint!(CheckAccessPolicy: POST "access/check", Access::VIEW, Yaml => Json<PolicyCheck>);
 

@@ -9,6 +9,7 @@ use crate::endpoint::{Access, Empty, Json, endpoint};
 use crate::types::browse::{
     ImageDetails, ImageList, ImagePulls, RepositoryList, ResolvedName, SearchResults,
 };
+use crate::types::contents::ArtifactContents;
 use crate::types::target::Target;
 
 /// Lists repositories with statistics.
@@ -56,6 +57,19 @@ pub struct GetImage {
 }
 endpoint!(GetImage: GET "image", Access::PerRepository, Empty => Json<ImageDetails>);
 
+/// Returns the contents of a Helm chart, a model or an SBOM.
+///
+/// Requires pull permission. Files over 16 MiB and configs over 1 MiB are not read.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetContents {
+    /// `REPO:TAG` or `REPO@DIGEST`, without the registry host.
+    pub name: Target,
+    /// List only the packages whose name contains this text.
+    pub package: Option<String>,
+}
+endpoint!(GetContents: GET "image/contents", Access::PerRepository, Empty => Json<ArtifactContents>);
+
 /// Removes this registry's host from an image name.
 ///
 /// The first segment counts as a host if it is `host` or one of `server.hostnames`, unless the caller can see a
@@ -85,7 +99,7 @@ endpoint!(GetImagePulls: GET "image/pulls", Access::AUDIT, Empty => Json<ImagePu
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Search {
-    /// Part of a repository name or tag, or a digest.
+    /// Part of a repository name, a tag, a description or an artifact type, or a digest.
     pub q: String,
 }
 endpoint!(Search: GET "search", Access::PerRepository, Empty => Json<SearchResults>);
@@ -109,6 +123,8 @@ pub enum RepositoryOrder {
     Tags,
     /// Most pulls first.
     Pulls,
+    /// Most recently pulled first.
+    Pulled,
 }
 
 /// The order of a list of images.

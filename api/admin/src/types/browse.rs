@@ -8,6 +8,7 @@ use trow_api_policy::access::Verb;
 use trow_raft_types::{Digest, RepoName, Tag};
 
 use super::target::Target;
+use crate::artifact::{self, AttachmentKind};
 
 /// The `type` of a runnable container image.
 pub const IMAGE: &str = "image";
@@ -53,8 +54,24 @@ pub struct RepositorySummary {
     pub total_bytes: Option<u64>,
     /// The number of manifests served in the last 7 days.
     pub pulls_7d: u64,
+    /// The approximate time of the last pull of any of its images. See `last_pulled_at` of an image.
+    #[serde(default)]
+    pub last_pulled_at: Option<String>,
+    /// The type and description of the newest tag's image.
+    #[serde(default)]
+    pub artifact: Option<ArtifactSummary>,
     /// The caller's permissions on the repository.
     pub may: Vec<Verb>,
+}
+
+/// What an image or artifact is.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ArtifactSummary {
+    /// `image` for a container image, otherwise the artifact type.
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// Up to 512 bytes of its description. Requires pull permission.
+    pub description: Option<String>,
 }
 
 /// The most recently set tag of a repository.
@@ -107,6 +124,19 @@ pub struct ImageSummary {
     pub pushed_at: Option<String>,
     /// The user who set the tag or pushed the image.
     pub by: String,
+    /// The user who undeleted that tag. `pushed_at` and `by` then describe the first push of the image.
+    #[serde(default)]
+    pub restored_by: Option<String>,
+    /// Up to 512 bytes of `org.opencontainers.image.description`, from an annotation or a label. Requires pull permission.
+    #[serde(default)]
+    pub description: Option<String>,
+    /// The kinds of its attachments in this repository. None of them has been verified: see `signed_by`.
+    #[serde(default)]
+    pub attachments: Vec<AttachmentKind>,
+    /// The approximate time of the last pull of this digest from any repository (RFC 3339). Pulls are recorded about
+    /// once a day, within a minute. Null if none is recorded.
+    #[serde(default)]
+    pub last_pulled_at: Option<String>,
 }
 
 /// The image for one platform.
@@ -171,6 +201,12 @@ pub struct ImageLayer {
     pub bytes: u64,
     /// The build step or file name. Requires pull permission.
     pub made_by: Option<String>,
+    /// The media type.
+    #[serde(default)]
+    pub media_type: Option<String>,
+    /// Whether the layer has the annotation `org.opencontainers.image.title`, without which ORAS skips it.
+    #[serde(default)]
+    pub has_title: bool,
     /// The number of repositories visible to the caller that contain the layer.
     pub repos: Option<u64>,
     /// Whether the layer is absent from the same platform of `compared_with`.
@@ -222,12 +258,34 @@ pub struct ImageAttachment {
     /// The artifact type.
     #[serde(rename = "type")]
     pub kind: String,
+    /// What it claims to contain. Empty for an unknown artifact type.
+    #[serde(default)]
+    pub contains: Vec<AttachmentKind>,
+    /// Up to 8 predicate types, if it contains attestations. Requires pull permission.
+    #[serde(default)]
+    pub predicate_types: Vec<String>,
+    /// The platform that it describes, if it is one of the image's platforms.
+    #[serde(default)]
+    pub platform: Option<String>,
     /// The total size of the layers in bytes.
     pub bytes: u64,
     /// The user who pushed the artifact.
     pub by: String,
     /// The time of the push (RFC 3339).
     pub at: Option<String>,
+}
+
+impl ImageAttachment {
+    /// Returns a label such as `SBOM, Provenance of linux/amd64`.
+    pub fn label(&self) -> String {
+        let kinds: Vec<&str> = self.contains.iter().map(|kind| kind.label()).collect();
+        let what = match &kinds[..] {
+            [] if self.kind == IMAGE => artifact::OTHER.to_owned(),
+            [] => artifact::label(&self.kind).to_owned(),
+            kinds => kinds.join(", "),
+        };
+        self.platform.as_ref().map_or(what.clone(), |platform| format!("{what} of {platform}"))
+    }
 }
 
 /// A previous target of a tag.
@@ -307,13 +365,17 @@ pub struct ImagePuller {
 /// The response to `GET search`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct SearchResults {
-    /// Repositories whose name contains the search string.
+    /// Repositories whose name, or whose newest image's type or description, contains the search string.
     pub repos: Vec<RepoName>,
+    /// The type and description of the newest image in each of `repos`.
+    #[serde(default)]
+    pub artifacts: BTreeMap<RepoName, ArtifactSummary>,
     /// Tags that contain the search string, as `repository:tag`.
     pub tags: Vec<String>,
     /// Digests that start with the search string.
     pub digests: Vec<DigestMatch>,
-    /// False if there may be more results. Each list is limited to 50 entries, and the tag search to one second.
+    /// False if there may be more results. Each list is limited to 50 entries, and the searches of tags and
+    /// descriptions to one second each.
     pub complete: bool,
     /// Whether the response may be outdated because no quorum confirmed it.
     pub stale: bool,

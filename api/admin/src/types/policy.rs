@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use trow_api_policy::access::changes::AccessChanges;
 use trow_api_policy::image_policy::{Decision, Denial, Labels};
 
 /// The response to `GET policy`, `GET access` and `GET retention`.
@@ -67,6 +68,9 @@ pub struct PolicyCheck {
     pub warnings: Vec<String>,
     /// The policy as it would be stored, if it is converted from an `image_validation` block.
     pub converted: Option<String>,
+    /// The permissions that an access policy changes, if they were requested.
+    #[serde(default)]
+    pub changes: Option<AccessChanges>,
 }
 
 /// The request body of `POST policy/explain`.

@@ -93,7 +93,7 @@ async fn find() -> Result<()> {
     browser.click("main a.name").await?;
     ensure!(browser.text(".lede").await?.starts_with("Also tagged 2.14.2 and stable."));
     ensure!(browser.texts("#steps code").await? == ["ADD rootfs.tar /", "RUN make 2.14.2"]);
-    ensure!(browser.texts("#steps td:last-child").await? == ["as\u{a0}in\u{a0}2.14.1", "new"]);
+    ensure!(browser.texts("#steps td:last-child").await? == ["as in 2.14.1", "new"]);
     // bob may push here, and not delete.
     ensure!(browser.texts("a[href*='do=']").await? == ["Roll back to this image"]);
     browser.press("SBOM").await?;
@@ -117,7 +117,7 @@ async fn find() -> Result<()> {
     browser.log_in(&console, "alice", PASSWORD).await?;
     browser.open(&format!("{console}images/shop/checkout:2.14")).await?;
     browser.wait_for("#copies", "on n1, n2 and n3", STEP).await?;
-    browser.wait_for(".states", "allowed in the namespace default, by allow[0]", STEP).await?;
+    browser.wait_for(".states", "Kubernetes would allow this image: see allow[0]", STEP).await?;
     ensure!(browser.texts("#pullers tbody th").await? == ["bob"], "{}", browser.text("#pullers").await?);
     browser.check_page("image").await?;
     site.cluster.done();

@@ -42,14 +42,14 @@ async fn run() -> Result<()> {
     browser.open(&format!("{}images/public/preview", site.url(0))).await?;
     ensure!(browser.text("#totals").await? == "100,000 tags of 1,000 images.");
     browser.screenshot("repository-100k").await?;
-    let mut seen = browser.texts("tbody .tags a:first-child").await?;
+    let mut seen = browser.texts("tbody .tags .tag:first-child").await?;
     while browser.count("a[rel=next]").await? == 1 && seen.len() <= IMAGES {
         // What is pushed meanwhile moves no row to another page.
         if seen.len() == 500 {
             ci.image("amd64", "COPY later /", &["later"]).await?;
         }
         browser.press("Older").await?;
-        seen.extend(browser.texts("tbody .tags a:first-child").await?);
+        seen.extend(browser.texts("tbody .tags .tag:first-child").await?);
     }
     let pushed: Vec<String> = (0..IMAGES).rev().map(|turn| format!("pr-{}-0", number(turn))).collect();
     ensure!(seen == pushed, "{seen:?}");
@@ -64,7 +64,7 @@ async fn run() -> Result<()> {
     browser.press("Filter").await?;
     let expected: Vec<String> =
         [99].into_iter().chain(990..1000).map(|number| format!("pr-{number}-0")).collect();
-    ensure!(browser.texts("tbody .tags a:first-child").await? == expected);
+    ensure!(browser.texts("tbody .tags .tag:first-child").await? == expected);
 
     let (mut names, mut route) =
         (Vec::new(), "images?repo=public/preview&order=name&tag=*-7&n=300".to_owned());

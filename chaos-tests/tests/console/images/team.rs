@@ -63,8 +63,14 @@ async fn configuration() -> Result<()> {
     browser.log_in(&site.url(0), "bob", PASSWORD).await?;
     browser.open(&format!("{}images/shop/app:1", site.url(0))).await?;
     let text = browser.text("main").await?;
-    for shown in ["/app --name 'a b'", "TOKEN=hush", "1000", "8080/tcp", "javascript:alert(1)", "allowed in"]
-    {
+    for shown in [
+        "/app --name 'a b'",
+        "TOKEN=hush",
+        "1000",
+        "8080/tcp",
+        "javascript:alert(1)",
+        "would allow this image:",
+    ] {
         ensure!(text.contains(shown), "{shown} is missing in {text}");
     }
     let links = browser.attributes("main a[rel]", "href").await?;
@@ -90,7 +96,7 @@ async fn configuration() -> Result<()> {
         .ask(Method::GET, "/ui/images/shop/app:1", &[("cookie", &cookie), ("host", "other.test")], "")
         .await?;
     let page = String::from_utf8_lossy(&page.body);
-    ensure!(page.contains("not checked") && !page.contains("allowed in"), "{page}");
+    ensure!(page.contains("not checked") && !page.contains("allow this image:"), "{page}");
     site.cluster.done();
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Counts the tags and bytes of all repositories on demand, one count at a time.
 //!
 //! A small registry is recounted after every change. In a large one, tags are recounted only in changed
-//! repositories, bytes at most every five minutes, and counting takes at most a tenth of the time.
+//! repositories, bytes and last pulls at most every five minutes, and counting takes at most a tenth of the time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,10 @@ use trow_raft_consensus::Metadata;
 use trow_raft_state::{Stamp, StateError, View};
 use trow_raft_types::RepoName;
 
+use super::descriptions::NewestImage;
+use super::last_pulls::LastPulls;
 use super::listing::{Listing, ListingKind, ROWS_MAX};
+use super::manifests::ManifestReader;
 use super::sizes::SizeIndex;
 
 /// How long a caller waits for a count.
@@ -30,6 +33,7 @@ pub(super) struct RepoStats {
     applied: u64,
     pub(super) repos: BTreeMap<RepoName, TagStats>,
     pub(super) shares: Arc<SizeIndex>,
+    pub(super) last_pulls: Arc<LastPulls>,
 }
 
 /// The tag statistics of one repository.
@@ -40,6 +44,7 @@ pub(super) struct TagStats {
     pub(super) counts: Option<(u64, u64)>,
     /// The most recent tag, with its time in Unix milliseconds.
     pub(super) newest: Option<(NewestTag, u64)>,
+    pub(super) newest_image: Option<NewestImage>,
 }
 
 /// Computes and caches the repository statistics. Cheap to clone.
@@ -86,12 +91,12 @@ impl SizeIndex {
 fn count(view: &View, last: Option<&RepoStats>, again: bool) -> Result<(RepoStats, usize), StateError> {
     let (applied, names) = (view.applied()?, view.repos(None, usize::MAX)?);
     let mut rows = names.len();
-    let shares = match last.filter(|last| !again && !last.shares.needs_recount(applied)) {
-        Some(last) => last.shares.clone(),
+    let (shares, last_pulls) = match last.filter(|last| !again && !last.shares.needs_recount(applied)) {
+        Some(last) => (last.shares.clone(), last.last_pulls.clone()),
         None => {
-            let shares = SizeIndex::count(view, &names)?;
-            rows += shares.links;
-            Arc::new(shares)
+            let (shares, last_pulls) = (SizeIndex::count(view, &names)?, LastPulls::read(view)?);
+            rows += shares.links + last_pulls.rows;
+            (Arc::new(shares), Arc::new(last_pulls))
         }
     };
     let mut repos = BTreeMap::new();
@@ -102,12 +107,16 @@ fn count(view: &View, last: Option<&RepoStats>, again: bool) -> Result<(RepoStat
         }
         let listing = Listing::read(view, &name, ListingKind::Tagged, ROWS_MAX)?;
         rows += listing.as_ref().map_or(ROWS_MAX, Listing::rows);
+        let newest = listing.as_ref().and_then(Listing::newest_image);
+        let newest_image =
+            newest.map(|image| NewestImage::read(&mut ManifestReader::new(view, &name), image.digest));
         let tags = TagStats {
+            newest_image: newest_image.transpose()?.flatten(),
             stamp: view.stamp_of_repo(&name)?,
             counts: listing.as_ref().map(|listing| (listing.tags.len() as u64, listing.images.len() as u64)),
             newest: listing.unwrap_or_default().newest(view, &name)?,
         };
         repos.insert(name, tags);
     }
-    Ok((RepoStats { applied, repos, shares }, rows))
+    Ok((RepoStats { applied, repos, shares, last_pulls }, rows))
 }

@@ -1,6 +1,5 @@
 //! `GET image`: the details of one image.
 
-mod attached;
 mod replicas;
 
 use trow_api_admin::endpoints::browse::GetImage;
@@ -14,12 +13,13 @@ use trow_api_spec::image::resolve;
 use trow_raft_state::{StateError, TagRow, View};
 use trow_raft_types::{Digest, Reference, Tag};
 
+use super::descriptions::Description;
 use super::images::TAGS_MAX;
 use super::layers::{self, LAYERS_MAX, RepoCounts};
 use super::listing::{Listing, ListingKind};
 use super::manifests::{ManifestReader, truncate};
-use super::platforms::{self, PlatformManifest};
-use super::{BrowseError, Viewer, listing_cache, natural, top_n};
+use super::platforms::{self, ListEntry, PlatformManifest};
+use super::{BrowseError, Viewer, attached, listing_cache, natural, top_n};
 use crate::Admin;
 use crate::blob::rfc3339;
 use crate::error::AdminError;
@@ -34,6 +34,7 @@ struct ImageMetadata {
     /// The response, without platforms and nodes.
     document: ImageDetails,
     parts: Vec<PlatformManifest>,
+    description: Description,
     /// The platforms of the image that this one is compared with.
     earlier: Vec<PlatformManifest>,
     repos: RepoCounts,
@@ -53,7 +54,7 @@ pub(super) async fn get(
     let known = browse
         .read(move |view| read(ManifestReader::new(view, &repo), &viewer, &reference, may_delete))
         .await?;
-    let ImageMetadata { mut document, parts, earlier, repos, owners } =
+    let ImageMetadata { mut document, parts, description, earlier, repos, owners } =
         known.ok_or_else(|| not_found(&query.name))?;
     let wanted = parts
         .iter()
@@ -67,6 +68,7 @@ pub(super) async fn get(
         ..part.document(&configs)
     };
     document.image.platforms = parts.iter().map(platform).collect();
+    document.image.description = description.text(&configs);
     if !may_pull {
         remove_content(&mut document);
     }
@@ -76,6 +78,8 @@ pub(super) async fn get(
 /// Removes image content, which `cluster: view` does not grant. Build steps and variables may contain secrets.
 fn remove_content(document: &mut ImageDetails) {
     document.annotations.clear();
+    document.image.description = None;
+    document.attached.iter_mut().for_each(|one| one.predicate_types.clear());
     let parts = document.image.platforms.iter_mut().flat_map(|platform| &mut platform.inside);
     for inside in parts {
         inside.config = None;
@@ -92,12 +96,15 @@ fn read(
     let (view, repo) = (manifests.view, manifests.repo);
     let Some(digest) = resolve(view, repo, reference)? else { return Ok(None) };
     let Some(manifest) = manifests.read(&digest)? else { return Ok(None) };
-    let Some((mut image, parts)) = platforms::read(&mut manifests, digest)? else { return Ok(None) };
+    let Some(mut entry) = platforms::read(&mut manifests, digest)? else { return Ok(None) };
     let tag = if let Reference::Tag(tag) = reference { Some(tag) } else { None };
     let row = tag.map(|tag| view.tag(repo, tag)).transpose()?.flatten();
     if let Some(row) = &row {
-        (image.pushed_at, image.by) = (rfc3339(row.at), row.by.clone());
+        entry.set_tag(row.clone());
     }
+    let ListEntry { mut image, parts, description } = entry;
+    let attached = attached::read(&mut manifests, &digest, &manifest, usize::MAX)?;
+    image.attachments = attached::kinds(&attached);
     let tags = view.tags_of(repo, &digest)?;
     image.tag_count = tags.len() as u64;
     image.tags = top_n(tags, TAGS_MAX, &|a, b| natural::compare(a.as_str(), b.as_str())).0;
@@ -120,7 +127,7 @@ fn read(
         compared_with: before.map(|before| manifests.manifest_ref(before)).transpose()?,
         listed_by,
         subject: manifest.row.subject.map(|subject| manifests.manifest_ref(subject)).transpose()?,
-        attached: attached::read(&mut manifests, &digest, &manifest)?,
+        attached,
         moves,
         nodes: Vec::new(),
         missing: owners.missing,
@@ -131,7 +138,8 @@ fn read(
     Ok(Some(ImageMetadata {
         document,
         parts,
-        earlier: earlier.map(|(_, parts)| parts).unwrap_or_default(),
+        description,
+        earlier: earlier.map(|entry| entry.parts).unwrap_or_default(),
         repos,
         owners,
     }))

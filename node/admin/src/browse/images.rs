@@ -3,17 +3,17 @@
 use std::cmp::Ordering;
 
 use trow_api_admin::endpoints::browse::{ImageOrder, ListImages};
-use trow_api_admin::types::browse::ImageList;
+use trow_api_admin::types::browse::{ImageList, ImageSummary};
+use trow_api_policy::access::Verb;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::request::wildcard_match;
 use trow_raft_types::{Digest, RepoName, Tag};
 
 use super::listing::{ListedImage, Listing, ListingKind};
 use super::manifests::ManifestReader;
-use super::platforms::{self, PlatformManifest};
+use super::platforms::{self, ListEntry, PlatformManifest};
 use super::{BrowseError, Viewer, check_length, listing_cache, natural, page_size, top_n, unknown_cursor};
 use crate::Admin;
-use crate::blob::rfc3339;
 use crate::error::AdminError;
 use crate::images::not_found;
 
@@ -46,11 +46,21 @@ pub(super) async fn list(
     }
     let which = if query.untagged { ListingKind::Untagged } else { ListingKind::Tagged };
     let listing = listing_cache::listing(browse, &target.repo, which).await?;
-    let (mut page, parts) = browse.read(move |view| page(&query, view, &listing, after.as_ref())).await?;
-    let wanted = parts.iter().flatten().filter_map(PlatformManifest::config_for_platform).collect();
-    let configs = platforms::configs(&admin.blobs, wanted, 0).await;
-    for (image, parts) in page.images.iter_mut().zip(parts) {
-        image.platforms = parts.iter().map(|part| part.document(&configs)).collect();
+    let (mut page, entries) = browse.read(move |view| page(&query, view, &listing, after.as_ref())).await?;
+    // A description is content, which `cluster: view` does not grant.
+    let may_pull = viewer.permissions.may(Verb::Pull, &target.repo);
+    let for_platforms =
+        entries.iter().flat_map(|entry| &entry.parts).filter_map(PlatformManifest::config_for_platform);
+    let for_descriptions = entries.iter().filter(|_| may_pull).filter_map(|entry| entry.description.config());
+    let wanted = for_platforms.chain(for_descriptions).collect();
+    let configs = browse.configs.read(&admin.blobs, wanted).await;
+    for ListEntry { image, parts, description } in entries {
+        let platforms = parts.iter().map(|part| part.document(&configs)).collect();
+        page.images.push(ImageSummary {
+            platforms,
+            description: description.text(&configs).filter(|_| may_pull),
+            ..image
+        });
     }
     Ok(ImageList { stale, ..page })
 }
@@ -82,13 +92,13 @@ fn matches(query: &ListImages, tag: &Tag) -> bool {
     query.tag.as_ref().is_none_or(|pattern| wildcard_match(pattern, tag.as_str()))
 }
 
-/// Returns the page without platform details, and the platform manifests of each image.
+/// Returns the totals of the page, and its images.
 fn page(
     query: &ListImages,
     view: &View,
     listing: &Listing,
     after: Option<&Cursor>,
-) -> Result<(ImageList, Vec<Vec<PlatformManifest>>), StateError> {
+) -> Result<(ImageList, Vec<ListEntry>), StateError> {
     let (repo, mut rows): (&RepoName, Vec<Row<'_>>) = (&query.repo.repo, Vec::new());
     let (mut total, mut tags) = (0, 0);
     for image in &listing.images {
@@ -100,11 +110,10 @@ fn page(
         rows.extend(Some((image, first)).filter(|row| after.is_none_or(|after| after.is_before(row))));
     }
     let (rows, mut has_more) = top_n(rows, page_size(query.n), &|a, b| compare(query, a, b));
-    let (mut manifests, mut images, mut all_parts) =
-        (ManifestReader::new(view, repo), Vec::new(), Vec::new());
+    let (mut manifests, mut entries) = (ManifestReader::new(view, repo), Vec::new());
     let mut last = None;
     for (listed, first_tag) in rows {
-        let read = platforms::read(&mut manifests, listed.digest)?;
+        let read = platforms::read_entry(&mut manifests, listed.digest)?;
         // Large manifests exhaust the read budget and shorten the page.
         if manifests.is_spent() && last.is_some() {
             has_more = true;
@@ -112,25 +121,24 @@ fn page(
         }
         last = Some((listed, first_tag));
         // It may have been deleted since the listing was read.
-        let Some((mut image, parts)) = read else { continue };
+        let Some(mut entry) = read else { continue };
         let tags = listing.tags_of(listed);
         let (first, rest) =
             (tags.iter().filter(|tag| matches(query, tag)), tags.iter().filter(|tag| !matches(query, tag)));
-        (image.tags, image.tag_count) =
+        (entry.image.tags, entry.image.tag_count) =
             (first.chain(rest).take(TAGS_MAX).cloned().collect(), tags.len() as u64);
         if let Some(row) = listing.newest_tag_of(listed).map(|tag| view.tag(repo, tag)).transpose()?.flatten()
         {
-            (image.pushed_at, image.by) = (rfc3339(row.at), row.by);
+            entry.set_tag(row);
         }
-        images.push(image);
-        all_parts.push(parts);
+        entries.push(entry);
     }
     let next = last.filter(|_| has_more).map(|(image, tag)| match query.order.unwrap_or_default() {
         ImageOrder::Newest => format!("{}:{}", image.revision, image.digest),
         ImageOrder::Name => tag.to_owned(),
     });
     let newest = listing.newest(view, repo)?.map(|(newest, _)| newest);
-    Ok((ImageList { images, total, tags, newest, next, stale: false }, all_parts))
+    Ok((ImageList { images: Vec::new(), total, tags, newest, next, stale: false }, entries))
 }
 
 fn compare(query: &ListImages, a: &Row<'_>, b: &Row<'_>) -> Ordering {

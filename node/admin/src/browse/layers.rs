@@ -7,7 +7,7 @@ use trow_raft_state::StateError;
 use trow_raft_types::Digest;
 
 use super::Viewer;
-use super::manifests::{Descriptor, Manifest, ManifestReader, total_size, truncate};
+use super::manifests::{Descriptor, Manifest, ManifestReader, TITLE, total_size, truncate};
 use super::platforms::{Configs, PlatformManifest};
 
 /// The maximum number of layers returned per platform. Runtimes support about half as many.
@@ -61,7 +61,10 @@ pub(super) fn details(
         bytes: layer.size,
         made_by: steps
             .and_then(|steps| steps.get(at)?.clone())
-            .or_else(|| layer.annotation("org.opencontainers.image.title").map(truncate)),
+            .or_else(|| layer.file_name())
+            .or_else(|| config.filter(|_| layer.is_chart_archive())?.chart_file.clone()),
+        media_type: layer.media_type.as_deref().map(truncate),
+        has_title: layer.annotation(TITLE).is_some_and(|title| !title.is_empty()),
         repos: repos.get(&layer.digest).copied(),
         new: had.as_ref().map(|had| !had.contains(&layer.digest)),
     };
@@ -73,7 +76,9 @@ pub(super) fn details(
             .map(|had| total_size(blobs(manifest).filter(|blob| !had.contains(&blob.digest)))),
         layers: manifest.layers().iter().take(LAYERS_MAX).enumerate().map(layer).collect(),
         layer_count: manifest.layers().len() as u64,
-        config: config.and_then(|config| config.runtime.clone()),
+        config: config
+            .filter(|_| manifest.image_config().is_some())
+            .and_then(|config| config.runtime.clone()),
     })
 }
 

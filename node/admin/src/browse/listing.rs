@@ -6,7 +6,7 @@ use std::ops::Range;
 use trow_api_admin::types::browse::NewestTag;
 use trow_api_spec::image::attachment::Subject;
 use trow_raft_state::{Page, StateError, View};
-use trow_raft_types::{Digest, RepoName, Tag};
+use trow_raft_types::{Digest, RepoName, SourceOrder, Tag};
 
 use super::natural;
 use crate::blob::rfc3339;
@@ -33,7 +33,7 @@ pub(super) struct Listing {
 /// An image in a listing.
 pub(super) struct ListedImage {
     pub(super) digest: Digest,
-    /// The log index at which its newest tag was set, or at which it was pushed.
+    /// The log index at which its newest tag was set, or at which it was pushed. See [`order_copies`].
     pub(super) revision: u64,
     tags: Range<u32>,
     newest: u32,
@@ -68,10 +68,22 @@ impl Listing {
         view: &View,
         repo: &RepoName,
     ) -> Result<Option<(NewestTag, u64)>, StateError> {
-        let image = self.images.iter().max_by_key(|image| image.revision);
-        let Some(tag) = image.and_then(|image| self.newest_tag_of(image)) else { return Ok(None) };
-        let row = view.tag(repo, tag)?;
-        Ok(row.map(|row| (NewestTag { tag: tag.clone(), at: rfc3339(row.at), by: row.by }, row.at)))
+        let Some(tag) = self.newest_image().and_then(|image| self.newest_tag_of(image)) else {
+            return Ok(None);
+        };
+        let Some(row) = view.tag(repo, tag)? else { return Ok(None) };
+        // An undeleted tag names the user who restored it.
+        let first_push = (row.push_order().index != row.revision)
+            .then(|| view.manifest(repo, &row.digest))
+            .transpose()?
+            .flatten();
+        let (at, by) = first_push.map_or((row.at, row.by), |manifest| (manifest.pushed_at, manifest.by));
+        Ok(Some((NewestTag { tag: tag.clone(), at: rfc3339(at), by }, row.at)))
+    }
+
+    /// Returns the image with the most recently set tag.
+    pub(super) fn newest_image(&self) -> Option<&ListedImage> {
+        self.images.iter().max_by_key(|image| image.revision)
     }
 
     pub(super) fn rows(&self) -> usize {
@@ -80,16 +92,19 @@ impl Listing {
 }
 
 fn tagged(view: &View, repo: &RepoName, limit: usize) -> Result<Option<Listing>, StateError> {
-    let mut rows = Vec::new();
+    let (mut rows, mut copies) = (Vec::new(), Vec::new());
     for (read, found) in Page::all(|from| view.tag_rows(repo, from)).enumerate() {
         let (tag, row) = found?;
         if read == limit {
             return Ok(None);
         }
         if !is_attachment(view, repo, &tag)? {
-            rows.push((row.digest, tag, row.revision));
+            let order = row.push_order();
+            copies.extend(order.source.map(|source| (source, rows.len())));
+            rows.push((row.digest, tag, order.index));
         }
     }
+    order_copies(&mut rows, copies);
     // Small keys are faster to sort than the rows.
     let mut order: Vec<(u64, u32)> = rows.iter().zip(0..).map(|(row, at)| (row.0.prefix_u64(), at)).collect();
     order.sort_unstable_by(|a, b| {
@@ -119,6 +134,19 @@ fn tagged(view: &View, repo: &RepoName, limit: usize) -> Result<Option<Listing>,
     Ok(Some(listing))
 }
 
+/// Copies arrive in any order. Those from one source exchange their log indexes, so that they follow its order or their
+/// build times, and otherwise their names. `copies` has the source order and the row number of each.
+fn order_copies(rows: &mut [(Digest, Tag, u64)], mut copies: Vec<(SourceOrder, usize)>) {
+    copies.sort_unstable_by(|a, b| {
+        a.0.cmp(&b.0).then_with(|| natural::compare(rows[a.1].1.as_str(), rows[b.1].1.as_str()))
+    });
+    for group in copies.chunk_by(|a, b| a.0.id == b.0.id) {
+        let mut indexes: Vec<u64> = group.iter().map(|(_, row)| rows[*row].2).collect();
+        indexes.sort_unstable();
+        group.iter().zip(indexes).for_each(|((_, row), index)| rows[*row].2 = index);
+    }
+}
+
 fn untagged(view: &View, repo: &RepoName, limit: usize) -> Result<Option<Listing>, StateError> {
     let (mut images, mut listed) = (Vec::new(), HashSet::new());
     for (read, found) in Page::all(|from| view.manifests_of(repo, from)).enumerate() {
@@ -140,4 +168,21 @@ fn untagged(view: &View, repo: &RepoName, limit: usize) -> Result<Option<Listing
 pub(super) fn is_attachment(view: &View, repo: &RepoName, tag: &Tag) -> Result<bool, StateError> {
     let Some(subject) = Subject::from_tag_name(tag) else { return Ok(false) };
     Ok(view.tag(repo, tag)?.is_some_and(|row| !subject.matches(&row.digest)) && subject.is_in(view, repo)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use trow_raft_types::ClusterId;
+
+    use super::*;
+
+    #[test]
+    fn copies_follow_their_source_and_then_their_names_but_do_not_pass_a_later_push() {
+        let mut rows = [("new", 1), ("1.10", 2), ("1.9", 3), ("pushed", 4)]
+            .map(|(tag, index)| (Digest::sha256(b""), tag.parse().unwrap(), index));
+        let copies =
+            [20, 10, 10].into_iter().map(|position| SourceOrder { id: ClusterId(1), position }).zip(0..);
+        order_copies(&mut rows, copies.collect());
+        assert_eq!(rows.map(|row| row.2), [3, 2, 1, 4]);
+    }
 }

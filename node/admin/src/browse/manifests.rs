@@ -1,9 +1,10 @@
 //! Reads manifests for display. Clients control the size of manifests and indexes, so each request has a
 //! read budget.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
+use trow_api_admin::artifact::{self, AttachmentKind};
 use trow_api_admin::types::browse::{IMAGE, ManifestRef};
 use trow_raft_state::{ManifestRow, StateError, View};
 use trow_raft_types::{Digest, RepoName};
@@ -18,6 +19,13 @@ const TEXT_MAX: usize = 512;
 const REFERENCE_TAGS_MAX: usize = 5;
 const IMAGE_CONFIGS: [&str; 2] =
     ["application/vnd.oci.image.config.v1+json", "application/vnd.docker.container.image.v1+json"];
+/// The annotation or label that describes an image.
+pub(super) const DESCRIPTION: &str = "org.opencontainers.image.description";
+/// The annotation that names a layer's file for ORAS.
+pub(super) const TITLE: &str = "org.opencontainers.image.title";
+/// The annotations in which cosign 3, cosign 2 and BuildKit state the predicate type of an attestation.
+const PREDICATE_TYPES: [&str; 3] =
+    ["dev.sigstore.bundle.predicateType", "predicateType", "in-toto.io/predicate-type"];
 
 /// Reads the manifests of one repository.
 pub(super) struct ManifestReader<'v> {
@@ -120,6 +128,47 @@ impl Manifest {
         truncate(stated.or(of_layer).unwrap_or(IMAGE))
     }
 
+    /// Returns the config descriptor if the config can describe the image or artifact.
+    pub(super) fn readable_config(&self) -> Option<&Descriptor> {
+        let is_known = || [artifact::CHART, artifact::MODEL].contains(&artifact::label(&self.kind()));
+        self.image_config().or_else(|| self.config().filter(|_| is_known()))
+    }
+
+    fn annotation(&self, name: &str) -> Option<&str> {
+        self.body.as_ref()?.annotations.as_ref()?.get(name).map(String::as_str)
+    }
+
+    pub(super) fn description(&self) -> Option<String> {
+        self.annotation(DESCRIPTION).filter(|text| !text.trim().is_empty()).map(truncate)
+    }
+
+    fn own_predicate_type(&self) -> Option<&str> {
+        PREDICATE_TYPES.iter().find_map(|name| self.annotation(name))
+    }
+
+    /// Returns the predicate types of the attestations in this manifest.
+    pub(super) fn predicate_types(&self) -> BTreeSet<&str> {
+        self.layers().iter().filter_map(Descriptor::predicate_type).chain(self.own_predicate_type()).collect()
+    }
+
+    /// Returns what this manifest contains if it is an attachment. Predicate types are more specific than media types.
+    pub(super) fn attachment_kinds(&self) -> BTreeSet<AttachmentKind> {
+        let predicates = self.predicate_types();
+        if !predicates.is_empty() {
+            return predicates
+                .into_iter()
+                .filter_map(|predicate| AttachmentKind::of("", Some(predicate)))
+                .collect();
+        }
+        if self.annotation("dev.sigstore.bundle.content") == Some("message-signature") {
+            return [AttachmentKind::Signature].into();
+        }
+        AttachmentKind::of(&self.kind(), None)
+            .or_else(|| self.layers().first()?.attachment_kind())
+            .into_iter()
+            .collect()
+    }
+
     /// Returns the total size of the config and layers.
     pub(super) fn bytes(&self) -> Option<u64> {
         Some(total_size(self.layers().iter().chain([self.config()?])))
@@ -129,6 +178,29 @@ impl Manifest {
 impl Descriptor {
     pub(super) fn annotation(&self, name: &str) -> Option<&str> {
         self.annotations.as_ref()?.get(name).map(String::as_str)
+    }
+
+    fn predicate_type(&self) -> Option<&str> {
+        PREDICATE_TYPES.iter().find_map(|name| self.annotation(name))
+    }
+
+    pub(super) fn attachment_kind(&self) -> Option<AttachmentKind> {
+        AttachmentKind::of(self.media_type.as_deref().unwrap_or_default(), self.predicate_type())
+    }
+
+    /// Returns the file name from ORAS, ModelPack or its predecessor.
+    pub(super) fn file_name(&self) -> Option<String> {
+        [TITLE, "org.cncf.model.filepath", "org.cnai.model.filepath"]
+            .iter()
+            .find_map(|name| self.annotation(name))
+            .map(truncate)
+    }
+
+    pub(super) fn is_chart_archive(&self) -> bool {
+        matches!(
+            self.media_type.as_deref(),
+            Some("application/vnd.cncf.helm.chart.content.v1.tar+gzip" | "application/tar+gzip")
+        )
     }
 
     /// BuildKit lists provenance and SBOMs in the index, as if they were a platform.

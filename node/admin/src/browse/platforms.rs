@@ -1,24 +1,33 @@
 //! The platforms of an image. Sizes come from manifests, but configs are blobs and may be on other nodes.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
+use quick_cache::sync::Cache;
 use serde::Deserialize;
+use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 use trow_api_admin::types::browse::{ImageConfig, ImageSummary, PlatformImage};
 use trow_api_oci::Blobs as _;
 use trow_blobs::ClusterBlobs;
-use trow_raft_state::StateError;
+use trow_raft_state::{StateError, TagRow};
 use trow_raft_types::Digest;
 
-use super::manifests::{Manifest, ManifestReader, Platform, truncate};
+use super::descriptions::Description;
+use super::manifests::{DESCRIPTION, Manifest, ManifestReader, Platform, truncate};
+use super::{attached, last_pulls};
 
 const PLATFORMS_MAX: usize = 64;
 /// The maximum config size, the number of concurrent reads, and the timeout for all reads together.
-const CONFIG_MAX: u64 = 1 << 20;
+pub(super) const CONFIG_MAX: u64 = 1 << 20;
 const CONCURRENCY: usize = 8;
 const WAIT: Duration = Duration::from_secs(1);
+/// The number of configs whose platform and description are cached.
+const CACHED_MAX: usize = 16_384;
+/// The number of platforms whose attestations are read for a list.
+const ATTESTED_PLATFORMS: usize = 1;
 
 /// The digest and size of a config blob that is linked in the repository.
 pub(super) type ConfigBlob = (Digest, u64);
@@ -32,8 +41,24 @@ pub(super) struct PlatformManifest {
     pub(super) config: Option<ConfigBlob>,
 }
 
-/// The displayed fields of an image config.
+/// An image in a list.
+pub(super) struct ListEntry {
+    /// The image without its tags, platforms and description.
+    pub(super) image: ImageSummary,
+    pub(super) parts: Vec<PlatformManifest>,
+    pub(super) description: Description,
+}
+
+/// Caches configs without their build steps and runtime settings. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct ConfigCache(Arc<Cache<Digest, Config>>);
+
+/// The displayed fields of a config.
+#[derive(Clone, Default)]
 pub(super) struct Config {
+    pub(super) description: Option<String>,
+    /// `NAME-VERSION.tgz`, if this is the config of a Helm chart.
+    pub(super) chart_file: Option<String>,
     pub(super) platform: Option<String>,
     pub(super) created: Option<String>,
     /// The build step of each layer. Empty unless requested.
@@ -52,6 +77,12 @@ struct RawConfig {
     variant: Option<String>,
     created: Option<String>,
     history: Option<Vec<Step>>,
+    /// The fields of an image, a model and a Helm chart that describe it. Their types are not checked.
+    config: Option<Value>,
+    descriptor: Option<Value>,
+    description: Option<Value>,
+    name: Option<Value>,
+    version: Option<Value>,
 }
 
 #[derive(Deserialize)]
@@ -60,30 +91,35 @@ struct Step {
     empty_layer: Option<bool>,
 }
 
-/// Returns an image without tags and platform details, and its platform manifests. Returns `None` if it is
-/// not in the repository.
+/// Reads an image with the kinds of its attachments. Returns `None` if it is not in the repository.
+pub(super) fn read_entry(
+    manifests: &mut ManifestReader<'_>,
+    digest: Digest,
+) -> Result<Option<ListEntry>, StateError> {
+    let Some(manifest) = manifests.read(&digest)? else { return Ok(None) };
+    let attached = attached::read(manifests, &digest, &manifest, ATTESTED_PLATFORMS)?;
+    let mut entry = describe(manifests, digest, manifest)?;
+    entry.image.attachments = attached::kinds(&attached);
+    Ok(Some(entry))
+}
+
+/// Reads an image without its attachments. Returns `None` if it is not in the repository.
 pub(super) fn read(
     manifests: &mut ManifestReader<'_>,
     digest: Digest,
-) -> Result<Option<(ImageSummary, Vec<PlatformManifest>)>, StateError> {
-    let Some(manifest) = manifests.read(&digest)? else { return Ok(None) };
+) -> Result<Option<ListEntry>, StateError> {
+    manifests.read(&digest)?.map(|manifest| describe(manifests, digest, manifest)).transpose()
+}
+
+fn describe(
+    manifests: &mut ManifestReader<'_>,
+    digest: Digest,
+    manifest: Manifest,
+) -> Result<ListEntry, StateError> {
     let listed = manifest.children().map(|listed| listed.iter().filter(|one| !one.is_attestation()));
-    let image = ImageSummary {
-        digest,
-        tags: Vec::new(),
-        tag_count: 0,
-        kind: manifest.kind(),
-        platforms: Vec::new(),
-        platform_count: listed.clone().map_or(1, Iterator::count) as u64,
-        signed_by: manifests.view.verdict(&digest)?,
-        pushed_at: crate::blob::rfc3339(manifest.row.pushed_at),
-        by: manifest.row.by.clone(),
-    };
-    let Some(listed) = listed else {
-        return Ok(Some((image, vec![PlatformManifest::new(manifests, digest, None, Some(manifest))?])));
-    };
+    let (platform_count, is_index) = (listed.clone().map_or(1, Iterator::count) as u64, listed.is_some());
     let mut parts = Vec::new();
-    for one in listed.take(PLATFORMS_MAX) {
+    for one in listed.into_iter().flatten().take(PLATFORMS_MAX) {
         let child = if manifests.is_spent() { None } else { manifests.read(&one.digest)? };
         parts.push(PlatformManifest::new(
             manifests,
@@ -92,11 +128,42 @@ pub(super) fn read(
             child,
         )?);
     }
-    Ok(Some((image, parts)))
+    let digests = parts.iter().map(|part| part.digest).chain([digest]);
+    let image = ImageSummary {
+        digest,
+        tags: Vec::new(),
+        tag_count: 0,
+        kind: manifest.kind(),
+        platforms: Vec::new(),
+        platform_count,
+        signed_by: manifests.view.verdict(&digest)?,
+        pushed_at: crate::blob::rfc3339(manifest.row.pushed_at),
+        by: manifest.row.by.clone(),
+        restored_by: None,
+        description: None,
+        attachments: Vec::new(),
+        last_pulled_at: last_pulls::of_manifests(manifests.view, digests)?,
+    };
+    let own = manifest.description();
+    if !is_index {
+        parts.push(PlatformManifest::new(manifests, digest, None, Some(manifest))?);
+    }
+    Ok(ListEntry { image, description: Description::of(own, parts.first()), parts })
+}
+
+impl ListEntry {
+    /// Replaces the push of the image with that of a tag. An undeleted tag has its first time but the restoring user.
+    pub(super) fn set_tag(&mut self, tag: TagRow) {
+        let image = &mut self.image;
+        match tag.push_order().index == tag.revision {
+            true => (image.pushed_at, image.by) = (crate::blob::rfc3339(tag.at), tag.by),
+            false => image.restored_by = Some(tag.by),
+        }
+    }
 }
 
 impl PlatformManifest {
-    fn new(
+    pub(super) fn new(
         manifests: &ManifestReader<'_>,
         digest: Digest,
         platform: Option<String>,
@@ -104,7 +171,7 @@ impl PlatformManifest {
     ) -> Result<PlatformManifest, StateError> {
         let mut config = None;
         // A sparse manifest can reference another repository's blob, which must not leak to its readers.
-        if let Some(blob) = manifest.as_ref().and_then(Manifest::image_config).map(|config| config.digest)
+        if let Some(blob) = manifest.as_ref().and_then(Manifest::readable_config).map(|config| config.digest)
             && manifests.view.link(manifests.repo, &blob)?.is_some()
         {
             let row = manifests.view.blob(&blob)?.filter(|row| !row.lost && row.size <= CONFIG_MAX);
@@ -136,11 +203,7 @@ impl PlatformManifest {
 pub(super) async fn configs(blobs: &ClusterBlobs, wanted: BTreeSet<ConfigBlob>, steps: usize) -> Configs {
     let (deadline, mut configs) = (Instant::now() + WAIT, Configs::new());
     let reads = stream::iter(wanted).map(|(digest, size)| async move {
-        let (mut pieces, mut bytes) = (blobs.open(&digest, size, 0..size).await.ok()?, Vec::new());
-        while let Some(piece) = pieces.next().await {
-            bytes.extend_from_slice(&piece.ok()?);
-        }
-        Some((digest, Config::parse(&bytes, steps)?))
+        Some((digest, Config::parse(&read_blob(blobs, (digest, size)).await?, steps).unwrap_or_default()))
     });
     let mut reads = reads.buffer_unordered(CONCURRENCY);
     while let Ok(Some(config)) = timeout_at(deadline, reads.next()).await
@@ -151,9 +214,53 @@ pub(super) async fn configs(blobs: &ClusterBlobs, wanted: BTreeSet<ConfigBlob>, 
     configs
 }
 
+/// Reads a whole blob.
+pub(super) async fn read_blob(blobs: &ClusterBlobs, (digest, size): (Digest, u64)) -> Option<Vec<u8>> {
+    let (mut pieces, mut bytes) =
+        (blobs.open(&digest, size, 0..size).await.ok()?, Vec::with_capacity(size as usize));
+    while let Some(piece) = pieces.next().await {
+        bytes.extend_from_slice(&piece.ok()?);
+    }
+    Some(bytes)
+}
+
+impl Default for ConfigCache {
+    fn default() -> ConfigCache {
+        ConfigCache(Arc::new(Cache::new(CACHED_MAX)))
+    }
+}
+
+impl ConfigCache {
+    /// Like [`configs`] without build steps.
+    pub(super) async fn read(&self, blobs: &ClusterBlobs, mut wanted: BTreeSet<ConfigBlob>) -> Configs {
+        let mut all: Configs =
+            wanted.iter().filter_map(|(digest, _)| Some((*digest, self.0.get(digest)?))).collect();
+        wanted.retain(|(digest, _)| !all.contains_key(digest));
+        for (digest, config) in configs(blobs, wanted, 0).await {
+            self.0.insert(digest, config.clone());
+            all.insert(digest, config);
+        }
+        all
+    }
+}
+
 impl Config {
     fn parse(bytes: &[u8], steps: usize) -> Option<Config> {
-        let RawConfig { os, architecture, variant, created, history } = serde_json::from_slice(bytes).ok()?;
+        let RawConfig {
+            os,
+            architecture,
+            variant,
+            created,
+            history,
+            config,
+            descriptor,
+            description,
+            name,
+            version,
+        } = serde_json::from_slice(bytes).ok()?;
+        let [config, descriptor, description, name, version] =
+            [config, descriptor, description, name, version].map(Option::unwrap_or_default);
+        let descriptions = [&config["Labels"][DESCRIPTION], &descriptor["description"], &description];
         let made_layers = history.into_iter().flatten().filter(|step| step.empty_layer != Some(true));
         let built = |text: String| {
             let at =
@@ -163,6 +270,15 @@ impl Config {
             crate::blob::rfc3339(seconds * 1000)
         };
         Some(Config {
+            description: descriptions
+                .into_iter()
+                .filter_map(Value::as_str)
+                .find(|text| !text.trim().is_empty())
+                .map(truncate),
+            chart_file: name
+                .as_str()
+                .zip(version.as_str())
+                .map(|(name, version)| truncate(&format!("{name}-{version}.tgz"))),
             platform: Platform { os, architecture, variant }.name(),
             created: created.and_then(built),
             runtime: (steps > 0).then(|| super::image_config::parse(bytes)).flatten(),

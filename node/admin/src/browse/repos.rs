@@ -10,7 +10,7 @@ use trow_raft_types::request::wildcard_match;
 
 use super::count::RepoStats;
 use super::pulls::Pulls;
-use super::{Viewer, check_length, natural, page_size, top_n, unknown_cursor};
+use super::{Viewer, check_length, descriptions, last_pulls, natural, page_size, top_n, unknown_cursor};
 use crate::Admin;
 use crate::error::AdminError;
 
@@ -25,15 +25,27 @@ pub(super) async fn list(
     check_length("match", query.pattern.as_deref().unwrap_or_default())?;
     let after =
         query.after.as_deref().map(|text| parse_cursor(text).ok_or_else(unknown_cursor)).transpose()?;
-    let (browse, viewer) = (&admin.browse, viewer.clone());
+    let browse = &admin.browse;
     let counted = async { (browse.is_stale().await, browse.counter.get(&browse.metadata, false).await) };
-    let ((stale, count), pulls) = tokio::join!(counted, browse.pulls.get(&admin.audit.logs));
-    let (pulls, may_delete) = (pulls?, browse.may_delete);
+    let ((stale, stats), pulls) = tokio::join!(counted, browse.pulls.get(&admin.audit.logs));
+    let (pulls, may_delete, count, caller) = (pulls?, browse.may_delete, stats.clone(), viewer.clone());
     let read = browse.read(move |view| {
-        let figures = PageBuilder { viewer: &viewer, count: count.as_deref(), pulls: &pulls, may_delete };
-        Ok(RepositoryList { stale, ..figures.page(viewer.repos(view)?, &query, after.as_ref()) })
+        let figures = PageBuilder {
+            viewer: &caller,
+            count: count.as_deref(),
+            pulls: &pulls,
+            may_delete,
+            now: view.time()?,
+        };
+        Ok(RepositoryList { stale, ..figures.page(caller.repos(view)?, &query, after.as_ref()) })
     });
-    Ok(read.await?)
+    let mut list = read.await?;
+    if let Some(stats) = stats {
+        let names: Vec<RepoName> = list.repos.iter().map(|repo| repo.name.clone()).collect();
+        let (mut artifacts, _) = descriptions::of_repositories(admin, viewer, &stats, &names).await;
+        list.repos.iter_mut().for_each(|repo| repo.artifact = artifacts.remove(&repo.name));
+    }
+    Ok(list)
 }
 
 struct PageBuilder<'f> {
@@ -41,6 +53,8 @@ struct PageBuilder<'f> {
     count: Option<&'f RepoStats>,
     pulls: &'f Pulls,
     may_delete: bool,
+    /// The cluster time.
+    now: u64,
 }
 
 impl PageBuilder<'_> {
@@ -58,6 +72,7 @@ impl PageBuilder<'_> {
         let total_bytes = |name: &RepoName| sizes.as_ref()?.total_of(name);
         let tags = |name: &RepoName| self.count?.repos.get(name);
         let pulls = |name: &RepoName| self.pulls.repos.get(name.as_str()).copied().unwrap_or(0);
+        let pulled = |name: &RepoName| self.count?.last_pulls.repos.get(name).copied();
         let figure = |name: &RepoName| match query.order.unwrap_or_default() {
             // A repository that is newer than the count sorts as most recently pushed.
             RepositoryOrder::Pushed => {
@@ -68,6 +83,7 @@ impl PageBuilder<'_> {
             RepositoryOrder::TotalSize => total_bytes(name),
             RepositoryOrder::Tags => tags(name).and_then(|tags| tags.counts).map(|(tags, _)| tags),
             RepositoryOrder::Pulls => Some(pulls(name)),
+            RepositoryOrder::Pulled => pulled(name).map(|time| time.saturating_add(1)),
         };
         names.retain(is_wanted);
         let total = names.len() as u64;
@@ -82,6 +98,8 @@ impl PageBuilder<'_> {
             bytes: bytes(name),
             total_bytes: total_bytes(name),
             pulls_7d: pulls(name),
+            last_pulled_at: pulled(name).and_then(|time| last_pulls::to_rfc3339(time, self.now)),
+            artifact: None,
             may: self.verbs(name),
         };
         RepositoryList {

@@ -1,16 +1,18 @@
-//! `GET search`: finds repositories and tags by substring, and digests by prefix.
+//! `GET search`: finds repositories, tags and descriptions by substring, and digests by prefix.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use trow_api_admin::artifact;
 use trow_api_admin::endpoints::browse::Search;
-use trow_api_admin::types::browse::{DigestKind, DigestMatch, SearchResults};
+use trow_api_admin::types::browse::{ArtifactSummary, DigestKind, DigestMatch, IMAGE, SearchResults};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, RepoName, Tag};
 
 use super::listing::is_attachment;
 use super::manifests::ManifestReader;
-use super::{Browse, PAGE, Viewer, check_length, natural};
+use super::{PAGE, Viewer, check_length, descriptions, natural};
+use crate::Admin;
 use crate::error::AdminError;
 
 /// The time limit of a tag search, and the number of tags read between deadline checks.
@@ -33,7 +35,7 @@ struct SearchTerms {
 }
 
 pub(super) async fn search(
-    browse: &Browse,
+    admin: &Admin,
     viewer: &Viewer,
     query: Search,
 ) -> Result<SearchResults, AdminError> {
@@ -41,6 +43,52 @@ pub(super) async fn search(
     if query.q.trim().is_empty() {
         return Err(AdminError::BadRequest("q: specify part of a name or tag, or a digest".to_owned()));
     }
+    let text = query.q.trim().to_lowercase();
+    let mut found = search_metadata(admin, viewer, query).await?;
+    if !SearchTerms::of(&text).names.is_empty() {
+        search_descriptions(admin, viewer, &text, &mut found).await?;
+    }
+    Ok(found)
+}
+
+/// Adds the repositories whose newest image matches `text`, and describes all that were found.
+async fn search_descriptions(
+    admin: &Admin,
+    viewer: &Viewer,
+    text: &str,
+    found: &mut SearchResults,
+) -> Result<(), AdminError> {
+    let (browse, caller) = (&admin.browse, viewer.clone());
+    let Some(stats) = browse.counter.get(&browse.metadata, false).await else {
+        found.complete = false;
+        return Ok(());
+    };
+    let repos = browse.read(move |view| caller.repos(view)).await?;
+    let (mut artifacts, is_complete) = descriptions::of_repositories(admin, viewer, &stats, &repos).await;
+    let others =
+        artifacts.iter().filter(|(repo, one)| is_described_by(one, text) && !found.repos.contains(repo));
+    let others: Vec<RepoName> = others.take(PAGE + 1).map(|(repo, _)| repo.clone()).collect();
+    found.repos.extend(others);
+    found.complete &= is_complete && found.repos.len() <= PAGE;
+    found.repos.truncate(PAGE);
+    artifacts.retain(|repo, _| found.repos.contains(repo));
+    found.artifacts = artifacts;
+    Ok(())
+}
+
+/// Words that are in every type, such as `image` and `application`, match only a description.
+fn is_described_by(ArtifactSummary { kind, description }: &ArtifactSummary, text: &str) -> bool {
+    let media_type = if text.contains('/') {
+        kind
+    } else {
+        kind.trim_start_matches("application/").trim_start_matches("vnd.")
+    };
+    let types = (kind != IMAGE).then(|| [artifact::label(kind), media_type]);
+    types.into_iter().flatten().chain(description.as_deref()).any(|words| words.to_lowercase().contains(text))
+}
+
+async fn search_metadata(admin: &Admin, viewer: &Viewer, query: Search) -> Result<SearchResults, AdminError> {
+    let browse = &admin.browse;
     let (wanted, viewer, stale) = (SearchTerms::of(&query.q), viewer.clone(), browse.is_stale().await);
     let read = browse.read(move |view| {
         let mut found = SearchResults { complete: true, stale, ..SearchResults::default() };

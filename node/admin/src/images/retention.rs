@@ -49,7 +49,7 @@ pub(crate) async fn check(
     body: Body,
 ) -> Result<PolicyCheck, AdminError> {
     let (rules, _) = validate(metadata, body).await?;
-    Ok(PolicyCheck { warnings: warnings(metadata, settings, &rules).await?, converted: None })
+    Ok(PolicyCheck { warnings: warnings(metadata, settings, &rules).await?, ..PolicyCheck::default() })
 }
 
 /// Reads a policy that every member can apply.

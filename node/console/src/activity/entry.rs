@@ -7,16 +7,37 @@ use trow_api_policy::access::ClusterPermission;
 use crate::PageRequest;
 use crate::markup::{self, State};
 
-pub(super) fn row(visit: &PageRequest, line: &AuditRecord<'_>) -> Markup {
-    let RecordData { who, from, node, count, .. } = &line.data;
-    let (did, what) = (action_cell(line), target_cell(visit, line));
+/// Returns whether two records belong to one deletion or restore in one repository, and so share a row.
+pub(super) fn is_same_operation(a: &AuditRecord<'_>, b: &AuditRecord<'_>) -> bool {
+    let is_bulk = a.kind == kind::DELETED || a.data.action == "restored";
+    let (one, other) = (&a.data, &b.data);
+    let is_same_request =
+        one.log_id == other.log_id || !one.request.is_empty() && one.request == other.request;
+    is_bulk
+        && is_same_request
+        && (&a.kind, &one.action, &one.who, &one.repository)
+            == (&b.kind, &other.action, &other.who, &other.repository)
+}
+
+/// Renders the records of one operation.
+pub(super) fn row(visit: &PageRequest, group: &[AuditRecord<'_>]) -> Markup {
+    let Some(line) = group.first() else { return html! {} };
+    let RecordData { who, from, node, count, repository, .. } = &line.data;
+    let did = action_cell(line);
+    let what = match group {
+        [only] => target_cell(visit, only),
+        _ => html! { details {
+            summary { (group.len()) " tags and manifests of " (repository) }
+            @for one in group { div { (target_cell(visit, one)) } }
+        } },
+    };
     let times = html! { @if let Some(count) = count { (markup::number(*count)) "× more" } };
     html! {
         tr {
             td { (markup::exact_time(line.millis())) }
             th.wrap scope="row" {
                 bdi { @match &**who { "" => "unknown", who => (who) } }
-                span.small { (did) " " (what) " " (times) }
+                div.small { (did) " " (what) " " (times) }
             }
             td.wide-only { (did) } td.wrap.wide-only { (what) } td.n.wide-only { (times) }
             td.soft.wide-only title=[Some(&line.data.agent).filter(|agent| !agent.is_empty())] {
@@ -66,7 +87,7 @@ fn target_cell(visit: &PageRequest, line: &AuditRecord<'_>) -> Markup {
         @if let Some(revision) = revision.filter(|_| action == "set") {
             @let needed = if line.subject == "replication" { ClusterPermission::Admin } else { ClusterPermission::View };
             @if line.subject != "roles" && visit.may_cluster(needed) {
-                @let link = visit.link("activity/revision", &[("of", &line.subject), ("revision", &revision.to_string())]);
+                @let link = visit.link("audit/revision", &[("of", &line.subject), ("revision", &revision.to_string())]);
                 ", " a href=(link) { "revision " (revision) }
             } @else {
                 span.soft { ", revision " (revision) }

@@ -75,7 +75,7 @@ impl<'a> Filter<'a> {
 
     pub(super) fn form(&self, visit: &PageRequest) -> Markup {
         html! {
-            form.row action=(visit.link("activity/", &[])) {
+            form.row action=(visit.link("audit/", &[])) {
                 label { "User " input name="who" value=(self.who) size="16" spellcheck="false" autocapitalize="off"; }
                 label.wide { "Repository " input name="repo" value=(self.repo) placeholder="shop/**" spellcheck="false" autocapitalize="off"; }
                 label { "Action " select name="what" {

@@ -1,36 +1,16 @@
 //! The page that shows what one revision of a policy changed.
 
 use maud::html;
-use trow_api_admin::client::IntoCall as _;
-use trow_api_admin::endpoints::access::{GetAccessHistory, GetAccessPolicy};
-use trow_api_admin::endpoints::policy::{
-    GetImagePolicy, GetImagePolicyHistory, GetRetentionHistory, GetRetentionPolicy,
-};
-use trow_api_admin::endpoints::replication::{GetReplicationHistory, GetReplicationPolicy};
 use trow_api_policy::access::ClusterPermission;
 
 use crate::policy::text::difference;
-use crate::{Failure, Page, PageRequest, markup};
+use crate::{Failure, Page, PageRequest, markup, policy_kind};
 
 pub(super) async fn page(visit: &PageRequest) -> Result<Page, Failure> {
     visit.require(ClusterPermission::View)?;
     let revision: u64 = visit.parsed("revision")?.ok_or_else(Failure::no_such_page)?;
-    let command = visit.field("of").unwrap_or_default();
-    let (name, history, get): (_, _, fn(_) -> _) = match command {
-        "access" => {
-            ("access", GetAccessHistory {}.into_call(), |revision| GetAccessPolicy { revision }.into_call())
-        }
-        "policy" => ("image", GetImagePolicyHistory {}.into_call(), |revision| {
-            GetImagePolicy { revision }.into_call()
-        }),
-        "retention" => ("retention", GetRetentionHistory {}.into_call(), |revision| {
-            GetRetentionPolicy { revision }.into_call()
-        }),
-        "replication" => ("replication", GetReplicationHistory {}.into_call(), |revision| {
-            GetReplicationPolicy { revision }.into_call()
-        }),
-        _ => return Err(Failure::no_such_page()),
-    };
+    let kind = visit.field("of").and_then(policy_kind::of_command).ok_or_else(Failure::no_such_page)?;
+    let (name, command, history, get) = (kind.name, kind.command, (kind.history)(), kind.get);
     let title = format!("Revision {revision} of the {name} policy");
     if visit.is_poll() {
         return Ok(Page::unchanged(&title, visit));
@@ -44,7 +24,7 @@ pub(super) async fn page(visit: &PageRequest) -> Result<Page, Failure> {
     let this = history.revisions.iter().find(|one| one.revision == revision);
     let link = |revision: u64| visit.link_here(&[("revision", &revision.to_string())]);
     let main = html! {
-        p.trail { a href=(visit.link("activity/", &[])) { "Audit log" } }
+        p.trail { a href=(visit.link("audit/", &[])) { "Audit log" } }
         h1 { (title) }
         p.lede.wrap {
             @if let Some((by, at)) = this.and_then(|one| one.by.as_ref().zip(one.at.as_ref())) {

@@ -1,16 +1,22 @@
 //! Image names and commands to copy. They must work without editing.
 
 use maud::{Markup, html};
-use trow_api_admin::types::browse::IMAGE;
+use trow_api_admin::types::browse::{IMAGE, ImageLayer, ImageSummary};
 use trow_api_policy::access::Verb;
 use trow_api_spec::{UpstreamImage, UpstreamName};
-use trow_raft_types::{Digest, Reference, RepoName};
+use trow_raft_types::{Reference, RepoName};
 
-use super::ImageName;
+use super::{ImageName, download};
 use crate::{PageRequest, markup};
 
-/// Renders the pull commands for an image or artifact of this `kind`.
-pub(super) fn pull(visit: &PageRequest, name: &ImageName, digest: &Digest, kind: &str) -> Markup {
+/// The maximum number of files that get a command of their own.
+const FILES_MAX: usize = 4;
+
+/// Renders the pull commands for an image or artifact.
+pub(super) fn pull(visit: &PageRequest, name: &ImageName, image: &ImageSummary) -> Markup {
+    let (digest, kind) = (image.digest, image.kind.as_str());
+    let layers: Vec<&ImageLayer> =
+        image.platforms.iter().flat_map(|one| &one.inside).flat_map(|inside| &inside.layers).collect();
     if let Some(upstream) = UpstreamName::from_imported(&name.repo) {
         return pull_imported(visit, UpstreamImage { name: upstream, reference: name.reference.clone() });
     }
@@ -32,7 +38,22 @@ pub(super) fn pull(visit: &PageRequest, name: &ImageName, digest: &Digest, kind:
             @let version = tag.as_str().replace('_', "+");
             (markup::copy("Helm", &format!("helm pull {}oci://{host}/{} --version {version}", plain("--plain-http "), name.repo)))
         } @else {
-            (markup::copy("ORAS", &format!("oras pull {}{full}", plain("--plain-http "))))
+            @if kind.contains("cncf.model") {
+                (markup::copy("modctl", &format!("modctl pull {}--extract-from-remote --extract-dir model {full}", plain("--plain-http "))))
+            } @else if kind.contains("docker.ai.") {
+                (markup::copy("Docker", &format!("docker model pull {full}")))
+            }
+            // `oras pull` silently skips a layer without a title.
+            @if !layers.is_empty() && layers.iter().all(|layer| layer.has_title) {
+                (markup::copy("ORAS", &format!("oras pull {}{full}", plain("--plain-http "))))
+            } @else if (1..=FILES_MAX).contains(&layers.len()) {
+                @for layer in layers {
+                    @let (flag, file) = (plain("--plain-http "), download::file_name(layer));
+                    (markup::copy("ORAS", &format!("oras blob fetch {flag}--output {file} {host}/{}@{}", name.repo, layer.digest)))
+                }
+            } @else {
+                (markup::copy("ORAS", &format!("oras copy {}--to-oci-layout {full} artifact", plain("--from-plain-http "))))
+            }
         }
     }
 }

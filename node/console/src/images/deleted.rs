@@ -22,12 +22,15 @@ async fn fetch(visit: &PageRequest, name: &Target) -> Option<Result<DeletedImage
         .await
 }
 
-/// Renders the section on a repository's page. It is empty if nothing can be restored.
-pub(super) async fn section(visit: &PageRequest, repo: &RepoName) -> Markup {
+/// Renders a link to the section on a repository's page, and the section. Both are empty if nothing can be restored.
+pub(super) async fn section(visit: &PageRequest, repo: &RepoName) -> (Markup, Markup) {
     match fetch(visit, &Target { repo: repo.clone(), reference: None }).await {
-        Some(Ok(found)) if found.total > 0 => table(visit, repo, &found),
-        Some(Err(_)) => unavailable("Recently deleted images"),
-        _ => html! {},
+        Some(Ok(found)) if found.total > 0 => (
+            html! { a href="#deleted" { "Recently deleted (" (number(found.total)) ")" } },
+            table(visit, repo, &found),
+        ),
+        Some(Err(_)) => (html! {}, unavailable("Recently deleted images")),
+        _ => Default::default(),
     }
 }
 
@@ -58,7 +61,7 @@ pub(super) async fn page(visit: &PageRequest, name: &Target, error: ApiError) ->
     Ok(super::page(headline, main).status(StatusCode::NOT_FOUND))
 }
 
-/// Renders the button that restores an image, and the command for an administrator.
+/// Renders the button that restores an image, and the command that does.
 pub(super) fn restore_offer(visit: &PageRequest, name: &ImageName) -> Markup {
     html! {
         @if can_restore(visit, &name.repo) {
@@ -66,7 +69,7 @@ pub(super) fn restore_offer(visit: &PageRequest, name: &ImageName) -> Markup {
         } @else {
             p { "Restoring it here requires both " code { "create" } " and " code { "delete" } " permission." }
         }
-        div.lead { (markup::copy("As administrator", &format!("trow undelete {}", name.full()))) }
+        div.lead { (markup::copy(if can_restore(visit, &name.repo) { "CLI" } else { "As administrator" }, &format!("trow undelete {}", name.full()))) }
     }
 }
 

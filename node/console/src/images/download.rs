@@ -67,11 +67,17 @@ pub(super) async fn layer(visit: &PageRequest, name: &ImageName) -> Result<Reply
     Ok(Reply::Raw((headers, Bytes::from_owner(BufferedFile { bytes, _permit: turn })).into_response()))
 }
 
-/// Returns the file name from the artifact if it is safe in a header, otherwise the digest.
-fn file_name(layer: &ImageLayer) -> String {
+/// Returns the file name from the artifact if it is safe in a header and a shell, otherwise the digest.
+pub(super) fn file_name(layer: &ImageLayer) -> String {
     let is_plain = |name: &&str| {
         name.starts_with(|first: char| first.is_ascii_alphanumeric())
-            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-+".contains(&byte))
     };
-    layer.made_by.as_deref().filter(is_plain).map_or_else(|| layer.digest.hex(), str::to_owned)
+    let name = layer.made_by.as_deref().and_then(|path| path.rsplit('/').next()).filter(is_plain);
+    // ModelPack names the file inside the archive.
+    let media_type = layer.media_type.as_deref().filter(|it| it.contains(".model.")).unwrap_or_default();
+    let extensions = [(".tar", ".tar"), (".tar+gzip", ".tar.gz"), (".tar+zstd", ".tar.zst")];
+    let extension =
+        extensions.iter().find(|(end, _)| media_type.ends_with(end)).map_or("", |(_, extension)| extension);
+    name.map_or_else(|| layer.digest.hex(), str::to_owned) + extension
 }

@@ -1,19 +1,24 @@
 //! The image page: pull commands and image details.
 
 mod config;
+mod contents;
 mod parts;
 mod states;
 
 use maud::{Markup, html};
+use trow_api_admin::artifact::{self, AttachmentKind};
 use trow_api_admin::endpoints::browse::GetImage;
 use trow_api_admin::types::browse::{IMAGE, ImageDetails};
 use trow_api_policy::access::ClusterPermission;
 use trow_raft_types::Reference;
 
 use super::expiring::Expiring;
-use super::{ImageName, artifact_label, breadcrumbs, commands, deleted, immutable_mark, pullers, pushed};
+use super::{
+    ImageName, attachment_marks, breadcrumbs, commands, deleted, immutable_mark, last_pull, pullers, pushed,
+};
 use crate::markup::{self, counted, number};
 use crate::{Failure, Page, PageRequest};
+use contents::Contents;
 
 pub(super) async fn page(visit: &PageRequest, name: &ImageName) -> Result<Page, Failure> {
     let request = GetImage { name: name.target() };
@@ -22,10 +27,14 @@ pub(super) async fn page(visit: &PageRequest, name: &ImageName) -> Result<Page, 
         Ok(detail) => detail,
         Err(error) => return deleted::page(visit, &name.target(), error).await,
     };
-    let expiring = Expiring::fetch(visit, name.target()).await;
-    let main = main(visit, name, &detail, may_run.filter(|_| detail.image.kind == IMAGE), &expiring);
-    let page =
-        super::page(format!("{}{}", name.repo, name.short_suffix()), main).json(&request).stale(detail.stale);
+    let (expiring, contents) =
+        tokio::join!(Expiring::fetch(visit, name.target()), Contents::fetch(visit, name, &detail));
+    let main =
+        main(visit, name, &detail, may_run.filter(|_| detail.image.kind == IMAGE), &expiring, &contents);
+    let page = super::page(format!("{}{}", name.repo, name.short_suffix()), main)
+        .command(format!("trow inspect {}", name.full()))
+        .json(&request)
+        .stale(detail.stale);
     if !visit.may_cluster(ClusterPermission::Audit) {
         return Ok(page);
     }
@@ -39,6 +48,7 @@ fn main(
     detail: &ImageDetails,
     may_run: Option<Markup>,
     expiring: &Expiring,
+    contents: &Contents,
 ) -> Markup {
     let (image, platform) = (&detail.image, parts::chosen(visit, detail));
     let config = platform.and_then(|one| one.inside.as_ref()?.config.as_ref());
@@ -47,18 +57,21 @@ fn main(
     html! {
         (breadcrumbs(visit, Some(&name.repo)))
         h1 { (markup::repo_name(name.repo.as_str())) (name.short_suffix()) @if is_immutable { " " (immutable_mark()) } }
+        @if let Some(description) = &image.description { p.wrap #description { bdi { (description) } } }
         p.lede { (summary(visit, name, detail)) }
         (config::source(&detail.annotations, config))
         (markup::update_notice(&image.digest.hex()))
-        p.states { (states::signed(detail)) @if let Some(may_run) = may_run { (may_run) } (states::replication(detail)) }
+        p.states { (states::signed(detail)) @if let Some(may_run) = may_run { (may_run) } (states::replication(detail)) span { (attachment_marks(image)) } }
         (expiring.remark())
+        (contents.properties())
         h2 { "Pull commands" }
-        (commands::pull(visit, name, &image.digest, &image.kind))
+        (commands::pull(visit, name, image))
         (parts::platforms_and_layers(visit, name, detail))
         @if !detail.attached.is_empty() || !detail.moves.is_empty() {
             div.two { (attached(visit, name, detail)) (tag_history(visit, name, detail)) }
         }
-        @if let Some(config) = config { (config::section(platform.and_then(|one| one.platform.as_deref()), config)) }
+        (contents.sections(visit, name))
+        @if let Some(config) = config.filter(|_| image.kind == IMAGE) { (config::section(platform.and_then(|one| one.platform.as_deref()), config)) }
         (config::pairs("Annotations", &detail.annotations))
         @if visit.is_logged_in() { (actions(visit, name, detail)) }
     }
@@ -70,7 +83,7 @@ fn summary(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Mark
         image.tags.iter().filter(|tag| name.reference != Reference::Tag((*tag).clone())).collect();
     let more = image.tag_count.saturating_sub(image.tags.len() as u64);
     html! {
-        @if image.kind != IMAGE { (artifact_label(&image.kind)) ", " code { (image.kind) } ". " }
+        @if image.kind != IMAGE { (artifact::label(&image.kind)) ", " code { (image.kind) } ". " }
         @if !others.is_empty() {
             @if matches!(name.reference, Reference::Tag(_)) { "Also tagged " } @else { "Tagged " }
             @for (at, tag) in others.iter().enumerate() {
@@ -88,7 +101,9 @@ fn summary(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Mark
             ". "
         }
         @if let Some(subject) = &detail.subject { "Attached to " (name.other(visit, subject)) ". " }
-        "Pushed at " (pushed(image.pushed_at.as_deref(), &image.by)) "."
+        "Pushed at " (pushed(image.pushed_at.as_deref(), &image.by))
+        @if let Some(by) = &image.restored_by { ", and restored by " bdi { (by) } }
+        ". Last pulled: " (last_pull(image.last_pulled_at.as_deref())) "."
     }
 }
 
@@ -100,8 +115,9 @@ fn attached(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Mar
                 table { tbody { @for one in &detail.attached {
                     @let when = pushed(one.at.as_deref(), &one.by);
                     tr {
-                        th scope="row" {
-                            a href=(name.with(Reference::Digest(one.digest)).link(visit, &[])) title=(one.kind) { (artifact_label(&one.kind)) }
+                        th.wrap scope="row" {
+                            a href=(name.with(Reference::Digest(one.digest)).link(visit, &[])) title=(one.kind) { (one.label()) }
+                            @if one.contains.contains(&AttachmentKind::Attestation) { span.about { (one.predicate_types.join(", ")) } }
                             span.small { (when) }
                         }
                         td.wide-only { (when) }

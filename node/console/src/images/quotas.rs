@@ -25,6 +25,16 @@ impl Quotas {
         Quotas(list.map_or(Ok(Vec::new()), |list| list.map(|list| list.quotas)))
     }
 
+    pub(crate) fn of(quotas: Vec<QuotaUsage>) -> Quotas {
+        Quotas(Ok(quotas))
+    }
+
+    /// Renders a link to the section, with the usage of the fullest quota.
+    pub(crate) fn link(&self) -> Markup {
+        let fullest = self.0.iter().flatten().min_by_key(|quota| quota.size.saturating_sub(quota.used));
+        html! { @if let Some(quota) = fullest { a href="#quotas" { "Quota: " (markup::size(quota.used)) " of " (markup::size(quota.size)) } } }
+    }
+
     /// Renders a warning for each quota that rejects pushes, for the top of a page.
     pub(crate) fn warnings(&self) -> Markup {
         html! { @for quota in self.0.iter().flatten() { (warning(quota)) } }
@@ -32,12 +42,16 @@ impl Quotas {
 
     /// Renders the usage. It is empty if there are no quotas.
     pub(crate) fn section(&self, visit: &PageRequest) -> Markup {
+        html! { (self.table()) @for quota in self.0.iter().flatten() { (unused(quota)) (unfinished_pushes(visit, quota)) } }
+    }
+
+    /// Renders the usage without ways to reduce it.
+    pub(crate) fn table(&self) -> Markup {
         let Ok(quotas) = &self.0 else { return unavailable("Quota usage") };
         html! {
             @if !quotas.is_empty() {
                 h2 #quotas { @if quotas.len() == 1 { "Quota" } @else { "Quotas" } }
                 table { tbody { @for quota in quotas { (row(quota)) } } }
-                @for quota in quotas { (unused(quota)) (unfinished_pushes(visit, quota)) }
             }
         }
     }

@@ -7,11 +7,9 @@ use trow_api_policy::access::{ClusterPermission, Verb};
 use trow_raft_types::{Digest, RepoName};
 
 use super::quotas::Quotas;
-use super::{breadcrumbs, commands, pushed, repo_link};
-use crate::markup::{self, State, counted, number};
+use super::{about, breadcrumbs, commands, last_pull, pushed, repo_link};
+use crate::markup::{self, counted, number};
 use crate::{Failure, Page, PageRequest};
-
-const WEEK_MS: u64 = 7 * 24 * 3_600_000;
 
 /// Lists all repositories, or only the repositories below `prefix`.
 pub(super) async fn page(visit: &PageRequest, prefix: Option<&RepoName>) -> Result<Page, Failure> {
@@ -25,7 +23,7 @@ pub(super) async fn page(visit: &PageRequest, prefix: Option<&RepoName>) -> Resu
         @if repos.total == 0 { (empty(visit)) } @else { (list(visit, &repos, &quotas)) }
         (quotas.section(visit))
     };
-    Ok(super::page("Images", main).json(&request).stale(repos.stale))
+    Ok(super::page("Images", main).command("trow ls").json(&request).stale(repos.stale))
 }
 
 fn empty(visit: &PageRequest) -> Markup {
@@ -63,14 +61,14 @@ fn list(visit: &PageRequest, repos: &RepositoryList, quotas: &Quotas) -> Markup 
         (quotas.warnings())
         (markup::update_notice(&mark))
         h2.off { "Repositories" }
-        table.first {
+        table.first.listing {
             thead { tr {
                 (column(visit, "Repository", "name", ""))
                 th.wide-only scope="col" { "Newest tag" }
                 (column(visit, "Pushed", "pushed", "wide-only"))
                 (column(visit, "Tags", "tags", "n wide-only"))
                 (column(visit, "Size", "total_size", "n"))
-                (column(visit, "Pulls in 7 days", "pulls", "n wide-only"))
+                (column(visit, "Last pulled", "pulled", "n wide-only"))
             } }
             tbody { @for repo in &repos.repos { (row(visit, repo)) } }
         }
@@ -114,6 +112,7 @@ fn row(visit: &PageRequest, repo: &RepositorySummary) -> Markup {
         tr {
             th.wrap scope="row" {
                 a.name href=(repo_link(visit, &repo.name)) { (markup::repo_name(repo.name.as_str())) }
+                @if let Some(newest) = &repo.artifact { (about(&newest.kind, newest.description.as_deref())) }
                 @if let Some(when) = &when { span.small { (when) } }
             }
             td.wide-only.wrap {
@@ -126,7 +125,7 @@ fn row(visit: &PageRequest, repo: &RepositorySummary) -> Markup {
             td.wide-only { @if let Some(when) = &when { (when) } }
             td.n.wide-only { @if let Some(tags) = repo.tags { (number(tags)) } @else { (markup::counting()) } }
             td.n { (repo.total_bytes.map_or_else(markup::counting, markup::size)) }
-            td.n.wide-only { (number(repo.pulls_7d)) }
+            td.n.wide-only { @if repo.tags.is_some() { (last_pull(repo.last_pulled_at.as_deref())) } @else { (markup::counting()) } }
         }
     }
 }
@@ -140,19 +139,7 @@ fn notes(repos: &RepositoryList) -> Markup {
             } @else {
                 "Tag counts and sizes are being calculated."
             }
-            @if let Some(since) = recent_start(repos) {
-                " Pull counts reset when a node restarts, so pulls before " (markup::time_of(since)) " may be missing."
-            }
-        }
-        @if !repos.pulls_missing.is_empty() {
-            p { (markup::state(State::Warn, format!("Pulls served by {} are not included.", markup::list(&repos.pulls_missing)))) }
+            " Pulls are recorded about once a day, and take up to a minute to appear."
         }
     }
-}
-
-/// Returns the time since which pull counts are complete, if that is less than a week ago.
-pub(super) fn recent_start(repos: &RepositoryList) -> Option<&str> {
-    let since = repos.pulls_since.as_deref()?;
-    let ago = humantime::parse_rfc3339(since).ok()?.elapsed().unwrap_or_default();
-    (ago.as_millis() < u128::from(WEEK_MS)).then_some(since)
 }

@@ -5,14 +5,17 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 use trow_api_admin::endpoints::browse::{ListImages, ListRepositories, sees_untagged};
-use trow_api_admin::types::browse::{IMAGE, ImageList, ImageSummary, PlatformImage};
+use trow_api_admin::types::browse::{ImageList, ImageSummary, PlatformImage};
 use trow_api_admin::types::target::Target;
 use trow_api_policy::access::{ClusterPermission, Verb};
 use trow_raft_types::{Reference, RepoName};
 
 use super::expiring::Expiring;
 use super::quotas::Quotas;
-use super::{ImageName, artifact_label, breadcrumbs, deleted, immutable_mark, pushed, repos, short};
+use super::{
+    ImageName, about, attachment_marks, breadcrumbs, delete_tags, deleted, immutable_mark, last_pull, pushed,
+    repos, short,
+};
 use crate::markup::{self, State, counted, number};
 use crate::{Failure, Page, PageRequest};
 
@@ -26,6 +29,7 @@ struct Columns<'i> {
     platforms: Vec<&'i str>,
     has_others: bool,
     has_signers: bool,
+    has_checkboxes: bool,
 }
 
 pub(super) async fn page(visit: &PageRequest, repo: &RepoName) -> Result<Page, Failure> {
@@ -47,13 +51,16 @@ pub(super) async fn page(visit: &PageRequest, repo: &RepoName) -> Result<Page, F
         Ok(images) => images,
         Err(error) => return deleted::page(visit, &request.repo, error).await,
     };
-    let (expiring, quotas, deleted) = tokio::join!(
+    let (expiring, quotas, (deleted_link, deleted)) = tokio::join!(
         Expiring::fetch(visit, request.repo.clone()),
         Quotas::fetch(visit, Some(repo)),
         deleted::section(visit, repo)
     );
-    let main = html! { (main(visit, repo, &images, &expiring, &quotas)) (expiring.section(visit)) (deleted) (quotas.section(visit)) };
-    let page = super::page(repo.as_str(), main).json(&request).stale(images.stale);
+    let main = html! { (main(visit, repo, &images, &expiring, &quotas, deleted_link)) (expiring.section(visit)) (deleted) (quotas.section(visit)) };
+    let page = super::page(repo.as_str(), main)
+        .command(format!("trow ls {repo}"))
+        .json(&request)
+        .stale(images.stale);
     Ok(page.defer(statistics(visit.clone(), repo.clone())))
 }
 
@@ -76,6 +83,7 @@ fn main(
     images: &ImageList,
     expiring: &Expiring,
     quotas: &Quotas,
+    deleted_link: Markup,
 ) -> Markup {
     let (is_untagged, filter) = (visit.field("untagged") == Some("true"), visit.field("tag"));
     let here = |query: &[(&str, &str)]| visit.link(&format!("images/{repo}"), query);
@@ -95,6 +103,11 @@ fn main(
             }
         }
         (quotas.warnings())
+        p.acts.lead {
+            @if is_untagged { a href=(here(&[])) { "Tagged images" } }
+            @else if sees_untagged(visit.permissions(), repo) { a href=(here(&[("untagged", "true")])) { "Untagged images" } }
+            (deleted_link) (quotas.link())
+        }
         div.lead {
             @match &images.newest {
                 Some(newest) => { (markup::copy("Newest tag", &format!("{}/{repo}:{}", visit.host(), newest.tag))) }
@@ -120,17 +133,15 @@ fn main(
         (markup::counted_update_notice(images.total, &format!("{:?}", images.newest), "image", "images"))
         @if !images.images.is_empty() { (table(visit, repo, &images.images, expiring)) }
         (markup::pager(visit, images.images.len(), Some(images.total), images.next.as_deref(), if by_name { "Next" } else { "Older" }))
-        p.acts {
-            @if is_untagged { a href=(here(&[])) { "Tagged images" } }
-            @else if sees_untagged(visit.permissions(), repo) { a href=(here(&[("untagged", "true")])) { "Untagged images" } }
-        }
     }
 }
 
 fn table(visit: &PageRequest, repo: &RepoName, images: &[ImageSummary], expiring: &Expiring) -> Markup {
-    let columns = Columns::of(images);
-    html! {
-        table.tagged {
+    let has_checkboxes =
+        delete_tags::is_offered(visit, repo) && images.iter().any(|image| !image.tags.is_empty());
+    let columns = Columns { has_checkboxes, ..Columns::of(images) };
+    let table = html! {
+        table.tagged.listing {
             thead { tr {
                 th scope="col" { @if images.iter().all(|image| image.tags.is_empty()) { "Image" } @else { "Tags" } }
                 @if columns.platforms.is_empty() { th.n scope="col" { "Size" } }
@@ -140,11 +151,13 @@ fn table(visit: &PageRequest, repo: &RepoName, images: &[ImageSummary], expiring
                 @if columns.has_others { th.wide-only scope="col" { "Other platforms" } }
                 @if columns.has_signers { th.wide-only scope="col" { "Signed by" } }
                 th.wide-only scope="col" { "Pushed" }
+                th.wide-only scope="col" { "Last pulled" }
                 th.wide-only scope="col" { "Digest" }
             } }
             tbody { @for image in images { (row(visit, repo, image, &columns, expiring)) } }
         }
-    }
+    };
+    if has_checkboxes { delete_tags::form(visit, repo, table) } else { table }
 }
 
 fn row(
@@ -165,14 +178,18 @@ fn row(
             th scope="row" {
                 span.tags {
                     @for tag in image.tags.iter().take(TAGS_MAX) {
-                        a.mono.name href=(link(Reference::Tag(tag.clone()))) { (tag) }
+                        span.tag {
+                            @if columns.has_checkboxes && !immutable.contains(tag) { (delete_tags::checkbox(tag, &image.digest)) }
+                            a.mono.name href=(link(Reference::Tag(tag.clone()))) { (tag) }
+                        }
                         @if immutable.contains(tag) { (immutable_mark()) }
                         (expiring.mark(&name(Reference::Tag(tag.clone()))))
                     }
                     @if more > 0 { a href=(by_digest) { "and " (number(more)) " more" } }
                     @if image.tags.is_empty() { a.mono.name href=(by_digest) { (short(&image.digest)) } (expiring.mark(&name(Reference::Digest(image.digest)))) }
+                    (attachment_marks(image))
                 }
-                @if image.kind != IMAGE { span.soft { (artifact_label(&image.kind)) } }
+                (about(&image.kind, image.description.as_deref()))
                 span.small { (when) }
             }
             @if columns.platforms.is_empty() { td.n { (size(image.platforms.first())) } }
@@ -189,6 +206,7 @@ fn row(
                 }
             }
             td.wide-only { (when) }
+            td.wide-only.whole { (last_pull(image.last_pulled_at.as_deref())) }
             td.wide-only.mono.soft { (short(&image.digest)) }
         }
     }
@@ -221,7 +239,7 @@ impl<'i> Columns<'i> {
         platforms.sort_by_key(|platform| Reverse(counts[platform]));
         platforms.truncate(COLUMNS_MAX);
         let has_signers = images.iter().any(|image| image.signed_by.is_some());
-        let mut columns = Columns { platforms, has_others: false, has_signers };
+        let mut columns = Columns { platforms, has_others: false, has_signers, has_checkboxes: false };
         columns.has_others = images.iter().any(|image| !columns.others(image).0.is_empty());
         columns
     }
@@ -246,7 +264,7 @@ impl<'i> Columns<'i> {
     }
 }
 
-/// Renders the size and pull count, which are slow because they wait for a count and for other nodes.
+/// Renders the size and the last pull, which are slow because they wait for a count.
 async fn statistics(visit: PageRequest, repo: RepoName) -> Markup {
     let request = ListRepositories { pattern: Some(repo.to_string()), ..ListRepositories::default() };
     let Ok(found) = visit.call(request).await else {
@@ -263,12 +281,7 @@ async fn statistics(visit: PageRequest, repo: RepoName) -> Markup {
             } @else {
                 "The size is being calculated. "
             }
-            (counted(this.pulls_7d, "pull", "pulls"))
-            @match repos::recent_start(&found) {
-                Some(since) => { " (some before " (markup::time_of(since)) " may be missing)" }
-                None => { " in 7 days" }
-            }
-            @if !found.pulls_missing.is_empty() { ", excluding pulls served by " (markup::list(&found.pulls_missing)) }
+            "Last pulled: " (last_pull(this.last_pulled_at.as_deref()))
             "."
         }
     }

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use trow_api_admin::endpoints::browse::Search;
 use trow_api_admin::types::browse::{DigestKind, DigestMatch, SearchResults};
 
-use super::{breadcrumbs, repo_link, short};
+use super::{about, breadcrumbs, repo_link, short};
 use crate::markup::{self, counted};
 use crate::{Failure, Page, PageRequest};
 
@@ -39,14 +39,17 @@ fn main(visit: &PageRequest, text: &str, found: &SearchResults) -> Markup {
             p.lede { "There may be more results. Refine the search, or use repository:tag." }
         } @else if counts.is_empty() {
             p.lede {
-                "Search for part of a name or tag, or at least the first 6 digits of a digest or image ID. "
+                "Search for part of a name, tag, description or artifact type, or at least the first 6 digits of a digest or image ID. "
                 "Results include only repositories that you can pull."
             }
         }
         @if !found.repos.is_empty() {
             h2 { "Repositories" }
             table { tbody { @for repo in &found.repos {
-                tr { th.wrap scope="row" { a.name href=(repo_link(visit, repo)) { (markup::repo_name(repo.as_str())) } } }
+                tr { th.wrap scope="row" {
+                    a.name href=(repo_link(visit, repo)) { (markup::repo_name(repo.as_str())) }
+                    @if let Some(newest) = found.artifacts.get(repo) { (about(&newest.kind, newest.description.as_deref())) }
+                } }
             } } }
         }
         @if !found.tags.is_empty() {

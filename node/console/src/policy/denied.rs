@@ -103,7 +103,7 @@ impl Denials {
                 }
             }
             @if self.has_more || self.rows.len() > ROWS {
-                p.pages { span { "Only the most recent denials are included." } a href=(visit.link("activity/", &[("what", "admission")])) { "All denials" } }
+                p.pages { span { "Only the most recent denials are included." } a href=(visit.link("audit/", &[("what", "admission")])) { "All denials" } }
             }
             (activity::gaps(&self.gaps))
         }
@@ -122,7 +122,7 @@ impl Row {
                     @if image.is_empty() {
                         span.soft { "not evaluated" }
                     } @else {
-                        a href=(visit.link("policy/", &[("image", image), ("namespace", namespace)])) { (image) }
+                        a href=(visit.link("admission/", &[("image", image), ("namespace", namespace)])) { (image) }
                     }
                     span.small { (namespace) ", " (object) ": " (why) }
                 }

@@ -1,12 +1,27 @@
-//! The effects of a draft policy on the images that the webhooks have reviewed.
+//! The editor of the image policy. Its preview shows the effects on the images that the webhooks have reviewed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures::FutureExt as _;
 use maud::{Markup, html};
-use trow_api_admin::types::policy::{ExplainResponse, ImageDecision};
+use trow_api_admin::client::Call;
+use trow_api_admin::endpoints::policy::SetImagePolicy;
+use trow_api_admin::types::policy::{ExplainRequest, ExplainResponse, ImageDecision};
 
 use super::check::denial_summary;
+use crate::editor::{Editor, Preview};
 use crate::markup::{self, State};
+use crate::{ApiError, PageRequest, policy_kind};
+
+pub(super) const EDITOR: Editor = Editor {
+    kind: &policy_kind::IMAGE,
+    section: ("Admission", "admission/"),
+    path: "admission/try",
+    template: "version: 1\nmode: warn\ndefault: deny\nallow:\n  - image: registry.k8s.io/**\n",
+    scope: "The preview evaluates the images that the admission webhook reviewed in the last 7 days.",
+    preview: |visit, text| preview(visit, text).boxed(),
+    set: |revision, text| Call::yaml(SetImagePolicy { revision: Some(revision) }, text),
+};
 
 /// The maximum number of rows per table.
 const ROWS: usize = 200;
@@ -33,9 +48,19 @@ enum Effect {
 type Images<'a> = BTreeMap<(&'a str, &'a str), Vec<&'a str>>;
 
 /// The images whose outcome changes.
-pub(super) struct Effects<'a> {
+struct Effects<'a> {
     tried: &'a ExplainResponse,
     changed: BTreeMap<Effect, Images<'a>>,
+}
+
+async fn preview(visit: &PageRequest, text: String) -> Result<Preview, ApiError> {
+    let tried = super::explain(
+        visit,
+        &ExplainRequest { document: Some(text), seen: true, ..ExplainRequest::default() },
+    )
+    .await?;
+    let effects = Effects::of(&tried);
+    Ok(Preview { headline: effects.headline(), effects: effects.markup(), warnings: tried.warnings.clone() })
 }
 
 impl Outcome {
@@ -75,7 +100,7 @@ impl Effect {
 }
 
 impl<'a> Effects<'a> {
-    pub(super) fn of(tried: &'a ExplainResponse) -> Effects<'a> {
+    fn of(tried: &'a ExplainResponse) -> Effects<'a> {
         let mut changed: BTreeMap<Effect, Images<'a>> = BTreeMap::new();
         for decision in &tried.decisions {
             if let Some((effect, why)) = Effect::of(decision) {
@@ -87,7 +112,7 @@ impl<'a> Effects<'a> {
         Effects { tried, changed }
     }
 
-    pub(super) fn headline(&self) -> String {
+    fn headline(&self) -> String {
         let Some((effect, images)) = self.changed.first_key_value() else {
             return match self.tried.decisions.is_empty() {
                 true => "This policy is valid. There are no recent images to evaluate.".to_owned(),
@@ -105,7 +130,7 @@ impl<'a> Effects<'a> {
     }
 
     /// Renders the scope of the preview, and a table for each effect.
-    pub(super) fn markup(&self) -> Markup {
+    fn markup(&self) -> Markup {
         let images: BTreeSet<&str> =
             self.tried.decisions.iter().map(|decision| decision.image.as_str()).collect();
         let seen = self.tried.seen.clone().unwrap_or_default();

@@ -33,22 +33,36 @@ pub(super) fn section(
                 @if let Some((who, time)) = last_set { ", set by " (who) " at " (markup::time_of(time)) }
             } }
             (warnings(&policy.warnings))
-            pre #policy tabindex="0" role="region" aria-label="Current policy" {
-                @for (number, line) in (1_u64..).zip(text.lines()) {
-                    @let is_hit = hits.iter().any(|(first, last)| (*first..=*last).contains(&number));
-                    span.hit[is_hit] id=[is_hit.then(|| format!("line-{number}"))] { (line) "\n" }
-                }
+            (numbered(text, &|number| hits.iter().any(|(first, last)| (*first..=*last).contains(&number))))
+        }
+        (edit_button(visit, super::effects::EDITOR.path, policy))
+    }
+}
+
+/// Renders a policy with line numbers. Highlighted lines can be linked to.
+pub(crate) fn numbered(text: &str, is_hit: &dyn Fn(u64) -> bool) -> Markup {
+    html! {
+        pre #policy tabindex="0" role="region" aria-label="Current policy" {
+            @for (number, line) in (1_u64..).zip(text.lines()) {
+                @let is_hit = is_hit(number);
+                span.hit[is_hit] id=[is_hit.then(|| format!("line-{number}"))] { (line) "\n" }
             }
         }
+    }
+}
+
+/// Renders the link to the editor at `path`.
+pub(crate) fn edit_button(visit: &PageRequest, path: &str, policy: &PolicyResponse) -> Markup {
+    html! {
         @if visit.is_logged_in() {
-            p.acts { a.button href=(visit.link("policy/try", &[])) {
+            p.acts { a.button href=(visit.link(path, &[])) {
                 @if policy.revision.is_some() { "Edit policy" } @else { "Create policy" }
             } }
         }
     }
 }
 
-pub(super) fn warnings(warnings: &[String]) -> Markup {
+pub(crate) fn warnings(warnings: &[String]) -> Markup {
     html! { @for warning in warnings { (markup::remark(State::Warn, warning)) } }
 }
 

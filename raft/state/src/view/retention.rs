@@ -62,6 +62,13 @@ impl View {
         self.rows.row(Table::Pulled, &key::digest(digest))
     }
 
+    /// Returns a page of the last recorded pulls. The row without a digest is [`View::pulls_unknown_until`].
+    pub fn pulls(&self, from: &Position) -> Result<Page<(Option<Digest>, Moment)>, StateError> {
+        self.page(Table::Pulled, &[], from, |digest, value| {
+            Some((key::only_digest(digest), Moment::decode(value)?))
+        })
+    }
+
     /// Returns the time until which pulls may have gone unrecorded.
     pub fn pulls_unknown_until(&self) -> Result<Option<Moment>, StateError> {
         match self.indexed_at()? {

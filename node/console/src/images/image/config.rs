@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use trow_api_admin::types::browse::ImageConfig;
 use url::Url;
 
-use crate::markup::shell_word;
+use crate::markup::{shell_word, web_url};
 
 /// The keys that name the source repository and the commit, in order of preference.
 const SOURCE: [&str; 2] = ["org.opencontainers.image.source", "org.label-schema.vcs-url"];
@@ -77,13 +77,6 @@ pub(super) fn pairs(heading: &str, pairs: &Pairs) -> Markup {
 
 fn link(url: Option<Url>, text: Markup) -> Markup {
     html! { @match url { Some(url) => a href=(url) rel="noreferrer nofollow" { (text) }, None => (text) } }
-}
-
-/// Parses an HTTP or HTTPS address. Credentials are rejected, because they can disguise the host.
-fn web_url(text: &str) -> Option<Url> {
-    let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\')
-        && (text.starts_with("https://") || text.starts_with("http://"));
-    Url::parse(text).ok().filter(|url| is_plain && url.username().is_empty() && url.password().is_none())
 }
 
 /// Returns the web address of a Git remote, such as `git@github.com:acme/app.git`.

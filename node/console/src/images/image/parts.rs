@@ -133,13 +133,13 @@ fn layers(
                     td.wrap {
                         @match &layer.made_by {
                             Some(step) => { code { (dockerfile_step(step)) } }
-                            None => { code.soft { (short(&layer.digest)) } }
+                            None => { code.soft { (short(&layer.digest)) } @if are_files { " " span.soft { (layer.media_type.as_deref().unwrap_or_default()) } } }
                         }
                         span.small { (sharing) @if compared.is_some() && layer.new == Some(true) { ", new" } }
                     }
                     td.wide-only.soft { (sharing.replace(' ', "\u{a0}")) }
                     @if let Some((before, _)) = compared {
-                        td.wide-only { @if layer.new == Some(true) { "new" } @else { span.soft { "as\u{a0}in\u{a0}" (before) } } }
+                        td.wide-only { @if layer.new == Some(true) { "new" } @else { span.soft.whole { "as in " (before) } } }
                     }
                     @if are_files { td.n { (download::link(visit, name, layer)) } }
                 }

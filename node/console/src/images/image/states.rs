@@ -27,7 +27,7 @@ pub(super) async fn policy_decision(visit: &PageRequest, name: &ImageName) -> Op
         return None;
     }
     let full = format!("{}/{}", visit.host(), name.full());
-    let link = visit.link("policy/", &[("image", &full)]);
+    let link = visit.link("admission/", &[("image", &full)]);
     let request = ExplainRequest { images: vec![full], ..ExplainRequest::default() };
     let answer = visit.call(Call::json(ExplainImages {}, &request));
     let Ok(Ok(answer)) = tokio::time::timeout(POLICY_TIMEOUT, answer).await else {
@@ -35,15 +35,19 @@ pub(super) async fn policy_decision(visit: &PageRequest, name: &ImageName) -> Op
     };
     let decision = answer.decisions.first().filter(|_| answer.revision.is_some())?;
     let (how, words) = match (decision.verdict.as_str(), decision.mode.as_str()) {
-        ("allow", _) if decision.unchecked.is_empty() => (State::Up, "allowed"),
-        ("allow", _) => (State::Warn, "requirements not checked"),
-        (_, "enforce") => (State::Bad, "denied"),
-        _ => (State::Warn, "violates the policy (not enforced)"),
+        ("allow", _) if decision.unchecked.is_empty() => (State::Up, "allow this image"),
+        ("allow", _) => (State::Warn, "allow this image only if it meets requirements that were not checked"),
+        (_, "enforce") => (State::Bad, "deny this image"),
+        _ => (State::Warn, "run this image, but it violates the policy"),
     };
-    let rule = decision.rule.split(" \"").next().unwrap_or_default();
+    let reason = match (decision.verdict.as_str(), decision.rule.split(" \"").next().unwrap_or_default()) {
+        ("allow", "default") => "no rule denies it".to_owned(),
+        (_, "default") => "no rule allows it".to_owned(),
+        (_, rule) => format!("see {rule}"),
+    };
     Some(state(
         how,
-        html! { (words) " in the namespace " (answer.namespace) ", by " a href=(link) { (rule) } },
+        html! { "In the “" (answer.namespace) "” namespace, Kubernetes would " (words) ": " a href=(link) { (reason) } },
     ))
 }
 

@@ -1,44 +1,73 @@
 //! The policy editor: previews and applies a draft. On any error, the text stays in the form.
 
+mod current;
+
+use futures::future::BoxFuture;
 use http::StatusCode;
 use maud::{Markup, html};
 use trow_api_admin::client::Call;
-use trow_api_admin::endpoints::policy::{ExplainImages, GetImagePolicy, SetImagePolicy};
-use trow_api_admin::types::policy::{ExplainRequest, PolicyResponse, SetPolicyResponse};
+use trow_api_admin::endpoint::Json;
+use trow_api_admin::types::policy::{PolicyResponse, SetPolicyResponse};
 use trow_api_policy::access::ClusterPermission;
 
-use super::effects::Effects;
-use super::{explain, text};
 use crate::markup::{self, State};
+use crate::policy::text;
+use crate::policy_kind::PolicyKind;
 use crate::{ApiError, Failure, Page, PageRequest, Reply};
+pub(crate) use current::{current, history};
 
 const TITLE: &str = "Edit policy";
-/// The initial draft if no policy is set. It blocks nothing.
-const TEMPLATE: &str = "version: 1\nmode: warn\ndefault: deny\nallow:\n  - image: registry.k8s.io/**\n";
+
+/// The editor of one kind of policy.
+pub(crate) struct Editor {
+    pub(crate) kind: &'static PolicyKind,
+    /// The title and path of the page that shows the policy.
+    pub(crate) section: (&'static str, &'static str),
+    pub(crate) path: &'static str,
+    /// The initial draft if no policy is set. It blocks and deletes nothing.
+    pub(crate) template: &'static str,
+    /// Says what the preview covers.
+    pub(crate) scope: &'static str,
+    pub(crate) preview: for<'v> fn(&'v PageRequest, String) -> BoxFuture<'v, Result<Preview, ApiError>>,
+    /// Returns the request that replaces a revision.
+    pub(crate) set: fn(u64, String) -> Call<Json<SetPolicyResponse>>,
+}
+
+/// The effects of a draft.
+pub(crate) struct Preview {
+    pub(crate) headline: String,
+    pub(crate) effects: Markup,
+    pub(crate) warnings: Vec<String>,
+}
 
 /// The contents of the form.
 struct Draft<'a> {
+    editor: &'a Editor,
     text: &'a str,
     /// The revision that the draft is based on, or 0 if no policy was set.
     base: u64,
 }
 
-pub(super) async fn handle(visit: &PageRequest) -> Result<Reply, Failure> {
+pub(crate) async fn handle(visit: &PageRequest, editor: &Editor) -> Result<Reply, Failure> {
     visit.require(ClusterPermission::View)?;
     if visit.is_poll() {
         return Ok(Page::unchanged(TITLE, visit).into());
     }
     if !visit.is_post() {
-        let current: PolicyResponse = visit.call(GetImagePolicy::default()).await?;
-        let draft = Draft { text: current.document.as_deref().unwrap_or(TEMPLATE), base: revision(&current) };
+        let current: PolicyResponse = visit.call((editor.kind.get)(None)).await?;
+        let draft = Draft {
+            editor,
+            text: current.document.as_deref().unwrap_or(editor.template),
+            base: revision(&current),
+        };
         let top = html! {
             h1 { "Preview a change before you apply it." }
-            p.lede { "The preview evaluates the images that the admission webhook reviewed in the last 7 days." }
+            p.lede { (editor.scope) }
         };
         return Ok(page(visit, &current, &draft, &top).into());
     }
     let base = visit.parsed("revision")?.ok_or_else(|| Failure::bad_request("the form has no revision"))?;
-    let draft = Draft { text: visit.field("document").unwrap_or_default(), base };
+    let draft = Draft { editor, text: visit.field("document").unwrap_or_default(), base };
     match visit.field("do") {
         Some("set") => set(visit, draft).await,
         _ => Ok(preview(visit, &draft).await?.into()),
@@ -50,9 +79,10 @@ fn revision(policy: &PolicyResponse) -> u64 {
 }
 
 async fn preview(visit: &PageRequest, draft: &Draft<'_>) -> Result<Page, Failure> {
-    let request =
-        ExplainRequest { document: Some(draft.text.to_owned()), seen: true, ..ExplainRequest::default() };
-    let (current, tried) = tokio::join!(visit.call(GetImagePolicy::default()), explain(visit, &request));
+    let (current, tried) = tokio::join!(
+        visit.call((draft.editor.kind.get)(None)),
+        (draft.editor.preview)(visit, draft.text.to_owned())
+    );
     let current = current?;
     let tried = match tried {
         Ok(tried) => tried,
@@ -61,19 +91,20 @@ async fn preview(visit: &PageRequest, draft: &Draft<'_>) -> Result<Page, Failure
             return Ok(page(visit, &current, draft, &top).status(error.status));
         }
     };
-    let effects = Effects::of(&tried);
-    let top = html! { h1 { (effects.headline()) } (effects.markup()) (text::warnings(&tried.warnings)) };
+    let top = html! { h1 { (tried.headline) } (tried.effects) (text::warnings(&tried.warnings)) };
     Ok(page(visit, &current, draft, &top))
 }
 
 async fn set(visit: &PageRequest, draft: Draft<'_>) -> Result<Reply, Failure> {
-    let request = Call::yaml(SetImagePolicy { revision: Some(draft.base) }, draft.text.to_owned());
+    let request = (draft.editor.set)(draft.base, draft.text.to_owned());
     let error = match visit.call(request).await {
-        Ok(set) if set.warnings.is_empty() => return Ok(Reply::SeeOther(visit.link("policy/", &[]))),
-        Ok(set) => return Ok(set_with_warnings(visit, &set).into()),
+        Ok(set) if set.warnings.is_empty() => {
+            return Ok(Reply::SeeOther(visit.link(draft.editor.section.1, &[])));
+        }
+        Ok(set) => return Ok(set_with_warnings(visit, draft.editor, &set).into()),
         Err(error) => error,
     };
-    let current: PolicyResponse = visit.call(GetImagePolicy::default()).await?;
+    let current: PolicyResponse = visit.call((draft.editor.kind.get)(None)).await?;
     if error.status == StatusCode::CONFLICT && revision(&current) != draft.base {
         let top = html! {
             h1 { "The policy was changed by someone else." }
@@ -95,11 +126,11 @@ async fn set(visit: &PageRequest, draft: Draft<'_>) -> Result<Reply, Failure> {
     Ok(page(visit, &current, &draft, &error_section(headline, &error)).status(error.status).into())
 }
 
-fn set_with_warnings(visit: &PageRequest, set: &SetPolicyResponse) -> Page {
+fn set_with_warnings(visit: &PageRequest, editor: &Editor, set: &SetPolicyResponse) -> Page {
     let main = html! {
         h1 { "Revision " (set.revision) " was applied, with " (markup::counted(set.warnings.len() as u64, "warning", "warnings")) "." }
         (text::warnings(&set.warnings))
-        p.acts { a.button href=(visit.link("policy/", &[])) { "View policy" } }
+        p.acts { a.button href=(visit.link(editor.section.1, &[])) { "View policy" } }
     };
     Page::new(TITLE, main)
 }
@@ -115,16 +146,16 @@ fn error_section(headline: &str, error: &ApiError) -> Markup {
 
 fn page(visit: &PageRequest, current: &PolicyResponse, draft: &Draft<'_>, top: &Markup) -> Page {
     let main = html! {
-        p.trail { a href=(visit.link("policy/", &[])) { "Admission" } }
+        p.trail { a href=(visit.link(draft.editor.section.1, &[])) { (draft.editor.section.0) } }
         (top)
         @if draft.base != revision(current) {
             (markup::remark(State::Warn, &format!("Revision {} was applied while you were editing. Your text is compared with that revision.", revision(current))))
         }
         @if visit.is_post() { (text::difference(current.document.as_deref().unwrap_or_default(), draft.text)) }
-        (visit.form(&visit.link("policy/try", &[("do", "set")]), "", fields(visit, draft)))
+        (visit.form(&visit.link(draft.editor.path, &[("do", "set")]), "", fields(visit, draft)))
     };
-    let command = format!("trow policy diff FILE, trow policy set FILE --revision {}", draft.base);
-    Page::new(TITLE, main).command(command).json(&ExplainImages {}).stale(current.stale)
+    let command = format!("trow {} set FILE --revision {} --dry-run", draft.editor.kind.command, draft.base);
+    Page::new(TITLE, main).command(command).stale(current.stale)
 }
 
 fn fields(visit: &PageRequest, draft: &Draft<'_>) -> Markup {

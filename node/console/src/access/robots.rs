@@ -1,0 +1,66 @@
+//! The robot accounts, and when their secrets expire.
+
+use std::time::{Duration, SystemTime};
+
+use maud::{Markup, html};
+use trow_api_admin::types::access::RobotAccount;
+
+use crate::markup::{self, State, counted};
+
+/// A secret is marked for this long before it expires.
+const SOON: Duration = Duration::from_secs(14 * 24 * 3600);
+
+fn expires_soon(robot: &RobotAccount) -> bool {
+    let end = robot.expires_at.as_deref().and_then(|at| humantime::parse_rfc3339(at).ok());
+    !robot.expired && end.is_some_and(|end| end < SystemTime::now() + SOON)
+}
+
+pub(super) fn headline(robots: &[RobotAccount]) -> String {
+    let count =
+        |is_meant: fn(&RobotAccount) -> bool| robots.iter().filter(|robot| is_meant(robot)).count() as u64;
+    match (count(expires_soon), count(|robot| robot.expired)) {
+        (0, 0) => "An access policy is in effect.".to_owned(),
+        (0, expired) => format!("{} expired.", counted(expired, "robot account has", "robot accounts have")),
+        (soon, _) => {
+            format!("{} within 14 days.", counted(soon, "robot account expires", "robot accounts expire"))
+        }
+    }
+}
+
+pub(super) fn section(robots: &[RobotAccount]) -> Markup {
+    html! {
+        h2 { "Robot accounts" }
+        @if robots.is_empty() {
+            p { "There are none. Create one for each CI system or cluster:" }
+            (markup::copy("", "trow robot create NAME --expires 90d"))
+        } @else {
+            table #robots {
+                thead { tr {
+                    th scope="col" { "Name" } th.wide-only scope="col" { "Groups" } th scope="col" { "Secret expires" } th.wide-only scope="col" { "Created" }
+                } }
+                tbody { @for robot in robots { (row(robot)) } }
+            }
+            p.soft { "Renew a secret with " code { "trow robot rotate NAME" } "." }
+        }
+    }
+}
+
+fn row(robot: &RobotAccount) -> Markup {
+    let groups = robot.groups.join(", ");
+    html! {
+        tr {
+            th.wrap scope="row" { span.name { (robot.name) } span.small { (groups) } }
+            td.wide-only.wrap { (groups) }
+            td {
+                @match robot.expires_at.as_deref().map(markup::time_of) {
+                    None => "never",
+                    Some(at) if robot.expired => (markup::state(State::Bad, html! { "expired " (at) })),
+                    Some(at) if expires_soon(robot) => (markup::state(State::Warn, html! { "soon, " (at) })),
+                    Some(at) => (at),
+                }
+                @if let Some(until) = &robot.previous_until { div.soft { "previous secret until " (markup::time_of(until)) } }
+            }
+            td.wide-only.wrap { (markup::time_of(robot.created_at.as_deref().unwrap_or_default())) " " span.soft { "by " bdi { (robot.created_by) } } }
+        }
+    }
+}
