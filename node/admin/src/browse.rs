@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::{IntoResponse as _, Response};
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 use trow_api_admin::endpoints::browse::{GetImage, ListImages, ListRepositories, Search, sees_untagged};
 use trow_api_admin::types::browse::{ImageDetails, ImageList, RepositoryList, SearchResults};
 use trow_api_oci::registry::cached_count::CachedCount;
@@ -74,10 +74,13 @@ pub struct Browse {
     anonymous_requests: Arc<Semaphore>,
     artifact_readers: Arc<Semaphore>,
     configs: platforms::ConfigCache,
+    attachment_kinds: attached::KindCache,
     listings: listing_cache::ListingCache,
     counter: count::Counter,
     pulls: pulls::PullCountCache,
     quotas: CachedCount<Arc<QuotaReport>>,
+    /// Makes each restore that is limited by a quota see the usage after the previous one.
+    restores: Arc<Mutex<()>>,
 }
 
 /// A caller that browses repositories.
@@ -110,10 +113,12 @@ impl Browse {
             anonymous_requests: strangers,
             artifact_readers: Arc::new(Semaphore::new(ARTIFACT_READERS)),
             configs: platforms::ConfigCache::default(),
+            attachment_kinds: attached::KindCache::default(),
             listings,
             counter,
             pulls,
             quotas,
+            restores: Arc::default(),
         }
     }
 

@@ -281,6 +281,9 @@ impl Client {
             (StatusCode::SERVICE_UNAVAILABLE, message) => {
                 ClientError::NoQuorum(message.unwrap_or_else(|| NO_QUORUM.to_owned()))
             }
+            (StatusCode::NOT_FOUND, Some(message)) if message == "path not found" => ClientError::Rejected(
+                format!("{message}: the server may run an earlier version that lacks this command"),
+            ),
             (_, Some(message)) => ClientError::Rejected(message),
             // This is the ops listener, or not Trow at all.
             (StatusCode::NOT_FOUND, None) => ClientError::Rejected(format!(

@@ -70,10 +70,12 @@ impl Delete {
             let why = "several images need a tag or a digest each; a repository and --purge take one name at a time";
             return Err(Failure::Usage(why.to_owned()));
         }
+        if let ([name], true) = (&self.images[..], self.purge) {
+            return self.purge(&name.resolve_unambiguously(&self.common)?);
+        }
         let images =
             self.images.iter().map(|name| name.resolve(&self.common)).collect::<Result<Vec<_>, _>>()?;
         match &images[..] {
-            [image] if self.purge => self.purge(image),
             [image] => self.delete(image),
             several => self.delete_each(several),
         }

@@ -64,6 +64,18 @@ impl ImageName {
         })
     }
 
+    /// Resolves a name for an irreversible command. Once a repository with the full name is purged, repeating the
+    /// command must not reach the repository without the first segment.
+    pub(crate) fn resolve_unambiguously(&self, common: &Common) -> Result<Target, Failure> {
+        match self.resolve(common)? {
+            target if target.repo == self.literal.repo => Ok(target),
+            target => Err(Failure::Usage(format!(
+                "there is no repository {}: if its first segment is the registry's host, omit it and write {target}",
+                self.literal.repo
+            ))),
+        }
+    }
+
     /// Resolves a name that must not have a tag or a digest.
     pub(crate) fn resolve_repository(&self, common: &Common) -> Result<RepoName, Failure> {
         if !self.is_repository() {

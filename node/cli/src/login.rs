@@ -33,6 +33,9 @@ pub struct Login {
     /// Host or URL of the registry, such as registry.example.com [default: the server of the last login]
     #[arg(env = "TROW_SERVER")]
     server: Option<String>,
+    /// The same as SERVER, as other commands write it
+    #[arg(long = "server", value_name = "URL", hide = true)]
+    server_flag: Option<String>,
     /// Name of a user or robot account, or `admin` for the admin token
     #[arg(long, short, value_name = "NAME", alias = "username")]
     user: Option<String>,
@@ -59,6 +62,9 @@ pub struct Logout {
     /// Host or URL of the registry [default: the server of the last login]
     #[arg(env = "TROW_SERVER")]
     server: Option<String>,
+    /// The same as SERVER, as other commands write it
+    #[arg(long = "server", value_name = "URL", hide = true)]
+    server_flag: Option<String>,
     /// Remove the logins to all servers
     #[arg(long)]
     all: bool,
@@ -109,7 +115,7 @@ impl Login {
 
     /// A host without a scheme uses HTTPS, unless it is on loopback without TLS flags or `--insecure` is set.
     fn base(&self, logins: &Logins) -> Result<Url, Failure> {
-        let Some(text) = &self.server else {
+        let Some(text) = self.server_flag.as_ref().or(self.server.as_ref()) else {
             let why = "specify the registry, as in `trow login registry.example.com`";
             return logins.current().ok_or_else(|| Failure::Usage(why.to_owned()));
         };
@@ -177,7 +183,7 @@ fn warn_if_overridden(base: &Url) {
 impl Logout {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let mut logins = Logins::load()?;
-        let is_selected = |url: &Url| match &self.server {
+        let is_selected = |url: &Url| match self.server_flag.as_ref().or(self.server.as_ref()) {
             _ if self.all => true,
             Some(text) if text.contains("://") => {
                 Url::parse(text).is_ok_and(|it| it.origin() == url.origin())

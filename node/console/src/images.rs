@@ -187,7 +187,7 @@ fn about(kind: &str, description: Option<&str>) -> Markup {
     html! {
         @if kind != IMAGE || description.is_some() {
             span.about title=[description] {
-                @if kind != IMAGE { b { (artifact::label(kind)) } " " }
+                @if kind != IMAGE { b { (artifact::label(kind)) } @if description.is_some() { ": " } }
                 @if let Some(text) = description { bdi { (text) } }
             }
         }

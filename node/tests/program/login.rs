@@ -117,7 +117,7 @@ fn dockers_credentials_apply_only_to_their_own_server_and_after_a_saved_login() 
     );
 
     configure(json!({ "credsStore": "test" }));
-    home.with_input(&format!("login {} -u owner", registry.url()), PASSWORD).expect(0);
+    home.with_input(&format!("--server {} login -u owner", registry.url()), PASSWORD).expect(0);
     assert_eq!(home.json(&whoami)["name"], "owner");
 }
 

@@ -131,9 +131,36 @@ fn a_first_segment_is_a_host_only_if_it_is_the_servers_and_no_repository_has_the
     owner.run("delete trow.test/team/app:main").expect(1);
     owner.run("undelete trow.test/team/app:main").expect(0);
     assert_eq!(registry.digest_of("team/app:main").as_deref(), Some(digest(&short)));
-    assert!(
-        !registry.api("stranger", "GET", "image/name?name=trow.test/team/app").body.contains("trow.test")
-    );
+    registry.logged_in("deleter").run("delete trow.test/team/app:main").expect(1);
+    let probe = registry.api("stranger", "GET", "image/name?name=team/app&host=team");
+    assert_eq!(probe.body, r#"{"name":"app"}"#, "the response reveals that team/app exists");
+}
+
+#[test]
+fn a_purge_never_guesses_that_a_first_segment_is_the_host() {
+    let registry = Registry::start();
+    registry.image("app", "main", "a");
+    assert!(registry.node.cli(&["delete", "--purge", "trow.test/app"]).expect(2).err.contains("write app"));
+    assert!(registry.digest_of("app:main").is_some());
+    registry.node.cli(&["delete", "--purge", &format!("{}/app", registry.node.client())]).expect(0);
+}
+
+#[test]
+fn concurrent_restores_do_not_exceed_a_quota() {
+    let registry = Registry::start();
+    let images = ["a", "b", "c", "d"].map(|tag| {
+        let name = format!("team/app@{}", digest(&registry.image("team/app", tag, &tag.repeat(2000))));
+        registry.node.cli(&["delete", &name]).expect(0);
+        name
+    });
+    registry.set("retention", "version: 1\nlimits: [{ repos: [team/**], size: 3KB }]");
+    let restore =
+        |name: &String| registry.api("owner", "POST", &format!("images/undelete?image={name}")).status;
+    let mut statuses = std::thread::scope(|scope| {
+        images.each_ref().map(|name| scope.spawn(move || restore(name))).map(|thread| thread.join().unwrap())
+    });
+    statuses.sort_unstable();
+    assert_eq!(statuses, [200, 409, 409, 409]);
 }
 
 #[test]

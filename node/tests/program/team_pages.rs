@@ -152,8 +152,13 @@ fn the_attestations_of_cosign_and_buildkit_are_marked_by_their_predicates() {
     let tag = format!("{}.att", digest(&index).replace(':', "-"));
     attach(&tag, "application/vnd.dsse.envelope.v1+json", "predicateType", "https://slsa.dev/provenance/v1");
 
+    let mut scan = sbom(&registry, "team/app");
+    (scan["artifactType"], scan["subject"]) = ("application/sarif+json".into(), platform.clone());
+    registry.manifest("team/app", "", MANIFEST, scan);
+
     let reader = registry.logged_in("reader");
-    assert_eq!(reader.json("ls team/app")["images"][0]["attachments"], json!(["sbom", "provenance"]));
+    assert!(reader.run("inspect team/app:main").expect(0).out.contains("Scan of linux/arm64"));
+    assert_eq!(reader.json("ls team/app")["images"][0]["attachments"], json!(["sbom", "scan", "provenance"]));
     assert!(reader.run("inspect team/app:main").expect(0).out.contains("SBOM of linux/arm64"));
     assert_eq!(
         reader.json(&format!("inspect team/app@{}", digest(&attestation)))["contents"]["sbom"]["packages"][0]
@@ -190,4 +195,19 @@ fn an_undeleted_tag_keeps_its_pusher_and_its_place_in_the_list() {
     let list = owner.json("ls team/app");
     let old = &list["images"][1];
     assert_eq!([&list["newest"]["tag"], &old["by"], &old["restored_by"]], ["new", "admin", "owner"]);
+}
+
+#[test]
+fn the_pull_commands_of_a_model_never_overwrite_one_file_with_another() {
+    let registry = Registry::start();
+    let file = |path: &str| {
+        let mut layer = registry.blob("team/model", "application/vnd.cncf.model.weight.config.v1.raw", path);
+        layer["annotations"] = json!({ "org.cncf.model.filepath": path });
+        layer
+    };
+    let config = registry.blob("team/model", "application/vnd.cncf.model.config.v1+json", "{}");
+    let layers = ["config.json", "pooling/config.json"].map(file);
+    registry.manifest("team/model", "main", MANIFEST, json!({ "config": config, "layers": layers }));
+    let page = Session::of(&registry, "reader").send("GET", "images/team/model:main", "").1;
+    assert!(page.contains("--to-oci-layout") && !page.contains("--output config.json"), "{page}");
 }

@@ -72,8 +72,8 @@ endpoint!(GetContents: GET "image/contents", Access::PerRepository, Empty => Jso
 
 /// Removes this registry's host from an image name.
 ///
-/// The first segment counts as a host if it is `host` or one of `server.hostnames`, unless the caller can see a
-/// repository with the full name.
+/// The first segment counts as a host if it is `host` or one of `server.hostnames`, unless a repository has the full
+/// name. For `host`, only the repositories that the caller can see are considered.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ResolveName {

@@ -43,16 +43,16 @@ impl UnusedManifests {
     /// Fails if the metadata store cannot be read.
     pub fn find(view: &View, repos: &[RepoName]) -> Result<UnusedManifests, StateError> {
         let (mut found, mut budget) = (UnusedManifests::default(), READ_MAX);
-        for repo in repos {
-            for (digest, _) in view.deleted_in(repo)?.into_iter().take(budget) {
+        'deleted: for repo in repos {
+            for (digest, _) in view.deleted_in(repo)? {
+                if budget == 0 || found.more {
+                    break 'deleted;
+                }
                 budget -= 1;
                 let Some(index) = view.deleted(repo, &digest)? else { continue };
                 let children = &index.manifest.children[..index.manifest.children.len().min(budget)];
                 budget -= children.len();
                 found.add_children(view, repo, children, &index.body)?;
-                if budget == 0 {
-                    break;
-                }
             }
         }
         let mut budget = READ_MAX;

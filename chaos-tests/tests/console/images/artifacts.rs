@@ -99,7 +99,7 @@ async fn artifacts() -> Result<()> {
     shows(
         &browser,
         "table",
-        &["Helm chart Deploys the checkout", "Model Scores payments", "and <b>payments</b>"],
+        &["Helm chart: Deploys the checkout", "Model: Scores payments", "and <b>payments</b>"],
     )
     .await?;
     browser.check_page("artifacts-repositories").await?;

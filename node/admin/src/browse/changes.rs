@@ -1,6 +1,7 @@
 //! Authorizes deleting, undeleting and rolling back images. Permissions are checked before anything is read.
 
 use axum::response::Response;
+use tokio::sync::MutexGuard;
 use trow_api_admin::endpoints::images::{DeleteImages, GetTagHistory, RestoreTag, UndeleteImages};
 use trow_api_admin::endpoints::repository::{RestoreDeletedImage, may_restore};
 use trow_api_admin::types::images::{ImageChanges, TagHistoryEntry};
@@ -52,7 +53,7 @@ pub(crate) async fn restore_deleted(request: Request<RestoreDeletedImage>) -> Re
 }
 
 async fn restore<E>(request: &Request<E>, query: UndeleteImages) -> Result<ImageChanges, BrowseError> {
-    let limits = limits(request).await?;
+    let (limits, _turn) = limits(request).await?;
     Ok(request.admin.images.change(undelete::undelete(&steps(request), limits, query)).await?)
 }
 
@@ -74,7 +75,7 @@ pub(crate) async fn restore_tag(request: Request<RestoreTag>) -> Result<TagHisto
         // The tag's state decides which of the two is needed.
         let is_allowed = permissions.may(Verb::Push, repo) || may_restore(permissions, repo);
         require(&request, is_allowed, &format!("roll back tags in {repo}"), "`push`")?;
-        let limits = limits(&request).await?;
+        let (limits, _turn) = limits(&request).await?;
         match admin.images.change(history::restore(&steps(&request), permissions, limits, query)).await {
             Err(AdminError::Denied(why)) => Err(BrowseError::Denied(why)),
             result => Ok(result?),
@@ -113,13 +114,18 @@ fn require_restore<E>(request: &Request<E>, Target { repo, .. }: &Target) -> Res
     require(request, is_allowed, &format!("restore images in {repo}"), "both `create` and `delete`")
 }
 
-async fn limits<E>(request: &Request<E>) -> Result<Limits, AdminError> {
+/// Returns the caller's limits. If quotas count, also returns a lock to hold until the restore is committed.
+async fn limits<E>(request: &Request<E>) -> Result<(Limits, Option<MutexGuard<'_, ()>>), AdminError> {
     if request.permissions.is_admin() {
-        return Ok(Limits::None);
+        return Ok((Limits::None, None));
     }
+    let browse = &request.admin.browse;
+    let turn = browse.restores.lock().await;
     // The usage must include a push that another node has just acknowledged.
-    request.admin.browse.is_stale().await;
-    Ok(Limits::Team(request.permissions.clone(), quotas::report(&request.admin.browse).await?))
+    browse.is_stale().await;
+    let report = quotas::report(browse).await?;
+    let turn = (!report.quotas.is_empty()).then_some(turn);
+    Ok((Limits::Team(request.permissions.clone(), report), turn))
 }
 
 fn steps<E>(request: &Request<E>) -> StepRunner {

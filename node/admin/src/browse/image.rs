@@ -103,7 +103,7 @@ fn read(
         entry.set_tag(row.clone());
     }
     let ListEntry { mut image, parts, description } = entry;
-    let attached = attached::read(&mut manifests, &digest, &manifest, usize::MAX)?;
+    let attached = attached::read(&mut manifests, &digest, &manifest)?;
     image.attachments = attached::kinds(&attached);
     let tags = view.tags_of(repo, &digest)?;
     image.tag_count = tags.len() as u64;

@@ -9,6 +9,7 @@ use trow_raft_state::{StateError, View};
 use trow_raft_types::request::wildcard_match;
 use trow_raft_types::{Digest, RepoName, Tag};
 
+use super::attached::KindCache;
 use super::listing::{ListedImage, Listing, ListingKind};
 use super::manifests::ManifestReader;
 use super::platforms::{self, ListEntry, PlatformManifest};
@@ -46,7 +47,9 @@ pub(super) async fn list(
     }
     let which = if query.untagged { ListingKind::Untagged } else { ListingKind::Tagged };
     let listing = listing_cache::listing(browse, &target.repo, which).await?;
-    let (mut page, entries) = browse.read(move |view| page(&query, view, &listing, after.as_ref())).await?;
+    let kinds = browse.attachment_kinds.clone();
+    let (mut page, entries) =
+        browse.read(move |view| page(&query, view, &listing, &kinds, after.as_ref())).await?;
     // A description is content, which `cluster: view` does not grant.
     let may_pull = viewer.permissions.may(Verb::Pull, &target.repo);
     let for_platforms =
@@ -97,6 +100,7 @@ fn page(
     query: &ListImages,
     view: &View,
     listing: &Listing,
+    kinds: &KindCache,
     after: Option<&Cursor>,
 ) -> Result<(ImageList, Vec<ListEntry>), StateError> {
     let (repo, mut rows): (&RepoName, Vec<Row<'_>>) = (&query.repo.repo, Vec::new());
@@ -113,7 +117,7 @@ fn page(
     let (mut manifests, mut entries) = (ManifestReader::new(view, repo), Vec::new());
     let mut last = None;
     for (listed, first_tag) in rows {
-        let read = platforms::read_entry(&mut manifests, listed.digest)?;
+        let read = platforms::read_entry(&mut manifests, kinds, listed.digest)?;
         // Large manifests exhaust the read budget and shorten the page.
         if manifests.is_spent() && last.is_some() {
             has_more = true;

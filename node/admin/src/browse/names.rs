@@ -16,13 +16,16 @@ pub(crate) async fn resolve(request: Request<ResolveName>) -> Result<ResolvedNam
     serve(&request, &viewer, async {
         let ResolveName { name, host } = request.parameters()?;
         check_length("name", &name)?;
-        let is_own =
-            |first: &str| admin.hostnames.iter().chain(&host).any(|own| own.eq_ignore_ascii_case(first));
+        let is_configured = |first: &str| admin.hostnames.iter().any(|own| own.eq_ignore_ascii_case(first));
+        let is_own = |first: &str| {
+            is_configured(first) || host.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(first))
+        };
         let full = name.parse::<Target>();
         let name = match name.split_once('/') {
             Some((first, rest)) if is_own(first) => {
-                // A hidden repository is treated as absent, or the response would reveal that it exists.
-                let Some(full) = full.ok().filter(|full| viewer.sees(&full.repo)) else {
+                // The caller chooses `host`, and must not be able to probe for any hidden repository with it.
+                let Some(full) = full.ok().filter(|full| is_configured(first) || viewer.sees(&full.repo))
+                else {
                     return Ok(ResolvedName { name: rest.parse().map_err(AdminError::BadRequest)? });
                 };
                 let (repo, with_deleted) = (full.repo.clone(), viewer.sees_untagged(&full.repo));

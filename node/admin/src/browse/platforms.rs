@@ -15,9 +15,10 @@ use trow_blobs::ClusterBlobs;
 use trow_raft_state::{StateError, TagRow};
 use trow_raft_types::Digest;
 
+use super::attached::KindCache;
 use super::descriptions::Description;
+use super::last_pulls;
 use super::manifests::{DESCRIPTION, Manifest, ManifestReader, Platform, truncate};
-use super::{attached, last_pulls};
 
 const PLATFORMS_MAX: usize = 64;
 /// The maximum config size, the number of concurrent reads, and the timeout for all reads together.
@@ -26,8 +27,6 @@ const CONCURRENCY: usize = 8;
 const WAIT: Duration = Duration::from_secs(1);
 /// The number of configs whose platform and description are cached.
 const CACHED_MAX: usize = 16_384;
-/// The number of platforms whose attestations are read for a list.
-const ATTESTED_PLATFORMS: usize = 1;
 
 /// The digest and size of a config blob that is linked in the repository.
 pub(super) type ConfigBlob = (Digest, u64);
@@ -94,12 +93,13 @@ struct Step {
 /// Reads an image with the kinds of its attachments. Returns `None` if it is not in the repository.
 pub(super) fn read_entry(
     manifests: &mut ManifestReader<'_>,
+    kinds: &KindCache,
     digest: Digest,
 ) -> Result<Option<ListEntry>, StateError> {
     let Some(manifest) = manifests.read(&digest)? else { return Ok(None) };
-    let attached = attached::read(manifests, &digest, &manifest, ATTESTED_PLATFORMS)?;
+    let attachments = kinds.kinds(manifests, &digest, &manifest)?;
     let mut entry = describe(manifests, digest, manifest)?;
-    entry.image.attachments = attached::kinds(&attached);
+    entry.image.attachments = attachments;
     Ok(Some(entry))
 }
 

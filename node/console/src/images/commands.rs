@@ -1,5 +1,7 @@
 //! Image names and commands to copy. They must work without editing.
 
+use std::collections::BTreeSet;
+
 use maud::{Markup, html};
 use trow_api_admin::types::browse::{IMAGE, ImageLayer, ImageSummary};
 use trow_api_policy::access::Verb;
@@ -46,7 +48,7 @@ pub(super) fn pull(visit: &PageRequest, name: &ImageName, image: &ImageSummary) 
             // `oras pull` silently skips a layer without a title.
             @if !layers.is_empty() && layers.iter().all(|layer| layer.has_title) {
                 (markup::copy("ORAS", &format!("oras pull {}{full}", plain("--plain-http "))))
-            } @else if (1..=FILES_MAX).contains(&layers.len()) {
+            } @else if (1..=FILES_MAX).contains(&layers.len()) && have_distinct_names(&layers) {
                 @for layer in layers {
                     @let (flag, file) = (plain("--plain-http "), download::file_name(layer));
                     (markup::copy("ORAS", &format!("oras blob fetch {flag}--output {file} {host}/{}@{}", name.repo, layer.digest)))
@@ -56,6 +58,11 @@ pub(super) fn pull(visit: &PageRequest, name: &ImageName, image: &ImageSummary) 
             }
         }
     }
+}
+
+/// Returns whether no file would overwrite another. Files in different directories can have the same name.
+fn have_distinct_names(layers: &[&ImageLayer]) -> bool {
+    layers.iter().map(|layer| download::file_name(layer)).collect::<BTreeSet<_>>().len() == layers.len()
 }
 
 /// Renders the names by which an imported upstream image is pulled.

@@ -20,7 +20,9 @@ use super::{FILE_MAX, first_text, truncate};
 /// The maximum number of packages in a response.
 const PACKAGES_MAX: usize = 1000;
 /// The maximum depth of wrappers, and of nested components. Each level reads its text again.
-const DEPTH_MAX: usize = 8;
+const DEPTH_MAX: usize = 9;
+/// The depth that is charged for a wrapper whose content must be copied.
+const COPY_DEPTH: usize = 3;
 /// The licenses of a component are read up to this size, in bytes.
 const LICENSES_MAX: usize = 4 << 10;
 const UNSUPPORTED: &str =
@@ -110,7 +112,7 @@ fn read_document(bytes: &[u8], found: &mut Collector, depth: usize) -> Result<&'
         return read_document(
             serde_json::from_str::<String>(text).map_err(invalid)?.as_bytes(),
             found,
-            depth + 1,
+            depth + COPY_DEPTH,
         );
     }
     if !text.starts_with('{') {
@@ -123,7 +125,7 @@ fn read_document(bytes: &[u8], found: &mut Collector, depth: usize) -> Result<&'
         Document { payload: Some(payload), .. } => {
             let statement =
                 BASE64_STANDARD.decode(payload).map_err(|_| "the payload is not valid base64".to_owned())?;
-            return read_document(&statement, found, depth + 1);
+            return read_document(&statement, found, depth + COPY_DEPTH);
         }
         Document { dsse_envelope, predicate, data, .. } => {
             let inner = dsse_envelope.or(predicate).or(data).ok_or(UNSUPPORTED)?;
