@@ -152,7 +152,7 @@ fn page(visit: &PageRequest, current: &PolicyResponse, draft: &Draft<'_>, top: &
             (markup::remark(State::Warn, &format!("Revision {} was applied while you were editing. Your text is compared with that revision.", revision(current))))
         }
         @if visit.is_post() { (text::difference(current.document.as_deref().unwrap_or_default(), draft.text)) }
-        (visit.form(&visit.link(draft.editor.path, &[("do", "set")]), "", fields(visit, draft)))
+        (visit.form(&visit.link(visit.path(), &[("do", "set")]), "", fields(visit, draft)))
     };
     let command = format!("trow {} set FILE --revision {} --dry-run", draft.editor.kind.command, draft.base);
     Page::new(TITLE, main).command(command).stale(current.stale)

@@ -66,7 +66,7 @@ fn a_denial_names_the_missing_permission_and_is_audited() {
     }
     assert!(registry.digest_of("team/app:v1").is_some());
     let denials = || registry.node.cli(&["audit", "--actor", "pusher", "--repo", "team/app"]).expect(0).out;
-    crate::run::until("the audit record", || denials().contains("may not delete").then_some(()));
+    crate::run::until("the audit record", || denials().contains("deleting from").then_some(()));
 }
 
 #[test]

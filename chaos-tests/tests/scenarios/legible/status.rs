@@ -48,7 +48,7 @@ async fn run() -> Result<()> {
     logged(&log, (1, 0)).await?;
     cluster.start_all().await?;
     cluster.settled(LIMIT).await?;
-    until(&admin, &asked, 0, &["healthy: 3 nodes are up"]).await?;
+    until(&admin, &asked, 0, &[HEALTHY]).await?;
     logged(&log, (1, 1)).await?;
     cluster.done();
     Ok(())
@@ -81,7 +81,9 @@ async fn until(admin: &Admin, asked: &str, code: i32, parts: &[&str]) -> Result<
     let until = Instant::now() + LIMIT;
     loop {
         let (ended, out, err) = admin.run(asked, &["cluster", "status"]).await?;
-        let out = but_for_the_disk(out.split_once('\n').unwrap_or_default().1);
+        // A healthy cluster has only the headline.
+        let findings = out.split_once('\n').map(|(_, rest)| rest).filter(|rest| !rest.starts_with('\n'));
+        let out = but_for_the_disk(findings.unwrap_or(&out));
         if ended == code && out.starts_with(parts[0]) && parts.iter().all(|part| out.contains(part)) {
             return Ok(());
         }

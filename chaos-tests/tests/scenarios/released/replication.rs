@@ -57,7 +57,9 @@ impl Writer {
             let is_idle = async || {
                 let status: Value =
                     serde_json::from_str(&trow(&["replication", "status", "--output=json"]).await?)?;
-                Ok(status["rules"][0]["repositories_done"] == 1)
+                // A copy that is still running when the rule is paused would change the progress later.
+                let (rule, is_done) = (&status["rules"][0], status["rules"][0]["repositories_done"] == 1);
+                Ok(is_done && (paused || rule["waiting"] == 0 && rule["failed"] == 1))
             };
             until("the repository is copied", Duration::from_secs(60), is_idle).await?;
         }

@@ -21,9 +21,9 @@ pub(crate) async fn delete(request: Request<DeleteImages>) -> Result<ImageChange
     serve_logged_in(&request, async {
         let query = request.parameters()?;
         let repo = &query.image.repo;
-        require(&request, permissions.may(Verb::Delete, repo), &format!("delete from {repo}"), "`delete`")?;
-        require_admin(&request, query.image.reference.is_none(), "delete a whole repository")?;
-        require_admin(&request, query.force, "force a deletion")?;
+        require(&request, permissions.may(Verb::Delete, repo), &format!("deleting from {repo}"), "`delete`")?;
+        require_admin(&request, query.image.reference.is_none(), "deleting a whole repository")?;
+        require_admin(&request, query.force, "forcing a deletion")?;
         if !query.dry_run {
             replication::check_deletion(admin, &query.image).await?;
         }
@@ -36,7 +36,7 @@ pub(crate) async fn undelete(request: Request<UndeleteImages>) -> Result<ImageCh
     serve_logged_in(&request, async {
         let query = request.parameters()?;
         require_restore(&request, &query.image)?;
-        require_admin(&request, query.image.reference.is_none(), "undelete a whole repository")?;
+        require_admin(&request, query.image.reference.is_none(), "undeleting a whole repository")?;
         restore(&request, query).await
     })
     .await
@@ -74,7 +74,7 @@ pub(crate) async fn restore_tag(request: Request<RestoreTag>) -> Result<TagHisto
         let repo = &query.image.repo;
         // The tag's state decides which of the two is needed.
         let is_allowed = permissions.may(Verb::Push, repo) || may_restore(permissions, repo);
-        require(&request, is_allowed, &format!("roll back tags in {repo}"), "`push`")?;
+        require(&request, is_allowed, &format!("rolling back tags in {repo}"), "`push`")?;
         let (limits, _turn) = limits(&request).await?;
         match admin.images.change(history::restore(&steps(&request), permissions, limits, query)).await {
             Err(AdminError::Denied(why)) => Err(BrowseError::Denied(why)),
@@ -101,7 +101,7 @@ async fn serve_logged_in<E, T>(
 }
 
 fn require<E>(request: &Request<E>, is_allowed: bool, action: &str, needs: &str) -> Result<(), BrowseError> {
-    let why = || format!("{} may not {action}: this requires {needs} permission", request.actor());
+    let why = || format!("permission denied for {}: {action} requires {needs} permission", request.actor());
     is_allowed.then_some(()).ok_or_else(|| BrowseError::Denied(why()))
 }
 
@@ -111,7 +111,7 @@ fn require_admin<E>(request: &Request<E>, applies: bool, action: &str) -> Result
 
 fn require_restore<E>(request: &Request<E>, Target { repo, .. }: &Target) -> Result<(), BrowseError> {
     let is_allowed = may_restore(&request.permissions, repo);
-    require(request, is_allowed, &format!("restore images in {repo}"), "both `create` and `delete`")
+    require(request, is_allowed, &format!("restoring images in {repo}"), "both `create` and `delete`")
 }
 
 /// Returns the caller's limits. If quotas count, also returns a lock to hold until the restore is committed.

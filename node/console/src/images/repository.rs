@@ -187,8 +187,8 @@ fn row(
                     }
                     @if more > 0 { a href=(by_digest) { "and " (number(more)) " more" } }
                     @if image.tags.is_empty() { a.mono.name href=(by_digest) { (short(&image.digest)) } (expiring.mark(&name(Reference::Digest(image.digest)))) }
-                    (attachment_marks(image))
                 }
+                (attachment_marks(image))
                 (about(&image.kind, image.description.as_deref()))
                 span.small { (when) }
             }
