@@ -51,7 +51,7 @@ impl AccessChanges {
         repos: &[RepoName],
         deadline: Instant,
     ) -> AccessChanges {
-        let mut all: BTreeMap<(bool, String, Vec<String>), (u64, Vec<RepoName>)> = BTreeMap::new();
+        let mut all: BTreeMap<_, (u64, Vec<RepoName>)> = BTreeMap::new();
         let mut compare = |[old, new]: [Grants; 2], repo: Option<&RepoName>| {
             for (added, from, to) in [(false, &old, &new), (true, &new, &old)] {
                 for (who, permissions) in from {

@@ -287,7 +287,8 @@ mod tests {
             json!({ "dsseEnvelope": envelope }).to_string().into_bytes(),
         ] {
             let contents = read(Ok(file), "");
-            assert_eq!(contents.sbom.expect(&contents.problem.unwrap_or_default()).packages, expected);
+            assert_eq!(contents.problem, None);
+            assert_eq!(contents.sbom.unwrap().packages, expected);
         }
     }
 
