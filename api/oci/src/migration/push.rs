@@ -18,7 +18,7 @@ pub(crate) struct TagPush<'a> {
     pub(crate) condition: Option<TagCondition>,
     /// The tags that the caller must not move.
     pub(crate) fixed: TagPatterns,
-    pub(crate) rights: &'a Permissions,
+    pub(crate) permissions: &'a Permissions,
 }
 
 impl TagPush<'_> {
@@ -37,7 +37,7 @@ impl TagPush<'_> {
         let (Some(current), _) = tolerate(source.tag(tag).await)? else { return Ok(()) };
         let is_moved = self.fixed.contains(tag) && current != self.digest;
         if is_moved && Subject::of_tag(tag, &current).is_none() {
-            return Err(unmovable(self.rights, self.repo, tag, &current, "push another tag"));
+            return Err(unmovable(self.permissions, self.repo, tag, &current, "push another tag"));
         }
         if self.condition.is_some_and(|condition| condition != TagCondition::Is(current)) {
             return Err(from_rejection(Rejection::ConditionFailed { current: Some(current) }));

@@ -51,13 +51,13 @@ pub(super) async fn propose_with_immutable_tags(
 /// Returns the error for a push to a tag that the caller must not move. An anonymous client gets a challenge if a login
 /// could help, because oras and regctl send their credentials only after one.
 pub(crate) fn unmovable(
-    rights: &Permissions,
+    permissions: &Permissions,
     repo: &RepoName,
     tag: &Tag,
     digest: &Digest,
     remedy: &str,
 ) -> Error {
-    if *rights.caller() == Caller::Anonymous && !rights.rules().immutable_tags(repo).contains(tag) {
+    if *permissions.caller() == Caller::Anonymous && !permissions.rules().immutable_tags(repo).contains(tag) {
         return unauthorized(format!(
             "authentication required: moving the tag {repo}:{tag} requires `push` permission"
         ));

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use trow_api_admin::types::browse::NewestTag;
 use trow_api_spec::image::attachment::Subject;
-use trow_raft_state::{Page, StateError, View};
+use trow_raft_state::{Page, StateError, TagRow, View};
 use trow_raft_types::{Digest, RepoName, SourceOrder, Tag};
 
 use super::natural;
@@ -72,11 +72,7 @@ impl Listing {
             return Ok(None);
         };
         let Some(row) = view.tag(repo, tag)? else { return Ok(None) };
-        // An undeleted tag names the user who restored it.
-        let first_push = (row.push_order().index != row.revision)
-            .then(|| view.manifest(repo, &row.digest))
-            .transpose()?
-            .flatten();
+        let first_push = is_undeleted(&row).then(|| view.manifest(repo, &row.digest)).transpose()?.flatten();
         let (at, by) = first_push.map_or((row.at, row.by), |manifest| (manifest.pushed_at, manifest.by));
         Ok(Some((NewestTag { tag: tag.clone(), at: rfc3339(at), by }, row.at)))
     }
@@ -162,6 +158,11 @@ fn untagged(view: &View, repo: &RepoName, limit: usize) -> Result<Option<Listing
     }
     images.retain(|image| !listed.contains(&image.digest.prefix_u64()));
     Ok(Some(Listing { images, tags: Vec::new() }))
+}
+
+/// Returns whether the tag was last set by an undelete. Its row then has the original time but the restoring user.
+pub(super) fn is_undeleted(tag: &TagRow) -> bool {
+    tag.push_order().index != tag.revision
 }
 
 /// Returns whether the tag only names an attachment of an image in this repository.

@@ -18,6 +18,7 @@ use trow_raft_types::Digest;
 use super::attached::KindCache;
 use super::descriptions::Description;
 use super::last_pulls;
+use super::listing::is_undeleted;
 use super::manifests::{DESCRIPTION, Manifest, ManifestReader, Platform, truncate};
 
 const PLATFORMS_MAX: usize = 64;
@@ -152,12 +153,12 @@ fn describe(
 }
 
 impl ListEntry {
-    /// Replaces the push of the image with that of a tag. An undeleted tag has its first time but the restoring user.
+    /// Shows when and by whom the tag was set. For an undeleted tag, the image's first push is shown instead.
     pub(super) fn set_tag(&mut self, tag: TagRow) {
         let image = &mut self.image;
-        match tag.push_order().index == tag.revision {
-            true => (image.pushed_at, image.by) = (crate::blob::rfc3339(tag.at), tag.by),
-            false => image.restored_by = Some(tag.by),
+        match is_undeleted(&tag) {
+            true => image.restored_by = Some(tag.by),
+            false => (image.pushed_at, image.by) = (crate::blob::rfc3339(tag.at), tag.by),
         }
     }
 }

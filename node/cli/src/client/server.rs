@@ -32,7 +32,7 @@ pub struct Server {
     /// in ./data/cluster, ./trow-dev/cluster or /var/lib/trow/cluster; then the saved login; then Docker's credentials]
     #[arg(long, value_name = "FILE", env = "TROW_TOKEN_FILE", help_heading = CONNECTION)]
     token_file: Option<PathBuf>,
-    /// PEM file with the CA or server certificate to trust [default: that of the saved login, or the system's CAs]
+    /// PEM file with the CA or server certificate to trust [default: the saved login's CA file, or the system's CAs]
     #[arg(long, value_name = "FILE", env = "TROW_CA_FILE", help_heading = CONNECTION)]
     ca_file: Option<PathBuf>,
     /// Name to verify in the server's certificate [default: the host in --server]

@@ -10,7 +10,7 @@ use crate::failure::Failure;
 /// The maximum size of the input in bytes. An OIDC token can take several kilobytes.
 const INPUT_MAX: usize = 32 << 10;
 
-/// Returns the name and the password. `user` is the name from the command line, and `previous` that of the last login.
+/// Returns the name and the password. `user` comes from the command line, and `previous` from the last login.
 pub(super) fn read(
     user: Option<&str>,
     previous: Option<&str>,

@@ -146,7 +146,7 @@ impl ManifestPush<'_> {
             digest,
             condition,
             fixed: self.sender.rights.unmovable_tags(repo),
-            rights: &self.sender.rights,
+            permissions: &self.sender.rights,
         };
         let look = |view: &View| self.references(view, parsed).map(Some);
         let references = self.reader.confirm(CHECK_WAIT, look).await?.value;
