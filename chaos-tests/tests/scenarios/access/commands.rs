@@ -106,7 +106,7 @@ async fn older_commands(site: &Site, exported: &str, image: &Image) -> Result<()
     for words in ["delete shop/app:v1 --force", "undelete shop/app", "robot list", "access log-out"] {
         site.says(1, &format!("{words} --token-file {alice}"), "permission denied for alice").await?;
     }
-    site.ends(1, &format!("tag restore shop/app:v1 --token-file {alice}")).await?;
+    site.says(1, &format!("tag restore shop/app:v1 --token-file {alice}"), "is immutable").await?;
     let bytes = format!("/-/trow/v1/blobs/{}/bytes", image.blobs[0].0);
     ensure!(ask(&client, Method::GET, &bytes).await?.status == 403, "view gives content");
     ensure!(client.manifest("shop/app", "v1").await?.body == image.manifest, "the tag has moved");
