@@ -220,8 +220,10 @@ impl Rule {
         let matches =
             |patterns: &[String], tag: &Tag| patterns.iter().any(|one| wildcard_match(one, tag.as_str()));
         images.retain(|tag| matches(wanted, tag) && !matches(except, tag));
-        images.sort_by(|a, b| natural::compare(b.as_str(), a.as_str()));
-        images.truncate(highest.unwrap_or(usize::MAX));
+        // `-` sorts below all other characters of a tag and `~` above them, so this moves only `X-suffix` below `X`.
+        let mut ranked: Vec<_> = images.into_iter().map(|tag| (format!("{tag}-~"), tag)).collect();
+        ranked.sort_by(|a, b| natural::compare(&b.0, &a.0));
+        let images = ranked.into_iter().take(highest.unwrap_or(usize::MAX)).map(|(_, tag)| tag).collect();
         (images, attachments)
     }
 }

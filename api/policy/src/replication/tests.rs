@@ -39,6 +39,15 @@ fn filters_select_the_highest_tags_and_do_not_count_signatures() {
 }
 
 #[test]
+fn a_release_ranks_above_its_candidates_and_below_later_versions() {
+    let rule = parse("mode: copy, from: hub, highest: 100").unwrap();
+    let names =
+        "v1.10-rc.1 v1.2a v1.2.1 v1.2.0 v1.2.0-rc.10 v1.2.0-rc.2 v1.2.0-rc.2-arm v1.2 v1.2-alpine v1.1.0";
+    let ranked: Vec<Tag> = names.split(' ').map(|name| name.parse().unwrap()).collect();
+    assert_eq!(rule.select_tags(ranked.iter().rev().cloned().collect()).0, ranked);
+}
+
+#[test]
 fn a_prefix_replaces_whole_components() {
     let rule = parse("mode: copy, from: hub, prefix: { source: library/, target: base }").unwrap();
     let local = |name| rule.local_name(name).map(|name| name.to_string());
