@@ -94,7 +94,7 @@ impl PolicyController {
                     sleep(WATCH_TIMEOUT).await;
                     break;
                 }
-                Err(error) => return Err(error.to_string()),
+                Ok(WatchUpdate::Interrupted(error)) | Err(error) => return Err(error.to_string()),
             };
             if !is_leader(metadata) {
                 break;

@@ -33,6 +33,8 @@ const DENIED_BACKOFF: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub(crate) struct LabelCache {
     labels: Mutex<HashMap<String, Labels>>,
+    /// Whether the labels may be outdated, so that reviews must query the API.
+    is_interrupted: AtomicBool,
     /// Whether the API denied the last namespace request for lack of permission.
     is_forbidden: AtomicBool,
 }
@@ -40,7 +42,7 @@ pub(crate) struct LabelCache {
 impl LabelCache {
     #[cfg(test)]
     pub(crate) fn is_watching(&self) -> bool {
-        !self.all().is_empty()
+        !self.all().is_empty() && !self.is_interrupted.load(Ordering::Relaxed)
     }
 
     fn all(&self) -> MutexGuard<'_, HashMap<String, Labels>> {
@@ -89,6 +91,7 @@ impl NamespaceLabels {
     async fn follow_namespaces(&self) -> Result<(), ApiError> {
         let mut updates =
             pin!(self.0.watch(Api::<PartialObjectMeta<Namespace>>::all, watcher::Config::default()));
+        let is_interrupted = &self.0.namespaces.is_interrupted;
         while let Some(update) = updates.next().await {
             self.record_permission(&update);
             let mut labels = self.0.namespaces.all();
@@ -99,7 +102,8 @@ impl NamespaceLabels {
                 WatchUpdate::Deleted(namespace) => {
                     drop(labels.remove(&namespace.metadata.name.unwrap_or_default()))
                 }
-                WatchUpdate::SyncedUntil(_) => {}
+                WatchUpdate::SyncedUntil(_) => is_interrupted.store(false, Ordering::Relaxed),
+                WatchUpdate::Interrupted(_) => is_interrupted.store(true, Ordering::Relaxed),
             }
         }
         Ok(())
@@ -114,7 +118,9 @@ async fn uses_labels(policy: &mut PolicyTraitsCache, metadata: &Metadata) -> boo
 #[async_trait]
 impl Namespaces for NamespaceLabels {
     async fn labels(&self, namespace: &str) -> Result<Labels, String> {
-        if let Some(labels) = self.0.namespaces.all().get(namespace) {
+        if !self.0.namespaces.is_interrupted.load(Ordering::Relaxed)
+            && let Some(labels) = self.0.namespaces.all().get(namespace)
+        {
             return Ok(labels.clone());
         }
         let api = &self.0.api;

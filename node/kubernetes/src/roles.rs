@@ -183,6 +183,8 @@ impl WatchCache {
                 self.is_listed[kind as usize] = true;
                 false
             }
+            // The rules remain in effect anyway, and the changes that were missed should apply as soon as they arrive.
+            WatchUpdate::Interrupted(_) => false,
         };
         self.changes += u64::from(changed);
     }

@@ -53,6 +53,7 @@ struct World {
     version: u64,
     refuses: Option<u16>,
     hangs_up: bool,
+    fails_next_watch: bool,
     /// Each change that was accepted: method, path, body.
     changes: Vec<(Method, String, Value)>,
     /// How often each path was asked for.
@@ -121,6 +122,11 @@ impl FakeApi {
         self.world().refuses = status;
     }
 
+    /// Responds to the next watch request with 500.
+    pub fn fail_next_watch(&self) {
+        self.world().fails_next_watch = true;
+    }
+
     /// Answers so that no client understands it.
     pub fn hang_up(&self, hangs_up: bool) {
         self.world().hangs_up = hangs_up;
@@ -141,7 +147,8 @@ async fn answer(State(api): State<FakeApi>, request: Request) -> Response {
     let is_watch = query.contains("watch=true");
     // Whether a watch may begin without a version depends on the etcd of a cluster.
     let is_begun_right = !is_watch || !query.split('&').any(|pair| pair == "resourceVersion=");
-    let answer = match world.refuses {
+    let fails = is_watch && std::mem::take(&mut world.fails_next_watch);
+    let answer = match world.refuses.or(fails.then_some(500)) {
         None if is_watch && is_begun_right => {
             return watch_all(api.clone(), format!("{}/", head.uri.path()));
         }

@@ -1,8 +1,8 @@
 //! Lists and watches Kubernetes objects with `kube-runtime`.
 //!
 //! Its watcher reconnects silently when a connection stalls, and does not limit the time of a list. Retention, Roles
-//! and namespace labels must not rely on outdated objects, so its requests pass through [`Transport`], and its
-//! stream fails unless each watch request is followed by the next one in time.
+//! and namespace labels must not rely on outdated objects, so its requests pass through [`Transport`], and the
+//! objects count as current only while each watch request is followed by the next one in time.
 
 use std::fmt::Debug;
 use std::pin::pin;
@@ -32,6 +32,8 @@ const WATCH_TIMEOUT_SECS: u32 = 30;
 const FRESH: Duration = Duration::from_secs(WATCH_TIMEOUT_SECS as u64 + 4);
 /// The minimum time between watch requests, in case the API ends each one immediately.
 const WATCH_INTERVAL_MIN: Duration = Duration::from_secs(5);
+/// How long an interrupted watch is resumed. By default, the API server keeps changes for no longer.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(300);
 /// The number of objects in a page of a list.
 const PAGE: u32 = 500;
 /// The time limit for one page.
@@ -48,6 +50,8 @@ pub(crate) enum WatchUpdate<K = DynamicObject> {
     Deleted(K),
     /// All objects have been reported, and the list counts as current until this time.
     SyncedUntil(Instant),
+    /// The list is not current until the next `SyncedUntil`. The watch resumes where it stopped.
+    Interrupted(ApiError),
 }
 
 impl Kubernetes {
@@ -73,13 +77,17 @@ impl Kubernetes {
                 Ok(Event::InitApply(object) | Event::Apply(object)) => Some(Ok(WatchUpdate::Applied(object))),
                 Ok(Event::Delete(object)) => Some(Ok(WatchUpdate::Deleted(object))),
                 Ok(Event::Init | Event::InitDone) => None,
+                Err(error) if may_resume(&error) => match api_error(error) {
+                    error if error.is_transient() => Some(Ok(WatchUpdate::Interrupted(error))),
+                    error => Some(Err(error)),
+                },
                 Err(error) => Some(Err(api_error(error))),
             })
         });
         // The watcher starts its first watch request only after it has yielded the whole list.
         let sync_times =
             UnboundedReceiverStream::new(sync_times).map(|time| Ok(WatchUpdate::SyncedUntil(time)));
-        fail_when_stale(stream::select(updates, sync_times)).take_while(|update| {
+        track_freshness(stream::select(updates, sync_times)).take_while(|update| {
             let is_expired = matches!(update, Err(ApiError::Rejected { code: 410, .. }));
             if is_expired {
                 tracing::info!("Kubernetes watch expired, listing the objects again");
@@ -110,23 +118,56 @@ impl Kubernetes {
     }
 }
 
-/// Yields an error if the time of the last [`WatchUpdate::SyncedUntil`] passes before the next one arrives.
-fn fail_when_stale<K>(
+/// Reports an interruption if the time of the last [`WatchUpdate::SyncedUntil`] passes before the next one arrives.
+///
+/// A resumed watch must first deliver what was missed, so the objects are current again only after it has run to its end.
+fn track_freshness<K>(
     updates: impl Stream<Item = Result<WatchUpdate<K>, ApiError>>,
 ) -> impl Stream<Item = Result<WatchUpdate<K>, ApiError>> {
-    stream::unfold((Box::pin(updates), None), |(mut updates, mut deadline)| async move {
-        let stale = || Some(Err(ApiError::Unreachable("a watch timed out".to_owned())));
-        let update = match deadline {
-            None => updates.next().await,
-            // After the process was suspended, an update may be waiting although the deadline has passed.
-            Some(deadline) if deadline <= Instant::now() => stale(),
-            Some(deadline) => timeout_at(deadline, updates.next()).await.unwrap_or_else(|_| stale()),
-        }?;
-        if let Ok(WatchUpdate::SyncedUntil(time)) = update {
-            deadline = Some(time);
+    let state = (Box::pin(updates), None, None::<Instant>);
+    stream::unfold(state, |(mut updates, mut deadline, mut interrupted_at)| async move {
+        let stale =
+            || Some(Ok(WatchUpdate::Interrupted(ApiError::Unreachable("a watch timed out".to_owned()))));
+        loop {
+            let update = match deadline {
+                None => updates.next().await,
+                // After the process was suspended, an update may be waiting although the deadline has passed.
+                Some(deadline) if deadline <= Instant::now() => stale(),
+                Some(deadline) => timeout_at(deadline, updates.next()).await.unwrap_or_else(|_| stale()),
+            };
+            let update = match update? {
+                Ok(WatchUpdate::SyncedUntil(time)) => {
+                    if deadline.replace(time).is_none() && interrupted_at.is_some() {
+                        continue;
+                    }
+                    interrupted_at = None;
+                    Ok(WatchUpdate::SyncedUntil(time))
+                }
+                Ok(WatchUpdate::Interrupted(cause)) => {
+                    if interrupted_at.is_none() {
+                        tracing::warn!(%cause, "Kubernetes watch interrupted, resuming");
+                    }
+                    deadline = None;
+                    match interrupted_at.get_or_insert_with(Instant::now).elapsed() < RESUME_TIMEOUT {
+                        true => Ok(WatchUpdate::Interrupted(cause)),
+                        false => Err(cause),
+                    }
+                }
+                other => other,
+            };
+            return Some((update, (updates, deadline, interrupted_at)));
         }
-        Some((update, (updates, deadline)))
     })
+}
+
+/// Returns whether the watcher keeps its position after an error. It would skip an event that it cannot parse.
+fn may_resume(error: &watcher::Error) -> bool {
+    use watcher::Error::{WatchError, WatchFailed, WatchStartFailed};
+    match error {
+        WatchStartFailed(_) | WatchError(_) => true,
+        WatchFailed(error) => matches!(error, kube::Error::ReadEvents(_) | kube::Error::Api(_)),
+        _ => false,
+    }
 }
 
 /// Sends one watcher's requests through the node's client, which retries each page of a list that is throttled.
@@ -202,9 +243,11 @@ mod tests {
 
     use axum::extract::Query;
     use axum::response::IntoResponse as _;
+    use k8s_openapi::api::core::v1::Pod;
     use serde_json::json;
 
     use super::*;
+    use crate::testing::FakeApi;
 
     #[tokio::test]
     async fn a_failed_page_is_requested_again_without_restarting_the_list() {
@@ -231,8 +274,7 @@ mod tests {
             next_watch: Mutex::new(Instant::now()),
         });
         let client = Client::new(tower::service_fn(move |request| transport.clone().send(request)), "");
-        let events =
-            watcher::watcher(Api::<k8s_openapi::api::core::v1::Pod>::all(client), watcher::Config::default());
+        let events = watcher::watcher(Api::<Pod>::all(client), watcher::Config::default());
         let names = events.skip(1).take(3).map(|event| match event.unwrap() {
             Event::InitApply(pod) => pod.metadata.name.unwrap(),
             other => panic!("{other:?}"),
@@ -241,26 +283,44 @@ mod tests {
         assert_eq!(requests.load(Ordering::Relaxed), 5);
     }
 
-    /// Returns whether each of the first `count` results of a watch that stalls after `updates` is an error.
-    async fn failures(updates: Vec<WatchUpdate<()>>, count: usize) -> Vec<bool> {
+    #[tokio::test]
+    async fn a_failed_watch_request_is_repeated_without_a_new_list() {
+        let api = FakeApi::start().await;
+        let mut updates =
+            pin!(Kubernetes::of_fake(&api, 0).watch(Api::<Pod>::all, watcher::Config::default()));
+        api.fail_next_watch();
+        assert!(matches!(updates.next().await, Some(Ok(WatchUpdate::Interrupted(_)))));
+        api.put("/api/v1/pods/late", json!({ "metadata": { "name": "late" } }));
+        assert!(matches!(updates.next().await, Some(Ok(WatchUpdate::Applied(_)))));
+        assert_eq!(api.reads("/api/v1/pods"), 3, "one list and two watch requests");
+    }
+
+    /// Returns the first `count` results of a watch that stalls after `updates`.
+    async fn results(updates: Vec<WatchUpdate<()>>, count: usize) -> Vec<&'static str> {
         let stalling = stream::iter(updates).map(Ok).chain(stream::pending());
-        let results = fail_when_stale(stalling).take(count).map(|result| result.is_err()).collect();
+        let name = |result: Result<_, _>| match result.unwrap() {
+            WatchUpdate::Applied(()) | WatchUpdate::Deleted(()) => "changed",
+            WatchUpdate::SyncedUntil(_) => "current",
+            WatchUpdate::Interrupted(_) => "interrupted",
+        };
+        let results = track_freshness(stalling).take(count).map(name).collect();
         tokio::time::timeout(Duration::from_secs(60), results).await.expect("the stall was not noticed")
     }
 
     #[tokio::test]
-    async fn a_watch_that_stalls_fails_at_its_latest_deadline() {
+    async fn a_watch_that_stalls_is_interrupted_at_its_latest_deadline() {
         let (far, soon) =
             (Instant::now() + Duration::from_secs(3600), Instant::now() + Duration::from_millis(50));
         let updates =
             vec![WatchUpdate::SyncedUntil(far), WatchUpdate::Applied(()), WatchUpdate::SyncedUntil(soon)];
-        assert_eq!(failures(updates, 4).await, [false, false, false, true]);
+        assert_eq!(results(updates, 4).await, ["current", "changed", "current", "interrupted"]);
     }
 
     #[tokio::test]
-    async fn a_renewal_after_the_deadline_does_not_make_the_objects_current_again() {
+    async fn the_objects_are_current_again_only_after_the_resumed_watch_has_ended() {
         let (past, far) = (Instant::now(), Instant::now() + Duration::from_secs(3600));
-        let updates = vec![WatchUpdate::SyncedUntil(past), WatchUpdate::SyncedUntil(far)];
-        assert_eq!(failures(updates, 2).await, [false, true]);
+        let [first, resumed, next] = [past, far, far].map(WatchUpdate::SyncedUntil);
+        let updates = vec![first, resumed, WatchUpdate::Applied(()), next];
+        assert_eq!(results(updates, 4).await, ["current", "interrupted", "changed", "current"]);
     }
 }

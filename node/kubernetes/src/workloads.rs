@@ -97,6 +97,7 @@ impl WorkloadWatch {
             }
             WatchUpdate::Deleted(object) => drop(objects.images.remove(&display_name(kind, &object))),
             WatchUpdate::SyncedUntil(end) => objects.known_until = Some(end),
+            WatchUpdate::Interrupted(_) => objects.known_until = None,
         }
     }
 }
