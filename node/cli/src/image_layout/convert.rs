@@ -54,7 +54,12 @@ pub fn open_source(path: &Path, temp_dir: Option<&Path>) -> Result<Source, Layou
         _ => root_of(Archive::open(path, temp_dir, &mut warnings)?, &mut warnings)?,
     };
     let mut source = Source { layout: Layout::of(files.clone()), entries: Vec::new(), warnings };
-    let is_layout = files.exists(MARKER) || files.exists(UNFINISHED);
+    let has_marker = files.exists(MARKER) || files.exists(UNFINISHED);
+    if has_marker {
+        source.layout.check_readable()?;
+    }
+    // Hauler omits the marker for containerd. Only the index preserves the digests and signatures.
+    let is_layout = has_marker || (files.exists(MANIFEST) && files.exists(INDEX));
     if is_layout {
         read_index(&mut source)?;
         cosign::name_attachments(&mut source)?;
@@ -63,8 +68,9 @@ pub fn open_source(path: &Path, temp_dir: Option<&Path>) -> Result<Source, Layou
         true if files.exists(SKOPEO_MARKER) && !is_layout => skopeo::convert(&mut source)?,
         // Docker 25.0 writes an empty index for an image without a name.
         true if source.entries.is_empty() => docker::convert(&mut source)?,
+        true => docker::warn_about_unlisted(&mut source),
         false if !is_layout => return Err(LayoutError::NoImages(files.dir)),
-        _ => {}
+        false => {}
     }
     Ok(source)
 }
@@ -85,7 +91,6 @@ fn root_of(archive: Archive, warnings: &mut Vec<String>) -> Result<Files, Layout
 }
 
 fn read_index(source: &mut Source) -> Result<(), LayoutError> {
-    source.layout.check_readable()?;
     for listed in source.layout.json::<Index<Listed>>(INDEX)?.manifests.into_iter().flatten() {
         match listed {
             Listed::Manifest(entry) => source.entries.push(*entry),

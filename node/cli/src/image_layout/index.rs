@@ -193,7 +193,7 @@ impl Entry {
         Some(split_host(reference).map_or("docker.io", |(host, _)| host))
     }
 
-    fn reference(&self) -> Option<&str> {
+    pub(super) fn reference(&self) -> Option<&str> {
         self.annotation(IMAGE_NAME).or(self.annotation(REF_NAME))
     }
 }

@@ -3,12 +3,13 @@
 //! The format has configs and layers, but no manifests. A generated manifest depends only on those files, so every
 //! import of an archive gives the same digest. It differs from the digest in the image's original registry.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufReader, Read as _};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
 use trow_api_spec::ImageName;
+use trow_api_spec::text::excerpt;
 use trow_raft_types::{Algorithm, Digest, Hasher};
 
 use super::{MANIFEST, Source};
@@ -40,10 +41,9 @@ struct RootFs {
 }
 
 pub(super) fn convert(Source { layout, entries, .. }: &mut Source) -> Result<(), LayoutError> {
-    let images: Option<Vec<SavedImage>> = layout.files.parse(layout.files.open_inside(MANIFEST)?)?;
     // The descriptors by the digest of the uncompressed layer. Images share layers.
     let mut known = BTreeMap::new();
-    for image in images.into_iter().flatten() {
+    for image in saved_images(layout)? {
         let file = add_manifest(layout, &image, &mut known)?;
         let names = image.repo_tags.unwrap_or_default();
         if names.is_empty() {
@@ -56,6 +56,41 @@ pub(super) fn convert(Source { layout, entries, .. }: &mut Source) -> Result<(),
         }
     }
     Ok(())
+}
+
+/// Warns about each image that only `manifest.json` lists. Docker leaves those without a name out of `index.json`.
+pub(super) fn warn_about_unlisted(Source { layout, entries, warnings }: &mut Source) {
+    let images = match saved_images(layout) {
+        Ok(images) => images,
+        Err(error) => {
+            return warnings.push(format!("ignoring the images that only {MANIFEST} may list: {error}"));
+        }
+    };
+    let (mut listed, mut visited) = (BTreeSet::new(), BTreeSet::new());
+    let mut unread: Vec<_> =
+        entries.iter().map(|entry| (entry.file(), Some(entry.media_type.as_str()))).collect();
+    while let Some((file, media_type)) = unread.pop() {
+        // The import itself reports a manifest that cannot be read.
+        if let Some(Ok(manifest)) = visited.insert(file).then(|| layout.manifest(file, media_type)) {
+            listed.extend(manifest.blobs.iter().map(|blob| blob.digest));
+            unread.extend(manifest.children.iter().map(|child| (*child, None)));
+        }
+    }
+    for SavedImage { config, repo_tags, .. } in images {
+        let id = digest_in_name(&config).or_else(|| Some(add_file(layout, &config).ok()?.digest));
+        if !id.is_some_and(|id| listed.contains(&id)) {
+            let name =
+                repo_tags.into_iter().flatten().next().or(id.map(|id| id.to_string())).unwrap_or(config);
+            warnings.push(format!(
+                "ignoring the image {:?}, which index.json does not list; tag it and save it again, or save it alone",
+                excerpt(&name)
+            ));
+        }
+    }
+}
+
+fn saved_images(layout: &Layout) -> Result<Vec<SavedImage>, LayoutError> {
+    Ok(layout.files.parse::<Option<_>>(layout.files.open_inside(MANIFEST)?)?.unwrap_or_default())
 }
 
 fn add_manifest(

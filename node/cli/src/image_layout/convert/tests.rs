@@ -132,3 +132,57 @@ fn only_other_tools_may_omit_a_platform_without_saying_so() {
     let error = absent_platforms(&children[1..], Value::Null).unwrap_err();
     assert!(error.to_string().contains("none of this index's platforms"), "{error}");
 }
+
+/// Opens a layout with these images, each as its config's content and its annotations, and with further `files`.
+fn open_images(images: &[(&str, Value)], files: &[(&str, &[u8])]) -> Source {
+    let manifest = |config| json!({ "mediaType": IMAGE, "config": descriptor("config", config) }).to_string();
+    let manifests: Vec<_> = images.iter().map(|(config, _)| manifest(config)).collect();
+    let mut entries: Vec<_> = manifests.iter().map(|manifest| descriptor(IMAGE, manifest)).collect();
+    entries.iter_mut().zip(images).for_each(|(entry, image)| entry["annotations"] = image.1.clone());
+    let index = json!({ "manifests": entries }).to_string();
+    let names: Vec<_> = manifests.iter().map(|manifest| blob_name(manifest)).collect();
+    let blobs = names.iter().zip(&manifests).map(|(name, manifest)| (name.as_str(), manifest.as_bytes()));
+    open(&blobs.chain([("index.json", index.as_bytes())]).chain(files.iter().copied()).collect::<Vec<_>>())
+        .unwrap()
+}
+
+#[test]
+fn haulers_attachments_follow_the_image_of_their_name_even_without_the_layout_marker() {
+    let versions =
+        [("dev.cosignproject.cosign", ("oci-layout", VERSION)), ("dev.hauler", ("manifest.json", b"[]"))];
+    for (prefix, file) in versions {
+        let named =
+            |name, kind| json!({ "io.containerd.image.name": name, "kind": format!("{prefix}/{kind}") });
+        let images = [
+            ("signature", named("quay.io/web:1", "sigs")),
+            ("web 1", named("quay.io/web:1", "image")),
+            ("web 2", named("quay.io/web:2", "image")),
+            ("sbom", named("quay.io/web:2", "sboms")),
+            ("bundle", named("quay.io/web:2", "referrers/abc")),
+            ("orphan", named("quay.io/db:1", "sigs")),
+        ];
+        let Source { entries, warnings, .. } = open_images(&images, &[file]);
+        let digest = |at: usize| entries[at].file().digest;
+        let expected = [
+            format!("quay.io/web:sha256-{}.sig", digest(1).hex()),
+            "quay.io/web:1".to_owned(),
+            "quay.io/web:2".to_owned(),
+            format!("quay.io/web:sha256-{}.sbom", digest(2).hex()),
+            format!("quay.io/web@{}", digest(4)),
+        ];
+        assert_eq!(entries.iter().flat_map(Entry::reference).collect::<Vec<_>>(), expected);
+        assert!(warnings.len() == 1 && warnings[0].contains("quay.io/db:1"), "{warnings:?}");
+    }
+}
+
+#[test]
+fn an_image_that_only_dockers_manifest_lists_is_named_in_a_warning() {
+    let list = json!([{ "Config": blob_name("web"), "RepoTags": ["web:1"] }, { "Config": blob_name("db") }]);
+    let list = list.to_string();
+    let files = [("oci-layout", VERSION), ("manifest.json", list.as_bytes())];
+    let Source { warnings, .. } = open_images(&[("web", Value::Null)], &files);
+    assert!(
+        warnings.len() == 1 && warnings[0].contains(&Digest::sha256(b"db").hex().to_string()[..12]),
+        "{warnings:?}"
+    );
+}
