@@ -71,6 +71,9 @@ async fn a_full_quota_accepts_copies_that_add_nothing() {
     let (registry, layer) = (start().await, "l".repeat(998));
     let text = registry.push_image("team/dev", "v1", &layer).await;
     registry.push_blob("elsewhere", b"new").await;
+    // On a busy machine, a push does not wait for the usage to be computed.
+    let is_full = async { while upload(&registry, "team/prod", "").await.0 != 403 {} };
+    tokio::time::timeout(crate::support::BOUND, is_full).await.unwrap();
     let mount = |content: &str, from: &str| format!("?mount={}&from={from}", digest(content));
     for (query, status) in
         [(String::new(), 403), (mount("new", "elsewhere"), 403), (mount(&layer, "nowhere"), 403)]
