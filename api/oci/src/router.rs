@@ -3,6 +3,7 @@
 mod api;
 mod details;
 mod handler;
+mod ollama;
 mod target;
 
 use std::sync::Arc;

@@ -116,7 +116,7 @@ impl Client {
     }
 
     /// Returns the URL of `path` on this registry, as seen by this client.
-    pub(super) fn url(&self, path: &str) -> Option<String> {
+    pub(crate) fn url(&self, path: &str) -> Option<String> {
         Some(format!("{}://{}{path}", self.scheme?, self.host.as_ref()?.to_str().ok()?))
     }
 }

@@ -35,6 +35,7 @@ use crate::registry::pulls::PullRecorder;
 use crate::registry::quota::Quotas;
 use crate::router::api::{Api, LoopCheck};
 use crate::router::details::Details;
+use crate::router::ollama;
 use crate::router::target::{ParsedRequest, Target, WrittenPath, required_permission, required_scope};
 use crate::upstreams::Upstreams;
 
@@ -174,11 +175,15 @@ impl Handler {
             self.authenticator.challenge_for_catalog(&access, &sender)?;
         }
         if head.method == Method::GET || head.method == Method::HEAD {
-            return Ok(self.dispatch(&access, &sender, request, &head, body).await);
+            let response = self.dispatch(&access, &sender, request, &head, body).await;
+            return Ok(ollama::adapt(&head, &access.client, response));
         }
         // A write runs to completion even if the client disconnects.
         let origin = self.authenticator.auth.origin(&access.client);
-        let work = async move { Ok(self.dispatch(&access, &sender, request, &head, body).await) };
+        let work = async move {
+            let response = self.dispatch(&access, &sender, request, &head, body).await;
+            Ok(ollama::adapt(&head, &access.client, response))
+        };
         Box::pin(task::run_to_completion(origin.scope(work), |cause| Error::internal(&cause))).await
     }
 

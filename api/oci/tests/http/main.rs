@@ -19,6 +19,7 @@ mod manifest_cache;
 mod manifests;
 mod model;
 mod names;
+mod ollama;
 mod pages;
 mod protection;
 mod pulls;
