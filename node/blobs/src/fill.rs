@@ -94,6 +94,13 @@ impl Fill {
         self.progress.borrow().readable
     }
 
+    /// Waits until `bytes` are available to readers, or the fill has ended.
+    pub async fn until_readable(&self, bytes: u64) {
+        let is_there = |progress: &Progress| progress.end.is_some() || progress.readable >= bytes;
+        // This cannot fail, since the sender lives as long as `self`.
+        let _ = self.progress.subscribe().wait_for(is_there).await;
+    }
+
     /// Returns whether the fill has any readers.
     pub fn has_readers(&self) -> bool {
         self.progress.receiver_count() > 0

@@ -154,7 +154,7 @@ impl ReadCache {
     /// a blob of the copy's origin.
     pub async fn open_complete(&self, key: &FillKey, range: Range<u64>) -> Option<CachedRead> {
         let read = self.open_copy(key, range.clone()).await?;
-        self.inner.store.copies().record_request(&key.digest, key.size, range.end - range.start);
+        self.inner.store.copies().record_request(&key.digest, key.size, range.clone());
         self.inner.lookups.count(Lookup::Hit);
         Some(read)
     }
@@ -174,9 +174,9 @@ impl ReadCache {
         if key.size <= SMALL {
             return Ok(None);
         }
-        let demand = self.inner.store.copies().record_request(&key.digest, key.size, range.end - range.start);
+        let demand = self.inner.store.copies().record_request(&key.digest, key.size, range.clone());
         // A client that reads a few ranges of a large blob does not need the rest.
-        let is_wanted = range.start == 0 || demand.bytes >= key.size / 4;
+        let is_wanted = range.start == 0 || demand.bytes.max(range.end - range.start) >= key.size / 4;
         let (read, lookup) = match self.join(key, is_wanted.then_some(sources)) {
             // The error of a shared fill may apply only to the repository that started it.
             Some(Joined::Shared(fill)) if is_within_reach(&fill.data, &range) => {

@@ -4,7 +4,8 @@
 //! the registries send. `cache` stores that content, verifies blobs, and decides to whom it may be served.
 //!
 //! A request passes from [`Registries`] through the current settings (`active_config.rs`) to a `registry.rs`,
-//! which applies rate limits (`rate_limit.rs`), authenticates (`tokens.rs`) and sends it (`transport.rs`).
+//! which applies rate limits (`rate_limit.rs`, `throttle.rs`), authenticates (`tokens.rs`) and sends it
+//! (`transport.rs`).
 
 mod active_config;
 mod address;
@@ -219,8 +220,19 @@ impl Registries {
         digest: &Digest,
         from: u64,
     ) -> Result<BlobStream, UpstreamError> {
+        self.blob_range(name, digest, from, None).await
+    }
+
+    /// Like [`Self::blob`], but the stream may end at offset `end`, which must be above `from`.
+    pub(crate) async fn blob_range(
+        &self,
+        name: &UpstreamName,
+        digest: &Digest,
+        from: u64,
+        end: Option<u64>,
+    ) -> Result<BlobStream, UpstreamError> {
         let registry = self.registry(name)?;
-        blobs::open(&registry, name, digest, from).await
+        blobs::open(&registry, name, digest, from, end).await
     }
 
     /// Returns the size of a blob in bytes.

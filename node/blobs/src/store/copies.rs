@@ -65,9 +65,9 @@ impl Copies {
         CopyStats { blobs, bytes, capacity: table.capacity, evicted, corrupt }
     }
 
-    /// Records a request for `bytes` of a blob of `size` bytes, and returns the recent demand for it.
-    pub fn record_request(&self, digest: &Digest, size: u64, bytes: u64) -> Demand {
-        self.table().record_request(digest, size, bytes, Instant::now())
+    /// Records a request for `range` of a blob of `size` bytes, and returns the recent demand for it.
+    pub fn record_request(&self, digest: &Digest, size: u64, range: std::ops::Range<u64>) -> Demand {
+        self.table().record_request(digest, size, range, Instant::now())
     }
 
     /// Returns whether the cache has a complete copy of the blob.

@@ -4,6 +4,7 @@
 //! must list the blob, or the upstream must confirm that the repository has it. [`super::origins`] must also
 //! allow it. A pull never waits for the Raft log.
 
+mod ahead;
 mod fetcher;
 mod fill;
 mod fills;

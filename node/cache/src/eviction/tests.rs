@@ -81,7 +81,7 @@ impl Node {
         let (bytes, store) = (content(number), self.store());
         let digest = Digest::sha256(&bytes);
         store.copies().set_capacity(TOTAL);
-        store.copies().record_request(&digest, FILE, requests * FILE);
+        store.copies().record_request(&digest, FILE, 0..requests * FILE);
         if let Ok(mut staged) = store.stage_copy(&digest, FILE).await {
             staged.write(bytes).await.unwrap();
             staged.flush().await.unwrap();

@@ -31,21 +31,24 @@ impl std::fmt::Debug for BlobStream {
     }
 }
 
-/// Streams a blob from offset `from`.
+/// Streams a blob from offset `from`, at least up to `end`.
 pub(super) async fn open(
     registry: &Registry,
     name: &UpstreamName,
     digest: &Digest,
     from: u64,
+    end: Option<u64>,
 ) -> Result<BlobStream, UpstreamError> {
     let mut headers = HeaderMap::new();
-    if from > 0 {
-        let range = HeaderValue::try_from(format!("bytes={from}-")).map_err(|error| registry.bad(error))?;
+    if from > 0 || end.is_some() {
+        let last = end.map(|end| (end - 1).to_string()).unwrap_or_default();
+        let range =
+            HeaderValue::try_from(format!("bytes={from}-{last}")).map_err(|error| registry.bad(error))?;
         headers.insert(RANGE, range);
     }
     let answer = registry.get(request(Method::GET, name, digest, headers)).await?;
     let (size, from) = match answer.response.status() {
-        StatusCode::PARTIAL_CONTENT => match content_range(answer.response.headers()) {
+        StatusCode::PARTIAL_CONTENT => match content_range(answer.response.headers(), end) {
             Some((first, size)) if first == from => (size, from),
             _ => return Err(registry.bad("returned the wrong range of a blob")),
         },
@@ -72,7 +75,7 @@ pub(super) async fn size(
     match size {
         Some(size) => Ok(size),
         None => {
-            let size = open(registry, name, digest, 0).await?.size;
+            let size = open(registry, name, digest, 0, None).await?.size;
             size.ok_or_else(|| registry.bad("did not report the blob size"))
         }
     }
@@ -89,12 +92,12 @@ fn request<'a>(
 }
 
 /// Parses the first offset and the total size from a `Content-Range` such as `bytes 5-9/10`.
-fn content_range(headers: &HeaderMap) -> Option<(u64, Option<u64>)> {
+fn content_range(headers: &HeaderMap, end: Option<u64>) -> Option<(u64, Option<u64>)> {
     let (range, size) = headers.get(CONTENT_RANGE)?.to_str().ok()?.strip_prefix("bytes ")?.split_once('/')?;
     let (first, last) = range.split_once('-')?;
     let (first, last): (u64, u64) = (first.parse().ok()?, last.parse().ok()?);
     let size = if size == "*" { None } else { Some(size.parse::<u64>().ok()?) };
-    // A range that ends before the blob does would leave it incomplete without an error.
-    let is_to_end = size.is_none_or(|size| last.checked_add(1) == Some(size));
+    // A range that ends early would leave the blob incomplete without an error.
+    let is_to_end = size.is_none_or(|size| [Some(size), end.or(Some(size))].contains(&last.checked_add(1)));
     (first <= last && is_to_end).then_some((first, size))
 }

@@ -7,6 +7,7 @@
 mod tests;
 
 use std::collections::{BTreeSet, HashMap};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -37,8 +38,13 @@ impl Demand {
         Demand { bytes: 0, is_popular: false, last: now }
     }
 
-    fn add(self, size: u64, bytes: u64, now: Instant) -> Demand {
-        let bytes = if is_expired(self.last, now) { bytes } else { self.bytes.saturating_add(bytes) };
+    fn add(self, size: u64, Range { start, end }: Range<u64>, now: Instant) -> Demand {
+        let before = if is_expired(self.last, now) { 0 } else { self.bytes };
+        // For each chunk, containerd requests all the rest and disconnects early. The bytes sent would include full socket
+        // buffers. So a request for the rest can only complete a pull.
+        let to_complete = before.checked_next_multiple_of(size).map_or(0, |whole| whole - before);
+        let requested = if start > 0 && end == size { to_complete.min(end - start) } else { end - start };
+        let bytes = before.saturating_add(requested);
         Demand { bytes, is_popular: bytes / 2 >= size, last: now }
     }
 
@@ -114,10 +120,10 @@ impl Table {
         (self.entries.len() as u64, self.bytes)
     }
 
-    pub fn record_request(&mut self, digest: &Digest, size: u64, bytes: u64, now: Instant) -> Demand {
+    pub fn record_request(&mut self, digest: &Digest, size: u64, range: Range<u64>, now: Instant) -> Demand {
         let entry = self.take(digest);
         let before = entry.as_ref().map_or_else(|| self.past_demand(digest, now), |entry| entry.demand);
-        let demand = before.add(size, bytes, now);
+        let demand = before.add(size, range, now);
         match entry {
             Some(entry) => self.insert(Entry { demand, ..entry }),
             None => self.history.insert(*digest, demand),

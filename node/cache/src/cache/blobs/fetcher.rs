@@ -3,8 +3,10 @@
 //! The fetcher never forwards a request, so requests cannot loop when nodes disagree about the fetcher.
 
 use std::io;
+use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
+use tokio::time::timeout;
 use trow_api_oci::ByteStream;
 use trow_api_oci::upstreams::PullError;
 use trow_blobs::fill::{FillReadError, Reader};
@@ -12,6 +14,8 @@ use trow_blobs::read::resuming::Source;
 use trow_blobs::read_cache::{CachedRead, ReadCache};
 use trow_raft_types::{NodeId, RepoName};
 
+use super::ahead;
+use super::fill::UpstreamFill;
 use super::fills::{Fills, Joined};
 use super::stats::{ReadCounts, ReadSource};
 use super::upstream::Upstream;
@@ -47,20 +51,27 @@ impl BlobFetcher {
                 return Ok(opened);
             }
             attempts += 1;
-            let (mut reader, name) = match self.fills.join(request) {
-                Joined::Shared(reader, name) => {
+            let (mut reader, fill) = match self.fills.join(request) {
+                Joined::Shared(reader, fill) => {
                     self.reads.count(ReadSource::Shared);
-                    (reader, name)
+                    (reader, fill)
                 }
-                Joined::Started(reader) => {
+                Joined::Started(reader, fill) => {
                     self.reads.count(ReadSource::Fill);
-                    (reader, request.name.clone())
+                    (reader, fill)
                 }
                 // The blob was stored after the check above. If it is still unreadable, the file is corrupt and
                 // will soon be removed.
                 Joined::Stored if attempts > ATTEMPTS_MAX => return Err(PullError::Failed),
                 Joined::Stored => continue,
             };
+            if request.range.start > 0
+                && matches!(timeout(ahead::START_WAIT, reader.wait_for_start()).await, Ok(Ok(true)) | Err(_))
+                && let Some(opened) = self.open_ahead(&fill, request).await
+            {
+                return Ok(opened);
+            }
+            let name = &fill.name;
             match reader.wait_for_start().await {
                 Ok(is_kept) => {
                     let body = self.follow(reader, request.clone());
@@ -76,10 +87,23 @@ impl BlobFetcher {
                     return Ok(OpenedBlob { source, origin: Some(request.name.as_stored().clone()) });
                 }
                 // The shared fill failed for another repository. Try again for this one.
-                Err(FillReadError::Failed(_)) if name != request.name && attempts < ATTEMPTS_MAX => {}
+                Err(FillReadError::Failed(_)) if *name != request.name && attempts < ATTEMPTS_MAX => {}
                 Err(FillReadError::Failed(error)) => return Err(error),
             }
         }
+    }
+
+    /// Reads a range that is far ahead of the fill from the upstream.
+    async fn open_ahead(&self, fill: &Arc<UpstreamFill>, request: &BlobRequest) -> Option<OpenedBlob> {
+        let (fetcher, data, whole) = (self.clone(), fill.data.clone(), request.clone());
+        let follow = move |rest| fetcher.follow(data.reader(rest), whole);
+        let body = ahead::open(fill, &self.upstream, request, follow).await?;
+        self.reads.count(ReadSource::Direct);
+        let origin = (fill.name == request.name).then(|| request.name.as_stored().clone());
+        Some(OpenedBlob {
+            source: Source { node: self.me, body, is_verified: false, may_resume: false },
+            origin,
+        })
     }
 
     /// Reads the blob from the store or from a running fill. Never starts a fill.

@@ -10,11 +10,14 @@ use trow_api_spec::UpstreamName;
 use trow_blobs::fill::Fill;
 use trow_raft_types::Digest;
 
+use super::ahead::Budget;
+
 /// The download of an upstream blob.
 pub struct UpstreamFill {
     /// The repository that the blob is fetched from.
     pub name: UpstreamName,
     pub data: Arc<Fill>,
+    pub ahead: Budget,
     /// Whether the data comes directly from the upstream rather than from another node.
     from_upstream: AtomicBool,
 }
@@ -22,7 +25,12 @@ pub struct UpstreamFill {
 impl UpstreamFill {
     /// Creates a fill that has received no data yet.
     pub fn new(name: UpstreamName, digest: Digest, size: u64) -> Arc<UpstreamFill> {
-        Arc::new(UpstreamFill { name, data: Fill::new(digest, size), from_upstream: AtomicBool::new(false) })
+        Arc::new(UpstreamFill {
+            name,
+            data: Fill::new(digest, size),
+            ahead: Budget::default(),
+            from_upstream: AtomicBool::new(false),
+        })
     }
 
     /// Returns whether data is arriving from the upstream. Only then may other fetchers read from this fill.

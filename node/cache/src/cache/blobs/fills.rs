@@ -75,10 +75,10 @@ struct EndedFills {
 pub enum Joined {
     /// The blob is in the store.
     Stored,
-    /// The reader joined a running fill, which fetches from this repository.
-    Shared(Reader, UpstreamName),
+    /// The reader joined a running fill, which may fetch from another repository.
+    Shared(Reader, Arc<UpstreamFill>),
     /// The reader started a new fill.
-    Started(Reader),
+    Started(Reader, Arc<UpstreamFill>),
 }
 
 impl Fills {
@@ -107,7 +107,7 @@ impl Fills {
         if let Some(fill) = running.get(&key)
             && (!fill.data.has_failed() || fill.name == *name)
         {
-            return Joined::Shared(fill.data.reader(range.clone()), fill.name.clone());
+            return Joined::Shared(fill.data.reader(range.clone()), Arc::clone(fill));
         }
         // A blob is in the store before its fill leaves the table.
         if self.inner.local.size(name, digest) == Some(*size) {
@@ -117,10 +117,10 @@ impl Fills {
         let reader = fill.data.reader(range.clone());
         running.insert(key.clone(), Arc::clone(&fill));
         drop(running);
-        let fills = self.clone();
+        let (fills, started) = (self.clone(), Arc::clone(&fill));
         // The fill continues if the caller is cancelled.
         task::spawn(async move { fills.run(key, fill).await });
-        Joined::Started(reader)
+        Joined::Started(reader, started)
     }
 
     /// Joins a running fill, but only one that reads from the upstream itself. Also returns its repository.
@@ -216,7 +216,9 @@ impl Fills {
         // Take the registry's permit first, so that waiting for it does not block other registries.
         let permit = async { (turn.acquire().await, permits.acquire().await) };
         let ended = match permit.await {
-            (Ok(_turn), Ok(_permit)) if fill.data.has_readers() => run(fill, sources, local).await,
+            (Ok(_turn), Ok(_permit)) if fill.data.has_readers() || fill.ahead.is_used() => {
+                run(fill, sources, local).await
+            }
             // All readers have disconnected.
             _ => {
                 fill.data.fail(PullError::Failed);

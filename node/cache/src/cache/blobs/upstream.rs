@@ -2,11 +2,12 @@
 
 use std::future::ready;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use trow_api_oci::ByteStream;
 use trow_api_oci::upstreams::PullError;
 use trow_api_spec::UpstreamName;
@@ -34,6 +35,8 @@ pub struct UpstreamBody {
     pub bytes: ByteStream,
     /// The upstream sent a length, so the end of the body is the end of the blob.
     pub has_length: bool,
+    /// The upstream ignored the range, so all earlier bytes must arrive first.
+    pub is_skipping: bool,
 }
 
 /// A failure to open an upstream blob.
@@ -59,6 +62,17 @@ impl Upstream {
         size: u64,
         at: u64,
     ) -> Result<UpstreamBody, OpenError> {
+        self.open_part(name, digest, size, at..size).await
+    }
+
+    /// Like [`Self::open`], but the body may end after `range`.
+    async fn open_part(
+        &self,
+        name: &UpstreamName,
+        digest: &Digest,
+        size: u64,
+        Range { start: at, end }: Range<u64>,
+    ) -> Result<UpstreamBody, OpenError> {
         let rules = self.registries.rules(name);
         rules.allowed.map_err(|why| OpenError::Permanent(PullError::Denied(why)))?;
         if rules.offline {
@@ -66,10 +80,14 @@ impl Upstream {
         }
         let bad =
             |why: String| OpenError::Permanent(PullError::Bad(format!("upstream {}: {why}", name.host())));
-        let arriving = self.registries.blob(name, digest, at).await.map_err(|error| match error {
-            error @ UpstreamError::Unavailable { .. } => OpenError::Transient(errors::from_upstream(error)),
-            error => OpenError::Permanent(errors::from_upstream(error)),
-        })?;
+        let end = Some(end).filter(|end| (at + 1..size).contains(end));
+        let arriving =
+            self.registries.blob_range(name, digest, at, end).await.map_err(|error| match error {
+                error @ UpstreamError::Unavailable { .. } => {
+                    OpenError::Transient(errors::from_upstream(error))
+                }
+                error => OpenError::Permanent(errors::from_upstream(error)),
+            })?;
         if let Some(other) = arriving.size.filter(|other| *other != size) {
             return Err(bad(format!("returned {other} bytes for blob {digest}, expected {size}")));
         }
@@ -77,7 +95,7 @@ impl Upstream {
             return Err(bad(format!("resumed a blob at byte {} instead of {at}", arriving.from)));
         };
         let has_length = arriving.size.is_some();
-        Ok(UpstreamBody { bytes: skipping(arriving.body, skip), has_length })
+        Ok(UpstreamBody { bytes: skipping(arriving.body, skip), has_length, is_skipping: skip > 0 })
     }
 
     /// Streams directly from the upstream, for a reader outside a fill's memory window.
@@ -94,25 +112,38 @@ impl Upstream {
             retry: RETRY,
         };
         let permit = Arc::clone(&self.direct_permits).try_acquire_owned().map_err(|_| busy())?;
-        let opened = match self.open(name, digest, *size, range.start).await {
-            Ok(opened) => opened,
-            Err(OpenError::Permanent(error) | OpenError::Transient(error)) => return Err(error),
-        };
-        let state = (opened.bytes, range.end - range.start, permit);
-        Ok(Box::pin(stream::try_unfold(state, |(mut body, left, permit)| async move {
-            if left == 0 {
-                return Ok(None);
-            }
-            let next = tokio::time::timeout(STALL_TIMEOUT, body.next()).await.ok().flatten().transpose()?;
-            let Some(mut bytes) = next else {
-                return Err(io::Error::other("the upstream transfer was interrupted"));
-            };
-            // The request's range was open-ended, so discard the excess.
-            bytes.truncate(usize::try_from(left).unwrap_or(usize::MAX));
-            let left = left - bytes.len() as u64;
-            Ok(Some((bytes, (body, left, permit))))
-        })))
+        let opened = self.open_part(name, digest, *size, range.clone()).await?;
+        Ok(limited(opened.bytes, range.end - range.start, Some(permit)))
     }
+
+    /// Streams a range directly from the upstream. Returns `None` if that does not support ranges.
+    pub async fn open_range(&self, request: &BlobRequest) -> Result<Option<ByteStream>, PullError> {
+        let BlobRequest { name, digest, size, range } = request;
+        let opened = self.open_part(name, digest, *size, range.clone()).await?;
+        Ok((!opened.is_skipping).then(|| limited(opened.bytes, range.end - range.start, None)))
+    }
+}
+
+impl From<OpenError> for PullError {
+    fn from((OpenError::Permanent(error) | OpenError::Transient(error)): OpenError) -> PullError {
+        error
+    }
+}
+
+/// Returns the first `length` bytes of `body`, and fails if it stalls or ends early.
+fn limited(body: ByteStream, length: u64, permit: Option<OwnedSemaphorePermit>) -> ByteStream {
+    Box::pin(stream::try_unfold((body, length, permit), |(mut body, left, permit)| async move {
+        if left == 0 {
+            return Ok(None);
+        }
+        let next = tokio::time::timeout(STALL_TIMEOUT, body.next()).await.ok().flatten().transpose()?;
+        let Some(mut bytes) = next else {
+            return Err(io::Error::other("the upstream transfer was interrupted"));
+        };
+        bytes.truncate(usize::try_from(left).unwrap_or(usize::MAX));
+        let left = left - bytes.len() as u64;
+        Ok(Some((bytes, (body, left, permit))))
+    }))
 }
 
 /// Drops the first `skip` bytes of `body`, for an upstream that ignores ranges. Skipped chunks are yielded

@@ -61,7 +61,7 @@ impl UpstreamBlobs {
     async fn fetch(&self, digest: &Digest, blob: &WarmBlobRequest) -> Result<(), Fault> {
         let (store, size) = (&self.local.store, blob.size);
         // A rollout is about to request the blob, so it counts as popular already.
-        store.copies().record_request(digest, size, size.saturating_mul(2));
+        store.copies().record_request(digest, size, 0..size.saturating_mul(2));
         let body = match &blob.repo {
             None if store.size_of(digest).is_some() => return Ok(()),
             None => self.cluster_blobs.open(digest, size, 0..size).await.map_err(Fault::unavailable)?,

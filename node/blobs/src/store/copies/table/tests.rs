@@ -19,10 +19,10 @@ impl Cache {
         Cache { table: Table { capacity, ..Table::default() }, now: Instant::now() }
     }
 
-    /// Requests `bytes` of a blob, and caches it if it is admitted.
-    fn request(&mut self, blob: u8, size: u64, bytes: u64) {
+    /// Requests a range of a blob, and caches it if it is admitted.
+    fn request(&mut self, blob: u8, size: u64, range: Range<u64>) {
         self.now += Duration::from_secs(1);
-        self.table.record_request(&digest(blob), size, bytes, self.now);
+        self.table.record_request(&digest(blob), size, range, self.now);
         let file = Arc::new(CopyFile::new("0".into(), digest(blob), size));
         if self.table.get(&file.digest).is_none() && self.table.admit(&file, self.now).is_some() {
             assert!(self.table.complete(&file, ChecksumBuilder::default().finish(), None, self.now));
@@ -30,7 +30,7 @@ impl Cache {
     }
 
     fn pull(&mut self, blob: u8, size: u64, times: usize) {
-        (0..times).for_each(|_| self.request(blob, size, size));
+        (0..times).for_each(|_| self.request(blob, size, 0..size));
     }
 
     fn cached(&self) -> Vec<u8> {
@@ -45,10 +45,23 @@ fn a_one_off_pull_evicts_no_popular_blob() {
     cache.pull(2, 30, 1);
     cache.pull(3, 90, 1);
     assert_eq!(cache.cached(), [1, 2], "nothing is evicted for a blob that is not admitted");
-    (0..9).for_each(|_| cache.request(4, 90, 10));
+    (0..9).for_each(|chunk| cache.request(4, 90, chunk * 10..chunk * 10 + 10));
     assert_eq!(cache.cached(), [1, 2], "a pull in ranges is one pull");
     cache.pull(5, 60, 1);
     assert_eq!(cache.cached(), [1, 5]);
+}
+
+#[test]
+fn a_pull_in_chunks_counts_once_whether_its_ranges_have_an_end_or_not() {
+    let ends: [fn(u64) -> u64; 2] = [|_| 90, |start| start + 10];
+    for end in ends {
+        let mut cache = Cache::new(100);
+        cache.pull(1, 40, 4);
+        for expected in [[1], [2]] {
+            (0..90).step_by(10).for_each(|start| cache.request(2, 90, start..end(start)));
+            assert_eq!(cache.cached(), expected);
+        }
+    }
 }
 
 #[test]

@@ -86,7 +86,7 @@ impl Sources {
                 }
             }
         }
-        let UpstreamBody { bytes, has_length } = self.upstream.open(&fill.name, digest, size, at).await?;
+        let UpstreamBody { bytes, has_length, .. } = self.upstream.open(&fill.name, digest, size, at).await?;
         Ok(OpenedSource { bytes, sent_by: SentBy::Upstream, has_length })
     }
 }

@@ -30,6 +30,8 @@ pub struct Given {
     pub cuts: VecDeque<usize>,
     /// How many bytes may have been sent.
     pub gate: watch::Receiver<usize>,
+    /// Whether the gate also applies to responses with a range.
+    pub holds_ranges: bool,
 }
 
 /// Method, path, and where the range begins.
@@ -53,20 +55,18 @@ impl Upstream {
             async move {
                 let path = request.uri().path().to_owned();
                 let range = request.headers().get(header::RANGE).map(|range| {
-                    let text = range.to_str().unwrap();
-                    text.strip_prefix("bytes=")
-                        .and_then(|text| text.strip_suffix('-'))
-                        .unwrap()
-                        .parse()
-                        .unwrap()
+                    let text = range.to_str().unwrap().strip_prefix("bytes=").unwrap();
+                    let (first, last) = text.split_once('-').unwrap();
+                    (first.parse().unwrap(), last.parse().ok())
                 });
+                let (range, last) = (range.map(|range| range.0), range.and_then(|range| range.1));
                 asked.lock().unwrap().push((request.method().clone(), path.clone(), range));
                 let (repo, digest) = path.strip_prefix("/v2/").unwrap().split_once("/blobs/").unwrap();
                 let mut blobs = blobs.lock().unwrap();
                 let given = blobs.get_mut(&digest.parse::<Digest>().unwrap());
                 match given.filter(|given| given.repos.contains(&repo)) {
                     None => Response::builder().status(StatusCode::NOT_FOUND).body(Body::empty()).unwrap(),
-                    Some(given) => give(given, request.method() == Method::HEAD, range),
+                    Some(given) => give(given, request.method() == Method::HEAD, range, last),
                 }
             }
         });
@@ -84,6 +84,7 @@ impl Upstream {
             length: Some(named.len() as u64),
             cuts: VecDeque::new(),
             gate,
+            holds_ranges: true,
         };
         change(&mut given);
         self.blobs.lock().unwrap().insert(Digest::sha256(named), given);
@@ -104,13 +105,14 @@ impl Upstream {
     }
 }
 
-fn give(given: &mut Given, is_head: bool, range: Option<u64>) -> Response {
+fn give(given: &mut Given, is_head: bool, range: Option<u64>, last: Option<u64>) -> Response {
     let mut reply = Response::builder();
     let from = range.filter(|_| given.ranges).unwrap_or(0) as usize;
+    let end = last.filter(|_| given.ranges).map(|last| last + 1);
     if let Some(length) = given.length {
-        reply = reply.header(header::CONTENT_LENGTH, length - from as u64);
+        reply = reply.header(header::CONTENT_LENGTH, end.unwrap_or(length) - from as u64);
         if range.is_some() && given.ranges {
-            let range = format!("bytes {from}-{}/{length}", length - 1);
+            let range = format!("bytes {from}-{}/{length}", end.unwrap_or(length) - 1);
             reply = reply.status(StatusCode::PARTIAL_CONTENT).header(header::CONTENT_RANGE, range);
         }
     }
@@ -118,7 +120,10 @@ fn give(given: &mut Given, is_head: bool, range: Option<u64>) -> Response {
         return reply.body(Body::empty()).unwrap();
     }
     let cut = given.cuts.pop_front().map_or(usize::MAX, |cut| from + cut);
-    let state = (given.bytes.clone(), given.gate.clone(), from);
+    let bytes = end.map_or(given.bytes.clone(), |end| given.bytes.slice(..end as usize));
+    let gate =
+        if from > 0 && !given.holds_ranges { watch::channel(usize::MAX).1 } else { given.gate.clone() };
+    let state = (bytes, gate, from);
     let body = stream::try_unfold(state, move |(bytes, mut gate, at)| async move {
         if at >= cut {
             return Err(std::io::Error::other("cut"));
