@@ -33,9 +33,10 @@ const SLOW: &str = "
     | binary_id(trow::blobs)
     | binary_id(trow::program) & test(/^(moved|webhook)::/)";
 
-/// The Kubernetes stories, and unit tests whose subject is elapsed time.
+/// The Kubernetes stories, the rehearsal of the release run, and unit tests whose subject is elapsed time.
 const RELEASE_ONLY: &str = "
     binary(stories)
+    | package(chaos-tests) & test(/^release_run::/)
     | test(=replica_counts::tests::asking_takes_less_than_a_second_whatever_there_is)
     | test(=tests::takeover::a_node_that_hangs_is_waited_for_two_seconds)";
 
