@@ -4,6 +4,7 @@ use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderName, LINK, WWW_AUTHENTICATE};
 use serde_json::json;
 
+use super::Guard;
 use super::reply::Reply;
 use super::seen::{Kind, Seen};
 use super::serve::parts;
@@ -28,6 +29,12 @@ pub enum Dialect {
     Ecr,
     /// Nexus. Links are absolute, and the referrers API is 400.
     Nexus,
+    /// Quay. The catalog takes any token and has opaque links, and the token service knows only repository scopes.
+    Quay,
+    /// A virtual repository of Artifactory. Whatever does not exist is 403.
+    Artifactory,
+    /// Gitea. Tags ignore case, each page with entries links to the next, and there is no referrers API.
+    Gitea,
     /// Trow up to 0.6. Lists have no order, and include cached images and untagged manifests.
     Trow0,
 }
@@ -49,8 +56,20 @@ impl Dialect {
             {
                 Reply::error(401, "UNAUTHORIZED").with(WWW_AUTHENTICATE, "")
             }
-            (Dialect::GitLab, Kind::Manifest, 404) => {
-                match shelf.find_manifest(repo, &last.replacen('-', ":", 1)) {
+            (Dialect::Quay, Kind::Token, 200) if seen.target.contains("scope=registry") => {
+                Reply::error(400, "INVALID_REQUEST")
+            }
+            (Dialect::Quay, Kind::Catalog, 401) => match &seen.authorization {
+                Some(header) if header.starts_with("Bearer ") => {
+                    self.list(seen, host, "repositories", shelf.names())
+                }
+                _ => reply.with(WWW_AUTHENTICATE, &format!("Bearer realm=\"http://{host}{}\"", Guard::REALM)),
+            },
+            (Dialect::Artifactory, Kind::Manifest | Kind::Blob, 404) => Reply::error(403, "UNAUTHORIZED"),
+            (Dialect::GitLab | Dialect::Gitea, Kind::Manifest, 404) => {
+                let alias =
+                    if self == Dialect::Gitea { last.to_lowercase() } else { last.replacen('-', ":", 1) };
+                match shelf.find_manifest(repo, &alias) {
                     Some((digest, manifest)) => {
                         Reply::of(StatusCode::OK, &manifest.media, Object::Plain(manifest.bytes))
                             .with(HeaderName::from_static("docker-content-digest"), &digest)
@@ -67,7 +86,9 @@ impl Dialect {
                 tags.extend(untagged.into_iter().filter(|_| self == Dialect::Trow0));
                 self.list(seen, host, "tags", tags)
             }
-            (Dialect::Distribution | Dialect::Trow0, Kind::Referrers, 200) => text(404, "text/plain"),
+            (Dialect::Distribution | Dialect::Gitea | Dialect::Trow0, Kind::Referrers, 200) => {
+                text(404, "text/plain")
+            }
             (Dialect::GitLab, Kind::Referrers, 200) => text(404, "text/html"),
             (Dialect::Nexus, Kind::Referrers, 200) => text(400, "text/html"),
             (Dialect::Zot, Kind::Referrers, 200)
@@ -87,14 +108,14 @@ impl Dialect {
     fn list(self, seen: &Seen, host: &str, field: &str, mut all: Vec<String>) -> Reply {
         let size = match self {
             Dialect::Distribution if field == "repositories" => PAGE,
-            Dialect::GitLab | Dialect::Ecr | Dialect::Nexus => PAGE,
+            Dialect::GitLab | Dialect::Ecr | Dialect::Nexus | Dialect::Quay | Dialect::Gitea => PAGE,
             _ => usize::MAX,
         };
         if matches!(self, Dialect::Ecr | Dialect::Trow0) {
             all.reverse();
         }
         let cursor = |name: &str| match self {
-            Dialect::Ecr => {
+            Dialect::Ecr | Dialect::Quay => {
                 format!("{}%2B%3D", name.bytes().map(|byte| format!("{byte:x}")).collect::<String>())
             }
             _ => name.replace('/', "%2F"),
@@ -111,8 +132,9 @@ impl Dialect {
         if self == Dialect::Ecr {
             reply = reply.with(CONTENT_TYPE, "text/plain; charset=utf-8");
         }
-        let has_more =
-            start + page.len() < all.len() || (self == Dialect::Distribution && page.len() == size);
+        let has_more = start + page.len() < all.len()
+            || (self == Dialect::Distribution && page.len() == size)
+            || self == Dialect::Gitea;
         let Some(last) = page.last().filter(|_| has_more) else { return reply };
         let origin = if matches!(self, Dialect::Ecr | Dialect::Nexus) {
             format!("http://{host}")

@@ -18,6 +18,7 @@ mod credential_history;
 pub mod credentials;
 mod dns;
 mod error;
+mod error_body;
 mod files;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
@@ -36,6 +37,7 @@ mod shared;
 pub mod stats;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod token_service;
 mod tokens;
 mod transport;

@@ -25,12 +25,7 @@ const DOWNLOADED_MAX: usize = 20_000;
 /// Makes a blob available in the local repository. Returns the number of bytes downloaded, or `None` if neither side
 /// has the blob.
 pub(crate) async fn copy(repo: &Repo, digest: Digest, size: u64) -> Result<Option<u64>, CopyError> {
-    let (cx, check_size) = (&repo.rule.cx, |found: u64| match found == size {
-        true => Ok(()),
-        false => Err(CopyError::Broken(format!(
-            "the blob {digest} has {found} bytes, but its manifest says {size}"
-        ))),
-    });
+    let (cx, check_size) = (&repo.rule.cx, |found| check_size(&digest, found, size));
     let _lock = cx.lock_blob(digest).await;
     if let Some(found) = repo.local_blob(&digest)? {
         return check_size(found).map(|()| Some(0));
@@ -183,6 +178,12 @@ impl Download {
         let why = format!("remote {}: the download of {digest} was interrupted", self.repo.rule.rule.remote);
         Err(UpstreamError::Unavailable { why, retry: Duration::ZERO }.into())
     }
+}
+
+/// Fails unless a blob has the size that its manifest declares.
+pub(crate) fn check_size(digest: &Digest, found: u64, declared: u64) -> Result<(), CopyError> {
+    let why = || format!("the blob {digest} has {found} bytes, but its manifest says {declared}");
+    if found == declared { Ok(()) } else { Err(CopyError::Broken(why())) }
 }
 
 /// Returns the error for a blob that an image needs and the source lacks.

@@ -20,6 +20,7 @@ use trow_raft_types::{Digest, RepoName};
 
 use crate::error::CopyError;
 use crate::metrics::RelayCounters;
+use crate::repository::RecentTags;
 
 /// The number of large blobs that a rule downloads at a time.
 pub(crate) const DOWNLOADS: usize = 8;
@@ -73,6 +74,9 @@ pub(crate) struct RemoteClients {
     pub(crate) background: Remote,
     pub(crate) relay: Remote,
     pub(crate) bandwidth: RateLimiter,
+    /// The tag lists that explain denials to the background client, and to the relay.
+    pub(crate) recent_tags: RecentTags,
+    pub(crate) relayed_tags: RecentTags,
     /// The blobs that this node has recently downloaded from the remote.
     pub(crate) downloaded: Mutex<HashSet<Digest>>,
 }
@@ -88,6 +92,8 @@ impl Context {
                 RemoteClients {
                     bandwidth: RateLimiter::new(settings.bandwidth),
                     downloaded: Mutex::default(),
+                    recent_tags: RecentTags::default(),
+                    relayed_tags: RecentTags::default(),
                     settings,
                     background,
                     relay,

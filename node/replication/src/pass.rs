@@ -86,7 +86,13 @@ enum Check {
 /// Lists a repository, queues the references that differ, and removes the listing's queue row.
 pub(crate) async fn list(repo: &Repo, queued: &QueueRow) -> Result<(), CopyError> {
     let (list, lister) = (repo.tags().await?, repo.clone());
-    let (mut differing, checks) = blocking(move || plan(&lister, list)).await?;
+    let (mut differing, mut checks) = blocking(move || plan(&lister, list)).await?;
+    // This holds for one listing. A proxy may be at fault, and Artifactory has the API in only some repositories.
+    if let Some(Check::Referrers(subject)) = checks.iter().find(|check| matches!(check, Check::Referrers(_)))
+        && repo.remote()?.lacks_referrers_api(&repo.source, subject).await?
+    {
+        checks.retain(|check| !matches!(check, Check::Referrers(_)));
+    }
     let mut checks = stream::iter(checks).map(|check| run_check(repo, check)).buffer_unordered(REQUESTS);
     while let Some(found) = checks.try_next().await? {
         differing.extend(found);

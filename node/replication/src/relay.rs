@@ -14,8 +14,8 @@ use trow_api_oci::migration::{Source, SourceError, SourceManifest, SourceResult}
 use trow_api_policy::replication::Mode;
 use trow_api_spec::image::attachment::Subject;
 use trow_api_spec::manifest::parse::ParsedManifest;
-use trow_cache::upstream::ManifestInfo;
 use trow_cache::upstream::remote::Remote;
+use trow_cache::upstream::{ManifestInfo, UpstreamError};
 use trow_raft_state::StateError;
 use trow_raft_state::replication::Lane;
 use trow_raft_types::replication::QueueCause;
@@ -99,8 +99,8 @@ impl Relay {
         if !self.is_unseen(reference)? {
             return Ok(None);
         }
-        let found =
-            self.repo.absent_if_unknown(self.remote()?.resolve(&self.repo.source, reference).await).await?;
+        let found = self.remote()?.resolve(&self.repo.source, reference).await;
+        let found = self.absent_if_denied(reference, found).await?;
         self.unless_purged(self.unless_awaited(reference, found)?)
     }
 
@@ -109,8 +109,26 @@ impl Relay {
             return Ok(None);
         }
         let manifest = self.remote()?.manifest(&self.repo.source, reference).await;
-        let found = self.repo.absent_if_unknown(manifest).await?.map(ManifestInfo::from);
+        let found = self.absent_if_denied(reference, manifest).await?.map(ManifestInfo::from);
         self.unless_purged(self.unless_awaited(reference, found)?)
+    }
+
+    /// Treats a denial as a miss if the source shows that it lacks the content.
+    async fn absent_if_denied<T>(
+        &self,
+        reference: &Reference,
+        result: Result<Option<T>, UpstreamError>,
+    ) -> Result<Option<T>, CopyError> {
+        let result = match reference {
+            Reference::Tag(_) => self.repo.absent_if_unlisted(self.remote()?, reference, result).await,
+            Reference::Digest(_) => self.repo.absent_if_misses_are_denied(self.remote()?, result).await,
+        };
+        self.repo.absent_if_unknown(result).await
+    }
+
+    async fn source_size(&self, blob: &Digest) -> Result<Option<u64>, CopyError> {
+        let size = self.remote()?.blob_size(&self.repo.source, blob).await;
+        self.absent_if_denied(&Reference::Digest(*blob), size).await
     }
 
     fn unless_purged(&self, found: Option<ManifestInfo>) -> Result<Option<ManifestInfo>, CopyError> {
@@ -157,9 +175,7 @@ impl Relay {
         if !self.may_relay(digest).await? {
             return Ok(None);
         }
-        let size =
-            self.repo.absent_if_unknown(self.remote()?.blob_size(&self.repo.source, digest).await).await?;
-        stream::check_size(size, digest)
+        stream::check_size(self.source_size(digest).await?, digest)
     }
 
     async fn relay_blob(

@@ -1,10 +1,11 @@
 //! One repository under a rule, on both sides.
 
+mod denials;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use trow_api_oci::registry::blob::visible_size;
-use trow_api_policy::replication::Mode;
 use trow_api_spec::manifest::parse::{ParsedManifest, parse};
 use trow_cache::upstream::remote::Remote;
 use trow_cache::upstream::{ManifestInfo, UpstreamError};
@@ -14,6 +15,7 @@ use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 use crate::error::CopyError;
 use crate::rule::RuleHandle;
+pub(crate) use denials::RecentTags;
 
 /// The maximum depth of nested indexes and of attachments of attachments.
 pub(crate) const DEPTH_MAX: usize = 16;
@@ -134,11 +136,14 @@ impl Repo {
         reference: &Reference,
         needs_body: bool,
     ) -> Result<Option<ManifestInfo>, CopyError> {
+        let remote = self.remote()?;
         let found = match needs_body {
-            true => self.remote()?.resolve_with_body(&self.source, reference).await?,
-            // A body from this request may not have been checked against a digest.
-            false => self.remote()?.resolve(&self.source, reference).await?.map(ManifestInfo::without_body),
+            true => remote.resolve_with_body(&self.source, reference).await,
+            false => remote.resolve(&self.source, reference).await,
         };
+        let found = self.absent_if_unlisted(remote, reference, found).await?;
+        // A body from a HEAD's fallback may not have been checked against a digest.
+        let found = if needs_body { found } else { found.map(ManifestInfo::without_body) };
         match found {
             Some(ManifestInfo { media_type, .. })
                 if media_type.starts_with("application/vnd.docker.distribution.manifest.v1") =>
@@ -176,17 +181,29 @@ impl Repo {
 
     /// Returns the source's tags. A repository that clients have created here has none.
     pub(crate) async fn tags(&self) -> Result<TagList, CopyError> {
-        match self.absent_if_unknown(self.remote()?.tags(&self.source).await).await? {
+        match self.absent_if_unknown(self.list_tags().await?).await? {
             None if self.is_expected()? => Err(self.no_tag_list()),
             names => Ok(names.into_iter().flatten().collect()),
         }
+    }
+
+    /// Requests the source's tag list, which supersedes the one that explains denials.
+    pub(crate) async fn list_tags(&self) -> Result<Result<Option<Vec<String>>, UpstreamError>, CopyError> {
+        let clients = self.rule.remote()?;
+        let tags = clients.background.tags(&self.source).await;
+        clients.recent_tags.forget(&self.source);
+        Ok(tags)
     }
 
     /// Returns the error for a 404 in place of the tag list of a repository that should exist.
     pub(crate) fn no_tag_list(&self) -> CopyError {
         let (remote, source) = (&self.rule.rule.remote, &self.source);
         match self.is_named() {
-            true => CopyError::Broken(format!("the remote {remote} has no repository {source}")),
+            true => CopyError::Broken(format!(
+                "the remote {remote} has no repository {source}, or does not list its tags: in that case, queue them \
+                 with `trow replication run {} {source}:TAG`",
+                self.rule.rule.name
+            )),
             // Registries also respond with 404 to a missing permission or a storage error, and so do proxies.
             false => CopyError::Rejected(format!(
                 "the remote {remote} returns 404 for the tags of {source}: it is empty, deleted, hidden or unreadable"
@@ -197,23 +214,6 @@ impl Repo {
     /// Returns whether the source has listed or served the repository, or an administrator has named it.
     pub(crate) fn is_expected(&self) -> Result<bool, StateError> {
         Ok(self.view().rule_repo(self.rule.id, &self.local)?.is_expected || self.is_named())
-    }
-
-    /// Treats a denial as a miss if the source has never shown the repository, and otherwise works. Harbor and others
-    /// deny access to repositories that do not exist, and during a migration, clients create new ones here.
-    pub(crate) async fn absent_if_unknown<T>(
-        &self,
-        result: Result<Option<T>, UpstreamError>,
-    ) -> Result<Option<T>, CopyError> {
-        if !matches!(result, Err(UpstreamError::Denied(_))) || self.rule.rule.mode != Mode::Migrate {
-            return Ok(result?);
-        }
-        self.rule.remote()?.relay.check_login(&self.source).await?;
-        let is_catalog_failing = self
-            .rule
-            .row()
-            .is_ok_and(|row| !row.has_read_catalog && row.caught_up_at == 0 && !row.problem.is_empty());
-        if self.is_expected()? || is_catalog_failing { Ok(result?) } else { Ok(None) }
     }
 
     fn is_named(&self) -> bool {
@@ -235,7 +235,9 @@ impl Repo {
                     return CopyError::Outage(why.clone(), delay);
                 }
                 match is_down(remote.resolve(&self.source, &absent).await.map(drop)) {
-                    Some(why) => is_down(remote.resolve(&unrelated, &absent).await.map(drop)).map(|_| why),
+                    Some(_) => {
+                        is_down(remote.resolve(&unrelated, &absent).await.map(drop)).map(|_| why.clone())
+                    }
                     None => None,
                 }
             }

@@ -3,6 +3,7 @@
 mod image;
 
 use std::collections::{BTreeSet, HashSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use trow_api_admin::types::replication::{Finding, VerifyCounts, VerifyEvent, Ver
 use trow_api_policy::replication::Mode;
 use trow_api_spec::image::attachment::Subject;
 use trow_raft_types::name::CACHED_PREFIX;
-use trow_raft_types::{Digest, Reference};
+use trow_raft_types::{Digest, Reference, Tag};
 
 use crate::error::CopyError;
 use crate::ownership::Owners;
@@ -34,6 +35,7 @@ struct Verification {
     notes: Mutex<HashSet<String>>,
     /// The blobs whose replicas were found, or whose size is counted.
     blobs: Mutex<HashSet<Digest>>,
+    has_checked_case: AtomicBool,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -43,8 +45,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Starts a verification, which ends when the stream is dropped.
 pub(crate) fn start(rule: Arc<RuleHandle>) -> impl Stream<Item = VerifyEvent> {
     let (events, mut receiver) = mpsc::channel(64);
-    let (counts, notes, blobs) = Default::default();
-    let verification = Verification { rule, events, counts, notes, blobs };
+    let (counts, notes, blobs, has_checked_case) = Default::default();
+    let verification = Verification { rule, events, counts, notes, blobs, has_checked_case };
     tokio::spawn(async move {
         let counts = || *lock(&verification.counts);
         let progress = async {
@@ -151,7 +153,7 @@ impl Verification {
         let reserved = || unsupported("the name is reserved here, or is an upstream prefix: use `prefix`");
         let repo = Repo::new(&self.rule, &local)?.ok_or_else(reserved)?;
         // The catalog may be the only evidence that the repository exists, so a denial is an error.
-        let names = repo.remote()?.tags(&repo.source).await?;
+        let names = repo.list_tags().await??;
         if names.is_none() {
             self.report(local.to_string(), repo.no_tag_list().into()).await;
         }
@@ -163,6 +165,7 @@ impl Verification {
             )
             .await;
         }
+        self.check_case(&repo, &list.tags).await;
         let checker = Checker::new(self, &repo)?;
         let (selected, mut attachments) = self.rule.rule.select_tags(list.tags);
         let mut next: BTreeSet<Reference> = selected.into_iter().map(Reference::Tag).collect();
@@ -200,6 +203,31 @@ impl Verification {
             }
         }
         Err(unsupported("its attachments are nested too deeply"))
+    }
+
+    /// Warns if the source ignores the case of tags. Gitea then lists them in lower case, not as clients pull them.
+    async fn check_case(&self, repo: &Repo, tags: &[Tag]) {
+        let has_capital = |tag: &Tag| tag.as_str().contains(|letter: char| letter.is_ascii_uppercase());
+        let upper = |tag: &Tag| tag.as_str().to_ascii_uppercase().parse().ok().filter(has_capital);
+        let Some(upper) = tags.iter().find_map(upper).filter(|_| !tags.iter().any(has_capital)) else {
+            return;
+        };
+        if self.has_checked_case.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        match repo.resolve(&Reference::Tag(upper)).await {
+            Ok(None) => {}
+            Err(_) => self.has_checked_case.store(false, Ordering::Relaxed),
+            Ok(Some(_)) => {
+                self.note(format!(
+                    "the source ignores the case of tags, but Trow does not, so 1.0-SNAPSHOT is copied only as \
+                     1.0-snapshot: queue each tag that clients write with capitals, with `trow replication run {} \
+                     REPO:TAG`, or retag its copy if the rule is finished",
+                    self.rule.rule.name
+                ))
+                .await;
+            }
+        }
     }
 
     /// Checks a reference. Unless it `is_listed` or queued, it may have been deleted at the source.

@@ -231,7 +231,8 @@ impl Run<'_> {
     /// Makes the source misbehave during a pass, and perhaps during a verification and some later steps.
     async fn fail_for_a_moment(&mut self, (repo, tag): Name) -> Result<()> {
         self.heal();
-        let twist = match *[404, 404, 404, 403, 429, 503, 200].choose(&mut self.rng).unwrap() {
+        let status = *[404, 404, 404, 403, 429, 503, 200].choose(&mut self.rng).unwrap();
+        let twist = match status {
             200 => {
                 Twist::Omit(self.omitted.insert(if self.rng.random() { tag } else { repo.clone() }).clone())
             }
@@ -242,6 +243,8 @@ impl Run<'_> {
             0 => Rule::new(twist).kind(Kind::Manifest),
             _ => Rule::new(twist).path(repo),
         };
+        // A pass would wait for minutes at a rate limit that does not end.
+        let fault = if status == 429 { fault.times(2) } else { fault };
         eprintln!("{fault:?}");
         self.old.rule(fault);
         self.old.rule(Rule::new(Twist::Header("retry-after", "1".to_owned())));

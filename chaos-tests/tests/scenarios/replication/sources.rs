@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
-use chaos_tests::upstream::{Dialect, Guard, Rule, Twist, Upstream};
+use chaos_tests::upstream::{Dialect, Guard, Kind, Rule, Twist, Upstream};
 use reqwest::Method;
 use serde_json::Value;
 
@@ -15,9 +15,9 @@ use crate::reclaim::site::{LIMIT, SOON, Site};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn everything_is_migrated_despite_the_quirks_of_each_registry() {
-    use Dialect::{Distribution, Ecr, GitLab, Harbor, Nexus, Trow0, Zot};
+    use Dialect::{Artifactory, Distribution, Ecr, GitLab, Gitea, Harbor, Nexus, Quay, Trow0, Zot};
     scenario("replication-dialects", LIMIT * 2, async {
-        for dialect in [Harbor, Distribution, Zot, GitLab, Ecr, Nexus, Trow0] {
+        for dialect in [Harbor, Distribution, Zot, GitLab, Ecr, Nexus, Quay, Artifactory, Gitea, Trow0] {
             migrate(dialect).await.with_context(|| format!("from {dialect:?}"))?;
         }
         Ok(())
@@ -33,7 +33,7 @@ async fn migrate(dialect: Dialect) -> Result<()> {
     let (signed, signature) = (images[0].2.clone(), signature_tag(&images[0].2.digest));
     images.push(("shop/a", signature.clone(), add(&old, "shop/a", &signature)));
     let referrer = add_referrer(&old, "shop/a", &signed)?;
-    if !matches!(dialect, Dialect::Zot | Dialect::Ecr) {
+    if !matches!(dialect, Dialect::Zot | Dialect::Ecr | Dialect::Quay | Dialect::Artifactory) {
         old.add_manifest("shop/a", signature.strip_suffix(".sig"), index(&[&referrer]));
     }
     images.push(("shop/a", referrer.digest.to_string(), referrer.clone()));
@@ -65,9 +65,24 @@ async fn migrate(dialect: Dialect) -> Result<()> {
     site.pulls("shop/c", "3", &images[8].2).await?;
     site.lacks("other/new", "v1").await?;
     site.push("other/new", "v1").await?;
+    site.lacks("shop/c", "v1").await?;
+    site.push("shop/c", "v1").await?;
     site.set_rule("mode: migrate").await?;
+    site.until_idle().await?;
+    // A pass finds a new referrer through the API, and asks a source without one once for each repository.
+    let late = add_referrer(&old, "shop/b", &images[4].2)?;
+    bucket.add("shop/b", "late", &late);
+    old.forget();
+    site.pass().await?;
+    match dialect {
+        Dialect::Zot | Dialect::Ecr | Dialect::Quay | Dialect::Artifactory => {
+            images.push(("shop/b", late.digest.to_string(), late));
+        }
+        _ => ensure!(old.count("GET", Kind::Referrers) <= 4, "{:?}", old.seen()),
+    }
     let report = site.ends(0, "replication finish move").await?;
     ensure!(report.contains("such as f/docker/library/nginx") == (dialect == Dialect::Trow0), "{report}");
+    ensure!(report.contains("ignores the case of tags") == (dialect == Dialect::Gitea), "{report}");
     ensure!(
         bucket.seen().iter().all(|request| request.authorization.is_none()),
         "the bucket got credentials"
@@ -80,6 +95,31 @@ async fn migrate(dialect: Dialect) -> Result<()> {
     }
     has_referrer(&site, &signed, &referrer).await?;
     site.done()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_denial_of_something_that_exists_fails_the_image_and_names_the_request() {
+    scenario("replication-denials", LIMIT, async {
+        let (old, site) = with_mock(1).await?;
+        old.imitate(Dialect::Artifactory);
+        let [signed, other, short] = ["signed", "other", "short"].map(|tag| add(&old, "app", tag));
+        let signature = signature_tag(&signed.digest);
+        add(&old, "app", &signature);
+        let requests = [format!("manifests/{signature}"), format!("referrers/{}", other.digest)];
+        requests.iter().for_each(|path| old.rule(Rule::new(Twist::Answer(403)).path(path)));
+        let layer = format!("/blobs/{}", short.blobs[0].0);
+        old.rule(Rule::new(Twist::Header("content-length", "7".into())).method("HEAD").path(layer));
+        site.set_rule("mode: copy, paused: true").await?;
+        site.says(1, "replication verify move", "has 7 bytes, but its manifest says").await?;
+        site.set_rule("mode: copy").await?;
+        site.until_idle().await?;
+        for (tag, request) in ["signed", "other"].into_iter().zip(requests) {
+            site.lacks("app", tag).await?;
+            site.says(0, "replication status move", &format!("(request: /v2/app/{request})")).await?;
+        }
+        site.done()
+    })
+    .await;
 }
 
 async fn has_referrer(site: &Site, subject: &Image, referrer: &Image) -> Result<()> {

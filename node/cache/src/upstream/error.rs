@@ -31,6 +31,15 @@ pub enum UpstreamError {
 }
 
 impl UpstreamError {
+    pub(super) fn message_mut(&mut self) -> Option<&mut String> {
+        match self {
+            UpstreamError::NotFound => None,
+            UpstreamError::Denied(why) | UpstreamError::Unavailable { why, .. } | UpstreamError::Bad(why) => {
+                Some(why)
+            }
+        }
+    }
+
     pub(super) fn bad(host: &Host, why: impl Display) -> UpstreamError {
         UpstreamError::Bad(format!("upstream {host}: {why}"))
     }

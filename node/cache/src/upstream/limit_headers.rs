@@ -48,6 +48,20 @@ pub(super) fn reset(headers: &HeaderMap) -> Option<Duration> {
     seconds.map(Duration::from_secs).or_else(|| retry_after(headers))
 }
 
+/// Returns the longest time until the quota is renewed, if the upstream reports its reset or its window.
+pub(super) fn renewal(headers: &HeaderMap) -> Option<Duration> {
+    let window = || {
+        let (_, window) = headers.get("ratelimit-remaining")?.to_str().ok()?.split_once(";w=")?;
+        window.split([';', ',']).next()?.trim().parse().ok().map(Duration::from_secs)
+    };
+    retry_after(headers).or_else(|| reset(headers)).or_else(window).map(|time| time.min(RETRY_MAX))
+}
+
+/// Returns whether at most a fifth of the quota is left, which background requests leave to other clients.
+pub(super) fn is_reserve_reached(headers: &HeaderMap) -> bool {
+    remaining(headers).is_some_and(|left| left <= limit(headers).unwrap_or(0) / 5)
+}
+
 /// Parses the count in a header. Docker Hub appends the window length in seconds: `100;w=21600`.
 fn count(headers: &HeaderMap, name: &str) -> Option<u64> {
     let text = headers.get(name)?.to_str().ok()?;

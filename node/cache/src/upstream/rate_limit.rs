@@ -13,7 +13,7 @@ use http::{HeaderMap, StatusCode};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::limit_headers::{limit, remaining, retry_after};
+use super::limit_headers::{is_reserve_reached, remaining, retry_after};
 
 /// The maximum time that a request queues.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -138,7 +138,7 @@ impl RateLimiter {
     /// Pauses manifest requests while a response shows that at most a fifth of the quota is left. Once a quota is
     /// known, a HEAD request, which is not counted, precedes each of them and extends the pause.
     pub(super) fn keep_reserve(&self, headers: &HeaderMap) {
-        if remaining(headers).zip(limit(headers)).is_some_and(|(left, limit)| left <= limit / 5) {
+        if is_reserve_reached(headers) {
             let mut pauses = self.pauses.lock().unwrap_or_else(PoisonError::into_inner);
             pauses.manifests = pauses.manifests.max(Some(Instant::now() + QUOTA_BACKOFF));
         }

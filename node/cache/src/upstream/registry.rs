@@ -20,10 +20,12 @@ use super::challenge::{self, Challenge};
 use super::credential_helper::CredentialHelpers;
 use super::credentials::{Credential, CredentialSource, HostCredentials};
 use super::error::{RETRY, UpstreamError};
-use super::limit_headers::retry_after;
+use super::error_body::{self, ErrorBody};
+use super::limit_headers::{is_reserve_reached, renewal, retry_after};
 use super::metrics::{InFlight, RequestKind};
-use super::rate_limit::{Permit, RateLimiter, RequestClass};
+use super::rate_limit::{Permit, RateLimited, RateLimiter, RequestClass};
 use super::settings::Purpose;
+use super::throttle::{self, Throttle};
 use super::token_service::{self, CATALOG, NO_SCOPE};
 use super::tokens::Tokens;
 use super::transport::{Request, Transport};
@@ -32,6 +34,8 @@ use super::via::ViaName;
 /// The number of tokens tried per request at redirect targets: a cached token, a new one, and one for a further
 /// redirect.
 const REDIRECTED_TOKENS_MAX: usize = 3;
+/// How often a background request is repeated after a 429, even if the registry accepts other requests.
+const REPEATS_MAX: usize = 20;
 
 /// A request for a resource in a repository.
 pub(super) struct RegistryRequest<'a> {
@@ -56,6 +60,7 @@ pub(super) struct RegistryResponse {
 pub(super) struct Registry {
     transport: Arc<Transport>,
     limiter: Arc<RateLimiter>,
+    throttle: Throttle,
     credentials: HostCredentials,
     helpers: Arc<CredentialHelpers>,
     tokens: Tokens,
@@ -75,6 +80,7 @@ impl Registry {
             tokens: Tokens::new(transport.clone()),
             transport,
             limiter: budget,
+            throttle: Throttle::new(),
             credentials,
             helpers,
             via,
@@ -83,8 +89,7 @@ impl Registry {
 
     /// Fails while the upstream's rate limit for manifests is reached.
     pub(super) fn check_rate_limit(&self) -> Result<(), UpstreamError> {
-        let exhausted = self.limiter.check_backoff(RequestClass::Manifest);
-        exhausted.map_err(|exhausted| self.unavailable(exhausted.why, exhausted.retry))
+        self.limiter.check_backoff(RequestClass::Manifest).map_err(|limit| self.rate_limited(limit))
     }
 
     /// Returns whether background requests have shown that fetching a manifest counts against no limit.
@@ -94,8 +99,7 @@ impl Registry {
 
     /// Sends a request and returns the response if its status is successful.
     pub(super) async fn get(&self, request: RegistryRequest<'_>) -> Result<RegistryResponse, UpstreamError> {
-        let answer = self.exchange(request).await?;
-        self.error_for_status(answer)
+        self.error_with_detail(self.exchange(request).await?).await
     }
 
     /// Sends a request and returns the response regardless of its status.
@@ -117,16 +121,74 @@ impl Registry {
             (RequestKind::Manifest, &Method::GET) => RequestClass::Manifest,
             _ => RequestClass::Small,
         };
-        let permit = match self.transport.settings.purpose {
-            Purpose::Background => self.limiter.acquire_patiently(class).await,
-            _ => self.limiter.acquire(class).await,
-        };
-        let permit = permit.map_err(|exhausted| self.unavailable(exhausted.why, exhausted.retry))?;
+        if self.transport.settings.purpose != Purpose::Background {
+            let permit = self.limiter.acquire(class).await.map_err(|limit| self.rate_limited(limit))?;
+            return self.attempt(&request, class, permit).await;
+        }
+        let mut repeats = 0;
+        loop {
+            let permit =
+                self.limiter.acquire_patiently(class).await.map_err(|limit| self.rate_limited(limit))?;
+            self.throttle.wait_for_turn().await;
+            self.limiter.check_backoff(class).map_err(|limit| self.rate_limited(limit))?;
+            let sent = self.attempt(&request, class, permit).await;
+            if !self.adapt(class, &sent, repeats < REPEATS_MAX) {
+                return sent;
+            }
+            repeats += 1;
+        }
+    }
+
+    async fn attempt(
+        &self,
+        request: &RegistryRequest<'_>,
+        class: RequestClass,
+        permit: Permit,
+    ) -> Result<RegistryResponse, UpstreamError> {
         let permit = (permit, self.transport.meter.in_flight(&self.transport.host));
-        let sent = timeout(self.transport.settings.timeout * 2, self.send_authorized(&request, class)).await;
+        let sending = Box::pin(self.send_authorized(request, class));
+        let sent = timeout(self.transport.settings.timeout * 2, sending).await;
         let sent = sent.unwrap_or_else(|_| Err(self.unavailable("timed out", RETRY)));
-        self.record_outcome(&request, &sent);
+        self.record_outcome(request, &sent);
         Ok(RegistryResponse { response: sent?, permit })
+    }
+
+    /// Adapts background requests to a response. They wait for a short limit, and fail during a long one. Returns
+    /// whether to repeat the request.
+    fn adapt(
+        &self,
+        class: RequestClass,
+        sent: &Result<RegistryResponse, UpstreamError>,
+        may_repeat: bool,
+    ) -> bool {
+        let response = match sent {
+            Ok(sent) => &sent.response,
+            Err(error) => {
+                let delay = token_service::rate_limit_delay(error);
+                return delay.is_some() && may_repeat && self.throttle.rejected(delay);
+            }
+        };
+        let (status, headers) = (response.status(), response.headers());
+        if status == StatusCode::TOO_MANY_REQUESTS {
+            if may_repeat && self.throttle.rejected(renewal(headers)) {
+                return true;
+            }
+        } else {
+            self.throttle.accepted();
+            if let Some(delay) = renewal(headers).filter(|delay| *delay <= throttle::WAIT_MAX) {
+                if is_reserve_reached(headers) {
+                    self.throttle.pause(delay);
+                }
+                return false;
+            }
+        }
+        self.limiter.record_response(class, status, headers);
+        self.limiter.keep_reserve(headers);
+        false
+    }
+
+    fn rate_limited(&self, RateLimited { why, retry }: RateLimited) -> UpstreamError {
+        self.unavailable(why, retry)
     }
 
     /// Records the outcome in the statistics. A missing or restricted repository is not a registry failure.
@@ -242,12 +304,10 @@ impl Registry {
         }
         let http = Request { method: request.method.clone(), url, headers, authorization, form: None };
         let response = self.transport.follow(request.kind, http).await?;
-        self.limiter.record_response(class, response.status(), response.headers());
-        if self.transport.settings.purpose == Purpose::Background {
-            self.limiter.keep_reserve(response.headers());
-            if request.kind == RequestKind::Manifest {
-                self.limiter.record_pull_limit(response.status(), response.headers());
-            }
+        if self.transport.settings.purpose != Purpose::Background {
+            self.limiter.record_response(class, response.status(), response.headers());
+        } else if request.kind == RequestKind::Manifest {
+            self.limiter.record_pull_limit(response.status(), response.headers());
         }
         self.transport.meter.record_limits(&self.transport.host, response.headers());
         Ok(response)
@@ -280,14 +340,34 @@ impl Registry {
         self.status_error(&answer.response).map_or(Ok(answer), Err)
     }
 
+    /// Like [`Self::error_for_status`], but quotes a remote's own explanation. The cache's clients do not see that.
+    pub(super) async fn error_with_detail(
+        &self,
+        answer: RegistryResponse,
+    ) -> Result<RegistryResponse, UpstreamError> {
+        let Some(mut error) = self.status_error(&answer.response) else { return Ok(answer) };
+        if self.transport.settings.purpose != Purpose::Cache
+            && !answer.response.status().is_success()
+            && let Some(why) = error.message_mut()
+            && let Ok(body) = self.read(answer, error_body::BYTES_MAX).await
+            && let Some(quote) = ErrorBody::parse(&body).and_then(|body| body.quote())
+        {
+            *why = format!("{why}: {quote}");
+        }
+        Err(error)
+    }
+
+    /// Returns whether a remote warns that its response is from a cache, as another Trow does during an outage.
+    pub(super) fn is_stale(&self, response: &Response) -> bool {
+        let mut warnings = response.headers().get_all(WARNING).iter();
+        self.transport.settings.purpose != Purpose::Cache
+            && warnings.any(|warning| warning.as_bytes().starts_with(b"299 - \"stale:"))
+    }
+
     fn status_error(&self, response: &Response) -> Option<UpstreamError> {
         let retry = || retry_after(response.headers()).unwrap_or(RETRY);
-        let is_stale = || {
-            let mut warnings = response.headers().get_all(WARNING).iter();
-            warnings.any(|warning| warning.as_bytes().starts_with(b"299 - \"stale:"))
-        };
         Some(match response.status().as_u16() {
-            200 | 206 | 404 if self.transport.settings.purpose != Purpose::Cache && is_stale() => {
+            200 | 206 | 404 if self.is_stale(response) => {
                 self.unavailable("warns that its response may be stale", RETRY)
             }
             200 | 206 => return None,

@@ -4,6 +4,7 @@
 
 mod lists;
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -42,6 +43,7 @@ pub struct RemoteSettings {
 pub struct Remote {
     name: String,
     host: Host,
+    purpose: Purpose,
     registries: Registries,
 }
 
@@ -56,7 +58,7 @@ impl Remote {
         let hosts = [(settings.host.clone(), connection)].into();
         let registries = Registries::new(UpstreamSettings { hosts, ..UpstreamSettings::default() });
         via.into_iter().for_each(|via| registries.set_via_name(via));
-        Remote { name: name.to_owned(), host: settings.host.clone(), registries }
+        Remote { name: name.to_owned(), host: settings.host.clone(), purpose, registries }
     }
 
     /// Reloads the credential and CA files when they change, until `closing`.
@@ -81,7 +83,8 @@ impl Remote {
         repo: &RepoName,
         reference: &Reference,
     ) -> Result<Option<ManifestInfo>, UpstreamError> {
-        self.found(self.registries.manifest_info(&self.name_of(repo)?, reference).await)
+        let result = self.registries.manifest_info(&self.name_of(repo)?, reference).await;
+        self.found(result, format_args!("{repo}/manifests/{reference}"))
     }
 
     /// Resolves a manifest that the caller expects to need. The result usually has the body, which saves a request.
@@ -90,7 +93,8 @@ impl Remote {
         repo: &RepoName,
         reference: &Reference,
     ) -> Result<Option<ManifestInfo>, UpstreamError> {
-        self.found(self.registries.manifest_info_with_body(&self.name_of(repo)?, reference).await)
+        let result = self.registries.manifest_info_with_body(&self.name_of(repo)?, reference).await;
+        self.found(result, format_args!("{repo}/manifests/{reference}"))
     }
 
     /// Fetches a manifest and checks its digest.
@@ -99,12 +103,14 @@ impl Remote {
         repo: &RepoName,
         reference: &Reference,
     ) -> Result<Option<Manifest>, UpstreamError> {
-        self.found(self.registries.manifest(&self.name_of(repo)?, reference).await)
+        let result = self.registries.manifest(&self.name_of(repo)?, reference).await;
+        self.found(result, format_args!("{repo}/manifests/{reference}"))
     }
 
     /// Returns the size of a blob.
     pub async fn blob_size(&self, repo: &RepoName, digest: &Digest) -> Result<Option<u64>, UpstreamError> {
-        self.found(self.registries.blob_size(&self.name_of(repo)?, digest).await)
+        let result = self.registries.blob_size(&self.name_of(repo)?, digest).await;
+        self.found(result, format_args!("{repo}/blobs/{digest}"))
     }
 
     /// Streams a blob from offset `from`. The data is not verified.
@@ -114,29 +120,42 @@ impl Remote {
         digest: &Digest,
         from: u64,
     ) -> Result<Option<BlobStream>, UpstreamError> {
-        self.found(self.registries.blob(&self.name_of(repo)?, digest, from).await)
+        let result = self.registries.blob(&self.name_of(repo)?, digest, from).await;
+        self.found(result, format_args!("{repo}/blobs/{digest}"))
     }
 
     /// Lists all repositories, or returns `None` if the remote has no catalog. The names are not validated.
     pub async fn catalog(&self) -> Result<Option<Vec<String>>, UpstreamError> {
         let name = self.name_of(&"catalog".parse().expect("a valid name"))?;
-        self.found(lists::catalog(&*self.registries.registry(&name)?, &name).await)
+        self.found(lists::catalog(&*self.registries.registry(&name)?, &name).await, "_catalog")
     }
 
     /// Lists all tags of a repository. The names are not validated.
     pub async fn tags(&self, repo: &RepoName) -> Result<Option<Vec<String>>, UpstreamError> {
         let name = self.name_of(repo)?;
-        self.found(lists::tags(&*self.registries.registry(&name)?, &name).await)
+        let result = lists::tags(&*self.registries.registry(&name)?, &name).await;
+        self.found(result, format_args!("{repo}/tags/list"))
     }
 
-    /// Lists all referrers with their JSON descriptors, or returns `None` if the remote has no referrers API.
+    /// Lists all referrers with their JSON descriptors, or returns `None` if the remote has no such list.
     pub async fn referrers(
         &self,
         repo: &RepoName,
         subject: &Digest,
     ) -> Result<Option<Vec<(Digest, Bytes)>>, UpstreamError> {
         let name = self.name_of(repo)?;
-        self.found(lists::referrers(&*self.registries.registry(&name)?, &name, subject).await)
+        let result = lists::referrers(&*self.registries.registry(&name)?, &name, subject).await;
+        self.found(result, format_args!("{repo}/referrers/{subject}"))
+    }
+
+    /// Returns whether a request for the referrers of `subject` shows that the repository has no such API.
+    pub async fn lacks_referrers_api(
+        &self,
+        repo: &RepoName,
+        subject: &Digest,
+    ) -> Result<bool, UpstreamError> {
+        let name = self.name_of(repo)?;
+        Ok(lists::lacks_referrers_api(&*self.registries.registry(&name)?, &name, subject).await)
     }
 
     /// Checks that the remote accepts the credentials at all, as `docker login` does. `repo` selects them.
@@ -144,7 +163,7 @@ impl Remote {
         let (name, kind) = (&self.name_of(repo)?, RequestKind::Tags);
         let (path, query, headers) = Default::default();
         let request = RegistryRequest { method: Method::GET, kind, name, path, query, headers };
-        match self.found(self.registries.registry(name)?.get(request).await) {
+        match self.found(self.registries.registry(name)?.get(request).await, "") {
             Err(UpstreamError::Denied(_)) => Err(UpstreamError::Denied(format!(
                 "remote {0}: the login was rejected: check the credentials in remote.{0}.auth_file",
                 self.name
@@ -163,25 +182,31 @@ impl Remote {
         UpstreamName::new(self.host.clone(), repo).ok_or_else(too_long)
     }
 
-    /// Separates missing content from errors, and makes these name the remote and its settings.
-    fn found<T>(&self, result: Result<T, UpstreamError>) -> Result<Option<T>, UpstreamError> {
-        let rename = |why: String| {
-            why.replacen(&format!("upstream {}:", self.host), &format!("remote {}:", self.name), 1)
-                .replacen(&format!("upstream.{:?}", self.host.as_str()), &format!("remote.{}", self.name), 1)
-                .replacen(
-                    "the upstream points back to this cluster",
-                    "its name leads to this cluster; set connect_to",
-                    1,
-                )
+    /// Separates missing content from errors. Makes these name the remote, its settings and the requested `path`.
+    fn found<T>(
+        &self,
+        result: Result<T, UpstreamError>,
+        path: impl Display,
+    ) -> Result<Option<T>, UpstreamError> {
+        let mut error = match result {
+            Ok(value) => return Ok(Some(value)),
+            Err(error) => error,
         };
-        match result {
-            Ok(value) => Ok(Some(value)),
-            Err(UpstreamError::NotFound) => Ok(None),
-            Err(UpstreamError::Denied(why)) => Err(UpstreamError::Denied(rename(why))),
-            Err(UpstreamError::Bad(why)) => Err(UpstreamError::Bad(rename(why))),
-            Err(UpstreamError::Unavailable { why, retry }) => {
-                Err(UpstreamError::Unavailable { why: rename(why), retry })
-            }
-        }
+        let (Some(why), name) = (error.message_mut(), &self.name) else { return Ok(None) };
+        let is_limited = why.contains("rate limit exceeded") || why.contains("returned 429");
+        let advice = match self.purpose == Purpose::Background && is_limited {
+            true => format!("; to stay below the limit, set remote.{name}.rate"),
+            false => String::new(),
+        };
+        let renamed = why
+            .replacen(&format!("upstream {}:", self.host), &format!("remote {name}:"), 1)
+            .replacen(&format!("upstream.{:?}", self.host.as_str()), &format!("remote.{name}"), 1)
+            .replacen(
+                "the upstream points back to this cluster",
+                "its name leads to this cluster; set connect_to",
+                1,
+            );
+        *why = format!("{renamed} (request: /v2/{path}){advice}");
+        Err(error)
     }
 }

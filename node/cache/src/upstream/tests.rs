@@ -13,4 +13,5 @@ mod proxied;
 mod redirected_registry;
 mod redirects;
 mod reloaded;
+mod remote;
 mod self_signed;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use http::{HeaderMap, HeaderValue, Method};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use reqwest::Url;
 use serde::Deserialize;
 use tokio::time::Instant;
@@ -27,6 +27,9 @@ pub(super) const CATALOG: &str = "_catalog";
 /// Stands for no repository, in a request that only checks the login.
 pub(super) const NO_SCOPE: &str = "_none";
 
+/// The usual scope for the catalog.
+const CATALOG_SCOPE: &str = "registry:catalog:*";
+const RATE_LIMITED: &str = "returned 429";
 const REJECTED: &str = "rejected the request: check the credentials";
 /// Registries whose token service is known to be on another host: the registry's host, and the service's.
 const KNOWN_SERVICES: [(&str, &str); 3] = [
@@ -54,24 +57,32 @@ struct TokenReply {
     expires_in: Option<u64>,
 }
 
-/// Gets a token for pulling `repository` from the service at `realm`, which the registry calls `service`.
+/// Returns the scope for pulling `repository`.
+pub(super) fn scope_of(repository: &str) -> Option<String> {
+    match repository {
+        NO_SCOPE => None,
+        CATALOG => Some(CATALOG_SCOPE.to_owned()),
+        _ => Some(format!("repository:{repository}:pull")),
+    }
+}
+
+/// Gets a token for `scope` from the service at `realm`, which the registry calls `service`.
 pub(super) async fn get(
     transport: &Transport,
     realm: &str,
     service: Option<&str>,
-    repository: &str,
+    mut scope: Option<&str>,
     login: Option<&Credential>,
 ) -> Result<Token, UpstreamError> {
     let (host, limit) = (&transport.host, transport.settings.timeout);
     let realm = check_realm(transport, realm, login.is_some())?;
-    let scope = match repository {
-        NO_SCOPE => None,
-        CATALOG => Some("registry:catalog:*".to_owned()),
-        _ => Some(format!("repository:{repository}:pull")),
-    };
     let asked = Instant::now();
-    let response =
-        transport.send(RequestKind::Token, &request(&realm, service, scope.as_deref(), login)).await?;
+    let mut response = transport.send(RequestKind::Token, &request(&realm, service, scope, login)).await?;
+    // Quay knows only repository scopes, and its catalog accepts any token of the user.
+    if scope == Some(CATALOG_SCOPE) && response.status() == StatusCode::BAD_REQUEST {
+        scope = None;
+        response = transport.send(RequestKind::Token, &request(&realm, service, scope, login)).await?;
+    }
     let at = host_port(&realm);
     let status = response.status();
     if !status.is_success() {
@@ -89,6 +100,12 @@ pub(super) async fn get(
             401 | 403 => {
                 let why = format!("token service {at} {REJECTED}");
                 UpstreamError::unavailable(host, why, RETRY)
+            }
+            429 => {
+                let delay = retry_after(response.headers());
+                let is_background = transport.settings.purpose == Purpose::Background;
+                let delay = delay.unwrap_or(if is_background { Duration::ZERO } else { RETRY });
+                UpstreamError::unavailable(host, format_args!("token service {at} {RATE_LIMITED}"), delay)
             }
             300..=399 => UpstreamError::bad(host, format_args!("token service {at} returned a redirect")),
             code => {
@@ -185,4 +202,12 @@ pub(super) fn basic(login: &Credential) -> Option<HeaderValue> {
 pub(super) fn is_rejection(error: &UpstreamError) -> bool {
     matches!(error, UpstreamError::Denied(_))
         || matches!(error, UpstreamError::Unavailable { why, .. } if why.ends_with(REJECTED))
+}
+
+/// Returns the requested delay if `error` is a token service's 429.
+pub(super) fn rate_limit_delay(error: &UpstreamError) -> Option<Duration> {
+    match error {
+        UpstreamError::Unavailable { why, retry } if why.ends_with(RATE_LIMITED) => Some(*retry),
+        _ => None,
+    }
 }

@@ -14,7 +14,7 @@ use trow_api_spec::UpstreamName;
 use super::challenge::Challenge;
 use super::credentials::Credential;
 use super::error::UpstreamError;
-use super::token_service::{self, CATALOG, Token, basic};
+use super::token_service::{self, CATALOG, Token, basic, scope_of};
 use super::transport::{Transport, host_port};
 
 /// The maximum number of repositories with cached tokens.
@@ -38,8 +38,7 @@ type Slot = tokio::sync::Mutex<Option<Token>>;
 struct TokenRequest<'a> {
     /// The cache key.
     key: &'a str,
-    /// The repository's name at the registry that requires the token.
-    repository: &'a str,
+    scope: Option<String>,
     challenge: &'a Challenge,
     /// A token that was rejected and must not be reused.
     rejected: Option<&'a HeaderValue>,
@@ -61,7 +60,11 @@ impl Tokens {
             None if repository == CATALOG => Ok(login.and_then(basic)),
             None => Ok(None),
             Some(Challenge::Basic) => Ok(login.and_then(basic)),
-            Some(challenge) => self.token_for(repository, login, &challenge, None).await.map(Some),
+            Some(challenge) => match self.token_for(repository, login, &challenge, None, None).await {
+                // The catalog's own challenge may name a scope that the token service accepts.
+                Err(UpstreamError::Denied(_)) if repository == CATALOG => Ok(login.and_then(basic)),
+                token => token.map(Some),
+            },
         }
     }
 
@@ -75,7 +78,12 @@ impl Tokens {
     ) -> Result<Option<HeaderValue>, UpstreamError> {
         let header = match challenge {
             Challenge::Basic => login.and_then(basic),
-            Challenge::Bearer { .. } => Some(self.token_for(repository, login, challenge, refused).await?),
+            Challenge::Bearer { scope, .. } => {
+                // zot requires `repository::pull` for the catalog.
+                let is_for_pulls = |scope: &String| scope.split(' ').all(|one| one.ends_with(":pull"));
+                let scope = scope.clone().filter(|scope| repository == CATALOG && is_for_pulls(scope));
+                Some(self.token_for(repository, login, challenge, scope, refused).await?)
+            }
         };
         // Do not cache a challenge that this credential cannot satisfy. The previous one may be right for other
         // repositories.
@@ -97,26 +105,29 @@ impl Tokens {
         let repository = scope_repository(challenge).or_else(|| url_repository(url));
         let repository = repository.unwrap_or(name.repo().as_str());
         let key = format!("{} {repository}", host_port(url));
-        self.get(TokenRequest { key: &key, repository, challenge, rejected: refused }, None).await
+        self.get(TokenRequest { key: &key, scope: scope_of(repository), challenge, rejected: refused }, None)
+            .await
     }
 
     fn last_challenge(&self) -> Option<Challenge> {
         self.challenge.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Returns the token for a repository in this registry.
+    /// Returns the token for a repository in this registry. `scope` replaces the usual one.
     async fn token_for(
         &self,
         repository: &str,
         login: Option<&Credential>,
         challenge: &Challenge,
+        scope: Option<String>,
         refused: Option<&HeaderValue>,
     ) -> Result<HeaderValue, UpstreamError> {
         let key = repository;
         // The registry may know the repository by a longer name. But the challenge may also be an earlier one, for
         // another repository.
         let repository = scope_repository(challenge).filter(|theirs| theirs.ends_with(key)).unwrap_or(key);
-        self.get(TokenRequest { key, repository, challenge, rejected: refused }, login).await
+        let scope = scope.or_else(|| scope_of(repository));
+        self.get(TokenRequest { key, scope, challenge, rejected: refused }, login).await
     }
 
     async fn get(
@@ -138,7 +149,7 @@ impl Tokens {
             ));
         };
         let service = service.as_deref();
-        let new = token_service::get(&self.transport, realm, service, wanted.repository, login).await?;
+        let new = token_service::get(&self.transport, realm, service, wanted.scope.as_deref(), login).await?;
         let header = new.header.clone();
         *token = Some(new);
         Ok(header)

@@ -95,12 +95,7 @@ impl Relay {
                     || self.repo.state(&Reference::Digest(*digest))?.target.is_some()
             } else {
                 blobs.push((*digest, parsed.sizes[digest]));
-                !self.repo.is_purged(digest, 0)?
-                    && self
-                        .repo
-                        .absent_if_unknown(self.remote()?.blob_size(&self.repo.source, digest).await)
-                        .await?
-                        .is_some()
+                !self.repo.is_purged(digest, 0)? && self.source_size(digest).await?.is_some()
             };
             if !exists {
                 return Ok(());

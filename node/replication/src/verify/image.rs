@@ -11,6 +11,7 @@ use trow_api_admin::types::replication::VerifyResult::{
 use trow_raft_types::{Digest, Reference};
 
 use super::{Verification, lock};
+use crate::blob;
 use crate::error::CopyError;
 use crate::repository::{DEPTH_MAX, Repo, not_served};
 
@@ -167,8 +168,10 @@ impl<'a> Checker<'a> {
             lock(done).insert(digest);
             return Ok(SAME);
         }
-        if self.repo.remote()?.blob_size(&self.repo.source, &digest).await?.is_none() {
-            return Ok(crate::blob::absent(&digest).into());
+        let found = self.repo.remote()?.blob_size(&self.repo.source, &digest).await?;
+        let found = found.ok_or_else(|| blob::absent(&digest));
+        if let Err(broken) = found.and_then(|found| blob::check_size(&digest, found, size)) {
+            return Ok(broken.into());
         }
         let is_lost = self.repo.view().blob(&digest)?.map(|blob| blob.lost);
         if is_lost != Some(false) && lock(done).insert(digest) {

@@ -12,6 +12,7 @@ use trow_api_spec::manifest::media_type::INDEX;
 use trow_raft_types::Digest;
 
 use crate::upstream::error::UpstreamError;
+use crate::upstream::error_body::{self, ErrorBody};
 use crate::upstream::metrics::RequestKind;
 use crate::upstream::pages::Page;
 use crate::upstream::registry::{Registry, RegistryRequest, RegistryResponse};
@@ -76,6 +77,12 @@ pub(super) async fn referrers(
     Ok(all.into_iter().collect())
 }
 
+/// Returns whether the response for a manifest's referrers shows that the repository has no such API.
+pub(super) async fn lacks_referrers_api(registry: &Registry, name: &UpstreamName, subject: &Digest) -> bool {
+    let list = List { registry, name, kind: RequestKind::Referrers, path: format!("referrers/{subject}") };
+    matches!(list.request_known("").await, Ok(None))
+}
+
 pub(super) fn parse_referrers(json: &[u8]) -> Option<Vec<(Digest, Bytes)>> {
     let entry = |one: Value| Some((one["digest"].as_str()?.parse().ok()?, one.to_string().into()));
     serde_json::from_slice::<Index>(json).ok()?.manifests.into_iter().flatten().map(entry).collect()
@@ -132,6 +139,11 @@ impl List<'_> {
     }
 
     async fn request(&self, query: &str) -> Result<RegistryResponse, UpstreamError> {
+        self.request_known(query).await?.ok_or(UpstreamError::NotFound)
+    }
+
+    /// Returns `None` if the registry has no referrers API, and `NotFound` if it may lack only this list.
+    async fn request_known(&self, query: &str) -> Result<Option<RegistryResponse>, UpstreamError> {
         let is_referrers = self.kind == RequestKind::Referrers;
         let accept = HeaderValue::from_static(if is_referrers { INDEX } else { "application/json" });
         let (name, kind, path, query) = (self.name, self.kind, self.path.clone(), query.to_owned());
@@ -142,17 +154,24 @@ impl List<'_> {
         let is_web_page = content_type.is_some_and(|kind| kind.as_bytes().starts_with(b"text/html"));
         match response.response.status().as_u16() {
             // These are the ways in which registries respond to a path that they do not know.
-            400 | 405 | 406 | 501 if is_referrers => Err(UpstreamError::NotFound),
-            200 if is_referrers && is_web_page => Err(UpstreamError::NotFound),
+            405 | 406 | 501 if is_referrers => Ok(None),
+            200 | 400 | 404 if is_referrers && is_web_page => Ok(None),
+            400 | 404 if is_referrers && !self.registry.is_stale(&response.response) => {
+                // zot 1.4 responds like this if there are no referrers, and Quay if it lacks the manifest.
+                let body = self.registry.read(response, error_body::BYTES_MAX).await.unwrap_or_default();
+                let is_about_manifest =
+                    ErrorBody::parse(&body).is_some_and(|it| it.code.starts_with("MANIFEST_"));
+                if body.is_empty() || is_about_manifest { Err(UpstreamError::NotFound) } else { Ok(None) }
+            }
             // Harbor before 2.8.
             401 if is_referrers => {
-                let body = self.registry.read(response, 64 << 10).await?;
+                let body = self.registry.read(response, error_body::BYTES_MAX).await?;
                 match String::from_utf8_lossy(&body).contains("un-recognized request") {
-                    true => Err(UpstreamError::NotFound),
+                    true => Ok(None),
                     false => Err(UpstreamError::denied(name.host())),
                 }
             }
-            _ => self.registry.error_for_status(response),
+            _ => self.registry.error_with_detail(response).await.map(Some),
         }
     }
 }
