@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
-use chaos_tests::upstream::{Dialect, Guard, Kind, Rule, Twist, Upstream};
+use chaos_tests::upstream::{Dialect, Guard, Rule, Twist, Upstream};
 use reqwest::Method;
 use serde_json::Value;
 
@@ -69,7 +69,7 @@ async fn migrate(dialect: Dialect) -> Result<()> {
     site.push("shop/c", "v1").await?;
     site.set_rule("mode: migrate").await?;
     site.until_idle().await?;
-    // A pass finds a new referrer through the API, and asks a source without one once for each repository.
+    // A pass finds a new referrer through the API, and sends one request per repository if there is none.
     let late = add_referrer(&old, "shop/b", &images[4].2)?;
     bucket.add("shop/b", "late", &late);
     old.forget();
@@ -78,7 +78,11 @@ async fn migrate(dialect: Dialect) -> Result<()> {
         Dialect::Zot | Dialect::Ecr | Dialect::Quay | Dialect::Artifactory => {
             images.push(("shop/b", late.digest.to_string(), late));
         }
-        _ => ensure!(old.count("GET", Kind::Referrers) <= 4, "{:?}", old.seen()),
+        _ => {
+            let requests =
+                old.seen().iter().filter(|seen| seen.target.contains("/shop/a/referrers/")).count();
+            ensure!(requests == 1, "{requests} requests for referrers");
+        }
     }
     let report = site.ends(0, "replication finish move").await?;
     ensure!(report.contains("such as f/docker/library/nginx") == (dialect == Dialect::Trow0), "{report}");
