@@ -4,13 +4,15 @@
 //! its size. Beyond that, or if such a request fails, a reader waits for the fill. The data is not verified.
 
 use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
+use tokio_stream::wrappers::ReceiverStream;
 use trow_api_oci::ByteStream;
+use trow_api_oci::http::task;
 
 use super::fill::UpstreamFill;
 use super::upstream::Upstream;
@@ -30,30 +32,47 @@ const SHARE: u64 = 50;
 const LARGE_SHARE: u64 = 40;
 /// The size of the largest range that is small.
 const SMALL: u64 = 64 << 10;
+/// The maximum number of requests for one fill, which count against the upstream's rate limit.
+const REQUESTS_MAX: u32 = 64;
+/// The maximum number of concurrent small requests to a registry, and of large ones. Fills need its other connections.
+const CONCURRENCY: usize = 3;
+/// The time limit for a piece to start, including its wait for a permit.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a request is kept open for a client that does not read.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What has been requested ahead of one fill.
-#[derive(Default)]
+/// The limits for requests ahead of one fill.
 pub struct Budget {
-    used: AtomicU64,
-    ignores_ranges: AtomicBool,
+    /// The number of requests so far, and their bytes.
+    used: Mutex<(u32, u64)>,
+    /// The permits for small and for large ranges, which all fills from a registry share.
+    permits: [Arc<Semaphore>; 2],
 }
 
 impl Budget {
-    /// Returns whether a client has been served without the fill, and will want other ranges.
-    pub fn is_used(&self) -> bool {
-        self.used.load(Ordering::Relaxed) > 0
+    /// Creates a budget. `sibling` is that of another fill from the same registry.
+    pub fn new(sibling: Option<&Budget>) -> Budget {
+        let new = || [(); 2].map(|()| Arc::new(Semaphore::new(CONCURRENCY)));
+        Budget { used: Mutex::default(), permits: sibling.map_or_else(new, |other| other.permits.clone()) }
     }
 
-    /// Takes up to `wanted` bytes for a blob of `size` bytes, and returns their number.
-    fn take(&self, wanted: u64, size: u64) -> u64 {
-        let share = match wanted {
-            _ if self.ignores_ranges.load(Ordering::Relaxed) => 0,
-            ..=SMALL => SHARE,
-            _ => LARGE_SHARE,
-        };
-        let granted = |used: u64| wanted.min((size / 100 * share).saturating_sub(used));
-        let add = |used: u64| Some(used.saturating_add(granted(used)));
-        self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).map_or(0, granted)
+    /// Returns whether a client has been served without the fill, and will want other ranges.
+    pub fn is_used(&self) -> bool {
+        self.used().0 > 0
+    }
+
+    /// Returns how many of the `wanted` bytes may be requested from a blob of `size` bytes, and counts them.
+    fn take(&self, wanted: u64, size: u64) -> Option<u64> {
+        let (mut used, share) = (self.used(), if wanted <= SMALL { SHARE } else { LARGE_SHARE });
+        let granted = wanted.min((size / 100 * share).saturating_sub(used.1));
+        (granted > 0 && used.0 < REQUESTS_MAX).then(|| {
+            *used = (used.0 + 1, used.1 + granted);
+            granted
+        })
+    }
+
+    fn used(&self) -> MutexGuard<'_, (u32, u64)> {
+        self.used.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -107,14 +126,32 @@ impl Ahead {
         if readable >= near || data.has_ended() || (readable > 0 && !self.fill.is_source()) {
             return None;
         }
-        let length = Some(budget.take(PIECE.min(end - start), data.size)).filter(|length| *length > 0)?;
-        let piece = BlobRequest { range: *start..start + length, ..self.request.clone() };
-        tokio::select! {
-            opened = self.upstream.open_range(&piece) => {
-                budget.ignores_ranges.fetch_or(matches!(opened, Ok(None)), Ordering::Relaxed);
-                opened.ok()?
+        let wanted = PIECE.min(end - start);
+        let piece =
+            BlobRequest { range: *start..start + budget.take(wanted, data.size)?, ..self.request.clone() };
+        let open = async {
+            let permit = budget.permits[usize::from(wanted > SMALL)].clone().acquire_owned().await.ok()?;
+            let body = self.upstream.open_range(&piece).await.ok()?;
+            if body.is_none() {
+                budget.used().0 = REQUESTS_MAX;
             }
+            Some(detach(body?, permit))
+        };
+        tokio::select! {
+            opened = timeout(OPEN_TIMEOUT, open) => opened.ok()?,
             () = data.until_readable(*start) => None,
         }
     }
+}
+
+/// Reads `body` in a task, so that a client that stops reading releases the connection. The stream then ends early.
+fn detach(mut body: ByteStream, permit: OwnedSemaphorePermit) -> ByteStream {
+    let (sender, receiver) = mpsc::channel(1);
+    task::spawn(async move {
+        let _permit = permit;
+        while let Some(chunk) = body.next().await
+            && sender.send_timeout(chunk, CLIENT_TIMEOUT).await.is_ok()
+        {}
+    });
+    Box::pin(ReceiverStream::new(receiver))
 }

@@ -24,11 +24,11 @@ pub struct UpstreamFill {
 
 impl UpstreamFill {
     /// Creates a fill that has received no data yet.
-    pub fn new(name: UpstreamName, digest: Digest, size: u64) -> Arc<UpstreamFill> {
+    pub fn new(name: UpstreamName, digest: Digest, size: u64, ahead: Budget) -> Arc<UpstreamFill> {
         Arc::new(UpstreamFill {
             name,
             data: Fill::new(digest, size),
-            ahead: Budget::default(),
+            ahead,
             from_upstream: AtomicBool::new(false),
         })
     }

@@ -17,6 +17,7 @@ use trow_blobs::fill::Reader;
 use trow_blobs::read_cache::FillKey;
 use trow_raft_types::{Digest, NodeId};
 
+use super::ahead::Budget;
 use super::fill::UpstreamFill;
 use super::fill::run::{FillOutcome, run};
 use super::fill::sources::Sources;
@@ -113,7 +114,9 @@ impl Fills {
         if self.inner.local.size(name, digest) == Some(*size) {
             return Joined::Stored;
         }
-        let fill = UpstreamFill::new(name.clone(), *digest, *size);
+        let sibling = running.values().find(|other| other.name.host() == name.host());
+        let fill =
+            UpstreamFill::new(name.clone(), *digest, *size, Budget::new(sibling.map(|other| &other.ahead)));
         let reader = fill.data.reader(range.clone());
         running.insert(key.clone(), Arc::clone(&fill));
         drop(running);

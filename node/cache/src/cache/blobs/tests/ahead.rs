@@ -69,3 +69,39 @@ async fn an_upstream_that_ignores_ranges_gets_only_one_request_for_a_range() {
     }
     assert_eq!(cluster.upstream.gets(&bytes), [0, SIZE - 51]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn small_ranges_wait_for_the_download_after_64_requests() {
+    let cluster = Cluster::new(1).await;
+    let (bytes, digest, gate) = held(&cluster, 5, MIB, true);
+    let mut parts = Vec::new();
+    for start in (SIZE / 2..).step_by(10_000).take(70) {
+        parts.push((cluster.part(1, &digest, start..start + 100).await, start..start + 100));
+    }
+    gate.send(usize::MAX).unwrap();
+    for (body, range) in parts {
+        assert!(read(body).await.0 == part(&bytes, range));
+    }
+    assert_eq!(cluster.upstream.gets(&bytes).len(), 1 + 64);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_ranges_leave_the_upstreams_connections_to_other_blobs() {
+    let cluster = Cluster::new(1).await;
+    let bytes = content(6, SIZE as usize);
+    let gate = cluster.upstream.has(&bytes, |_| ());
+    gate.send(MIB).unwrap();
+    let digest = cluster.list(&bytes, bytes.len());
+    let _whole = cluster.open(1, &digest).await.unwrap();
+    let ranges = futures::future::join_all((0..40).map(|_| cluster.part(1, &digest, SIZE - 100_000..SIZE)));
+    let other = async {
+        while cluster.upstream.gets(&bytes).len() < 1 + 3 {
+            tokio::task::yield_now().await;
+        }
+        let other = content(7, 1000);
+        assert!(read(cluster.open(1, &cluster.has(&other)).await.unwrap()).await.0 == other);
+        assert_eq!(cluster.upstream.gets(&bytes).len(), 1 + 3);
+        gate.send(usize::MAX).unwrap();
+    };
+    tokio::join!(ranges, soon(other));
+}
