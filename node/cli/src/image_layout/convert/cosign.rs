@@ -2,6 +2,7 @@
 //!
 //! cosign saves one image, without names. Hauler lists each attachment under the name of its image.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use trow_api_spec::image::attachment::Subject;
@@ -23,6 +24,11 @@ pub(super) fn name_attachments(Source { layout, entries, warnings }: &mut Source
         let first = by_name.entry(image.reference()).or_insert(Some(image));
         *first = first.filter(|first| first.file() == image.file());
     }
+    // An image with two names may have two versions of its signatures. cosign appends, so the larger is the later.
+    entries.sort_by_key(|entry| {
+        matches!(kind(entry), Some("sigs" | "atts" | "sboms")).then(|| Reverse(entry.file().size))
+    });
+    let mut tagged = BTreeMap::new();
     entries.retain_mut(|entry| {
         let suffix = match kind(entry) {
             Some("sigs") => Some("sig"),
@@ -49,6 +55,15 @@ pub(super) fn name_attachments(Source { layout, entries, warnings }: &mut Source
             (Some((host, repo)), None) => Some(format!("{host}/{repo}@{}", entry.file().digest)),
             (None, tag) => tag,
         };
+        let digest = entry.file().digest;
+        if let Some(name) =
+            name.as_ref().filter(|name| *tagged.entry((*name).clone()).or_insert(digest) != digest)
+        {
+            warnings.push(format!(
+                "ignoring the attachment {digest}, because the archive has another one for {name}"
+            ));
+            return false;
+        }
         *entry = Entry::foreign(&entry.media_type, entry.file(), name);
         true
     });

@@ -160,18 +160,24 @@ fn haulers_attachments_follow_the_image_of_their_name_even_without_the_layout_ma
             ("sbom", named("quay.io/web:2", "sboms")),
             ("bundle", named("quay.io/web:2", "referrers/abc")),
             ("orphan", named("quay.io/db:1", "sigs")),
+            ("web 1", named("quay.io/web:latest", "image")),
+            ("earlier", named("quay.io/web:latest", "sigs")),
         ];
         let Source { entries, warnings, .. } = open_images(&images, &[file]);
         let digest = |at: usize| entries[at].file().digest;
         let expected = [
-            format!("quay.io/web:sha256-{}.sig", digest(1).hex()),
             "quay.io/web:1".to_owned(),
             "quay.io/web:2".to_owned(),
-            format!("quay.io/web:sha256-{}.sbom", digest(2).hex()),
-            format!("quay.io/web@{}", digest(4)),
+            format!("quay.io/web@{}", digest(2)),
+            "quay.io/web:latest".to_owned(),
+            format!("quay.io/web:sha256-{}.sig", digest(0).hex()),
+            format!("quay.io/web:sha256-{}.sbom", digest(1).hex()),
         ];
         assert_eq!(entries.iter().flat_map(Entry::reference).collect::<Vec<_>>(), expected);
-        assert!(warnings.len() == 1 && warnings[0].contains("quay.io/db:1"), "{warnings:?}");
+        assert!(
+            matches!(&warnings[..], [a, b] if a.contains("quay.io/db:1") && b.contains("another one")),
+            "{warnings:?}"
+        );
     }
 }
 
