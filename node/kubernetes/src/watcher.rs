@@ -7,6 +7,7 @@
 use std::fmt::Debug;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use backon::{ExponentialBuilder, Retryable as _};
@@ -19,7 +20,6 @@ use kube::{Api, Client, Resource};
 use serde::de::DeserializeOwned;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
-use tokio_stream::wrappers::UnboundedReceiverStream;
 use trow_raft_consensus::Metadata;
 
 use super::api::KubernetesApi;
@@ -85,9 +85,7 @@ impl Kubernetes {
             })
         });
         // The watcher starts its first watch request only after it has yielded the whole list.
-        let sync_times =
-            UnboundedReceiverStream::new(sync_times).map(|time| Ok(WatchUpdate::SyncedUntil(time)));
-        track_freshness(stream::select(updates, sync_times)).take_while(|update| {
+        track_freshness(with_sync_times(updates, sync_times)).take_while(|update| {
             let is_expired = matches!(update, Err(ApiError::Rejected { code: 410, .. }));
             if is_expired {
                 tracing::info!("Kubernetes watch expired, listing the objects again");
@@ -116,6 +114,24 @@ impl Kubernetes {
         }
         Ok(())
     }
+}
+
+/// Adds the start of each watch request to `updates`, before the events and errors of that request.
+fn with_sync_times<K>(
+    updates: impl Stream<Item = Result<WatchUpdate<K>, ApiError>>,
+    mut times: mpsc::UnboundedReceiver<Instant>,
+) -> impl Stream<Item = Result<WatchUpdate<K>, ApiError>> {
+    let (mut updates, mut next) = (Box::pin(updates), Poll::Pending);
+    stream::poll_fn(move |context| {
+        // One poll can both start a request and return its first event.
+        if next.is_pending() {
+            next = updates.poll_next_unpin(context);
+        }
+        match times.try_recv() {
+            Ok(time) => Poll::Ready(Some(Ok(WatchUpdate::SyncedUntil(time)))),
+            Err(_) => std::mem::replace(&mut next, Poll::Pending),
+        }
+    })
 }
 
 /// Reports an interruption if the time of the last [`WatchUpdate::SyncedUntil`] passes before the next one arrives.
@@ -293,6 +309,17 @@ mod tests {
         api.put("/api/v1/pods/late", json!({ "metadata": { "name": "late" } }));
         assert!(matches!(updates.next().await, Some(Ok(WatchUpdate::Applied(_)))));
         assert_eq!(api.reads("/api/v1/pods"), 3, "one list and two watch requests");
+    }
+
+    #[tokio::test]
+    async fn the_start_of_a_request_precedes_its_first_event() {
+        let (synced, times) = mpsc::unbounded_channel();
+        let request = stream::once(async {
+            synced.send(Instant::now()).unwrap();
+            Ok(WatchUpdate::Applied(()))
+        });
+        let updates: Vec<_> = with_sync_times(request, times).collect().await;
+        assert!(matches!(updates[..], [Ok(WatchUpdate::SyncedUntil(_)), Ok(WatchUpdate::Applied(()))]));
     }
 
     /// Returns the first `count` results of a watch that stalls after `updates`.
