@@ -88,9 +88,7 @@ pub(crate) async fn list(repo: &Repo, queued: &QueueRow) -> Result<(), CopyError
     let (list, lister) = (repo.tags().await?, repo.clone());
     let (mut differing, mut checks) = blocking(move || plan(&lister, list)).await?;
     // This holds for one listing. A proxy may be at fault, and Artifactory has the API in only some repositories.
-    if let Some(Check::Referrers(subject)) = checks.iter().find(|check| matches!(check, Check::Referrers(_)))
-        && repo.remote()?.lacks_referrers_api(&repo.source, subject).await?
-    {
+    if lacks_referrers_api(repo, &checks).await? {
         checks.retain(|check| !matches!(check, Check::Referrers(_)));
     }
     let mut checks = stream::iter(checks).map(|check| run_check(repo, check)).buffer_unordered(REQUESTS);
@@ -106,6 +104,21 @@ pub(crate) async fn list(repo: &Repo, queued: &QueueRow) -> Result<(), CopyError
         repo.rule.enqueue(batch, if is_urgent { QueueCause::Deletion } else { QueueCause::Pass }).await?;
     }
     repo.rule.commit(RuleStep::Listed { repo: repo.local.clone(), completes: queued.revision }).await
+}
+
+/// Returns whether the source has no referrers API for a manifest that it serves.
+async fn lacks_referrers_api(repo: &Repo, checks: &[Check]) -> Result<bool, CopyError> {
+    let (mut tagged, mut any) = (None, None);
+    for check in checks {
+        match check {
+            Check::Reference(tag @ Reference::Tag(_)) if tagged.is_none() => tagged = repo.state(tag)?.seen,
+            Check::Referrers(subject) => any = Some(*subject),
+            Check::Reference(_) => {}
+        }
+    }
+    let Some(subject) = any.map(|any| tagged.unwrap_or(any)) else { return Ok(false) };
+    Ok(repo.remote()?.lacks_referrers_api(&repo.source, &subject).await?
+        && matches!(repo.resolve(&Reference::Digest(subject)).await, Ok(Some(_))))
 }
 
 /// Returns the references that were never seen, and the checks for all others.

@@ -126,6 +126,31 @@ async fn a_denial_of_something_that_exists_fails_the_image_and_names_the_request
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_odd_response_does_not_hide_attachments() {
+    scenario("replication-odd-responses", LIMIT, async {
+        let (old, site) = with_mock(1).await?;
+        let [gone, signed] = ["1", "2"].map(|tag| add(&old, "app", tag));
+        // The source reports other misses with 404, so this denial is no miss, although the list lacks the tag.
+        let tag = signature_tag(&signed.digest);
+        let signature = add(&old, "app", &tag);
+        old.rule(Rule::new(Twist::Omit(tag.clone())));
+        old.rule(Rule::new(Twist::Answer(403)).path(&tag).times(2));
+        site.set_rule("mode: copy").await?;
+        site.until_idle().await?;
+        site.pass().await?;
+        site.pulls("app", &tag, &signature).await?;
+
+        // A 404 for the referrers of a deleted manifest does not show that there is no such API.
+        old.rule(Rule::new(Twist::Answer(404)).path(gone.digest.to_string()));
+        let referrer = add_referrer(&old, "app", &signed)?;
+        site.pass().await?;
+        site.pulls("app", &referrer.digest.to_string(), &referrer).await?;
+        site.done()
+    })
+    .await;
+}
+
 async fn has_referrer(site: &Site, subject: &Image, referrer: &Image) -> Result<()> {
     let request = site.nodes[0].request(Method::GET, &format!("/v2/shop/a/referrers/{}", subject.digest));
     let list: Value = serde_json::from_slice(&site.nodes[0].send("referrers", request).await?.body)?;

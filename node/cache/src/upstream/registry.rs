@@ -340,13 +340,13 @@ impl Registry {
         self.status_error(&answer.response).map_or(Ok(answer), Err)
     }
 
-    /// Like [`Self::error_for_status`], but quotes a remote's own explanation. The cache's clients do not see that.
+    /// Like [`Self::error_for_status`], but quotes a remote's own explanation. That is not for clients.
     pub(super) async fn error_with_detail(
         &self,
         answer: RegistryResponse,
     ) -> Result<RegistryResponse, UpstreamError> {
         let Some(mut error) = self.status_error(&answer.response) else { return Ok(answer) };
-        if self.transport.settings.purpose != Purpose::Cache
+        if self.transport.settings.purpose == Purpose::Background
             && !answer.response.status().is_success()
             && let Some(why) = error.message_mut()
             && let Ok(body) = self.read(answer, error_body::BYTES_MAX).await

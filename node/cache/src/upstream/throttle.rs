@@ -107,10 +107,11 @@ impl State {
         // Requests that were in flight together count once.
         let is_new = self.paused_until <= now;
         let backoff = if is_new { Duration::from_secs(1 << pauses.min(8)) } else { Duration::ZERO };
-        let until = now + delay.unwrap_or_default().max(backoff);
-        if until > since + WAIT_MAX {
+        let (earliest, deadline) = (now + delay.unwrap_or_default(), since + WAIT_MAX);
+        if earliest > deadline || now >= deadline {
             return false;
         }
+        let until = earliest.max(now + backoff).min(deadline);
         // A further pause shows only that the limit has a longer window.
         if is_new && pauses == 0 {
             let observed = f64::from(self.sent.1.max(self.sent.2)).max(2.0 * FIRST_RATE_MIN);
@@ -168,11 +169,11 @@ mod tests {
         let began = Instant::now();
         let (mut state, mut now) = (State::new(began), began);
         assert!(!state.rejected(Some(WAIT_MAX * 2), now));
-        for _ in 0..6 {
+        for _ in 0..7 {
             assert!(state.rejected(None, now) && state.rejected(None, now));
             now = state.take_turn(now).unwrap_err();
         }
-        assert_eq!((now - began).as_secs(), 63);
+        assert_eq!(now - began, WAIT_MAX);
         assert!(!state.rejected(None, now));
         state.accepted(now);
         assert!(state.rejected(None, now));

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 use trow_api_policy::replication::Mode;
+use trow_api_spec::image::attachment::Subject;
 use trow_cache::upstream::UpstreamError;
 use trow_cache::upstream::remote::Remote;
 use trow_raft_types::{Digest, Reference, RepoName};
@@ -21,17 +22,50 @@ use crate::error::CopyError;
 const LIST_TTL: Duration = Duration::from_secs(30);
 /// The maximum number of lists that are kept for a client.
 const LISTS_MAX: usize = 64;
+/// The number of listed tags that are tried.
+const SAMPLES: usize = 10;
 
-/// A sorted tag list, with the time at which it arrived.
-type Slot = OnceCell<(Instant, Arc<[String]>)>;
+/// The evidence that a repository denies tags that do not exist.
+struct Evidence {
+    /// Sorted.
+    tags: Vec<String>,
+    /// A listed tag that the source has served, unless it lists none.
+    served: Option<Reference>,
+}
+
+/// The result of looking for evidence, and its time.
+type Slot = OnceCell<(Instant, Option<Arc<Evidence>>)>;
 
 /// The recent tag lists of the repositories in which a remote has denied a request.
 #[derive(Default)]
 pub(crate) struct RecentTags(Mutex<HashMap<RepoName, Arc<Slot>>>);
 
+impl Evidence {
+    /// Returns `None` unless the source denies a made-up tag, lists its tags, and serves one of them.
+    async fn find(remote: &Remote, repo: &RepoName) -> Result<Option<Evidence>, UpstreamError> {
+        let made_up = format!("{}.sig", Subject::of(&Digest::sha256(b""))).parse().expect("a valid tag");
+        match remote.resolve(repo, &made_up).await {
+            Err(UpstreamError::Denied(_)) => {}
+            other => return other.map(|_| None),
+        }
+        let tags = match remote.tags(repo).await {
+            Ok(Some(tags)) => tags,
+            Ok(None) | Err(UpstreamError::Denied(_)) => return Ok(None),
+            Err(other) => return Err(other),
+        };
+        // Single images may be blocked or broken.
+        for tag in tags.iter().step_by(tags.len().div_ceil(SAMPLES).max(1)).flat_map(|tag| tag.parse()) {
+            if matches!(remote.resolve(repo, &tag).await, Ok(Some(_))) {
+                return Ok(Some(Evidence { tags, served: Some(tag) }));
+            }
+        }
+        Ok(tags.is_empty().then_some(Evidence { tags, served: None }))
+    }
+}
+
 impl RecentTags {
-    /// Returns `None` unless the source lists the tags. Concurrent callers share one request.
-    async fn get(&self, remote: &Remote, repo: &RepoName) -> Result<Option<Arc<[String]>>, UpstreamError> {
+    /// Concurrent callers share one search.
+    async fn get(&self, remote: &Remote, repo: &RepoName) -> Result<Option<Arc<Evidence>>, UpstreamError> {
         let slot = {
             let mut slots = self.slots();
             slots.retain(|_, slot| {
@@ -42,15 +76,10 @@ impl RecentTags {
             }
             slots.entry(repo.clone()).or_default().clone()
         };
-        let list = || async {
-            let tags = remote.tags(repo).await?.ok_or(UpstreamError::NotFound)?;
-            Ok((Instant::now(), tags.into()))
+        let find = || async {
+            Evidence::find(remote, repo).await.map(|found| (Instant::now(), found.map(Arc::new)))
         };
-        match slot.get_or_try_init(list).await {
-            Ok((_, tags)) => Ok(Some(tags.clone())),
-            Err(UpstreamError::NotFound | UpstreamError::Denied(_)) => Ok(None),
-            Err(other) => Err(other),
-        }
+        Ok(slot.get_or_try_init(find).await?.1.clone())
     }
 
     pub(super) fn forget(&self, repo: &RepoName) {
@@ -63,7 +92,7 @@ impl RecentTags {
 }
 
 impl Repo {
-    /// Treats the denial of a tag as a miss if the source's tag list lacks it.
+    /// Treats the denial of a tag as a miss if the source denies such misses, and its tag list lacks it.
     pub(crate) async fn absent_if_unlisted<T>(
         &self,
         remote: &Remote,
@@ -76,7 +105,7 @@ impl Repo {
         // A source that ignores case may list the tag in lower case.
         let names = [tag.to_string(), tag.as_str().to_ascii_lowercase()];
         match self.recent_tags(remote).await? {
-            Some(tags) if names.iter().all(|name| tags.binary_search(name).is_err()) => Ok(None),
+            Some(found) if names.iter().all(|name| found.tags.binary_search(name).is_err()) => Ok(None),
             _ => result,
         }
     }
@@ -91,8 +120,9 @@ impl Repo {
         if !matches!(result, Err(UpstreamError::Denied(_))) {
             return result;
         }
-        let tags = self.recent_tags(remote).await?;
-        let Some(listed) = tags.and_then(|tags| tags.last()?.parse().ok()) else { return result };
+        let Some(listed) = self.recent_tags(remote).await?.and_then(|found| found.served.clone()) else {
+            return result;
+        };
         let absent = Reference::Digest(Digest::sha256(b""));
         match tokio::join!(remote.resolve(&self.source, &listed), remote.resolve(&self.source, &absent)) {
             (Ok(Some(_)), Err(UpstreamError::Denied(_))) => Ok(None),
@@ -117,7 +147,7 @@ impl Repo {
         if self.is_expected()? || is_catalog_failing { Ok(result?) } else { Ok(None) }
     }
 
-    async fn recent_tags(&self, remote: &Remote) -> Result<Option<Arc<[String]>>, UpstreamError> {
+    async fn recent_tags(&self, remote: &Remote) -> Result<Option<Arc<Evidence>>, UpstreamError> {
         let Ok(clients) = self.rule.remote() else { return Ok(None) };
         // A client must not wait for a background request, which a rate limit can delay.
         let lists =
