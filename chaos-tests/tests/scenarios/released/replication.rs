@@ -17,6 +17,7 @@ use super::writer::Writer;
 use crate::replication::rules::remote;
 
 const REPO: &str = "moved/app";
+const POLICY: &str = "/-/trow/v1/replication";
 
 /// Returns the settings of the remote, or none if `program` is too old to know them.
 pub fn settings(program: &Path, upstream: &Upstream) -> Result<String> {
@@ -69,9 +70,17 @@ impl Writer {
             self.record.gone.push(format!("/v2/{REPO}/manifests/purged"));
         }
         self.keep(format!("/v2/{REPO}/manifests/copied"), copied.digest, Some(MANIFEST), None);
-        for path in ["/-/trow/v1/replication", "/-/trow/v1/replication/status"] {
-            let document = administered(&self.next(), path, &self.token).await?;
-            self.record.administered.insert(path.to_owned(), document);
+        let policy = administered(&self.next(), POLICY, &self.token).await?;
+        self.record.administered.insert(POLICY.to_owned(), policy);
+        Ok(())
+    }
+
+    /// Records the rule's progress. The previous version can still retry the failed tag just after the rule is paused.
+    pub async fn migration_progress(&mut self) -> Result<()> {
+        if self.record.administered.contains_key(POLICY) {
+            let path = format!("{POLICY}/status");
+            let progress = administered(&self.next(), &path, &self.token).await?;
+            self.record.administered.insert(path, progress);
         }
         Ok(())
     }

@@ -52,6 +52,7 @@ pub async fn everything(cluster: &mut Cluster, upstream: &Upstream) -> Result<Re
     writer.admission(cluster).await?;
     stop(cluster, 0)?;
     cluster.start_all().await?;
+    writer.migration_progress().await?;
     writer.lists(cluster).await?;
     writer.record.read_back(cluster).await.context("before the end")?;
 
