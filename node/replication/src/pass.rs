@@ -87,7 +87,7 @@ enum Check {
 pub(crate) async fn list(repo: &Repo, queued: &QueueRow) -> Result<(), CopyError> {
     let (list, lister) = (repo.tags().await?, repo.clone());
     let (mut differing, mut checks) = blocking(move || plan(&lister, list)).await?;
-    // This holds for one listing. A proxy may be at fault, and Artifactory has the API in only some repositories.
+    // This holds for one listing. A proxy may be at fault, and other repositories may have the API.
     if lacks_referrers_api(repo, &checks).await? {
         checks.retain(|check| !matches!(check, Check::Referrers(_)));
     }

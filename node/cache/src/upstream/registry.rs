@@ -2,13 +2,15 @@
 //!
 //! Once a request has a permit, it completes within twice the timeout, including tokens and redirects.
 
+mod status;
+
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use futures::future::BoxFuture;
-use http::header::{ACCEPT_ENCODING, WARNING};
+use http::header::ACCEPT_ENCODING;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use reqwest::{Response, Url};
 use tokio::time::timeout;
@@ -20,8 +22,7 @@ use super::challenge::{self, Challenge};
 use super::credential_helper::CredentialHelpers;
 use super::credentials::{Credential, CredentialSource, HostCredentials};
 use super::error::{RETRY, UpstreamError};
-use super::error_body::{self, ErrorBody};
-use super::limit_headers::{is_reserve_reached, renewal, retry_after};
+use super::limit_headers::{is_reserve_reached, renewal};
 use super::metrics::{InFlight, RequestKind};
 use super::rate_limit::{Permit, RateLimited, RateLimiter, RequestClass};
 use super::settings::Purpose;
@@ -330,54 +331,6 @@ impl Registry {
                 login.map_err(|why| self.unavailable(why, RETRY))
             }
         }
-    }
-
-    /// Returns a successful response unchanged, and converts any other status to an error.
-    pub(super) fn error_for_status(
-        &self,
-        answer: RegistryResponse,
-    ) -> Result<RegistryResponse, UpstreamError> {
-        self.status_error(&answer.response).map_or(Ok(answer), Err)
-    }
-
-    /// Like [`Self::error_for_status`], but quotes a remote's own explanation. That is not for clients.
-    pub(super) async fn error_with_detail(
-        &self,
-        answer: RegistryResponse,
-    ) -> Result<RegistryResponse, UpstreamError> {
-        let Some(mut error) = self.status_error(&answer.response) else { return Ok(answer) };
-        if self.transport.settings.purpose == Purpose::Background
-            && !answer.response.status().is_success()
-            && let Some(why) = error.message_mut()
-            && let Ok(body) = self.read(answer, error_body::BYTES_MAX).await
-            && let Some(quote) = ErrorBody::parse(&body).and_then(|body| body.quote())
-        {
-            *why = format!("{why}: {quote}");
-        }
-        Err(error)
-    }
-
-    /// Returns whether a remote warns that its response is from a cache, as another Trow does during an outage.
-    pub(super) fn is_stale(&self, response: &Response) -> bool {
-        let mut warnings = response.headers().get_all(WARNING).iter();
-        self.transport.settings.purpose != Purpose::Cache
-            && warnings.any(|warning| warning.as_bytes().starts_with(b"299 - \"stale:"))
-    }
-
-    fn status_error(&self, response: &Response) -> Option<UpstreamError> {
-        let retry = || retry_after(response.headers()).unwrap_or(RETRY);
-        Some(match response.status().as_u16() {
-            200 | 206 | 404 if self.is_stale(response) => {
-                self.unavailable("warns that its response may be stale", RETRY)
-            }
-            200 | 206 => return None,
-            404 => UpstreamError::NotFound,
-            401 | 403 => UpstreamError::denied(&self.transport.host),
-            429 => self.unavailable("rate limit exceeded (429)", retry()),
-            508 => self.bad("request loop detected (508): the upstream points back to this cluster"),
-            code @ (408 | 500..) => self.unavailable(format_args!("returned {code}"), retry()),
-            code => self.bad(format_args!("returned {code}")),
-        })
     }
 
     /// Reads the whole body of a response, up to a limit of `max` bytes.

@@ -1,7 +1,7 @@
 //! Adapts background requests to a rate limit that the registry enforces with 429.
 //!
 //! A rejection pauses all requests and halves their rate, which then recovers steadily. A pause that is too long to
-//! wait for, such as that of a daily quota, is left to `rate_limit.rs`, which makes requests fail instead.
+//! wait for, as with a daily quota, is left to `rate_limit.rs`, which makes requests fail instead.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

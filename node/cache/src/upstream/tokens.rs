@@ -68,13 +68,13 @@ impl Tokens {
         }
     }
 
-    /// Returns the header that satisfies a challenge, or `None` if there is none other than `refused`.
+    /// Returns the header that satisfies a challenge, or `None` if there is none other than `rejected`.
     pub(super) async fn header_for_challenge(
         &self,
         repository: &str,
         login: Option<&Credential>,
         challenge: &Challenge,
-        refused: Option<&HeaderValue>,
+        rejected: Option<&HeaderValue>,
     ) -> Result<Option<HeaderValue>, UpstreamError> {
         let header = match challenge {
             Challenge::Basic => login.and_then(basic),
@@ -82,7 +82,7 @@ impl Tokens {
                 // zot requires `repository::pull` for the catalog.
                 let is_for_pulls = |scope: &String| scope.split(' ').all(|one| one.ends_with(":pull"));
                 let scope = scope.clone().filter(|scope| repository == CATALOG && is_for_pulls(scope));
-                Some(self.token_for(repository, login, challenge, scope, refused).await?)
+                Some(self.token_for(repository, login, challenge, scope, rejected).await?)
             }
         };
         // Do not cache a challenge that this credential cannot satisfy. The previous one may be right for other
@@ -90,7 +90,7 @@ impl Tokens {
         if header.is_some() {
             *self.challenge.lock().unwrap_or_else(PoisonError::into_inner) = Some(challenge.clone());
         }
-        Ok(header.filter(|header| Some(header) != refused))
+        Ok(header.filter(|header| Some(header) != rejected))
     }
 
     /// Returns a token for a redirect target that responded at `url` with a challenge. No credentials are sent,
@@ -100,13 +100,12 @@ impl Tokens {
         name: &UpstreamName,
         url: &Url,
         challenge: &Challenge,
-        refused: Option<&HeaderValue>,
+        rejected: Option<&HeaderValue>,
     ) -> Result<HeaderValue, UpstreamError> {
         let repository = scope_repository(challenge).or_else(|| url_repository(url));
         let repository = repository.unwrap_or(name.repo().as_str());
         let key = format!("{} {repository}", host_port(url));
-        self.get(TokenRequest { key: &key, scope: scope_of(repository), challenge, rejected: refused }, None)
-            .await
+        self.get(TokenRequest { key: &key, scope: scope_of(repository), challenge, rejected }, None).await
     }
 
     fn last_challenge(&self) -> Option<Challenge> {
@@ -120,14 +119,14 @@ impl Tokens {
         login: Option<&Credential>,
         challenge: &Challenge,
         scope: Option<String>,
-        refused: Option<&HeaderValue>,
+        rejected: Option<&HeaderValue>,
     ) -> Result<HeaderValue, UpstreamError> {
         let key = repository;
         // The registry may know the repository by a longer name. But the challenge may also be an earlier one, for
         // another repository.
         let repository = scope_repository(challenge).filter(|theirs| theirs.ends_with(key)).unwrap_or(key);
         let scope = scope.or_else(|| scope_of(repository));
-        self.get(TokenRequest { key, scope, challenge, rejected: refused }, login).await
+        self.get(TokenRequest { key, scope, challenge, rejected }, login).await
     }
 
     async fn get(

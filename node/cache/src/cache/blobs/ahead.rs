@@ -50,7 +50,7 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// Creates a budget. `sibling` is that of another fill from the same registry.
+    /// Creates a budget. It shares the permits of `sibling`, the budget of another fill from the same registry.
     pub fn new(sibling: Option<&Budget>) -> Budget {
         let new = || [(); 2].map(|()| Arc::new(Semaphore::new(CONCURRENCY)));
         Budget { used: Mutex::default(), permits: sibling.map_or_else(new, |other| other.permits.clone()) }
