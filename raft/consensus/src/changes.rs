@@ -191,6 +191,7 @@ impl Changes {
 }
 
 impl Inner {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn record(&mut self, command: &Command) {
         match command {
             Command::CommitBlob { digest, .. } => {

@@ -3,6 +3,8 @@
 //! A [`Command`] contains only parsed values, so the state machine never parses client input. The log stores
 //! the protobuf encoding defined in `proto/entry.proto`.
 
+mod properties;
+
 use std::sync::OnceLock;
 
 use bytes::Bytes;
@@ -13,7 +15,7 @@ use crate::marks::Marks;
 use crate::member::{Evidence, Member, MemberState};
 use crate::name::{Reference, RepoName, Tag};
 use crate::push_order::SourceOrder;
-use crate::replication::{CopyAction, RuleSpec, RuleStep};
+use crate::replication::{RuleSpec, RuleStep};
 use crate::request::ClientRequest;
 use crate::robot::Robot;
 
@@ -319,96 +321,6 @@ pub enum Command {
     DropRuleState,
     /// A no-op at the next feature level, for upgrade tests. See [`max_level`].
     Probe,
-}
-
-impl Command {
-    /// Returns the feature level that introduced the command. The command is proposed only if the cluster has
-    /// reached that level, because older builds cannot apply it.
-    pub fn level(&self) -> u32 {
-        match self {
-            Command::Probe => LEVEL + 1,
-            Command::Replicate { step: RuleStep::Widen | RuleStep::Discard { .. }, .. } => {
-                SHARED_RECORD_LEVEL
-            }
-            Command::HoldForBackup { destination: Some(_), .. }
-            | Command::SetReplication { .. }
-            | Command::Replicate { .. }
-            | Command::DropRuleState => REPLICATION_LEVEL,
-            Command::PutManifest { manifest, .. } if manifest.marks != Marks::default() => IMPORT_LEVEL,
-            Command::CommitBlob { repo, .. }
-            | Command::MountBlob { to: repo, .. }
-            | Command::PutManifest { repo, .. }
-                if repo.is_imported() =>
-            {
-                IMPORT_LEVEL
-            }
-            Command::SetEventsAside { .. }
-            | Command::DeleteUnchanged { .. }
-            | Command::RecordAction { .. } => HISTORY_LEVEL,
-            Command::RecordBackup | Command::AddForeignLayers { .. } => DATA_SAFETY_LEVEL,
-            Command::PutManifest { manifest, .. } | Command::PutCached { manifest, .. }
-                if manifest.foreign_layers.is_some() || manifest.source_order.is_some() =>
-            {
-                DATA_SAFETY_LEVEL
-            }
-            Command::SetAccess { .. }
-            | Command::SetRoles { .. }
-            | Command::PutRobot { .. }
-            | Command::RemoveRobot { .. }
-            | Command::LogOut
-            | Command::SetDelivered { .. } => ACCESS_LEVEL,
-            Command::HoldForBackup { .. } | Command::EndBackup { .. } | Command::SetRestoring { .. } => {
-                BACKUP_LEVEL
-            }
-            Command::Purge { .. }
-            | Command::IndexUnused { .. }
-            | Command::DeleteMany { .. }
-            | Command::Restore { .. }
-            | Command::GiveUpUndo { .. }
-            | Command::PurgeDone { .. }
-            | Command::SetRetention { .. }
-            | Command::NotePulls { .. }
-            | Command::SetRunning { .. }
-            | Command::SetDue { .. }
-            | Command::DeleteDue { .. } => RECLAIM_LEVEL,
-            Command::EndDrain { .. } => 4,
-            Command::SetPolicy { .. } | Command::PutVerdict { .. } | Command::PutSealed { .. } => 3,
-            Command::PutCached { .. }
-            | Command::TagCached { .. }
-            | Command::DropCached { .. }
-            | Command::WantCached { .. }
-            | Command::ReclaimCached { .. }
-            | Command::SetPins { .. } => 2,
-            _ => 1,
-        }
-    }
-
-    /// Returns the manifest that the command stores.
-    pub fn manifest(&self) -> Option<&NewManifest> {
-        match self {
-            Command::PutManifest { manifest, .. } | Command::PutCached { manifest, .. } => Some(manifest),
-            Command::Replicate { step: RuleStep::Settle(settlement), .. } => match &settlement.action {
-                CopyAction::Store(manifest) => Some(manifest),
-                _ => None,
-            },
-            _ => None,
-        }
-    }
-
-    /// Omits the optional parts that a cluster at feature level `level` cannot apply.
-    pub fn for_level(mut self, level: u32) -> Command {
-        if let Command::PutManifest { manifest, .. } | Command::PutCached { manifest, .. } = &mut self
-            && level < DATA_SAFETY_LEVEL
-        {
-            (manifest.foreign_layers, manifest.source_order) = (None, None);
-        }
-        match self {
-            Command::DeleteUnchanged { repo, digest, .. } if level < HISTORY_LEVEL => {
-                Command::DeleteManifest { repo, digest }
-            }
-            other => other,
-        }
-    }
 }
 
 /// The outcome of a command and its log index.

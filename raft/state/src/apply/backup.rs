@@ -84,6 +84,7 @@ pub(super) fn set_restoring(
 }
 
 /// Returns whether a running restore would overwrite the command's effect after it was acknowledged.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn must_wait_for_restore(writer: &Writer<'_>, command: &Command) -> Result<bool, StateError> {
     let would_be_lost = match command {
         Command::CommitBlob { repo, .. } | Command::MountBlob { to: repo, .. } => {
@@ -99,7 +100,54 @@ pub(super) fn must_wait_for_restore(writer: &Writer<'_>, command: &Command) -> R
         | Command::PutRobot { .. }
         | Command::RemoveRobot { .. }
         | Command::HoldForBackup { .. } => true,
-        _ => false,
+        // These commands maintain the cluster, cache upstream content, or need images, which it does not have yet.
+        Command::Bootstrap { .. }
+        | Command::WantLinks { .. }
+        | Command::DeleteLink { .. }
+        | Command::DeleteManifest { .. }
+        | Command::DeleteTag { .. }
+        | Command::Reclaim { .. }
+        | Command::Tick { .. }
+        | Command::ChangeMember { .. }
+        | Command::SetMemberState { .. }
+        | Command::RemoveMember { .. }
+        | Command::FenceStore { .. }
+        | Command::SetPartitions { .. }
+        | Command::PartitionReady { .. }
+        | Command::SettleBlobs { .. }
+        | Command::SetLost { .. }
+        | Command::SetLevel { .. }
+        | Command::SetRf { .. }
+        | Command::PutCached { .. }
+        | Command::TagCached { .. }
+        | Command::DropCached { .. }
+        | Command::WantCached { .. }
+        | Command::ReclaimCached { .. }
+        | Command::PutVerdict { .. }
+        | Command::PutSealed { .. }
+        | Command::EndDrain { .. }
+        | Command::IndexUnused { .. }
+        | Command::DeleteMany { .. }
+        | Command::Restore { .. }
+        | Command::GiveUpUndo { .. }
+        | Command::Purge { .. }
+        | Command::PurgeDone { .. }
+        | Command::NotePulls { .. }
+        | Command::SetRunning { .. }
+        | Command::SetDue { .. }
+        | Command::DeleteDue { .. }
+        | Command::EndBackup { .. }
+        | Command::RecordBackup
+        | Command::AddForeignLayers { .. }
+        | Command::SetRestoring { .. }
+        | Command::SetRoles { .. }
+        | Command::LogOut
+        | Command::SetDelivered { .. }
+        | Command::SetEventsAside { .. }
+        | Command::DeleteUnchanged { .. }
+        | Command::RecordAction { .. }
+        | Command::DropRuleState
+        | Command::Probe => false,
     };
     Ok(would_be_lost && writer.has(Table::Meta, meta::RESTORING)?)
 }

@@ -13,6 +13,7 @@ use crate::rows::Rows;
 use crate::writer::Writer;
 
 /// Returns a rejection for the first tag matching `fixed` that `command` would change.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn rejection(
     writer: &Writer<'_>,
     fixed: &TagPatterns,
@@ -40,7 +41,59 @@ pub(super) fn rejection(
             (repo, dependent_tags(writer, repo, &[*digest])?)
         }
         Command::DeleteMany { repo, manifests, .. } => (repo, dependent_tags(writer, repo, manifests)?),
-        _ => return Ok(None),
+        Command::Bootstrap { .. }
+        | Command::CommitBlob { .. }
+        | Command::MountBlob { .. }
+        | Command::WantLinks { .. }
+        | Command::DeleteLink { .. }
+        | Command::Reclaim { .. }
+        | Command::Tick { .. }
+        | Command::ChangeMember { .. }
+        | Command::SetMemberState { .. }
+        | Command::RemoveMember { .. }
+        | Command::FenceStore { .. }
+        | Command::SetPartitions { .. }
+        | Command::PartitionReady { .. }
+        | Command::SettleBlobs { .. }
+        | Command::SetLost { .. }
+        | Command::SetLevel { .. }
+        | Command::SetRf { .. }
+        | Command::PutCached { .. }
+        | Command::TagCached { .. }
+        | Command::DropCached { .. }
+        | Command::WantCached { .. }
+        | Command::ReclaimCached { .. }
+        | Command::SetPins { .. }
+        | Command::SetPolicy { .. }
+        | Command::PutVerdict { .. }
+        | Command::PutSealed { .. }
+        | Command::EndDrain { .. }
+        | Command::IndexUnused { .. }
+        | Command::GiveUpUndo { .. }
+        | Command::Purge { .. }
+        | Command::PurgeDone { .. }
+        | Command::SetRetention { .. }
+        | Command::NotePulls { .. }
+        | Command::SetRunning { .. }
+        | Command::SetDue { .. }
+        | Command::DeleteDue { .. }
+        | Command::HoldForBackup { .. }
+        | Command::EndBackup { .. }
+        | Command::RecordBackup
+        | Command::AddForeignLayers { .. }
+        | Command::SetRestoring { .. }
+        | Command::SetAccess { .. }
+        | Command::SetRoles { .. }
+        | Command::PutRobot { .. }
+        | Command::RemoveRobot { .. }
+        | Command::LogOut
+        | Command::SetDelivered { .. }
+        | Command::SetEventsAside { .. }
+        | Command::RecordAction { .. }
+        | Command::SetReplication { .. }
+        | Command::Replicate { .. }
+        | Command::DropRuleState
+        | Command::Probe => return Ok(None),
     };
     for (tag, after) in changes.into_iter().filter(|(tag, _)| fixed.contains(tag)) {
         if let Some(row) = writer.tag(repo, &tag)?.filter(|row| Some(row.digest) != after) {

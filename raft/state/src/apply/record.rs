@@ -19,7 +19,11 @@ pub(super) fn take(
     effect: Option<u64>,
 ) -> Result<Option<Record>, StateError> {
     let EntryChanges { images, kinds, others } = std::mem::take(&mut writer.entry_changes);
-    let mut changes = of_images(images, envelope);
+    let (mut changes, own_change) = match audited(&envelope.command) {
+        Audited::Images(action) => (of_images(images, action, &envelope.actor), None),
+        Audited::As(change) => (Vec::new(), Some(change)),
+        Audited::No => (Vec::new(), None),
+    };
     for change in &mut changes {
         let (Change::Image(image, _) | Change::Uncached(image)) = change else { continue };
         image.kind = match kinds.get(&(image.repo.clone(), image.digest)) {
@@ -32,7 +36,7 @@ pub(super) fn take(
         };
     }
     changes.extend(others);
-    changes.extend(of_command(&envelope.command).filter(|_| effect == Some(index)));
+    changes.extend(own_change.filter(|_| effect == Some(index)));
     if changes.is_empty() {
         return Ok(None);
     }
@@ -41,45 +45,94 @@ pub(super) fn take(
 }
 
 /// Returns one change per tag, and one per manifest that none of those tags covers.
-fn of_images(images: Vec<Image>, envelope: &Envelope) -> Vec<Change> {
-    let action = match envelope.command {
-        Command::PutManifest { .. } | Command::Replicate { .. } => ImageAction::Pushed,
-        Command::Restore { .. } => ImageAction::Restored,
-        Command::DeleteTag { .. } => ImageAction::Untagged,
-        Command::DeleteManifest { .. }
-        | Command::DeleteUnchanged { .. }
-        | Command::DeleteMany { .. }
-        | Command::DropCached { .. } => ImageAction::Deleted,
-        Command::DeleteDue { .. } => ImageAction::Expired,
-        Command::Purge { .. } => ImageAction::Purged,
-        // Automatic cache fills and evictions are not recorded.
-        _ => return Vec::new(),
-    };
+fn of_images(images: Vec<Image>, action: ImageAction, actor: &str) -> Vec<Change> {
     let key = |image: &Image| (image.repo.clone(), image.digest);
     let mut told: BTreeSet<_> = images.iter().filter(|image| image.tag.is_some()).map(key).collect();
     let images = images.into_iter().filter(|image| image.tag.is_some() || told.insert(key(image)));
     let change = |image: Image| match image.repo.is_cached() && action != ImageAction::Pushed {
-        true => (envelope.actor != SYSTEM).then_some(Change::Uncached(image)),
+        true => (actor != SYSTEM).then_some(Change::Uncached(image)),
         false => Some(Change::Image(image, action)),
     };
     images.filter_map(change).collect()
 }
 
-/// Returns the change for a command that fully describes its own effect.
-fn of_command(command: &Command) -> Option<Change> {
-    Some(match command {
-        Command::SetAccess { .. } => Change::Document(PolicyKind::Access),
-        Command::SetRoles { .. } => Change::Document(PolicyKind::Roles),
-        Command::SetPolicy { .. } => Change::Document(PolicyKind::Policy),
-        Command::SetRetention { .. } => Change::Document(PolicyKind::Retention),
-        Command::SetReplication { .. } => Change::Document(PolicyKind::Replication),
-        Command::LogOut => Change::LoggedOut,
+/// What the audit log records about a command, in addition to the changes that applying it collects.
+#[allow(clippy::large_enum_variant, reason = "it is never stored")]
+enum Audited {
+    /// This action, for each image that the command changed.
+    Images(ImageAction),
+    /// This change, if the command took effect.
+    As(Change),
+    /// Nothing.
+    No,
+}
+
+#[deny(clippy::wildcard_enum_match_arm)]
+fn audited(command: &Command) -> Audited {
+    match command {
+        Command::PutManifest { .. } | Command::Replicate { .. } => Audited::Images(ImageAction::Pushed),
+        Command::Restore { .. } => Audited::Images(ImageAction::Restored),
+        Command::DeleteTag { .. } => Audited::Images(ImageAction::Untagged),
+        Command::DeleteManifest { .. }
+        | Command::DeleteUnchanged { .. }
+        | Command::DeleteMany { .. }
+        | Command::DropCached { .. } => Audited::Images(ImageAction::Deleted),
+        Command::DeleteDue { .. } => Audited::Images(ImageAction::Expired),
+        Command::Purge { .. } => Audited::Images(ImageAction::Purged),
+        Command::SetAccess { .. } => Audited::As(Change::Document(PolicyKind::Access)),
+        Command::SetRoles { .. } => Audited::As(Change::Document(PolicyKind::Roles)),
+        Command::SetPolicy { .. } => Audited::As(Change::Document(PolicyKind::Policy)),
+        Command::SetRetention { .. } => Audited::As(Change::Document(PolicyKind::Retention)),
+        Command::SetReplication { .. } => Audited::As(Change::Document(PolicyKind::Replication)),
+        Command::LogOut => Audited::As(Change::LoggedOut),
         Command::PutRobot { name, base, robot } => {
             let action = if *base == 0 { RobotAction::Created } else { RobotAction::Rotated };
-            Change::Robot(name.clone(), action, Some(robot.groups.clone()))
+            Audited::As(Change::Robot(name.clone(), action, Some(robot.groups.clone())))
         }
-        Command::RemoveRobot { name } => Change::Robot(name.clone(), RobotAction::Deleted, None),
-        Command::RecordAction { subject, action } => Change::Action(subject.clone(), action.clone()),
-        _ => return None,
-    })
+        Command::RemoveRobot { name } => Audited::As(Change::Robot(name.clone(), RobotAction::Deleted, None)),
+        Command::RecordAction { subject, action } => {
+            Audited::As(Change::Action(subject.clone(), action.clone()))
+        }
+        // Housekeeping, such as cache fills and evictions, is not recorded.
+        Command::Bootstrap { .. }
+        | Command::CommitBlob { .. }
+        | Command::MountBlob { .. }
+        | Command::WantLinks { .. }
+        | Command::DeleteLink { .. }
+        | Command::Reclaim { .. }
+        | Command::Tick { .. }
+        | Command::ChangeMember { .. }
+        | Command::SetMemberState { .. }
+        | Command::RemoveMember { .. }
+        | Command::FenceStore { .. }
+        | Command::SetPartitions { .. }
+        | Command::PartitionReady { .. }
+        | Command::SettleBlobs { .. }
+        | Command::SetLost { .. }
+        | Command::SetLevel { .. }
+        | Command::SetRf { .. }
+        | Command::PutCached { .. }
+        | Command::TagCached { .. }
+        | Command::WantCached { .. }
+        | Command::ReclaimCached { .. }
+        | Command::SetPins { .. }
+        | Command::PutVerdict { .. }
+        | Command::PutSealed { .. }
+        | Command::EndDrain { .. }
+        | Command::IndexUnused { .. }
+        | Command::GiveUpUndo { .. }
+        | Command::PurgeDone { .. }
+        | Command::NotePulls { .. }
+        | Command::SetRunning { .. }
+        | Command::SetDue { .. }
+        | Command::HoldForBackup { .. }
+        | Command::EndBackup { .. }
+        | Command::RecordBackup
+        | Command::AddForeignLayers { .. }
+        | Command::SetRestoring { .. }
+        | Command::SetDelivered { .. }
+        | Command::SetEventsAside { .. }
+        | Command::DropRuleState
+        | Command::Probe => Audited::No,
+    }
 }
