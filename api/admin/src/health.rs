@@ -9,7 +9,8 @@ mod headline;
 mod members;
 mod remedy;
 
-use crate::types::cluster::{HealthSummary, RecommendedAction};
+use crate::types::cluster::HealthSummary;
+use crate::types::finding::{Finding, RecommendedAction, Severity};
 use crate::types::status::ClusterStatus;
 
 pub use checks::POSSIBLY_LOST_AFTER;
@@ -19,43 +20,12 @@ pub use headline::NO_CLUSTER_HEADLINE;
 pub const LOST_BLOBS_ADVICE: &str = "start a node that still stores them, run `trow lost repair BACKUP_DIR`, or push the images again \
     with `skopeo copy --all --preserve-digests` (crane, oras and regctl upload nothing while the manifest exists)";
 
-/// The severity of a finding, in ascending order.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Severity {
-    #[default]
-    Healthy,
-    TooFew,
-    Counting,
-    Changing,
-    Repairing,
-    Degraded,
-    DataLost,
-    NoQuorum,
-    NoCluster,
-}
-
-impl Severity {
-    fn as_str(self) -> &'static str {
-        match self {
-            Severity::Healthy => "healthy",
-            Severity::TooFew => "too few nodes",
-            Severity::Counting => "counting",
-            Severity::Changing => "changing",
-            Severity::Repairing => "repairing",
-            Severity::Degraded => "DEGRADED",
-            Severity::DataLost => "DATA LOST",
-            Severity::NoQuorum => "NO QUORUM",
-            Severity::NoCluster => "NOT BORN",
-        }
-    }
-}
-
 /// The results of the health checks. The default is healthy.
 #[derive(Default)]
 pub struct Diagnosis {
     severity: Severity,
-    findings: Vec<(Severity, String)>,
-    advice: Vec<String>,
+    findings: Vec<Finding>,
+    advice: Vec<RecommendedAction>,
 }
 
 impl Diagnosis {
@@ -69,17 +39,29 @@ impl Diagnosis {
         verdict
     }
 
-    /// Adds a finding.
-    fn add_finding(&mut self, severity: Severity, finding: String) {
-        self.severity = self.severity.max(severity);
-        self.findings.push((severity, finding));
+    /// Adds a finding. `kind` is part of the JSON API.
+    fn add_finding(&mut self, kind: &str, severity: Severity, text: String) {
+        self.severity = self.severity.clone().max(severity.clone());
+        self.findings.push(Finding { kind: kind.to_owned(), severity, text, action: None });
     }
 
-    /// Adds a recommended action, unless it is a duplicate.
+    /// Recommends an action for the last finding.
     fn advise(&mut self, advice: impl Into<String>) {
-        let advice = advice.into();
-        if !self.advice.contains(&advice) {
-            self.advice.push(advice);
+        self.recommend(self.findings.len().saturating_sub(1), RecommendedAction::new(advice));
+    }
+
+    /// Recommends waiting for the cluster to resolve the last finding.
+    fn advise_waiting(&mut self, advice: impl Into<String>) {
+        self.recommend(self.findings.len().saturating_sub(1), RecommendedAction::automatic(advice));
+    }
+
+    /// Recommends an action for the findings from position `first` on. Each action is listed once.
+    fn recommend(&mut self, first: usize, action: RecommendedAction) {
+        for finding in self.findings.iter_mut().skip(first) {
+            finding.action.get_or_insert_with(|| action.clone());
+        }
+        if !self.advice.contains(&action) {
+            self.advice.push(action);
         }
     }
 
@@ -94,25 +76,25 @@ impl Diagnosis {
 
     /// Returns the most severe finding and its recommended action, in one or two sentences.
     pub fn headline(&self, status: &ClusterStatus) -> String {
-        let worst = self.findings.iter().find(|(severity, _)| *severity == self.severity);
-        headline::of(self.severity, worst.map_or("", |(_, finding)| finding), status)
+        let worst = self.findings.iter().find(|finding| finding.severity == self.severity);
+        headline::of(&self.severity, worst.map_or("", |finding| &finding.text), status)
     }
 
     /// Converts to the form in `GET status`. `spare` is the number of further node failures tolerated.
     pub fn document(&self, status: &ClusterStatus, spare: u64) -> HealthSummary {
-        let todo = |text: &String| RecommendedAction { text: text.clone(), command: command_in(text) };
         HealthSummary {
-            severity: self.severity.as_str().to_lowercase(),
+            severity: self.severity.clone(),
             headline: self.headline(status),
             findings: self.texts(),
-            todo: self.advice.iter().map(todo).collect(),
+            details: self.findings.clone(),
+            todo: self.advice.clone(),
             spare,
             settled_in_ms: status.members.iter().filter_map(|member| member.missing?.done_in_ms).max(),
         }
     }
 
     fn texts(&self) -> Vec<String> {
-        self.findings.iter().map(|(_, finding)| finding.clone()).collect()
+        self.findings.iter().map(|finding| finding.text.clone()).collect()
     }
 
     /// Formats the severity and all findings on one line.
@@ -125,22 +107,19 @@ impl Diagnosis {
             }
             _ => self.texts().join("; "),
         };
-        // "not born" is a value of the JSON API, so only the label differs.
-        let label = if self.severity == Severity::NoCluster { "NO CLUSTER" } else { self.severity.as_str() };
+        let label = match &self.severity {
+            Severity::NoCluster => "NO CLUSTER".to_owned(),
+            severity if *severity >= Severity::Degraded => severity.as_str().to_uppercase(),
+            severity => severity.as_str().to_owned(),
+        };
         format!("{label}: {findings}")
     }
 
     /// Formats the summary, followed by one line per recommended action.
     pub fn with_advice(&self, status: &ClusterStatus) -> String {
-        let advice: String = self.advice.iter().map(|advice| format!("\n  to do: {advice}")).collect();
+        let advice: String = self.advice.iter().map(|advice| format!("\n  to do: {}", advice.text)).collect();
         format!("{}{advice}", self.summary(status))
     }
-}
-
-/// Returns the first backtick-quoted command in `advice`.
-fn command_in(advice: &str) -> Option<String> {
-    let mut quoted = advice.split('`').skip(1).step_by(2);
-    quoted.find(|text| text.starts_with("trow ") || text.starts_with("kubectl ")).map(str::to_owned)
 }
 
 /// `1 node` or `3 nodes`.

@@ -16,4 +16,5 @@ pub mod openapi;
 pub mod pod_name;
 pub mod text;
 pub mod types;
+pub mod warnings;
 pub mod zones;

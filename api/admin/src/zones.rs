@@ -5,6 +5,8 @@ use std::fmt;
 
 use trow_raft_state::{StateError, View};
 
+use crate::types::finding::Finding;
+
 /// The zones that may contain several replicas of one blob, with the names of their members.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SharedZones(BTreeMap<String, Vec<String>>);
@@ -32,6 +34,14 @@ impl SharedZones {
         Ok(SharedZones::from_members(members.iter().map(|member| (&*member.name, &*member.zone)), view.rf()?))
     }
 
+    /// Returns the warning for the cluster status.
+    pub(crate) fn warning(&self) -> Finding {
+        let shared: String =
+            self.0.iter().map(|(zone, names)| format!("{} share {zone}; ", names.join(", "))).collect();
+        let text = format!("{shared}a single failure there affects several replicas");
+        Finding::warning("shared_zone", text, "in production, spread the nodes out")
+    }
+
     /// Returns the number of shared zones.
     pub fn count(&self) -> u64 {
         self.0.len() as u64
@@ -40,10 +50,7 @@ impl SharedZones {
 
 impl fmt::Display for SharedZones {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (zone, names) in &self.0 {
-            write!(f, "{} share {zone}; ", names.join(", "))?;
-        }
-        f.write_str("a single failure there affects several replicas: in production, spread the nodes out")
+        f.write_str(&self.warning().with_action())
     }
 }
 

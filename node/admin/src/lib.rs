@@ -73,6 +73,8 @@ pub struct Admin {
     pub members: Arc<dyn Members>,
     /// The cached cluster status.
     pub status_cache: status::StatusCache,
+    /// The sources of the warnings in the status.
+    pub warning_sources: Vec<Arc<dyn trow_api_admin::warnings::WarningSource>>,
     /// Prefetches images.
     pub warming: warm::Warming,
     /// Evaluates the image policy as the admission webhook does.

@@ -11,9 +11,10 @@ use tokio::sync::Mutex;
 use trow_api_admin::endpoints::cluster::GetStatus;
 use trow_api_admin::health::Diagnosis;
 use trow_api_admin::types::status::{
-    BlobSummary, ClusterStatus, DiskStatus, Lag, MemberStatus, MissingReplicas, OpenUploads,
-    PartitionSummary, PendingFeatureLevel, StatefulSetInfo,
+    BlobSummary, ClusterStatus, DiskStatus, Lag, MemberCondition, MemberRole, MemberStatus, MissingReplicas,
+    OpenUploads, PartitionSummary, PendingFeatureLevel, StatefulSetInfo,
 };
+use trow_api_admin::warnings::WarningSource;
 use trow_raft_consensus::Leadership;
 use trow_raft_consensus::metadata::View;
 use trow_raft_state::{LevelRise, StateError};
@@ -73,6 +74,7 @@ async fn collect(admin: &Admin) -> Result<ClusterStatus, AdminError> {
         cluster: cluster.clone(),
         stateful_set: stateful_set(),
         asked_at,
+        warning_sources: admin.warning_sources.clone(),
     };
     // Reading the rows of all partitions is slow, so it runs in a blocking thread.
     let document = tokio::task::spawn_blocking(move || cluster.document()).await;
@@ -101,6 +103,7 @@ struct ClusterView {
     cluster: Arc<dyn Members>,
     stateful_set: Option<StatefulSetInfo>,
     asked_at: SystemTime,
+    warning_sources: Vec<Arc<dyn WarningSource>>,
 }
 
 impl ClusterView {
@@ -151,9 +154,15 @@ impl ClusterView {
             last_backup_at: view.last_backup_at()?.and_then(rfc3339),
             asked_at: Some(humantime::format_rfc3339_millis(self.asked_at).to_string()),
             verdict: None,
+            warnings: None,
         };
         let spare = self.fault_tolerance(write_quorum(status.rf, members.len()), &partitions);
         status.verdict = Some(Diagnosis::of(&status).document(&status, spare));
+        let mut warnings = Vec::new();
+        for source in &self.warning_sources {
+            warnings.extend(source.warnings(view, &status)?);
+        }
+        status.warnings = Some(warnings);
         Ok(status)
     }
 
@@ -186,10 +195,10 @@ impl ClusterView {
         let report = answer.and_then(MemberReport::latest_status);
         let up = report.is_some() || member.id == self.me;
         let state = match member.state {
-            MemberState::Draining => "draining",
-            MemberState::Joining => "joining",
-            MemberState::Active | MemberState::Retired if up => "up",
-            MemberState::Active | MemberState::Retired => "down",
+            MemberState::Draining => MemberCondition::Draining,
+            MemberState::Joining => MemberCondition::Joining,
+            MemberState::Active | MemberState::Retired if up => MemberCondition::Up,
+            MemberState::Active | MemberState::Retired => MemberCondition::Down,
         };
         let address = |reported: Option<&String>, recorded: &String| {
             let known = reported.filter(|text| !text.is_empty()).unwrap_or(recorded);
@@ -203,8 +212,8 @@ impl ClusterView {
             id: member.id.to_string(),
             name: member.name.clone(),
             zone: member.zone.clone(),
-            role: if self.voters.contains(&member.id) { "voter" } else { "learner" }.to_owned(),
-            state: state.to_owned(),
+            role: if self.voters.contains(&member.id) { MemberRole::Voter } else { MemberRole::Learner },
+            state,
             client: address(report.map(|report| &report.client), &member.client),
             peer: address(report.map(|report| &report.peer), &member.peer),
             applied: report.map(|report| report.applied),

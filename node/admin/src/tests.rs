@@ -180,6 +180,7 @@ impl Node {
             },
             members: Arc::new(FakeMembers { held: held.clone(), reports: Vec::new() }),
             status_cache: Default::default(),
+            warning_sources: Vec::new(),
             scrub: Arc::new(|_| Box::pin(async { Ok(Default::default()) })),
             hostnames: Vec::new(),
             prefixes: Default::default(),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use trow_api_admin::endpoints::cluster::GetStatus;
-use trow_api_admin::types::status::{ClusterStatus, MemberStatus};
+use trow_api_admin::types::status::{ClusterStatus, MemberCondition, MemberRole, MemberStatus};
 use trow_raft_types::ClusterId;
 use trow_raft_types::limits::VOTERS_MAX;
 
@@ -44,7 +44,9 @@ pub(crate) async fn wait(client: &Client, cluster: ClusterId, names: &[String]) 
 }
 
 fn has_switched(member: &MemberStatus, status: &ClusterStatus) -> bool {
-    let voters = status.members.iter().filter(|member| member.role == "voter").count();
-    let needs_no_vote = voters >= VOTERS_MAX || member.state == "draining";
-    member.state != "down" && member.applied > Some(0) && (member.role == "voter" || needs_no_vote)
+    let voters = status.members.iter().filter(|member| member.role == MemberRole::Voter).count();
+    let needs_no_vote = voters >= VOTERS_MAX || member.state == MemberCondition::Draining;
+    member.state != MemberCondition::Down
+        && member.applied > Some(0)
+        && (member.role == MemberRole::Voter || needs_no_vote)
 }

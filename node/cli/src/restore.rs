@@ -19,7 +19,7 @@ use trow_api_admin::endpoints::cluster::GetStatus;
 use trow_api_admin::endpoints::policy::{GetImagePolicy, SetImagePolicy};
 use trow_api_admin::text::pluralize;
 use trow_api_admin::types::backup::RestoreStatus;
-use trow_api_admin::types::status::ClusterStatus;
+use trow_api_admin::types::status::{ClusterStatus, MemberCondition};
 use trow_raft_types::name::STAGING_REPO;
 use trow_raft_types::{ClusterId, Digest, RepoName};
 
@@ -190,7 +190,7 @@ impl Restore {
         let up: Vec<String> = status
             .members
             .into_iter()
-            .filter(|member| member.state != "down")
+            .filter(|member| member.state != MemberCondition::Down)
             .map(|member| member.name)
             .collect();
         new_cluster::wait(&client, cluster, &up).await?;

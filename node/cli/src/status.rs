@@ -3,15 +3,15 @@
 //! As in the console, the first line says whether anything is wrong. Every finding has a recommended action,
 //! even if it is to do nothing.
 
-mod scrub;
 #[cfg(test)]
 mod tests;
 
 use trow_api_admin::health::Diagnosis;
 use trow_api_admin::text::{human_bytes, human_duration};
 use trow_api_admin::types::status::{ClusterStatus, MissingReplicas, PendingFeatureLevel};
-use trow_api_admin::zones::SharedZones;
+use trow_api_admin::warnings;
 
+use super::escape::escape;
 use super::table::Table;
 
 /// Formats the health summary on one line.
@@ -25,12 +25,10 @@ pub(crate) fn report(status: &ClusterStatus) -> String {
     let quorum = if status.quorum { "yes" } else { "NO" };
     let stale = if status.stale { " (stale: last known state)" } else { "" };
     let level: String = level(status).iter().map(|what| format!("\nlevel       {what}")).collect();
-    let zones = SharedZones::from_members(
-        status.members.iter().map(|member| (&*member.name, &*member.zone)),
-        status.rf,
-    );
-    let zones = zones.map_or_else(String::new, |shared| format!("\n  note: {shared}"));
-    let scrub = scrub::too_slow(status);
+    let notes: String = warnings::of(status)
+        .iter()
+        .map(|warning| format!("\n  note: {}", escape(&warning.with_action())))
+        .collect();
     let backup = status
         .last_backup_at
         .as_ref()
@@ -44,9 +42,9 @@ pub(crate) fn report(status: &ClusterStatus) -> String {
         at => format!(", state {} at {at}", status.state_hash),
     };
     format!(
-        "{}{findings}{zones}\n\n{}\n\ncluster     {}{stale}\nquorum      {quorum}, leader {}, term {}, level {}, applied \
+        "{}{findings}{notes}\n\n{}\n\ncluster     {}{stale}\nquorum      {quorum}, leader {}, term {}, level {}, applied \
          {}{state}{level}\npartitions  {} of {} ready, {} moving\nblobs       {} durable ({}), replication \
-         factor {}, {}, {} misplaced, {} lost{scrub}\nbackup      {backup}\npolicy      {}",
+         factor {}, {}, {} misplaced, {} lost\nbackup      {backup}\npolicy      {}",
         verdict.headline(status),
         members(status),
         status.cluster_id.as_deref().unwrap_or("(none yet)"),
@@ -86,11 +84,11 @@ fn members(status: &ClusterStatus) -> Table {
             member.id.clone(),
             if member.zone.is_empty() { none() } else { member.zone.clone() },
             if status.leader.as_ref() == Some(&member.name) {
-                format!("leader,{}", member.role)
+                format!("leader,{}", member.role.as_str())
             } else {
-                member.role.clone()
+                member.role.as_str().to_owned()
             },
-            member.state.clone(),
+            member.state.as_str().to_owned(),
             member.client.clone().unwrap_or_else(none),
             member.peer.clone().unwrap_or_else(none),
             member.applied.map_or_else(none, |applied| applied.to_string()),

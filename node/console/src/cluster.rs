@@ -12,10 +12,13 @@ use trow_api_admin::endpoints::cluster::{GetPartitions, GetStatus};
 use trow_api_admin::health::NO_CLUSTER_HEADLINE;
 use trow_api_admin::text::human_duration;
 use trow_api_admin::types::cluster::{HealthSummary, PartitionPlacement};
+use trow_api_admin::types::finding::{LOW_DISK_SPACE, LOW_INODES, Severity};
 use trow_api_admin::types::status::ClusterStatus;
+use trow_api_admin::warnings;
 use trow_api_policy::access::ClusterPermission;
 use trow_raft_types::member::write_quorum;
 
+use super::markup::State;
 use super::{Failure, Page, PageRequest, Reply, markup};
 
 /// The status route. All open pages of a node share one cached status.
@@ -33,6 +36,9 @@ pub(crate) async fn handle(visit: &PageRequest, rest: &str) -> Result<Reply, Fai
         h1 #headline data-live { (verdict.headline) }
         p.lede #lede data-live { (lede(&status, &verdict)) }
         div #todo data-live { (recommended_actions(&verdict)) }
+        div #warnings data-live {
+            @for warning in warnings::of(&status) { (markup::remark(State::Warn, &warning.with_action())) }
+        }
         div #nodes data-live { (nodes::all(&status, &placement)) }
         div #figures data-live { (summary::all(&status, &verdict, &visit.link("admission/", &[]))) }
         @if visit.is_logged_in() && visit.may_cluster(ClusterPermission::Admin) {
@@ -64,9 +70,9 @@ pub(crate) fn no_cluster_page() -> Page {
 
 /// Returns the page title, which includes the severity for background tabs.
 fn title(verdict: &HealthSummary) -> String {
-    let mut letters = verdict.severity.chars();
+    let mut letters = verdict.severity.as_str().chars();
     match letters.next() {
-        Some(first) if verdict.severity != "healthy" => {
+        Some(first) if verdict.severity != Severity::Healthy => {
             format!("{}{}", first.to_ascii_uppercase(), letters.as_str())
         }
         _ => "Cluster".to_owned(),
@@ -78,7 +84,7 @@ fn lede(status: &ClusterStatus, verdict: &HealthSummary) -> Markup {
     let service = match (status.quorum, status.restoring) {
         (false, _) => "Images can still be pulled, at least by digest.",
         (true, true) => "Pushes are rejected until the restore finishes.",
-        (true, false) if verdict.severity == "healthy" => "Any node can serve pulls and pushes.",
+        (true, false) if verdict.severity == Severity::Healthy => "Any node can serve pulls and pushes.",
         (true, false) if is_fully_available(status, verdict) => "Pulls and pushes are still available.",
         (true, false) => "",
     };
@@ -95,13 +101,14 @@ fn is_fully_available(status: &ClusterStatus, verdict: &HealthSummary) -> bool {
     let down = status.members.iter().filter(|member| member.is_down()).count();
     let copies = (status.rf as usize).min(status.members.len());
     let has_owners = down + write_quorum(status.rf, status.members.len()) <= copies;
-    let is_filling = verdict.findings.iter().any(|finding| finding.ends_with(" left"));
+    let is_filling =
+        verdict.details.iter().any(|finding| matches!(&*finding.kind, LOW_DISK_SPACE | LOW_INODES));
     status.blobs.lost == 0 && has_owners && !is_filling
 }
 
 fn recommended_actions(verdict: &HealthSummary) -> Markup {
     // The headline already says if no action is needed.
-    let steps: Vec<_> = verdict.todo.iter().filter(|step| !step.text.starts_with("nothing")).collect();
+    let steps: Vec<_> = verdict.todo.iter().filter(|step| !step.automatic).collect();
     html! {
         @if !steps.is_empty() {
             h2 { "Recommended actions" }

@@ -9,11 +9,16 @@ use trow_raft_types::member::write_quorum;
 use super::remedy::Remedies;
 use super::{Diagnosis, LOST_BLOBS_ADVICE, Severity, members, nodes};
 use crate::text::{human_duration, join_names, pluralize};
-use crate::types::status::{ClusterStatus, MemberStatus};
+use crate::types::finding::RecommendedAction;
+use crate::types::status::{ClusterStatus, MemberCondition, MemberRole, MemberStatus};
 
 /// Reports that the node has not joined a cluster yet.
 pub(super) fn no_cluster(verdict: &mut Diagnosis, status: &ClusterStatus) {
-    verdict.add_finding(Severity::NoCluster, "this node has not joined a cluster yet".to_owned());
+    verdict.add_finding(
+        "no_cluster",
+        Severity::NoCluster,
+        "this node has not joined a cluster yet".to_owned(),
+    );
     verdict.advise(Remedies::of(status).bootstrap());
 }
 
@@ -32,10 +37,11 @@ fn quorum(verdict: &mut Diagnosis, status: &ClusterStatus) {
     if status.quorum {
         return;
     }
-    let voters: Vec<&MemberStatus> = status.members.iter().filter(|m| m.role == "voter").collect();
+    let voters: Vec<&MemberStatus> = status.members.iter().filter(|m| m.role == MemberRole::Voter).collect();
     let silent: Vec<&str> = voters.iter().filter(|m| m.is_down()).map(|m| m.name.as_str()).collect();
     let answer = voters.len() - silent.len();
     verdict.add_finding(
+        "no_quorum",
         Severity::NoQuorum,
         format!("{answer} of {} voters are reachable from this node", voters.len()),
     );
@@ -68,6 +74,7 @@ fn quorum(verdict: &mut Diagnosis, status: &ClusterStatus) {
 fn restore(verdict: &mut Diagnosis, status: &ClusterStatus) {
     if status.restoring {
         verdict.add_finding(
+            "restoring",
             Severity::Changing,
             "a backup is being restored, and pushes are rejected".to_owned(),
         );
@@ -81,7 +88,7 @@ fn lost(verdict: &mut Diagnosis, status: &ClusterStatus) {
     let lost = status.blobs.lost;
     if lost > 0 {
         let are = if lost == 1 { "blob is" } else { "blobs are" };
-        verdict.add_finding(Severity::DataLost, format!("{lost} {are} missing from all nodes"));
+        verdict.add_finding("lost_blobs", Severity::DataLost, format!("{lost} {are} missing from all nodes"));
         verdict.advise("run `trow lost list` to see the images that cannot be pulled");
         verdict.advise(LOST_BLOBS_ADVICE);
     }
@@ -90,6 +97,7 @@ fn lost(verdict: &mut Diagnosis, status: &ClusterStatus) {
 fn down(verdict: &mut Diagnosis, status: &ClusterStatus, member: &MemberStatus) {
     let name = &member.name;
     verdict.add_finding(
+        "node_unreachable",
         Severity::Degraded,
         match member.last_seen_ms {
             Some(ms) => format!("{name} has been unreachable for {}", human_duration(ms)),
@@ -119,7 +127,7 @@ fn down(verdict: &mut Diagnosis, status: &ClusterStatus, member: &MemberStatus) 
         return;
     }
     let start = remedies.restart(name);
-    let up = status.members.iter().filter(|member| member.state == "up").count() as u64;
+    let up = status.members.iter().filter(|member| member.state == MemberCondition::Up).count() as u64;
     let room = up >= u64::from(status.rf);
     verdict.advise(match (room, member.repair_in_ms) {
         (true, Some(0)) => format!("{start}; its replicas are being rebuilt on other nodes"),
@@ -150,7 +158,8 @@ fn down(verdict: &mut Diagnosis, status: &ClusterStatus, member: &MemberStatus) 
 
 fn replicas(verdict: &mut Diagnosis, status: &ClusterStatus) {
     let blobs = &status.blobs;
-    let members = status.members.iter().filter(|member| member.state != "joining").count() as u64;
+    let members =
+        status.members.iter().filter(|member| member.state != MemberCondition::Joining).count() as u64;
     let goal = u64::from(status.rf).min(members);
     let down = status.members.iter().any(MemberStatus::is_down);
     let worst = if down { Severity::Degraded } else { Severity::Repairing };
@@ -158,31 +167,39 @@ fn replicas(verdict: &mut Diagnosis, status: &ClusterStatus) {
     if blobs.under_replicated == 0 && blobs.counted && blobs.away == 0 && moving == 0 {
         return;
     }
+    let first = verdict.findings.len();
     if !blobs.counted {
         uncounted(verdict, status);
     }
     if blobs.under_replicated > 0 {
         let copies = if goal == 1 { "1 replica".to_owned() } else { format!("{goal} replicas") };
         verdict.add_finding(
+            "under_replicated",
             worst,
             format!("{} below {copies}", count_with_verb(blobs.under_replicated, "blob")),
         );
     }
     if blobs.away > 0 {
         verdict.add_finding(
+            "misplaced_blobs",
             Severity::Repairing,
             format!("{} waiting to be rebalanced", count_with_verb(blobs.away, "blob")),
         );
     }
     if moving > 0 {
-        verdict.add_finding(Severity::Repairing, format!("{} moving", count_with_verb(moving, "partition")));
+        verdict.add_finding(
+            "moving_partitions",
+            Severity::Repairing,
+            format!("{} moving", count_with_verb(moving, "partition")),
+        );
     }
     // Waiting may not help while a node is down, and that node's own advice says what does.
     if !down {
         let nothing = if verdict.has_advice() { "nothing else" } else { "nothing" };
-        verdict.advise(format!(
+        let advice = format!(
             "{nothing}: replication is automatic; use `trow cluster wait --for settled` to wait for it"
-        ));
+        );
+        verdict.recommend(first, RecommendedAction::automatic(advice));
     }
     let longest = status.members.iter().filter_map(|member| member.missing?.done_in_ms).max();
     if let Some(ms) = longest.filter(|_| moving > 0 && status.stateful_set.is_some()) {
@@ -206,20 +223,24 @@ fn uncounted(verdict: &mut Diagnosis, status: &ClusterStatus) {
         more => format!("{} are", join_names(more)),
     };
     let what = "still checking local files, so the replication status is not known yet";
-    verdict.add_finding(Severity::Counting, format!("{who} {what}"));
+    verdict.add_finding("counting_replicas", Severity::Counting, format!("{who} {what}"));
 }
 
 /// Checks for fewer members than the replication factor.
 fn too_few_nodes(verdict: &mut Diagnosis, status: &ClusterStatus) {
-    let members = status.members.iter().filter(|member| member.state != "joining").count() as u64;
+    let members =
+        status.members.iter().filter(|member| member.state != MemberCondition::Joining).count() as u64;
     let wanted = u64::from(status.rf);
     // Members that are down have findings of their own.
     if members >= wanted || status.members.iter().any(MemberStatus::is_down) {
         return;
     }
     let (on, more) = (nodes(members), wanted - members);
-    verdict
-        .add_finding(Severity::TooFew, format!("each blob is on {on}, but replication.factor is {wanted}"));
+    verdict.add_finding(
+        "too_few_nodes",
+        Severity::TooFew,
+        format!("each blob is on {on}, but replication.factor is {wanted}"),
+    );
     let meanwhile = match members {
         1 => "until then, a disk failure loses data",
         2 => "until then, pushes fail while either node is down",

@@ -3,6 +3,7 @@
 use super::remedy::Remedies;
 use super::{Diagnosis, Severity};
 use crate::text::{human_bytes, human_duration};
+use crate::types::finding::{LOW_DISK_SPACE, LOW_INODES};
 use crate::types::node::{PeerInodes, RESERVED_INODES};
 use crate::types::status::{ClusterStatus, MemberStatus};
 
@@ -16,6 +17,7 @@ pub(super) fn check(verdict: &mut Diagnosis, status: &ClusterStatus, member: &Me
     let make_room = Remedies::of(status).free_space(name);
     if is_little(disk.free, disk.total) {
         verdict.add_finding(
+            LOW_DISK_SPACE,
             Severity::Degraded,
             format!("{name} has {} of disk space left", human_bytes(disk.free)),
         );
@@ -24,7 +26,11 @@ pub(super) fn check(verdict: &mut Diagnosis, status: &ClusterStatus, member: &Me
     if let Some(PeerInodes { total, free }) = disk.inodes
         && (is_little(free, total) || free < RESERVED_INODES)
     {
-        verdict.add_finding(Severity::Degraded, format!("{name} has {free} of {total} inodes left"));
+        verdict.add_finding(
+            LOW_INODES,
+            Severity::Degraded,
+            format!("{name} has {free} of {total} inodes left"),
+        );
         verdict.advise(format!(
             "{make_room}: each blob uses two inodes, and pushes fail with 507 below {RESERVED_INODES}"
         ));
@@ -35,7 +41,7 @@ pub(super) fn check(verdict: &mut Diagnosis, status: &ClusterStatus, member: &Me
             true => format!("has stalled: a write takes {}", human_duration(ms)),
             false => format!("is slow: a write takes {ms} ms"),
         };
-        verdict.add_finding(Severity::Degraded, format!("the disk of {name} {what}"));
+        verdict.add_finding("slow_disk", Severity::Degraded, format!("the disk of {name} {what}"));
         verdict.advise(format!(
             "check the disk of {name} and other workloads that use it; pushes and pulls use the other nodes' disks \
              in the meantime"

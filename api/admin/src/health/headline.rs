@@ -3,7 +3,7 @@
 use super::remedy::Remedies;
 use super::{Severity, nodes};
 use crate::text::join_names;
-use crate::types::status::{ClusterStatus, MemberStatus};
+use crate::types::status::{ClusterStatus, MemberCondition, MemberRole, MemberStatus};
 use crate::zones::SharedZones;
 
 /// The headline of a node without a cluster.
@@ -13,13 +13,13 @@ pub const NO_CLUSTER_HEADLINE: &str =
 const NO_ACTION: &str = "No action is needed.";
 
 /// Builds the headline. `finding` is the first finding with the highest `severity`.
-pub(super) fn of(severity: Severity, finding: &str, status: &ClusterStatus) -> String {
+pub(super) fn of(severity: &Severity, finding: &str, status: &ClusterStatus) -> String {
     match severity {
-        Severity::Healthy => healthy(status),
+        Severity::Healthy | Severity::Warning => healthy(status),
         Severity::TooFew => too_few(status),
         Severity::Counting => format!("The nodes are checking their replicas. {NO_ACTION}"),
         Severity::Changing | Severity::Repairing => changing(finding, status),
-        Severity::Degraded => degraded(finding, status),
+        Severity::Degraded | Severity::Other(_) => degraded(finding, status),
         Severity::DataLost => match status.blobs.lost {
             1 => "1 blob is lost: see `trow lost list`.".to_owned(),
             lost => format!("{lost} blobs are lost: see `trow lost list`."),
@@ -52,8 +52,8 @@ fn changing(finding: &str, status: &ClusterStatus) -> String {
     }
     let lacks = |member: &MemberStatus| member.missing.is_some_and(|missing| missing.blobs > 0);
     let are_moving = status.partitions.moving + status.blobs.away + status.blobs.under_replicated > 0;
-    let leaving = MemberNames::of(status, &|member| member.state == "draining");
-    let joining = MemberNames::of(status, &|member| member.state == "joining");
+    let leaving = MemberNames::of(status, &|member| member.state == MemberCondition::Draining);
+    let joining = MemberNames::of(status, &|member| member.state == MemberCondition::Joining);
     match (leaving, joining, MemberNames::of(status, &lacks)) {
         (Some(who), ..) => who.say(
             "is draining: keep it running until it has left.",
@@ -101,7 +101,7 @@ fn degraded(finding: &str, status: &ClusterStatus) -> String {
 }
 
 fn no_quorum(status: &ClusterStatus) -> String {
-    let is_voter = |member: &&MemberStatus| member.role == "voter";
+    let is_voter = |member: &&MemberStatus| member.role == MemberRole::Voter;
     let voters = status.members.iter().filter(is_voter).count();
     let why = match MemberNames::of(status, &|member| is_voter(&member) && member.is_down()) {
         Some(who) if voters - who.0.len() <= voters / 2 => who.say("is unreachable.", "are unreachable."),

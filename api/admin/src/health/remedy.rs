@@ -2,7 +2,7 @@
 
 use crate::pod_name::ordinal;
 use crate::text::join_names;
-use crate::types::status::{ClusterStatus, MemberStatus, StatefulSetInfo};
+use crate::types::status::{ClusterStatus, MemberCondition, MemberStatus, StatefulSetInfo};
 
 /// Advice for the environment in which the cluster runs.
 #[derive(Clone, Copy)]
@@ -26,7 +26,7 @@ impl<'s> Remedies<'s> {
     /// Returns whether a member has stopped during its drain, or was removed by a scale-down before it could leave.
     pub(super) fn has_departed(self, member: &MemberStatus) -> bool {
         let is_scaled_down = self.0.is_some_and(|set| required_replicas(set, &[&member.name]).is_some());
-        member.is_down() && (member.state == "draining" || is_scaled_down)
+        member.is_down() && (member.state == MemberCondition::Draining || is_scaled_down)
     }
 
     /// Returns advice for a node that is waiting for peers to bootstrap a cluster.

@@ -3,31 +3,28 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::finding::{Finding, RecommendedAction, Severity};
+
 /// A summary of the cluster's health.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct HealthSummary {
     /// From best to worst: `healthy`, `too few nodes`, `counting`, `changing`, `repairing`, `degraded`,
     /// `data lost`, `no quorum` or `not born`.
-    pub severity: String,
+    #[schemars(with = "String")]
+    pub severity: Severity,
     /// The most severe finding and its recommended action.
     pub headline: String,
-    /// All findings.
+    /// The descriptions of all findings.
     pub findings: Vec<String>,
+    /// The same findings, each with its kind, severity and action. Empty from a node of an earlier version.
+    #[serde(default)]
+    pub details: Vec<Finding>,
     /// The recommended actions, in order.
     pub todo: Vec<RecommendedAction>,
     /// The number of further node failures that would leave a quorum and a replica of every blob.
     pub spare: u64,
     /// Milliseconds until missing replicas are rebuilt. Null if none are missing or there is no estimate.
     pub settled_in_ms: Option<u64>,
-}
-
-/// A recommended action.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct RecommendedAction {
-    /// The description, with commands in backticks.
-    pub text: String,
-    /// The first command in the description, if any.
-    pub command: Option<String>,
 }
 
 /// The response to `GET partitions`.

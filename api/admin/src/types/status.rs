@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use trow_raft_types::NodeId;
 
 use crate::types::cluster::HealthSummary;
+use crate::types::finding::Finding;
 use crate::types::node::{LOG_INCOMPLETE, NodeProblem, PeerInodes, PeerScrub, PeerSpeed};
+use crate::types::open_enum::open_enum;
 
 /// The response to `GET status`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -60,6 +62,9 @@ pub struct ClusterStatus {
     /// The health summary. Null from a node of an earlier version.
     #[serde(default)]
     pub verdict: Option<HealthSummary>,
+    /// Conditions that need attention, but do not affect `verdict`. Null from a node of an earlier version.
+    #[serde(default)]
+    pub warnings: Option<Vec<Finding>>,
 }
 
 /// A Kubernetes StatefulSet.
@@ -108,9 +113,11 @@ pub struct MemberStatus {
     /// The failure domain. Empty if not configured.
     pub zone: String,
     /// `voter` or `learner`.
-    pub role: String,
+    #[schemars(with = "String")]
+    pub role: MemberRole,
     /// `joining`, `up`, `down` or `draining`.
-    pub state: String,
+    #[schemars(with = "String")]
+    pub state: MemberCondition,
     /// The address for clients.
     pub client: Option<String>,
     /// The address for peers.
@@ -155,6 +162,30 @@ pub struct MemberStatus {
     pub problems: Vec<NodeProblem>,
 }
 
+open_enum! {
+    /// A member's role in consensus.
+    pub enum MemberRole {
+        /// It votes in elections, and counts towards the quorum.
+        Voter = "voter",
+        /// It only receives the log.
+        Learner = "learner",
+    }
+}
+
+open_enum! {
+    /// A member's state in the metadata, combined with its reachability.
+    pub enum MemberCondition {
+        /// It is not a full member yet.
+        Joining = "joining",
+        /// It is a full member, and reachable.
+        Up = "up",
+        /// It is a full member, and unreachable.
+        Down = "down",
+        /// It is handing over its replicas before it leaves.
+        Draining = "draining",
+    }
+}
+
 /// The progress of a member that has not applied all committed entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -169,7 +200,7 @@ impl MemberStatus {
     /// Returns whether the member is unreachable.
     pub fn is_down(&self) -> bool {
         // An unreachable member that is draining or joining keeps that state, but has no applied index.
-        self.state == "down" || self.applied.is_none()
+        self.state == MemberCondition::Down || self.applied.is_none()
     }
 
     /// Returns whether the member abstains from elections because its log may have lost entries.

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use trow_api_admin::endpoints::cluster::{CheckHealth, GetStatus, HealthCondition};
-use trow_api_admin::types::status::{ClusterStatus, HealthResponse};
+use trow_api_admin::types::status::{ClusterStatus, HealthResponse, MemberCondition};
 
 use crate::client::{Client, ClientError};
 use crate::failure::Failure;
@@ -137,7 +137,7 @@ fn drain_blocker(status: &ClusterStatus) -> String {
     let down: Vec<&str> = status
         .members
         .iter()
-        .filter(|member| member.state == "down")
+        .filter(|member| member.state == MemberCondition::Down)
         .map(|member| member.name.as_str())
         .collect();
     if status.stale {

@@ -1,8 +1,11 @@
 //! The status texts of clusters in all states.
 
+use trow_api_admin::health::Diagnosis;
+use trow_api_admin::types::finding::Finding;
+use trow_api_admin::types::node::PeerScrub;
 use trow_api_admin::types::status::{
-    BlobSummary, ClusterStatus, DiskStatus, Lag, MemberStatus, MissingReplicas, PartitionSummary,
-    PendingFeatureLevel, StatefulSetInfo,
+    BlobSummary, ClusterStatus, DiskStatus, Lag, MemberCondition, MemberRole, MemberStatus, MissingReplicas,
+    PartitionSummary, PendingFeatureLevel, StatefulSetInfo,
 };
 
 use super::report;
@@ -12,8 +15,8 @@ fn member(name: &str) -> MemberStatus {
         id: "00000000000000a1".into(),
         name: name.into(),
         zone: String::new(),
-        role: "voter".into(),
-        state: "up".into(),
+        role: MemberRole::Voter,
+        state: MemberCondition::Up,
         client: Some("127.0.0.1:5000".into()),
         peer: Some("127.0.0.1:5001".into()),
         applied: Some(90),
@@ -33,8 +36,13 @@ fn member(name: &str) -> MemberStatus {
 }
 
 fn down(name: &str, silent: u64, repair: Option<u64>) -> MemberStatus {
-    let gone =
-        MemberStatus { state: "down".into(), applied: None, disk: None, missing: None, ..member(name) };
+    let gone = MemberStatus {
+        state: MemberCondition::Down,
+        applied: None,
+        disk: None,
+        missing: None,
+        ..member(name)
+    };
     MemberStatus { last_seen_ms: Some(silent), repair_in_ms: repair, ..gone }
 }
 
@@ -68,6 +76,7 @@ fn status(members: Vec<MemberStatus>) -> ClusterStatus {
         last_backup_at: None,
         asked_at: None,
         verdict: None,
+        warnings: None,
     }
 }
 
@@ -116,9 +125,9 @@ fn the_first_line_says_the_worst_and_what_to_do_about_it() {
     says(&status(["n1", "n2"].map(member).to_vec()), "Each image is on only 2 disks: add 1 node.");
     let mut status = status(["n1", "n2", "n3"].map(member).to_vec());
     says(&status, "The cluster is healthy: 3 nodes are up, and every image has 3 replicas.");
-    status.members.push(MemberStatus { state: "joining".into(), ..member("n4") });
+    status.members.push(MemberStatus { state: MemberCondition::Joining, ..member("n4") });
     says(&status, "n4 is joining. No action is needed.");
-    status.members[3].state = "draining".into();
+    status.members[3].state = MemberCondition::Draining;
     status.partitions.moving = 7;
     says(&status, "n4 is draining: keep it running until it has left.");
     status.members.pop();
@@ -171,7 +180,7 @@ fn fewer_nodes_than_copies_are_not_called_healthy() {
     assert!(two.starts_with("too few nodes: each blob is on 2 nodes, "), "{two}");
     assert!(two.contains("start 1 more with") && two.contains("pushes fail while"), "{two}");
     let mut third = status(["n1", "n2", "n3"].map(member).to_vec());
-    third.members[2].state = "joining".into();
+    third.members[2].state = MemberCondition::Joining;
     let third = verdict(&third);
     assert!(third.starts_with("changing: n3 is joining; each blob is on 2 nodes"), "{third}");
     let one_down = verdict(&status(vec![member("n1"), down("n2", 20_300, None)]));
@@ -267,7 +276,7 @@ fn the_worst_comes_first_and_everything_is_named() {
     );
     let else_nothing = "upload nothing while the manifest exists)\n  to do: nothing else: replication";
     assert!(verdict(&bad).contains(else_nothing), "{}", verdict(&bad));
-    bad.members[2].state = "joining".into();
+    bad.members[2].state = MemberCondition::Joining;
     assert!(verdict(&bad).contains("n3 is joining"), "{}", verdict(&bad));
     bad.cluster_id = None;
     assert!(verdict(&bad).starts_with("NO CLUSTER: "), "{}", verdict(&bad));
@@ -340,7 +349,7 @@ fn a_voter_that_is_stalled_or_not_ready_or_reports_a_problem_degrades_the_cluste
 
 #[test]
 fn a_node_that_stopped_during_its_drain_must_keep_its_disk() {
-    let draining = MemberStatus { state: "draining".into(), ..down("n3", 1000, None) };
+    let draining = MemberStatus { state: MemberCondition::Draining, ..down("n3", 1000, None) };
     let text = verdict(&status(vec![member("n1"), member("n2"), draining]));
     assert!(text.starts_with("DEGRADED") && text.contains("keep the disk of n3"), "{text}");
     assert!(text.contains("start n3") && !text.contains("running") && !text.contains("remove"), "{text}");
@@ -362,4 +371,46 @@ fn the_first_line_of_a_healthy_cluster_says_if_nodes_share_a_zone() {
         let report = report(&status(members.collect()));
         assert_eq!(report.lines().next().unwrap().contains("share a host or zone"), is_shared, "{report}");
     }
+}
+
+#[test]
+fn a_warning_of_any_kind_is_shown_as_text_below_a_healthy_headline() {
+    let warning = Finding::warning("from_a_later_version", "the provider\nis unreachable", "check it");
+    let warned =
+        ClusterStatus { warnings: Some(vec![warning]), ..status(["n1", "n2", "n3"].map(member).to_vec()) };
+    assert!(report(&warned).starts_with("The cluster is healthy"));
+    assert_eq!(verdict(&warned), r"  note: the provider\nis unreachable: check it");
+}
+
+#[test]
+fn warnings_are_derived_from_the_members_if_the_node_reports_none() {
+    let scrub = Some(PeerScrub { too_slow_ms: Some(60_000), ..Default::default() });
+    let zoned = |name| MemberStatus { zone: "a".into(), ..member(name) };
+    let notes = verdict(&status(vec![zoned("n1"), zoned("n2"), MemberStatus { scrub, ..member("n3") }]));
+    assert!(notes.starts_with("  note: n1, n2 share a; a single failure"), "{notes}");
+    assert!(
+        notes.contains("\n  note: n3 needs 1 min") && notes.ends_with(": increase either setting"),
+        "{notes}"
+    );
+}
+
+#[test]
+fn each_finding_has_its_kind_severity_and_action() {
+    let full = Some(DiskStatus { total: 100, free: 1, ..Default::default() });
+    let mut moving = status(vec![member("n1"), member("n2"), MemberStatus { disk: full, ..member("n3") }]);
+    moving.blobs.under_replicated = 1;
+    moving.partitions.moving = 1;
+    let details = Diagnosis::of(&moving).document(&moving, 0).details;
+    let found: Vec<_> = details
+        .iter()
+        .map(|finding| {
+            (&*finding.kind, finding.severity.as_str(), finding.action.as_ref().unwrap().automatic)
+        })
+        .collect();
+    let expected = [
+        ("under_replicated", "repairing", true),
+        ("moving_partitions", "repairing", true),
+        ("low_disk_space", "degraded", false),
+    ];
+    assert_eq!(found, expected);
 }

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use trow_api_admin::client::IntoCall;
 use trow_api_admin::endpoints::cluster::{DrainMember, GetStatus, RemoveMember};
-use trow_api_admin::types::status::{ClusterStatus, MemberStatus};
+use trow_api_admin::types::status::{ClusterStatus, MemberCondition, MemberStatus};
 use trow_api_policy::access::ClusterPermission;
 
 use super::nodes::condition;
@@ -32,7 +32,7 @@ pub(super) async fn handle(visit: &PageRequest) -> Result<Reply, Failure> {
 
 fn node_list(visit: &PageRequest, status: &ClusterStatus) -> Page {
     let link = |member: &MemberStatus, what| visit.link("nodes", &[("node", &member.id), ("do", what)]);
-    let stay = status.members.iter().filter(|member| member.state != "draining").count();
+    let stay = status.members.iter().filter(|member| member.state != MemberCondition::Draining).count();
     let main = html! {
         (breadcrumbs(visit))
         h1 { @if stay > 1 { "Drain or remove a node" } @else { "The last node cannot be drained." } }
@@ -45,7 +45,7 @@ fn node_list(visit: &PageRequest, status: &ClusterStatus) -> Page {
                         th.wrap scope="row" { (member.name) }
                         td { (condition(status, member, false)) }
                         td.n.tags {
-                            @if stay > 1 && member.state != "draining" {
+                            @if stay > 1 && member.state != MemberCondition::Draining {
                                 a href=(link(member, "leave")) { "Drain " (member.name) }
                             }
                             @if status.members.len() > 1 { a href=(link(member, "remove")) { "Remove " (member.name) } }
@@ -60,8 +60,11 @@ fn node_list(visit: &PageRequest, status: &ClusterStatus) -> Page {
 
 fn confirm_drain(visit: &PageRequest, status: &ClusterStatus, member: &MemberStatus) -> Page {
     let name = &member.name;
-    let stay =
-        status.members.iter().filter(|other| other.id != member.id && other.state != "draining").count();
+    let stay = status
+        .members
+        .iter()
+        .filter(|other| other.id != member.id && other.state != MemberCondition::Draining)
+        .count();
     let follows = html! {
         p.lede { "The node's replicas are moved to other nodes, and then it leaves the cluster. This cannot be undone." }
         @if member.is_down() {

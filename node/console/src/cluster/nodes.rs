@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use trow_api_admin::text::human_duration;
 use trow_api_admin::types::cluster::{COPYING, MISSING, PartitionPlacement, STORED};
-use trow_api_admin::types::status::{ClusterStatus, MemberStatus};
+use trow_api_admin::types::status::{ClusterStatus, MemberCondition, MemberStatus};
 
 use super::charts::{self, count};
 use crate::markup::{self, State};
@@ -69,10 +69,10 @@ pub(super) fn condition(status: &ClusterStatus, member: &MemberStatus, is_copyin
         let silent = member.last_seen_ms.map(|ms| format!("unreachable for {}", human_duration(ms)));
         return markup::state(State::Bad, silent.as_deref().unwrap_or("unreachable"));
     }
-    let (state, words) = match member.state.as_str() {
+    let (state, words) = match member.state {
         _ if !status.quorum => (State::Warn, "up, no quorum"),
-        "joining" => (State::Working, "joining"),
-        "draining" => (State::Working, "draining"),
+        MemberCondition::Joining => (State::Working, "joining"),
+        MemberCondition::Draining => (State::Working, "draining"),
         _ if is_copying => (State::Working, "up, replicating"),
         _ => (State::Up, "up"),
     };

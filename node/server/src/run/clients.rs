@@ -10,6 +10,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use trow_admin::recovery::restore::Restore;
 use trow_admin::{self as admin, Admin};
+use trow_api_admin::warnings::MemberWarnings;
 use trow_api_oci::upstreams::Upstreams;
 use trow_api_oci::{Api, Auth};
 use trow_blobs::peers::PeerBlobs;
@@ -51,6 +52,7 @@ pub(super) fn router(
         blobs: content.blobs.clone(),
         members: Arc::new(ClusterMembers::new(cluster, content)),
         status_cache: admin::status::StatusCache::default(),
+        warning_sources: vec![Arc::new(MemberWarnings)],
         scrub: scrub::peers::collect_passes(content.scrub.clone(), PeerBlobs::from_peers(&cluster.peers)),
         auth: auth.clone(),
         hostnames: settings.hostnames.clone(),
