@@ -23,7 +23,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use prometheus_client::registry::Registry;
 use tokio::time::{Instant, sleep};
-use trow_raft_consensus::{Leadership, Metadata};
+use trow_raft_consensus::Metadata;
 use trow_raft_types::command::{ACCESS_LEVEL, HISTORY_LEVEL, SYSTEM};
 use trow_raft_types::limits::{EVENT_SINKS_MAX, STEP};
 use trow_raft_types::{Command, Outcome};
@@ -74,20 +74,20 @@ impl EventDispatcher {
 
     /// Delivers events whenever this node is the leader. Never returns.
     pub async fn run(self) {
-        let mut leadership = self.metadata.leadership_watch();
-        let leads = |now: &Leadership| now.leader == Some(self.metadata.id());
-        loop {
-            for receiver in &self.receivers {
-                let meter = self.meter.for_sink(receiver.name());
-                meter.waiting.set(0);
-                meter.set_aside.set(0);
-            }
-            let Ok(term) = leadership.wait_for(leads).await.map(|now| now.term) else { return };
-            let deposed = async { drop(leadership.wait_for(|now| !leads(now) || now.term != term).await) };
-            tokio::select! {
-                () = deposed => {}
-                () = self.lead() => {}
-            }
+        self.clear_gauges();
+        let lead = || async {
+            let _clear = scopeguard::guard((), |()| self.clear_gauges());
+            self.lead().await;
+        };
+        self.metadata.while_leader(lead).await;
+    }
+
+    /// Sets the gauges to zero, their value on a node that is not the leader.
+    fn clear_gauges(&self) {
+        for receiver in &self.receivers {
+            let meter = self.meter.for_sink(receiver.name());
+            meter.waiting.set(0);
+            meter.set_aside.set(0);
         }
     }
 

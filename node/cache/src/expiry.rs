@@ -15,10 +15,9 @@ mod usage;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tokio::time::sleep;
 use trow_blobs::ClusterState;
 use trow_blobs::store::blocking;
-use trow_raft_consensus::{Metadata, ProposeError, Unconfirmed};
+use trow_raft_consensus::{Job, Metadata, ProposeError, Unconfirmed};
 use trow_raft_state::limits::CACHED_MAX;
 use trow_raft_state::{Cached, StateError, View};
 use trow_raft_types::command::SYSTEM;
@@ -34,19 +33,22 @@ pub const KEEP: Duration = Duration::from_secs(30 * 24 * 3600);
 const KEEP_MIN: Duration = Duration::from_secs(2 * 24 * 3600);
 /// The watermarks for the size of cached manifests in the metadata store.
 const SIZE_LIMITS: SizeLimits = SizeLimits { high: CACHED_MAX / 4 * 3, low: CACHED_MAX / 2 };
-/// The interval between the leader's expiry passes.
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
+/// The schedule of [`run`].
+pub const JOB: Job = Job { name: "expire cached manifests", interval: Duration::from_secs(3600), level: 2 };
 /// How many manifests are read at a time, and removed by one log entry.
 const BATCH: usize = 1000;
 
 /// A failed expiry pass, which is retried.
 #[derive(Debug, thiserror::Error)]
-enum ExpiryError {
+pub enum ExpiryError {
+    /// There is no quorum.
     #[error(transparent)]
     Unconfirmed(#[from] Unconfirmed),
-    #[error("read the metadata store")]
+    /// The metadata store cannot be read.
+    #[error(transparent)]
     State(#[from] StateError),
-    #[error("propose")]
+    /// A removal may or may not have been committed.
+    #[error(transparent)]
     Propose(#[from] ProposeError),
 }
 
@@ -60,24 +62,13 @@ struct SizeLimits {
 /// A cursor in the list of cached manifests, or `None` at its end.
 type Position = Option<(RepoName, Digest)>;
 
-/// Periodically removes expired manifests while this node is the leader.
-pub async fn run(metadata: Metadata) {
-    let state = ClusterState::from(&metadata);
-    loop {
-        sleep(EXPIRY_INTERVAL).await;
-        if metadata.leadership().leader != Some(metadata.id()) {
-            continue;
-        }
-        match remove_expired(&state, SIZE_LIMITS).await {
-            Ok(0) => {}
-            Ok(proposed) => {
-                tracing::info!(proposed, "expired unused cached manifests");
-            }
-            Err(error) => {
-                tracing::info!(cause = %error, "failed to expire cached manifests, will retry");
-            }
-        }
+/// Removes the manifests that have expired.
+pub async fn run(metadata: &Metadata) -> Result<(), ExpiryError> {
+    let proposed = remove_expired(&metadata.into(), SIZE_LIMITS).await?;
+    if proposed > 0 {
+        tracing::info!(proposed, "expired unused cached manifests");
     }
+    Ok(())
 }
 
 /// Makes one pass over all cached manifests. Returns the number proposed for removal.

@@ -15,7 +15,7 @@ use trow_raft_state::StateError;
 use trow_raft_types::{Member, NodeId, Partition, PartitionId};
 
 use super::failure_log::FailureLog;
-use super::{ApiError, Kubernetes, is_leader};
+use super::{ApiError, Kubernetes};
 
 /// The interval between the leader's checks, and therefore the minimum between its writes.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -122,7 +122,7 @@ impl DisruptionBudget {
     pub async fn run(self, metadata: Metadata, peers: Peers, counts: ReplicaCounter) {
         let (mut watch, mut trouble) = (ReplicationTracker::default(), FailureLog::default());
         loop {
-            if is_leader(&metadata) {
+            if metadata.is_leader() {
                 match observe(&metadata, &peers, &counts) {
                     Ok((copies, applied)) => {
                         if let Some(allowed) = watch.allowed_evictions(copies, applied, Instant::now()) {

@@ -25,7 +25,7 @@ use trow_raft_consensus::Metadata;
 
 use super::failure_log::FailureLog;
 use super::watcher::WatchUpdate;
-use super::{Enforcement, Kubernetes, is_leader};
+use super::{Enforcement, Kubernetes};
 use object::ImagePolicy;
 use status::Outcome;
 
@@ -55,7 +55,7 @@ impl PolicyController {
     ) {
         let (mut seen, mut trouble) = (None, FailureLog::default());
         loop {
-            if is_leader(&metadata) {
+            if metadata.is_leader() {
                 let followed = self.follow_policy(&metadata, &store, &mut enforcement, &mut seen).await;
                 trouble.record("sync the ImagePolicy", &followed);
             } else {
@@ -96,7 +96,7 @@ impl PolicyController {
                 }
                 Ok(WatchUpdate::Interrupted(error)) | Err(error) => return Err(error.to_string()),
             };
-            if !is_leader(metadata) {
+            if !metadata.is_leader() {
                 break;
             }
             if let Some(object) = object.filter(ImagePolicy::is_live) {
@@ -136,7 +136,7 @@ impl PolicyController {
             enforced = enforcement.borrow_and_update().for_revision(revision);
         }
         // The next leader may have written the status by now.
-        if !is_leader(metadata) {
+        if !metadata.is_leader() {
             return Ok(());
         }
         let enforced = enforced.unwrap_or_else(|| Err("the webhook is not registered yet".to_owned()));

@@ -45,7 +45,6 @@ use k8s_openapi::api::core::v1::Namespace;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use tokio::sync::watch;
 use tokio::time::sleep;
-use trow_raft_consensus::Metadata;
 
 pub use api::ApiError;
 use api::KubernetesApi;
@@ -175,13 +174,6 @@ impl Kubernetes {
     async fn get_scale_within(&self, limit: Duration) -> Result<Scale, ApiError> {
         self.api.retry(limit, || self.get_scale()).await
     }
-}
-
-/// Returns whether this node is the leader. Two nodes may briefly both believe so, and then write the
-/// same values.
-fn is_leader(metadata: &Metadata) -> bool {
-    let leadership = metadata.leadership();
-    leadership.quorum && leadership.leader == Some(metadata.id())
 }
 
 /// Returns the in-cluster client configuration. Tests outside a Pod provide one through `KUBECONFIG`.

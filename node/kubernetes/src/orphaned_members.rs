@@ -12,9 +12,9 @@ use trow_raft_consensus::{Metadata, SinceContact};
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Command, Member, MemberState, NodeId};
 
+use super::Kubernetes;
 use super::failure_log::FailureLog;
 use super::scale::Scale;
-use super::{Kubernetes, is_leader};
 
 /// The interval between the leader's checks.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -41,7 +41,7 @@ pub async fn drain_orphans(kubernetes: Kubernetes, metadata: Metadata, silence: 
     let (started, mut trouble) = (Instant::now(), FailureLog::default());
     loop {
         sleep(POLL_INTERVAL.min(metadata.repair_grace())).await;
-        let Some(scale) = kubernetes.scale.borrow().filter(|_| is_leader(&metadata)) else { continue };
+        let Some(scale) = kubernetes.scale.borrow().filter(|_| metadata.is_leader()) else { continue };
         let Ok(members) = metadata.local().members() else { continue };
         let is_silent = |node: NodeId| {
             node != metadata.id()

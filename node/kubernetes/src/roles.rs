@@ -21,7 +21,7 @@ use trow_raft_types::{Command, Outcome};
 
 use super::failure_log::FailureLog;
 use super::watcher::WatchUpdate;
-use super::{ApiError, Kubernetes, is_leader};
+use super::{ApiError, Kubernetes};
 use objects::{Kind, Objects};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
@@ -97,7 +97,7 @@ impl RoleWatch {
     /// Returns whether Roles should be synced, or `None` if this node is not the leader.
     fn should_sync(&self) -> Option<bool> {
         // An unreadable metadata store terminates the process elsewhere.
-        let rules = is_leader(&self.metadata).then(|| self.rules.get().ok())??;
+        let rules = self.metadata.is_leader().then(|| self.rules.get().ok())??;
         Some(self.is_enabled && rules.issuers().iter().any(OidcProvider::is_kubernetes))
     }
 

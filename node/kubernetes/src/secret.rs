@@ -19,7 +19,7 @@ use trow_cluster::directory::{self, ClusterFiles};
 use trow_raft_consensus::Metadata;
 
 use super::failure_log::FailureLog;
-use super::{ApiError, Kubernetes, is_leader};
+use super::{ApiError, Kubernetes};
 
 /// The key of the bootstrap record, which lists the nodes that bootstrapped the cluster.
 pub(crate) const BOOTSTRAP_KEY: &str = "birth";
@@ -184,7 +184,7 @@ impl ClusterSecret {
     pub async fn run(self, metadata: Metadata, copy: Option<ClusterFiles>) {
         let mut trouble = FailureLog::default();
         loop {
-            while !is_leader(&metadata) {
+            while !metadata.is_leader() {
                 sleep(LEADER_POLL_INTERVAL).await;
             }
             let kept = self.reconcile(&metadata, copy.as_ref()).await;

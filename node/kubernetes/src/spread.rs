@@ -6,7 +6,7 @@ use tokio::time::sleep;
 use trow_api_admin::zones::SharedZones;
 use trow_raft_consensus::Metadata;
 
-use super::{Kubernetes, events, is_leader};
+use super::{Kubernetes, events};
 
 /// The interval between the leader's checks.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -18,7 +18,7 @@ pub async fn watch_spread(kubernetes: Kubernetes, metadata: Metadata) {
     loop {
         sleep(POLL_INTERVAL).await;
         let shared =
-            SharedZones::from_view(&metadata.local()).ok().flatten().filter(|_| is_leader(&metadata));
+            SharedZones::from_view(&metadata.local()).ok().flatten().filter(|_| metadata.is_leader());
         if let Some(shared) = shared.as_ref().filter(|_| shared != told) {
             events::emit_warning(&kubernetes, "SharedZone", &shared.to_string()).await;
         }

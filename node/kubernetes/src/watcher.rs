@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use trow_raft_consensus::Metadata;
 
 use super::api::KubernetesApi;
-use super::{ApiError, Kubernetes, is_leader};
+use super::{ApiError, Kubernetes};
 
 /// The API ends each watch request after this many seconds. The next request shows that it is still reachable.
 const WATCH_TIMEOUT_SECS: u32 = 30;
@@ -104,7 +104,7 @@ impl Kubernetes {
         let kind = ApiResource::from_gvk(&GroupVersionKind::gvk(group, "v1", kind));
         let updates = self.watch(|client| Api::all_with(client, &kind), watcher::Config::default());
         let deposed = async {
-            while is_leader(metadata) {
+            while metadata.is_leader() {
                 sleep(LEADER_POLL_INTERVAL).await;
             }
         };

@@ -29,7 +29,7 @@ use trow_raft_state::View;
 
 use super::enforcement::{Enforcement, PolicyTraits, PolicyTraitsCache};
 use super::failure_log::FailureLog;
-use super::{ApiError, Kubernetes, events, is_leader};
+use super::{ApiError, Kubernetes, events};
 use crate::Webhooks;
 
 /// The interval between the leader's checks. When a namespace is deleted, Kubernetes waits 5 s
@@ -111,7 +111,7 @@ impl WebhookConfigurations {
         let (mut seen, mut policy, mut trouble) =
             ((None, None), PolicyTraitsCache::default(), FailureLog::default());
         loop {
-            if !is_leader(&metadata) {
+            if !metadata.is_leader() {
                 seen = (None, None);
                 enforcement.send_replace(Enforcement::Pending);
                 // Stopping Trow is the operator's way out of a lost quorum, when there is no leader to do this.

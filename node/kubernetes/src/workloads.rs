@@ -14,9 +14,9 @@ use tokio::time::{Instant, sleep};
 use trow_blobs::gc::in_use::{ImageUse, USERS_MAX, Workloads};
 use trow_raft_consensus::Metadata;
 
+use super::Kubernetes;
 use super::failure_log::FailureLog;
 use super::watcher::WatchUpdate;
-use super::{Kubernetes, is_leader};
 
 /// Group and kind. Deployments keep their templates in ReplicaSets, StatefulSets and DaemonSets in ControllerRevisions.
 const KINDS: [(&str, &str); 5] = [
@@ -73,7 +73,7 @@ impl WorkloadWatch {
         join_all((0..KINDS.len()).map(|kind| async move {
             let mut trouble = FailureLog::default();
             loop {
-                if is_leader(metadata) {
+                if metadata.is_leader() {
                     let note = |seen: WatchUpdate| self.apply(kind, seen);
                     let ended = self.kubernetes.watch_all(KINDS[kind], metadata, &note).await;
                     *self.objects(kind) = Objects::default();

@@ -39,7 +39,7 @@ mod wire;
 pub use background::CHECKING_THREAD;
 pub use changes::{ChangeSet, Changes, PushCounters, Touched};
 pub use metadata::{
-    Connect, ConnectError, InitializeError, JoinError, Leadership, Metadata, Metrics, OpenError, PeerId,
+    Connect, ConnectError, InitializeError, Job, JoinError, Leadership, Metadata, Metrics, OpenError, PeerId,
     ProposeError, Settings, SinceContact, Unconfirmed,
 };
 

@@ -70,7 +70,7 @@ impl GcMetrics {
         loop {
             sleep(POLL_INTERVAL).await;
             let began = Instant::now();
-            if metadata.leadership().leader != Some(metadata.id()) {
+            if !metadata.is_leader() {
                 self.set_gauges(&GcReport::default());
                 next = began;
             } else if next <= began {

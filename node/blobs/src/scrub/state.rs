@@ -169,7 +169,7 @@ impl StateScrub {
                 return Err("the leader sent a snapshot in the meantime".to_owned());
             }
             // A leader waits for `run` to transfer its leadership.
-            if self.metadata.leadership().leader != Some(self.metadata.id()) {
+            if !self.metadata.is_leader() {
                 match self.metadata.fetch_state(node, installs).await {
                     Ok(()) => {
                         tracing::warn!(from = %node, "replaced corrupt metadata with a snapshot from a peer");

@@ -7,6 +7,8 @@ use trow_raft_types::command::NewManifest;
 use trow_raft_types::{Generation, Member, MemberState, NodeId, Outcome, Reference};
 
 use super::usage::is_due;
+use tokio::time::sleep;
+
 use super::*;
 
 const BOUND: Duration = Duration::from_secs(60);

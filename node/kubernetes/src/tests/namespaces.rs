@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 use trow_api_admission::Namespaces as _;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::{Command, Generation, Member, MemberState, NodeId, Outcome};
 
 use super::*;

@@ -9,6 +9,7 @@ use trow_api_policy::retention::{RetentionPolicy, running};
 use trow_api_spec::manifest::parse::parse;
 use trow_blobs::gc::in_use::{ListWorkloads, update};
 use trow_blobs::gc::steps::StepRunner;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::{Command, Digest, Outcome, RepoName};
 
 use super::namespaces::{eventually, metadata};

@@ -23,7 +23,6 @@ use trow_blobs::store::Store;
 use trow_blobs::{ClusterBlobs, ClusterState, gc, store_health};
 use trow_cache::cache::{self, Cache};
 use trow_cache::eviction::Evictor;
-use trow_cache::expiry;
 use trow_cache::upstream::Registries;
 use trow_cluster::peers::StatusFn;
 use trow_raft_consensus::Metadata;
@@ -217,7 +216,6 @@ impl Maintenance {
         tasks.spawn(content.removal.clone().run());
         tasks.spawn(self.evictor.run());
         tasks.spawn(content.blobs.read_cache().clone().run(self.read_cache_percent));
-        tasks.spawn(expiry::run(cluster.metadata.clone()));
         tasks.spawn(content.cache.credential_sync.clone().run());
     }
 }

@@ -21,7 +21,7 @@ pub(super) async fn watch(metadata: Metadata, peers: Peers, is_stalled: Arc<Atom
         tokio::time::sleep(POLL).await;
         let status = |voter| Some((voter, peers.last_status(voter, STATUS_AGE)?));
         let voters: Vec<_> = metadata.voters().into_iter().filter_map(status).collect();
-        let leads = metadata.leadership().leader == Some(metadata.id());
+        let leads = metadata.is_leader();
         let target = target(leads.then(|| metadata.metrics().committed), &voters);
         let applied = *metadata.applied().borrow();
         let stalled = progress.is_stalled(applied, target);

@@ -4,6 +4,7 @@ mod common;
 
 mod feature_level;
 mod forged;
+mod leader_job;
 mod left_behind;
 mod membership;
 mod metadata;
