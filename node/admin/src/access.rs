@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use futures::future::join_all;
-use trow_api_admin::endpoints::access::{CheckAccessPolicy, SetAccessPolicy};
-use trow_api_admin::types::access::{
-    AccessExplainRequest, AccessExplainResponse, Identity, IdentityKind, RevocationResponse,
+use trow_api_admin::endpoints::access::{
+    CheckAccessPolicy, ExplainAccess, GetAccessHistory, GetAccessPolicy, GetIdentity, RevokeSessions,
+    SetAccessPolicy,
 };
-use trow_api_admin::types::policy::{PolicyCheck, PolicyResponse, SetPolicyResponse};
+use trow_api_admin::types::access::{AccessExplainResponse, Identity, IdentityKind, RevocationResponse};
+use trow_api_admin::types::policy::{PolicyCheck, PolicyHistory, PolicyResponse, SetPolicyResponse};
 use trow_api_oci::Auth;
 use trow_api_policy::access::changes::AccessChanges;
 use trow_api_policy::access::check::{Accounts, Validator};
@@ -20,6 +21,7 @@ use trow_api_policy::access::{AccessPolicy, AccessRules, Caller, Permissions, ex
 use trow_api_policy::image_policy::{Invalid, LENGTH_MAX};
 use trow_api_spec::Prefixes;
 use trow_blobs::store::blocking;
+use trow_raft_state::PolicyKind;
 use trow_raft_types::command::ACCESS_LEVEL;
 use trow_raft_types::{Command, Outcome, Rejection};
 
@@ -27,14 +29,35 @@ use super::error::AdminError;
 use super::metadata::{
     READ_BEFORE_WRITE_TIMEOUT, accepted, commit, commit_response, propagate_access, read_or_stale,
 };
-use super::request;
+use super::request::{self, Request};
+use super::revisions;
+use super::router::Scope;
 use crate::metadata::Committed;
 
 /// The time limit for comparing the permissions of two policies.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(2);
 
+pub(crate) fn routes(routes: &mut Scope<'_, Prefixes>) {
+    routes.add(get);
+    routes.add(history);
+    routes.add(set);
+    routes.add(check);
+    routes.add(explain);
+    routes.add(identity);
+    routes.add(log_out);
+}
+
+async fn get(r: Request<GetAccessPolicy, Prefixes>) -> Result<PolicyResponse, AdminError> {
+    revisions::get(&r.metadata, PolicyKind::Access, r.parameters()?.revision, current(&r.auth, &r.state))
+        .await
+}
+
+async fn history(r: Request<GetAccessHistory, Prefixes>) -> Result<PolicyHistory, AdminError> {
+    revisions::history(&r.metadata, PolicyKind::Access).await
+}
+
 /// Returns the access policy or, if none is set, the default derived from the configuration.
-pub(super) async fn get(auth: &Auth, prefixes: &Prefixes) -> Result<PolicyResponse, AdminError> {
+async fn current(auth: &Auth, prefixes: &Prefixes) -> Result<PolicyResponse, AdminError> {
     let (view, stale) = read_or_stale(&auth.parts().metadata).await;
     let (rules, accounts) = (&auth.parts().rules, auth.accounts()?);
     let Some(row) = view.access()? else {
@@ -55,13 +78,12 @@ pub(super) async fn get(auth: &Auth, prefixes: &Prefixes) -> Result<PolicyRespon
     blocking(get).await
 }
 
-pub(super) async fn check(
-    auth: &Auth,
-    prefixes: &Prefixes,
-    caller: &Permissions,
-    query: CheckAccessPolicy,
-    body: Body,
-) -> Result<PolicyCheck, AdminError> {
+async fn check(r: Request<CheckAccessPolicy, Prefixes>) -> Result<PolicyCheck, AdminError> {
+    let auth = &r.auth;
+    let prefixes = &*r.state;
+    let caller = &r.permissions;
+    let query = r.parameters()?;
+    let body = r.body();
     let (text, warnings) = validate(auth, prefixes, caller, query.force, body).await?;
     let auth = auth.clone();
     let changes = if query.changes { Some(blocking(move || changes(&auth, &text)).await?) } else { None };
@@ -130,13 +152,12 @@ async fn validate(
     Ok((text, warnings))
 }
 
-pub(super) async fn set(
-    auth: &Auth,
-    prefixes: &Prefixes,
-    caller: &Permissions,
-    query: SetAccessPolicy,
-    body: Body,
-) -> Result<Committed<SetPolicyResponse>, AdminError> {
+async fn set(r: Request<SetAccessPolicy, Prefixes>) -> Result<Committed<SetPolicyResponse>, AdminError> {
+    let auth = &r.auth;
+    let prefixes = &*r.state;
+    let caller = &r.permissions;
+    let query = r.parameters()?;
+    let body = r.body();
     let (text, mut warnings) = validate(auth, prefixes, caller, query.force, body).await?;
     let (metadata, caller) = (&auth.parts().metadata, caller.caller());
     let command = Command::SetAccess { base: query.revision, document: text.into() };
@@ -169,11 +190,10 @@ fn check_lockout(current: &str, accounts: &Accounts, caller: &Caller, force: boo
     }
 }
 
-pub(super) async fn explain(
-    auth: &Auth,
-    prefixes: &Prefixes,
-    question: AccessExplainRequest,
-) -> Result<AccessExplainResponse, AdminError> {
+async fn explain(r: Request<ExplainAccess, Prefixes>) -> Result<AccessExplainResponse, AdminError> {
+    let auth = &r.auth;
+    let prefixes = &*r.state;
+    let question = r.json().await?;
     let repo = explain::repository(&question.repository, prefixes).map_err(AdminError::BadRequest)?;
     let (_, stale) = read_or_stale(&auth.parts().metadata).await;
     let (rules, accounts) = (auth.parts().rules.get()?, auth.accounts()?);
@@ -208,7 +228,9 @@ pub(super) async fn explain(
 }
 
 /// Describes the caller.
-pub(super) async fn identity(auth: &Auth, caller: &Caller) -> Result<Identity, AdminError> {
+async fn identity(r: Request<GetIdentity, Prefixes>) -> Result<Identity, AdminError> {
+    let auth = &r.auth;
+    let caller = r.permissions.caller();
     let (_, stale) = read_or_stale(&auth.parts().metadata).await;
     let permissions = auth.parts().rules.get()?.permissions(caller.clone());
     Ok(Identity {
@@ -226,10 +248,9 @@ pub(super) async fn identity(auth: &Auth, caller: &Caller) -> Result<Identity, A
     })
 }
 
-pub(super) async fn log_out(
-    auth: &Auth,
-    caller: &Caller,
-) -> Result<Committed<RevocationResponse>, AdminError> {
+async fn log_out(r: Request<RevokeSessions, Prefixes>) -> Result<Committed<RevocationResponse>, AdminError> {
+    let auth = &r.auth;
+    let caller = r.permissions.caller();
     let metadata = &auth.parts().metadata;
     let applied = commit(metadata, caller.name(), Command::LogOut).await?;
     let warnings = Vec::from_iter(propagate_access(metadata, applied.index).await);

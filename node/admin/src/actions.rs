@@ -2,6 +2,8 @@
 //!
 //! The record is replicated like other changes. If that is impossible, only this node stores it.
 
+use http::request::Parts;
+use trow_api_oci::Auth;
 use trow_api_oci::audit::{RequestEvent, RequestKind};
 use trow_raft_types::{Command, Outcome};
 
@@ -9,24 +11,26 @@ use super::error::AdminError;
 use super::request::Request;
 
 /// Writes a record on this node when it is dropped, which also happens if the client disconnects.
-struct PendingRecord<'r, E> {
-    request: &'r Request<E>,
+struct PendingRecord<'r> {
+    auth: &'r Auth,
+    head: &'r Parts,
+    actor: &'r str,
     /// The subject and the action. `None` once no record is needed.
     change: Option<(&'r str, &'r str)>,
     is_done: bool,
 }
 
-impl<E> Request<E> {
+impl<E, S: ?Sized> Request<E, S> {
     /// Runs `work`, and records it as `action` on `subject` unless it is rejected.
     pub(super) async fn audited<T>(
         &self,
         (subject, action): (&str, &str),
         work: impl Future<Output = Result<T, impl Into<AdminError>>>,
     ) -> Result<T, AdminError> {
-        let mut pending = PendingRecord { request: self, change: Some((subject, action)), is_done: false };
+        let mut pending = self.pending_record((subject, action));
         let response = pending.run(work).await?;
         let command = Command::RecordAction { subject: subject.to_owned(), action: action.to_owned() };
-        let metadata = &self.admin.metadata;
+        let metadata = &self.metadata;
         if metadata.leadership().quorum
             && metadata
                 .propose(self.actor(), command)
@@ -44,11 +48,21 @@ impl<E> Request<E> {
         change: (&str, &str),
         work: impl Future<Output = Result<T, impl Into<AdminError>>>,
     ) -> Result<T, AdminError> {
-        PendingRecord { request: self, change: Some(change), is_done: false }.run(work).await
+        self.pending_record(change).run(work).await
+    }
+
+    fn pending_record<'r>(&'r self, change: (&'r str, &'r str)) -> PendingRecord<'r> {
+        PendingRecord {
+            auth: &self.auth,
+            head: &self.head,
+            actor: self.actor(),
+            change: Some(change),
+            is_done: false,
+        }
     }
 }
 
-impl<E> PendingRecord<'_, E> {
+impl PendingRecord<'_> {
     async fn run<T>(
         &mut self,
         work: impl Future<Output = Result<T, impl Into<AdminError>>>,
@@ -64,14 +78,14 @@ impl<E> PendingRecord<'_, E> {
     }
 }
 
-impl<E> Drop for PendingRecord<'_, E> {
+impl Drop for PendingRecord<'_> {
     fn drop(&mut self) {
         if self.change.is_some() {
-            let auth = &self.request.admin.auth;
-            let client = auth.client(&self.request.head);
+            let auth = self.auth;
+            let client = auth.client(self.head);
             let event = client.audit_event(RequestKind::AdminAction { is_done: self.is_done });
             auth.parts().audit.record(&RequestEvent {
-                actor: Some(self.request.actor()),
+                actor: Some(self.actor),
                 change: self.change,
                 ..event
             });

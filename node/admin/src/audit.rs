@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use trow_api_admin::audit::filter::{Filter, parse_since, parse_types};
-use trow_api_admin::endpoints::audit::CountBy;
+use trow_api_admin::endpoints::audit::{CountBy, QueryAudit};
 use trow_api_admin::types::audit::AuditResult;
 use trow_api_oci::Auth;
 use trow_api_policy::access::ClusterPermission;
@@ -25,6 +25,8 @@ use trow_audit::peers::AuditClient;
 use trow_audit::query::Query;
 
 use super::error::AdminError;
+use super::request::Request;
+use super::router::Scope;
 use scan::Scan;
 
 /// The default for `since`.
@@ -45,8 +47,12 @@ pub struct AuditQueries {
     pub records_pulls: bool,
 }
 
+pub(crate) fn routes(routes: &mut Scope<'_, AuditQueries>) {
+    routes.add(async |r: Request<QueryAudit, AuditQueries>| r.state.get(&r.auth, &r.head).await);
+}
+
 impl AuditQueries {
-    pub(super) async fn get(&self, auth: &Auth, head: &Parts) -> Result<Response, AdminError> {
+    async fn get(&self, auth: &Auth, head: &Parts) -> Result<Response, AdminError> {
         let (filter, shape) = parse(head.uri.query().unwrap_or_default()).map_err(AdminError::BadRequest)?;
         let json = |result: AuditResult| Json(result).into_response();
         Ok(match shape {

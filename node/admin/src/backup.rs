@@ -12,6 +12,10 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
+use trow_api_admin::endpoints::backup::{
+    BeginBackup, DownloadBlob, DownloadMetadata, ListBackupHolds, RecordBackup, ReleaseBackupHold,
+    RenewBackupHold,
+};
 use trow_api_admin::types::backup::{BackupHold, BackupHoldList, BeginBackupResponse, ClusterHistory};
 use trow_api_oci::Blobs as _;
 use trow_blobs::ClusterBlobs;
@@ -22,6 +26,8 @@ use trow_raft_types::{BackupId, Command, Digest, Outcome, Rejection};
 
 use super::error::AdminError;
 use super::metadata::{READ_BEFORE_WRITE_TIMEOUT, commit};
+use super::request::{Request, parsed};
+use super::router::Scope;
 
 /// The interval at which a metadata stream checks its hold while the client is not reading.
 const HOLD_CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -29,7 +35,40 @@ const CHUNK_SIZE: usize = 256 << 10;
 /// The maximum length of a destination, in bytes.
 const DESTINATION_MAX: usize = 2048;
 
-pub(super) async fn begin(
+/// The state of the backup routes.
+pub struct Backups {
+    /// The cluster's blobs.
+    pub blobs: ClusterBlobs,
+    /// `gc.grace`.
+    pub grace: Duration,
+}
+
+pub(crate) fn routes(routes: &mut Scope<'_, Backups>) {
+    routes.add(start);
+    routes.add(list_holds);
+    routes.add(renew);
+    routes.add(release_hold);
+    routes.add(stream_metadata);
+    routes.add(stream_blob);
+    routes.add(complete);
+}
+
+async fn start(r: Request<BeginBackup, Backups>) -> Result<BeginBackupResponse, AdminError> {
+    let destination = r.parameters()?.destination;
+    r.audited(("backup", "started"), begin(&r.metadata, r.actor(), r.state.grace, destination)).await
+}
+
+async fn release_hold(r: Request<ReleaseBackupHold, Backups>) -> Result<(), AdminError> {
+    let id = parsed(&r.parameters()?.id)?;
+    r.audited(("backup", "hold-released"), end(&r.metadata, r.actor(), id)).await
+}
+
+async fn complete(r: Request<RecordBackup, Backups>) -> Result<(), AdminError> {
+    let id = parsed(&r.parameters()?.id)?;
+    r.audited(("backup", "completed"), record_success(&r.metadata, r.actor(), id)).await
+}
+
+async fn begin(
     metadata: &Metadata,
     actor: &str,
     grace: Duration,
@@ -63,7 +102,8 @@ pub(super) async fn begin(
     Ok(BeginBackupResponse { id, clusters, history, lost_blobs, destination })
 }
 
-pub(super) async fn list_holds(metadata: &Metadata) -> Result<BackupHoldList, AdminError> {
+async fn list_holds(r: Request<ListBackupHolds, Backups>) -> Result<BackupHoldList, AdminError> {
+    let metadata = &r.metadata;
     let (view, mut holds) = (metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?, Vec::new());
     for (id, left) in view.backup_holds()? {
         let destination = view.backup_destination(id)?;
@@ -73,11 +113,7 @@ pub(super) async fn list_holds(metadata: &Metadata) -> Result<BackupHoldList, Ad
 }
 
 /// Records that a backup is complete and durable. Does nothing below the required feature level.
-pub(super) async fn record_success(
-    metadata: &Metadata,
-    actor: &str,
-    backup: BackupId,
-) -> Result<(), AdminError> {
+async fn record_success(metadata: &Metadata, actor: &str, backup: BackupId) -> Result<(), AdminError> {
     if metadata.check_level(DATA_SAFETY_LEVEL).is_ok() {
         commit(metadata, actor, Command::RecordBackup).await?;
     }
@@ -85,11 +121,14 @@ pub(super) async fn record_success(
     Ok(())
 }
 
-pub(super) async fn renew(metadata: &Metadata, actor: &str, backup: BackupId) -> Result<(), AdminError> {
+async fn renew(r: Request<RenewBackupHold, Backups>) -> Result<(), AdminError> {
+    let metadata = &r.metadata;
+    let actor = r.actor();
+    let backup = parsed(&r.parameters()?.id)?;
     change_hold(metadata, actor, Command::HoldForBackup { backup, renew: true, destination: None }).await
 }
 
-pub(super) async fn end(metadata: &Metadata, actor: &str, backup: BackupId) -> Result<(), AdminError> {
+async fn end(metadata: &Metadata, actor: &str, backup: BackupId) -> Result<(), AdminError> {
     change_hold(metadata, actor, Command::EndBackup { backup }).await?;
     tracing::info!(%backup, "backup ended");
     Ok(())
@@ -124,7 +163,9 @@ fn has_hold(metadata: &Metadata, backup: BackupId) -> bool {
 }
 
 /// Streams the metadata, including all acknowledged writes. The body is aborted if the hold ends.
-pub(super) async fn stream_metadata(metadata: &Metadata, id: BackupId) -> Result<Body, AdminError> {
+async fn stream_metadata(r: Request<DownloadMetadata, Backups>) -> Result<Body, AdminError> {
+    let metadata = &r.metadata;
+    let id: BackupId = parsed(&r.parameters()?.id)?;
     let view = metadata.read_for_backup(READ_BEFORE_WRITE_TIMEOUT).await?;
     if !has_hold(metadata, id) {
         return Err(hold_not_found());
@@ -173,12 +214,11 @@ impl Write for BodyWriter {
 }
 
 /// Streams a blob, whether or not a repository still links it.
-pub(super) async fn stream_blob(
-    metadata: &Metadata,
-    blobs: &ClusterBlobs,
-    digest: Digest,
-    from: u64,
-) -> Result<Body, AdminError> {
+async fn stream_blob(r: Request<DownloadBlob, Backups>) -> Result<Body, AdminError> {
+    let metadata = &r.metadata;
+    let blobs = &r.state.blobs;
+    let DownloadBlob { digest, from } = r.parameters()?;
+    let digest: Digest = parsed(&digest)?;
     let row = match metadata.local().blob(&digest)? {
         Some(row) => Some(row),
         None => metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?.blob(&digest)?,

@@ -2,19 +2,24 @@
 
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use trow_api_admin::endpoints::cluster::LocateBlob;
 use trow_api_admin::types::status::{BlobLocation, BlobReplica};
 use trow_blobs::ClusterBlobs;
-use trow_raft_consensus::Metadata;
 use trow_raft_types::{Digest, NodeId};
 
 use super::error::AdminError;
 use super::metadata::READ_TIMEOUT;
+use super::request::Request;
+use super::router::Scope;
 
-pub(super) async fn locate(
-    metadata: &Metadata,
-    blobs: &ClusterBlobs,
-    digest: &str,
-) -> Result<BlobLocation, AdminError> {
+pub(crate) fn routes(routes: &mut Scope<'_, ClusterBlobs>) {
+    routes.add(locate);
+}
+
+async fn locate(r: Request<LocateBlob, ClusterBlobs>) -> Result<BlobLocation, AdminError> {
+    let metadata = &r.metadata;
+    let blobs = &*r.state;
+    let digest = &r.parameters()?.digest;
     let digest: Digest = digest
         .parse()
         .map_err(|error| AdminError::BadRequest(format!("{digest:?} is not a digest: {error}")))?;

@@ -6,12 +6,12 @@
 //! - All reads and counts happen on demand.
 
 mod attached;
-pub(super) mod changes;
-pub(super) mod contents;
+mod changes;
+mod contents;
 mod count;
-pub(super) mod deleted;
+mod deleted;
 mod descriptions;
-pub(super) mod expiring;
+mod expiring;
 mod image;
 mod image_config;
 mod images;
@@ -20,11 +20,11 @@ mod layers;
 mod listing;
 mod listing_cache;
 mod manifests;
-pub(super) mod names;
+mod names;
 mod platforms;
-pub(super) mod pullers;
+mod pullers;
 mod pulls;
-pub(super) mod quotas;
+mod quotas;
 mod repos;
 mod search;
 mod sizes;
@@ -35,19 +35,27 @@ use std::time::Duration;
 use axum::response::{IntoResponse as _, Response};
 use tokio::sync::{Mutex, Semaphore};
 use trow_api_admin::endpoints::browse::{GetImage, ListImages, ListRepositories, Search, sees_untagged};
+use trow_api_admin::endpoints::images::ListImageUsers;
 use trow_api_admin::types::browse::{ImageDetails, ImageList, RepositoryList, SearchResults};
+use trow_api_admin::types::images::WorkloadList;
 use trow_api_oci::registry::cached_count::CachedCount;
 use trow_api_policy::access::{ClusterPermission, Permissions, Verb};
 use trow_api_policy::retention::usage::QuotaReport;
 use trow_api_spec::natural;
+use trow_blobs::ClusterBlobs;
 use trow_blobs::store::blocking;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::RepoName;
+use trow_replication::Replication;
 
+use super::audit::AuditQueries;
 use super::error::AdminError;
+use super::images::{Images, retention};
 use super::metadata::READ_TIMEOUT;
 use super::request::Request;
+use super::router::Scope;
+use super::survey::Members;
 pub use sizes::Sizes;
 
 /// The default and maximum page size.
@@ -63,6 +71,24 @@ const READERS: usize = 2;
 const ARTIFACT_READERS: usize = 2;
 /// The maximum number of concurrent anonymous requests. Other callers never queue behind more than these.
 const ANONYMOUS_REQUESTS_MAX: usize = 4;
+
+/// The state of the routes for repositories and images.
+pub struct Repositories {
+    /// Lists repositories and images.
+    pub browse: Browse,
+    /// Deletes and restores images.
+    pub images: Images,
+    /// Reads configs, charts and SBOMs.
+    pub blobs: ClusterBlobs,
+    /// Finds the replicas of an image.
+    pub members: Arc<dyn Members>,
+    /// Finds the pulls of an image.
+    pub audit: AuditQueries,
+    /// Rejects deletions that a replication rule could undo.
+    pub replication: Replication,
+    /// `server.hostnames`.
+    pub hostnames: Vec<String>,
+}
 
 /// The caches and limits shared by browse requests. Cheap to clone.
 #[derive(Clone)]
@@ -193,41 +219,67 @@ impl<E: Into<AdminError>> From<E> for BrowseError {
     }
 }
 
-pub(super) async fn list_repositories(
-    request: Request<ListRepositories>,
+pub(crate) fn routes(routes: &mut Scope<'_, Repositories>) {
+    routes.add(list_repositories);
+    routes.add(list_images);
+    routes.add(get_image);
+    routes.add(pullers::get);
+    routes.add(contents::get);
+    routes.add(names::resolve);
+    routes.add(search);
+    routes.add(quotas::list);
+    routes.add(quotas::free);
+    routes.add(expiring::list);
+    routes.add(deleted::list);
+    routes.add(changes::restore_deleted);
+    routes.add(list_users);
+    routes.add(changes::delete);
+    routes.add(changes::undelete);
+    routes.add(changes::purge);
+    routes.add(changes::pending_purges);
+    routes.add(changes::history);
+    routes.add(changes::restore_tag);
+}
+
+async fn list_users(r: Request<ListImageUsers, Repositories>) -> Result<WorkloadList, AdminError> {
+    retention::users(&r.steps(), r.state.images.settings, r.parameters()?).await
+}
+
+async fn list_repositories(
+    request: Request<ListRepositories, Repositories>,
 ) -> Result<RepositoryList, Response> {
     let viewer = Viewer::new(request.permissions.clone());
-    serve(&request, &viewer, async { Ok(repos::list(&request.admin, &viewer, request.parameters()?).await?) })
+    serve(&request, &viewer, async { Ok(repos::list(&request.state, &viewer, request.parameters()?).await?) })
         .await
 }
 
-pub(super) async fn list_images(request: Request<ListImages>) -> Result<ImageList, Response> {
+async fn list_images(request: Request<ListImages, Repositories>) -> Result<ImageList, Response> {
     let viewer = Viewer::new(request.permissions.clone());
-    serve(&request, &viewer, async { images::list(&request.admin, &viewer, request.parameters()?).await })
+    serve(&request, &viewer, async { images::list(&request.state, &viewer, request.parameters()?).await })
         .await
 }
 
-pub(super) async fn get_image(request: Request<GetImage>) -> Result<ImageDetails, Response> {
+async fn get_image(request: Request<GetImage, Repositories>) -> Result<ImageDetails, Response> {
     let viewer = Viewer::new(request.permissions.clone());
-    serve(&request, &viewer, async { image::get(&request.admin, &viewer, request.parameters()?).await }).await
+    serve(&request, &viewer, async { image::get(&request.state, &viewer, request.parameters()?).await }).await
 }
 
-pub(super) async fn search(request: Request<Search>) -> Result<SearchResults, Response> {
-    let (admin, viewer) = (&request.admin, Viewer::new(request.permissions.clone()));
-    serve(&request, &viewer, async { Ok(search::search(admin, &viewer, request.parameters()?).await?) }).await
+async fn search(request: Request<Search, Repositories>) -> Result<SearchResults, Response> {
+    let (state, viewer) = (&request.state, Viewer::new(request.permissions.clone()));
+    serve(&request, &viewer, async { Ok(search::search(state, &viewer, request.parameters()?).await?) }).await
 }
 
 /// Runs `handler` if the viewer can see any repository, and records denials in the audit log.
 async fn serve<E, T>(
-    request: &Request<E>,
+    request: &Request<E, Repositories>,
     viewer: &Viewer,
     handler: impl Future<Output = Result<T, BrowseError>>,
 ) -> Result<T, Response> {
-    let Request { admin, permissions, head, .. } = request;
+    let Request { state, auth, permissions, head, .. } = request;
     let result = if permissions.is_authenticated() {
         handler.await
     } else if viewer.sees_all || permissions.may_below(Verb::Pull, "") {
-        let _permit = admin.browse.anonymous_requests.acquire().await;
+        let _permit = state.browse.anonymous_requests.acquire().await;
         handler.await
     } else {
         Err(BrowseError::Hidden(None))
@@ -241,7 +293,7 @@ async fn serve<E, T>(
                 format!("{who} may not pull from {what}: this requires a rule with `can: [pull]`")
             }
         };
-        admin.auth.deny(permissions, head, &admin.auth.client(head), why).into_response()
+        auth.deny(permissions, head, &auth.client(head), why).into_response()
     })
 }
 

@@ -9,6 +9,9 @@ mod purge;
 mod recent;
 mod registries;
 
+use std::sync::Arc;
+
+use trow_api_admin::endpoints::cache::{PinImage, UnpinImage};
 use trow_api_admin::types::cache::PinResponse;
 use trow_api_spec::UpstreamImage;
 use trow_raft_consensus::Metadata;
@@ -16,28 +19,43 @@ use trow_raft_types::Command;
 
 use super::error::AdminError;
 use super::metadata::{PROPAGATION_TIMEOUT, READ_BEFORE_WRITE_TIMEOUT, commit, commit_response};
+use super::request::Request;
+use super::router::Scope;
+use super::stats::StatsCollector;
+use super::survey::Members;
 use crate::metadata::Committed;
-pub(super) use list::list;
 use names::image;
-pub(super) use purge::purge;
-pub(super) use registries::registries;
+
+/// The state of the pull-through cache's routes.
+pub struct Cache {
+    /// Finds the members that store a blob.
+    pub members: Arc<dyn Members>,
+    /// Collects the members' traffic with upstream registries.
+    pub stats: StatsCollector,
+}
+
+pub(crate) fn routes(routes: &mut Scope<'_, Cache>) {
+    routes.add(list::list);
+    routes.add(registries::registries);
+    routes.add(purge::purge);
+    routes.add(pin);
+    routes.add(unpin);
+}
 
 /// Pins an image, whether or not it is cached yet.
-pub(super) async fn pin(
-    metadata: &Metadata,
-    actor: &str,
-    name: &str,
-) -> Result<Committed<PinResponse>, AdminError> {
+async fn pin(r: Request<PinImage, Cache>) -> Result<Committed<PinResponse>, AdminError> {
+    let metadata = &r.metadata;
+    let actor = r.actor();
+    let name = &r.parameters()?.image;
     let image = image(name)?;
     set_pin(metadata, actor, &image, true).await
 }
 
 /// Removes a pin.
-pub(super) async fn unpin(
-    metadata: &Metadata,
-    actor: &str,
-    name: &str,
-) -> Result<Committed<PinResponse>, AdminError> {
+async fn unpin(r: Request<UnpinImage, Cache>) -> Result<Committed<PinResponse>, AdminError> {
+    let metadata = &r.metadata;
+    let actor = r.actor();
+    let name = &r.parameters()?.image;
     let image = image(name)?;
     let view = metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?;
     if !view.is_pinned(image.name.as_stored(), &image.reference)? {

@@ -10,16 +10,18 @@
 use std::collections::BTreeSet;
 
 use tokio::time::{Duration, Instant, sleep};
+use trow_api_admin::endpoints::cluster::CheckHealth;
 use trow_api_admin::types::status::HealthResponse;
 use trow_cluster::peers::PeerStatus;
 use trow_cluster::problems::member_name;
-use trow_raft_consensus::Metadata;
 use trow_raft_consensus::metadata::View;
 use trow_raft_state::{StateError, placement};
 use trow_raft_types::{Member, MemberState, NodeId};
 
 use super::error::AdminError;
 use super::metadata::{PROPAGATION_TIMEOUT, READ_TIMEOUT};
+use super::request::Request;
+use super::router::Scope;
 use super::status::{divergence, is_settled};
 use super::survey::{MemberReport, Members, SURVEY_TIMEOUT, SurveyKind};
 
@@ -54,12 +56,15 @@ impl Problem {
     }
 }
 
+pub(crate) fn routes(routes: &mut Scope<'_, dyn Members>) {
+    routes.add(get);
+}
+
 /// Checks the condition in the query.
-pub(super) async fn get(
-    metadata: &Metadata,
-    cluster: &dyn Members,
-    query: &str,
-) -> Result<HealthResponse, AdminError> {
+async fn get(r: Request<CheckHealth, dyn Members>) -> Result<HealthResponse, AdminError> {
+    let metadata = &r.metadata;
+    let cluster = &*r.state;
+    let query = r.query();
     let HealthQuery { settled, since } = parse(query).ok_or_else(|| {
         AdminError::BadRequest(format!("expected for=healthy or for=settled, not {query:?}"))
     })?;

@@ -1,7 +1,7 @@
 //! Management of pushed images: deletion, undelete, retention and garbage collection.
 
 pub(super) mod delete;
-pub(super) mod gc;
+pub mod gc;
 pub(super) mod history;
 pub(super) mod purge;
 pub(super) mod retention;
@@ -11,7 +11,6 @@ pub(super) mod undelete;
 use trow_api_admin::types::gc::UntaggedUsage;
 use trow_api_oci::registry::cached_count::CachedCount;
 use trow_blobs::gc::{GcMetrics, Settings, untagged};
-use trow_blobs::removal::peers::CollectReports;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::command::RECLAIM_LEVEL;
 
@@ -20,20 +19,19 @@ use super::metadata::PROPAGATION_TIMEOUT;
 pub(super) use delete::first_immutable_tag;
 pub(super) use target::not_found;
 
-/// The handler for the routes under `gc`, `images` and `retention`. Cheap to clone.
+/// The settings and counts that deletion, retention and garbage collection share. Cheap to clone.
 #[derive(Clone)]
 pub struct Images {
     metadata: Metadata,
     pub(super) settings: Settings,
     pub(super) metrics: GcMetrics,
     pub(super) untagged: CachedCount<UntaggedUsage>,
-    pub(super) files: CollectReports,
 }
 
 impl Images {
     /// Creates the handler with this node's settings.
-    pub fn new(metadata: Metadata, settings: Settings, meter: GcMetrics, files: CollectReports) -> Images {
-        Images { metadata, settings, metrics: meter, files, untagged: CachedCount::new(untagged::count) }
+    pub fn new(metadata: Metadata, settings: Settings, meter: GcMetrics) -> Images {
+        Images { metadata, settings, metrics: meter, untagged: CachedCount::new(untagged::count) }
     }
 
     /// Returns this node's `gc.grace`.

@@ -1,16 +1,23 @@
 //! `GET lost`: the blobs with no replica on any member, and the images that reference them.
 
+use trow_api_admin::endpoints::storage::ListLostBlobs;
 use trow_api_admin::types::recovery::{LostBlob, LostBlobList};
 use trow_blobs::store::blocking;
-use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::PartitionId;
 
 use super::error::AdminError;
 use super::metadata::read_or_stale;
+use super::request::Request;
+use super::router::Scope;
 use crate::recovery::missing::images_using;
 
-pub(super) async fn get(metadata: &Metadata) -> Result<LostBlobList, AdminError> {
+pub(crate) fn routes(routes: &mut Scope<'_>) {
+    routes.add(get);
+}
+
+async fn get(r: Request<ListLostBlobs>) -> Result<LostBlobList, AdminError> {
+    let metadata = &r.metadata;
     let (view, stale) = read_or_stale(metadata).await;
     let blobs = blocking(move || lost_blobs(&view)).await?;
     let images = blobs.iter().flat_map(|blob| blob.images.iter().cloned()).collect();

@@ -1,5 +1,6 @@
 //! `members/<node>`: drains and removes members.
 
+use trow_api_admin::endpoints::cluster::{DrainMember, RemoveMember};
 use trow_api_admin::health::POSSIBLY_LOST_AFTER;
 use trow_api_admin::types::status::MemberChange;
 use trow_cluster::drain::drain_blocker;
@@ -8,15 +9,21 @@ use trow_raft_types::{Command, Member, MemberState, NodeId};
 
 use super::error::AdminError;
 use super::metadata::{PROPAGATION_TIMEOUT, READ_BEFORE_WRITE_TIMEOUT, commit, commit_response};
+use super::request::Request;
+use super::router::Scope;
 use super::survey::{Members, SURVEY_TIMEOUT, SurveyKind};
 use crate::metadata::Committed;
 
+pub(crate) fn routes(routes: &mut Scope<'_, dyn Members>) {
+    routes.add(drain);
+    routes.add(remove);
+}
+
 /// Drains a member: its partitions are reassigned, then it leaves the cluster.
-pub(super) async fn drain(
-    metadata: &Metadata,
-    actor: &str,
-    node: &str,
-) -> Result<Committed<MemberChange>, AdminError> {
+async fn drain(r: Request<DrainMember, dyn Members>) -> Result<Committed<MemberChange>, AdminError> {
+    let metadata = &r.metadata;
+    let actor = r.actor();
+    let node = &r.parameters()?.node;
     let member = find(metadata, node).await?;
     if let Some(why) = drain_blocker(&member, &metadata.local().members()?) {
         return Err(AdminError::Conflict(why));
@@ -26,12 +33,11 @@ pub(super) async fn drain(
 }
 
 /// Removes a member immediately and permanently.
-pub(super) async fn remove(
-    metadata: &Metadata,
-    actor: &str,
-    cluster: &dyn Members,
-    node: &str,
-) -> Result<Committed<MemberChange>, AdminError> {
+async fn remove(r: Request<RemoveMember, dyn Members>) -> Result<Committed<MemberChange>, AdminError> {
+    let metadata = &r.metadata;
+    let actor = r.actor();
+    let cluster = &*r.state;
+    let node = &r.parameters()?.node;
     let member = find(metadata, node).await?;
     check_quorum_without(metadata, cluster, &member).await?;
     change_member(metadata, actor, &member, Command::RemoveMember { node: member.id }).await

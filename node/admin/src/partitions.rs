@@ -1,20 +1,24 @@
 //! `GET partitions`: partition placement according to the local metadata. No peers are queried.
 
-use std::sync::Arc;
+use trow_api_admin::endpoints::cluster::GetPartitions;
 use trow_api_admin::types::cluster::{
     COPYING, MISSING, NOT_ASSIGNED, NodePartitions, PartitionPlacement, STORED,
 };
 use trow_blobs::store::blocking;
-use trow_raft_consensus::Metadata;
 use trow_raft_types::{Member, Partition};
 
 use super::error::AdminError;
+use super::request::Request;
+use super::router::Scope;
 use super::survey::Members;
 
-pub(super) async fn get(
-    metadata: &Metadata,
-    cluster: Arc<dyn Members>,
-) -> Result<PartitionPlacement, AdminError> {
+pub(crate) fn routes(routes: &mut Scope<'_, dyn Members>) {
+    routes.add(get);
+}
+
+async fn get(r: Request<GetPartitions, dyn Members>) -> Result<PartitionPlacement, AdminError> {
+    let metadata = &r.metadata;
+    let cluster = r.state.clone();
     let (view, stale) = (metadata.local(), !metadata.leadership().quorum);
     let read = move || {
         let (mut members, partitions) = (view.members()?, view.partitions()?);

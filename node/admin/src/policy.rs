@@ -7,28 +7,64 @@ mod explain;
 
 use std::sync::Arc;
 
-use axum::body::Body;
 use futures::future::BoxFuture;
+use trow_api_admin::endpoints::policy::{
+    CheckImagePolicy, GetImagePolicy, GetImagePolicyHistory, SetImagePolicy,
+};
 use trow_api_admin::types::errors::NO_QUORUM;
-use trow_api_admin::types::policy::{PolicyCheck, PolicyResponse, SetPolicyResponse};
+use trow_api_admin::types::policy::{PolicyCheck, PolicyHistory, PolicyResponse, SetPolicyResponse};
 use trow_api_admission::Explainer;
 use trow_api_policy::image_policy::{self, Invalid, LENGTH_MAX, Policy};
 use trow_kubernetes::Origin;
 use trow_raft_consensus::{Metadata, ProposeError};
+use trow_raft_state::PolicyKind;
 use trow_raft_types::{Applied, Command, Outcome, Rejection};
 
-use super::Admin;
 use super::error::AdminError;
 use super::metadata::{PROPAGATION_TIMEOUT, accepted, commit_response, read_or_stale};
-use super::request;
+use super::request::{self, Request};
+use super::revisions;
+use super::router::Scope;
 use crate::metadata::Committed;
-pub(super) use explain::explain;
+use crate::stats::StatsCollector;
 
 /// Determines the source of the image policy.
 pub type GetPolicySource = Arc<dyn Fn() -> BoxFuture<'static, Origin> + Send + Sync>;
 
+/// The state of the image policy's routes.
+pub struct ImagePolicy {
+    /// Evaluates the policy as the admission webhook does.
+    pub explainer: Explainer,
+    /// Reports whether a Kubernetes object manages the policy.
+    pub source: GetPolicySource,
+    /// Collects the images that the members have reviewed.
+    pub stats: StatsCollector,
+}
+
+pub(crate) fn routes(routes: &mut Scope<'_, ImagePolicy>) {
+    routes.add(get);
+    routes.add(history);
+    routes.add(set);
+    routes.add(check);
+    routes.add(explain::explain);
+}
+
+async fn get(r: Request<GetImagePolicy, ImagePolicy>) -> Result<PolicyResponse, AdminError> {
+    revisions::get(
+        &r.metadata,
+        PolicyKind::Policy,
+        r.parameters()?.revision,
+        current(&r.metadata, &r.state.explainer),
+    )
+    .await
+}
+
+async fn history(r: Request<GetImagePolicyHistory, ImagePolicy>) -> Result<PolicyHistory, AdminError> {
+    revisions::history(&r.metadata, PolicyKind::Policy).await
+}
+
 /// Returns the current policy.
-pub(super) async fn get(metadata: &Metadata, explainer: &Explainer) -> Result<PolicyResponse, AdminError> {
+async fn current(metadata: &Metadata, explainer: &Explainer) -> Result<PolicyResponse, AdminError> {
     let (view, stale) = read_or_stale(metadata).await;
     let Some(row) = view.policy()? else {
         return Ok(PolicyResponse { stale, ..PolicyResponse::default() });
@@ -42,29 +78,27 @@ pub(super) async fn get(metadata: &Metadata, explainer: &Explainer) -> Result<Po
 }
 
 /// Checks a policy like [`set`], without setting it.
-pub(super) async fn check(admin: &Admin, body: Body) -> Result<PolicyCheck, AdminError> {
+async fn check(r: Request<CheckImagePolicy, ImagePolicy>) -> Result<PolicyCheck, AdminError> {
+    let body = r.body();
     let text = request::text(body, "a policy", LENGTH_MAX).await?;
     let converted = image_policy::convert(&text).map_err(AdminError::Policy)?;
     let document = converted.as_ref().unwrap_or(&text);
     let policy = Policy::parse(document).map_err(AdminError::Policy)?;
-    check_level(&admin.metadata, document, &policy)?;
-    let mut warnings = admin.explainer.warnings(&policy)?;
+    check_level(&r.metadata, document, &policy)?;
+    let mut warnings = r.state.explainer.warnings(&policy)?;
     // A file is also checked before it is put into the Kubernetes object that manages the policy.
-    warnings.extend(
-        check_source((admin.policy_origin)().await).unwrap_or_else(|managed| Some(managed.to_string())),
-    );
+    warnings
+        .extend(check_source((r.state.source)().await).unwrap_or_else(|managed| Some(managed.to_string())));
     Ok(PolicyCheck { warnings, converted, changes: None })
 }
 
 /// Replaces the policy, if it still has the revision that the query names.
-pub(super) async fn set(
-    metadata: &Metadata,
-    actor: &str,
-    explainer: &Explainer,
-    origin: &GetPolicySource,
-    base: Option<u64>,
-    body: Body,
-) -> Result<Committed<SetPolicyResponse>, AdminError> {
+async fn set(r: Request<SetImagePolicy, ImagePolicy>) -> Result<Committed<SetPolicyResponse>, AdminError> {
+    let metadata = &r.metadata;
+    let actor = r.actor();
+    let ImagePolicy { explainer, source: origin, .. } = &*r.state;
+    let base = r.parameters()?.revision;
+    let body = r.body();
     let text = request::text(body, "a policy", LENGTH_MAX).await?;
     let doubt = check_source(origin().await)?;
     let converted = image_policy::convert(&text).map_err(AdminError::Policy)?;

@@ -5,6 +5,7 @@
 //! writing one file. Nothing changes until then. The other nodes learn of the switch at their next contact with
 //! that node. See `cluster/replacement.rs`.
 
+mod handlers;
 pub(crate) mod missing;
 pub mod restore;
 mod survey;
@@ -14,6 +15,8 @@ mod transport;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+pub use handlers::Recovery;
+pub(crate) use handlers::routes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 pub use transport::RecoveryTransport;

@@ -5,26 +5,49 @@ use std::convert::Infallible;
 use axum::body::Body;
 use futures::StreamExt as _;
 use trow_api_admin::endpoints::replication::{
-    CheckReplicationPolicy, GetReplicationStatus, SetReplicationPolicy, VerifyRule,
+    ApproveRule, CheckReplicationPolicy, FinishRule, GetReplicationHistory, GetReplicationPolicy,
+    GetReplicationStatus, RunRule, SetReplicationPolicy, VerifyRule,
 };
-use trow_api_admin::types::policy::{PolicyCheck, PolicyResponse, SetPolicyResponse};
-use trow_api_admin::types::replication::ReplicationStatus;
+use trow_api_admin::types::policy::{PolicyCheck, PolicyHistory, PolicyResponse, SetPolicyResponse};
+use trow_api_admin::types::replication::{ReplicationStatus, RunResponse};
 use trow_api_admin::types::target::Target;
 use trow_api_policy::image_policy::LENGTH_MAX;
 use trow_api_policy::replication::ReplicationPolicy;
 use trow_blobs::store::blocking;
 use trow_raft_consensus::Metadata;
-use trow_replication::RequestError;
+use trow_raft_state::PolicyKind;
+use trow_replication::{Replication, RequestError};
 
-use super::Admin;
 use super::error::AdminError;
 use super::metadata::{Committed, read_or_stale};
 use super::request::{self, Request};
+use super::revisions;
+use super::router::Scope;
 
 /// The number of failures in the status of all rules, and of a single one.
 const FAILURES_MAX: (usize, usize) = (10, 1000);
 
-pub(super) async fn get(metadata: &Metadata) -> Result<PolicyResponse, AdminError> {
+pub(crate) fn routes(routes: &mut Scope<'_, Replication>) {
+    routes.add(get);
+    routes.add(history);
+    routes.add(set);
+    routes.add(check);
+    routes.add(status);
+    routes.add(run);
+    routes.add(verify);
+    routes.add(approve);
+    routes.add(finish);
+}
+
+async fn get(r: Request<GetReplicationPolicy, Replication>) -> Result<PolicyResponse, AdminError> {
+    revisions::get(&r.metadata, PolicyKind::Replication, r.parameters()?.revision, current(&r.metadata)).await
+}
+
+async fn history(r: Request<GetReplicationHistory, Replication>) -> Result<PolicyHistory, AdminError> {
+    revisions::history(&r.metadata, PolicyKind::Replication).await
+}
+
+async fn current(metadata: &Metadata) -> Result<PolicyResponse, AdminError> {
     let (view, stale) = read_or_stale(metadata).await;
     let policy =
         view.replication()?.map(|row| (row.revision, String::from_utf8_lossy(&row.document).into_owned()));
@@ -33,27 +56,27 @@ pub(super) async fn get(metadata: &Metadata) -> Result<PolicyResponse, AdminErro
     Ok(PolicyResponse { revision, document, warnings: parsed.unwrap_or_default().warnings, stale })
 }
 
-pub(super) async fn check(r: Request<CheckReplicationPolicy>) -> Result<PolicyCheck, AdminError> {
+async fn check(r: Request<CheckReplicationPolicy, Replication>) -> Result<PolicyCheck, AdminError> {
     let text = request::text(r.body(), "a replication policy", LENGTH_MAX).await?;
     let policy = ReplicationPolicy::parse(&text).map_err(AdminError::Policy)?;
-    Ok(PolicyCheck { warnings: r.admin.replication.check_policy(policy).await?, ..PolicyCheck::default() })
+    Ok(PolicyCheck { warnings: r.state.check_policy(policy).await?, ..PolicyCheck::default() })
 }
 
-pub(super) async fn set(
-    r: Request<SetReplicationPolicy>,
+async fn set(
+    r: Request<SetReplicationPolicy, Replication>,
 ) -> Result<Committed<SetPolicyResponse>, AdminError> {
     let (base, text) =
         (r.parameters()?.revision, request::text(r.body(), "a replication policy", LENGTH_MAX).await?);
     let policy = ReplicationPolicy::parse(&text).map_err(AdminError::Policy)?;
-    let (index, warnings) = r.admin.replication.set_policy(r.actor(), (policy, text), base).await?;
+    let (index, warnings) = r.state.set_policy(r.actor(), (policy, text), base).await?;
     Ok(Committed {
         body: SetPolicyResponse { revision: index, converted: false, warnings, log_id: index },
         index,
     })
 }
 
-pub(super) async fn status(r: Request<GetReplicationStatus>) -> Result<ReplicationStatus, AdminError> {
-    let (rule, (view, stale)) = (r.parameters()?.rule, read_or_stale(&r.admin.metadata).await);
+async fn status(r: Request<GetReplicationStatus, Replication>) -> Result<ReplicationStatus, AdminError> {
+    let (rule, (view, stale)) = (r.parameters()?.rule, read_or_stale(&r.metadata).await);
     let (only, failures) = (rule.clone(), if rule.is_some() { FAILURES_MAX.1 } else { FAILURES_MAX.0 });
     let status = blocking(move || trow_replication::status(&view, only.as_deref(), failures)).await?;
     match rule {
@@ -62,7 +85,7 @@ pub(super) async fn status(r: Request<GetReplicationStatus>) -> Result<Replicati
     }
 }
 
-pub(super) async fn verify(r: Request<VerifyRule>) -> Result<Body, AdminError> {
+async fn verify(r: Request<VerifyRule, Replication>) -> Result<Body, AdminError> {
     let (rule, text) =
         (r.parameters()?.rule, request::text(r.body(), "a replication policy", LENGTH_MAX).await?);
     let policy = (!text.is_empty())
@@ -70,16 +93,32 @@ pub(super) async fn verify(r: Request<VerifyRule>) -> Result<Body, AdminError> {
         .transpose()
         .map_err(AdminError::Policy)?;
     let line = |event| Ok::<_, Infallible>(serde_json::to_string(&event).unwrap_or_default() + "\n");
-    Ok(Body::from_stream(r.admin.replication.verify(&rule, policy).await?.map(line)))
+    Ok(Body::from_stream(r.state.verify(&rule, policy).await?.map(line)))
+}
+
+async fn run(r: Request<RunRule, Replication>) -> Result<RunResponse, AdminError> {
+    let rule = r.parameters()?.rule;
+    let names = r.json().await?.names;
+    r.audited(("replication", "run"), r.state.run_rule(r.actor(), &rule, &names)).await
+}
+
+async fn approve(r: Request<ApproveRule, Replication>) -> Result<(), AdminError> {
+    let ApproveRule { rule, image } = r.parameters()?;
+    Ok(r.state.approve(r.actor(), &rule, image.as_deref()).await?)
+}
+
+async fn finish(r: Request<FinishRule, Replication>) -> Result<(), AdminError> {
+    let FinishRule { rule, revision } = r.parameters()?;
+    Ok(r.state.finish(r.actor(), &rule, revision).await?)
 }
 
 /// Rejects a deletion that a rule could undo.
-pub(super) async fn check_deletion(admin: &Admin, target: &Target) -> Result<(), AdminError> {
-    if let Some(source) = admin.replication.migrations().source(&target.repo)? {
+pub(super) async fn check_deletion(replication: &Replication, target: &Target) -> Result<(), AdminError> {
+    if let Some(source) = replication.migrations().source(&target.repo)? {
         source.check_deletion().await.map_err(AdminError::Conflict)?;
     }
     if target.reference.is_none() {
-        admin.replication.check_repository_deletion(&target.repo).await?;
+        replication.check_repository_deletion(&target.repo).await?;
     }
     Ok(())
 }

@@ -9,14 +9,19 @@ use serde::de::DeserializeOwned;
 use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, PoisonError};
 use trow_api_admin::endpoint::{self, Endpoint};
+use trow_api_oci::Auth;
 use trow_api_policy::access::Permissions;
+use trow_blobs::gc::steps::StepRunner;
+use trow_raft_consensus::Metadata;
 
-use super::Admin;
 use super::error::AdminError;
 
 /// A request to the endpoint `E`, from a caller who has the permission that `E` declares.
-pub(super) struct Request<E> {
-    pub(super) admin: Arc<Admin>,
+pub(super) struct Request<E, S: ?Sized = ()> {
+    /// The state of the endpoint's scope.
+    pub(super) state: Arc<S>,
+    pub(super) metadata: Metadata,
+    pub(super) auth: Auth,
     pub(super) permissions: Permissions,
     pub(super) head: Parts,
     /// The decoded path parameters.
@@ -26,15 +31,34 @@ pub(super) struct Request<E> {
     endpoint: PhantomData<fn() -> E>,
 }
 
-impl<E> Request<E> {
-    pub(super) fn new(
-        admin: Arc<Admin>,
-        permissions: Permissions,
-        head: Parts,
-        path: Vec<(String, String)>,
-        body: Body,
-    ) -> Request<E> {
-        Request { admin, permissions, head, path, body: Mutex::new(body), endpoint: PhantomData }
+/// A request that has been authorized, before it is passed to its handler.
+pub(super) struct Authorized {
+    pub(super) auth: Auth,
+    pub(super) permissions: Permissions,
+    pub(super) head: Parts,
+    pub(super) path: Vec<(String, String)>,
+    pub(super) body: Body,
+}
+
+impl<E, S: ?Sized> Request<E, S> {
+    pub(super) fn new(state: Arc<S>, request: Authorized) -> Request<E, S> {
+        let Authorized { auth, permissions, head, path, body } = request;
+        let metadata = auth.parts().metadata.clone();
+        Request {
+            state,
+            metadata,
+            auth,
+            permissions,
+            head,
+            path,
+            body: Mutex::new(body),
+            endpoint: PhantomData,
+        }
+    }
+
+    /// Returns a runner for a long change, which commits its steps on behalf of the caller.
+    pub(super) fn steps(&self) -> StepRunner {
+        StepRunner::for_request(&self.metadata, self.actor())
     }
 
     /// Returns the caller's name, for the audit log.

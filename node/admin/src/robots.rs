@@ -4,9 +4,8 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use trow_api_admin::types::access::{
-    RevocationResponse, RobotAccount, RobotList, RobotRequest, RobotSecretResponse,
-};
+use trow_api_admin::endpoints::access::{CreateRobot, DeleteRobot, ListRobots, RotateRobotSecret};
+use trow_api_admin::types::access::{RevocationResponse, RobotAccount, RobotList, RobotSecretResponse};
 use trow_api_oci::Auth;
 use trow_api_oci::auth::robot::{new_secret, now};
 use trow_api_policy::access::{Caller, ROBOT_PREFIX, RobotCaller, is_valid_name};
@@ -17,6 +16,8 @@ use super::error::AdminError;
 use super::metadata::{
     READ_BEFORE_WRITE_TIMEOUT, accepted, commit_response, propagate_access, read_or_stale,
 };
+use super::request::{Request, parsed};
+use super::router::Scope;
 use crate::metadata::Committed;
 
 /// The default time for which the previous secret remains valid after a rotation.
@@ -40,7 +41,15 @@ impl FromStr for RobotName {
     }
 }
 
-pub(super) async fn list(auth: &Auth) -> Result<RobotList, AdminError> {
+pub(crate) fn routes(routes: &mut Scope<'_>) {
+    routes.add(list);
+    routes.add(create);
+    routes.add(rotate);
+    routes.add(delete);
+}
+
+async fn list(r: Request<ListRobots>) -> Result<RobotList, AdminError> {
+    let auth = &r.auth;
     let (view, stale) = read_or_stale(&auth.parts().metadata).await;
     Ok(RobotList {
         robots: view.robots()?.iter().map(|(name, row)| document(name, &row.robot)).collect(),
@@ -48,12 +57,11 @@ pub(super) async fn list(auth: &Auth) -> Result<RobotList, AdminError> {
     })
 }
 
-pub(super) async fn create(
-    auth: &Auth,
-    actor: &str,
-    RobotName(name): RobotName,
-    asked: RobotRequest,
-) -> Result<Committed<RobotSecretResponse>, AdminError> {
+async fn create(r: Request<CreateRobot>) -> Result<Committed<RobotSecretResponse>, AdminError> {
+    let auth = &r.auth;
+    let actor = r.actor();
+    let RobotName(name) = parsed(&r.parameters()?.name)?;
+    let asked = r.json().await?;
     let expires = asked.expires.ok_or_else(|| {
         AdminError::BadRequest("expires is missing: specify a duration such as 90d, or never".to_owned())
     })?;
@@ -74,12 +82,11 @@ pub(super) async fn create(
     put(auth, actor, (name, 0), robot, secret).await
 }
 
-pub(super) async fn rotate(
-    auth: &Auth,
-    actor: &str,
-    RobotName(name): RobotName,
-    asked: RobotRequest,
-) -> Result<Committed<RobotSecretResponse>, AdminError> {
+async fn rotate(r: Request<RotateRobotSecret>) -> Result<Committed<RobotSecretResponse>, AdminError> {
+    let auth = &r.auth;
+    let actor = r.actor();
+    let RobotName(name) = parsed(&r.parameters()?.name)?;
+    let asked = r.json().await?;
     let overlap = asked.overlap.as_deref().map(|text| milliseconds("overlap", text)).transpose()?;
     let row = auth
         .parts()
@@ -137,11 +144,10 @@ async fn put(
     ))
 }
 
-pub(super) async fn delete(
-    auth: &Auth,
-    actor: &str,
-    RobotName(name): RobotName,
-) -> Result<Committed<RevocationResponse>, AdminError> {
+async fn delete(r: Request<DeleteRobot>) -> Result<Committed<RevocationResponse>, AdminError> {
+    let auth = &r.auth;
+    let actor = r.actor();
+    let RobotName(name) = parsed(&r.parameters()?.name)?;
     let metadata = &auth.parts().metadata;
     let applied = metadata.propose(actor, Command::RemoveRobot { name: name.clone() }).await?;
     if applied.outcome == Outcome::Rejected(Rejection::NotFound) {

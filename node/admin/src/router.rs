@@ -1,6 +1,6 @@
 //! Builds the admin API's axum router from endpoint declarations.
 //!
-//! [`Routes::add`] is the only way to add a route, and it authorizes every request with the endpoint's own
+//! [`Scope::add`] is the only way to add a route, and it authorizes every request with the endpoint's own
 //! [`Endpoint::ACCESS`]. An unknown path or method is authorized first too, so an anonymous caller always gets 401.
 
 use std::collections::BTreeMap;
@@ -26,15 +26,14 @@ use trow_api_oci::auth::{Client, robot};
 use trow_api_policy::access::{ClusterPermission, Permissions};
 use trow_api_spec::ImageName;
 
-use super::Admin;
 use super::error::AdminError;
 use super::metadata::Committed;
-use super::request::Request;
+use super::request::{Authorized, Request};
 
 /// A set of endpoints with their handlers.
 #[derive(Default)]
 pub(super) struct Routes {
-    paths: BTreeMap<&'static str, MethodRouter<Arc<Admin>>>,
+    paths: BTreeMap<&'static str, MethodRouter<Auth>>,
     descriptions: Vec<Description>,
     tag: &'static str,
 }
@@ -45,29 +44,17 @@ impl Routes {
         self.tag = tag;
     }
 
-    /// Adds the endpoint that `handler` takes a request for.
-    pub(super) fn add<E, F, R, Err>(
-        &mut self,
-        handler: impl Fn(Request<E>) -> F + Copy + Send + Sync + 'static,
-    ) where
-        E: Endpoint + 'static,
-        F: Future<Output = Result<R, Err>> + Send + 'static,
-        R: Reply<E::Response>,
-        Err: IntoResponse,
-    {
-        let run = move |admin, permissions, head, path, body| {
-            let response = handler(Request::new(admin, permissions, head, path, body));
-            response.map(|result| result.map_or_else(Err::into_response, R::into_reply)).boxed()
-        };
-        self.add_route(E::METHOD, E::PATH, E::ACCESS, Arc::new(run));
-        self.descriptions.push(Description::of::<E>(self.tag));
+    /// Adds the routes of one area, whose handlers receive `state`. Without a state, the endpoints are only
+    /// described in the OpenAPI document.
+    pub(super) fn scope<S: ?Sized>(&mut self, state: Option<Arc<S>>, add: fn(&mut Scope<'_, S>)) {
+        add(&mut Scope { routes: self, state });
     }
 
     // Not generic, so that axum's machinery is compiled once and not for each endpoint.
     fn add_route(&mut self, method: Method, path: &'static str, access: Access, handler: Handler) {
         let method = MethodFilter::try_from(method).expect("endpoints use standard methods");
         let route = self.paths.remove(path).unwrap_or_default();
-        let serve = move |State(admin), request| serve(admin, access, request, handler.clone());
+        let serve = move |State(auth), request| serve(auth, access, request, handler.clone());
         self.paths.insert(path, route.on(method, serve));
     }
 
@@ -77,42 +64,64 @@ impl Routes {
     }
 
     /// Returns the router for everything below [`BASE_PATH`].
-    pub(super) fn into_router(self, admin: Admin) -> Router {
+    pub(super) fn into_router(self, auth: Auth) -> Router {
         let mut router = Router::new();
         for (path, route) in self.paths {
             let route =
-                route.fallback(|admin, request| reject(admin, request, || AdminError::MethodNotAllowed));
+                route.fallback(|auth, request| reject(auth, request, || AdminError::MethodNotAllowed));
             router = router.route(&format!("{BASE_PATH}{path}"), route);
         }
         for path in [BASE_PATH.trim_end_matches('/'), BASE_PATH, &format!("{BASE_PATH}{{*path}}")] {
             router =
-                router.route(path, any(|admin, request| reject(admin, request, || AdminError::NoSuchPath)));
+                router.route(path, any(|auth, request| reject(auth, request, || AdminError::NoSuchPath)));
         }
-        router.with_state(Arc::new(admin))
+        router.with_state(auth)
+    }
+}
+
+/// The routes that share the state `S`.
+pub(super) struct Scope<'r, S: ?Sized = ()> {
+    routes: &'r mut Routes,
+    state: Option<Arc<S>>,
+}
+
+impl<S: ?Sized + Send + Sync + 'static> Scope<'_, S> {
+    /// Adds the endpoint that `handler` takes a request for. The endpoint declares the method, the path, the
+    /// permission and the response type.
+    pub(super) fn add<E, F, R, Err>(&mut self, handler: impl Fn(Request<E, S>) -> F + Send + Sync + 'static)
+    where
+        E: Endpoint + 'static,
+        F: Future<Output = Result<R, Err>> + Send + 'static,
+        R: Reply<E::Response>,
+        Err: IntoResponse,
+    {
+        self.routes.descriptions.push(Description::of::<E>(self.routes.tag));
+        let Some(state) = self.state.clone() else { return };
+        let run = move |request| {
+            let response = handler(Request::new(state.clone(), request));
+            response.map(|result| result.map_or_else(Err::into_response, R::into_reply)).boxed()
+        };
+        self.routes.add_route(E::METHOD, E::PATH, E::ACCESS, Arc::new(run));
     }
 }
 
 type PathParameters = Vec<(String, String)>;
-type Handler = Arc<
-    dyn Fn(Arc<Admin>, Permissions, Parts, PathParameters, Body) -> BoxFuture<'static, Response>
-        + Send
-        + Sync,
->;
+type Handler = Arc<dyn Fn(Authorized) -> BoxFuture<'static, Response> + Send + Sync>;
 
 /// Authorizes a request and runs its handler.
-async fn serve(admin: Arc<Admin>, access: Access, request: extract::Request, handler: Handler) -> Response {
+async fn serve(auth: Auth, access: Access, request: extract::Request, handler: Handler) -> Response {
     let (mut head, body) = request.into_parts();
     if let Some(target) = target(&head) {
         head.extensions.insert(target);
     }
-    let client = admin.auth.client(&head);
-    let permissions = match authorize(&admin.auth, access, &head, &client).await {
+    let client = auth.client(&head);
+    let permissions = match authorize(&auth, access, &head, &client).await {
         Ok(permissions) => permissions,
         Err(denied) => return denied.into_response(),
     };
-    let (origin, warning) = (admin.auth.origin(&client), robot::warning(permissions.caller()));
+    let (origin, warning) = (auth.origin(&client), robot::warning(permissions.caller()));
     let mut response = match Path::<PathParameters>::from_request_parts(&mut head, &()).await {
-        Ok(Path(path)) => origin.scope(handler(admin, permissions, head, path, body)).await,
+        Ok(Path(path)) => origin.scope(handler(Authorized { auth, permissions, head, path, body })).await,
         Err(_) => AdminError::NoSuchPath.into_response(),
     };
     response.headers_mut().extend(warning.map(|warning| (WARNING, warning)));
@@ -151,14 +160,10 @@ async fn authorize(
 }
 
 /// Responds to a request that matches no endpoint.
-async fn reject(
-    State(admin): State<Arc<Admin>>,
-    request: extract::Request,
-    error: fn() -> AdminError,
-) -> Response {
+async fn reject(State(auth): State<Auth>, request: extract::Request, error: fn() -> AdminError) -> Response {
     let access = if request.method() == Method::GET { Access::VIEW } else { Access::ADMIN };
-    let handler = move |_, _, _, _, _| std::future::ready(error().into_response()).boxed();
-    serve(admin, access, request, Arc::new(handler)).await
+    let handler = move |_| std::future::ready(error().into_response()).boxed();
+    serve(auth, access, request, Arc::new(handler)).await
 }
 
 /// A handler's result that matches the response format `F` of its endpoint.

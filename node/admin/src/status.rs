@@ -15,44 +15,68 @@ use trow_api_admin::types::status::{
     OpenUploads, PartitionSummary, PendingFeatureLevel, StatefulSetInfo,
 };
 use trow_api_admin::warnings::WarningSource;
-use trow_raft_consensus::Leadership;
 use trow_raft_consensus::metadata::View;
+use trow_raft_consensus::{Leadership, Metadata};
 use trow_raft_state::{LevelRise, StateError};
 use trow_raft_types::member::write_quorum;
 use trow_raft_types::{Member, MemberState, NodeId, Partition, PartitionId};
 
-use super::Admin;
 use super::blob::rfc3339;
 use super::distinct::distinct;
 use super::error::AdminError;
 use super::metadata::READ_TIMEOUT;
+use super::request::Request;
+use super::router::Scope;
 use super::survey::{MemberReport, Members, SURVEY_TIMEOUT, SurveyKind};
 
 /// The time for which a shared status is cached.
 const CACHE_TTL: Duration = Duration::from_secs(2);
 
-/// The shared status and the time when it was completed. Cheap to clone.
-#[derive(Clone, Default)]
-pub struct StatusCache(Arc<Mutex<Option<(Instant, ClusterStatus)>>>);
+/// Returns this node's StatefulSet and its desired replica count.
+pub type GetStatefulSet = Arc<dyn Fn() -> Option<StatefulSetInfo> + Send + Sync>;
+
+/// The state of the status route.
+pub struct Status {
+    members: Arc<dyn Members>,
+    stateful_set: GetStatefulSet,
+    warning_sources: Vec<Arc<dyn WarningSource>>,
+    /// The shared status and the time when it was completed.
+    cached: Mutex<Option<(Instant, ClusterStatus)>>,
+}
+
+impl Status {
+    /// Creates the state. The status lists the warnings in the order of their sources.
+    pub fn new(
+        members: Arc<dyn Members>,
+        stateful_set: GetStatefulSet,
+        warning_sources: Vec<Arc<dyn WarningSource>>,
+    ) -> Status {
+        Status { members, stateful_set, warning_sources, cached: Mutex::default() }
+    }
+}
+
+pub(crate) fn routes(routes: &mut Scope<'_, Status>) {
+    routes.add(get);
+}
 
 /// Returns the status. Shared requests query the members at most once per [`CACHE_TTL`].
-pub(super) async fn get(admin: &Admin, query: GetStatus) -> Result<ClusterStatus, AdminError> {
-    if !query.shared {
-        return collect(admin).await;
+async fn get(r: Request<GetStatus, Status>) -> Result<ClusterStatus, AdminError> {
+    if !r.parameters()?.shared {
+        return collect(&r.metadata, &r.state).await;
     }
     // Concurrent requests wait on the lock and reuse this result.
-    let mut last = admin.status_cache.0.lock().await;
+    let mut last = r.state.cached.lock().await;
     if let Some((_, status)) = last.as_ref().filter(|(made, _)| made.elapsed() < CACHE_TTL) {
         return Ok(status.clone());
     }
-    let status = collect(admin).await?;
+    let status = collect(&r.metadata, &r.state).await?;
     *last = Some((Instant::now(), status.clone()));
     Ok(status)
 }
 
 /// Queries all members and combines their reports with the metadata.
-async fn collect(admin: &Admin) -> Result<ClusterStatus, AdminError> {
-    let Admin { metadata, members: cluster, stateful_set, .. } = admin;
+async fn collect(metadata: &Metadata, state: &Status) -> Result<ClusterStatus, AdminError> {
+    let Status { members: cluster, stateful_set, warning_sources, .. } = state;
     let asked_at = SystemTime::now();
     let (confirmed, answers) =
         tokio::join!(metadata.read(READ_TIMEOUT), cluster.survey(SurveyKind::Counts, SURVEY_TIMEOUT));
@@ -74,7 +98,7 @@ async fn collect(admin: &Admin) -> Result<ClusterStatus, AdminError> {
         cluster: cluster.clone(),
         stateful_set: stateful_set(),
         asked_at,
-        warning_sources: admin.warning_sources.clone(),
+        warning_sources: warning_sources.clone(),
     };
     // Reading the rows of all partitions is slow, so it runs in a blocking thread.
     let document = tokio::task::spawn_blocking(move || cluster.document()).await;

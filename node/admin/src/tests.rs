@@ -3,11 +3,13 @@
 //! The tests run on one thread. They do not stop their node, and on a second thread it could take the end of the runtime
 //! for a failure of consensus, which ends the process.
 
+mod areas;
 mod cache;
 mod delete;
 mod labels;
 mod policy;
 mod usage;
+mod warnings;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -18,21 +20,12 @@ use axum::body::Body;
 use http::{Request, StatusCode, header};
 use serde_json::Value;
 use tower::ServiceExt as _;
-use trow_api_admin::types::status::WebhookCaBundle;
-use trow_api_oci::{AdminToken, Auth};
-use trow_audit::peers::{AuditClient, AuditPeerError, QueryScope};
-use trow_blobs::peers::PeerBlobs;
-use trow_blobs::store::Store;
-use trow_blobs::{ClusterBlobs, UploadLimits};
-use trow_cache::warm::{AllNodes, Warmer};
 use trow_kubernetes::Origin;
 use trow_raft_consensus::Metadata;
-use trow_raft_types::{Command, Digest, Generation, Member, MemberState, NodeId, Outcome, Planted};
+use trow_raft_types::{Command, Digest, Generation, Member, MemberState, NodeId, Outcome};
 
 use super::survey::{MemberReport, Members, SurveyKind};
-use super::{Admin, router};
-use crate::error::AdminError;
-use crate::webhook::WebhookCa;
+use areas::router;
 
 pub(super) const TOKEN: &str = "the-admin-token";
 const ME: NodeId = NodeId(1);
@@ -100,112 +93,10 @@ impl Node {
             peer: String::new(),
         };
         tokio::time::timeout(BOUND, metadata.bootstrap(1, vec![member])).await.unwrap();
-        let store = Store::open(&data, Planted::NONE).unwrap();
-        let alone = |node, _| -> futures::future::BoxFuture<'static, _> {
-            Box::pin(async move { Err(format!("there is no {node}")) })
-        };
-        let peers = PeerBlobs::new(Arc::new(alone), Arc::new(|_| None));
-        let limits = UploadLimits { expiry: BOUND, max_sessions: 1, max_bytes: 1 };
-        let founder = crate::recovery::ClusterReplacer::new(metadata.clone(), data, |_| ());
-        let survivors = super::QuorumRecovery {
-            replacer: founder.clone(),
-            peers: peers.clone(),
-            transport: crate::recovery::RecoveryTransport::none(),
-            store: store.clone(),
-            state_differs: Arc::new(|| false),
-        };
-        let agreed = (&metadata).into();
-        let blobs =
-            ClusterBlobs::new(ME, store.clone(), agreed, peers.clone(), b"secret", limits, Planted::NONE);
-        let cache = trow_cache::cache::Cache::new(trow_cache::cache::CacheParts {
-            me: ME,
-            store: store.clone(),
-            state: (&metadata).into(),
-            peers: peers.clone(),
-            blobs: blobs.clone(),
-            registries: trow_cache::upstream::Registries::new(Default::default()),
-            rules: trow_api_oci::AuthSettings::default().rules(metadata.clone()),
-        });
-        let all_nodes = AllNodes { state: (&metadata).into(), cache };
-        let observer = crate::stats::StatsCollector {
-            metadata: metadata.clone(),
-            peers,
-            store,
-            blobs: blobs.clone(),
-            tally: Default::default(),
-            seen: Default::default(),
-            started: 0,
-        };
         let held = Held::default();
-        let asked = Arc::new(Mutex::new(Origin::Commands));
-        let origin = asked.clone();
-        let upstreams = Arc::new(trow_api_oci::proxy::fake::FakeUpstreams::default());
-        let explainer = trow_api_admission::Explainer::new(
-            metadata.clone(),
-            Arc::new(blobs.clone()),
-            upstreams.clone(),
-            Default::default(),
-            Arc::new(trow_api_admission::NoNamespaces),
-            &[],
-            &trow_api_spec::Prefixes::default(),
-        );
-        let admin = Admin {
-            replication: trow_replication::Replication::new(trow_replication::ReplicationParts {
-                metadata: metadata.clone(),
-                blobs: Arc::new(blobs.clone()),
-                access: trow_api_oci::AuthSettings::default().rules(metadata.clone()),
-                prefixes: Default::default(),
-                remotes: Default::default(),
-                via: None,
-                disks: Box::new(Vec::new),
-            }),
-            images: super::images::Images::new(
-                metadata.clone(),
-                trow_blobs::gc::Settings { deletion_enabled: true, ..Default::default() },
-                Default::default(),
-                Arc::new(|_| Box::pin(async { Ok(Vec::new()) })),
-            ),
-            browse: super::browse::Browse::new(metadata.clone(), true),
-            metadata: metadata.clone(),
-            blobs,
-            explainer,
-            observer,
-            usage: super::usage::Usage::new(Default::default()),
-            policy_origin: Arc::new(move || Box::pin(std::future::ready(origin.lock().unwrap().clone()))),
-            stateful_set: Arc::new(|| None),
-            survivors,
-            restore: super::Restore {
-                replacer: founder,
-                allow_bootstrap: Arc::new(|| Box::pin(async { Ok(()) })),
-            },
-            members: Arc::new(FakeMembers { held: held.clone(), reports: Vec::new() }),
-            status_cache: Default::default(),
-            warning_sources: Vec::new(),
-            scrub: Arc::new(|_| Box::pin(async { Ok(Default::default()) })),
-            hostnames: Vec::new(),
-            prefixes: Default::default(),
-            audit: super::audit::AuditQueries {
-                logs: no_audit_logs(),
-                closing: Default::default(),
-                records_pulls: true,
-            },
-            warming: super::warm::Warming {
-                warmer: Warmer::new(upstreams),
-                all_nodes,
-                hostnames: Vec::new(),
-            },
-            auth: Auth::new(trow_api_oci::auth::AuthParts {
-                metadata: metadata.clone(),
-                rules: trow_api_oci::AuthSettings::default().rules(metadata.clone()),
-                admin_token: AdminToken::new(TOKEN),
-                token_key: Arc::new(|_, _| [0; 32]),
-                verifier: Arc::new(trow_api_policy::access::oidc::NoVerifier),
-                audit: Arc::new(trow_api_oci::audit::NoopAuditSink),
-                settings: trow_api_oci::AuthSettings::default(),
-            }),
-            webhook_ca: Arc::new(NoWebhook),
-        };
-        Node { metadata, held, origin: asked, router: router(admin), _dir: dir }
+        let origin = Arc::new(Mutex::new(Origin::Commands));
+        let router = router(&metadata, &data, held.clone(), origin.clone());
+        Node { metadata, held, origin, router, _dir: dir }
     }
 
     pub(super) async fn done(&self, command: Command) -> u64 {
@@ -233,27 +124,6 @@ impl Node {
         let status = reply.status();
         let body = axum::body::to_bytes(reply.into_body(), 1 << 20).await.unwrap();
         Reply { status, log_id, body: serde_json::from_slice(&body).unwrap_or_default() }
-    }
-}
-
-fn no_audit_logs() -> AuditClient {
-    let scope = QueryScope { members: Vec::new(), replaced: Vec::new(), cluster: Default::default() };
-    AuditClient {
-        scope: Arc::new(move || Ok(scope.clone())),
-        send: Arc::new(|_, _| Box::pin(async { Err(AuditPeerError::Unreachable) })),
-    }
-}
-
-struct NoWebhook;
-
-#[async_trait::async_trait]
-impl WebhookCa for NoWebhook {
-    fn bundle(&self, _: &trow_raft_state::View) -> Result<WebhookCaBundle, AdminError> {
-        Err(AdminError::NotFound("the webhook is disabled".to_owned()))
-    }
-
-    async fn replace(&self, _: &str) -> Result<u64, AdminError> {
-        Err(AdminError::NotFound("the webhook is disabled".to_owned()))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use trow_api_admin::endpoints::cluster::FinishUpgrade;
 use trow_api_admin::types::status::FinishUpgradeResponse;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::LevelRise;
@@ -9,12 +10,22 @@ use trow_raft_types::{Member, Outcome, Rejection};
 
 use super::error::AdminError;
 use super::metadata::READ_BEFORE_WRITE_TIMEOUT;
+use super::request::Request;
+use super::router::Scope;
 
 /// The timeout for the leader to raise the level. It checks four times per second.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(10);
 
+pub(crate) fn routes(routes: &mut Scope<'_>) {
+    routes.add(finish);
+}
+
+async fn finish(r: Request<FinishUpgrade>) -> Result<FinishUpgradeResponse, AdminError> {
+    r.audited(("upgrade", "finished"), raise_level(&r.metadata, r.actor())).await
+}
+
 /// Asks the leader to raise the level to the highest that every member supports, and waits until it has.
-pub(super) async fn finish(metadata: &Metadata, actor: &str) -> Result<FinishUpgradeResponse, AdminError> {
+async fn raise_level(metadata: &Metadata, actor: &str) -> Result<FinishUpgradeResponse, AdminError> {
     loop {
         let view = metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?;
         let Some((level, command)) = LevelRise::finish(&view)? else {

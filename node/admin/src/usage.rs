@@ -2,17 +2,21 @@
 
 use std::time::Duration;
 
+use trow_api_admin::endpoints::storage::{GetUsage, RecountUsage};
 use trow_api_admin::types::usage::{NodeUsage, RepositoryUsage, StorageUsage};
 use trow_api_oci::registry::cached_count::CachedCount;
-use trow_blobs::gc::Settings;
 use trow_blobs::store::{blocking, headroom};
+use trow_raft_consensus::Metadata;
 use trow_raft_state::{Page, StateError, View};
 use trow_raft_types::{Digest, RepoName};
 
-use super::Admin;
+use super::browse::Browse;
 use super::error::AdminError;
+use super::images::Images;
 use super::metadata::read_or_stale;
-use crate::stats::DiskStats;
+use super::request::Request;
+use super::router::Scope;
+use crate::stats::{DiskStats, StatsCollector};
 
 /// The number of repositories listed.
 const REPOS: usize = 20;
@@ -22,31 +26,37 @@ const DAY: u64 = 24 * 3_600_000;
 /// The number of days over which growth is averaged.
 const GROWTH_DAYS: u64 = 30;
 
-/// The state shared by usage requests. Cheap to clone.
-#[derive(Clone)]
+/// The state of the usage routes.
 pub struct Usage {
-    settings: Settings,
+    stats: StatsCollector,
+    browse: Browse,
+    images: Images,
     grew_per_day: CachedCount<Option<u64>>,
 }
 
 impl Usage {
-    /// Creates the state with this node's settings.
-    pub fn new(settings: Settings) -> Usage {
-        Usage { settings, grew_per_day: CachedCount::new(daily_growth) }
+    /// Creates the state, which shares the counts of `browse` and `images`.
+    pub fn new(stats: StatsCollector, browse: Browse, images: Images) -> Usage {
+        Usage { stats, browse, images, grew_per_day: CachedCount::new(daily_growth) }
     }
 }
 
+pub(crate) fn routes(routes: &mut Scope<'_, Usage>) {
+    routes.add(async |r: Request<GetUsage, Usage>| get(&r.metadata, &r.state, false).await);
+    routes.add(async |r: Request<RecountUsage, Usage>| get(&r.metadata, &r.state, true).await);
+}
+
 /// Queries the disk usage of all members. `again` forces a recount of the repositories.
-pub(super) async fn get(admin: &Admin, again: bool) -> Result<StorageUsage, AdminError> {
-    let Usage { settings, grew_per_day } = &admin.usage;
+async fn get(metadata: &Metadata, state: &Usage, again: bool) -> Result<StorageUsage, AdminError> {
+    let Usage { stats, browse, images, grew_per_day } = state;
     let ((view, stale), disks, sizes, untagged, grew_per_day) = tokio::join!(
-        read_or_stale(&admin.metadata),
-        admin.observer.query_all::<DiskStats>(),
-        admin.browse.sizes(again),
-        admin.images.untagged(),
-        grew_per_day.get(&admin.metadata, COUNT_TIMEOUT),
+        read_or_stale(metadata),
+        stats.query_all::<DiskStats>(),
+        browse.sizes(again),
+        images.untagged(),
+        grew_per_day.get(metadata, COUNT_TIMEOUT),
     );
-    let (disks, grew_per_day, settings) = (disks?, grew_per_day.flatten(), *settings);
+    let (disks, grew_per_day, settings) = (disks?, grew_per_day.flatten(), images.settings);
     let ((_, bytes), age) = (view.blob_totals()?, view.time()?);
     let unused = blocking(move || trow_blobs::gc::report::compute(&view, settings)).await?;
     let repos = sizes.as_ref().map_or(&[][..], |sizes| &sizes.repos);

@@ -4,26 +4,26 @@ use std::convert::Infallible;
 
 use axum::body::Body;
 use futures::StreamExt as _;
-use http::request::Parts;
+use trow_api_admin::endpoints::cache::WarmCache;
 use trow_api_admin::types::platform::Platform;
 use trow_api_admin::types::warm::WarmRequest;
 use trow_api_spec::image::imported;
 use trow_api_spec::repository_resolver::{Namespace, RepositoryResolver};
-use trow_api_spec::{ImageName, Repository, UpstreamImage};
+use trow_api_spec::{ImageName, Prefixes, Repository, UpstreamImage};
 use trow_cache::warm::{AllNodes, Platforms, WarmImage, Warmer};
 use trow_raft_types::RepoName;
 
-use super::Admin;
 use super::error::AdminError;
 use super::metadata::read_or_stale;
+use super::request::Request;
+use super::router::Scope;
 
 /// The maximum request size in bytes.
 const REQUEST_MAX: usize = 1 << 20;
 /// The maximum number of images per request.
 const IMAGES_MAX: usize = 1000;
 
-/// The components that warm images. Cheap to clone.
-#[derive(Clone)]
+/// The components that warm images.
 pub struct Warming {
     /// Prefetches images from upstream registries.
     pub warmer: Warmer,
@@ -31,12 +31,23 @@ pub struct Warming {
     pub all_nodes: AllNodes,
     /// `server.hostnames`.
     pub hostnames: Vec<String>,
+    /// The repository prefixes that map to upstream registries.
+    pub prefixes: Prefixes,
+}
+
+pub(crate) fn routes(routes: &mut Scope<'_, Warming>) {
+    routes.add(warm);
 }
 
 /// Prefetches images. The response is an NDJSON stream that ends when all are done.
-pub(super) async fn warm(admin: &Admin, head: &Parts, body: Body) -> Result<Body, AdminError> {
+async fn warm(r: Request<WarmCache, Warming>) -> Result<Body, AdminError> {
+    r.audited(("cache", "warm-started"), start(&r)).await
+}
+
+async fn start(r: &Request<WarmCache, Warming>) -> Result<Body, AdminError> {
+    let head = &r.head;
     let bad = AdminError::BadRequest;
-    let body = axum::body::to_bytes(body, REQUEST_MAX).await;
+    let body = axum::body::to_bytes(r.body(), REQUEST_MAX).await;
     let body = body.map_err(|error| bad(format!("invalid request: {error}")))?;
     let asked: WarmRequest = serde_json::from_slice(&body).map_err(|error| bad(error.to_string()))?;
     if asked.images.is_empty() || asked.images.len() > IMAGES_MAX {
@@ -44,13 +55,13 @@ pub(super) async fn warm(admin: &Admin, head: &Parts, body: Body) -> Result<Body
     }
     let images: Result<Vec<UpstreamImage>, _> = asked.images.iter().map(|image| image.parse()).collect();
     let images = images.map_err(|error| bad(error.to_string()))?;
-    let Warming { warmer, all_nodes, hostnames } = &admin.warming;
+    let Warming { warmer, all_nodes, hostnames, prefixes } = &*r.state;
     let (warmer, images) = if asked.all_nodes {
-        let (view, _) = read_or_stale(&admin.metadata).await;
+        let (view, _) = read_or_stale(&r.metadata).await;
         let host = head.uri.authority().map(|authority| authority.as_str());
         let host = host.or_else(|| head.headers.get(http::header::HOST)?.to_str().ok());
         let hosts: Vec<_> = hostnames.iter().cloned().chain(host.map(str::to_owned)).collect();
-        let resolver = RepositoryResolver::new(&hosts, &admin.prefixes);
+        let resolver = RepositoryResolver::new(&hosts, prefixes);
         let exists = |repo: &RepoName| view.repo_exists(repo).unwrap_or(true);
         let images = asked.images.into_iter().zip(images).map(|(label, image)| {
             let repository =

@@ -8,6 +8,7 @@
 
 pub mod data_dir;
 
+mod admin;
 mod audit;
 mod auth;
 mod clients;

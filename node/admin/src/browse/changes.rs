@@ -1,23 +1,24 @@
-//! Authorizes deleting, undeleting and rolling back images. Permissions are checked before anything is read.
+//! Authorizes deleting, purging, undeleting and rolling back images. Permissions are checked before anything is read.
 
 use axum::response::Response;
 use tokio::sync::MutexGuard;
-use trow_api_admin::endpoints::images::{DeleteImages, GetTagHistory, RestoreTag, UndeleteImages};
+use trow_api_admin::endpoints::images::{
+    DeleteImages, GetTagHistory, ListPendingPurges, PurgeImages, RestoreTag, UndeleteImages,
+};
 use trow_api_admin::endpoints::repository::{RestoreDeletedImage, may_restore};
-use trow_api_admin::types::images::{ImageChanges, TagHistoryEntry};
+use trow_api_admin::types::images::{ImageChanges, ImagePurgeResponse, TagHistoryEntry};
 use trow_api_admin::types::target::Target;
 use trow_api_policy::access::Verb;
-use trow_blobs::gc::steps::StepRunner;
 
-use super::{BrowseError, Viewer, image, quotas, serve};
+use super::{BrowseError, Repositories, Viewer, image, quotas, serve};
 use crate::error::AdminError;
 use crate::images::undelete::Limits;
-use crate::images::{delete, history, undelete};
+use crate::images::{delete, history, purge, undelete};
 use crate::replication;
 use crate::request::Request;
 
-pub(crate) async fn delete(request: Request<DeleteImages>) -> Result<ImageChanges, Response> {
-    let Request { admin, permissions, .. } = &request;
+pub(crate) async fn delete(request: Request<DeleteImages, Repositories>) -> Result<ImageChanges, Response> {
+    let Request { state, permissions, .. } = &request;
     serve_logged_in(&request, async {
         let query = request.parameters()?;
         let repo = &query.image.repo;
@@ -25,14 +26,16 @@ pub(crate) async fn delete(request: Request<DeleteImages>) -> Result<ImageChange
         require_admin(&request, query.image.reference.is_none(), "deleting a whole repository")?;
         require_admin(&request, query.force, "forcing a deletion")?;
         if !query.dry_run {
-            replication::check_deletion(admin, &query.image).await?;
+            replication::check_deletion(&state.replication, &query.image).await?;
         }
-        Ok(admin.images.deletion(delete::delete(&steps(&request), permissions, query)).await?)
+        Ok(state.images.deletion(delete::delete(&request.steps(), permissions, query)).await?)
     })
     .await
 }
 
-pub(crate) async fn undelete(request: Request<UndeleteImages>) -> Result<ImageChanges, Response> {
+pub(crate) async fn undelete(
+    request: Request<UndeleteImages, Repositories>,
+) -> Result<ImageChanges, Response> {
     serve_logged_in(&request, async {
         let query = request.parameters()?;
         require_restore(&request, &query.image)?;
@@ -42,7 +45,9 @@ pub(crate) async fn undelete(request: Request<UndeleteImages>) -> Result<ImageCh
     .await
 }
 
-pub(crate) async fn restore_deleted(request: Request<RestoreDeletedImage>) -> Result<ImageChanges, Response> {
+pub(crate) async fn restore_deleted(
+    request: Request<RestoreDeletedImage, Repositories>,
+) -> Result<ImageChanges, Response> {
     serve(&request, &Viewer::new(request.permissions.clone()), async {
         let RestoreDeletedImage { name } = request.parameters()?;
         require_restore(&request, &name)?;
@@ -52,23 +57,45 @@ pub(crate) async fn restore_deleted(request: Request<RestoreDeletedImage>) -> Re
     .await
 }
 
-async fn restore<E>(request: &Request<E>, query: UndeleteImages) -> Result<ImageChanges, BrowseError> {
+async fn restore<E>(
+    request: &Request<E, Repositories>,
+    query: UndeleteImages,
+) -> Result<ImageChanges, BrowseError> {
     let (limits, _turn) = limits(request).await?;
-    Ok(request.admin.images.change(undelete::undelete(&steps(request), limits, query)).await?)
+    Ok(request.state.images.change(undelete::undelete(&request.steps(), limits, query)).await?)
 }
 
-pub(crate) async fn history(request: Request<GetTagHistory>) -> Result<Vec<TagHistoryEntry>, Response> {
+pub(crate) async fn purge(r: Request<PurgeImages, Repositories>) -> Result<ImagePurgeResponse, AdminError> {
+    let query = r.parameters()?;
+    // A purge of named content is recorded, so a rule cannot undo it.
+    if !query.dry_run && query.image.reference.is_none() && query.layer.is_none() {
+        replication::check_deletion(&r.state.replication, &query.image).await?;
+    }
+    r.state.images.deletion(purge::purge(&r.steps(), &r.permissions, query)).await
+}
+
+pub(crate) async fn pending_purges(
+    r: Request<ListPendingPurges, Repositories>,
+) -> Result<Vec<String>, AdminError> {
+    Ok(r.steps().read(purge::pending_members).await?)
+}
+
+pub(crate) async fn history(
+    request: Request<GetTagHistory, Repositories>,
+) -> Result<Vec<TagHistoryEntry>, Response> {
     let viewer = Viewer::new(request.permissions.clone());
     serve(&request, &viewer, async {
         let query = request.parameters()?;
         viewer.check(&query.image.repo)?;
-        Ok(history::history(&steps(&request), &request.permissions, query).await?)
+        Ok(history::history(&request.steps(), &request.permissions, query).await?)
     })
     .await
 }
 
-pub(crate) async fn restore_tag(request: Request<RestoreTag>) -> Result<TagHistoryEntry, Response> {
-    let Request { admin, permissions, .. } = &request;
+pub(crate) async fn restore_tag(
+    request: Request<RestoreTag, Repositories>,
+) -> Result<TagHistoryEntry, Response> {
+    let Request { state, permissions, .. } = &request;
     serve_logged_in(&request, async {
         let query = request.parameters()?;
         let repo = &query.image.repo;
@@ -76,7 +103,7 @@ pub(crate) async fn restore_tag(request: Request<RestoreTag>) -> Result<TagHisto
         let is_allowed = permissions.may(Verb::Push, repo) || may_restore(permissions, repo);
         require(&request, is_allowed, &format!("rolling back tags in {repo}"), "`push`")?;
         let (limits, _turn) = limits(&request).await?;
-        match admin.images.change(history::restore(&steps(&request), permissions, limits, query)).await {
+        match state.images.change(history::restore(&request.steps(), permissions, limits, query)).await {
             Err(AdminError::Denied(why)) => Err(BrowseError::Denied(why)),
             result => Ok(result?),
         }
@@ -86,7 +113,7 @@ pub(crate) async fn restore_tag(request: Request<RestoreTag>) -> Result<TagHisto
 
 /// Like [`serve`], but denies anonymous callers whatever the access policy grants them, as the console does.
 async fn serve_logged_in<E, T>(
-    request: &Request<E>,
+    request: &Request<E, Repositories>,
     handler: impl Future<Output = Result<T, BrowseError>>,
 ) -> Result<T, Response> {
     let checked = async {
@@ -100,34 +127,44 @@ async fn serve_logged_in<E, T>(
     serve(request, &Viewer::new(request.permissions.clone()), checked).await
 }
 
-fn require<E>(request: &Request<E>, is_allowed: bool, action: &str, needs: &str) -> Result<(), BrowseError> {
+fn require<E>(
+    request: &Request<E, Repositories>,
+    is_allowed: bool,
+    action: &str,
+    needs: &str,
+) -> Result<(), BrowseError> {
     let why = || format!("permission denied for {}: {action} requires {needs} permission", request.actor());
     is_allowed.then_some(()).ok_or_else(|| BrowseError::Denied(why()))
 }
 
-fn require_admin<E>(request: &Request<E>, applies: bool, action: &str) -> Result<(), BrowseError> {
+fn require_admin<E>(
+    request: &Request<E, Repositories>,
+    applies: bool,
+    action: &str,
+) -> Result<(), BrowseError> {
     require(request, !applies || request.permissions.is_admin(), action, "`admin`")
 }
 
-fn require_restore<E>(request: &Request<E>, Target { repo, .. }: &Target) -> Result<(), BrowseError> {
+fn require_restore<E>(
+    request: &Request<E, Repositories>,
+    Target { repo, .. }: &Target,
+) -> Result<(), BrowseError> {
     let is_allowed = may_restore(&request.permissions, repo);
     require(request, is_allowed, &format!("restoring images in {repo}"), "both `create` and `delete`")
 }
 
 /// Returns the caller's limits. If quotas count, also returns a lock to hold until the restore is committed.
-async fn limits<E>(request: &Request<E>) -> Result<(Limits, Option<MutexGuard<'_, ()>>), AdminError> {
+async fn limits<E>(
+    request: &Request<E, Repositories>,
+) -> Result<(Limits, Option<MutexGuard<'_, ()>>), AdminError> {
     if request.permissions.is_admin() {
         return Ok((Limits::None, None));
     }
-    let browse = &request.admin.browse;
+    let browse = &request.state.browse;
     let turn = browse.restores.lock().await;
     // The usage must include a push that another node has just acknowledged.
     browse.is_stale().await;
     let report = quotas::report(browse).await?;
     let turn = (!report.quotas.is_empty()).then_some(turn);
     Ok((Limits::Team(request.permissions.clone(), report), turn))
-}
-
-fn steps<E>(request: &Request<E>) -> StepRunner {
-    StepRunner::for_request(&request.admin.metadata, request.actor())
 }

@@ -25,7 +25,7 @@ use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::manifests::{Descriptor, ManifestReader, total_size, truncate};
 use super::platforms::{CONFIG_MAX, read_blob};
-use super::{BrowseError, Viewer, check_length, image, serve};
+use super::{BrowseError, Repositories, Viewer, check_length, image, serve};
 use crate::error::AdminError;
 use crate::images::not_found;
 use crate::request::Request;
@@ -46,8 +46,8 @@ enum Artifact {
     Other,
 }
 
-pub(crate) async fn get(request: Request<GetContents>) -> Result<ArtifactContents, Response> {
-    let (admin, viewer) = (&request.admin, Viewer::new(request.permissions.clone()));
+pub(crate) async fn get(request: Request<GetContents, Repositories>) -> Result<ArtifactContents, Response> {
+    let (state, viewer) = (&request.state, Viewer::new(request.permissions.clone()));
     serve(&request, &viewer, async {
         let GetContents { name, package } = request.parameters()?;
         let (repo, package) = (name.repo.clone(), package.unwrap_or_default());
@@ -56,16 +56,16 @@ pub(crate) async fn get(request: Request<GetContents>) -> Result<ArtifactContent
         }
         check_length("package", &package)?;
         let reference = image::reference(&name)?;
-        admin.browse.is_stale().await;
-        let artifact = admin.browse.read(move |view| find(view, &repo, &reference)).await?;
+        state.browse.is_stale().await;
+        let artifact = state.browse.read(move |view| find(view, &repo, &reference)).await?;
         let artifact = artifact.ok_or_else(|| not_found(&name))?;
         if matches!(artifact, Artifact::Other) {
             return Ok(ArtifactContents::default());
         }
         let busy = |_| AdminError::Unavailable("too many artifacts are being read: try again".to_owned());
         let turn =
-            timeout(TIMEOUT, admin.browse.artifact_readers.clone().acquire_owned()).await.map_err(busy)?;
-        let fetch = |source| fetch(&admin.blobs, source);
+            timeout(TIMEOUT, state.browse.artifact_readers.clone().acquire_owned()).await.map_err(busy)?;
+        let fetch = |source| fetch(&state.blobs, source);
         let parse: Box<dyn FnOnce() -> ArtifactContents + Send> = match artifact {
             Artifact::Chart { config, archive } => {
                 let (config, archive) = (fetch(config).await, fetch(archive).await);

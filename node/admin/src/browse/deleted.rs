@@ -10,7 +10,7 @@ use trow_api_spec::image::attachment::Subject;
 use trow_raft_state::{ChangeInfo, Page, StateError, View};
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
-use super::{Viewer, serve, top_n};
+use super::{Repositories, Viewer, serve, top_n};
 use crate::blob::rfc3339;
 use crate::images::undelete::is_restorable;
 use crate::request::Request;
@@ -20,14 +20,16 @@ const DELETED_MAX: usize = 100;
 /// A deleted tag or manifest.
 type Deletion = (Option<Tag>, Digest, ChangeInfo);
 
-pub(crate) async fn list(request: Request<ListDeletedImages>) -> Result<DeletedImages, Response> {
-    let (admin, viewer) = (&request.admin, Viewer::new(request.permissions.clone()));
+pub(crate) async fn list(
+    request: Request<ListDeletedImages, Repositories>,
+) -> Result<DeletedImages, Response> {
+    let (state, viewer) = (&request.state, Viewer::new(request.permissions.clone()));
     serve(&request, &viewer, async {
         let ListDeletedImages { name } = request.parameters()?;
         viewer.check_untagged(&name.repo, "deleted images")?;
-        admin.browse.is_stale().await;
-        let (all, now) = admin.browse.read(move |view| Ok((deletions(view, &name)?, view.time()?))).await?;
-        let (total, grace) = (all.len() as u64, admin.images.grace().as_millis() as u64);
+        state.browse.is_stale().await;
+        let (all, now) = state.browse.read(move |view| Ok((deletions(view, &name)?, view.time()?))).await?;
+        let (total, grace) = (all.len() as u64, state.images.grace().as_millis() as u64);
         let describe = |(tag, digest, change): Deletion| DeletedImage {
             tag,
             digest,

@@ -7,11 +7,11 @@ use trow_api_policy::access::Verb;
 use trow_raft_state::StateError;
 use trow_raft_types::{Digest, RepoName};
 
+use super::Repositories;
 use super::Viewer;
 use super::count::RepoStats;
 use super::manifests::ManifestReader;
 use super::platforms::{ConfigBlob, Configs, PlatformManifest};
-use crate::Admin;
 
 /// Where the description of an image is.
 #[derive(Clone)]
@@ -69,7 +69,7 @@ impl NewestImage {
 
 /// Describes the newest image of each repository. Also returns whether all configs were read in time.
 pub(super) async fn of_repositories(
-    admin: &Admin,
+    state: &Repositories,
     viewer: &Viewer,
     stats: &RepoStats,
     repos: &[RepoName],
@@ -87,7 +87,7 @@ pub(super) async fn of_repositories(
     let wanted: BTreeSet<ConfigBlob> =
         images.iter().filter_map(|(.., description)| description.config()).collect();
     let count = wanted.len();
-    let configs = admin.browse.configs.read(&admin.blobs, wanted).await;
+    let configs = state.browse.configs.read(&state.blobs, wanted).await;
     let summary = |(repo, kind, description): (_, _, Description)| {
         (repo, ArtifactSummary { kind, description: description.text(&configs) })
     };

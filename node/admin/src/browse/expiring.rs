@@ -12,18 +12,20 @@ use trow_blobs::gc::Settings;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::Reference;
 
-use super::{PAGE_MAX, Viewer, serve};
+use super::{PAGE_MAX, Repositories, Viewer, serve};
 use crate::images::retention::{deletes, planned};
 use crate::request::Request;
 
-pub(crate) async fn list(request: Request<ListExpiringImages>) -> Result<ExpiringImages, Response> {
-    let (admin, viewer) = (&request.admin, Viewer::new(request.permissions.clone()));
+pub(crate) async fn list(
+    request: Request<ListExpiringImages, Repositories>,
+) -> Result<ExpiringImages, Response> {
+    let (state, viewer) = (&request.state, Viewer::new(request.permissions.clone()));
     serve(&request, &viewer, async {
         let ListExpiringImages { name } = request.parameters()?;
         viewer.check(&name.repo)?;
-        let (settings, with_untagged) = (admin.images.settings, viewer.sees_untagged(&name.repo));
-        admin.browse.is_stale().await;
-        Ok(admin.browse.read(move |view| read(view, &name, settings, with_untagged)).await?)
+        let (settings, with_untagged) = (state.images.settings, viewer.sees_untagged(&name.repo));
+        state.browse.is_stale().await;
+        Ok(state.browse.read(move |view| read(view, &name, settings, with_untagged)).await?)
     })
     .await
 }

@@ -19,8 +19,7 @@ use super::layers::{self, LAYERS_MAX, RepoCounts};
 use super::listing::{Listing, ListingKind};
 use super::manifests::{ManifestReader, truncate};
 use super::platforms::{self, ListEntry, PlatformManifest};
-use super::{BrowseError, Viewer, attached, listing_cache, natural, top_n};
-use crate::Admin;
+use super::{BrowseError, Repositories, Viewer, attached, listing_cache, natural, top_n};
 use crate::blob::rfc3339;
 use crate::error::AdminError;
 use crate::images::{first_immutable_tag, not_found};
@@ -42,11 +41,11 @@ struct ImageMetadata {
 }
 
 pub(super) async fn get(
-    admin: &Admin,
+    state: &Repositories,
     viewer: &Viewer,
     query: GetImage,
 ) -> Result<ImageDetails, BrowseError> {
-    let (browse, repo) = (&admin.browse, query.name.repo.clone());
+    let (browse, repo) = (&state.browse, query.name.repo.clone());
     viewer.check(&repo)?;
     let (reference, may_pull) = (reference(&query.name)?, viewer.permissions.may(Verb::Pull, &repo));
     let has_name = viewer.permissions.is_authenticated();
@@ -60,8 +59,8 @@ pub(super) async fn get(
         .iter()
         .filter_map(|part| part.config)
         .chain(earlier.iter().filter_map(PlatformManifest::config_for_platform));
-    let configs = platforms::configs(&admin.blobs, wanted.collect(), LAYERS_MAX);
-    let nodes = async { if has_name { owners.query_replicas(&*admin.members).await } else { Vec::new() } };
+    let configs = platforms::configs(&state.blobs, wanted.collect(), LAYERS_MAX);
+    let nodes = async { if has_name { owners.query_replicas(&*state.members).await } else { Vec::new() } };
     let (configs, nodes) = tokio::join!(configs, nodes);
     let platform = |part: &PlatformManifest| PlatformImage {
         inside: layers::details(part, &earlier, &configs, &repos),

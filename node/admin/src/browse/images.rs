@@ -13,8 +13,9 @@ use super::attached::KindCache;
 use super::listing::{ListedImage, Listing, ListingKind};
 use super::manifests::ManifestReader;
 use super::platforms::{self, ListEntry, PlatformManifest};
-use super::{BrowseError, Viewer, check_length, listing_cache, natural, page_size, top_n, unknown_cursor};
-use crate::Admin;
+use super::{
+    BrowseError, Repositories, Viewer, check_length, listing_cache, natural, page_size, top_n, unknown_cursor,
+};
 use crate::error::AdminError;
 use crate::images::not_found;
 
@@ -31,11 +32,11 @@ enum Cursor {
 type Row<'l> = (&'l ListedImage, &'l str);
 
 pub(super) async fn list(
-    admin: &Admin,
+    state: &Repositories,
     viewer: &Viewer,
     query: ListImages,
 ) -> Result<ImageList, BrowseError> {
-    let (browse, target) = (&admin.browse, query.repo.clone());
+    let (browse, target) = (&state.browse, query.repo.clone());
     viewer.check(&target.repo)?;
     let after = check(&query)?;
     if query.untagged {
@@ -56,7 +57,7 @@ pub(super) async fn list(
         entries.iter().flat_map(|entry| &entry.parts).filter_map(PlatformManifest::config_for_platform);
     let for_descriptions = entries.iter().filter(|_| may_pull).filter_map(|entry| entry.description.config());
     let wanted = for_platforms.chain(for_descriptions).collect();
-    let configs = browse.configs.read(&admin.blobs, wanted).await;
+    let configs = browse.configs.read(&state.blobs, wanted).await;
     for ListEntry { image, parts, description } in entries {
         let platforms = parts.iter().map(|part| part.document(&configs)).collect();
         page.images.push(ImageSummary {

@@ -7,16 +7,16 @@ use trow_api_admin::types::target::Target;
 use trow_raft_state::{Page, StateError, View};
 use trow_raft_types::RepoName;
 
-use super::{Viewer, check_length, serve};
+use super::{Repositories, Viewer, check_length, serve};
 use crate::error::AdminError;
 use crate::request::Request;
 
-pub(crate) async fn resolve(request: Request<ResolveName>) -> Result<ResolvedName, Response> {
-    let (admin, viewer) = (&request.admin, Viewer::new(request.permissions.clone()));
+pub(crate) async fn resolve(request: Request<ResolveName, Repositories>) -> Result<ResolvedName, Response> {
+    let (state, viewer) = (&request.state, Viewer::new(request.permissions.clone()));
     serve(&request, &viewer, async {
         let ResolveName { name, host } = request.parameters()?;
         check_length("name", &name)?;
-        let is_configured = |first: &str| admin.hostnames.iter().any(|own| own.eq_ignore_ascii_case(first));
+        let is_configured = |first: &str| state.hostnames.iter().any(|own| own.eq_ignore_ascii_case(first));
         let is_own = |first: &str| {
             is_configured(first) || host.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(first))
         };
@@ -29,8 +29,8 @@ pub(crate) async fn resolve(request: Request<ResolveName>) -> Result<ResolvedNam
                     return Ok(ResolvedName { name: rest.parse().map_err(AdminError::BadRequest)? });
                 };
                 let (repo, with_deleted) = (full.repo.clone(), viewer.sees_untagged(&full.repo));
-                admin.browse.is_stale().await;
-                let exists = admin.browse.read(move |view| exists(view, &repo, with_deleted)).await?;
+                state.browse.is_stale().await;
+                let exists = state.browse.read(move |view| exists(view, &repo, with_deleted)).await?;
                 if exists { Ok(full) } else { rest.parse() }
             }
             Some((first, _)) if first.contains(':') => Err(format!(

@@ -13,7 +13,6 @@ use trow_api_admin::audit::record::{AuditRecord, kind};
 use trow_api_admin::clock;
 use trow_api_admin::endpoints::browse::GetImagePulls;
 use trow_api_admin::types::browse::{ImagePuller, ImagePulls};
-use trow_api_policy::access::Permissions;
 use trow_api_spec::image::resolve;
 use trow_audit::peers::{AuditClient, AuditPeerError};
 use trow_audit::query::Query;
@@ -21,10 +20,10 @@ use trow_raft_state::StateError;
 use trow_raft_types::Reference;
 
 use super::image::reference;
-use super::{PAGE, Viewer};
-use crate::Admin;
+use super::{PAGE, Repositories, Viewer};
 use crate::error::AdminError;
 use crate::images::not_found;
+use crate::request::Request;
 use crate::survey::SURVEY_TIMEOUT;
 
 const HOURS: [u64; 3] = [1, 24, 7 * 24];
@@ -44,23 +43,22 @@ struct Tally {
     gaps: BTreeSet<String>,
 }
 
-pub(crate) async fn get(
-    admin: &Admin,
-    rights: &Permissions,
-    query: GetImagePulls,
-) -> Result<ImagePulls, AdminError> {
+pub(super) async fn get(r: Request<GetImagePulls, Repositories>) -> Result<ImagePulls, AdminError> {
+    let state = &*r.state;
+    let rights = &r.permissions;
+    let query = r.parameters()?;
     let (repo, reference) = (&query.name.repo, reference(&query.name)?);
     if !Viewer::new(rights.clone()).sees(repo) {
         return Err(AdminError::Denied(format!("{} may not pull from {repo}", rights.caller().name())));
     }
-    let digest = resolve(&admin.metadata.local(), repo, &reference)?
+    let digest = resolve(&state.browse.metadata.local(), repo, &reference)?
         .ok_or_else(|| not_found(&query.name))?
         .to_string();
     let tag = if let Reference::Tag(tag) = &reference { Some(tag.as_str()) } else { None };
     let repo = repo.to_string().try_into().map_err(|why| AdminError::BadRequest(format!("name: {why}")))?;
     let filter = Filter { repo: Some(repo), types: vec![kind::PULLED.to_owned()], ..Filter::default() };
     let (trails, deadline, mut longest) =
-        (with_timeout(&admin.audit.logs), Instant::now() + SURVEY_TIMEOUT, (0, Tally::default()));
+        (with_timeout(&state.audit.logs), Instant::now() + SURVEY_TIMEOUT, (0, Tally::default()));
     for hours in HOURS {
         let since = clock::now().saturating_sub(hours * 3_600_000);
         let query = Query::new(trails.clone(), Filter { since, ..filter.clone() });
@@ -71,7 +69,7 @@ pub(crate) async fn get(
     let mut pullers: Vec<ImagePuller> = pullers.into_values().map(|(puller, _)| puller).collect();
     pullers.sort_by_key(|puller| std::cmp::Reverse(puller.count));
     pullers.truncate(PAGE);
-    let is_off = !admin.audit.records_pulls;
+    let is_off = !state.audit.records_pulls;
     let gaps =
         is_off.then(|| "pulls are not recorded: audit.pulls = false".to_owned()).into_iter().chain(gaps);
     Ok(ImagePulls { hours, count, by_tag, pullers, gaps: gaps.collect() })

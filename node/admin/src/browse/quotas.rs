@@ -12,19 +12,18 @@ use trow_api_policy::retention::RetentionPolicy;
 use trow_api_policy::retention::unused::UnusedManifests;
 use trow_api_policy::retention::usage::{QuotaReport, Usage};
 use trow_api_spec::pattern::Pattern;
-use trow_blobs::gc::steps::StepRunner;
 use trow_blobs::gc::unused::free_unreferenced;
 use trow_raft_types::RepoName;
 
-use super::{Browse, BrowseError, Viewer, serve};
+use super::{Browse, BrowseError, Repositories, Viewer, serve};
 use crate::error::AdminError;
 use crate::request::Request;
 
 /// How long a request waits for usage to be computed.
 const WAIT: Duration = Duration::from_secs(5);
 
-pub(crate) async fn list(request: Request<ListQuotas>) -> Result<QuotaList, Response> {
-    let (browse, viewer) = (&request.admin.browse, Viewer::new(request.permissions.clone()));
+pub(crate) async fn list(request: Request<ListQuotas, Repositories>) -> Result<QuotaList, Response> {
+    let (browse, viewer) = (&request.state.browse, Viewer::new(request.permissions.clone()));
     serve(&request, &viewer, async {
         let ListQuotas { repo } = request.parameters()?;
         repo.as_ref().map_or(Ok(()), |repo| viewer.check_untagged(repo, "quotas"))?;
@@ -75,8 +74,8 @@ pub(super) async fn report(browse: &Browse) -> Result<Arc<QuotaReport>, AdminErr
     browse.quotas.get(&browse.metadata, WAIT).await.ok_or_else(why)
 }
 
-pub(crate) async fn free(request: Request<FreeUnreferenced>) -> Result<BlobTotals, Response> {
-    let (admin, viewer) = (&request.admin, Viewer::new(request.permissions.clone()));
+pub(crate) async fn free(request: Request<FreeUnreferenced, Repositories>) -> Result<BlobTotals, Response> {
+    let (state, viewer) = (&request.state, Viewer::new(request.permissions.clone()));
     serve(&request, &viewer, async {
         let FreeUnreferenced { repo } = request.parameters()?;
         viewer.check(&repo)?;
@@ -85,7 +84,7 @@ pub(crate) async fn free(request: Request<FreeUnreferenced>) -> Result<BlobTotal
                 "freeing blobs in {repo} requires `push` or `delete` permission"
             )));
         }
-        let steps = StepRunner::for_request(&admin.metadata, request.actor());
+        let steps = request.steps();
         if !steps.read(RetentionPolicy::load).await?.limits.iter().any(|quota| quota.repos.matches(&repo)) {
             let why = format!(
                 "{repo} has no quota: garbage collection removes its unreferenced blobs after gc.grace"
@@ -93,7 +92,7 @@ pub(crate) async fn free(request: Request<FreeUnreferenced>) -> Result<BlobTotal
             return Err(AdminError::Conflict(why).into());
         }
         let free =
-            admin.images.change(async { Ok(free_unreferenced(&steps, &admin.images.metrics, &repo).await?) });
+            state.images.change(async { Ok(free_unreferenced(&steps, &state.images.metrics, &repo).await?) });
         Ok(request.audited((repo.as_str(), FREED), free).await?)
     })
     .await

@@ -10,24 +10,25 @@ use trow_raft_types::request::wildcard_match;
 
 use super::count::RepoStats;
 use super::pulls::Pulls;
-use super::{Viewer, check_length, descriptions, last_pulls, natural, page_size, top_n, unknown_cursor};
-use crate::Admin;
+use super::{
+    Repositories, Viewer, check_length, descriptions, last_pulls, natural, page_size, top_n, unknown_cursor,
+};
 use crate::error::AdminError;
 
 /// The sort key of a repository: the value sorted by, then its name.
 type SortKey = (u64, RepoName);
 
 pub(super) async fn list(
-    admin: &Admin,
+    state: &Repositories,
     viewer: &Viewer,
     query: ListRepositories,
 ) -> Result<RepositoryList, AdminError> {
     check_length("match", query.pattern.as_deref().unwrap_or_default())?;
     let after =
         query.after.as_deref().map(|text| parse_cursor(text).ok_or_else(unknown_cursor)).transpose()?;
-    let browse = &admin.browse;
+    let browse = &state.browse;
     let counted = async { (browse.is_stale().await, browse.counter.get(&browse.metadata, false).await) };
-    let ((stale, stats), pulls) = tokio::join!(counted, browse.pulls.get(&admin.audit.logs));
+    let ((stale, stats), pulls) = tokio::join!(counted, browse.pulls.get(&state.audit.logs));
     let (pulls, may_delete, count, caller) = (pulls?, browse.may_delete, stats.clone(), viewer.clone());
     let read = browse.read(move |view| {
         let figures = PageBuilder {
@@ -42,7 +43,7 @@ pub(super) async fn list(
     let mut list = read.await?;
     if let Some(stats) = stats {
         let names: Vec<RepoName> = list.repos.iter().map(|repo| repo.name.clone()).collect();
-        let (mut artifacts, _) = descriptions::of_repositories(admin, viewer, &stats, &names).await;
+        let (mut artifacts, _) = descriptions::of_repositories(state, viewer, &stats, &names).await;
         list.repos.iter_mut().for_each(|repo| repo.artifact = artifacts.remove(&repo.name));
     }
     Ok(list)

@@ -11,8 +11,7 @@ use trow_raft_types::{Digest, RepoName, Tag};
 
 use super::listing::is_attachment;
 use super::manifests::ManifestReader;
-use super::{PAGE, Viewer, check_length, descriptions, natural};
-use crate::Admin;
+use super::{PAGE, Repositories, Viewer, check_length, descriptions, natural};
 use crate::error::AdminError;
 
 /// The time limit of a tag search, and the number of tags read between deadline checks.
@@ -35,7 +34,7 @@ struct SearchTerms {
 }
 
 pub(super) async fn search(
-    admin: &Admin,
+    state: &Repositories,
     viewer: &Viewer,
     query: Search,
 ) -> Result<SearchResults, AdminError> {
@@ -44,27 +43,27 @@ pub(super) async fn search(
         return Err(AdminError::BadRequest("q: specify part of a name or tag, or a digest".to_owned()));
     }
     let text = query.q.trim().to_lowercase();
-    let mut found = search_metadata(admin, viewer, query).await?;
+    let mut found = search_metadata(state, viewer, query).await?;
     if !SearchTerms::of(&text).names.is_empty() {
-        search_descriptions(admin, viewer, &text, &mut found).await?;
+        search_descriptions(state, viewer, &text, &mut found).await?;
     }
     Ok(found)
 }
 
 /// Adds the repositories whose newest image matches `text`, and describes all that were found.
 async fn search_descriptions(
-    admin: &Admin,
+    state: &Repositories,
     viewer: &Viewer,
     text: &str,
     found: &mut SearchResults,
 ) -> Result<(), AdminError> {
-    let (browse, caller) = (&admin.browse, viewer.clone());
+    let (browse, caller) = (&state.browse, viewer.clone());
     let Some(stats) = browse.counter.get(&browse.metadata, false).await else {
         found.complete = false;
         return Ok(());
     };
     let repos = browse.read(move |view| caller.repos(view)).await?;
-    let (mut artifacts, is_complete) = descriptions::of_repositories(admin, viewer, &stats, &repos).await;
+    let (mut artifacts, is_complete) = descriptions::of_repositories(state, viewer, &stats, &repos).await;
     let others =
         artifacts.iter().filter(|(repo, one)| is_described_by(one, text) && !found.repos.contains(repo));
     let others: Vec<RepoName> = others.take(PAGE + 1).map(|(repo, _)| repo.clone()).collect();
@@ -87,8 +86,12 @@ fn is_described_by(ArtifactSummary { kind, description }: &ArtifactSummary, text
     types.into_iter().flatten().chain(description.as_deref()).any(|words| words.to_lowercase().contains(text))
 }
 
-async fn search_metadata(admin: &Admin, viewer: &Viewer, query: Search) -> Result<SearchResults, AdminError> {
-    let browse = &admin.browse;
+async fn search_metadata(
+    state: &Repositories,
+    viewer: &Viewer,
+    query: Search,
+) -> Result<SearchResults, AdminError> {
+    let browse = &state.browse;
     let (wanted, viewer, stale) = (SearchTerms::of(&query.q), viewer.clone(), browse.is_stale().await);
     let read = browse.read(move |view| {
         let mut found = SearchResults { complete: true, stale, ..SearchResults::default() };

@@ -6,16 +6,15 @@ use trow_api_admin::endpoints::cache::{CacheOrder, ListCachedImages};
 use trow_api_admin::types::cache::{CachedImage, CachedImageList, NodeCachedBytes};
 use trow_api_spec::manifest::parse::parse;
 use trow_blobs::store::blocking;
-use trow_raft_consensus::Metadata;
 use trow_raft_state::{Cached, ManifestRow, StateError, View};
 use trow_raft_types::{Digest, Member, NodeId, Reference, RepoName, Tag};
 
 use super::names::{cursor, image_name, parse_cursor, prefix, repository};
-use super::recent;
+use super::{Cache, recent};
 use crate::blob::rfc3339;
 use crate::error::AdminError;
 use crate::metadata::{READ_TIMEOUT, read_or_stale};
-use crate::survey::Members;
+use crate::request::Request;
 
 /// The default and maximum page size.
 const PAGE: usize = 100;
@@ -41,11 +40,10 @@ struct Page {
 }
 
 /// Returns a page of cached manifests.
-pub(crate) async fn list(
-    metadata: &Metadata,
-    cluster: &dyn Members,
-    ListCachedImages { host, n, after, order }: ListCachedImages,
-) -> Result<CachedImageList, AdminError> {
+pub(super) async fn list(r: Request<ListCachedImages, Cache>) -> Result<CachedImageList, AdminError> {
+    let metadata = &r.metadata;
+    let cluster = &*r.state.members;
+    let ListCachedImages { host, n, after, order } = r.parameters()?;
     let (prefix, n) = (prefix(host.as_deref())?, n.unwrap_or(PAGE).clamp(1, PAGE_MAX));
     // Parsing manifests is slow, so it runs in a blocking thread.
     let (page, stale) = match order.unwrap_or_default() {

@@ -10,19 +10,20 @@ use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Command, Digest, Reference, RepoName};
 
+use super::Cache;
 use super::names::{cursor, image, parse_cursor, prefix};
 use crate::error::AdminError;
 use crate::metadata::{PROPAGATION_TIMEOUT, READ_BEFORE_WRITE_TIMEOUT, commit};
+use crate::request::Request;
 
 /// The maximum number of manifests purged per request. The response has a cursor for the rest.
 const BATCH_SIZE: usize = 1000;
 
 /// Purges the manifests that the query selects.
-pub(crate) async fn purge(
-    metadata: &Metadata,
-    actor: &str,
-    PurgeCache { image: of, host, all, after }: PurgeCache,
-) -> Result<CachePurgeResponse, AdminError> {
+pub(super) async fn purge(r: Request<PurgeCache, Cache>) -> Result<CachePurgeResponse, AdminError> {
+    let metadata = &r.metadata;
+    let actor = r.actor();
+    let PurgeCache { image: of, host, all, after } = r.parameters()?;
     let after = parse_cursor(after.as_deref())?;
     match (of, host, all) {
         (Some(of), None, false) if after.is_none() => purge_image(metadata, actor, &image(&of)?).await,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use trow_api_admin::clock::{now, timestamp};
+use trow_api_admin::endpoints::cache::ListUpstreams;
 use trow_api_admin::types::cache::{
     ReadCacheSummary, UpstreamFailureStatus, UpstreamList, UpstreamOutage, UpstreamRateLimit, UpstreamSummary,
 };
@@ -12,16 +13,18 @@ use trow_cache::upstream::stats::{HostHealth, Outage};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::name::CACHED_PREFIX;
 
-use super::recent;
+use super::{Cache, recent};
 use crate::error::AdminError;
 use crate::metadata::read_or_stale;
-use crate::stats::{StatsCollector, UpstreamTraffic};
+use crate::request::Request;
+use crate::stats::UpstreamTraffic;
 
 /// How long a rate limit without a reset time is shown, in milliseconds. This is Docker Hub's window.
 const RATE_LIMIT_WINDOW: u64 = 6 * 3_600_000;
 
 /// Queries all members and combines their statistics with the metadata.
-pub(crate) async fn registries(observer: &StatsCollector) -> Result<UpstreamList, AdminError> {
+pub(super) async fn registries(r: Request<ListUpstreams, Cache>) -> Result<UpstreamList, AdminError> {
+    let observer = &r.state.stats;
     let ((view, stale), answers) =
         tokio::join!(read_or_stale(&observer.metadata), observer.query_all::<UpstreamTraffic>());
     let (answers, mut images) = (answers?, blocking(move || images_by_host(&view)).await?);

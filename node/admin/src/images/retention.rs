@@ -5,11 +5,14 @@ use std::time::SystemTime;
 
 use axum::body::Body;
 use trow_api_admin::endpoints::images::ListImageUsers;
-use trow_api_admin::endpoints::policy::SetRetentionPolicy;
+use trow_api_admin::endpoints::policy::{
+    CheckRetentionPolicy, GetRetentionHistory, GetRetentionPlan, GetRetentionPolicy, PreviewRetentionPlan,
+    SetRetentionPolicy,
+};
 use trow_api_admin::types::images::{
     ImageWorkload, InUseTracking, PlannedDeletion, RetentionPlan, WorkloadList,
 };
-use trow_api_admin::types::policy::{PolicyCheck, PolicyResponse, SetPolicyResponse};
+use trow_api_admin::types::policy::{PolicyCheck, PolicyHistory, PolicyResponse, SetPolicyResponse};
 use trow_api_admin::types::target::Target;
 use trow_api_policy::image_policy::LENGTH_MAX;
 use trow_api_policy::retention::plan::{Clock, PendingDeletion};
@@ -20,15 +23,47 @@ use trow_blobs::gc::steps::StepRunner;
 use trow_blobs::gc::{Settings, in_use};
 use trow_blobs::store::blocking;
 use trow_raft_consensus::Metadata;
-use trow_raft_state::{StateError, View};
+use trow_raft_state::{PolicyKind, StateError, View};
 use trow_raft_types::command::HISTORY_LEVEL;
 use trow_raft_types::{Command, Outcome, Reference, Rejection, RepoName};
 
+use super::Images;
 use crate::error::AdminError;
 use crate::metadata::{Committed, accepted, commit_response, read_or_stale};
-use crate::request;
+use crate::request::{self, Request};
+use crate::revisions;
+use crate::router::Scope;
 
-pub(crate) async fn get(metadata: &Metadata) -> Result<PolicyResponse, AdminError> {
+pub(crate) fn routes(routes: &mut Scope<'_, Images>) {
+    routes.add(get);
+    routes.add(history);
+    routes.add(set);
+    routes.add(check);
+    routes.add(current_plan);
+    routes.add(preview_plan);
+}
+
+async fn get(r: Request<GetRetentionPolicy, Images>) -> Result<PolicyResponse, AdminError> {
+    revisions::get(&r.metadata, PolicyKind::Retention, r.parameters()?.revision, current(&r.metadata)).await
+}
+
+async fn history(r: Request<GetRetentionHistory, Images>) -> Result<PolicyHistory, AdminError> {
+    revisions::history(&r.metadata, PolicyKind::Retention).await
+}
+
+async fn set(r: Request<SetRetentionPolicy, Images>) -> Result<Committed<SetPolicyResponse>, AdminError> {
+    r.state.change(replace(&r.metadata, r.actor(), r.state.settings, r.parameters()?, r.body())).await
+}
+
+async fn current_plan(r: Request<GetRetentionPlan, Images>) -> Result<RetentionPlan, AdminError> {
+    plan(&r.steps(), r.state.settings, r.parameters()?.after, None).await
+}
+
+async fn preview_plan(r: Request<PreviewRetentionPlan, Images>) -> Result<RetentionPlan, AdminError> {
+    plan(&r.steps(), r.state.settings, r.parameters()?.after, Some(r.body())).await
+}
+
+async fn current(metadata: &Metadata) -> Result<PolicyResponse, AdminError> {
     let (view, stale) = read_or_stale(metadata).await;
     let (revision, document) = view
         .retention()?
@@ -43,11 +78,10 @@ async fn read(body: Body) -> Result<(RetentionPolicy, String), AdminError> {
     Ok((RetentionPolicy::parse(&text).map_err(AdminError::Policy)?, text))
 }
 
-pub(crate) async fn check(
-    metadata: &Metadata,
-    settings: Settings,
-    body: Body,
-) -> Result<PolicyCheck, AdminError> {
+async fn check(r: Request<CheckRetentionPolicy, Images>) -> Result<PolicyCheck, AdminError> {
+    let metadata = &r.metadata;
+    let settings = r.state.settings;
+    let body = r.body();
     let (rules, _) = validate(metadata, body).await?;
     Ok(PolicyCheck { warnings: warnings(metadata, settings, &rules).await?, ..PolicyCheck::default() })
 }
@@ -87,7 +121,7 @@ async fn warnings(
     Ok(warnings)
 }
 
-pub(crate) async fn set(
+async fn replace(
     metadata: &Metadata,
     actor: &str,
     settings: Settings,
@@ -112,7 +146,7 @@ pub(crate) async fn set(
 }
 
 /// Plans deletions under the policy in `body`, or under the current policy.
-pub(crate) async fn plan(
+async fn plan(
     steps: &StepRunner,
     settings: Settings,
     after: Option<RepoName>,

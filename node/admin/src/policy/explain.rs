@@ -11,18 +11,20 @@ use axum::body::Body;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::Instant;
 use trow_api_admin::clock::timestamp;
+use trow_api_admin::endpoints::policy::ExplainImages;
 use trow_api_admin::types::policy::{
     DEFAULT_NAMESPACE, ExplainRequest, ExplainResponse, ImageDecision, SeenImagesCoverage,
 };
 use trow_api_admission::{ExplainQuery, ExplainedImage, Explainer, SEEN_MAX, SeenImage, SeenList};
-use trow_api_policy::access::{ClusterPermission, Permissions};
+use trow_api_policy::access::ClusterPermission;
 use trow_api_policy::image_policy::{LENGTH_MAX, Labels, Policy, SourceMap};
 use trow_blobs::store::blocking;
 
+use super::ImagePolicy;
 use crate::error::AdminError;
 use crate::metadata::read_or_stale;
+use crate::request::{self, Request};
 use crate::stats::StatsCollector;
-use crate::{Admin, request};
 
 /// The maximum request size in bytes, excluding a draft policy.
 const REQUEST_MAX: usize = 1 << 20;
@@ -61,14 +63,12 @@ struct PolicyEvaluation<'a> {
 }
 
 /// Handles `POST policy/explain`.
-pub(crate) async fn explain(
-    admin: &Admin,
-    rights: &Permissions,
-    body: Body,
-) -> Result<ExplainResponse, AdminError> {
+pub(super) async fn explain(r: Request<ExplainImages, ImagePolicy>) -> Result<ExplainResponse, AdminError> {
+    let rights = &r.permissions;
+    let body = r.body();
     let may_view = rights.decide_cluster(ClusterPermission::View).is_some();
     let request = read_request(body, may_view).await?;
-    let (view, stale) = read_or_stale(&admin.metadata).await;
+    let (view, stale) = read_or_stale(&r.metadata).await;
     let set = match view.policy()? {
         Some(row) => {
             ParsedPolicy::parse(String::from_utf8_lossy(&row.document).into(), Some(row.revision)).await?
@@ -78,7 +78,7 @@ pub(crate) async fn explain(
         }
     };
     drop(view);
-    let (explainer, mut answer) = (&admin.explainer, ExplainResponse::default());
+    let (explainer, mut answer) = (&r.state.explainer, ExplainResponse::default());
     (answer.revision, answer.stale) = (set.revision, stale);
     let judge = match request.document {
         Some(draft) => {
@@ -99,7 +99,7 @@ pub(crate) async fn explain(
         deadline: Instant::now() + LOOKUP_TIMEOUT,
     };
     if request.seen {
-        let (seen, about) = seen_images(&admin.observer).await?;
+        let (seen, about) = seen_images(&r.state.stats).await?;
         let decisions = judge.decide_seen(seen, question).await?;
         return Ok(ExplainResponse { decisions, seen: Some(about), ..answer });
     }

@@ -38,15 +38,6 @@ impl RecoveryTransport {
         }
     }
 
-    /// Creates a transport for a node without a peer port.
-    #[cfg(test)]
-    pub(crate) fn none() -> RecoveryTransport {
-        RecoveryTransport {
-            find: Arc::new(|_| Box::pin(async { Vec::new() })),
-            call: Arc::new(|node, _| Box::pin(async move { Err(format!("unknown node {node}")) })),
-        }
-    }
-
     /// See [`discovery::reachable`].
     pub(super) async fn reachable(&self, named: Vec<Member>) -> Vec<HelloResponse> {
         (self.find)(named).await

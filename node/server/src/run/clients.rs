@@ -8,14 +8,9 @@ use axum::Router;
 use tokio::net::TcpSocket;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use trow_admin::recovery::restore::Restore;
-use trow_admin::{self as admin, Admin};
-use trow_api_admin::warnings::MemberWarnings;
+use trow_admin::audit::AuditQueries;
 use trow_api_oci::upstreams::Upstreams;
 use trow_api_oci::{Api, Auth};
-use trow_blobs::peers::PeerBlobs;
-use trow_blobs::{removal, scrub};
-use trow_cache::warm::{AllNodes, Warmer};
 use trow_cluster::trace_context;
 use trow_console as console;
 use trow_console::Node;
@@ -24,10 +19,9 @@ use trow_listener::{self as listener, Limits};
 use trow_raft_consensus::Metadata;
 
 use super::cluster::Cluster;
-use super::content::{Content, with_imports};
+use super::content::Content;
 use super::health::ApiMetrics;
-use super::members::ClusterMembers;
-use super::{kubernetes, ready};
+use super::{admin, ready};
 use crate::ops::{self, Readiness};
 use crate::tls::certificate::ServerTls;
 use crate::webhook_tls::Trust;
@@ -38,7 +32,7 @@ pub(super) const BACKLOG: u32 = 1024;
 /// Builds the router for clients and administrators.
 pub(super) fn router(
     (settings, has_console): (trow_api_oci::Settings, bool),
-    (auth, audit): (Auth, admin::audit::AuditQueries),
+    (auth, audit): (Auth, AuditQueries),
     cluster: &Cluster,
     content: &Content,
     (metrics, readiness): (ApiMetrics, Readiness),
@@ -47,46 +41,8 @@ pub(super) fn router(
 ) -> Router {
     let upstreams: Arc<dyn Upstreams> = Arc::new(content.cache.clone());
     let registries = content.registries.clone();
-    let admin = Admin {
-        metadata: cluster.metadata.clone(),
-        blobs: content.blobs.clone(),
-        members: Arc::new(ClusterMembers::new(cluster, content)),
-        status_cache: admin::status::StatusCache::default(),
-        warning_sources: vec![Arc::new(MemberWarnings)],
-        scrub: scrub::peers::collect_passes(content.scrub.clone(), PeerBlobs::from_peers(&cluster.peers)),
-        auth: auth.clone(),
-        hostnames: settings.hostnames.clone(),
-        prefixes: settings.prefixes.clone(),
-        audit,
-        warming: admin::warm::Warming {
-            warmer: Warmer::new(with_imports(
-                &cluster.metadata,
-                &content.blobs,
-                content.cache.without_read_cache(),
-            )),
-            all_nodes: AllNodes { state: (&cluster.metadata).into(), cache: content.cache.clone() },
-            hostnames: settings.hostnames.clone(),
-        },
-        webhook_ca: Arc::new(trust),
-        images: admin::images::Images::new(
-            cluster.metadata.clone(),
-            content.gc,
-            content.gc_metrics.clone(),
-            removal::peers::collect_reports(content.removal.clone(), PeerBlobs::from_peers(&cluster.peers)),
-        ),
-        browse: admin::browse::Browse::new(cluster.metadata.clone(), content.gc.deletion_enabled),
-        explainer: content.explainer.clone(),
-        observer: content.stats.clone(),
-        usage: admin::usage::Usage::new(content.gc),
-        policy_origin: kubernetes::policy_origin(kubernetes),
-        stateful_set: kubernetes::stateful_set(kubernetes),
-        replication: content.replication.clone(),
-        survivors: content.survivors.clone(),
-        restore: Restore {
-            replacer: content.survivors.replacer.clone(),
-            allow_bootstrap: kubernetes::allow_bootstrap(kubernetes),
-        },
-    };
+    let admin = admin::state(&settings, audit, cluster, content, trust, kubernetes);
+    let admin = trow_admin::router(auth.clone(), &admin);
     let node = Node {
         me: cluster.peers.me().clone(),
         hostname: settings.hostnames.first().cloned(),
@@ -103,7 +59,7 @@ pub(super) fn router(
         manifest_cache: metrics.manifest_cache,
         metrics: metrics.requests,
         settings,
-        admin: admin::router(admin),
+        admin,
         link_trace: trace_context::adopt,
     };
     let pages = |api: Router| {

@@ -6,9 +6,9 @@ use std::sync::atomic::AtomicBool;
 
 use futures::future::BoxFuture;
 use tokio::task::JoinSet;
-use trow_admin::GetStatefulSet;
 use trow_admin::policy::GetPolicySource;
 use trow_admin::recovery::restore::AllowBootstrap;
+use trow_admin::status::GetStatefulSet;
 use trow_api_admission::{Namespaces, NoNamespaces};
 use trow_blobs::gc::in_use::ListWorkloads;
 use trow_cluster::directory::ClusterFiles;

@@ -1,0 +1,96 @@
+//! Builds the state of each area of the admin API.
+
+use std::sync::Arc;
+
+use trow_admin::Admin;
+use trow_admin::audit::AuditQueries;
+use trow_admin::backup::Backups;
+use trow_admin::browse::{Browse, Repositories};
+use trow_admin::cache::Cache;
+use trow_admin::images::Images;
+use trow_admin::images::gc::Gc;
+use trow_admin::policy::ImagePolicy;
+use trow_admin::recovery::Recovery;
+use trow_admin::recovery::restore::Restore;
+use trow_admin::status::Status;
+use trow_admin::survey::Members;
+use trow_admin::usage::Usage;
+use trow_admin::warm::Warming;
+use trow_api_admin::warnings::{MemberWarnings, WarningSource};
+use trow_api_oci::Settings;
+use trow_blobs::peers::PeerBlobs;
+use trow_blobs::{removal, scrub};
+use trow_cache::warm::{AllNodes, Warmer};
+use trow_kubernetes::Kubernetes;
+
+use super::cluster::Cluster;
+use super::content::{Content, with_imports};
+use super::kubernetes;
+use super::members::ClusterMembers;
+use crate::webhook_tls::Trust;
+
+pub(super) fn state(
+    settings: &Settings,
+    audit: AuditQueries,
+    cluster: &Cluster,
+    content: &Content,
+    trust: Trust,
+    kubernetes: Option<&Kubernetes>,
+) -> Admin {
+    let metadata = &cluster.metadata;
+    let members: Arc<dyn Members> = Arc::new(ClusterMembers::new(cluster, content));
+    let images = Images::new(metadata.clone(), content.gc, content.gc_metrics.clone());
+    let browse = Browse::new(metadata.clone(), content.gc.deletion_enabled);
+    let warning_sources: Vec<Arc<dyn WarningSource>> = vec![Arc::new(MemberWarnings)];
+    Admin {
+        status: Arc::new(Status::new(members.clone(), kubernetes::stateful_set(kubernetes), warning_sources)),
+        members: members.clone(),
+        blobs: Arc::new(content.blobs.clone()),
+        webhook_ca: Arc::new(trust),
+        image_policy: Arc::new(ImagePolicy {
+            explainer: content.explainer.clone(),
+            source: kubernetes::policy_origin(kubernetes),
+            stats: content.stats.clone(),
+        }),
+        retention: Arc::new(images.clone()),
+        access: Arc::new(settings.prefixes.clone()),
+        audit: Arc::new(audit.clone()),
+        repositories: Arc::new(Repositories {
+            browse: browse.clone(),
+            images: images.clone(),
+            blobs: content.blobs.clone(),
+            members: members.clone(),
+            audit,
+            replication: content.replication.clone(),
+            hostnames: settings.hostnames.clone(),
+        }),
+        cache: Arc::new(Cache { members, stats: content.stats.clone() }),
+        warming: Arc::new(Warming {
+            warmer: Warmer::new(with_imports(metadata, &content.blobs, content.cache.without_read_cache())),
+            all_nodes: AllNodes { state: metadata.into(), cache: content.cache.clone() },
+            hostnames: settings.hostnames.clone(),
+            prefixes: settings.prefixes.clone(),
+        }),
+        usage: Arc::new(Usage::new(content.stats.clone(), browse, images.clone())),
+        gc: Arc::new(Gc {
+            images,
+            files: removal::peers::collect_reports(
+                content.removal.clone(),
+                PeerBlobs::from_peers(&cluster.peers),
+            ),
+        }),
+        scrub: Arc::new(scrub::peers::collect_passes(
+            content.scrub.clone(),
+            PeerBlobs::from_peers(&cluster.peers),
+        )),
+        replication: Arc::new(content.replication.clone()),
+        backups: Arc::new(Backups { blobs: content.blobs.clone(), grace: content.gc.grace }),
+        recovery: Arc::new(Recovery {
+            restore: Restore {
+                replacer: content.survivors.replacer.clone(),
+                allow_bootstrap: kubernetes::allow_bootstrap(kubernetes),
+            },
+            survivors: content.survivors.clone(),
+        }),
+    }
+}
