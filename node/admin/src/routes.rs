@@ -7,7 +7,7 @@ use trow_api_admin::endpoints::cluster::GetOpenApi;
 use trow_api_oci::Auth;
 use trow_api_spec::Prefixes;
 use trow_blobs::ClusterBlobs;
-use trow_blobs::scrub::peers::CollectPasses;
+use trow_blobs::scrub::peers::ClusterScrub;
 use trow_replication::Replication;
 
 use super::error::AdminError;
@@ -36,7 +36,7 @@ pub struct Admin {
     pub warming: Arc<warm::Warming>,
     pub usage: Arc<usage::Usage>,
     pub gc: Arc<gc::Gc>,
-    pub scrub: Arc<CollectPasses>,
+    pub scrub: Arc<ClusterScrub>,
     pub replication: Arc<Replication>,
     pub backups: Arc<backup::Backups>,
     pub recovery: Arc<recovery::Recovery>,

@@ -2,14 +2,11 @@
 //! They are collected from the members only when an administrator requests them.
 
 use std::collections::HashMap;
+use std::marker::PhantomData;
 use std::time::{Duration, Instant};
 
-use axum::body::{Body, to_bytes};
-use axum::extract::State;
-use axum::routing::get;
-use axum::{Json, Router, middleware};
-use futures::future::join_all;
-use http::Request;
+use axum::Router;
+use http::Method;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use trow_api_admin::clock::now;
@@ -17,16 +14,11 @@ use trow_api_admin::types::cache::ReadCacheSummary;
 use trow_api_admission::{SeenImages, SeenList};
 use trow_api_spec::UpstreamName;
 use trow_blobs::ClusterBlobs;
-use trow_blobs::peers::PeerBlobs;
-use trow_blobs::peers::handler::require_peer;
 use trow_blobs::store::{Store, blocking};
 use trow_cache::upstream::stats::{HostReport, UpstreamStats, WEEK};
+use trow_cluster::call::{PeerCall, PeerCalls, route};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
-use trow_raft_types::NodeId;
-
-/// The size limit for a member's response, in bytes. The list of images is the largest.
-const RESPONSE_MAX: usize = 32 << 20;
 
 /// Reads this node's statistics and queries the other members for theirs. Cheap to clone.
 #[derive(Clone)]
@@ -34,7 +26,7 @@ pub struct StatsCollector {
     /// The replicated metadata.
     pub metadata: Metadata,
     /// Sends the requests to other members.
-    pub peers: PeerBlobs,
+    pub calls: PeerCalls,
     /// This node's blob files.
     pub store: Store,
     /// The cluster's blobs.
@@ -48,7 +40,7 @@ pub struct StatsCollector {
 }
 
 /// A kind of node-local statistics.
-pub trait NodeStats: Serialize + DeserializeOwned + Send + 'static {
+pub trait NodeStats: Serialize + DeserializeOwned + Clone + Send + Sync + 'static {
     /// The path on the peer listener that serves these statistics.
     const PATH: &str;
     /// The timeout for a member's response.
@@ -80,47 +72,46 @@ impl StatsCollector {
     /// # Errors
     /// Fails if the metadata store cannot be read.
     pub(crate) async fn query_all<T: NodeStats>(&self) -> Result<ClusterStats<T>, StateError> {
-        let mut members = self.metadata.local().members()?;
-        members.sort_by(|a, b| a.name.cmp(&b.name));
-        let answered = join_all(members.iter().map(|member| self.query::<T>(member.id))).await;
-        let mut answers =
+        let mut stats =
             ClusterStats { members: Vec::new(), unreachable: Vec::new(), since: now().saturating_sub(WEEK) };
-        for (member, answer) in members.into_iter().zip(answered) {
-            match answer {
-                Some(StatsResponse { started, observed }) => {
-                    answers.since = answers.since.max(started);
-                    answers.members.push((member.name, observed));
+        for (member, result) in self.calls.call_all(GetStats::<T>(PhantomData), self).await? {
+            match result {
+                Ok(StatsResponse { started, observed }) => {
+                    stats.since = stats.since.max(started);
+                    stats.members.push((member.name, observed));
                 }
-                None => answers.unreachable.push(member.name),
+                Err(_) => stats.unreachable.push(member.name),
             }
         }
-        Ok(answers)
-    }
-
-    async fn query<T: NodeStats>(&self, node: NodeId) -> Option<StatsResponse<T>> {
-        if node == self.metadata.id() {
-            return Some(serve_stats(State(self.clone())).await.0);
-        }
-        let read = async {
-            let reply = self.peers.send(node, T::TIMEOUT, Request::get(T::PATH), Body::empty()).await.ok()?;
-            to_bytes(reply.into_body(), RESPONSE_MAX).await.ok()
-        };
-        serde_json::from_slice(&tokio::time::timeout(T::TIMEOUT, read).await.ok()??).ok()
+        Ok(stats)
     }
 
     /// Returns the routes for the peer listener.
     pub fn peer_router(&self) -> Router {
-        Router::new()
-            .route(DiskStats::PATH, get(serve_stats::<DiskStats>))
-            .route(UpstreamTraffic::PATH, get(serve_stats::<UpstreamTraffic>))
-            .route(SeenList::PATH, get(serve_stats::<SeenList>))
-            .route_layer(middleware::from_fn(require_peer))
-            .with_state(self.clone())
+        route::<GetStats<DiskStats>>(self.clone())
+            .merge(route::<GetStats<UpstreamTraffic>>(self.clone()))
+            .merge(route::<GetStats<SeenList>>(self.clone()))
     }
 }
 
-async fn serve_stats<T: NodeStats>(State(observer): State<StatsCollector>) -> Json<StatsResponse<T>> {
-    Json(blocking(move || StatsResponse { started: observer.started, observed: T::collect(&observer) }).await)
+/// Requests a member's statistics of the kind `T`.
+#[derive(Clone, Serialize, Deserialize)]
+struct GetStats<T>(PhantomData<T>);
+
+impl<T: NodeStats> PeerCall for GetStats<T> {
+    type Response = StatsResponse<T>;
+    type Handler = StatsCollector;
+    const METHOD: Method = Method::GET;
+    const PATH: &str = T::PATH;
+    const TIMEOUT: Duration = T::TIMEOUT;
+    /// The list of images is the largest response.
+    const RESPONSE_MAX: usize = 32 << 20;
+
+    async fn handle(self, collector: &StatsCollector) -> Result<StatsResponse<T>, String> {
+        let collector = collector.clone();
+        Ok(blocking(move || StatsResponse { started: collector.started, observed: T::collect(&collector) })
+            .await)
+    }
 }
 
 /// A node's disk usage, in bytes.

@@ -4,16 +4,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, to_bytes};
-use axum::extract::State;
-use axum::routing::post;
-use axum::{Json, Router, middleware};
+use axum::Router;
 use futures::future::BoxFuture;
-use http::{Request, StatusCode, header};
+use http::Method;
 use serde::{Deserialize, Serialize};
 use trow_api_admin::audit::filter::Filter;
-use trow_blobs::peers::handler::require_peer;
 use trow_blobs::store::blocking;
+use trow_cluster::call::{CallError, PeerCall, PeerCalls, route};
+use trow_cluster::client::PeerClient;
 use trow_cluster::peers::Peers;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
@@ -22,12 +20,6 @@ use trow_raft_types::{ClusterId, NodeId};
 use super::pull_counter::PullCounts;
 use super::request_files::{Cursor, RequestPage};
 use super::{Audit, ChangePage, MissingEntries};
-
-const PATH: &str = "/audit";
-/// The timeout for a member's response.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The response size limit. Pages contain whole entries, and deleting an image produces a record per tag.
-const RESPONSE_MAX: usize = 64 << 20;
 
 /// A query for one member's audit log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -110,6 +102,7 @@ impl AuditClient {
     /// Creates a client that reads `audit` locally and queries the other members through `peers`.
     pub fn new(audit: Arc<Audit>, peers: Peers, metadata: Metadata) -> AuditClient {
         let (me, name) = (peers.id(), peers.me().name.clone());
+        let calls = PeerCalls::new(metadata.clone(), PeerClient::from_peers(&peers));
         let roster = move || {
             let view = metadata.local();
             let others = view.members()?.into_iter().filter(|member| member.id != me);
@@ -124,14 +117,8 @@ impl AuditClient {
             })
         };
         let ask = move |node, question| -> BoxFuture<'static, _> {
-            let (audit, peers) = (audit.clone(), peers.clone());
-            Box::pin(async move {
-                if node == me {
-                    return audit.handle(question).await;
-                }
-                let answer = tokio::time::timeout(REQUEST_TIMEOUT, call(&peers, node, &question)).await;
-                answer.ok().flatten().unwrap_or(Err(AuditPeerError::Unreachable))
-            })
+            let (audit, calls) = (audit.clone(), calls.clone());
+            Box::pin(async move { Ok(calls.call::<AuditRequest>(node, question, &audit).await?) })
         };
         AuditClient { scope: Arc::new(roster), send: Arc::new(ask) }
     }
@@ -163,45 +150,35 @@ impl AuditClient {
     }
 }
 
-async fn call(
-    peers: &Peers,
-    node: NodeId,
-    question: &AuditRequest,
-) -> Option<Result<AuditResponse, AuditPeerError>> {
-    let request = Request::post(PATH).header(header::CONTENT_TYPE, "application/json");
-    let request = request.body(Body::from(serde_json::to_vec(question).ok()?)).ok()?;
-    let (head, body) = peers.http(node).call(request).await.ok()?.into_parts();
-    let body = to_bytes(body, RESPONSE_MAX).await.ok()?;
-    match head.status {
-        StatusCode::OK => serde_json::from_slice(&body).ok().map(Ok),
-        StatusCode::NOT_FOUND => Some(Err(AuditPeerError::Unsupported)),
-        StatusCode::INTERNAL_SERVER_ERROR => {
-            Some(Err(AuditPeerError::Unreadable(String::from_utf8_lossy(&body).into())))
+impl PeerCall for AuditRequest {
+    type Response = AuditResponse;
+    type Handler = Arc<Audit>;
+    const METHOD: Method = Method::POST;
+    const PATH: &str = "/audit";
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    /// Pages contain whole entries, and deleting an image produces a record per tag.
+    const RESPONSE_MAX: usize = 64 << 20;
+
+    async fn handle(self, audit: &Arc<Audit>) -> Result<AuditResponse, String> {
+        let audit = audit.clone();
+        blocking(move || audit.read(self)).await.map_err(|error| error.to_string())
+    }
+}
+
+impl From<CallError> for AuditPeerError {
+    fn from(error: CallError) -> AuditPeerError {
+        match error {
+            CallError::Unreachable(_) | CallError::NoLeader => AuditPeerError::Unreachable,
+            CallError::Unsupported => AuditPeerError::Unsupported,
+            CallError::Failed(why) => AuditPeerError::Unreadable(why),
         }
-        _ => None,
     }
 }
 
 impl Audit {
     /// Returns the route for the peer listener.
     pub fn peer_router(self: Arc<Self>) -> Router {
-        let answer = async |State(audit): State<Arc<Audit>>, Json(question): Json<AuditRequest>| {
-            let answer = blocking(move || audit.read(question)).await;
-            answer.map(Json).map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
-        };
-        Router::new()
-            .route(PATH, post(answer))
-            .route_layer(middleware::from_fn(require_peer))
-            .with_state(self)
-    }
-
-    pub(crate) async fn handle(
-        self: Arc<Self>,
-        question: AuditRequest,
-    ) -> Result<AuditResponse, AuditPeerError> {
-        blocking(move || self.read(question))
-            .await
-            .map_err(|error| AuditPeerError::Unreadable(error.to_string()))
+        route::<AuditRequest>(self)
     }
 
     /// Serves a request, using blocking I/O. Queued records are written first, so that a query sees every

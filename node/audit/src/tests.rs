@@ -9,6 +9,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use trow_api_admin::audit::filter::Filter;
 use trow_api_admin::clock;
+use trow_cluster::call::PeerCall;
 use trow_raft_state::journal::{Change, Image, ImageAction, Record};
 use trow_raft_types::{Digest, NodeId, Origin};
 
@@ -99,7 +100,12 @@ pub(crate) fn trails(nodes: &[Option<&Node>]) -> AuditClient {
         scope: Arc::new(move || Ok(roster.clone())),
         send: Arc::new(move |node, question| {
             let audit = audits[node.0 as usize].clone();
-            Box::pin(async move { audit.ok_or(AuditPeerError::Unreachable)?.handle(question).await })
+            Box::pin(async move {
+                question
+                    .handle(&audit.ok_or(AuditPeerError::Unreachable)?)
+                    .await
+                    .map_err(AuditPeerError::Unreadable)
+            })
         }),
     }
 }

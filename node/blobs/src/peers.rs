@@ -20,8 +20,8 @@ use trow_raft_types::NodeId;
 
 pub use blobs::{BlobStat, FetchedBlob};
 pub use cached::CachedBlobRequest;
-pub use client::Transport;
-pub use client::{LONG_TIMEOUT, PeerBlobs, SHORT_TIMEOUT};
+pub use client::{LONG_TIMEOUT, PeerBlobs};
+pub use trow_cluster::client::{SHORT_TIMEOUT, Transport};
 use wire::Fault;
 
 /// The reason why a request to a peer failed.

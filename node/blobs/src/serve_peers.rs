@@ -14,12 +14,13 @@ use axum::{Extension, Json, Router, middleware};
 use futures::StreamExt as _;
 use http::{HeaderMap, StatusCode, header};
 use trow_api_oci::ByteStream;
+use trow_cluster::call::require_peer;
 use trow_raft_consensus::PeerId;
 use trow_raft_types::{Digest, NodeId};
 
 use super::durability::LocalReplicas;
 use super::uploads::{self, Uploads};
-use crate::peers::handler::{FaultResponse, JsonReply, require_peer};
+use crate::peers::handler::{FaultResponse, JsonReply};
 use crate::peers::wire::{
     self, Announcement, ConfirmRequest, ConfirmResponse, Fault, ReplicateRequest, StoredBlob,
 };

@@ -1,6 +1,8 @@
 //! Cluster membership of this node: its identity, bootstrap and joining, and connections to peers.
 
 pub mod bootstrap;
+pub mod call;
+pub mod client;
 pub mod directory;
 pub mod drain;
 pub mod former_members;

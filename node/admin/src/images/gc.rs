@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use http::Method;
 use trow_api_admin::endpoints::storage::{
     CountUntagged, DeleteUnknownFiles, GetGcStatus, ListGcFiles, RunGc,
 };
@@ -11,7 +10,7 @@ use trow_api_admin::types::gc::{GcResult, GcStatus, MemberFiles, UntaggedUsage};
 use trow_api_policy::retention::usage::{QuotaReport, Usage};
 use trow_blobs::gc::steps::StepRunner;
 use trow_blobs::gc::unused::{collect, free_unreferenced};
-use trow_blobs::removal::peers::CollectReports;
+use trow_blobs::removal::peers::ClusterFiles;
 
 use super::Images;
 use crate::error::AdminError;
@@ -26,7 +25,7 @@ pub struct Gc {
     /// The settings and metrics.
     pub images: Images,
     /// Reports on the members' files.
-    pub files: CollectReports,
+    pub files: ClusterFiles,
 }
 
 pub(crate) fn routes(routes: &mut Scope<'_, Gc>) {
@@ -46,7 +45,7 @@ async fn status(r: Request<GetGcStatus, Gc>) -> Result<GcStatus, AdminError> {
         })
         .await?;
     let (untagged, nodes) =
-        tokio::join!(untagged.get(&steps.metadata, COUNT_TIMEOUT), (r.state.files)(Method::GET));
+        tokio::join!(untagged.get(&steps.metadata, COUNT_TIMEOUT), r.state.files.reports());
     Ok(GcStatus {
         grace_ms: settings.grace.as_millis() as u64,
         interval_ms: settings.interval.as_millis() as u64,
@@ -66,13 +65,13 @@ async fn count_untagged(r: Request<CountUntagged, Gc>) -> Result<Option<Untagged
 async fn files(r: Request<ListGcFiles, Gc>) -> Result<Vec<MemberFiles>, AdminError> {
     // Members report as of this node's applied index, which must include every acknowledged collection.
     r.steps().read(|_| Ok(())).await?;
-    Ok((r.state.files)(Method::GET).await?)
+    Ok(r.state.files.reports().await?)
 }
 
 async fn delete_unknown(r: Request<DeleteUnknownFiles, Gc>) -> Result<Vec<MemberFiles>, AdminError> {
     let delete = async {
         reject_while_held(&r.steps()).await?;
-        Ok((r.state.files)(Method::POST).await?)
+        Ok(r.state.files.delete_unknown().await?)
     };
     r.audited(("gc", "unknown-files-deleted"), r.state.images.change(delete)).await
 }

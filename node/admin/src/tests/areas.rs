@@ -15,6 +15,8 @@ use trow_audit::peers::{AuditClient, AuditPeerError, QueryScope};
 use trow_blobs::peers::PeerBlobs;
 use trow_blobs::store::Store;
 use trow_blobs::{ClusterBlobs, UploadLimits};
+use trow_cluster::call::PeerCalls;
+use trow_cluster::client::PeerClient;
 use trow_kubernetes::Origin;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::Planted;
@@ -57,23 +59,17 @@ pub(super) fn router(metadata: &Metadata, data: &Path, held: Held, origin: Arc<M
 
 fn stats(metadata: &Metadata, data: &Path) -> StatsCollector {
     let store = Store::open(data, Planted::NONE).unwrap();
-    let peers = PeerBlobs::new(
-        Arc::new(|node, _| Box::pin(async move { Err(format!("there is no {node}")) })),
-        Arc::new(|_| None),
-    );
+    let client = PeerClient {
+        transport: Arc::new(|node, _| Box::pin(async move { Err(format!("there is no {node}")) })),
+        since_contact: Arc::new(|_| None),
+    };
+    let peers = PeerBlobs::new(client.transport.clone(), client.since_contact.clone());
     let limits = UploadLimits { expiry: BOUND, max_sessions: 1, max_bytes: 1 };
-    let blobs = ClusterBlobs::new(
-        ME,
-        store.clone(),
-        metadata.into(),
-        peers.clone(),
-        b"secret",
-        limits,
-        Planted::NONE,
-    );
+    let blobs =
+        ClusterBlobs::new(ME, store.clone(), metadata.into(), peers, b"secret", limits, Planted::NONE);
     StatsCollector {
         metadata: metadata.clone(),
-        peers,
+        calls: PeerCalls::new(metadata.clone(), client),
         store,
         blobs,
         tally: Default::default(),

@@ -8,14 +8,12 @@ use http::{Request, header};
 use trow_api_oci::ByteStream;
 use trow_raft_types::{Digest, Evidence, NodeId, RepoName};
 
-use super::client::{
-    LONG_TIMEOUT, SHORT_TIMEOUT, STALL_TIMEOUT, header_u64, invalid_response, json, post_json,
-};
+use super::client::{LONG_TIMEOUT, STALL_TIMEOUT, header_u64, invalid_response, json, post_json};
 use super::wire::{
     self, Announcement, ConfirmRequest, ConfirmResponse, Fault, HasRequest, HasResponse, ReplicateRequest,
     StoredBlob,
 };
-use super::{PeerBlobs, PeerError, range};
+use super::{PeerBlobs, PeerError, SHORT_TIMEOUT, range};
 
 /// A blob that is streamed from a peer. The receiver must verify the digest.
 pub struct FetchedBlob {

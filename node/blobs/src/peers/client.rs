@@ -2,21 +2,19 @@
 //!
 //! Every wait has a timeout, and ends early if the peer is also unresponsive on its control connection.
 
-use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::body::Body;
 use futures::future::BoxFuture;
-use futures::{FutureExt as _, StreamExt as _, stream};
+use futures::{StreamExt as _, TryFutureExt as _, stream};
 use http::{HeaderMap, Request, Response, StatusCode, header};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 use trow_api_oci::ByteStream;
-use trow_api_oci::http::request_id;
+use trow_cluster::client::{PeerClient, SHORT_TIMEOUT, Transport};
 use trow_cluster::peers::Peers;
-use trow_cluster::trace_context;
 use trow_raft_consensus::SinceContact;
 use trow_raft_types::NodeId;
 
@@ -24,43 +22,27 @@ use super::PeerError;
 use super::wire::{Fault, REPLY_MAX};
 use crate::slow_disks::SlowDisks;
 
-/// The timeout of a small request. A peer with no contact on any connection for this long is not waited for.
-pub const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The interval at which a peer's liveness is checked during a longer request.
-const LIVENESS_INTERVAL: Duration = Duration::from_millis(100);
 /// The timeout of a request to a live peer, which allows for a large blob on a slow disk.
 pub const LONG_TIMEOUT: Duration = Duration::from_secs(600);
 /// The longest that a live peer may stall in the middle of a body, in either direction.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Sends a request to a peer over pooled mutual TLS connections. The URI has only a path and a query. An error
-/// means that there was no response.
-pub type Transport =
-    Arc<dyn Fn(NodeId, Request<Body>) -> BoxFuture<'static, Result<Response<Body>, String>> + Send + Sync>;
-
 /// The client for blob requests to peers. Cheap to clone.
 #[derive(Clone)]
 pub struct PeerBlobs {
-    call: Transport,
-    since_contact: SinceContact,
+    client: PeerClient,
     disks: SlowDisks,
 }
 
 impl PeerBlobs {
     /// Creates a client that uses the blob connections of `peers`.
     pub fn from_peers(peers: &Peers) -> PeerBlobs {
-        let silence = peers.since_contact_fn();
-        let peers = peers.clone();
-        let call = move |node, request| {
-            let http = peers.http(node);
-            async move { http.call(request).await.map_err(|error| error.to_string()) }.boxed()
-        };
-        PeerBlobs::new(Arc::new(call), silence)
+        PeerBlobs { client: PeerClient::from_peers(peers), disks: SlowDisks::default() }
     }
 
     /// Creates a client with a custom transport.
-    pub fn new(call: Transport, silence: SinceContact) -> PeerBlobs {
-        PeerBlobs { call, since_contact: silence, disks: SlowDisks::default() }
+    pub fn new(transport: Transport, since_contact: SinceContact) -> PeerBlobs {
+        PeerBlobs { client: PeerClient { transport, since_contact }, disks: SlowDisks::default() }
     }
 
     /// Returns the table of slow disks, which a [`DiskWatch`](crate::slow_disks::DiskWatch) updates.
@@ -76,12 +58,12 @@ impl PeerBlobs {
 
     /// Returns [`PeerBlobs::since_contact`] as a callback.
     pub fn since_contact_fn(&self) -> SinceContact {
-        Arc::clone(&self.since_contact)
+        Arc::clone(&self.client.since_contact)
     }
 
     /// Returns the time since the last contact with the node, or `None` if this process has had none.
     pub fn since_contact(&self, node: NodeId) -> Option<Duration> {
-        (self.since_contact)(node)
+        (self.client.since_contact)(node)
     }
 
     /// Sends a request and parses the JSON response.
@@ -120,13 +102,10 @@ impl PeerBlobs {
         request: http::request::Builder,
         body: Body,
     ) -> Result<Response<Body>, PeerError> {
-        let mut request = request.body(body).map_err(|error| invalid_response(node, error))?;
-        if let Some(id) = request_id::current() {
-            request.headers_mut().insert(request_id::HEADER, id.to_header());
-            trace_context::add_to_headers(request.headers_mut());
-        }
+        let request = request.body(body).map_err(|error| invalid_response(node, error))?;
         let unreachable = |why| PeerError::Unreachable { node, why };
-        let reply = self.with_timeout(node, limit, (self.call)(node, request)).await?.map_err(unreachable)?;
+        let reply =
+            self.with_timeout(node, limit, self.client.send(node, request)).await?.map_err(unreachable)?;
         if reply.status().is_success() {
             return Ok(reply);
         }
@@ -141,27 +120,16 @@ impl PeerBlobs {
         Err(PeerError::Fault(fault))
     }
 
-    /// Awaits `work`, which depends on `node`, for at most `limit`. Gives up after [`SHORT_TIMEOUT`] if the node
-    /// is also unresponsive on its control connection.
-    pub(super) async fn with_timeout<T>(
+    /// Awaits `work`, which depends on `node`. See [`PeerClient::with_timeout`].
+    pub(super) fn with_timeout<T>(
         &self,
         node: NodeId,
         limit: Duration,
         work: impl Future<Output = T>,
-    ) -> Result<T, PeerError> {
-        let begun = Instant::now();
-        let mut work = pin!(work);
-        let mut step = SHORT_TIMEOUT;
-        loop {
-            if let Ok(done) = tokio::time::timeout(step, &mut work).await {
-                return Ok(done);
-            }
-            if self.is_unreachable(node) || begun.elapsed() >= limit {
-                let why = format!("no progress for {:?}", begun.elapsed());
-                return Err(PeerError::Unreachable { node, why });
-            }
-            step = LIVENESS_INTERVAL;
-        }
+    ) -> impl Future<Output = Result<T, PeerError>> {
+        self.client
+            .with_timeout(node, limit, work)
+            .map_err(move |why| PeerError::Unreachable { node, why: why.to_string() })
     }
 
     /// Streams the body of a response. It fails if `node` becomes unreachable or stalls for longer than `pause`.
@@ -176,11 +144,6 @@ impl PeerBlobs {
                 Ok(next.transpose().map_err(std::io::Error::other)?.map(|bytes| (bytes, body)))
             }
         }))
-    }
-
-    /// Returns whether the peer has been out of contact for too long to wait for it.
-    fn is_unreachable(&self, node: NodeId) -> bool {
-        self.since_contact(node).is_none_or(|quiet| quiet >= SHORT_TIMEOUT)
     }
 
     /// Sends `piece` to the queue for `node`. Waits for capacity while the node is reachable, for at most

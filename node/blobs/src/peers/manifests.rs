@@ -7,12 +7,12 @@ use bytes::Bytes;
 use http::Request;
 use trow_raft_types::{Digest, NodeId, RepoName};
 
-use super::client::{SHORT_TIMEOUT, invalid_response, json, post_json};
+use super::client::{invalid_response, json, post_json};
 use super::wire::{
     ListRequest, ListResponse, ListedSizeRequest, ListedSizeResponse, ManifestRequest, ManifestResponse,
     UPSTREAM_REPLY_MAX,
 };
-use super::{PeerBlobs, PeerError};
+use super::{PeerBlobs, PeerError, SHORT_TIMEOUT};
 use crate::peers::wire::KnownCredentials;
 
 /// The timeout for the body of a manifest or list, once the response has started.

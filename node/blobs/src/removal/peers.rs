@@ -1,78 +1,84 @@
 //! Collects the [`FilesReport`] of every member, and serves this node's to the others.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
-use axum::extract::{Path, State};
-use axum::routing::get;
-use axum::{Json, Router, middleware};
-use futures::future::{BoxFuture, join_all};
-use http::{Method, Request};
-use tokio::time::timeout;
+use axum::Router;
+use http::Method;
+use serde::{Deserialize, Serialize};
 use trow_api_admin::types::gc::{FilesReport, MemberFiles};
+use trow_cluster::call::{CallError, PeerCall, PeerCalls, route};
 use trow_raft_state::StateError;
-use trow_raft_types::Member;
 
 use super::Removal;
-use crate::peers::handler::require_peer;
-use crate::peers::wire::Fault;
-use crate::peers::{PeerBlobs, PeerError};
 
-/// The timeouts for a member's report, without and with deletion.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(6);
-const DELETE_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// Requests the report of every member, ordered by name. With `POST`, they first delete their unknown files.
-pub type CollectReports =
-    Arc<dyn Fn(Method) -> BoxFuture<'static, Result<Vec<MemberFiles>, StateError>> + Send + Sync>;
-
-/// Returns a callback that queries `removal` for this node, and the other members through `peers`.
-pub fn collect_reports(removal: Removal, peers: PeerBlobs) -> CollectReports {
-    Arc::new(move |method| {
-        let (removal, peers) = (removal.clone(), peers.clone());
-        Box::pin(async move {
-            let view = removal.state.view()?;
-            let (mut members, index) = (view.members()?, view.applied()?);
-            drop(view);
-            members.sort_by(|a, b| a.name.cmp(&b.name));
-            Ok(join_all(
-                members.into_iter().map(|member| request_report(&removal, &peers, member, &method, index)),
-            )
-            .await)
-        })
-    })
+/// The blob files of all members. Each reports as of this node's applied index, in order of their names.
+pub struct ClusterFiles {
+    /// This node's files.
+    pub local: Removal,
+    /// Reaches the other members.
+    pub calls: PeerCalls,
 }
 
-async fn request_report(
-    removal: &Removal,
-    peers: &PeerBlobs,
-    member: Member,
-    method: &Method,
-    index: u64,
-) -> MemberFiles {
-    let delete = method == Method::POST;
-    let report = if member.id == removal.state.me {
-        Some(Ok(removal.report(index, delete).await))
-    } else {
-        let limit = if delete { DELETE_TIMEOUT } else { REPORT_TIMEOUT };
-        let request = Request::builder().method(method).uri(format!("/gc/files/{index}"));
-        timeout(limit, peers.request_json(member.id, limit, request, Body::empty())).await.ok()
-    };
-    let too_old = matches!(report, Some(Err(PeerError::Fault(Fault::Unknown))));
-    MemberFiles { id: member.id.to_string(), name: member.name, files: report.and_then(Result::ok), too_old }
+impl ClusterFiles {
+    /// Returns every member's report.
+    pub async fn reports(&self) -> Result<Vec<MemberFiles>, StateError> {
+        self.call_all(GetReport).await
+    }
+
+    /// Deletes every member's unknown files, and returns their reports.
+    pub async fn delete_unknown(&self) -> Result<Vec<MemberFiles>, StateError> {
+        self.call_all(DeleteUnknown).await
+    }
+
+    async fn call_all<C>(&self, at_index: fn(u64) -> C) -> Result<Vec<MemberFiles>, StateError>
+    where
+        C: PeerCall<Response = FilesReport, Handler = Removal>,
+    {
+        let request = at_index(self.local.state.view()?.applied()?);
+        let results = self.calls.call_all(request, &self.local).await?;
+        let members = results.into_iter().map(|(member, report)| MemberFiles {
+            id: member.id.to_string(),
+            name: member.name,
+            too_old: matches!(report, Err(CallError::Unsupported)),
+            files: report.ok(),
+        });
+        Ok(members.collect())
+    }
 }
 
 /// Returns the routes for the peer listener.
 pub fn router(removal: Removal) -> Router {
-    let routes = Router::new().route("/gc/files/{index}", get(serve_report).post(serve_report));
-    routes.with_state(removal).route_layer(middleware::from_fn(require_peer))
+    route::<GetReport>(removal.clone()).merge(route::<DeleteUnknown>(removal))
 }
 
-async fn serve_report(
-    State(removal): State<Removal>,
-    Path(index): Path<u64>,
-    method: Method,
-) -> Json<FilesReport> {
-    Json(removal.report(index, method == Method::POST).await)
+/// Requests a member's report as of a log index.
+#[derive(Clone, Serialize, Deserialize)]
+struct GetReport(u64);
+
+impl PeerCall for GetReport {
+    type Response = FilesReport;
+    type Handler = Removal;
+    const METHOD: Method = Method::GET;
+    const PATH: &str = "/gc/files/{index}";
+    const TIMEOUT: Duration = Duration::from_secs(6);
+
+    async fn handle(self, removal: &Removal) -> Result<FilesReport, String> {
+        Ok(removal.report(self.0, false).await)
+    }
+}
+
+/// Like [`GetReport`], but the member first deletes its unknown files.
+#[derive(Clone, Serialize, Deserialize)]
+struct DeleteUnknown(u64);
+
+impl PeerCall for DeleteUnknown {
+    type Response = FilesReport;
+    type Handler = Removal;
+    const METHOD: Method = Method::POST;
+    const PATH: &str = "/gc/files/{index}";
+    const TIMEOUT: Duration = Duration::from_secs(20);
+
+    async fn handle(self, removal: &Removal) -> Result<FilesReport, String> {
+        Ok(removal.report(self.0, true).await)
+    }
 }

@@ -1,73 +1,86 @@
 //! Starts a pass on all members or collects their progress, and serves these requests.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
-use axum::extract::State;
-use axum::routing::get;
-use axum::{Json, Router, middleware};
-use futures::future::{BoxFuture, join_all};
-use http::{Method, Request};
+use axum::Router;
+use http::Method;
+use serde::{Deserialize, Serialize};
 use trow_api_admin::types::scrub::{MemberScrubStatus, ScrubPasses, ScrubStatus};
+use trow_cluster::call::{CallError, PeerCall, PeerCalls, route};
 use trow_raft_state::StateError;
-use trow_raft_types::Member;
 
 use super::Scrub;
-use crate::peers::handler::require_peer;
-use crate::peers::wire::Fault;
-use crate::peers::{PeerBlobs, PeerError};
 
 /// The response timeout for a reachable member.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Collects every member's passes. With `POST`, each member first starts a pass.
-pub type CollectPasses =
-    Arc<dyn Fn(Method) -> BoxFuture<'static, Result<ScrubStatus, StateError>> + Send + Sync>;
-
-/// Returns a callback that queries `scrub` for this node, and the other members through `peers`.
-pub fn collect_passes(scrub: Scrub, peers: PeerBlobs) -> CollectPasses {
-    Arc::new(move |method| {
-        let (scrub, peers) = (scrub.clone(), peers.clone());
-        Box::pin(async move {
-            let state = &scrub.blobs.state;
-            let mut members = state.view()?.members()?;
-            members.sort_by(|a, b| a.name.cmp(&b.name));
-            let asked =
-                members.into_iter().map(|member| request_passes(&scrub, &peers, member, method.clone()));
-            Ok(ScrubStatus { members: join_all(asked).await, lost: state.view()?.lost_count()? })
-        })
-    })
+/// The scrubs of all members.
+pub struct ClusterScrub {
+    /// This node's scrub.
+    pub local: Scrub,
+    /// Reaches the other members.
+    pub calls: PeerCalls,
 }
 
-async fn request_passes(
-    scrub: &Scrub,
-    peers: &PeerBlobs,
-    member: Member,
-    method: Method,
-) -> MemberScrubStatus {
-    let passes = if member.id == scrub.blobs.state.me {
-        Ok(serve_passes(State(scrub.clone()), method).await.0)
-    } else {
-        peers
-            .request_json(
-                member.id,
-                RESPONSE_TIMEOUT,
-                Request::builder().method(method).uri("/scrub"),
-                Body::empty(),
-            )
-            .await
-    };
-    let too_old = matches!(passes, Err(PeerError::Fault(Fault::Unknown)));
-    MemberScrubStatus { id: member.id.to_string(), name: member.name, passes: passes.ok(), too_old }
+impl ClusterScrub {
+    /// Returns every member's passes.
+    pub async fn status(&self) -> Result<ScrubStatus, StateError> {
+        self.call_all(GetPasses).await
+    }
+
+    /// Starts a pass on every member, and returns their passes.
+    pub async fn start(&self) -> Result<ScrubStatus, StateError> {
+        self.call_all(StartPass).await
+    }
+
+    async fn call_all(
+        &self,
+        request: impl PeerCall<Response = ScrubPasses, Handler = Scrub>,
+    ) -> Result<ScrubStatus, StateError> {
+        let results = self.calls.call_all(request, &self.local).await?;
+        let members = results.into_iter().map(|(member, passes)| MemberScrubStatus {
+            id: member.id.to_string(),
+            name: member.name,
+            too_old: matches!(passes, Err(CallError::Unsupported)),
+            passes: passes.ok(),
+        });
+        Ok(ScrubStatus { members: members.collect(), lost: self.local.blobs.state.view()?.lost_count()? })
+    }
 }
 
 /// Returns the routes for the peer listener.
 pub fn router(scrub: Scrub) -> Router {
-    let routes = Router::new().route("/scrub", get(serve_passes).post(serve_passes));
-    scrub.state.peer_router().merge(routes.with_state(scrub)).route_layer(middleware::from_fn(require_peer))
+    scrub.state.peer_router().merge(route::<GetPasses>(scrub.clone())).merge(route::<StartPass>(scrub))
 }
 
-async fn serve_passes(State(scrub): State<Scrub>, method: Method) -> Json<ScrubPasses> {
-    Json(if method == Method::POST { scrub.begin().await } else { scrub.passes() })
+/// Requests a member's passes.
+#[derive(Clone, Serialize, Deserialize)]
+struct GetPasses;
+
+impl PeerCall for GetPasses {
+    type Response = ScrubPasses;
+    type Handler = Scrub;
+    const METHOD: Method = Method::GET;
+    const PATH: &str = "/scrub";
+    const TIMEOUT: Duration = RESPONSE_TIMEOUT;
+
+    async fn handle(self, scrub: &Scrub) -> Result<ScrubPasses, String> {
+        Ok(scrub.passes())
+    }
+}
+
+/// Starts a pass on a member.
+#[derive(Clone, Serialize, Deserialize)]
+struct StartPass;
+
+impl PeerCall for StartPass {
+    type Response = ScrubPasses;
+    type Handler = Scrub;
+    const METHOD: Method = Method::POST;
+    const PATH: &str = "/scrub";
+    const TIMEOUT: Duration = RESPONSE_TIMEOUT;
+
+    async fn handle(self, scrub: &Scrub) -> Result<ScrubPasses, String> {
+        Ok(scrub.begin().await)
+    }
 }

@@ -23,12 +23,12 @@ use axum::Router;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 use trow_api_admin::types::scrub::{MetadataCondition, StateReport};
+use trow_cluster::call::PeerCalls;
 use trow_raft_consensus::Metadata;
 use trow_raft_disk::atomic_file;
 use trow_raft_types::NodeId;
 
 use super::progress::Persisted;
-use crate::peers::PeerBlobs;
 use crate::repair::RateLimiter;
 use crate::store::{Store, blocking};
 use compare::Comparison;
@@ -66,10 +66,10 @@ pub struct StateScrub {
 impl StateScrub {
     /// Opens the scrub with the results saved in `dir`. That is the Raft directory, so they are deleted together
     /// with the metadata.
-    pub fn open(dir: &Path, metadata: Metadata, store: Store, peers: PeerBlobs, rate: u64) -> StateScrub {
+    pub fn open(dir: &Path, metadata: Metadata, store: Store, calls: PeerCalls, rate: u64) -> StateScrub {
         let limit = Arc::new(RateLimiter::new(rate));
         let scrub = StateScrub {
-            comparison: Comparison::new(metadata.clone(), peers, limit.clone()),
+            comparison: Comparison::new(metadata.clone(), calls, limit.clone()),
             limit,
             metadata,
             store,

@@ -8,8 +8,8 @@ pub mod manifests;
 
 use axum::extract::DefaultBodyLimit;
 use axum::{Router, middleware};
-use trow_blobs::peers::handler::require_peer;
 use trow_blobs::peers::wire;
+use trow_cluster::call::require_peer;
 
 /// Adds the middleware for the HTTP/1.1 side of the peer listener to `routes`.
 pub fn router(routes: Router) -> Router {

@@ -18,8 +18,8 @@ use trow_admin::usage::Usage;
 use trow_admin::warm::Warming;
 use trow_api_admin::warnings::{MemberWarnings, WarningSource};
 use trow_api_oci::Settings;
-use trow_blobs::peers::PeerBlobs;
-use trow_blobs::{removal, scrub};
+use trow_blobs::removal::peers::ClusterFiles;
+use trow_blobs::scrub::peers::ClusterScrub;
 use trow_cache::warm::{AllNodes, Warmer};
 use trow_kubernetes::Kubernetes;
 
@@ -74,15 +74,9 @@ pub(super) fn state(
         usage: Arc::new(Usage::new(content.stats.clone(), browse, images.clone())),
         gc: Arc::new(Gc {
             images,
-            files: removal::peers::collect_reports(
-                content.removal.clone(),
-                PeerBlobs::from_peers(&cluster.peers),
-            ),
+            files: ClusterFiles { local: content.removal.clone(), calls: content.calls.clone() },
         }),
-        scrub: Arc::new(scrub::peers::collect_passes(
-            content.scrub.clone(),
-            PeerBlobs::from_peers(&cluster.peers),
-        )),
+        scrub: Arc::new(ClusterScrub { local: content.scrub.clone(), calls: content.calls.clone() }),
         replication: Arc::new(content.replication.clone()),
         backups: Arc::new(Backups { blobs: content.blobs.clone(), grace: content.gc.grace }),
         recovery: Arc::new(Recovery {

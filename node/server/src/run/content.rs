@@ -24,6 +24,8 @@ use trow_blobs::{ClusterBlobs, ClusterState, gc, store_health};
 use trow_cache::cache::{self, Cache};
 use trow_cache::eviction::Evictor;
 use trow_cache::upstream::Registries;
+use trow_cluster::call::PeerCalls;
+use trow_cluster::client::PeerClient;
 use trow_cluster::peers::StatusFn;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::Planted;
@@ -39,6 +41,8 @@ pub(super) struct Content {
     pub store: Store,
     pub blobs: ClusterBlobs,
     pub cache: Cache,
+    /// Sends JSON calls to the members.
+    pub calls: PeerCalls,
     /// The upstream registries.
     pub registries: Registries,
     /// Copies and relays images from remotes.
@@ -89,13 +93,14 @@ pub(super) fn build(
     let agreed = ClusterState::from(metadata);
     let counts = ReplicaCounter::new(store.clone(), agreed.clone());
     let peer_blobs = PeerBlobs::from_peers(&cluster.peers);
+    let calls = PeerCalls::new(metadata.clone(), PeerClient::from_peers(&cluster.peers));
     let disks = peer_blobs.disks().clone();
     let others = wiring::other_nodes(&peer_blobs, cluster.peers.clone());
     let state_scrub = StateScrub::open(
         &disk.data.path().join("raft"),
         metadata.clone(),
         store.clone(),
-        peer_blobs.clone(),
+        calls.clone(),
         config.scrub.rate,
     );
     let peers = cluster.peers.clone();
@@ -122,7 +127,7 @@ pub(super) fn build(
     );
     let observer = StatsCollector {
         metadata: metadata.clone(),
-        peers: peer_blobs.clone(),
+        calls: calls.clone(),
         store: store.clone(),
         blobs: blobs.clone(),
         tally: registries.stats().clone(),
@@ -178,6 +183,7 @@ pub(super) fn build(
             store,
             blobs,
             cache,
+            calls,
             registries,
             replication,
             counts,

@@ -3,6 +3,7 @@
 //! It starts after the Raft log, the metadata store and the blob store are open, so that it can serve
 //! any request.
 
+use axum::Router;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -23,12 +24,16 @@ pub(super) struct PeerServer {
 pub(super) fn start(listener: TcpListener, cluster: &Cluster, content: &Content) -> PeerServer {
     let Cluster { peers, metadata, audit, .. } = cluster;
     poll::start(peers, metadata, content.status.clone());
-    let blobs = content.blobs.peer_router().merge(content.cache.peer_router());
-    let blobs =
-        blobs.merge(scrub::peers::router(content.scrub.clone())).merge(content.survivors.peer_router());
-    let blobs =
-        blobs.merge(content.stats.peer_router()).merge(removal::peers::router(content.removal.clone()));
-    let routes = PeerRoutes::new(metadata, blobs.merge(audit.clone().peer_router()));
+    let routers = [
+        content.blobs.peer_router(),
+        content.cache.peer_router(),
+        scrub::peers::router(content.scrub.clone()),
+        content.survivors.peer_router(),
+        content.stats.peer_router(),
+        removal::peers::router(content.removal.clone()),
+        audit.clone().peer_router(),
+    ];
+    let routes = PeerRoutes::new(metadata, routers.into_iter().fold(Router::new(), Router::merge));
     let closing = CancellationToken::new();
     let task = tokio::spawn(listener::serve(listener, peers.clone(), routes, closing.clone()));
     PeerServer { task, closing }

@@ -8,21 +8,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
-use axum::extract::{Path, State};
-use axum::routing::get;
-use axum::{Json, Router};
+use axum::Router;
 use futures::future::join_all;
-use http::Request;
-use serde::de::DeserializeOwned;
+use http::Method;
+use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
+use trow_cluster::call::{CallError, CallResult, PeerCall, PeerCalls, route};
 use trow_raft_consensus::Metadata;
 use trow_raft_types::NodeId;
 
 use super::decide::{Decision, HashReport, decide};
 use super::verify_rows::{RowVerifier, Verification};
-use crate::peers::wire::Fault;
-use crate::peers::{LONG_TIMEOUT, PeerBlobs, PeerError};
+use crate::peers::LONG_TIMEOUT;
 use crate::repair::RateLimiter;
 
 /// How long to retry until enough voters report at the same index, and the delay between attempts.
@@ -43,13 +40,13 @@ pub(super) struct ComparisonResult {
 #[derive(Clone)]
 pub(super) struct Comparison {
     metadata: Metadata,
-    peers: PeerBlobs,
+    calls: PeerCalls,
     rows: RowVerifier,
 }
 
 impl Comparison {
-    pub(super) fn new(metadata: Metadata, peers: PeerBlobs, limit: Arc<RateLimiter>) -> Comparison {
-        Comparison { metadata, peers, rows: RowVerifier::new(limit) }
+    pub(super) fn new(metadata: Metadata, calls: PeerCalls, limit: Arc<RateLimiter>) -> Comparison {
+        Comparison { metadata, calls, rows: RowVerifier::new(limit) }
     }
 
     /// Compares this node's metadata with the voters'. Rows verified within `max_age` are not read again.
@@ -69,20 +66,19 @@ impl Comparison {
     async fn compare_once(&self, max_age: Duration) -> (ComparisonResult, bool) {
         let (me, voters) = (self.metadata.id(), self.metadata.voters());
         let others: Vec<NodeId> = voters.iter().copied().filter(|node| *node != me).collect();
-        let path = format!("/scrub/whole/{}", max_age.as_millis());
         let (Verification { corruption: damage, installs, .. }, whole) = tokio::join!(
             self.rows.verify(&self.metadata, max_age),
-            self.request_all::<bool>(&others, &path, LONG_TIMEOUT)
+            self.request_all(&others, IsIntact(max_age.as_millis() as u64))
         );
         let cannot_vote =
-            whole.iter().filter(|whole| matches!(whole, Ok(false) | Err(PeerError::Fault(Fault::Unknown))));
+            whole.iter().filter(|whole| matches!(whole, Ok(false) | Err(CallError::Unsupported)));
         let may_vote =
             voters.len() - cannot_vote.count() - usize::from(damage.is_some() && voters.contains(&me));
 
         // A partitioned node may have an outdated list of voters.
         let is_current = self.metadata.confirm(CATCH_UP).await.is_ok() && self.metadata.voters() == voters;
         let from = *self.metadata.applied().borrow();
-        let hashes = self.request_all(&others, &format!("/scrub/hashes/{from}"), 2 * CATCH_UP).await;
+        let hashes = self.request_all(&others, GetHashes(from)).await;
         let own =
             HashReport { node: me, is_intact: damage.is_none(), hashes: self.metadata.state_hashes(from) };
         let statements = others.into_iter().zip(whole).zip(hashes).filter_map(|((node, whole), hashes)| {
@@ -99,33 +95,50 @@ impl Comparison {
         (ComparisonResult { decision: judgement, corruption: damage, installs }, is_final)
     }
 
-    async fn request_all<T: DeserializeOwned>(
+    async fn request_all<C: PeerCall<Handler = Self>>(
         &self,
         nodes: &[NodeId],
-        path: &str,
-        limit: Duration,
-    ) -> Vec<Result<T, PeerError>> {
-        join_all(
-            nodes.iter().map(|node| self.peers.request_json(*node, limit, Request::get(path), Body::empty())),
-        )
-        .await
+        request: C,
+    ) -> Vec<CallResult<C>> {
+        join_all(nodes.iter().map(|node| self.calls.call(*node, request.clone(), self))).await
     }
 
     /// Returns the routes for the two requests.
     pub(super) fn router(&self) -> Router {
-        Router::new()
-            .route("/scrub/whole/{max_age_ms}", get(is_intact))
-            .route("/scrub/hashes/{from}", get(hashes))
-            .with_state(self.clone())
+        route::<IsIntact>(self.clone()).merge(route::<GetHashes>(self.clone()))
     }
 }
 
-async fn is_intact(State(here): State<Comparison>, Path(max_age_ms): Path<u64>) -> Json<bool> {
-    Json(here.rows.verify(&here.metadata, Duration::from_millis(max_age_ms)).await.corruption.is_none())
+/// Checks a voter's rows, unless they were verified within this many milliseconds.
+#[derive(Clone, Serialize, Deserialize)]
+struct IsIntact(u64);
+
+impl PeerCall for IsIntact {
+    type Response = bool;
+    type Handler = Comparison;
+    const METHOD: Method = Method::GET;
+    const PATH: &str = "/scrub/whole/{max_age_ms}";
+    const TIMEOUT: Duration = LONG_TIMEOUT;
+
+    async fn handle(self, here: &Comparison) -> Result<bool, String> {
+        Ok(here.rows.verify(&here.metadata, Duration::from_millis(self.0)).await.corruption.is_none())
+    }
 }
 
-async fn hashes(State(here): State<Comparison>, Path(from): Path<u64>) -> Json<BTreeMap<u64, u64>> {
-    // A node that does not catch up has no hashes to return.
-    let _ = timeout(CATCH_UP, here.metadata.applied().wait_for(|applied| *applied >= from)).await;
-    Json(here.metadata.state_hashes(from))
+/// Requests a voter's state hashes from this log index on.
+#[derive(Clone, Serialize, Deserialize)]
+struct GetHashes(u64);
+
+impl PeerCall for GetHashes {
+    type Response = BTreeMap<u64, u64>;
+    type Handler = Comparison;
+    const METHOD: Method = Method::GET;
+    const PATH: &str = "/scrub/hashes/{from}";
+    const TIMEOUT: Duration = CATCH_UP.saturating_mul(2);
+
+    async fn handle(self, here: &Comparison) -> Result<BTreeMap<u64, u64>, String> {
+        // A node that does not catch up has no hashes to return.
+        let _ = timeout(CATCH_UP, here.metadata.applied().wait_for(|applied| *applied >= self.0)).await;
+        Ok(here.metadata.state_hashes(self.0))
+    }
 }
