@@ -27,7 +27,6 @@ mod lists;
 mod manifests;
 mod metrics;
 mod pages;
-mod proxies;
 mod rate_limit;
 mod registry;
 mod reload;
@@ -51,6 +50,7 @@ use http::HeaderMap;
 use tokio_util::sync::CancellationToken;
 use trow_api_spec::{Prefixes, UpstreamName};
 use trow_raft_types::{Digest, Reference};
+use trow_tls::proxies::Proxies;
 
 pub use blobs::BlobStream;
 pub use credential_history::CredentialHistory;
@@ -59,7 +59,6 @@ pub use error::UpstreamError;
 pub use lists::ListPage;
 pub use manifests::{Manifest, ManifestInfo};
 pub use pages::last_entry;
-pub use proxies::Proxies;
 pub use settings::{ConnectTo, EffectiveSettings, HostSettings, Purpose, RepositoryFilter, UpstreamSettings};
 pub use via::ViaName;
 

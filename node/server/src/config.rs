@@ -24,7 +24,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use trow_api_spec::Prefixes;
-use trow_cache::upstream::Proxies;
+use trow_tls::proxies::Proxies;
 
 pub use reader::{ConfigError, FlagValue};
 pub use tree::{Config, host_name};

@@ -3,6 +3,7 @@
 pub mod client_certificate;
 pub mod handshake_error;
 pub mod pem;
+pub mod proxies;
 pub mod server_certificate;
 pub mod trusted_certificates;
 pub mod watch;

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use reqwest::{Client, ClientBuilder, Url, redirect};
 use rustls_pki_types::CertificateDer;
+use trow_tls::proxies::Proxies;
 use trow_tls::server_certificate;
 
 use super::dns::AddressGuard;
-use super::proxies::Proxies;
 
 /// Some proxies in front of registries reject requests without a `User-Agent`.
 const USER_AGENT: &str = concat!("trow/", env!("CARGO_PKG_VERSION"));

@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use trow_api_spec::{Host, Prefixes};
+use trow_tls::proxies::Proxies;
 
 use super::credential_helper::CredentialHelpers;
 use super::credential_history::CredentialHistory;
 use super::dns::Lookup;
 use super::metrics::UpstreamMetrics;
-use super::proxies::Proxies;
 use super::rate_limit::RateLimiter;
 use super::settings::HostSettings;
 use super::via::ViaName;

@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use trow_tls::proxies::Proxies;
+
 use toml::Value;
-use trow_cache::upstream::Proxies;
 
 use super::aliases::former_path;
 use super::value::Setting;

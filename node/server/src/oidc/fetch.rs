@@ -14,7 +14,7 @@ use reqwest::{Client, Proxy, Url, redirect};
 use serde::Deserialize;
 use trow_api_admin::text::with_causes;
 use trow_blobs::store::blocking;
-use trow_cache::upstream::Proxies;
+use trow_tls::proxies::Proxies;
 use trow_tls::{handshake_error, server_certificate};
 
 use super::key_set::KeySet;

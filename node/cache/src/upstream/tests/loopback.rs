@@ -13,9 +13,10 @@ use futures::future::{BoxFuture, Either, Ready, ready};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{ClientBuilder, Url};
 use tower::{Layer, Service};
+use trow_tls::proxies::Proxies;
 
 use crate::upstream::dns::{AddressGuard, Lookup};
-use crate::upstream::{Proxies, Registries, UpstreamSettings};
+use crate::upstream::{Registries, UpstreamSettings};
 
 type BoxError = Box<dyn Error + Send + Sync>;
 

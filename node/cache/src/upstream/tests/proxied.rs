@@ -5,10 +5,11 @@ use std::sync::{Arc, Mutex};
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
+use trow_tls::proxies::Proxies;
 
 use super::fake::{Fake, host_named, manifest, name, tag};
 use super::redirects::Names;
-use crate::upstream::{HostSettings, Lookup, Proxies, Registries, UpstreamError, UpstreamSettings};
+use crate::upstream::{HostSettings, Lookup, Registries, UpstreamError, UpstreamSettings};
 
 /// A proxy that always connects to the same registry, and records the heads of requests.
 struct Proxy {
@@ -54,6 +55,15 @@ async fn pass(mut client: TcpStream, to: SocketAddr, told: Arc<Mutex<Vec<String>
     let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
 }
 
+/// Returns one proxy for everything except the hosts in `exempt`.
+fn all_proxy(proxy: &str, exempt: &str) -> Proxies {
+    Proxies::from_variables(|name| match name {
+        "all_proxy" => Some(proxy.to_owned()),
+        "no_proxy" => Some(exempt.to_owned()),
+        _ => None,
+    })
+}
+
 fn through(proxies: Proxies, host: HostSettings, names: Arc<dyn Lookup>) -> Registries {
     let hosts = [(host_named("registry.test"), host)].into();
     let settings = UpstreamSettings { hosts, ..UpstreamSettings::default() };
@@ -73,7 +83,7 @@ async fn a_proxy_is_asked_for_what_may_be_asked_and_for_nothing_else() {
         ("private.test", &["10.0.0.1"]),
         ("metadata.test", &["169.254.169.254"]),
     ]);
-    let proxies = Proxies::all(&format!("http://user:word@{}", proxy.address), "direct.test,.direct.test");
+    let proxies = all_proxy(&format!("http://user:word@{}", proxy.address), "direct.test,.direct.test");
     let ask = async |endpoint: &str, allow_private: bool| {
         let registries = through(proxies.clone(), at(endpoint, allow_private, &fake), names.clone());
         registries.manifest(&name("app"), &tag("1")).await
@@ -105,7 +115,7 @@ async fn https_goes_through_a_tunnel() {
     let fake = Fake::start(|_| manifest("{}")).await;
     let proxy = Proxy::start(fake.address).await;
     let names = Names::of(&[("public.test", &["1.1.1.1"])]);
-    let proxies = Proxies::all(&format!("http://{}", proxy.address), "");
+    let proxies = all_proxy(&format!("http://{}", proxy.address), "");
     let registries = through(proxies, at("https://public.test", false, &fake), names);
     // The fake registry does not speak TLS, so this fails. Only the CONNECT matters.
     let error = registries.manifest(&name("app"), &tag("1")).await.unwrap_err();
@@ -120,7 +130,7 @@ async fn what_no_proxy_lists_is_asked_directly() {
     let proxy = Proxy::start(fake.address).await;
     let names = Names::of(&[("direct.test", &["127.0.0.1"])]);
     let endpoint = format!("http://direct.test:{}", fake.address.port());
-    let proxies = Proxies::all(&format!("http://{}", proxy.address), "direct.test");
+    let proxies = all_proxy(&format!("http://{}", proxy.address), "direct.test");
     let registries = through(proxies, at(&endpoint, true, &fake), names);
     registries.manifest(&name("app"), &tag("1")).await.unwrap();
     assert_eq!(proxy.heads(), Vec::<String>::new());
@@ -135,7 +145,7 @@ async fn allow_unresolved_passes_unknown_names_to_the_proxy_but_no_private_ones(
         [("http://unknown.test", true), ("http://private.test", false), ("http://10.0.0.1", false)]
     {
         let host = HostSettings { allow_unresolved: true, ..at(endpoint, false, &fake) };
-        let registries = through(Proxies::all(&proxy.address.to_string(), ""), host, names.clone());
+        let registries = through(all_proxy(&proxy.address.to_string(), ""), host, names.clone());
         assert_eq!(registries.manifest(&name("app"), &tag("1")).await.is_ok(), is_allowed, "{endpoint}");
     }
     assert_eq!(proxy.heads().len(), 1);
@@ -145,7 +155,7 @@ async fn allow_unresolved_passes_unknown_names_to_the_proxy_but_no_private_ones(
 async fn a_socks_proxy_gets_the_credentials_and_the_host_name() {
     let fake = Fake::start(|_| manifest("{}")).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let proxies = Proxies::all(&format!("socks5h://C\\bob:word@{}", listener.local_addr().unwrap()), "");
+    let proxies = all_proxy(&format!("socks5h://C\\bob:word@{}", listener.local_addr().unwrap()), "");
     let to = fake.address;
     tokio::spawn(async move {
         let (mut client, _) = listener.accept().await.unwrap();
@@ -173,7 +183,7 @@ async fn an_error_of_the_proxy_is_attributed_to_the_proxy() {
         (403, "https://unknown.test", "the proxy denied the connection"),
     ] {
         let proxy = Fake::start(move |_| super::fake::status(code)).await;
-        let proxies = Proxies::all(&format!("http://bob:hunter2@{}", proxy.address), "");
+        let proxies = all_proxy(&format!("http://bob:hunter2@{}", proxy.address), "");
         let registries = through(proxies, at(endpoint, true, &proxy), Names::of(&[]));
         let why = registries.manifest(&name("app"), &tag("1")).await.unwrap_err().to_string();
         assert!(why.contains(expected) && !why.contains("hunter2"), "{endpoint}: {why}");

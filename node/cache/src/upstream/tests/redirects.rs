@@ -7,12 +7,13 @@ use std::sync::{Arc, Mutex};
 
 use futures::future::BoxFuture;
 use trow_raft_types::Digest;
+use trow_tls::proxies::Proxies;
 
 use super::fake::{Fake, host_named, name, settled, status, tag, with};
 use super::loopback::{Nameless, was_led_to};
 use crate::upstream::address::AddressClass;
 use crate::upstream::dns::{AddressGuard, ForbiddenAddress};
-use crate::upstream::{HostSettings, Lookup, Proxies, Registries, UpstreamError, UpstreamSettings, ViaName};
+use crate::upstream::{HostSettings, Lookup, Registries, UpstreamError, UpstreamSettings, ViaName};
 
 /// Names with addresses of a test. Each lookup gives the next address.
 #[derive(Default)]

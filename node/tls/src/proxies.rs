@@ -153,12 +153,4 @@ fn parse_proxy(text: &str) -> Option<(Url, bool)> {
 }
 
 #[cfg(test)]
-impl Proxies {
-    /// One proxy for everything but what `no` lists.
-    pub fn all(proxy: &str, no: &str) -> Proxies {
-        tests::with(&[("all_proxy", proxy), ("no_proxy", no)])
-    }
-}
-
-#[cfg(test)]
 mod tests;

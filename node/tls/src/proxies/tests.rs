@@ -5,7 +5,7 @@ use proptest::test_runner::RngSeed;
 
 use super::*;
 
-pub(super) fn with(variables: &[(&str, &str)]) -> Proxies {
+fn with(variables: &[(&str, &str)]) -> Proxies {
     Proxies::from_variables(|name| variables.iter().find(|it| it.0 == name).map(|it| it.1.to_owned()))
 }
 
@@ -50,7 +50,7 @@ fn no_proxy_matches_domains_and_networks() {
         ("fd00::/8", "[fd00::1]:5000", true, 0),
         ("*.b.test,x.b.test:443", "x.b.test", false, 2),
     ] {
-        let proxies = Proxies::all("http://p:1", list);
+        let proxies = with(&[("all_proxy", "http://p:1"), ("no_proxy", list)]);
         assert_eq!(route(&proxies, &format!("https://{host}")).is_none(), is_exempt, "{list} {host}");
         assert_eq!(proxies.warnings().len(), warnings, "{list}");
     }
