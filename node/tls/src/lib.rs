@@ -1,7 +1,8 @@
-//! Verification of client and server certificates, and watching of the files that hold certificates and credentials.
+//! Verification of certificates, HTTP clients for other systems, and watching of certificate and credential files.
 
 pub mod client_certificate;
 pub mod handshake_error;
+pub mod outbound;
 pub mod pem;
 pub mod proxies;
 pub mod server_certificate;

@@ -19,7 +19,8 @@ use tokio::sync::Mutex;
 use trow_api_admin::audit::filter::RepoFilter;
 use trow_api_admin::text::with_causes;
 use trow_blobs::store::blocking;
-use trow_tls::{server_certificate, trusted_certificates, watch};
+use trow_tls::outbound::{self, ClientError, Proxy, Roots};
+use trow_tls::{trusted_certificates, watch};
 
 use super::filter::ImageFilter;
 
@@ -253,24 +254,14 @@ impl LoadedFiles {
             return Ok(client.clone());
         }
         // Disable redirects and the default proxies, so that the secret is sent only where it was configured to go.
-        let mut builder = Client::builder().redirect(reqwest::redirect::Policy::none()).no_proxy();
-        if let Some(proxy) = &settings.proxy {
-            builder = builder
-                .proxy(reqwest::Proxy::all(proxy.0.clone()).map_err(|_| "the proxy's URL is invalid")?);
-        }
-        let builder =
-            builder.timeout(REQUEST_TIMEOUT).user_agent(concat!("trow/", env!("CARGO_PKG_VERSION")));
-        let builder = match self.cas.clone() {
-            Some(cas) => {
-                let tls =
-                    server_certificate::with_only_roots(cas).map_err(|error| format!("ca_file: {error}"))?;
-                builder.tls_backend_preconfigured(tls)
-            }
-            None => {
-                let tls =
-                    server_certificate::with_extra_roots(Vec::new()).map_err(|error| error.to_string())?;
-                builder.tls_backend_preconfigured(tls)
-            }
+        let proxy = settings.proxy.as_ref().map_or(Proxy::None, |proxy| Proxy::Always(proxy.0.clone()));
+        let roots = self.cas.clone().map_or(Roots::SystemAnd(Vec::new()), Roots::Only);
+        let builder = match outbound::builder(roots, proxy, reqwest::redirect::Policy::none()) {
+            Ok(builder) => builder.timeout(REQUEST_TIMEOUT),
+            // The URL may contain a password.
+            Err(ClientError::Http(_)) => return Err("the proxy's URL is invalid".to_owned()),
+            Err(error) if self.cas.is_some() => return Err(format!("ca_file: {error}")),
+            Err(error) => return Err(error.to_string()),
         };
         Ok(self.client.insert(builder.build().map_err(|error| with_causes(&error))?).clone())
     }

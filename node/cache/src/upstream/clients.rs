@@ -10,24 +10,13 @@ use std::time::Duration;
 
 use reqwest::{Client, ClientBuilder, Url, redirect};
 use rustls_pki_types::CertificateDer;
+use trow_tls::outbound::{self, ClientError, Proxy, Roots};
 use trow_tls::proxies::Proxies;
-use trow_tls::server_certificate;
 
 use super::dns::AddressGuard;
 
-/// Some proxies in front of registries reject requests without a `User-Agent`.
-const USER_AGENT: &str = concat!("trow/", env!("CARGO_PKG_VERSION"));
 /// How many idle connections to one host are kept.
 const IDLE_MAX: usize = 16;
-
-/// A failure to build a client.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum ClientError {
-    #[error(transparent)]
-    Http(#[from] reqwest::Error),
-    #[error(transparent)]
-    Tls(#[from] rustls::Error),
-}
 
 /// The clients for one combination of settings: one for direct connections, and one for each proxy in use.
 pub(super) struct Clients {
@@ -61,8 +50,8 @@ impl Clients {
         }
         let builder = match &proxy {
             // The proxy's address is trusted because the operator chose it. The URL is checked before sending.
-            Some(proxy) => self.builder()?.proxy(reqwest::Proxy::all(proxy.clone())?),
-            None => self.builder()?.dns_resolver(Arc::new(self.guard.clone())),
+            Some(proxy) => self.builder(Proxy::Always(proxy.clone()))?,
+            None => self.builder(Proxy::None)?.dns_resolver(Arc::new(self.guard.clone())),
         };
         #[cfg(test)]
         let builder = match &proxy {
@@ -74,18 +63,9 @@ impl Clients {
         Ok((client, proxy.is_some()))
     }
 
-    fn builder(&self) -> Result<ClientBuilder, ClientError> {
-        let builder = Client::builder()
-            .user_agent(USER_AGENT)
-            .no_proxy()
-            .redirect(redirect::Policy::none())
-            .referer(false)
-            .connect_timeout(self.timeout)
-            .pool_max_idle_per_host(IDLE_MAX)
-            // With HTTP/2, an abandoned body would consume the flow-control window of a shared connection.
-            .http1_only();
-        let mut tls = server_certificate::with_extra_roots(self.certificates.clone())?;
-        tls.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Ok(builder.tls_backend_preconfigured(tls))
+    fn builder(&self, proxy: Proxy) -> Result<ClientBuilder, ClientError> {
+        let builder =
+            outbound::builder(Roots::SystemAnd(self.certificates.clone()), proxy, redirect::Policy::none())?;
+        Ok(builder.connect_timeout(self.timeout).pool_max_idle_per_host(IDLE_MAX))
     }
 }

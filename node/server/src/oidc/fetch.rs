@@ -10,12 +10,13 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use http::StatusCode;
 use http::header::ACCEPT;
-use reqwest::{Client, Proxy, Url, redirect};
+use reqwest::{Client, Url, redirect};
 use serde::Deserialize;
 use trow_api_admin::text::with_causes;
 use trow_blobs::store::blocking;
+use trow_tls::handshake_error;
+use trow_tls::outbound::{self, Proxy, Roots};
 use trow_tls::proxies::Proxies;
-use trow_tls::{handshake_error, server_certificate};
 
 use super::key_set::KeySet;
 use super::now;
@@ -116,24 +117,13 @@ fn client(ca: Option<&str>, is_local: bool) -> Result<Client, String> {
         true if next.previous().len() <= REDIRECTS_MAX => next.follow(),
         _ => next.stop(),
     });
-    let mut builder = Client::builder()
-        .user_agent(concat!("trow/", env!("CARGO_PKG_VERSION")))
-        .redirect(redirects)
-        .referer(false)
-        .no_proxy()
-        .http1_only();
     // A proxy would resolve loopback to its own host, and the request has no TLS.
-    if !is_local {
-        let proxies = Proxies::from_env();
-        builder = builder.proxy(Proxy::custom(move |url| proxies.for_url(url)));
-    }
-    let tls = match ca {
-        Some(ca) => server_certificate::with_only_roots(source::certificates(ca)?),
-        None => server_certificate::with_extra_roots(Vec::new()),
+    let proxy = if is_local { Proxy::None } else { Proxy::ByUrl(Proxies::from_env()) };
+    let roots = match ca {
+        Some(ca) => Roots::Only(source::certificates(ca)?),
+        None => Roots::SystemAnd(Vec::new()),
     };
-    let mut tls = tls.map_err(|error| error.to_string())?;
-    tls.alpn_protocols = vec![b"http/1.1".to_vec()];
-    builder = builder.tls_backend_preconfigured(tls);
+    let builder = outbound::builder(roots, proxy, redirects).map_err(|error| error.to_string())?;
     builder.build().map_err(|error| with_causes(&error))
 }
 
