@@ -2,16 +2,14 @@
 //!
 //! - [`run`] starts and stops a node with the settings from [`config`].
 //! - `ops` and `metrics` are for monitoring.
-//! - `users` and `oidc` supply credentials. `tls` and `webhook_tls` supply the listeners' certificates.
+//! - `tls` and `webhook_tls` supply the listeners' certificates.
 
 // `println!` and `eprintln!` panic if the output is closed.
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
 pub mod config;
 mod metrics;
-mod oidc;
 mod ops;
 pub mod run;
 mod tls;
-mod users;
 mod webhook_tls;

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use trow_api_admin::pod_name::ordinal;
+use trow_auth::users;
 use trow_kubernetes::Webhooks;
 use trow_raft_types::limits::VOTERS_MAX;
 
@@ -12,7 +13,7 @@ use super::reader::Reader;
 use super::tree::{Auth, Config};
 use super::upstream;
 use crate::tls::certificate;
-use crate::{users, webhook_tls};
+use crate::webhook_tls;
 
 /// The maximum replication factor.
 const FACTOR_MAX: u32 = 9;

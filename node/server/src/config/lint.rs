@@ -5,11 +5,11 @@
 use std::path::Path;
 
 use trow_api_policy::duration;
+use trow_auth::users;
 use trow_tls::{pem, watch};
 
 use super::reader::{ConfigError, Reader, format_key};
 use super::tree::Config;
-use crate::users;
 
 /// The durations that are usually days or months, so that `m` is probably not meant as minutes.
 const LONG_PERIODS: [&str; 2] = ["audit.keep", "scrub.interval"];

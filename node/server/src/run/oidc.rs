@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use tokio::task::JoinSet;
 use trow_api_policy::access::oidc::TokenVerifier;
+use trow_auth::oidc::{KubernetesGet, OidcVerifier};
 use trow_kubernetes::Kubernetes;
 
 use super::cluster::Cluster;
 use super::disk::OnDisk;
 use super::health::Health;
-use crate::oidc::{KubernetesGet, OidcVerifier};
 
 /// Starts refreshing the providers' keys, and returns the token verifier.
 pub(super) fn start(

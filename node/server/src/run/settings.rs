@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use trow_api_oci::AuthSettings;
 use trow_api_spec::Prefixes;
+use trow_auth::users;
 use trow_blobs::UploadLimits;
 use trow_blobs::store::Store;
 use trow_cache::eviction::Watermarks;
@@ -15,7 +16,6 @@ use trow_raft_types::{Member, MemberState, NodeId};
 use super::ports::Addresses;
 use crate::config::Config;
 use crate::tls::certificate::{self, ServerTls};
-use crate::users;
 
 /// Returns this node's member record, as advertised to the others.
 pub(super) fn member(config: &Config, id: NodeId, listening: &Addresses, store: &Store) -> Member {

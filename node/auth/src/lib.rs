@@ -1,0 +1,10 @@
+//! The sources of credentials outside the cluster: OIDC providers and the htpasswd file.
+//!
+//! `trow_api_oci::auth` checks a request's credentials with them, and `trow_api_policy::access` decides what the
+//! caller may do.
+
+// `println!` and `eprintln!` panic if the output is closed.
+#![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
+
+pub mod oidc;
+pub mod users;
