@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use serde::Serialize;
 use trow_api_spec::image::attachment::Subject;
 use trow_api_spec::image::imported;
-use trow_cli::image_layout::{Blob, BlobList, Entry, LayoutError, LayoutWriter, Manifest};
+use trow_layout::{Blob, BlobList, Entry, LayoutError, LayoutWriter, Manifest};
 use trow_raft_disk::atomic_file;
 use trow_raft_state::{Page, View};
 use trow_raft_types::{Digest, RepoName, Tag, Visibility};

@@ -14,11 +14,11 @@ mod rollback;
 use std::path::Path;
 use std::rc::Rc;
 
+use trow_layout::LayoutError;
 use trow_raft_types::{BackupId, ClusterId};
 
 use crate::backup_storage::{DESCRIPTIONS, Storage, Writer, file_state};
 use crate::failure::Failure;
-use crate::image_layout::LayoutError;
 pub use contents::{Contents, LostBlobs};
 pub use description::{BackupDescription, FORMAT};
 pub use prune::{PruneOptions, PruneResult};

@@ -14,10 +14,10 @@ use bytes::Bytes;
 use futures::stream::{self, LocalBoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use indicatif::ProgressBar;
+use trow_layout::{Blob, BlobSource, Chunks, Entry, LayoutError, LayoutWriter, file_name};
 use trow_raft_types::{BackupId, Digest, Hasher};
 
 use crate::failure::Failure;
-use crate::image_layout::{Blob, BlobSource, Chunks, Entry, LayoutError, LayoutWriter, file_name};
 pub use location::{BucketOptions, Location};
 
 /// The directory of the backups' descriptions. It exists once a backup has been started.

@@ -14,6 +14,7 @@ mod write;
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
+use trow_layout::{BlobList, Layout, LayoutError, LayoutWriter};
 
 use super::client::block_on;
 use super::client::registry::Login;
@@ -21,7 +22,6 @@ use super::failure::Failure;
 use super::output::Output;
 use super::transfer::{report, with_outcome};
 use crate::backup_dir::is_backup_directory;
-use crate::image_layout::{BlobList, Layout, LayoutError, LayoutWriter};
 use selection::{Selection, Selector};
 
 const EXAMPLES: &str = "\

@@ -14,6 +14,7 @@ mod visibility;
 use std::path::PathBuf;
 
 use clap::Args;
+use trow_layout::{Layout, Source, open_source};
 
 use super::client::block_on;
 use super::client::registry::{Login, Registry};
@@ -22,7 +23,6 @@ use super::output::{Output, note};
 use super::spinner::spinner;
 use super::transfer::contents::Repositories;
 use super::transfer::{LISTED_MAX, report, run_blocking, with_outcome};
-use crate::image_layout::{Layout, Source, open_source};
 use conflicts::TagConditions;
 
 const EXAMPLES: &str = "\

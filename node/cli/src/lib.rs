@@ -23,7 +23,6 @@ mod escape;
 mod export;
 pub mod failure;
 mod gc;
-pub mod image_layout;
 mod image_name;
 mod import;
 mod inspect;

@@ -9,6 +9,7 @@ use trow_api_admin::endpoints::storage::ListLostBlobs;
 use trow_api_admin::health::LOST_BLOBS_ADVICE;
 use trow_api_admin::text::{human_bytes, pluralize};
 use trow_api_admin::types::recovery::{LostBlob, LostBlobList};
+use trow_layout::{Blob, LayoutError};
 use trow_raft_types::Digest;
 
 use super::client::block_on;
@@ -19,7 +20,6 @@ use super::output::note;
 use super::table::Table;
 use super::transfer::{concurrently, progress};
 use crate::backup_storage::{BucketOptions, Location, Storage, file_state};
-use crate::image_layout::{Blob, LayoutError};
 
 const REPAIR_HELP: &str = "\
 Examples:

@@ -20,6 +20,7 @@ use trow_api_admin::endpoints::policy::{GetImagePolicy, SetImagePolicy};
 use trow_api_admin::text::pluralize;
 use trow_api_admin::types::backup::RestoreStatus;
 use trow_api_admin::types::status::{ClusterStatus, MemberCondition};
+use trow_layout::{Blob, LayoutError};
 use trow_raft_types::name::STAGING_REPO;
 use trow_raft_types::{ClusterId, Digest, RepoName};
 
@@ -33,7 +34,6 @@ use super::spinner::spinner;
 use super::transfer::{concurrently, progress, with_outcome};
 use crate::backup_dir::{Backup, BackupDescription, BackupDir, Contents, LostBlobs};
 use crate::backup_storage::{BucketOptions, Location, Storage, file_state};
-use crate::image_layout::{Blob, LayoutError};
 
 const EXAMPLES: &str = "\
 Examples:

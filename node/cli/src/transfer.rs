@@ -8,10 +8,10 @@ pub mod resume;
 use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use trow_layout::{Blob, LayoutError, LayoutWriter, PartialBlob};
 use trow_raft_disk::atomic_file::is_disk_full;
 
 use super::failure::Failure;
-use crate::image_layout::{Blob, LayoutError, LayoutWriter, PartialBlob};
 
 /// The number of concurrent requests or files.
 const CONCURRENCY: usize = 4;

@@ -7,9 +7,9 @@ use clap::Args;
 use trow_api_admin::text::pluralize;
 use trow_cli::client::block_on;
 use trow_cli::failure::Failure;
-use trow_cli::image_layout::{Layout, LayoutWriter};
 use trow_cli::output::{Output, note, print_json, print_line};
 use trow_cluster::previous::{Comparison, Summary};
+use trow_layout::{Layout, LayoutWriter};
 use trow_raft_consensus::metadata::SavedMetadata;
 
 use crate::salvage::{self, Salvaged};

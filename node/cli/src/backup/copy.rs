@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use indicatif::ProgressBar;
 use trow_api_admin::endpoints::backup::{DownloadBlob, DownloadMetadata};
+use trow_layout::Blob;
 use trow_raft_state::backup::{Item, Reader};
 use trow_raft_types::{Algorithm, Digest, Hasher};
 
@@ -15,7 +16,6 @@ use crate::backup_storage::{Download, Storage, Writer, read_verified};
 use crate::client::Client;
 use crate::client::registry::with_retries;
 use crate::failure::Failure;
-use crate::image_layout::Blob;
 use crate::spinner::spinner;
 use crate::transfer::report::Amount;
 use crate::transfer::resume::resuming;

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::TryStreamExt as _;
 use indicatif::ProgressBar;
 use trow_api_spec::image::attachment::Subject;
+use trow_layout::{Blob, Entry, LayoutError, file_name};
 use trow_raft_state::backup::{Item, Reader};
 use trow_raft_types::{BackupId, ClusterId, Digest, PushOrder, RepoName, Tag, Visibility};
 
 use super::{BackupDescription, FORMAT};
 use crate::backup_storage::{Storage, file_state, read_verified};
-use crate::image_layout::{Blob, Entry, LayoutError, file_name};
 
 /// The contents of one backup. Cached upstream images are excluded, because their blobs are never backed up.
 #[derive(Debug, Default)]

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use trow_layout::Blob;
 use trow_raft_types::{BackupId, ClusterId, Digest};
-
-use crate::image_layout::Blob;
 
 /// The backup format version that this binary writes.
 pub const FORMAT: u32 = 1;

@@ -13,12 +13,12 @@ use std::collections::{BTreeMap, HashSet};
 
 use serde::{Deserialize, Serialize};
 use trow_api_admin::types::backup::ClusterHistory;
+use trow_layout::LayoutError;
 use trow_raft_types::{ClusterId, Digest};
 
 use super::{BackupDescription, BackupDir, Contents};
 use crate::backup_storage::{DESCRIPTIONS, Storage, Writer, file_state};
 use crate::failure::Failure;
-use crate::image_layout::LayoutError;
 
 /// The file of running grace periods, next to the descriptions. If it is lost, every grace period restarts.
 const PENDING: &str = "pending-deletion.json";

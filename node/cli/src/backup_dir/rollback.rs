@@ -3,11 +3,11 @@
 //! The cluster keeps its ID, and its log index soon catches up. However, it no longer has the record of that
 //! backup's success.
 
+use trow_layout::LayoutError;
 use trow_raft_types::command::DATA_SAFETY_LEVEL;
 
 use super::{BackupDescription, BackupDir, Contents};
 use crate::backup_storage::file_state;
-use crate::image_layout::LayoutError;
 
 impl BackupDir {
     /// Returns the `earlier` backups, oldest first, that have changes which the cluster of `new` has lost.

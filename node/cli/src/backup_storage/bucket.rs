@@ -26,11 +26,11 @@ use object_store::aws::AmazonS3;
 use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::path::Path;
 use object_store::{GetOptions, GetRange, ObjectStore as _, ObjectStoreExt as _};
+use trow_layout::{Blob, BlobSource, Chunks, LayoutError, MARKER, VERSION, file_name};
 use trow_raft_types::{BackupId, Digest};
 
 use super::{DESCRIPTIONS, FILE_MAX, Storage, Unfinished, Writer, file_state, read_verified};
 use crate::failure::Failure;
-use crate::image_layout::{Blob, BlobSource, Chunks, LayoutError, MARKER, VERSION, file_name};
 use crate::output::note;
 use crate::transfer::resume::resuming;
 use responses::Truncated;

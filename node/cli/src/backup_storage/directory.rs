@@ -12,15 +12,15 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use indicatif::ProgressBar;
+use trow_layout::{
+    Blob, BlobList, BlobSource, Chunks, Content, Entry, Layout, LayoutError, LayoutWriter, PartialBlob,
+    UNFINISHED,
+};
 use trow_raft_disk::atomic_file;
 use trow_raft_types::{BackupId, Digest};
 
 use super::{DESCRIPTIONS, Download, FILE_MAX, Storage, Unfinished, Writer};
 use crate::failure::Failure;
-use crate::image_layout::{
-    Blob, BlobList, BlobSource, Chunks, Content, Entry, Layout, LayoutError, LayoutWriter, PartialBlob,
-    UNFINISHED,
-};
 use crate::transfer::{download_file, run_blocking};
 
 pub(super) struct Directory {

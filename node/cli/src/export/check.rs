@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use trow_layout::{Blob, BlobList};
 use trow_raft_types::RepoName;
 
 use crate::client::registry::Registry;
 use crate::failure::Failure;
-use crate::image_layout::{Blob, BlobList};
 use crate::transfer::contents::{Contents, Repositories};
 use crate::transfer::{concurrently, fail_on_problems, progress};
 

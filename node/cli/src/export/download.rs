@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use trow_layout::{Blob, LayoutWriter, PartialBlob};
 use trow_raft_types::{Reference, RepoName};
 
 use crate::client::registry::{Fetched, Registry, with_retries};
 use crate::failure::Failure;
-use crate::image_layout::{Blob, LayoutWriter, PartialBlob};
 use crate::transfer::download_file;
 
 /// The source and destination of downloads.

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use trow_api_spec::image::attachment::Subject;
+use trow_layout::{Entry, EntryName, Layout};
 use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::selection::Selection;
 use crate::client::registry::Registry;
 use crate::failure::Failure;
-use crate::image_layout::{Entry, EntryName, Layout};
 use crate::transfer::concurrently;
 use crate::transfer::contents::Repositories;
 

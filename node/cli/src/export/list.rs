@@ -4,10 +4,10 @@ use std::fmt;
 use std::path::Path;
 
 use serde::Serialize;
+use trow_layout::BlobList;
 
 use crate::client::registry::Registry;
 use crate::failure::Failure;
-use crate::image_layout::BlobList;
 use crate::transfer::contents::Repositories;
 use crate::transfer::report::Amount;
 use crate::transfer::{concurrently, progress};

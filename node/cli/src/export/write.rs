@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use trow_api_spec::image::attachment::Subject;
+use trow_layout::{BlobList, Entry, Layout, LayoutWriter};
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 use super::download::Download;
@@ -13,7 +14,6 @@ use super::earlier;
 use super::selection::Selection;
 use crate::client::registry::Registry;
 use crate::failure::Failure;
-use crate::image_layout::{BlobList, Entry, Layout, LayoutWriter};
 use crate::transfer::contents::{Contents, Repositories};
 use crate::transfer::report::Amount;
 use crate::transfer::{concurrently, progress};

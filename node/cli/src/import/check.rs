@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trow_api_spec::UpstreamName;
+use trow_layout::{Blob, Layout, LayoutError};
 use trow_raft_types::command::IMPORT_LEVEL;
 use trow_raft_types::{Reference, RepoName};
 
 use super::naming::Naming;
 use crate::client::registry::{Registry, WriteAccess};
 use crate::failure::Failure;
-use crate::image_layout::{Blob, Layout, LayoutError};
 use crate::output::note;
 use crate::transfer::contents::Repositories;
 use crate::transfer::{concurrently, fail_on_problems, progress, run_blocking, with_outcome};

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use trow_api_admin::text::pluralize;
+use trow_layout::{Layout, Manifest};
 use trow_raft_types::command::TagCondition;
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 use super::signatures::{self, Combined};
 use crate::client::registry::{Probe, Registry, WriteAccess};
 use crate::failure::Failure;
-use crate::image_layout::{Layout, Manifest};
 use crate::output::note;
 use crate::transfer::contents::{Contents, Repositories};
 use crate::transfer::{concurrently, fail_on_problems, progress, with_outcome};

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use trow_api_spec::{Host, UpstreamImage, UpstreamName};
+use trow_layout::Entry;
 use trow_raft_types::{RepoName, Tag};
 
 use crate::client::registry::Login;
 use crate::failure::Failure;
-use crate::image_layout::Entry;
 
 /// The flags that say what is imported, and under which names.
 #[derive(Clone, Debug, Default, Args)]

@@ -6,11 +6,11 @@ mod tests;
 use std::collections::BTreeSet;
 
 use trow_api_spec::image::attachment::Subject;
+use trow_layout::{Entry, EntryName, Layout};
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 use super::naming::Naming;
 use crate::failure::Failure;
-use crate::image_layout::{Entry, EntryName, Layout};
 use crate::output::note;
 use crate::transfer::contents::{Contents, Repositories};
 

@@ -5,13 +5,13 @@ use std::fmt;
 use serde::Serialize;
 use trow_api_admin::text::pluralize;
 use trow_api_spec::image::attachment::Subject;
+use trow_layout::{Layout, Manifest};
 use trow_raft_types::{Digest, Reference, RepoName, SourceOrder, Tag};
 
 use super::conflicts::TagConditions;
 use super::visibility::UpstreamImages;
 use crate::client::registry::{ManifestOptions, Registry};
 use crate::failure::Failure;
-use crate::image_layout::{Layout, Manifest};
 use crate::transfer::contents::{Contents, Repositories};
 use crate::transfer::report::Amount;
 use crate::transfer::{concurrently, progress};

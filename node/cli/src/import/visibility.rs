@@ -223,7 +223,7 @@ impl fmt::Display for UpstreamImages {
 mod tests {
     use super::*;
     use crate::client::registry::WriteAccess;
-    use crate::image_layout::{Blob, Manifest};
+    use trow_layout::{Blob, Manifest};
 
     fn manifest(digest: Digest, children: &[Digest]) -> Manifest {
         Manifest {

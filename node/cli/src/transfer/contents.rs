@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trow_api_spec::image::attachment::Subject;
+use trow_layout::{Blob, Manifest};
 use trow_raft_types::{Digest, Reference, RepoName, SourceOrder, Tag, Visibility};
-
-use crate::image_layout::{Blob, Manifest};
 
 /// The contents of all transferred repositories.
 pub type Repositories = BTreeMap<RepoName, Contents>;

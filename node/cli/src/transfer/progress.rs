@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use indicatif::{ProgressBar, ProgressStyle};
+use trow_layout::Blob;
 
-use crate::image_layout::Blob;
+use indicatif::{ProgressBar, ProgressStyle};
 
 /// Creates a bar for the total size of these blobs.
 pub fn of_bytes<'a>(doing: &str, blobs: impl IntoIterator<Item = &'a Blob>) -> ProgressBar {

@@ -7,12 +7,12 @@ use async_trait::async_trait;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use indicatif::ProgressBar;
 use object_store::{ObjectStore as _, ObjectStoreExt as _, WriteMultipart};
+use trow_layout::{Blob, Content, Entry, INDEX, LayoutError, LayoutWriter, file_name, index_json};
 use trow_raft_types::{Algorithm, Digest, Hasher};
 
 use super::{Bucket, UNFINISHED_OBJECT};
 use crate::backup_storage::{DESCRIPTIONS, Download, Storage as _, Writer, file_state};
 use crate::failure::Failure;
-use crate::image_layout::{Blob, Content, Entry, INDEX, LayoutError, LayoutWriter, file_name, index_json};
 
 /// The minimum size of a part, in bytes. Blobs up to this size are uploaded in one request.
 const PART_SIZE: u64 = 16 << 20;

@@ -7,11 +7,11 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use trow_api_oci::http::headers::{PUSH_ORDER, SPARSE, VISIBILITY, WANT_DETAILS, WANT_PUSH_ORDER};
 use trow_api_spec::image::attachment::Detached;
+use trow_layout::{Blob, Manifest};
 use trow_raft_types::{Digest, Reference, RepoName, SourceOrder, Tag, Visibility};
 
 use super::{Registry, below_v2, header, invalid_response, with_retries};
 use crate::failure::Failure;
-use crate::image_layout::{Blob, Manifest};
 
 /// A verified manifest from a registry.
 pub struct Fetched {

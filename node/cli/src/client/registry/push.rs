@@ -10,12 +10,12 @@ use reqwest::{Body, Method, StatusCode};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use trow_api_oci::http::headers::{PUSH_ORDER, SPARSE, VISIBILITY};
+use trow_layout::{Blob, BlobSource, Manifest};
 use trow_raft_types::command::TagCondition;
 use trow_raft_types::{RepoName, SourceOrder, Tag, Visibility};
 
 use super::{Registry, below_v2, header, invalid_response, with_retries};
 use crate::failure::Failure;
-use crate::image_layout::{Blob, BlobSource, Manifest};
 
 /// The timeout for an upload without progress. After its last byte, several nodes sync it to disk.
 const STALL_MAX: Duration = Duration::from_secs(300);

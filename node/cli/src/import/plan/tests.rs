@@ -3,10 +3,21 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
+use trow_layout::{Blob, BlobList, LayoutWriter, Source, open_source};
+use trow_raft_types::Digest;
 
 use super::*;
-use crate::image_layout::tests::add_index;
-use crate::image_layout::{BlobList, LayoutWriter, Source, open_source};
+
+/// Adds an index with these fields, and returns its descriptor.
+fn add_index(writer: &LayoutWriter, mut fields: serde_json::Value) -> serde_json::Value {
+    fields["mediaType"] = json!("application/vnd.oci.image.index.v1+json");
+    let bytes = fields.to_string().into_bytes();
+    let blob = Blob { digest: Digest::sha256(&bytes), size: bytes.len() as u64 };
+    let mut partial = writer.begin(blob).unwrap().unwrap();
+    partial.append(&bytes).unwrap();
+    partial.finish().unwrap();
+    json!({ "mediaType": fields["mediaType"], "digest": blob.digest, "size": blob.size })
+}
 
 /// The plan for an index, its child, its SBOM, the SBOM's signature, and another image. Only the index and the other
 /// image have names.

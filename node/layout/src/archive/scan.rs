@@ -9,7 +9,7 @@ use std::path::Path;
 use tar::EntryType;
 
 use super::Item;
-use crate::image_layout::LayoutError;
+use crate::LayoutError;
 
 /// The size of a tar block, in bytes.
 pub(super) const BLOCK: usize = 512;

@@ -27,7 +27,7 @@ enum Data {
 
 impl Content {
     /// Opens a regular file. A pipe or device is rejected, as it might never end.
-    pub(crate) fn open(path: &Path) -> Result<Content, LayoutError> {
+    pub fn open(path: &Path) -> Result<Content, LayoutError> {
         let found = path.metadata().map_err(LayoutError::missing_or_io(path))?;
         if !found.is_file() {
             return Err(LayoutError::invalid(path, "it must be a regular file"));
@@ -36,7 +36,8 @@ impl Content {
         Ok(Content::part_of(Arc::new(file), 0..found.len(), path.to_owned()))
     }
 
-    pub(crate) fn part_of(file: Arc<File>, range: Range<u64>, path: PathBuf) -> Content {
+    /// Returns a range of an open file. `path` names it in errors.
+    pub fn part_of(file: Arc<File>, range: Range<u64>, path: PathBuf) -> Content {
         Content { path, data: Data::File(file, range) }
     }
 
@@ -53,7 +54,7 @@ impl Content {
     }
 
     /// Reads the whole file, unless it is larger than `limit` bytes.
-    pub(crate) fn read_all(mut self, limit: usize) -> Result<Bytes, LayoutError> {
+    pub fn read_all(mut self, limit: usize) -> Result<Bytes, LayoutError> {
         if self.size() > limit as u64 {
             let why = format!("it has {} bytes, which exceeds the limit of {limit}", self.size());
             return Err(LayoutError::invalid(&self.path, why));

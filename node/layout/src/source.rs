@@ -33,7 +33,7 @@ impl BlobSource for Layout {
 
 impl Content {
     /// Reads the file on the blocking thread pool.
-    pub(crate) fn into_chunks(self) -> Chunks {
+    pub fn into_chunks(self) -> Chunks {
         let next = async |mut file: Content| {
             let path = file.path.clone();
             let read = move || {

@@ -13,9 +13,9 @@ use trow_api_spec::text::excerpt;
 use trow_raft_types::{Algorithm, Digest, Hasher};
 
 use super::{MANIFEST, Source};
-use crate::image_layout::archive::Compression;
-use crate::image_layout::reader::{Location, hash};
-use crate::image_layout::{Blob, Content, Entry, Layout, LayoutError};
+use crate::archive::Compression;
+use crate::reader::{Location, hash};
+use crate::{Blob, Content, Entry, Layout, LayoutError};
 
 const IMAGE: &str = "application/vnd.oci.image.manifest.v1+json";
 const CONFIG: &str = "application/vnd.oci.image.config.v1+json";

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use tempfile::tempdir;
 use trow_raft_types::{Algorithm, Digest};
 
@@ -17,13 +17,6 @@ fn add(writer: &LayoutWriter, bytes: &[u8]) -> Blob {
     partial.append(bytes).unwrap();
     partial.finish().unwrap();
     blob(bytes)
-}
-
-/// Adds an index with these fields, and returns its descriptor.
-pub fn add_index(writer: &LayoutWriter, mut fields: Value) -> Value {
-    fields["mediaType"] = json!("application/vnd.oci.image.index.v1+json");
-    let Blob { digest, size } = add(writer, fields.to_string().as_bytes());
-    json!({ "mediaType": fields["mediaType"], "digest": digest, "size": size })
 }
 
 #[test]

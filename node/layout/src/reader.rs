@@ -214,6 +214,6 @@ pub(super) fn hash(file: impl Read, hasher: &mut Hasher, mut on_piece: impl FnMu
 }
 
 /// Returns the name of the file with this digest, relative to the layout.
-pub(crate) fn file_name(digest: &Digest) -> String {
+pub fn file_name(digest: &Digest) -> String {
     format!("blobs/{}/{}", digest.algorithm().as_str(), digest.hex())
 }

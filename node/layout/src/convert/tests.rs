@@ -6,8 +6,8 @@ use serde_json::json;
 use trow_raft_types::Digest;
 
 use super::*;
-use crate::image_layout::archive::Compression;
-use crate::image_layout::archive::tests::{compress, tar};
+use crate::archive::Compression;
+use crate::archive::tests::{compress, tar};
 
 const IMAGE: &str = "application/vnd.oci.image.manifest.v1+json";
 const VERSION: &[u8] = br#"{"imageLayoutVersion":"1.0.0"}"#;

@@ -35,7 +35,7 @@ pub(super) struct Index<T> {
 }
 
 /// Serializes an index with these entries.
-pub(crate) fn to_json(entries: &[Entry]) -> String {
+pub fn to_json(entries: &[Entry]) -> String {
     json!({ "schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": entries }).to_string()
 }
 

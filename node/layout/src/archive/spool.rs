@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::Compression;
 use super::scan::{BLOCK, is_tar};
-use crate::image_layout::LayoutError;
+use crate::LayoutError;
 
 /// The number of bytes copied at a time.
 const CHUNK_SIZE: u64 = 1 << 20;

@@ -2,7 +2,7 @@
 //!
 //! A layout can also be read from a tar archive, and converted from the formats of other tools.
 //!
-//! This module has no dependency on a registry, and all calls block, except those of [`BlobSource`].
+//! This crate has no dependency on a registry, and all calls block, except those of [`BlobSource`].
 //!
 //! - **Invariant:** a file is renamed into place only after it is verified and synced. The index is
 //!   written last.
@@ -24,28 +24,30 @@ mod platforms;
 mod reader;
 mod source;
 #[cfg(test)]
-pub mod tests;
+mod tests;
 mod writer;
 
 pub use blob_list::BlobList;
 pub use content::Content;
 pub use convert::{Source, open_source};
 pub use error::LayoutError;
-pub(crate) use index::to_json as index_json;
+pub use index::to_json as index_json;
 pub use index::{Entry, EntryName};
 pub use manifest::{Blob, Manifest};
 pub use new_blob::NewBlob;
 pub use partial_blob::PartialBlob;
 pub use reader::Layout;
-pub(crate) use reader::file_name;
+pub use reader::file_name;
 pub use source::{BlobSource, Chunks};
 pub use writer::LayoutWriter;
 
-/// The marker file of a layout, and the version that it declares.
-pub(crate) const MARKER: &str = "oci-layout";
-pub(crate) const VERSION: &str = "1.0.0";
-pub(crate) const INDEX: &str = "index.json";
+/// The marker file of a layout.
+pub const MARKER: &str = "oci-layout";
+/// The version that the marker file declares.
+pub const VERSION: &str = "1.0.0";
+/// The file that lists the manifests.
+pub const INDEX: &str = "index.json";
 /// A Trow extension: the directory for partially written blobs. It exists until the writer has finished.
-pub(crate) const UNFINISHED: &str = "trow-unfinished";
+pub const UNFINISHED: &str = "trow-unfinished";
 /// A Trow extension: the list of blobs omitted because the destination already has them.
 const OMITTED: &str = "trow-left-out.txt";

@@ -4,8 +4,8 @@ use trow_raft_types::Digest;
 use trow_raft_types::limits::MANIFEST_MAX;
 
 use super::{MANIFEST, Source};
-use crate::image_layout::reader::Location;
-use crate::image_layout::{Entry, LayoutError, Manifest};
+use crate::reader::Location;
+use crate::{Entry, LayoutError, Manifest};
 
 pub(super) fn convert(Source { layout, entries, warnings }: &mut Source) -> Result<(), LayoutError> {
     let names = layout.files.list("")?;

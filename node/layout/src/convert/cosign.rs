@@ -9,7 +9,7 @@ use trow_api_spec::image::attachment::Subject;
 use trow_api_spec::text::excerpt;
 
 use super::Source;
-use crate::image_layout::{Blob, Entry, LayoutError};
+use crate::{Blob, Entry, LayoutError};
 
 const KIND_PREFIXES: [&str; 2] = ["dev.cosignproject.cosign/", "dev.hauler/"];
 
