@@ -181,7 +181,7 @@ impl Viewer {
     }
 
     fn sees(&self, repo: &RepoName) -> bool {
-        !repo.is_cached() && (self.sees_all || self.permissions.may(Verb::Pull, repo))
+        repo.kind().is_listed() && (self.sees_all || self.permissions.may(Verb::Pull, repo))
     }
 
     fn sees_untagged(&self, repo: &RepoName) -> bool {

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 use trow_api_oci::audit::{RequestEvent, RequestKind};
-use trow_raft_types::name::{CACHED_PREFIX, IMPORTED_PREFIX};
+use trow_raft_types::RepoKind;
 
 /// The width of a bucket. Pulls expire one bucket at a time, and therefore up to 6 hours early.
 const PERIOD_SECONDS: u64 = 6 * 3600;
@@ -47,9 +47,7 @@ impl PullCounter {
     /// Counts the event, if it is a pull.
     pub(crate) fn record(&self, event: &RequestEvent<'_>) {
         let pulled = event.repository.filter(|_| event.kind == RequestKind::Pulled);
-        if let Some(repo) =
-            pulled.filter(|repo| !repo.starts_with(CACHED_PREFIX) || repo.starts_with(IMPORTED_PREFIX))
-        {
+        if let Some(repo) = pulled.filter(|repo| RepoKind::of(repo).is_listed()) {
             self.add(repo, self.began.elapsed().as_secs());
         }
     }

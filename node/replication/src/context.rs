@@ -15,7 +15,6 @@ use trow_cache::upstream::remote::{Remote, RemoteSettings};
 use trow_cache::upstream::{Purpose, ViaName};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
-use trow_raft_types::name::STAGING_REPO;
 use trow_raft_types::{Digest, RepoName};
 
 use crate::error::CopyError;
@@ -147,7 +146,7 @@ impl Context {
     /// Returns whether a name belongs to the pull-through cache or to Trow itself.
     pub(crate) fn is_reserved(&self, repo: &RepoName) -> bool {
         let is_local = matches!(self.resolver.resolve(repo, &Namespace::Own), Ok(Repository::Local(_)));
-        !is_local || repo.is_cached() || repo.is_imported() || repo.as_str() == STAGING_REPO
+        !is_local || !repo.kind().accepts_replication()
     }
 
     /// Waits until no other task on this node is copying the blob.

@@ -5,12 +5,11 @@
 use std::collections::BTreeSet;
 
 use trow_raft_types::member::{write_quorum, write_quorum_members};
-use trow_raft_types::{BackupId, Digest, Member, NodeId, Partition, PartitionId, RepoName, Tag};
+use trow_raft_types::{BackupId, Digest, Member, NodeId, Partition, PartitionId, RepoKind, RepoName, Tag};
 
 use crate::key::{self, Table, after_prefix, meta};
 use crate::row::{self, BlobRow, LinkRow, ManifestRow, RevisionRow, Row, TagRow};
 use crate::{PolicyKind, StateError};
-use trow_raft_types::name::STAGING_REPO;
 
 /// A callback that receives each key and value, and returns whether to continue.
 pub(super) type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> Result<bool, StateError>;
@@ -127,8 +126,12 @@ pub(super) trait Rows {
         for table in [Table::Manifest, Table::Deleted, Table::Link] {
             let mut from = Vec::new();
             while let Some(repo) = self.next_repo(table, &from)? {
-                let is_staged = table == Table::Link && repo.as_str() == STAGING_REPO;
-                if !is_staged && !repo.is_cached() {
+                let is_in_use = match repo.kind() {
+                    RepoKind::Local | RepoKind::Imported => true,
+                    RepoKind::Cached => false,
+                    RepoKind::Staging => table != Table::Link,
+                };
+                if is_in_use {
                     return Ok(Some(repo));
                 }
                 from = [repo.as_str().as_bytes(), &[1]].concat();

@@ -318,10 +318,10 @@ impl View {
         let first = |from: &[u8]| self.first_repo(&[Table::Link, Table::Manifest], from, None);
         let mut name = first(&after.map(after_repo).unwrap_or_default().max(prefix.into()))?;
         // The imported repositories sort in the middle of the cached ones. One seek skips each part of the cache.
-        if name.as_ref().is_some_and(|name| name.is_cached() && name.as_str() < IMPORTED_PREFIX) {
+        if name.as_ref().is_some_and(|name| !name.kind().is_listed() && name.as_str() < IMPORTED_PREFIX) {
             name = first(IMPORTED_PREFIX.as_bytes())?;
         }
-        if name.as_ref().is_some_and(RepoName::is_cached) {
+        if name.as_ref().is_some_and(|name| !name.kind().is_listed()) {
             name = key::after_prefix(CACHED_PREFIX.as_bytes()).map_or(Ok(None), |after| first(&after))?;
         }
         Ok(name.filter(|name| name.as_str().starts_with(prefix)))

@@ -16,6 +16,7 @@ pub mod name;
 pub mod planted;
 pub mod push_order;
 pub mod replication;
+mod repo_kind;
 pub mod request;
 pub mod robot;
 
@@ -33,5 +34,6 @@ pub use member::{Evidence, Member, MemberState, Owner, Partition};
 pub use name::{Reference, RepoName, Tag};
 pub use planted::{Planted, Variant};
 pub use push_order::{PushOrder, SourceOrder};
+pub use repo_kind::RepoKind;
 pub use request::{ClientRequest, Origin, TagPatterns};
 pub use robot::{Robot, RobotSecret};

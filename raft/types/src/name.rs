@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::digest::{Digest, InvalidDigest};
+use crate::repo_kind::RepoKind;
 
 /// The maximum length of a repository name, in bytes. Clients limit host and name together to 255.
 pub const REPO_NAME_MAX: usize = 255;
@@ -71,14 +72,19 @@ impl RepoName {
         &self.0
     }
 
+    /// Returns the purpose of the repository.
+    pub fn kind(&self) -> RepoKind {
+        RepoKind::of(&self.0)
+    }
+
     /// Returns whether the repository is a pull-through cache of an upstream repository.
     pub fn is_cached(&self) -> bool {
-        self.0.starts_with(CACHED_PREFIX) && !self.is_imported()
+        self.kind() == RepoKind::Cached
     }
 
     /// Returns whether the repository stores the imported images of an upstream repository.
     pub fn is_imported(&self) -> bool {
-        self.0.starts_with(IMPORTED_PREFIX)
+        self.kind() == RepoKind::Imported
     }
 
     /// Returns this name and, for a repository of imported images, the name under `f/` by which they are pulled.

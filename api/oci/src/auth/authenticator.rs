@@ -11,8 +11,7 @@ use http::request::Parts;
 use http::{HeaderValue, StatusCode};
 use trow_api_policy::access::{Caller, Permissions, Verb};
 use trow_api_spec::{Error, Problem};
-use trow_raft_types::RepoName;
-use trow_raft_types::name::STAGING_REPO;
+use trow_raft_types::{RepoKind, RepoName};
 
 use super::challenge::{AUTH_REQUIRED, BASIC, TokenError, bearer, unauthorized};
 use super::client::Client;
@@ -96,12 +95,12 @@ impl RequiredPermission {
             Verb::Delete => "delete from",
         };
         let repo = self.repo().map_or("any repository there", RepoName::as_str);
-        let remedy = if repo == STAGING_REPO {
-            "this name is reserved for `trow restore`"
-        } else if self.repo().is_some_and(RepoName::is_imported) {
-            "only an administrator can manage images that are imported under upstream names"
-        } else {
-            "ask an administrator for permission"
+        let remedy = match self.repo().map(RepoName::kind) {
+            Some(RepoKind::Staging) => "this name is reserved for `trow restore`",
+            Some(RepoKind::Imported) => {
+                "only an administrator can manage images that are imported under upstream names"
+            }
+            Some(RepoKind::Local | RepoKind::Cached) | None => "ask an administrator for permission",
         };
         format!("{who} may not {what} {repo}: {remedy}")
     }

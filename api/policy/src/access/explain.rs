@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use trow_api_spec::repository_resolver::{Namespace, RepositoryResolver};
 use trow_api_spec::upstream_name::normalized;
 use trow_api_spec::{Prefixes, Repository};
-use trow_raft_types::RepoName;
 use trow_raft_types::request::wildcard_match;
+use trow_raft_types::{RepoKind, RepoName};
 
 use super::check::{Accounts, Validator};
 use super::pattern::Placeholders;
@@ -171,14 +171,12 @@ pub fn for_permissions(rights: &Permissions, repo: &RepoName) -> Explanation {
             _ => None,
         }));
     }
-    if repo.is_imported() {
-        notes.push(
-            "only administrators can use this name: others pull imported images by their upstream names"
-                .to_owned(),
-        );
-    }
-    if repo.is_cached() {
-        notes.push("upstream repositories are read-only, and require authentication if they are fetched with credentials".to_owned());
+    match repo.kind() {
+        RepoKind::Imported => notes.push(
+            "only administrators can use this name: others pull imported images by their upstream names".to_owned(),
+        ),
+RepoKind::Cached => notes.push("upstream repositories are read-only, and require authentication if they are fetched with credentials".to_owned()),
+RepoKind::Local | RepoKind::Staging => {}
     }
     Explanation {
         who,

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use trow_raft_types::name::STAGING_REPO;
 use trow_raft_types::{RepoName, TagPatterns};
 
 use super::pattern::Placeholders;
@@ -62,9 +61,7 @@ impl Permissions {
     /// Returns the first rule that allows the caller to perform `verb` on `repo`. Upstream repositories are named
     /// `f/<host>/<repository>`.
     pub fn decide(&self, verb: Verb, repo: &RepoName) -> Option<Grant<'_>> {
-        // During a restore, the staging repository contains the blobs of all repositories before the backup's access
-        // policy takes effect.
-        let is_open = self.settings_allow(verb) && repo.as_str() != STAGING_REPO;
+        let is_open = self.settings_allow(verb) && repo.kind().follows_access_rules();
         let rule = self
             .applicable_rules()
             .filter(|_| is_open)

@@ -104,7 +104,8 @@ pub fn is_counted(view: &View, quota: &Quota, repo: &RepoName, blob: &Digest) ->
     if view.link(repo, blob)?.is_some() && view.in_use(repo, blob)? {
         return Ok(true);
     }
-    for other in view.repos_of(blob)?.iter().filter(|other| !other.is_cached() && quota.repos.matches(other))
+    for other in
+        view.repos_of(blob)?.iter().filter(|other| other.kind().has_retention() && quota.repos.matches(other))
     {
         if view.in_use(other, blob)? {
             return Ok(true);

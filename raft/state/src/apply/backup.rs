@@ -5,14 +5,13 @@
 
 use trow_raft_types::command::RestoreStep;
 use trow_raft_types::limits::{BACKUP_HOLD, BACKUPS_MAX};
-use trow_raft_types::{BackupId, Command, NodeId, Rejection};
+use trow_raft_types::{BackupId, Command, NodeId, Rejection, RepoKind};
 
 use super::{Context, Effect};
 use crate::StateError;
 use crate::key::{self, Table, meta};
 use crate::rows::Rows;
 use crate::writer::Writer;
-use trow_raft_types::name::STAGING_REPO;
 
 /// Applies `HoldForBackup`.
 pub(super) fn hold(
@@ -88,7 +87,7 @@ pub(super) fn set_restoring(
 pub(super) fn must_wait_for_restore(writer: &Writer<'_>, command: &Command) -> Result<bool, StateError> {
     let would_be_lost = match command {
         Command::CommitBlob { repo, .. } | Command::MountBlob { to: repo, .. } => {
-            repo.as_str() != STAGING_REPO
+            repo.kind() != RepoKind::Staging
         }
         Command::PutManifest { .. }
         | Command::SetPins { .. }

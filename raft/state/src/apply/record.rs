@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use trow_raft_types::command::SYSTEM;
-use trow_raft_types::{Command, Envelope};
+use trow_raft_types::{Command, Envelope, RepoKind};
 
 use crate::journal::{Change, EntryChanges, Image, ImageAction, ManifestKind, Record, RobotAction};
 use crate::rows::Rows as _;
@@ -49,9 +49,13 @@ fn of_images(images: Vec<Image>, action: ImageAction, actor: &str) -> Vec<Change
     let key = |image: &Image| (image.repo.clone(), image.digest);
     let mut told: BTreeSet<_> = images.iter().filter(|image| image.tag.is_some()).map(key).collect();
     let images = images.into_iter().filter(|image| image.tag.is_some() || told.insert(key(image)));
-    let change = |image: Image| match image.repo.is_cached() && action != ImageAction::Pushed {
-        true => (actor != SYSTEM).then_some(Change::Uncached(image)),
-        false => Some(Change::Image(image, action)),
+    let change = |image: Image| match image.repo.kind() {
+        RepoKind::Cached if action != ImageAction::Pushed => {
+            (actor != SYSTEM).then_some(Change::Uncached(image))
+        }
+        RepoKind::Local | RepoKind::Cached | RepoKind::Imported | RepoKind::Staging => {
+            Some(Change::Image(image, action))
+        }
     };
     images.filter_map(change).collect()
 }

@@ -69,7 +69,7 @@ pub(super) fn set_due(
     for (repo, reference) in remove {
         writer.remove(Table::Due, &key::pin(repo, reference))?;
     }
-    for (repo, reference) in add.iter().filter(|(repo, _)| !repo.is_cached()) {
+    for (repo, reference) in add.iter().filter(|(repo, _)| repo.kind().has_retention()) {
         let at = key::pin(repo, reference);
         if resolve(writer, repo, reference)?.is_some() && !writer.has(Table::Due, &at)? {
             writer.put_row(Table::Due, &at, &now(cx))?;

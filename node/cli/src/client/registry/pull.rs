@@ -41,7 +41,7 @@ impl Registry {
     /// Lists the registry's repositories, excluding the pull-through cache.
     pub async fn repositories(&self) -> Result<Vec<RepoName>, Failure> {
         let all: Vec<RepoName> = self.list("_catalog".to_owned()).await?;
-        Ok(all.into_iter().filter(|repo| !repo.is_cached()).collect())
+        Ok(all.into_iter().filter(|repo| repo.kind().is_listed()).collect())
     }
 
     /// Lists the tags of a repository. Returns none if it does not exist.
