@@ -3,6 +3,9 @@
 //! This needs no external request and no quorum, except to get an OIDC provider key that this node has not seen
 //! yet. A token becomes invalid when the credentials that it was issued for change.
 
+#[cfg(test)]
+mod tests;
+
 use std::sync::Arc;
 use std::time::SystemTime;
 
