@@ -11,6 +11,7 @@ mod admin_token;
 mod authenticator;
 mod challenge;
 mod client;
+mod credential_kind;
 mod credentials;
 mod fingerprint;
 mod htpasswd;
@@ -24,6 +25,7 @@ mod settings;
 pub(crate) mod token_endpoint;
 mod tokens;
 mod users;
+mod verify;
 
 pub use admin_token::AdminToken;
 pub(crate) use authenticator::{AccessRequest, Authenticator, RequiredPermission, RequiredScope};

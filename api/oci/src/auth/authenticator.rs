@@ -15,6 +15,7 @@ use trow_raft_types::{RepoKind, RepoName};
 
 use super::challenge::{AUTH_REQUIRED, BASIC, TokenError, bearer, unauthorized};
 use super::client::Client;
+use super::credential_kind::CredentialKind;
 use super::credentials::Credentials;
 use super::login::{Auth, AuthState};
 use super::robot;
@@ -212,9 +213,10 @@ impl Authenticator {
         streams: bool,
     ) -> Result<Sender, Error> {
         let agreed = &request.agreed;
-        let (caller, proof, scopes) = match Credentials::from_headers(&head.headers) {
-            Credentials::Bearer(text) if self.auth.is_scoped(&text) => {
-                let Some((caller, scopes)) = self.auth.read_token(agreed, &text, &head.method, streams)?
+        let credentials = Credentials::from_headers(&head.headers);
+        let (caller, proof, scopes) = match self.auth.classify(agreed, &credentials) {
+            CredentialKind::ScopedToken(text) => {
+                let Some((caller, scopes)) = self.auth.read_token(agreed, text, &head.method, streams)?
                 else {
                     let why = "the token is invalid, expired or revoked: log in again";
                     let event = RequestEvent {
@@ -231,9 +233,9 @@ impl Authenticator {
                 tracing::Span::current().record("caller", caller.name());
                 (caller, AuthMethod::Token, scopes)
             }
-            credentials => {
+            kind => {
                 let error = matches!(credentials, Credentials::Bearer(_)).then_some(TokenError::InvalidToken);
-                let login = self.auth.log_in(agreed, credentials, &request.client).await;
+                let login = self.auth.log_in_as(kind, agreed, &credentials, &request.client).await;
                 let caller = login.map_err(|refusal| self.with_challenge(request, error, refusal))?.caller;
                 let proof = if caller == Caller::Anonymous { AuthMethod::None } else { AuthMethod::Password };
                 (caller, proof, Vec::new())

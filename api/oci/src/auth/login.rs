@@ -10,31 +10,27 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use http::request::Parts;
-use subtle::ConstantTimeEq as _;
 use trow_api_policy::access::check::Accounts;
 use trow_api_policy::access::oidc::{TokenRejection, TokenVerifier};
 use trow_api_policy::access::{
-    AccessRules, Caller, ClusterPermission, OidcCaller, Permissions, ROBOT_PREFIX, RobotCaller, is_valid_name,
+    AccessRules, Caller, ClusterPermission, OidcCaller, Permissions, ROBOT_PREFIX, is_valid_name,
 };
 use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{AccessVersions, StateError};
-use trow_raft_types::{Origin, Robot, RobotSecret};
+use trow_raft_types::Origin;
 
 use super::admin_token::AdminToken;
 use super::challenge::unauthorized;
 use super::client::Client;
+use super::credential_kind::CredentialKind;
 use super::credentials::Credentials;
-use super::fingerprint::Fingerprint;
 use super::robot;
 use super::scope::Scope;
 use super::settings::AuthSettings;
-use super::tokens::{Holder, LOGIN_PREFIX, Signer, SignerCache, Token, TokenKey};
+use super::tokens::{Holder, Signer, SignerCache, TokenKey};
 use crate::audit::{AuditSink, RequestEvent, RequestKind, RequestTarget};
 use crate::current_rules::CurrentRules;
-
-/// bcrypt ignores any further bytes of a password, and every signed token is longer than this.
-const PASSWORD_MAX: usize = 72;
 
 /// The dependencies of [`Auth`].
 pub struct AuthParts {
@@ -221,11 +217,12 @@ impl Auth {
         Ok(AuthState { rules, signer: self.0.1.signer(log_outs), has_logins, has_users })
     }
 
-    /// Returns whether a bearer token is a scoped token, as opposed to one that substitutes for a password.
-    pub(super) fn is_scoped(&self, token: &str) -> bool {
-        !token.starts_with(LOGIN_PREFIX)
-            && !is_jwt(token)
-            && !self.parts().admin_token.matches(token.as_bytes())
+    pub(super) fn classify<'c>(
+        &self,
+        agreed: &AuthState,
+        credentials: &'c Credentials,
+    ) -> CredentialKind<'c> {
+        CredentialKind::of(credentials, &self.parts().admin_token, !agreed.rules.issuers().is_empty())
     }
 
     /// Authenticates `credentials`. Adds the caller's name to the request's span, or records the failure in the
@@ -236,12 +233,23 @@ impl Auth {
         credentials: Credentials,
         client: &Client,
     ) -> Result<Login, Error> {
-        let checked = self.check(agreed, &credentials, client).await;
+        self.log_in_as(self.classify(agreed, &credentials), agreed, &credentials, client).await
+    }
+
+    /// Like [`Auth::log_in`], for credentials that are already classified as `kind`.
+    pub(super) async fn log_in_as(
+        &self,
+        kind: CredentialKind<'_>,
+        agreed: &AuthState,
+        credentials: &Credentials,
+        client: &Client,
+    ) -> Result<Login, Error> {
+        let checked = self.verify(agreed, kind, client).await;
         match &checked {
             Ok(login) => drop(tracing::Span::current().record("caller", login.caller.name())),
             Err(error) if error.problem() == Problem::Unauthorized => {
                 tracing::debug!(from = ?client.from, why = error.message(), "invalid credentials");
-                let who = match &credentials {
+                let who = match credentials {
                     Credentials::Basic { user, password }
                         if self.is_account(user) || is_robot_login(user, password) =>
                     {
@@ -280,159 +288,6 @@ impl Auth {
         Ok(self.caller_of(agreed, &token)?.map(|caller| (caller, token.scopes)))
     }
 
-    async fn check(
-        &self,
-        agreed: &AuthState,
-        credentials: &Credentials,
-        client: &Client,
-    ) -> Result<Login, Error> {
-        let is_admin = |secret: &[u8]| self.parts().admin_token.matches(secret);
-        let login = |caller, holder| Ok(Login { caller, holder, expiry: Expiry::Never });
-        let admin = || {
-            login(
-                Caller::Admin,
-                self.admin_fingerprint(agreed).map(|fingerprint| Holder::Admin { fingerprint }),
-            )
-        };
-        let (user, password) = match credentials {
-            Credentials::None => return login(Caller::Anonymous, Some(Holder::Nobody)),
-            Credentials::Bearer(token) if is_admin(token.as_bytes()) => return admin(),
-            Credentials::Bearer(token) => {
-                return self.check_token(agreed, token).await?.ok_or_else(invalid_credentials);
-            }
-            // The CLI treats a token file with a colon as NAME:SECRET, but an admin token may also contain a colon.
-            Credentials::Basic { user, password }
-                if is_admin(&[user.as_bytes(), b":", password].concat()) =>
-            {
-                return admin();
-            }
-            Credentials::Basic { user, password } if user != Caller::ADMIN => (user, password),
-            Credentials::Basic { password, .. } if is_admin(password) => return admin(),
-            Credentials::Basic { .. } | Credentials::Malformed => return Err(invalid_credentials()),
-        };
-        // Secrets and tokens come from files and pipes, which add a trailing newline.
-        let text = std::str::from_utf8(password).unwrap_or_default().trim_end();
-        if let Some(name) = user.strip_prefix(ROBOT_PREFIX).filter(|_| text.starts_with(robot::SECRET_PREFIX))
-        {
-            return self.check_robot(name, text);
-        }
-        if text.len() > PASSWORD_MAX
-            && let Some(login) = self.check_token(agreed, text).await?
-        {
-            // Anyone can obtain a valid token that matches no rule, and must not be able to enumerate users with it.
-            let is_misnamed =
-                self.is_user(user) && agreed.rules.permissions(login.caller.clone()).is_authenticated();
-            return if is_misnamed { Err(invalid_credentials()) } else { Ok(login) };
-        }
-        let Some(users) = &self.parts().settings.users else {
-            // Credentials are ignored if logins are not configured.
-            return if agreed.has_logins {
-                Err(invalid_credentials())
-            } else {
-                login(Caller::Anonymous, Some(Holder::Nobody))
-            };
-        };
-        let holder = users.fingerprint(user).map(|(fingerprint, at)| Holder::User {
-            name: user.clone(),
-            fingerprint,
-            loaded_at: Some(at),
-        });
-        match users.verify(user, password, client.from).await {
-            Ok(true) => login(Caller::User(user.as_str().into()), holder),
-            Ok(false) => Err(invalid_credentials()),
-            Err(_) => Err(Error::new(Problem::Unavailable, "too many concurrent logins; try again")),
-        }
-    }
-
-    fn check_robot(&self, name: &str, secret: &str) -> Result<Login, Error> {
-        let (row, hash) = (
-            self.parts().metadata.local().robot(name)?.ok_or_else(invalid_credentials)?,
-            robot::hash(secret.as_bytes()),
-        );
-        let mut secrets = std::iter::once(&row.robot.secret).chain(&row.robot.previous);
-        let shown = secrets.find(|known| known.hash.ct_eq(&hash).into()).ok_or_else(invalid_credentials)?;
-        if let Some(end) = shown.expires_at.filter(|end| *end <= robot::now()) {
-            return Err(unauthorized(format!(
-                "the secret of {ROBOT_PREFIX}{name} expired at {}: create a new one with `trow robot rotate`",
-                robot::format_timestamp(end)
-            )));
-        }
-        let holder = Holder::Robot { name: name.to_owned(), fingerprint: Fingerprint::from_hash(&hash) };
-        Ok(Login {
-            caller: robot_caller(name, &row.robot, shown),
-            holder: Some(holder),
-            expiry: Expiry::Never,
-        })
-    }
-
-    /// Verifies an OIDC token or a login token. Returns `None` if `text` is neither.
-    async fn check_token(&self, agreed: &AuthState, text: &str) -> Result<Option<Login>, Error> {
-        if text.starts_with(LOGIN_PREFIX) {
-            let over = || unauthorized("the session has expired or was revoked: log in again");
-            let token = agreed.signer.as_ref().and_then(|signer| signer.read_login(text, SystemTime::now()));
-            let token = token.ok_or_else(over)?;
-            let caller = self.caller_of(agreed, &token)?.ok_or_else(over)?;
-            return Ok(Some(Login {
-                caller,
-                expiry: Expiry::LoginToken(token.expires_at()),
-                holder: Some(token.holder),
-            }));
-        }
-        if !is_jwt(text) || agreed.rules.issuers().is_empty() {
-            return Ok(None);
-        }
-        let (issued, end) =
-            self.verify_oidc_token(&agreed.rules, text).await.map_err(|refusal| match refusal {
-                TokenRejection::Invalid(why) => unauthorized(format!("token rejected: {why}")),
-                TokenRejection::Unavailable(why) => {
-                    Error::new(Problem::Unavailable, format!("failed to verify the token: {why}"))
-                }
-            })?;
-        let holder = issuer_fingerprint(&agreed.rules, &issued).map(|fingerprint| Holder::Issued {
-            name: issued.name.clone(),
-            claims: issued.claims.clone(),
-            fingerprint,
-        });
-        Ok(Some(Login { caller: Caller::Oidc(Arc::new(issued)), holder, expiry: Expiry::OidcToken(end) }))
-    }
-
-    /// Returns the token's caller, or `None` if the credentials that it was issued for have changed.
-    pub(super) fn caller_of(&self, agreed: &AuthState, token: &Token) -> Result<Option<Caller>, StateError> {
-        Ok(match &token.holder {
-            Holder::Nobody => Some(Caller::Anonymous),
-            Holder::Admin { fingerprint } => {
-                (self.admin_fingerprint(agreed) == Some(*fingerprint)).then_some(Caller::Admin)
-            }
-            Holder::User { name, fingerprint, loaded_at } => match &self.parts().settings.users {
-                Some(users) => {
-                    let loaded_at = loaded_at.filter(|_| token.is_fresh(SystemTime::now()));
-                    let is_valid = users.accepts(name, *fingerprint, loaded_at);
-                    is_valid.then(|| Caller::User(name.as_str().into()))
-                }
-                // A password would likewise be ignored or rejected.
-                None => (!agreed.has_logins).then_some(Caller::Anonymous),
-            },
-            Holder::Robot { name, fingerprint } => {
-                self.parts().metadata.local().robot(name)?.and_then(|row| {
-                    let shown = row
-                        .robot
-                        .secrets_at(robot::now())
-                        .find(|secret| Fingerprint::from_hash(&secret.hash) == *fingerprint)?;
-                    Some(robot_caller(name, &row.robot, shown))
-                })
-            }
-            Holder::Issued { name, claims, fingerprint } => {
-                let issued = OidcCaller { name: name.clone(), claims: claims.clone() };
-                (issuer_fingerprint(&agreed.rules, &issued) == Some(*fingerprint))
-                    .then(|| Caller::Oidc(Arc::new(issued)))
-            }
-        })
-    }
-
-    fn admin_fingerprint(&self, agreed: &AuthState) -> Option<Fingerprint> {
-        Some(agreed.signer.as_ref()?.fingerprint(self.parts().admin_token.hash()))
-    }
-
     /// Returns whether `name` is a user in `auth.htpasswd`.
     pub fn is_user(&self, name: &str) -> bool {
         self.parts().settings.users.as_ref().is_some_and(|users| users.fingerprint(name).is_some())
@@ -453,19 +308,4 @@ pub(super) fn invalid_credentials() -> Error {
 fn is_robot_login(user: &str, password: &[u8]) -> bool {
     user.strip_prefix(ROBOT_PREFIX).is_some_and(is_valid_name)
         && password.starts_with(robot::SECRET_PREFIX.as_bytes())
-}
-
-/// Returns whether `text` looks like a JSON Web Token: three parts, of which the first is a JSON object.
-fn is_jwt(text: &str) -> bool {
-    text.starts_with("ey") && text.bytes().filter(|byte| *byte == b'.').count() == 2
-}
-
-fn robot_caller(name: &str, robot: &Robot, shown: &RobotSecret) -> Caller {
-    let (name, groups) = (format!("{ROBOT_PREFIX}{name}"), robot.groups.clone());
-    Caller::Robot(Arc::new(RobotCaller { name, groups, expires_at: shown.expires_at }))
-}
-
-fn issuer_fingerprint(rules: &AccessRules, issued: &OidcCaller) -> Option<Fingerprint> {
-    let (name, _) = issued.provider_and_subject();
-    rules.issuers().iter().find(|issuer| issuer.name == name).map(Fingerprint::from_issuer)
 }

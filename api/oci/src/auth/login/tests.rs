@@ -14,6 +14,7 @@ use trow_raft_types::{Command, Generation, Member, MemberState, NodeId, Outcome,
 
 use super::{Auth, AuthParts};
 use crate::audit::NoopAuditSink;
+use crate::auth::credential_kind::CredentialKind;
 use crate::auth::credentials::Credentials;
 use crate::auth::{AdminToken, AuthSettings, Htpasswd, Users, robot};
 
@@ -102,7 +103,8 @@ async fn log_in(auth: &Auth, credentials: Credentials) -> Result<super::Login, t
 /// Asserts the caller's name or the error message for each of the credentials.
 async fn assert_outcomes(auth: &Auth, table: Vec<(Credentials, &str)>) {
     for (row, (credentials, expected)) in table.into_iter().enumerate() {
-        let is_scoped = matches!(&credentials, Credentials::Bearer(token) if auth.is_scoped(token));
+        let is_scoped =
+            matches!(auth.classify(&auth.state().unwrap(), &credentials), CredentialKind::ScopedToken(_));
         let outcome = match log_in(auth, credentials).await {
             Ok(login) => login.caller.name().to_owned(),
             Err(error) => error.message().to_owned(),

@@ -1,0 +1,175 @@
+//! Verifies each kind of credentials.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use subtle::ConstantTimeEq as _;
+use trow_api_policy::access::oidc::TokenRejection;
+use trow_api_policy::access::{AccessRules, Caller, OidcCaller, ROBOT_PREFIX, RobotCaller};
+use trow_api_spec::{Error, Problem};
+use trow_raft_state::StateError;
+use trow_raft_types::{Robot, RobotSecret};
+
+use super::challenge::unauthorized;
+use super::client::Client;
+use super::credential_kind::CredentialKind;
+use super::fingerprint::Fingerprint;
+use super::login::{Auth, AuthState, Expiry, Login, invalid_credentials};
+use super::robot;
+use super::tokens::{Holder, Token};
+
+const ANONYMOUS: Login =
+    Login { caller: Caller::Anonymous, holder: Some(Holder::Nobody), expiry: Expiry::Never };
+
+impl Auth {
+    /// Returns the caller that the credentials prove.
+    pub(super) async fn verify(
+        &self,
+        agreed: &AuthState,
+        kind: CredentialKind<'_>,
+        client: &Client,
+    ) -> Result<Login, Error> {
+        match kind {
+            CredentialKind::Anonymous => Ok(ANONYMOUS),
+            CredentialKind::Admin => Ok(Login {
+                caller: Caller::Admin,
+                holder: self.admin_fingerprint(agreed).map(|fingerprint| Holder::Admin { fingerprint }),
+                expiry: Expiry::Never,
+            }),
+            CredentialKind::RobotSecret { name, secret } => self.check_robot(name, secret),
+            CredentialKind::LoginToken { token, user } => {
+                self.check_username(agreed, user, self.check_login_token(agreed, token)?)
+            }
+            CredentialKind::OidcToken { token, user } => {
+                self.check_username(agreed, user, self.check_oidc_token(agreed, token).await?)
+            }
+            CredentialKind::Password { user, password } => {
+                self.check_password(agreed, user, password, client).await
+            }
+            CredentialKind::ScopedToken(_) | CredentialKind::Invalid => Err(invalid_credentials()),
+        }
+    }
+
+    /// Rejects a token that was sent under the name of a user.
+    fn check_username(&self, agreed: &AuthState, user: Option<&str>, login: Login) -> Result<Login, Error> {
+        // Anyone can obtain a valid token that matches no rule, and must not be able to enumerate users with it.
+        let is_misnamed = user.is_some_and(|user| self.is_user(user))
+            && agreed.rules.permissions(login.caller.clone()).is_authenticated();
+        if is_misnamed { Err(invalid_credentials()) } else { Ok(login) }
+    }
+
+    async fn check_password(
+        &self,
+        agreed: &AuthState,
+        user: &str,
+        password: &[u8],
+        client: &Client,
+    ) -> Result<Login, Error> {
+        let Some(users) = &self.parts().settings.users else {
+            // Credentials are ignored if logins are not configured.
+            return if agreed.has_logins { Err(invalid_credentials()) } else { Ok(ANONYMOUS) };
+        };
+        let holder = users.fingerprint(user).map(|(fingerprint, at)| Holder::User {
+            name: user.to_owned(),
+            fingerprint,
+            loaded_at: Some(at),
+        });
+        match users.verify(user, password, client.from).await {
+            Ok(true) => Ok(Login { caller: Caller::User(user.into()), holder, expiry: Expiry::Never }),
+            Ok(false) => Err(invalid_credentials()),
+            Err(_) => Err(Error::new(Problem::Unavailable, "too many concurrent logins; try again")),
+        }
+    }
+
+    fn check_robot(&self, name: &str, secret: &str) -> Result<Login, Error> {
+        let (row, hash) = (
+            self.parts().metadata.local().robot(name)?.ok_or_else(invalid_credentials)?,
+            robot::hash(secret.as_bytes()),
+        );
+        let mut secrets = std::iter::once(&row.robot.secret).chain(&row.robot.previous);
+        let shown = secrets.find(|known| known.hash.ct_eq(&hash).into()).ok_or_else(invalid_credentials)?;
+        if let Some(end) = shown.expires_at.filter(|end| *end <= robot::now()) {
+            return Err(unauthorized(format!(
+                "the secret of {ROBOT_PREFIX}{name} expired at {}: create a new one with `trow robot rotate`",
+                robot::format_timestamp(end)
+            )));
+        }
+        let holder = Holder::Robot { name: name.to_owned(), fingerprint: Fingerprint::from_hash(&hash) };
+        Ok(Login {
+            caller: robot_caller(name, &row.robot, shown),
+            holder: Some(holder),
+            expiry: Expiry::Never,
+        })
+    }
+
+    fn check_login_token(&self, agreed: &AuthState, text: &str) -> Result<Login, Error> {
+        let over = || unauthorized("the session has expired or was revoked: log in again");
+        let token = agreed.signer.as_ref().and_then(|signer| signer.read_login(text, SystemTime::now()));
+        let token = token.ok_or_else(over)?;
+        let caller = self.caller_of(agreed, &token)?.ok_or_else(over)?;
+        Ok(Login { caller, expiry: Expiry::LoginToken(token.expires_at()), holder: Some(token.holder) })
+    }
+
+    async fn check_oidc_token(&self, agreed: &AuthState, text: &str) -> Result<Login, Error> {
+        let (issued, end) =
+            self.verify_oidc_token(&agreed.rules, text).await.map_err(|refusal| match refusal {
+                TokenRejection::Invalid(why) => unauthorized(format!("token rejected: {why}")),
+                TokenRejection::Unavailable(why) => {
+                    Error::new(Problem::Unavailable, format!("failed to verify the token: {why}"))
+                }
+            })?;
+        let holder = issuer_fingerprint(&agreed.rules, &issued).map(|fingerprint| Holder::Issued {
+            name: issued.name.clone(),
+            claims: issued.claims.clone(),
+            fingerprint,
+        });
+        Ok(Login { caller: Caller::Oidc(Arc::new(issued)), holder, expiry: Expiry::OidcToken(end) })
+    }
+
+    /// Returns the token's caller, or `None` if the credentials that it was issued for have changed.
+    pub(super) fn caller_of(&self, agreed: &AuthState, token: &Token) -> Result<Option<Caller>, StateError> {
+        Ok(match &token.holder {
+            Holder::Nobody => Some(Caller::Anonymous),
+            Holder::Admin { fingerprint } => {
+                (self.admin_fingerprint(agreed) == Some(*fingerprint)).then_some(Caller::Admin)
+            }
+            Holder::User { name, fingerprint, loaded_at } => match &self.parts().settings.users {
+                Some(users) => {
+                    let loaded_at = loaded_at.filter(|_| token.is_fresh(SystemTime::now()));
+                    let is_valid = users.accepts(name, *fingerprint, loaded_at);
+                    is_valid.then(|| Caller::User(name.as_str().into()))
+                }
+                // A password would likewise be ignored or rejected.
+                None => (!agreed.has_logins).then_some(Caller::Anonymous),
+            },
+            Holder::Robot { name, fingerprint } => {
+                self.parts().metadata.local().robot(name)?.and_then(|row| {
+                    let shown = row
+                        .robot
+                        .secrets_at(robot::now())
+                        .find(|secret| Fingerprint::from_hash(&secret.hash) == *fingerprint)?;
+                    Some(robot_caller(name, &row.robot, shown))
+                })
+            }
+            Holder::Issued { name, claims, fingerprint } => {
+                let issued = OidcCaller { name: name.clone(), claims: claims.clone() };
+                (issuer_fingerprint(&agreed.rules, &issued) == Some(*fingerprint))
+                    .then(|| Caller::Oidc(Arc::new(issued)))
+            }
+        })
+    }
+
+    fn admin_fingerprint(&self, agreed: &AuthState) -> Option<Fingerprint> {
+        Some(agreed.signer.as_ref()?.fingerprint(self.parts().admin_token.hash()))
+    }
+}
+
+fn robot_caller(name: &str, robot: &Robot, shown: &RobotSecret) -> Caller {
+    let (name, groups) = (format!("{ROBOT_PREFIX}{name}"), robot.groups.clone());
+    Caller::Robot(Arc::new(RobotCaller { name, groups, expires_at: shown.expires_at }))
+}
+
+fn issuer_fingerprint(rules: &AccessRules, issued: &OidcCaller) -> Option<Fingerprint> {
+    let (name, _) = issued.provider_and_subject();
+    rules.issuers().iter().find(|issuer| issuer.name == name).map(Fingerprint::from_issuer)
+}
