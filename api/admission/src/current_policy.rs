@@ -12,9 +12,10 @@
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use trow_api_policy::image_policy::Policy;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
@@ -165,7 +166,7 @@ impl CurrentPolicy {
         let asked = self.pauses.now();
         let confirmed = self.metadata.confirm(wait).await.is_ok();
         if confirmed {
-            let mut last = self.confirmed.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut last = self.confirmed.lock();
             *last = (*last).max(Some(asked));
         }
         confirmed
@@ -173,7 +174,7 @@ impl CurrentPolicy {
 
     /// Returns the upper bound on the local policy's staleness, or an error if it is not within the limit.
     fn staleness(&self) -> Result<Duration, PolicyError> {
-        let last = *self.confirmed.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = *self.confirmed.lock();
         match last.map(|last| self.pauses.now().since(last)) {
             Some(age) if age < self.max_staleness => Ok(age),
             Some(age) => Err(PolicyError::Unavailable(format!(

@@ -4,8 +4,10 @@
 //! of at least [`PAUSE_THRESHOLD`] detects it. A pause is undetectable if the system clocks stopped too, for
 //! example when a hypervisor saves a guest and resumes it later.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 /// Minimum gap between two clock readings that counts as a pause. A policy change waits one second for each
 /// reachable member, so a shorter pause leaves at least half of that time to receive the change.
@@ -71,7 +73,7 @@ impl PauseDetector {
 
     /// Reads the clock, and returns the current time and the end of the last pause.
     fn check(&self) -> (BootInstant, Option<BootInstant>) {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         let now = BootInstant((self.clock)());
         if now.since(seen.last) >= PAUSE_THRESHOLD {
             seen.resumed = Some(now);

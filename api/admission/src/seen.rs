@@ -2,9 +2,10 @@
 //! them before it is set.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of namespace and image pairs that a node tracks.
@@ -45,7 +46,7 @@ struct Inner {
 impl SeenImages {
     /// Records the images of a review.
     pub(super) fn record<'a>(&self, namespace: &str, images: impl Iterator<Item = &'a str>, now: Instant) {
-        let mut memory = self.lock();
+        let mut memory = self.0.lock();
         for image in images.filter(|image| namespace.len() + image.len() <= TEXT_MAX).take(SEEN_MAX) {
             let seen = SeenImage { namespace: namespace.to_owned(), image: image.to_owned() };
             if memory.last_seen.len() >= SEEN_MAX && !memory.last_seen.contains_key(&seen) {
@@ -58,16 +59,12 @@ impl SeenImages {
     /// Returns the images seen in the 7 days before `now`.
     pub fn list(&self, now: Instant) -> SeenList {
         let is_recent = |at: &Instant| now.saturating_duration_since(*at) < RETENTION;
-        let memory = self.lock();
+        let memory = self.0.lock();
         let recent = memory.last_seen.iter().filter(|(_, at)| is_recent(at));
         SeenList {
             images: recent.map(|(seen, _)| seen.clone()).collect(),
             has_dropped: memory.dropped.as_ref().is_some_and(is_recent),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

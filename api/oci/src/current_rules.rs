@@ -1,7 +1,8 @@
 //! The access rules in effect on this node. They come from the locally applied metadata and need no quorum.
 
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use trow_api_policy::access::{AccessPolicy, AccessRules, AnonymousLimits};
 use trow_raft_consensus::Metadata;
@@ -89,11 +90,11 @@ impl CurrentRules {
     }
 
     fn cached(&self) -> CachedRules {
-        self.0.cached.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.cached.read().clone()
     }
 
     fn reload(&self) -> Result<CachedRules, StateError> {
-        let _reading = self.0.reload_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _reading = self.0.reload_lock.lock();
         // Read the index first, so that the view is at least as recent as the index.
         let applied = Some(*self.0.applied.borrow());
         let (view, before) = (self.0.metadata.local(), self.cached());
@@ -119,7 +120,7 @@ impl CurrentRules {
             )))
         })?;
         let known = CachedRules { applied, versions, rules };
-        *self.0.cached.write().unwrap_or_else(PoisonError::into_inner) = known.clone();
+        *self.0.cached.write() = known.clone();
         Ok(known)
     }
 }

@@ -1,8 +1,9 @@
 //! Repository name prefixes that map to upstream registries. They can be changed at runtime.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use trow_raft_types::RepoName;
 
 use crate::upstream_name::Host;
@@ -14,17 +15,17 @@ pub struct Prefixes(Arc<RwLock<BTreeMap<RepoName, Host>>>);
 impl Prefixes {
     /// Replaces all prefixes.
     pub fn replace(&self, prefixes: BTreeMap<RepoName, Host>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = prefixes;
+        *self.0.write() = prefixes;
     }
 
     /// Returns the registry that `text` maps to, if it is a prefix. `text` does not have to be a valid name.
     pub fn get(&self, text: &str) -> Option<Host> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).get(text).cloned()
+        self.0.read().get(text).cloned()
     }
 
     /// Returns the prefixes that map to `host`.
     pub(crate) fn for_host(&self, host: &Host) -> Vec<RepoName> {
-        let prefixes = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let prefixes = self.0.read();
         prefixes.iter().filter(|(_, of)| *of == host).map(|(name, _)| name.clone()).collect()
     }
 }

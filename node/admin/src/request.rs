@@ -5,9 +5,10 @@ use axum::extract::Query;
 use futures::StreamExt as _;
 use http::Uri;
 use http::request::Parts;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use std::marker::PhantomData;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use trow_api_admin::endpoint::{self, Endpoint};
 use trow_api_oci::Auth;
 use trow_api_policy::access::Permissions;
@@ -85,7 +86,7 @@ impl<E, S: ?Sized> Request<E, S> {
 
     /// Takes the body.
     pub(super) fn body(&self) -> Body {
-        std::mem::take(&mut self.body.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.body.lock())
     }
 
     /// Reads and parses a JSON body of up to 64 KiB. An empty body selects all defaults.

@@ -12,12 +12,13 @@ mod usage;
 mod warnings;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
 use http::{Request, StatusCode, header};
+use parking_lot::Mutex;
 use serde_json::Value;
 use tower::ServiceExt as _;
 use trow_kubernetes::Origin;
@@ -149,7 +150,7 @@ impl Members for FakeMembers {
     }
 
     async fn locate_blobs(&self, digests: &[Digest]) -> Vec<(NodeId, Vec<bool>)> {
-        let held = self.held.lock().unwrap();
+        let held = self.held.lock();
         held.iter()
             .map(|(node, has)| (*node, digests.iter().map(|digest| has.contains(digest)).collect()))
             .collect()

@@ -26,10 +26,11 @@ pub(crate) mod tests;
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::registry::Registry;
 use tokio::sync::Notify;
 use trow_api_admin::clock;
@@ -110,7 +111,7 @@ impl Audit {
 
     /// Records that the node has run before, possibly as a version without an audit log.
     pub fn mark_restarted(&self) {
-        lock(&self.requests).mark_restarted();
+        self.requests.lock().mark_restarted();
     }
 
     /// Writes queued records and deletes old files. Never returns.
@@ -150,8 +151,8 @@ impl Audit {
 
     /// Writes all queued changes and returns the locked files.
     fn flush_changes(&self) -> MutexGuard<'_, ChangeFiles> {
-        let mut files = lock(&self.changes);
-        let queued = lock(&self.change_queue).take();
+        let mut files = self.changes.lock();
+        let queued = self.change_queue.lock().take();
         queued.into_iter().for_each(|queued| files.write(queued));
         files.write_gap();
         files
@@ -159,7 +160,7 @@ impl Audit {
 
     /// Writes all queued requests and returns the locked files.
     fn flush_requests(&self) -> MutexGuard<'_, RequestFiles> {
-        let mut files = lock(&self.requests);
+        let mut files = self.requests.lock();
         let queue = &self.request_queue;
         queue.take(|lines, dropped| files.write(lines, dropped, self.cluster(), queue.node()));
         files
@@ -173,7 +174,7 @@ impl Audit {
 impl Journal for Audit {
     fn applied(&self, batch: Batch) {
         self.cluster.store(batch.cluster.0, Ordering::Relaxed);
-        if lock(&self.change_queue).push(batch) {
+        if self.change_queue.lock().push(batch) {
             self.filling.notify_one();
         }
     }
@@ -194,9 +195,4 @@ impl AuditSink for Audit {
             self.filling.notify_one();
         }
     }
-}
-
-/// Locks `mutex`, ignoring poisoning. A panic terminates the process, so no partial update is ever used.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

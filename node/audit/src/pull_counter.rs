@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{PoisonError, RwLock};
 use std::time::Instant;
 
+use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use trow_api_oci::audit::{RequestEvent, RequestKind};
 use trow_raft_types::RepoKind;
@@ -57,34 +57,24 @@ impl PullCounter {
     }
 
     fn add(&self, repo: &str, second: u64) {
-        let (period, repos) =
-            (second / PERIOD_SECONDS, self.repos.read().unwrap_or_else(PoisonError::into_inner));
+        let (period, repos) = (second / PERIOD_SECONDS, self.repos.read());
         if let Some(slots) = repos.get(repo) {
             return slots.add(period);
         }
         if repos.len() < REPOS_MAX {
             drop(repos);
-            self.repos
-                .write()
-                .unwrap_or_else(PoisonError::into_inner)
-                .entry(repo.into())
-                .or_default()
-                .add(period);
+            self.repos.write().entry(repo.into()).or_default().add(period);
         }
     }
 
     fn read_at(&self, second: u64) -> PullCounts {
-        let (period, repos) =
-            (second / PERIOD_SECONDS, self.repos.read().unwrap_or_else(PoisonError::into_inner));
+        let (period, repos) = (second / PERIOD_SECONDS, self.repos.read());
         let counts = repos.iter().map(|(repo, slots)| (repo.to_string(), slots.sum(period)));
         let counts: BTreeMap<String, u64> = counts.filter(|(_, count)| *count > 0).collect();
         let (is_full, has_idle) = (repos.len() >= REPOS_MAX, counts.len() < repos.len());
         drop(repos);
         if has_idle {
-            self.repos
-                .write()
-                .unwrap_or_else(PoisonError::into_inner)
-                .retain(|_, slots| slots.sum(period) > 0);
+            self.repos.write().retain(|_, slots| slots.sum(period) > 0);
         }
         PullCounts { seconds: second.min(PERIODS * PERIOD_SECONDS), repos: counts, is_full }
     }

@@ -1,9 +1,9 @@
 //! Builds request records and queues them until they are written. Every pull runs this code.
 
 use std::borrow::Cow;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use trow_api_admin::audit::record::{AuditRecord, RecordData, kind};
 use trow_api_admin::clock;
 use trow_api_admin::text::truncate;
@@ -12,8 +12,8 @@ use trow_api_oci::http::request_id;
 use trow_api_policy::image_policy::Mode;
 use trow_raft_types::ClusterId;
 
+use super::queued_pull;
 use super::repeats::Repeats;
-use super::{lock, queued_pull};
 use crate::queued_pull::NAME_MAX;
 
 /// The length limits for client-supplied strings, in bytes.
@@ -71,8 +71,8 @@ impl RequestQueue {
             let RecordData { action, repository, .. } = RecordData::of_action(line.subject.clone(), action);
             (line.data.action, line.data.repository) = (action, repository);
         } else if event.kind != RequestKind::LoggedIn {
-            let refusal = AuditRecord { id: "".into(), time: "".into(), ..line.clone() }.to_json();
-            if lock(&self.repeats).count(refusal, now) {
+            let record = AuditRecord { id: "".into(), time: "".into(), ..line.clone() }.to_json();
+            if self.repeats.lock().count(record, now) {
                 return false;
             }
         }
@@ -82,9 +82,9 @@ impl RequestQueue {
 
     /// Queues a record with a `count` for each repeated denial whose window has expired at `now`.
     pub(crate) fn flush_repeats(&self, cluster: ClusterId, now: u64) {
-        let ended = lock(&self.repeats).expire(now);
-        for (refusal, count) in ended {
-            let Some(AuditRecord { kind, subject, data, .. }) = AuditRecord::parse(refusal.as_bytes()) else {
+        let ended = self.repeats.lock().expire(now);
+        for (record, count) in ended {
+            let Some(AuditRecord { kind, subject, data, .. }) = AuditRecord::parse(record.as_bytes()) else {
                 continue;
             };
             let data = RecordData { count: Some(count), ..data };
@@ -104,7 +104,7 @@ impl RequestQueue {
     }
 
     fn push_with(&self, append: impl FnOnce(&mut Vec<u8>)) -> bool {
-        let (lines, dropped) = &mut *lock(&self.queued);
+        let (lines, dropped) = &mut *self.queued.lock();
         let before = lines.len();
         if before + RECORD_MAX <= QUEUE_MAX {
             append(lines);
@@ -116,8 +116,8 @@ impl RequestQueue {
 
     /// Passes the queued records to `write`, with the number dropped after them. The buffers are reused.
     pub(crate) fn take(&self, write: impl FnOnce(&[u8], u64)) {
-        let (spare, text) = &mut *lock(&self.spare);
-        let (mut lines, dropped) = std::mem::replace(&mut *lock(&self.queued), (std::mem::take(spare), 0));
+        let (spare, text) = &mut *self.spare.lock();
+        let (mut lines, dropped) = std::mem::replace(&mut *self.queued.lock(), (std::mem::take(spare), 0));
         self.format(&lines, text);
         write(text, dropped);
         text.clear();

@@ -18,7 +18,7 @@ mod token;
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use async_trait::async_trait;
@@ -28,6 +28,7 @@ use files::KeyFiles;
 use futures::future::join_all;
 use key_set::KeySet;
 use keyring::Keyring;
+use parking_lot::Mutex;
 use source::KeySource;
 use token::{Token, TokenError};
 use tokio::sync::watch;
@@ -70,7 +71,7 @@ impl OidcVerifier {
             let Ok(current) = rules.get() else { return };
             let keyrings = self.set_providers(current.issuers());
             let (files, sources) =
-                (self.0.files.clone(), Vec::from_iter(lock(&self.0.keyrings).keys().cloned()));
+                (self.0.files.clone(), Vec::from_iter(self.0.keyrings.lock().keys().cloned()));
             blocking(move || files.remove_old(&sources)).await;
             let keep = async {
                 join_all(keyrings.iter().map(Keyring::refresh_periodically)).await;
@@ -98,9 +99,9 @@ impl OidcVerifier {
                 None => tracing::warn!(issuer = issuer.name, "{NO_KUBERNETES}"),
             }
         }
-        let mut keyrings = lock(&self.0.keyrings);
+        let mut keyrings = self.0.keyrings.lock();
         keyrings.retain(|_, keyring| named.iter().any(|(_, named)| Arc::ptr_eq(named, keyring)));
-        *lock(&self.0.named) = named;
+        *self.0.named.lock() = named;
         keyrings.values().cloned().collect()
     }
 
@@ -111,7 +112,7 @@ impl OidcVerifier {
         }
         let new =
             |source: &KeySource| Keyring::new(source.clone(), self.0.fetcher.clone(), self.0.files.clone());
-        Some(lock(&self.0.keyrings).entry(KeySource::of(issuer)).or_insert_with_key(new).clone())
+        Some(self.0.keyrings.lock().entry(KeySource::of(issuer)).or_insert_with_key(new).clone())
     }
 
     async fn check_signature(&self, issuer: &OidcProvider, token: &Token<'_>) -> Result<(), TokenError> {
@@ -169,7 +170,7 @@ impl TokenVerifier for OidcVerifier {
         }
         let source = KeySource::of(issuer);
         let error = self.0.fetcher.fetch(&source).await.err()?;
-        let keyring = lock(&self.0.keyrings).get(&source).cloned();
+        let keyring = self.0.keyrings.lock().get(&source).cloned();
         let age = match keyring {
             Some(keyring) => keyring.last_good().await.map(|keys| keys.age(now())),
             None => None,
@@ -185,8 +186,4 @@ impl TokenVerifier for OidcVerifier {
 /// Returns the Unix time in seconds.
 fn now() -> u64 {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs())
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -16,9 +16,10 @@ mod transfer;
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use trow_api_oci::ByteStream;
 use trow_api_oci::http::task;
@@ -203,19 +204,19 @@ impl ReadCache {
 
     /// Reads from the blob's fill for another node, if one is running. Waits for its first bytes.
     pub async fn follow_for_peer(&self, key: &FillKey, range: Range<u64>) -> Option<CachedRead> {
-        let fill = self.fills().get(key).cloned()?;
+        let fill = self.inner.fills.lock().get(key).cloned()?;
         self.wait_and_follow(&fill, range).await.ok()?
     }
 
     /// Like [`ReadCache::follow_for_peer`], but returns immediately.
     pub(crate) fn follow_now(&self, key: &FillKey, range: Range<u64>) -> Option<ByteStream> {
-        let reader = self.fills().get(key)?.data.reader(range);
+        let reader = self.inner.fills.lock().get(key)?.data.reader(range);
         Some(follow::stream(self.clone(), reader))
     }
 
     /// Waits until no fill of the blob is running.
     pub async fn wait_for_fills(&self, digest: &Digest) {
-        let is_done = |(): &()| !self.fills().keys().any(|key| key.digest == *digest);
+        let is_done = |(): &()| !self.inner.fills.lock().keys().any(|key| key.digest == *digest);
         // This cannot fail, since the sender lives as long as `self`.
         let _ = self.inner.fill_ended.subscribe().wait_for(is_done).await;
     }
@@ -225,7 +226,7 @@ impl ReadCache {
         if self.has_slow_disk() || key.size > self.inner.store.copies().stats().capacity {
             return None;
         }
-        let mut fills = self.fills();
+        let mut fills = self.inner.fills.lock();
         if let Some(fill) = fills.get(key) {
             return Some(Joined::Shared(Arc::clone(fill)));
         }
@@ -265,10 +266,6 @@ impl ReadCache {
 
     fn has_slow_disk(&self) -> bool {
         self.inner.peers.disks().is_slow(self.inner.me)
-    }
-
-    fn fills(&self) -> MutexGuard<'_, HashMap<FillKey, Arc<RunningFill>>> {
-        self.inner.fills.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

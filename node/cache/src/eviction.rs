@@ -22,10 +22,11 @@ mod unlink;
 mod watermarks;
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 pub use metrics::EvictionMetrics;
+use parking_lot::Mutex;
 use space::CacheSpace;
 pub use space::DiskUsageFn;
 use tokio::time::{Instant, sleep, timeout};
@@ -219,7 +220,7 @@ impl Evictor {
         let Inner { space: room, unlinker, .. } = &*self.inner;
         let evicted = unlinker.evict(room.to_evict(bytes)).await;
         let is_short = room.excess(bytes) > 0;
-        *self.backoff_until() = (is_short || evicted.is_err()).then(|| Instant::now() + BACKOFF);
+        *self.inner.backoff_until.lock() = (is_short || evicted.is_err()).then(|| Instant::now() + BACKOFF);
         if is_short && evicted.as_ref().is_ok_and(|evicted| evicted.acknowledged > 0) && self.may_fence() {
             // After a second fence, the acknowledged blobs can be evicted.
             unlinker.fence.advance().await?;
@@ -244,17 +245,13 @@ impl Evictor {
         Ok(evicted)
     }
 
-    fn backoff_until(&self) -> std::sync::MutexGuard<'_, Option<Instant>> {
-        self.inner.backoff_until.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn is_backing_off(&self) -> bool {
-        self.backoff_until().is_some_and(|until| Instant::now() < until)
+        self.inner.backoff_until.lock().is_some_and(|until| Instant::now() < until)
     }
 
     /// Returns whether enough time has passed for another fence, and if so records that the caller fences now.
     fn may_fence(&self) -> bool {
-        let mut fenced_at = self.inner.fenced_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut fenced_at = self.inner.fenced_at.lock();
         let may = fenced_at.is_none_or(|at| at + FENCE_INTERVAL <= Instant::now());
         if may {
             *fenced_at = Some(Instant::now());

@@ -37,10 +37,11 @@ mod traffic;
 mod wire;
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
@@ -186,9 +187,7 @@ impl Peers {
         if self.0.local.closing.is_cancelled() {
             return refuse("this node is shutting down");
         }
-        let Ok(mut channels) = self.0.channels.lock() else {
-            return refuse("the connection table is unavailable");
-        };
+        let mut channels = self.0.channels.lock();
         let channel = || dial::channel(&self.0.local, node, kind);
         Ok(channels.entry((node, kind)).or_insert_with(channel).clone())
     }

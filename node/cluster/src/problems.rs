@@ -4,8 +4,9 @@
 //! `trow_node_problem` reports it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use trow_api_admin::types::node::{LOG_DIVERGED, LOG_INCOMPLETE, NodeProblem};
 use trow_raft_consensus::Metadata;
 use trow_raft_consensus::metadata::LogProblem;
@@ -20,27 +21,23 @@ pub struct Problems(Arc<Mutex<BTreeMap<&'static str, NodeProblem>>>);
 impl Problems {
     /// Reports a problem, replacing an earlier one of the same kind.
     pub fn set(&self, kind: &'static str, text: String, remedy: String) {
-        self.lock().insert(kind, NodeProblem { kind: kind.to_owned(), text, remedy });
+        self.0.lock().insert(kind, NodeProblem { kind: kind.to_owned(), text, remedy });
     }
 
     /// Reports that the problem of this kind is resolved.
     pub fn clear(&self, kind: &'static str) {
-        self.lock().remove(kind);
+        self.0.lock().remove(kind);
     }
 
     /// Returns the reported problems, ordered by kind.
     pub fn all(&self) -> Vec<NodeProblem> {
-        self.lock().values().cloned().collect()
+        self.0.lock().values().cloned().collect()
     }
 
     /// Returns any problems of the Raft log, followed by the reported problems.
     pub fn with_log(&self, metadata: &Metadata) -> Vec<NodeProblem> {
         let of_log = metadata.log_problem().map(|problem| describe(problem, metadata));
         metadata.fork().map(|_| diverged(metadata)).into_iter().chain(of_log).chain(self.all()).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<&'static str, NodeProblem>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

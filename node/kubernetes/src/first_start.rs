@@ -5,13 +5,14 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use axum::routing::get;
 use axum::{Json, Router};
 use http::StatusCode;
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::time::sleep;
 use trow_cluster::directory::{self, ClusterFiles};
@@ -54,7 +55,7 @@ async fn wait_for_files(
             trouble.record("get the cluster's keys from its Secret", &last);
             match last {
                 Ok(files) => return files,
-                Err(why) => *waits_for.lock().unwrap_or_else(PoisonError::into_inner) = why,
+                Err(why) => *waits_for.lock() = why,
             }
             sleep(RETRY).await;
             last = secret.read_or_create_files().await;
@@ -72,7 +73,7 @@ async fn wait_for_files(
 /// Returns a router that responds like the ops listener, omitting details that are not known yet.
 fn health(waits_for: Arc<Mutex<String>>) -> Router {
     let readyz = move || {
-        let why = waits_for.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let why = waits_for.lock().clone();
         let reason = format!("starting: waiting for the cluster directory: {why}");
         async move {
             (StatusCode::SERVICE_UNAVAILABLE, Json(serde_json::json!({ "ready": false, "reason": reason })))

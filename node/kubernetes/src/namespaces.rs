@@ -6,7 +6,6 @@
 use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -15,6 +14,7 @@ use k8s_openapi::api::core::v1::Namespace;
 use kube::Api;
 use kube::api::PartialObjectMeta;
 use kube::runtime::watcher;
+use parking_lot::Mutex;
 use tokio::time::sleep;
 use trow_api_admission::Namespaces;
 use trow_api_policy::image_policy::Labels;
@@ -42,11 +42,7 @@ pub(crate) struct LabelCache {
 impl LabelCache {
     #[cfg(test)]
     pub(crate) fn is_watching(&self) -> bool {
-        !self.all().is_empty() && !self.is_interrupted.load(Ordering::Relaxed)
-    }
-
-    fn all(&self) -> MutexGuard<'_, HashMap<String, Labels>> {
-        self.labels.lock().unwrap_or_else(PoisonError::into_inner)
+        !self.labels.lock().is_empty() && !self.is_interrupted.load(Ordering::Relaxed)
     }
 }
 
@@ -76,7 +72,7 @@ impl NamespaceLabels {
                     ended = self.follow_namespaces() => ended,
                     () = async { while uses_labels(&mut policy, &metadata).await { sleep(POLL_INTERVAL).await } } => Ok(()),
                 };
-                self.0.namespaces.all().clear();
+                self.0.namespaces.labels.lock().clear();
                 trouble.record("watch namespace labels", &ended);
                 if ended.is_err_and(|error| !error.is_transient()) {
                     // The permission is missing. Each review that needs a label queries the API and reports the error.
@@ -94,7 +90,7 @@ impl NamespaceLabels {
         let is_interrupted = &self.0.namespaces.is_interrupted;
         while let Some(update) = updates.next().await {
             self.record_permission(&update);
-            let mut labels = self.0.namespaces.all();
+            let mut labels = self.0.namespaces.labels.lock();
             match update? {
                 WatchUpdate::Applied(PartialObjectMeta { metadata, .. }) => {
                     labels.insert(metadata.name.unwrap_or_default(), metadata.labels.unwrap_or_default());
@@ -119,7 +115,7 @@ async fn uses_labels(policy: &mut PolicyTraitsCache, metadata: &Metadata) -> boo
 impl Namespaces for NamespaceLabels {
     async fn labels(&self, namespace: &str) -> Result<Labels, String> {
         if !self.0.namespaces.is_interrupted.load(Ordering::Relaxed)
-            && let Some(labels) = self.0.namespaces.all().get(namespace)
+            && let Some(labels) = self.0.namespaces.labels.lock().get(namespace)
         {
             return Ok(labels.clone());
         }

@@ -8,10 +8,11 @@ mod objects;
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::select_all;
+use parking_lot::Mutex;
 use tokio::time::sleep;
 use trow_api_oci::current_rules::CurrentRules;
 use trow_api_policy::access::OidcProvider;
@@ -78,7 +79,7 @@ impl RoleWatch {
                         ended = self.watch() => ended,
                         () = self.sync(&mut told) => Ok(()),
                     };
-                    *self.known() = WatchCache::default();
+                    *self.known.lock() = WatchCache::default();
                     if let Err(error) = ended {
                         told.cannot_read(&error);
                     }
@@ -101,15 +102,11 @@ impl RoleWatch {
         Some(self.is_enabled && rules.issuers().iter().any(OidcProvider::is_kubernetes))
     }
 
-    fn known(&self) -> MutexGuard<'_, WatchCache> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Watches all four kinds until any watch ends.
     async fn watch(&self) -> Result<(), ApiError> {
         let watches = Kind::ALL.map(|kind| {
             Box::pin(async move {
-                let note = |seen: WatchUpdate| self.known().apply(kind, seen);
+                let note = |seen: WatchUpdate| self.known.lock().apply(kind, seen);
                 self.kubernetes.watch_all((GROUP, kind.name()), &self.metadata, &note).await
             })
         });
@@ -120,7 +117,7 @@ impl RoleWatch {
     async fn sync(&self, told: &mut Logged) {
         let mut agreed = None;
         while self.should_sync() == Some(true) {
-            let complete = self.known().complete();
+            let complete = self.known.lock().complete();
             if let Some((changes, objects)) = complete {
                 if told.unread.take().is_some() {
                     tracing::info!("Kubernetes Roles are readable again");

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, to_bytes};
@@ -13,6 +13,7 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
 use http::{Method, StatusCode};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
@@ -83,10 +84,6 @@ impl FakeApi {
         OwnDaemonSet::new(self.config(), name.parse().unwrap()).unwrap()
     }
 
-    fn world(&self) -> MutexGuard<'_, World> {
-        self.world.lock().unwrap()
-    }
-
     /// Sets what the StatefulSet `trow` asks for.
     pub fn scale(&self, start: i32, replicas: i32) {
         let spec =
@@ -96,47 +93,47 @@ impl FakeApi {
 
     /// Makes or replaces an object, as somebody else than the nodes.
     pub fn put(&self, path: &str, object: Value) {
-        self.world().store(path, object);
+        self.world.lock().store(path, object);
     }
 
     pub fn delete(&self, path: &str) {
-        self.world().objects.remove(path);
+        self.world.lock().objects.remove(path);
     }
 
     pub fn object(&self, path: &str) -> Option<Value> {
-        self.world().objects.get(path).cloned()
+        self.world.lock().objects.get(path).cloned()
     }
 
     /// The changes that nodes have made to what is at `path` or below it.
     pub fn changes(&self, path: &str) -> Vec<(Method, String, Value)> {
-        self.world().changes.iter().filter(|(_, at, _)| at.starts_with(path)).cloned().collect()
+        self.world.lock().changes.iter().filter(|(_, at, _)| at.starts_with(path)).cloned().collect()
     }
 
     /// How often somebody has asked for what is at `path`.
     pub fn reads(&self, path: &str) -> usize {
-        self.world().reads.get(path).copied().unwrap_or_default()
+        self.world.lock().reads.get(path).copied().unwrap_or_default()
     }
 
     /// Answers everything with this status.
     pub fn refuse_all(&self, status: Option<u16>) {
-        self.world().refuses = status;
+        self.world.lock().refuses = status;
     }
 
     /// Responds to the next watch request with 500.
     pub fn fail_next_watch(&self) {
-        self.world().fails_next_watch = true;
+        self.world.lock().fails_next_watch = true;
     }
 
     /// Answers so that no client understands it.
     pub fn hang_up(&self, hangs_up: bool) {
-        self.world().hangs_up = hangs_up;
+        self.world.lock().hangs_up = hangs_up;
     }
 }
 
 async fn answer(State(api): State<FakeApi>, request: Request) -> Response {
     let (head, body) = request.into_parts();
     let body = to_bytes(body, 1 << 20).await.unwrap();
-    let mut world = api.world();
+    let mut world = api.world.lock();
     if head.method == Method::GET {
         *world.reads.entry(head.uri.path().to_owned()).or_default() += 1;
     }
@@ -176,7 +173,7 @@ fn watch_all(api: FakeApi, below: String) -> Response {
         async move {
             loop {
                 let (now, hangs_up) = {
-                    let world = api.world();
+                    let world = api.world.lock();
                     let is_one =
                         |path: &str| path.strip_prefix(&*below).is_some_and(|name| !name.contains('/'));
                     let objects = world.objects.iter().filter(|(path, _)| is_one(path));

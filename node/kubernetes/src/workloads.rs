@@ -5,11 +5,11 @@
 mod images;
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
 use kube::api::DynamicObject;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 use trow_blobs::gc::in_use::{ImageUse, USERS_MAX, Workloads};
 use trow_raft_consensus::Metadata;
@@ -86,7 +86,7 @@ impl WorkloadWatch {
     }
 
     fn objects(&self, kind: usize) -> MutexGuard<'_, Objects> {
-        self.kinds[kind].lock().unwrap_or_else(PoisonError::into_inner)
+        self.kinds[kind].lock()
     }
 
     fn apply(&self, kind: usize, seen: WatchUpdate) {

@@ -1,8 +1,9 @@
 //! Tracks the activity of a connection, and decides when to close an idle or stalled one.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -66,9 +67,8 @@ impl Activity {
         Activity(Arc::new(Inner { state, http2, flooded }))
     }
 
-    // Nothing panics while holding the lock, so the state is usable even if it is poisoned.
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 
     pub(super) fn is_http2(&self) -> bool {

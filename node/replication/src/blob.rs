@@ -1,7 +1,7 @@
 //! Copies one blob, through the same path as an upload.
 
 use std::io;
-use std::sync::{Arc, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -48,7 +48,7 @@ pub(crate) async fn copy(repo: &Repo, digest: Digest, size: u64) -> Result<Optio
     let Some(body) = repo.remote()?.blob(&repo.source, &digest, 0).await? else { return Ok(None) };
     body.size.map_or(Ok(()), check_size)?;
     upload(Download { repo: repo.clone(), digest, size, offset: 0, body: Some(body) }).await?;
-    let mut downloaded = repo.rule.remote()?.downloaded.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut downloaded = repo.rule.remote()?.downloaded.lock();
     if downloaded.len() >= DOWNLOADED_MAX {
         downloaded.clear();
     }
@@ -59,8 +59,7 @@ pub(crate) async fn copy(repo: &Repo, digest: Digest, size: u64) -> Result<Optio
 /// Returns a repository of the rule that has the blob from the source. For any other blob, such as one that was pushed
 /// only here, the source must send the content.
 fn copied_to(repo: &Repo, blob: &Digest) -> Result<Option<RepoName>, CopyError> {
-    let is_downloaded =
-        repo.rule.remote()?.downloaded.lock().unwrap_or_else(PoisonError::into_inner).contains(blob);
+    let is_downloaded = repo.rule.remote()?.downloaded.lock().contains(blob);
     let (view, record) = (repo.view(), repo.rule.record()?);
     for other in view.repos_of(blob)? {
         let is_copy = |manifest: &Digest| {

@@ -1,8 +1,9 @@
 //! The node's components that all rules use.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedMutexGuard, Semaphore};
 use trow_api_oci::Blobs;
 use trow_api_oci::current_rules::CurrentRules;
@@ -117,7 +118,7 @@ impl Context {
     /// Returns the policy in `view` with its revision.
     pub(crate) fn policy(&self, view: &View) -> Result<(u64, Arc<ReplicationPolicy>), StateError> {
         let revision = view.replication_revision()?;
-        let mut parsed = self.policy.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut parsed = self.policy.lock();
         if parsed.0 != revision {
             *parsed = (revision, Arc::new(ReplicationPolicy::load(view)?));
         }
@@ -152,7 +153,7 @@ impl Context {
     /// Waits until no other task on this node is copying the blob.
     pub(crate) async fn lock_blob(&self, digest: Digest) -> OwnedMutexGuard<()> {
         let lock = {
-            let mut locks = self.blob_locks.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut locks = self.blob_locks.lock();
             locks.retain(|_, lock| lock.strong_count() > 0);
             let lock = locks.get(&digest).and_then(Weak::upgrade).unwrap_or_default();
             locks.insert(digest, Arc::downgrade(&lock));

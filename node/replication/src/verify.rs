@@ -3,11 +3,12 @@
 mod image;
 
 use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _, stream};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use trow_api_admin::text::truncate;
 use trow_api_admin::types::replication::{Finding, VerifyCounts, VerifyEvent, VerifyResult};
@@ -38,17 +39,13 @@ struct Verification {
     has_checked_case: AtomicBool,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Starts a verification, which ends when the stream is dropped.
 pub(crate) fn start(rule: Arc<RuleHandle>) -> impl Stream<Item = VerifyEvent> {
     let (events, mut receiver) = mpsc::channel(64);
     let (counts, notes, blobs, has_checked_case) = Default::default();
     let verification = Verification { rule, events, counts, notes, blobs, has_checked_case };
     tokio::spawn(async move {
-        let counts = || *lock(&verification.counts);
+        let counts = || *verification.counts.lock();
         let progress = async {
             while verification.events.send(VerifyEvent::Progress(counts())).await.is_ok() {
                 tokio::time::sleep(Duration::from_secs(1)).await;
@@ -89,7 +86,7 @@ impl Verification {
             return self.report(remote, Verdict(VerifyResult::Failed, why.to_owned())).await;
         }
         stream::iter(names).for_each_concurrent(REPOSITORIES_AT_ONCE, |name| self.repository(name)).await;
-        let counts = *lock(&self.counts);
+        let counts = *self.counts.lock();
         if counts.same + counts.changed_here + counts.problems() == 0 {
             let why =
                 "no image matches the rule: check its filters, and that the credentials may list the tags";
@@ -121,7 +118,7 @@ impl Verification {
     }
 
     fn has_given_up(&self) -> bool {
-        lock(&self.counts).failed >= FAILURES_MAX
+        self.counts.lock().failed >= FAILURES_MAX
     }
 
     async fn repository(&self, name: String) {
@@ -265,7 +262,7 @@ impl Verification {
     }
 
     async fn report(&self, image: String, Verdict(result, reason): Verdict) {
-        lock(&self.counts).add(result);
+        self.counts.lock().add(result);
         if result != VerifyResult::Same {
             let _ = self.events.send(VerifyEvent::Finding(Finding { image, result, reason })).await;
         }
@@ -273,7 +270,7 @@ impl Verification {
 
     /// Sends a note, unless it was sent before.
     async fn note(&self, text: String) {
-        if lock(&self.notes).insert(text.clone()) {
+        if self.notes.lock().insert(text.clone()) {
             let _ = self.events.send(VerifyEvent::Note { text }).await;
         }
     }

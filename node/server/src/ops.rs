@@ -3,13 +3,14 @@
 //! Ready means that this node can receive traffic. A node without a quorum is still ready, since it can serve
 //! its local data. No handler waits for a peer.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get};
 use axum::{Json, Router};
 use http::{StatusCode, header};
+use parking_lot::Mutex;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 use trow_raft_types::NodeId;
@@ -59,32 +60,28 @@ impl Readiness {
 
     /// Sets the readiness check.
     pub fn set_check(&self, check: impl Fn() -> Option<String> + Send + Sync + 'static) {
-        self.lock().check = Box::new(check);
+        self.inner.lock().check = Box::new(check);
     }
 
     /// Sets the function that counts missing blobs.
     pub fn set_missing_counter(&self, missing: impl Fn() -> MissingBlobs + Send + Sync + 'static) {
-        self.lock().missing = Box::new(missing);
+        self.inner.lock().missing = Box::new(missing);
     }
 
     /// Returns the numbers of missing blobs.
     pub fn missing(&self) -> MissingBlobs {
-        (self.lock().missing)()
+        (self.inner.lock().missing)()
     }
 
     /// Marks the node as permanently not ready, overriding the check.
     pub fn stop(&self) {
-        self.lock().stopping = true;
+        self.inner.lock().stopping = true;
     }
 
     /// Returns the reason that the node is not ready, or `None` if it is.
     pub fn reason(&self) -> Option<String> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         if inner.stopping { Some(STOPPING.to_owned()) } else { (inner.check)() }
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -139,7 +136,7 @@ async fn readyz(State(ops): State<Ops>) -> Response {
 async fn metrics(State(ops): State<Ops>) -> Response {
     let encoded = tokio::task::spawn_blocking(move || {
         let mut text = String::new();
-        let registry = ops.registry.lock().unwrap_or_else(PoisonError::into_inner);
+        let registry = ops.registry.lock();
         encode(&mut text, &registry).map(|()| text)
     });
     match encoded.await {

@@ -120,8 +120,8 @@ async fn run_once(
     let peer_server = peer_server::start(ports.peers, &cluster, &content);
 
     // Clients and the admission webhook. Both listeners open once this node has caught up.
-    let verifier = oidc::start(&disk, &cluster, kubernetes, &health, &mut tasks)?;
-    let audit = audit::start(config, &cluster, &health, &closing, &mut tasks)?;
+    let verifier = oidc::start(&disk, &cluster, kubernetes, &health, &mut tasks);
+    let audit = audit::start(config, &cluster, &health, &closing, &mut tasks);
     let auth = auth::build(&api.auth, &disk, &cluster, verifier);
     let drain = stop::drain_timeout(config.server.shutdown_timeout);
     let limits = listener::Limits { drain_timeout: drain, ..Default::default() };

@@ -9,8 +9,8 @@
 //! Nothing is persisted. After a restart, readers begin with a full scan.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use trow_raft_types::{Command, Digest, PartitionId};
 
 /// The number of changes tracked individually. Older changes are tracked only per partition.
@@ -106,12 +106,12 @@ impl Changes {
     /// Runs `change` and calls `note` before and after it. A panic leaves the change in progress, which is
     /// harmless because the process then exits.
     fn track_with<T>(&self, note: impl Fn(&mut Inner), change: impl FnOnce() -> T) -> T {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.in_progress += 1;
         note(&mut inner);
         drop(inner);
         let changed = change();
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         note(&mut inner);
         inner.in_progress -= 1;
         changed
@@ -120,40 +120,40 @@ impl Changes {
     /// Returns whether a change is in progress. If not, the results of later reads may be cached under a
     /// position that was obtained earlier.
     pub fn is_in_progress(&self) -> bool {
-        self.lock().in_progress > 0
+        self.inner.lock().in_progress > 0
     }
 
     /// Runs `look` while blocking new changes, and returns its result with the exact position that it reflects.
     /// Returns `None` if a change is in progress. `look` must be fast, because it blocks the state machine.
     pub fn read_quiescent<T>(&self, look: impl FnOnce() -> T) -> Option<(T, u64)> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         (inner.in_progress == 0).then(|| (look(), inner.position))
     }
 
     /// Records that a blob's file arrived after the entry that made it unnecessary on this node.
     pub fn touch_blob(&self, digest: &Digest) {
-        self.lock().touch(Touched::Blob(*digest));
+        self.inner.lock().touch(Touched::Blob(*digest));
     }
 
     /// Returns the position after the last change.
     pub fn position(&self) -> u64 {
-        self.lock().position
+        self.inner.lock().position
     }
 
     /// Returns the counters of applied pushes.
     pub fn pushes(&self) -> PushCounters {
-        self.lock().pushes
+        self.inner.lock().pushes
     }
 
     /// Returns the position after the last change to the partition or one of its blobs.
     pub fn partition(&self, id: PartitionId) -> u64 {
-        self.lock().partitions[usize::from(id.index())]
+        self.inner.lock().partitions[usize::from(id.index())]
     }
 
     /// Returns the objects changed since `position`, oldest first, and the position for the next call. If there
     /// were too many changes, whole partitions are reported instead of individual blobs.
     pub fn since(&self, position: u64) -> (Vec<Touched>, u64) {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let new = inner.position.saturating_sub(position);
         let touched = if new <= inner.recent.len() as u64 {
             inner.recent.iter().skip(inner.recent.len() - new as usize).copied().collect()
@@ -166,7 +166,7 @@ impl Changes {
 
     /// Like [`Changes::since`], but distinguishes a change of owners from a change to all blobs of a partition.
     pub fn change_set_since(&self, position: u64) -> ChangeSet {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let after = |positions: &[u64]| -> BTreeSet<PartitionId> {
             PartitionId::all().filter(|id| positions[usize::from(id.index())] > position).collect()
         };
@@ -183,10 +183,6 @@ impl Changes {
             }
         }
         news
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

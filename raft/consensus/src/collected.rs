@@ -9,8 +9,9 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use trow_raft_disk::reserve::Reserve;
 use trow_raft_disk::{atomic_file, checked_file};
 use trow_raft_state::{ApplyEntry, StateError, View};
@@ -53,8 +54,8 @@ impl Collected {
     pub(crate) fn persist_in(&self, dir: &Path, reserve: Arc<Reserve>) {
         // The file is created right away, since there may be no free inode when it is needed.
         let empty = || Records { is_dirty: true, ..Records::default() };
-        *self.records() = checked_file::read(dir, FILE, Records::parse).unwrap_or_else(empty);
-        *self.location.lock().unwrap_or_else(PoisonError::into_inner) = Some((dir.to_owned(), reserve));
+        *self.records.lock() = checked_file::read(dir, FILE, Records::parse).unwrap_or_else(empty);
+        *self.location.lock() = Some((dir.to_owned(), reserve));
         self.save();
     }
 
@@ -114,7 +115,7 @@ impl Collected {
     }
 
     fn insert(&self, cluster: ClusterId, index: u64, digests: &[Digest]) {
-        let mut records = self.records();
+        let mut records = self.records.lock();
         if records.cluster != cluster {
             *records = Records { cluster, ..Records::default() };
         }
@@ -127,14 +128,14 @@ impl Collected {
     /// Returns whether the blob has a record that is valid for `view`.
     pub fn contains(&self, view: &View, digest: &Digest) -> bool {
         let Ok(Some((cluster, applied))) = position(view) else { return false };
-        let records = self.records();
+        let records = self.records.lock();
         records.cluster == cluster && records.blobs.get(digest).is_some_and(|index| *index <= applied)
     }
 
     /// Returns all records that are valid for `view`.
     pub fn all(&self, view: &View) -> Vec<CollectedBlob> {
         let Ok(Some((cluster, applied))) = position(view) else { return Vec::new() };
-        let records = self.records();
+        let records = self.records.lock();
         let valid =
             records.blobs.iter().filter(|(_, index)| records.cluster == cluster && **index <= applied);
         valid.map(|(digest, index)| CollectedBlob { digest: *digest, index: *index }).collect()
@@ -142,7 +143,7 @@ impl Collected {
 
     /// Drops a record that is no longer needed, unless the blob was collected again since.
     pub fn remove(&self, blob: &CollectedBlob) {
-        let mut records = self.records();
+        let mut records = self.records.lock();
         if records.blobs.get(&blob.digest) == Some(&blob.index) {
             records.blobs.remove(&blob.digest);
             records.is_dirty = true;
@@ -151,10 +152,10 @@ impl Collected {
 
     /// Makes the records durable, using the reserve if the disk is full. Blocks.
     pub(crate) fn save(&self) {
-        let location = self.location.lock().unwrap_or_else(PoisonError::into_inner);
+        let location = self.location.lock();
         let Some((dir, reserve)) = &*location else { return };
         let text = {
-            let mut records = self.records();
+            let mut records = self.records.lock();
             if !std::mem::take(&mut records.is_dirty) {
                 return;
             }
@@ -171,10 +172,6 @@ impl Collected {
         if let Err(cause) = saved {
             tracing::warn!(%cause, "failed to save the list of collected blobs");
         }
-    }
-
-    fn records(&self) -> MutexGuard<'_, Records> {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -7,10 +7,11 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::io::AsyncReadExt;
 use tokio::sync::{mpsc, watch};
 use trow_raft_state::{Exported, FORMAT, State, StateError, View};
@@ -60,7 +61,7 @@ pub(super) struct SharedExport {
 impl SharedExport {
     /// See [`Machine::prepare_compaction`](crate::state_machine::Machine::prepare_compaction).
     pub(super) fn prepare_compaction(&self, index: u64, may_wait: bool) -> u64 {
-        let made = self.exports.lock().unwrap_or_else(PoisonError::into_inner);
+        let made = self.exports.lock();
         let sent = made.last().and_then(Weak::upgrade).filter(|export| may_wait && export.needs_log());
         let sent = sent.map_or(u64::MAX, |export| export.index());
         let upto = index.min(sent);
@@ -75,7 +76,7 @@ impl SharedExport {
         at_least: u64,
         make: impl FnOnce() -> io::Result<Option<Export>>,
     ) -> io::Result<Option<Arc<Export>>> {
-        let mut made = self.exports.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut made = self.exports.lock();
         let at_least = at_least.max(self.compacted.load(Ordering::Relaxed));
         if let Some(export) = made.last().and_then(Weak::upgrade).filter(|export| export.is_usable(at_least))
         {
@@ -89,7 +90,7 @@ impl SharedExport {
 
     /// See [`Machine::drop_exports_before`](crate::state_machine::Machine::drop_exports_before).
     pub(super) fn drop_before(&self, index: u64) -> io::Result<()> {
-        let made = self.exports.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let made = self.exports.lock().clone();
         let all = made.iter().filter_map(Weak::upgrade);
         all.filter(|export| export.index() < index).try_for_each(|export| export.abort())
     }
@@ -134,7 +135,7 @@ impl Export {
     }
 
     fn take(&self) -> Option<View> {
-        self.view.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.view.lock().take()
     }
 
     /// Waits until the file is written. The first call starts the write.

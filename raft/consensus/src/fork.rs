@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use trow_raft_disk::checked_file;
 
 use crate::proto::raft as pb;
@@ -69,13 +69,13 @@ impl TermHistory {
     /// Loads the record in `dir`, and saves it there from now on. Blocks.
     pub(crate) fn persist_in(&self, dir: &Path) {
         let record = checked_file::read(dir, FILE, Record::parse).unwrap_or_default();
-        *lock(&self.record) = record.clone();
-        *lock(&self.saved) = Some((dir.to_owned(), record));
+        *self.record.lock() = record.clone();
+        *self.saved.lock() = Some((dir.to_owned(), record));
     }
 
     /// Records committed entries. An entry beyond a fork clears it, because the cluster continues this node's log.
     pub(crate) fn record_applied(&self, entries: &[Entry]) {
-        let mut record = lock(&self.record);
+        let mut record = self.record.lock();
         for Entry { log_id, payload } in entries {
             record.fork.take_if(|fork| log_id.index > fork.committed);
             // Every leader starts its term with a blank entry.
@@ -93,16 +93,16 @@ impl TermHistory {
     /// Returns the first log ID of each recent term, oldest first. Snapshots carry these in place of the
     /// compacted log.
     pub(crate) fn starts(&self) -> Vec<pb::LogId> {
-        lock(&self.record).starts.iter().map(wire::log_id_to).collect()
+        self.record.lock().starts.iter().map(wire::log_id_to).collect()
     }
 
     pub(crate) fn fork(&self) -> Option<Fork> {
-        lock(&self.record).fork
+        self.record.lock().fork
     }
 
     /// Durably records a fork. Blocks if the fork is new or more precise than the recorded one.
     pub(crate) fn record_fork(&self, fork: Fork) {
-        let mut record = lock(&self.record);
+        let mut record = self.record.lock();
         if record.fork < Some(fork) {
             record.fork = Some(fork);
             drop(record);
@@ -113,8 +113,8 @@ impl TermHistory {
 
     /// Saves the record if it has changed. Blocks.
     pub(crate) fn save(&self) {
-        let Some((dir, saved)) = &mut *lock(&self.saved) else { return };
-        let record = lock(&self.record).clone();
+        let Some((dir, saved)) = &mut *self.saved.lock() else { return };
+        let record = self.record.lock().clone();
         if record != *saved {
             match checked_file::write(dir, FILE, &record.format()) {
                 Ok(()) => *saved = record,
@@ -144,10 +144,6 @@ impl Record {
         }
         Some(record)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

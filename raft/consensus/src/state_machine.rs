@@ -19,12 +19,13 @@ pub(super) use replace::replay;
 
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, OnceLock, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures::Stream;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
+use parking_lot::RwLock;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
 use trow_raft_disk::fatal;
@@ -316,7 +317,7 @@ impl Machine {
     }
 
     fn state(&self) -> Arc<State> {
-        self.0.state.read().unwrap_or_else(|poisoned| poisoned.into_inner()).clone()
+        self.0.state.read().clone()
     }
 }
 
@@ -386,7 +387,7 @@ impl Machine {
         })?;
         self.state().retire();
         self.0.hashes.lock().clear();
-        *self.0.state.write().unwrap_or_else(|poisoned| poisoned.into_inner()) = Arc::new(state);
+        *self.0.state.write() = Arc::new(state);
         self.notify_journal(self.journal_position(), Vec::new());
         Ok(())
     }

@@ -8,10 +8,11 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use redb::StorageBackend;
 use rustix::fs::{FallocateFlags, fallocate};
@@ -55,7 +56,7 @@ impl DatabaseFile {
     }
 
     fn allocate(&self, offset: u64, bytes: usize) -> io::Result<()> {
-        let mut allocated = self.allocated.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut allocated = self.allocated.lock();
         for step in offset / ALLOCATION_CHUNK..=(offset + bytes.max(1) as u64 - 1) / ALLOCATION_CHUNK {
             if allocated.contains(&step) {
                 continue;
@@ -91,10 +92,7 @@ impl StorageBackend for DatabaseFile {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         // Truncation frees space, which must be allocated again.
-        self.allocated
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
-            .retain(|step| (step + 1) * ALLOCATION_CHUNK <= len);
+        self.allocated.lock().retain(|step| (step + 1) * ALLOCATION_CHUNK <= len);
         self.file.set_len(len)
     }
 

@@ -6,7 +6,8 @@
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::path::Path;
-use std::sync::Mutex;
+
+use parking_lot::Mutex;
 
 use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 
@@ -30,7 +31,7 @@ impl Reserve {
 
     /// Releases `bytes` or more, up to the size of the reserve. Returns `false` if the reserve is exhausted.
     pub fn release(&self, bytes: u64) -> bool {
-        let file = self.lock();
+        let file = self.file.lock();
         let held = file.metadata().map(|meta| meta.len()).unwrap_or(0);
         if held == 0 {
             return false;
@@ -42,7 +43,7 @@ impl Reserve {
 
     /// Grows the reserve back to its full size if there is enough free space.
     pub fn refill(&self) {
-        let file = self.lock();
+        let file = self.file.lock();
         let held = file.metadata().map(|meta| meta.len()).unwrap_or(RESERVE_SIZE);
         // A failed attempt would briefly consume all free space and make other writes fail.
         let fits = fstatvfs(&*file).map_or(true, |disk| {
@@ -54,9 +55,5 @@ impl Reserve {
             // Release the partial allocation.
             let _ = file.set_len(held);
         }
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, File> {
-        self.file.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 }

@@ -1,8 +1,10 @@
 //! Disk write latency, including writes that are still in progress.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// The number of recent writes to track. Using their median ignores one or two outliers.
 const RECENT: usize = 5;
@@ -58,7 +60,7 @@ impl WriteTimes {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -10,8 +10,10 @@
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
 use std::ops::Bound;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+
+use parking_lot::{RwLock, RwLockReadGuard};
 
 use crate::key::Table;
 
@@ -50,7 +52,7 @@ impl Default for Pending {
 
 impl Pending {
     fn rows(&self, table: Table) -> RwLockReadGuard<'_, ByKey> {
-        self.tables[table as usize].read().unwrap_or_else(PoisonError::into_inner)
+        self.tables[table as usize].read()
     }
 
     /// Returns the approximate memory use in bytes.
@@ -69,7 +71,7 @@ impl Pending {
 
     /// Writes the row in `batch`, which must not precede any batch that already changed it.
     pub(super) fn put(&self, table: Table, key: &[u8], value: Value, batch: u64) {
-        let mut rows = self.tables[table as usize].write().unwrap_or_else(PoisonError::into_inner);
+        let mut rows = self.tables[table as usize].write();
         let len = |value: &Value| value.as_ref().map_or(0, |value| value.len());
         let new = len(&value);
         match rows.get_mut(key) {
@@ -96,11 +98,11 @@ impl Pending {
     pub(super) fn absorb(&self, later: Pending) {
         self.bytes.fetch_add(later.bytes(), Ordering::Relaxed);
         for (table, later) in self.tables.iter().zip(later.tables) {
-            let later = later.into_inner().unwrap_or_else(PoisonError::into_inner);
+            let later = later.into_inner();
             if later.is_empty() {
                 continue;
             }
-            let mut rows = table.write().unwrap_or_else(PoisonError::into_inner);
+            let mut rows = table.write();
             for (key, versions) in later {
                 match rows.get_mut(&key) {
                     Some(before) => before.extend(versions),

@@ -5,8 +5,9 @@
 //! index. After a crash, changes since the last checkpoint are applied again from the log.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, RwLock};
 use trow_raft_types::{Applied, Planted};
 
 use crate::journal::Record;
@@ -70,16 +71,8 @@ impl State {
         Ok(State { database, planted, versions, published: shown, applying: Mutex::new(()) })
     }
 
-    fn published(&self) -> RwLockReadGuard<'_, Published> {
-        self.published.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn published_mut(&self) -> RwLockWriteGuard<'_, Published> {
-        self.published.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn overlay(&self) -> Overlay {
-        let shown = self.published();
+        let shown = self.published.read();
         let layers = std::iter::once(&shown.active).chain(&shown.frozen).cloned().collect();
         Overlay { layers, batch: shown.batch, base: shown.base.clone() }
     }
@@ -102,7 +95,7 @@ impl State {
 
     /// Like [`State::apply`], but also returns the journal records of the changes.
     pub fn apply_recorded(&self, entries: &[ApplyEntry]) -> Result<(Vec<Applied>, Vec<Record>), StateError> {
-        let _applying = self.applying.lock().unwrap_or_else(PoisonError::into_inner);
+        let _applying = self.applying.lock();
         let (applied, changes, records) =
             apply::batch(self.overlay(), entries, &self.versions, self.planted)?;
         self.publish(changes);
@@ -111,21 +104,21 @@ impl State {
 
     /// Adds `changes` to the overlay. They become visible when the batch number is incremented.
     pub(crate) fn publish(&self, changes: Pending) {
-        let active = self.published().active.clone();
+        let active = self.published.read().active.clone();
         active.absorb(changes);
-        self.published_mut().batch += 1;
+        self.published.write().batch += 1;
     }
 
     /// Returns the approximate size in bytes of the changes not yet frozen for a checkpoint.
     pub fn pending_bytes(&self) -> usize {
-        self.published().active.bytes()
+        self.published.read().active.bytes()
     }
 
     /// Starts a checkpoint of all applied changes, which [`State::save`] completes. Returns whether there is
     /// anything to write. If an earlier checkpoint is unfinished, `save` completes that one instead.
     pub fn freeze(&self) -> bool {
-        let _applying = self.applying.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut shown = self.published_mut();
+        let _applying = self.applying.lock();
+        let mut shown = self.published.write();
         if shown.frozen.is_none() && shown.active.bytes() > 0 {
             shown.frozen = Some(std::mem::take(&mut shown.active));
         }
@@ -138,11 +131,11 @@ impl State {
     /// # Errors
     /// On error, the process must exit. A failed fsync is never retried.
     pub fn save(&self) -> Result<View, StateError> {
-        let frozen = self.published().frozen.clone();
+        let frozen = self.published.read().frozen.clone();
         if let Some(frozen) = frozen {
             file::write(&self.database, &frozen)?;
             let base = Arc::new(Base::open(&self.database)?);
-            let mut shown = self.published_mut();
+            let mut shown = self.published.write();
             (shown.base, shown.frozen) = (base, None);
         }
         Ok(self.saved())
@@ -150,7 +143,7 @@ impl State {
 
     /// Returns a view of the last checkpoint on disk.
     pub fn saved(&self) -> View {
-        let shown = self.published();
+        let shown = self.published.read();
         let saved = Overlay { layers: Vec::new(), batch: shown.batch, base: shown.base.clone() };
         View::new(saved, self.versions.clone())
     }

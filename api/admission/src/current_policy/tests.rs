@@ -114,7 +114,7 @@ async fn how_old_a_policy_may_be_is_measured_from_the_question_and_again_after_t
     assert!(why.contains("3600 s, longer than webhook.max_staleness"), "{why}");
 
     // As when the machine slept: the real age counts.
-    *world.current.confirmed.get_mut().unwrap() = Some(world.current.pauses.now());
+    *world.current.confirmed.get_mut() = Some(world.current.pauses.now());
     world.current.after_pause_wait = Duration::ZERO;
     assert!(world.current.snapshot(later()).await.is_ok());
     world.clock.pass(HOUR);
@@ -133,7 +133,7 @@ async fn after_a_pause_it_is_waited_for_a_quorum_and_without_one_only_for_a_whil
         after_pause_wait: BOUND,
         ..CurrentPolicy::with_pause_detector(clock.detector(), metadata, HOUR)
     };
-    *current.confirmed.get_mut().unwrap() = Some(current.pauses.now());
+    *current.confirmed.get_mut() = Some(current.pauses.now());
     clock.pass(2 * PAUSE_THRESHOLD);
     assert_eq!(current.confirm_wait(later()), BOUND);
     let snapshot = current.snapshot(later()).await.unwrap();

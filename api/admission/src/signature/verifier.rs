@@ -6,11 +6,12 @@
 //! - A negative result is cached only for [`UNSIGNED_TTL`], because the image may be signed at any moment.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::{self, BoxFuture, Shared};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use trow_api_oci::Blobs;
 use trow_api_oci::migration::Migrations;
@@ -161,7 +162,7 @@ impl Inner {
 
     /// Returns the search in progress or a fresh cached result, and otherwise starts a new search.
     fn search_once(self: &Arc<Self>, question: SearchKey) -> SharedSearch {
-        let mut answers = self.lock_cache();
+        let mut answers = self.cache.lock();
         if let Some(search) = answers.get(&question)
             && search.peek().is_none_or(SearchResult::is_fresh)
         {
@@ -225,11 +226,6 @@ impl Inner {
             tokio::spawn(store(self.metadata.clone(), image, revision, names.clone()));
         }
         SearchResult::now(Fact::Known(names))
-    }
-
-    fn lock_cache(&self) -> MutexGuard<'_, HashMap<SearchKey, SharedSearch>> {
-        // Poisoning is harmless, because no update under the lock leaves partial state.
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

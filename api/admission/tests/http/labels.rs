@@ -27,7 +27,7 @@ async fn a_pod_gets_what_the_labels_of_its_namespace_allow() {
     let denied = async |image: &str| webhook.validate(&reviews::of_image(image)).await;
     let answer = |answer: Result<&str, &str>| {
         let labels = |value: &str| Labels::from([("environment".to_owned(), value.to_owned())]);
-        *webhook.namespaces.answer.lock().unwrap() = Some(answer.map(labels).map_err(str::to_owned));
+        *webhook.namespaces.answer.lock() = Some(answer.map(labels).map_err(str::to_owned));
     };
     set_policy(&registry, POLICY).await;
     answer(Ok("production"));
@@ -45,7 +45,7 @@ async fn a_pod_gets_what_the_labels_of_its_namespace_allow() {
     let sentence =
         "denied by default: the labels of namespace team are unknown: the API server is on holiday";
     assert!(why.contains(sentence), "{why}");
-    assert!(webhook.namespaces.asked.lock().unwrap().iter().all(|asked| asked == "team"));
+    assert!(webhook.namespaces.asked.lock().iter().all(|asked| asked == "team"));
 }
 
 #[tokio::test]
@@ -72,7 +72,7 @@ async fn a_policy_without_labels_asks_for_none() {
         set_policy(&registry, policy).await;
         assert_eq!(webhook.validate(&reviews::of_image("quay.io/a:1")).await, None, "{policy}");
     }
-    assert_eq!(*webhook.namespaces.asked.lock().unwrap(), [] as [String; 0]);
+    assert_eq!(*webhook.namespaces.asked.lock(), [] as [String; 0]);
 }
 
 #[tokio::test]
@@ -83,7 +83,7 @@ async fn images_are_rewritten_whatever_is_known_of_the_labels() {
     let policy = "version: 1\ndefault: allow\nmutate: {tagToDigest: true}\n\
                   namespaces: [{match: {labels: {a: b}}, deny: [{image: trow.test/app}]}]";
     set_policy(&registry, policy).await;
-    *webhook.namespaces.answer.lock().unwrap() = Some(Err("it rains".to_owned()));
+    *webhook.namespaces.answer.lock() = Some(Err("it rains".to_owned()));
     let (pod, _) = webhook.mutate(&reviews::of_image("trow.test/app:1")).await;
     assert!(first_image(&pod).contains("@sha256:"), "{pod}");
 }

@@ -1,11 +1,12 @@
 //! A node's webhooks over HTTP, beside a registry over the same metadata.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use base64::Engine as _;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use prometheus_client::registry::Registry as Counters;
 use reqwest::{Client, RequestBuilder, Response};
 use serde_json::{Value, json};
@@ -36,8 +37,8 @@ pub struct FakeNamespaces {
 #[async_trait]
 impl Namespaces for FakeNamespaces {
     async fn labels(&self, namespace: &str) -> Result<Labels, String> {
-        self.asked.lock().unwrap().push(namespace.to_owned());
-        let answer = self.answer.lock().unwrap().clone();
+        self.asked.lock().push(namespace.to_owned());
+        let answer = self.answer.lock().clone();
         match answer {
             Some(answer) => answer,
             None => std::future::pending().await,

@@ -4,12 +4,13 @@
 //! derive the same signing key, so each issues and verifies tokens locally, without a quorum. Node clocks may
 //! differ by up to [`SKEW`].
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use parking_lot::RwLock;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 use trow_raft_consensus::Metadata;
@@ -112,13 +113,13 @@ impl SignerCache {
 
     /// Returns the signer for the revocation count `log_outs`, or `None` if this node is not in a cluster yet.
     pub(super) fn signer(&self, log_outs: u64) -> Option<Signer> {
-        let known = self.signer.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let known = self.signer.read().clone();
         if let Some((_, signer)) = known.filter(|(derived_for, _)| *derived_for == log_outs) {
             return Some(signer);
         }
         let cluster = self.metadata.local().cluster().ok()??;
         let signer = Signer(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, &(self.derive)(cluster, log_outs))));
-        *self.signer.write().unwrap_or_else(PoisonError::into_inner) = Some((log_outs, signer.clone()));
+        *self.signer.write() = Some((log_outs, signer.clone()));
         Some(signer)
     }
 }

@@ -1,11 +1,12 @@
 //! Limits the memory of large manifests that clients are still reading. Responses for one digest share their bytes.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use axum::body::{Body, HttpBody as _};
 use axum::response::Response;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use trow_api_spec::{Error, Problem};
 use trow_raft_types::Digest;
 
@@ -45,7 +46,7 @@ impl LargeManifests {
     }
 
     fn share(&self, digest: Digest, bytes: Bytes) -> Option<Bytes> {
-        let mut sent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sent = self.0.lock();
         sent.retain(|_, bytes| bytes.strong_count() > 0);
         let shared = match sent.get(&digest).and_then(Weak::upgrade) {
             Some(shared) => shared,

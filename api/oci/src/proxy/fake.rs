@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use parking_lot::Mutex;
 use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, Evidence, Reference, Tag};
 
@@ -60,17 +60,12 @@ pub struct Repo {
 impl FakeUpstreams {
     /// Adds or replaces a repository.
     pub fn put(&self, name: UpstreamName, repo: Repo) {
-        self.lock().repos.insert(name, repo);
+        self.inner.lock().repos.insert(name, repo);
     }
 
     /// Returns the requests received so far, each as `<method> <name> <reference>`.
     pub fn requests(&self) -> Vec<String> {
-        self.lock().requests.clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        // Poisoning is harmless, because no update under the lock leaves partial state.
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock().requests.clone()
     }
 
     fn repo(
@@ -79,7 +74,7 @@ impl FakeUpstreams {
         name: &UpstreamName,
         what: impl std::fmt::Display,
     ) -> Result<Repo, PullError> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.requests.push(format!("{method} {name} {what}"));
         let repo = inner.repos.get(name).cloned().ok_or(PullError::NotFound)?;
         match repo.error {
@@ -92,7 +87,7 @@ impl FakeUpstreams {
 #[async_trait]
 impl Upstreams for FakeUpstreams {
     fn requires_auth(&self, name: &UpstreamName) -> bool {
-        self.lock().repos.get(name).is_some_and(|repo| repo.requires_auth)
+        self.inner.lock().repos.get(name).is_some_and(|repo| repo.requires_auth)
     }
 
     async fn manifest(

@@ -1,10 +1,11 @@
 //! Records manifest pulls in the metadata store, about once a day per manifest. Pulls do not wait for the write.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use http::HeaderMap;
+use parking_lot::{Mutex, RwLock};
 use tokio::time::{Instant, sleep};
 use trow_api_policy::retention::{IgnoredPullers, RetentionPolicy, pull_resolution};
 use trow_raft_consensus::Metadata;
@@ -39,21 +40,17 @@ impl PullRecorder {
 
     /// Returns whether a request for a manifest counts as a pull.
     pub(crate) fn counts(&self, sender: &Sender, request: &HeaderMap) -> bool {
-        let ignored = self.ignored.read().unwrap_or_else(PoisonError::into_inner);
+        let ignored = self.ignored.read();
         !request.contains_key(headers::IGNORE_PULL)
             && !request.contains_key(headers::REPLICATION)
             && !ignored.contains(&sender.name, sender.rights.groups())
     }
 
     pub(crate) fn record(&self, digest: Digest) {
-        let mut waiting = self.pending();
+        let mut waiting = self.pending.lock();
         if waiting.len() < PENDING_MAX {
             waiting.insert(digest);
         }
-    }
-
-    fn pending(&self) -> MutexGuard<'_, HashSet<Digest>> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -67,14 +64,14 @@ async fn run(pulls: Weak<PullRecorder>, metadata: Metadata, resolution: Duration
             let view = metadata.local();
             let policy = tokio::task::spawn_blocking(move || RetentionPolicy::load(&view).ok()).await;
             let ignored = policy.ok().flatten().unwrap_or_default().ignored_pullers;
-            *pulls.ignored.write().unwrap_or_else(PoisonError::into_inner) = ignored;
+            *pulls.ignored.write() = ignored;
         }
         let has_rules = revision > 0;
-        let count = pulls.pending().len();
+        let count = pulls.pending.lock().len();
         if count == 0 || (!has_rules && told_at.elapsed() < BATCH_INTERVALS.1 && count < PENDING_MAX / 2) {
             continue;
         }
-        let mut pulled: Vec<Digest> = std::mem::take(&mut *pulls.pending()).into_iter().collect();
+        let mut pulled: Vec<Digest> = std::mem::take(&mut *pulls.pending.lock()).into_iter().collect();
         // Sorting improves page locality in the metadata store, here and on every node that applies the entry.
         pulled.sort_unstable();
         // Nothing is recorded below this feature level. When the cluster reaches it, all manifests count as pulled.

@@ -1,10 +1,11 @@
 //! A time-limited scan of all members' audit logs, for interactive queries.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 use trow_api_admin::audit::filter::Filter;
 use trow_api_admin::audit::record::{AuditRecord, kind};
@@ -84,7 +85,7 @@ fn with_timeouts(trails: &AuditClient) -> AuditClient {
     let ask = move |node, question| -> BoxFuture<'static, _> {
         let (ask, silent) = (ask.clone(), silent.clone());
         Box::pin(async move {
-            let silent = || silent.lock().unwrap_or_else(PoisonError::into_inner);
+            let silent = || silent.lock();
             if silent().contains(&node) {
                 return Err(AuditPeerError::Unreachable);
             }

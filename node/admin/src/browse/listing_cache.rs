@@ -1,8 +1,9 @@
 //! Caches the listing of a large repository until a tag or manifest in it changes, or the entry is idle.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 use trow_blobs::store::blocking;
 use trow_raft_state::Stamp;
@@ -78,7 +79,7 @@ pub(super) async fn listing(
 impl ListingCache {
     /// Returns a cached listing that is valid at log index `asked` or later.
     fn find(&self, of: &(RepoName, ListingKind), asked: u64) -> Option<Arc<Listing>> {
-        let mut kept = self.lock();
+        let mut kept = self.entries.lock();
         let at = kept
             .iter()
             .position(|one| one.key == *of && (one.stamp.is_valid() || one.stamp.at() >= asked))?;
@@ -89,7 +90,7 @@ impl ListingCache {
     }
 
     fn insert(&self, new: CacheEntry) {
-        let mut kept = self.lock();
+        let mut kept = self.entries.lock();
         if kept.is_empty() {
             tokio::spawn(self.clone().evict_idle());
         }
@@ -104,15 +105,11 @@ impl ListingCache {
     async fn evict_idle(self) {
         loop {
             sleep(IDLE).await;
-            let mut kept = self.lock();
+            let mut kept = self.entries.lock();
             kept.retain(|one| one.used_at.elapsed() < IDLE);
             if kept.is_empty() {
                 return;
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<CacheEntry>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

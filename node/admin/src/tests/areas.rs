@@ -1,9 +1,10 @@
 //! The areas of the admin API that these tests use, on a node without peers.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::Router;
+use parking_lot::Mutex;
 use trow_api_admission::{Explainer, NoNamespaces};
 use trow_api_oci::audit::NoopAuditSink;
 use trow_api_oci::auth::AuthParts;
@@ -90,7 +91,7 @@ fn image_policy(stats: StatsCollector, origin: Arc<Mutex<Origin>>) -> policy::Im
     );
     policy::ImagePolicy {
         explainer,
-        source: Arc::new(move || Box::pin(std::future::ready(origin.lock().unwrap().clone()))),
+        source: Arc::new(move || Box::pin(std::future::ready(origin.lock().clone()))),
         stats,
     }
 }

@@ -81,7 +81,7 @@ async fn what_is_cached_is_listed_with_who_has_it() {
     node.done(put(NGINX, &nginx, Some("latest"))).await;
     node.done(put(NGINX, &index(&[&nginx]), Some("all"))).await;
     node.done(put("f/localhost__5001/team/app", &app, None)).await;
-    node.held.lock().unwrap().extend([
+    node.held.lock().extend([
         (ME, BTreeSet::from([blobs[0], blobs[1]])),
         (NodeId(9), BTreeSet::from([blobs[1]])),
         (NodeId(8), BTreeSet::new()),

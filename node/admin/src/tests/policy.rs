@@ -11,7 +11,7 @@ async fn a_policy_that_comes_from_an_object_is_set_nowhere_else() {
         ("ImagePolicy apps/trow".to_owned(), "kubectl -n apps edit imagepolicies.trow.io trow".to_owned());
     let set = async || node.send("PUT", "policy", Some(TOKEN), POLICY).await;
 
-    *node.origin.lock().unwrap() = Origin::Object { object: object.clone(), edit: edit.clone() };
+    *node.origin.lock() = Origin::Object { object: object.clone(), edit: edit.clone() };
     let refused = set().await;
     let why = refused.body["errors"][0]["message"].as_str().unwrap();
     assert_eq!(refused.status, StatusCode::CONFLICT, "{why}");
@@ -19,14 +19,14 @@ async fn a_policy_that_comes_from_an_object_is_set_nowhere_else() {
     assert_eq!(node.metadata.local().policy_revision().unwrap(), None);
 
     // A broken API server keeps nobody from opening a policy.
-    *node.origin.lock().unwrap() =
+    *node.origin.lock() =
         Origin::Unknown { object: object.clone(), edit: edit.clone(), why: "it is silent".to_owned() };
     let done = set().await;
     let warning = done.body["warnings"][0].as_str().unwrap();
     assert_eq!(done.status, StatusCode::OK, "{warning}");
     assert!(warning.contains("it is silent") && warning.contains(&edit), "{warning}");
 
-    *node.origin.lock().unwrap() = Origin::Commands;
+    *node.origin.lock() = Origin::Commands;
     assert_eq!(set().await.body["warnings"], serde_json::json!([]));
 }
 

@@ -1,12 +1,11 @@
 //! The delivery progress of one sink, which the leader commits so that the next leader can resume from it.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
 
-use super::queue::Event;
-use crate::lock;
+use parking_lot::Mutex;
 
+use super::queue::Event;
 /// The JSON of events by ID.
 pub(super) type Events = BTreeMap<String, String>;
 
@@ -26,12 +25,12 @@ impl Position {
 
     /// Returns the events that are set aside.
     pub(super) fn aside(&self) -> Events {
-        lock(&self.aside).clone()
+        self.aside.lock().clone()
     }
 
     /// Replaces the events that are set aside. This must happen before `passed` advances beyond them.
     pub(super) fn set_aside(&self, events: &[Event]) {
-        let mut stored = lock(&self.aside);
+        let mut stored = self.aside.lock();
         let mut before = std::mem::take(&mut *stored);
         let entry = |event: &Event| {
             before.remove_entry(&event.id).unwrap_or_else(|| (event.id.clone(), event.json.clone()))

@@ -5,11 +5,11 @@ mod rejections;
 
 use std::collections::VecDeque;
 use std::path::Path;
-use std::sync::Mutex;
 
 use axum::body::Bytes;
 use http::request::Parts;
 use http::{HeaderMap, StatusCode, header};
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 use trow_api_admin::audit::record::kind;
@@ -34,7 +34,7 @@ impl Hook {
         let statuses = Arc::new(Mutex::new(VecDeque::from(statuses.to_vec())));
         let answer = move |head: Parts, body: Bytes| {
             let _ = send.send((head, body));
-            let status = StatusCode::from_u16(statuses.lock().unwrap().pop_front().unwrap_or(200)).unwrap();
+            let status = StatusCode::from_u16(statuses.lock().pop_front().unwrap_or(200)).unwrap();
             let mut headers = HeaderMap::from_iter([(header::LOCATION, "/elsewhere".parse().unwrap())]);
             headers.extend((status == 429).then(|| (header::RETRY_AFTER, "2".parse().unwrap())));
             async move { (status, headers) }

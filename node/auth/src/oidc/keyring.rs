@@ -4,9 +4,10 @@
 //! - **Invariant:** a failed fetch changes no key.
 //! - **Invariant:** tokens with unknown keys trigger at most one fetch per minute.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
 use trow_api_admin::text::human_duration;
@@ -14,9 +15,9 @@ use trow_blobs::store::blocking;
 
 use super::fetch::Fetcher;
 use super::files::KeyFiles;
+use super::now;
 use super::source::{KEYS_TTL, KeySource, ProviderKeys};
 use super::token::{Token, TokenError};
-use super::{lock, now};
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
 /// The minimum interval between fetches triggered by tokens, and the maximum backoff after a failure.
@@ -49,7 +50,7 @@ impl Keyring {
     }
 
     pub fn state(&self) -> State {
-        lock(&self.state).clone()
+        self.state.lock().clone()
     }
 
     /// Returns the most recently fetched keys, including those from before this node started.
@@ -57,10 +58,10 @@ impl Keyring {
         let load = async || {
             let (files, source) = (self.files.clone(), self.source.clone());
             let kept = blocking(move || files.read(&source, false)).await;
-            lock(&self.state).last_good = kept.map(Arc::new);
+            self.state.lock().last_good = kept.map(Arc::new);
         };
         self.loaded.get_or_init(load).await;
-        lock(&self.state).last_good.clone()
+        self.state.lock().last_good.clone()
     }
 
     /// Verifies that this provider signed the token.
@@ -83,7 +84,7 @@ impl Keyring {
         }
         self.fetch_if(|caused| may_trigger_fetch(caused, Instant::now())).await;
         match by_keys_at_hand().await {
-            Err(TokenError::UnknownKey) if lock(&self.state).last_failure.is_some() => {
+            Err(TokenError::UnknownKey) if self.state.lock().last_failure.is_some() => {
                 Err(TokenError::KeyUnavailable)
             }
             verdict => verdict,
@@ -102,7 +103,7 @@ impl Keyring {
     /// Fetches immediately, and returns whether that succeeded.
     pub async fn refresh(self: &Arc<Self>) -> bool {
         self.fetch_if(|_| true).await;
-        lock(&self.state).last_failure.is_none()
+        self.state.lock().last_failure.is_none()
     }
 
     /// Takes the fetch lock and fetches if `is_due`. Runs in a task, so that a disconnecting client does not cancel
@@ -137,7 +138,7 @@ impl Keyring {
     }
 
     fn record_success(&self, keys: &Arc<ProviderKeys>) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let before = state.last_good.replace(keys.clone());
         if state.last_failure.take().is_some() || before.is_none_or(|before| before.text != keys.text) {
             tracing::info!(issuer = %self.source, keys = keys.keys.count(), "fetched OIDC keys");
@@ -146,7 +147,7 @@ impl Keyring {
 
     /// Records a failure. It is logged once per cause, and again when the keys expire.
     fn record_failure(&self, why: String) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.failures += 1;
         let age = state.last_good.as_ref().map(|keys| keys.age(now()));
         let trouble = (why, age.is_some_and(|age| age < KEYS_TTL));

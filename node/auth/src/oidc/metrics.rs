@@ -6,11 +6,11 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
-use super::{OidcVerifier, lock, now};
+use super::{OidcVerifier, now};
 
 impl Collector for OidcVerifier {
     fn encode(&self, mut out: DescriptorEncoder) -> fmt::Result {
-        let (now, named) = (now(), lock(&self.0.named).clone());
+        let (now, named) = (now(), self.0.named.lock().clone());
         let states: Vec<_> =
             named.iter().map(|(name, keys)| ([("issuer", name.as_str())], keys.state())).collect();
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// The current offset of each reader.
@@ -20,38 +20,34 @@ impl Positions {
     /// Adds a reader at offset `at` and returns its ID.
     pub fn add(&self, at: u64) -> u64 {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        self.lock().insert(id, at);
+        self.all.lock().insert(id, at);
         id
     }
 
     /// Updates a reader's offset.
     pub fn advance(&self, id: u64, at: u64) {
-        self.lock().insert(id, at);
+        self.all.lock().insert(id, at);
         self.changed.notify_one();
     }
 
     /// Removes a reader.
     pub fn remove(&self, id: u64) {
-        self.lock().remove(&id);
+        self.all.lock().remove(&id);
         self.changed.notify_one();
     }
 
     /// Returns whether any reader's offset is within `bytes`.
     pub fn any_in(&self, bytes: &Range<u64>) -> bool {
-        self.lock().values().any(|at| bytes.contains(at))
+        self.all.lock().values().any(|at| bytes.contains(at))
     }
 
     /// Returns whether any reader's offset is `at` or later.
     pub fn any_from(&self, at: u64) -> bool {
-        self.lock().values().any(|next| *next >= at)
+        self.all.lock().values().any(|next| *next >= at)
     }
 
     /// Waits until a reader advances or is removed.
     pub async fn changed(&self) {
         self.changed.notified().await;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, u64>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

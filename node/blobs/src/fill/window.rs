@@ -5,10 +5,10 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::positions::Positions;
@@ -39,13 +39,13 @@ impl Window {
 
     /// Returns whether offset `at` is in the window, or soon will be.
     pub fn covers(&self, at: u64) -> bool {
-        let stretch = self.lock();
+        let stretch = self.0.lock();
         (stretch.start..=stretch.start + (stretch.len + CAPACITY) as u64).contains(&at)
     }
 
     /// Reads up to `most` bytes at offset `at`. Returns `None` if they are not in the window.
     pub fn read(&self, at: u64, most: u64) -> Option<Bytes> {
-        let stretch = self.lock();
+        let stretch = self.0.lock();
         let mut skip = usize::try_from(at.checked_sub(stretch.start)?).ok()?;
         let mut found = BytesMut::new();
         for piece in &stretch.pieces {
@@ -73,14 +73,14 @@ impl Window {
             }
             self.drop_oldest();
         }
-        let mut stretch = self.lock();
+        let mut stretch = self.0.lock();
         stretch.len += piece.len();
         stretch.pieces.push_back(piece);
     }
 
     /// If `len` more bytes do not fit, returns the range of the oldest chunk and the end of the window.
     fn chunk_to_drop(&self, len: usize) -> Option<(Range<u64>, u64)> {
-        let stretch = self.lock();
+        let stretch = self.0.lock();
         let oldest = stretch.pieces.front().filter(|_| stretch.len + len > CAPACITY)?;
         Some((stretch.start..stretch.start + oldest.len() as u64, stretch.start + stretch.len as u64))
     }
@@ -90,9 +90,10 @@ impl Window {
     async fn wait(&self, readers: &Positions, end: u64) -> bool {
         let others = readers.any_from(end);
         let begun = Instant::now();
-        let budget = READER_TIMEOUT.saturating_sub(if others { self.lock().waited } else { Duration::ZERO });
+        let budget =
+            READER_TIMEOUT.saturating_sub(if others { self.0.lock().waited } else { Duration::ZERO });
         let moved = timeout(budget, readers.changed()).await.is_ok();
-        let mut stretch = self.lock();
+        let mut stretch = self.0.lock();
         stretch.waited = match (moved, others) {
             (false, _) => Duration::ZERO,
             (true, true) => stretch.waited + begun.elapsed(),
@@ -102,14 +103,10 @@ impl Window {
     }
 
     fn drop_oldest(&self) {
-        let mut stretch = self.lock();
+        let mut stretch = self.0.lock();
         if let Some(gone) = stretch.pieces.pop_front() {
             stretch.start += gone.len() as u64;
             stretch.len -= gone.len();
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Buffer> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

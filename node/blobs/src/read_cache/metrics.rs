@@ -52,7 +52,7 @@ impl ReadCache {
     pub fn stats(&self) -> ReadCacheStats {
         let [hits, shared, misses, bypassed] =
             self.inner.lookups.0.each_ref().map(|count| count.load(Ordering::Relaxed));
-        let fills = self.fills().len() as u64;
+        let fills = self.inner.fills.lock().len() as u64;
         ReadCacheStats { hits, shared, misses, bypassed, fills, copies: self.inner.store.copies().stats() }
     }
 }

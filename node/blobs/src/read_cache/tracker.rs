@@ -8,8 +8,7 @@
 
 mod swarm;
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use quick_cache::unsync::Cache;
 use trow_raft_types::{Digest, Member, NodeId};
 
@@ -43,7 +42,7 @@ impl ReadCache {
         members.retain(|member| member.id == node || !self.inner.peers.disks().is_slow(member.id));
         let usable: Nodes<'_> = members.iter().map(|member| (member.id, member.zone.as_str())).collect();
         let key = (digest, announcement.scope);
-        let mut swarms = self.inner.tracker.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut swarms = self.inner.tracker.0.lock();
         let mut swarm = swarms.remove(&key).map(|(_, swarm)| swarm).unwrap_or_default();
         let mut source = None;
         match announcement.event {

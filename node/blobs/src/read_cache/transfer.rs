@@ -33,7 +33,7 @@ pub(super) async fn run<S: FillSources>(cache: ReadCache, key: FillKey, fill: Ar
         Assigned { sources, announcer, fill: Arc::clone(&fill), assigned: None, failed: Vec::new() };
     let mut sink = Sink::new(&fill.data);
     let filled = fill_cache(&cache, &key, &mut sink, &mut sources).await;
-    cache.fills().remove(&key);
+    cache.inner.fills.lock().remove(&key);
     cache.inner.fill_ended.send_replace(());
     let is_complete = filled.map_err(|error| fill.data.fail(error)).is_ok();
     drop(sink);

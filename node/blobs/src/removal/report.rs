@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, timeout};
 use trow_api_admin::text::with_causes;
 use trow_api_admin::types::file_count::FileCount;
@@ -40,7 +40,7 @@ pub(super) struct Progress {
 
 impl Progress {
     fn errors(&self) -> MutexGuard<'_, BTreeMap<Task, String>> {
-        self.errors.lock().unwrap_or_else(PoisonError::into_inner)
+        self.errors.lock()
     }
 }
 

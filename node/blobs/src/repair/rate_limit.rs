@@ -1,8 +1,8 @@
 //! Limits the bytes per second of background transfers and of the scrub.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::time::{Instant, sleep_until};
 
@@ -40,7 +40,7 @@ impl RateLimiter {
     /// Reserves `bytes` at the time `now`, and returns the time at which they are admitted.
     fn reserve(&self, bytes: usize, now: Instant) -> Instant {
         let cost = Duration::from_secs_f64(bytes as f64 / self.rate as f64);
-        let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut free_at = self.free_at.lock();
         *free_at = (*free_at).max(now.checked_sub(BURST).unwrap_or(now)) + cost;
         *free_at
     }

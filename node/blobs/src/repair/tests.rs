@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use trow_raft_types::{Digest, NodeId, PartitionId, Planted};
 
@@ -80,7 +81,7 @@ async fn a_coordinator_of_uploads_is_asked_after_other_replicas_unless_they_are_
         let record = asked.clone();
         let others = PeerOps {
             fetch: Arc::new(move |node, digest| {
-                record.lock().unwrap().push(node.0);
+                record.lock().push(node.0);
                 fetch(node, digest)
             }),
             load: Arc::new(move |node| PeerLoad {
@@ -92,7 +93,7 @@ async fn a_coordinator_of_uploads_is_asked_after_other_replicas_unless_they_are_
         let repair = Repair::new(sim.store(3), sim.cluster_state(3), others, 0);
         let _running = Running(vec![tokio::spawn(repair.run())]);
         until("the new replica", LIMIT, || sim.replicas(&digest).contains(&3)).await;
-        assert_eq!(*asked.lock().unwrap(), expected);
+        assert_eq!(*asked.lock(), expected);
     }
 }
 

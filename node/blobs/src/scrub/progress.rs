@@ -4,8 +4,9 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -60,7 +61,7 @@ impl<T: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static> 
     pub(super) async fn save(&self) {
         let record = self.clone();
         let saved = blocking(move || {
-            let dir = record.dir.lock().unwrap_or_else(PoisonError::into_inner);
+            let dir = record.dir.lock();
             atomic_file::write(&dir, FILE, &serde_json::to_vec(&record.get())?)
         });
         if let Err(error) = saved.await {

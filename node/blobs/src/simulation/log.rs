@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use trow_raft_consensus::ProposeError;
 use trow_raft_state::{ApplyEntry, State, View};
@@ -48,13 +49,13 @@ impl Log {
 
     /// Returns at most `limit` entries after `index`.
     pub fn after(&self, index: u64, limit: usize) -> Vec<ApplyEntry> {
-        self.entries.lock().unwrap()[index as usize..].iter().take(limit).cloned().collect()
+        self.entries.lock()[index as usize..].iter().take(limit).cloned().collect()
     }
 
     /// Returns whether `view` has the first hash that was recorded for its index.
     pub fn agrees(&self, view: &View) -> bool {
         let (hash, index) = view.state_hash().unwrap();
-        *self.hashes.lock().unwrap().entry(index).or_insert(hash) == hash
+        *self.hashes.lock().entry(index).or_insert(hash) == hash
     }
 }
 
@@ -90,14 +91,14 @@ fn append(world: &World, envelope: &Envelope, is_repeated: bool) -> Applied {
     let entry =
         ApplyEntry { index, log_id: Bytes::new(), envelope: Some(envelope.clone()), membership: None };
     let applied = log.state.apply(std::slice::from_ref(&entry)).unwrap().remove(0);
-    log.entries.lock().unwrap().push(entry);
+    log.entries.lock().push(entry);
     log.last.send_replace(index);
     let after = log.view();
     let Envelope { node, seq, command, .. } = envelope;
     world.write(format_args!("entry {index}, {seq} of n{}: {command:?}: {:?}", node.0, applied.outcome));
     let (hash, at) = after.state_hash().unwrap();
     if at == index {
-        log.hashes.lock().unwrap().insert(index, hash);
+        log.hashes.lock().insert(index, hash);
         world.write(format_args!("hash {hash:016x}"));
     }
     if !is_repeated {

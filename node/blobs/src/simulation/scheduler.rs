@@ -5,12 +5,13 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::Thread;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use trow_raft_types::NodeId;
 
 thread_local! {
@@ -39,7 +40,7 @@ struct MakeReady(u64, Arc<Mutex<BTreeSet<u64>>>);
 
 impl Wake for MakeReady {
     fn wake(self: Arc<Self>) {
-        self.1.lock().unwrap().insert(self.0);
+        self.1.lock().insert(self.0);
     }
 }
 
@@ -90,7 +91,7 @@ pub fn kill(node: NodeId) {
 
 /// Polls one task and returns its owner, or lets time pass until one is woken.
 pub fn step() -> Option<NodeId> {
-    let ready: Vec<u64> = with(|scheduler| scheduler.ready.lock().unwrap().iter().copied().collect());
+    let ready: Vec<u64> = with(|scheduler| scheduler.ready.lock().iter().copied().collect());
     let Some(id) = pick(&ready) else {
         let (at, wakers) = with(|scheduler| scheduler.timers.pop_first()).expect("all tasks wait for ever");
         with(|scheduler| scheduler.now = at);
@@ -98,7 +99,7 @@ pub fn step() -> Option<NodeId> {
         return None;
     };
     let mut task = with(|scheduler| {
-        scheduler.ready.lock().unwrap().remove(&id);
+        scheduler.ready.lock().remove(&id);
         scheduler.tasks.remove(&id)
     })?;
     let owner = task.owner;

@@ -5,9 +5,9 @@
 //! therefore switch to smaller pieces.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::CHUNK;
 
@@ -69,5 +69,5 @@ impl Drop for Buffer {
 }
 
 fn unused() -> MutexGuard<'static, Vec<Box<[u8]>>> {
-    UNUSED.lock().unwrap_or_else(PoisonError::into_inner)
+    UNUSED.lock()
 }

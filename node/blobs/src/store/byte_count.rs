@@ -5,8 +5,8 @@
 //! because digests are evenly distributed.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use trow_raft_types::Digest;
 
 use super::layout::bucket;
@@ -84,7 +84,7 @@ impl ByteCount {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Bucket>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -10,10 +10,11 @@
 mod rows;
 
 use std::fs;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use parking_lot::Mutex;
 use trow_raft_types::{Digest, RepoName};
 
 use super::error::StoreError;
@@ -78,10 +79,6 @@ impl CachedBlobs {
         }
     }
 
-    fn rows(&self) -> MutexGuard<'_, Rows> {
-        self.rows.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Loads the entries of the index, keeping the blobs that were added since startup. Blocks.
     pub(super) fn load(&self) {
         for (digest, accessed) in self.index.cached() {
@@ -90,7 +87,7 @@ impl CachedBlobs {
                 Some(_) if self.contains(&digest) => {}
                 Some(size) => {
                     let origin = self.index.origin(&digest);
-                    self.rows().put(digest, Row { size, accessed, indexed: accessed, origin });
+                    self.rows.lock().put(digest, Row { size, accessed, indexed: accessed, origin });
                 }
                 None => {
                     self.index.remove_cached(&digest);
@@ -108,26 +105,26 @@ impl CachedBlobs {
         if let Some(origin) = &origin {
             self.index.set_origin(digest, origin);
         }
-        self.rows().put(*digest, Row { size, accessed, indexed: accessed, origin });
+        self.rows.lock().put(*digest, Row { size, accessed, indexed: accessed, origin });
         self.index.set_cached(digest, accessed);
     }
 
     /// Removes a blob from the list, but not its file. The caller holds the digest's lock.
     pub(super) fn remove(&self, digest: &Digest) {
-        if self.rows().remove(digest) {
+        if self.rows.lock().remove(digest) {
             self.index.remove_cached(digest);
         }
     }
 
     /// Whether the blob is in the list.
     pub fn contains(&self, digest: &Digest) -> bool {
-        self.rows().get(digest).is_some()
+        self.rows.lock().get(digest).is_some()
     }
 
     /// Records an access to the blob, if it is cached.
     pub fn touch(&self, digest: &Digest) {
         let now = millis(SystemTime::now());
-        let is_due = self.rows().touch(digest, now, INDEX_DELAY);
+        let is_due = self.rows.lock().touch(digest, now, INDEX_DELAY);
         if is_due {
             self.index.set_cached(digest, now);
         }
@@ -135,47 +132,47 @@ impl CachedBlobs {
 
     /// Returns the number and total size of the cached blobs.
     pub fn totals(&self) -> CachedTotals {
-        self.rows().totals()
+        self.rows.lock().totals()
     }
 
     /// Returns the number of cached blobs and their `max` lowest digest prefixes, in order. With many blobs, the
     /// result may be several seconds old.
     pub fn digest_sample(&self, max: usize) -> (u64, Vec<u64>) {
-        let mut last = self.last_sample.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last_sample.lock();
         if let Some((at, count, numbers)) = &*last
             && *count > SAMPLE_CACHE_THRESHOLD
             && at.elapsed() < SAMPLE_TTL
         {
             return (*count, numbers.clone());
         }
-        let (count, numbers) = self.rows().digest_sample(max);
+        let (count, numbers) = self.rows.lock().digest_sample(max);
         *last = Some((Instant::now(), count, numbers.clone()));
         (count, numbers)
     }
 
     /// Returns up to `count` blobs that match `filter`, least recently read first.
     pub fn oldest(&self, count: usize, filter: impl Fn(&CachedBlob) -> bool) -> Vec<CachedBlob> {
-        self.rows().oldest(count, filter)
+        self.rows.lock().oldest(count, filter)
     }
 
     /// Returns the cached bytes per upstream repository, excluding blobs of unknown origin.
     pub fn bytes_by_origin(&self) -> Vec<(RepoName, u64)> {
-        self.rows().bytes_by_origin()
+        self.rows.lock().bytes_by_origin()
     }
 
     /// Returns all cached blobs, in no particular order.
     pub fn all(&self) -> Vec<Digest> {
-        self.rows().digests()
+        self.rows.lock().digests()
     }
 
     /// Returns the last access time of a cached blob, in milliseconds since the Unix epoch.
     pub fn accessed(&self, digest: &Digest) -> Option<u64> {
-        self.rows().get(digest).map(|row| row.accessed)
+        self.rows.lock().get(digest).map(|row| row.accessed)
     }
 
     /// Returns the upstream repository that a blob came from, if known. The blob may have become durable since.
     pub fn origin(&self, digest: &Digest) -> Option<RepoName> {
-        if let Some(row) = self.rows().get(digest) {
+        if let Some(row) = self.rows.lock().get(digest) {
             return row.origin.clone();
         }
         self.layout.blob_size(digest).and_then(|_| self.index.origin(digest))
@@ -186,7 +183,7 @@ impl CachedBlobs {
         let _lock = self.locks.lock(digest);
         if self.layout.blob_size(digest).is_some() {
             self.index.set_origin(digest, &origin);
-            if let Some(row) = self.rows().get_mut(digest) {
+            if let Some(row) = self.rows.lock().get_mut(digest) {
                 row.origin = Some(origin);
             }
         }
@@ -195,7 +192,7 @@ impl CachedBlobs {
     /// Discards the origin of a blob, to simulate a lost index.
     pub fn lose_origin(&self, digest: &Digest) {
         self.index.remove(digest);
-        if let Some(row) = self.rows().get_mut(digest) {
+        if let Some(row) = self.rows.lock().get_mut(digest) {
             row.origin = None;
         }
     }

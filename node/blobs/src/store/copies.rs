@@ -10,11 +10,12 @@ mod file;
 mod table;
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
+use parking_lot::Mutex;
 use trow_api_oci::ByteStream;
 use trow_raft_types::{Digest, RepoName};
 
@@ -54,12 +55,12 @@ pub struct CopyStats {
 impl Copies {
     /// Sets the size limit in bytes. It is zero at first, which disables the cache.
     pub fn set_capacity(&self, bytes: u64) {
-        self.table().capacity = bytes;
+        self.table.lock().capacity = bytes;
     }
 
     /// Returns the current statistics.
     pub fn stats(&self) -> CopyStats {
-        let table = self.table();
+        let table = self.table.lock();
         let (blobs, bytes) = table.totals();
         let [evicted, corrupt] = [&self.evicted, &self.corrupt].map(|count| count.load(Ordering::Relaxed));
         CopyStats { blobs, bytes, capacity: table.capacity, evicted, corrupt }
@@ -67,48 +68,48 @@ impl Copies {
 
     /// Records a request for `range` of a blob of `size` bytes, and returns the recent demand for it.
     pub fn record_request(&self, digest: &Digest, size: u64, range: std::ops::Range<u64>) -> Demand {
-        self.table().record_request(digest, size, range, Instant::now())
+        self.table.lock().record_request(digest, size, range, Instant::now())
     }
 
     /// Returns whether the cache has a complete copy of the blob.
     pub fn contains(&self, digest: &Digest) -> bool {
-        self.table().get(digest).is_some()
+        self.table.lock().get(digest).is_some()
     }
 
     /// Returns the upstream repository that a copy came from. A copy of a pushed blob has none.
     pub fn origin(&self, digest: &Digest) -> Option<RepoName> {
-        self.table().get(digest)?.origin.clone()
+        self.table.lock().get(digest)?.origin.clone()
     }
 
     /// Returns the digests of the complete copies, in no particular order.
     pub fn all(&self) -> Vec<Digest> {
-        self.table().entries().map(|entry| entry.file.digest).collect()
+        self.table.lock().entries().map(|entry| entry.file.digest).collect()
     }
 
     /// Returns the copies of upstream blobs that were not requested within `age`.
     pub fn idle_upstream_copies(&self, age: Duration) -> Vec<Digest> {
-        let table = self.table();
+        let table = self.table.lock();
         let idle = table.entries().filter(|entry| entry.origin.is_some() && entry.demand.age() >= age);
         idle.map(|entry| entry.file.digest).collect()
     }
 
     /// Deletes the blob's copies, including incomplete ones. Reads in progress fail. Blocks.
     pub fn remove(&self, digest: &Digest) {
-        let files = self.table().remove(digest);
+        let files = self.table.lock().remove(digest);
         files.iter().for_each(|file| file.revoke());
     }
 
     /// Deletes the blob's complete copy, unless it is being read. Blocks.
     pub fn remove_unused(&self, digest: &Digest) {
-        let file = self.table().remove_unused(digest);
+        let file = self.table.lock().remove_unused(digest);
         file.iter().for_each(|file| file.revoke());
     }
 
     /// Evicts copies that are not being read, for as long as `is_needed`. Blocks.
     pub fn evict_unused_while(&self, is_needed: impl Fn() -> bool) {
-        let _turn = self.eviction.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.eviction.lock();
         while is_needed() {
-            let Some(file) = self.table().pop_unused(Instant::now()) else { return };
+            let Some(file) = self.table.lock().pop_unused(Instant::now()) else { return };
             self.evict(&file);
         }
     }
@@ -116,15 +117,15 @@ impl Copies {
     /// Like [`Copies::evict_unused_while`], but finally also evicts copies that are being read or written. Blocks.
     pub(super) fn evict_while(&self, is_needed: impl Fn() -> bool) {
         self.evict_unused_while(&is_needed);
-        let _turn = self.eviction.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.eviction.lock();
         while is_needed() {
-            let Some(file) = self.table().pop_any(Instant::now()) else { return };
+            let Some(file) = self.table.lock().pop_any(Instant::now()) else { return };
             self.evict(&file);
         }
     }
 
     fn get(&self, digest: &Digest) -> Option<(Arc<CopyFile>, Arc<Checksums>)> {
-        self.table().get(digest).map(|entry| (Arc::clone(&entry.file), Arc::clone(&entry.sums)))
+        self.table.lock().get(digest).map(|entry| (Arc::clone(&entry.file), Arc::clone(&entry.sums)))
     }
 
     fn evict(&self, file: &CopyFile) {
@@ -134,16 +135,12 @@ impl Copies {
 
     /// Deletes a copy that failed a read, unless the cause is that it was deleted. Blocks.
     pub(super) fn discard_corrupt(&self, file: &Arc<CopyFile>, why: &str) {
-        let was_cached = self.table().release(file);
+        let was_cached = self.table.lock().release(file);
         if was_cached {
             tracing::warn!(digest = %file.digest, why, "deleted corrupt copy from the read cache");
             self.corrupt.fetch_add(1, Ordering::Relaxed);
             file.revoke();
         }
-    }
-
-    fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -157,14 +154,14 @@ pub(super) struct PendingCopy {
 impl PendingCopy {
     /// Adds the verified copy to the cache, unless it was evicted meanwhile.
     pub(super) fn complete(mut self, sums: Checksums, origin: Option<RepoName>) {
-        self.is_complete = self.copies.table().complete(&self.file, sums, origin, Instant::now());
+        self.is_complete = self.copies.table.lock().complete(&self.file, sums, origin, Instant::now());
     }
 }
 
 impl Drop for PendingCopy {
     fn drop(&mut self) {
         if !self.is_complete {
-            self.copies.table().release(&self.file);
+            self.copies.table.lock().release(&self.file);
             self.file.revoke_in_background();
         }
     }
@@ -184,7 +181,7 @@ impl Store {
     pub async fn stage_copy(&self, digest: &Digest, size: u64) -> Result<Staged, StoreError> {
         let copies = Arc::clone(&self.inner.copies);
         let file = Arc::new(CopyFile::new(self.inner.layout.new_staged(), *digest, size));
-        let admission = copies.table().admit(&file, Instant::now()).ok_or(StoreError::NoSpace)?;
+        let admission = copies.table.lock().admit(&file, Instant::now()).ok_or(StoreError::NoSpace)?;
         let pending = PendingCopy { copies: Arc::clone(&copies), file, is_complete: false };
         if !admission.victims.is_empty() {
             blocking(move || admission.victims.iter().for_each(|file| copies.evict(file))).await;

@@ -16,9 +16,9 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use trow_raft_types::{Digest, Generation};
 
 use super::error::StoreError;
@@ -82,42 +82,39 @@ impl Ledger {
         Ok(Ledger { root: root.to_owned(), file: file.to_owned(), inner: Mutex::new(inner) })
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the current generation.
     pub(super) fn generation(&self) -> Generation {
-        self.inner().current
+        self.inner.lock().current
     }
 
     /// Returns whether the acknowledgements of earlier processes are invalidated, so that this ledger contains every
     /// valid one.
     pub fn is_fenced(&self) -> bool {
-        let inner = self.inner();
+        let inner = self.inner.lock();
         inner.current > inner.at_start
     }
 
     /// Returns the number of blobs acknowledged in the current generation.
     pub fn count(&self) -> usize {
-        self.inner().now.len()
+        self.inner.lock().now.len()
     }
 
     /// Returns the blob's acknowledgements. The result may be stale immediately unless the digest's lock is held,
     /// as in [`Store::delete`](super::Store::delete).
     pub fn acknowledged(&self, digest: &Digest) -> Acknowledged {
-        let inner = self.inner();
+        let inner = self.inner.lock();
         Acknowledged { current: inner.now.contains(digest), previous: inner.before.contains(digest) }
     }
 
     /// Returns whether the blob was acknowledged so recently that its commit may be in flight, regardless of fences.
     pub(super) fn is_recent(&self, digest: &Digest) -> bool {
-        self.inner().recent.get(digest).is_some_and(|at| at.elapsed() < IN_FLIGHT)
+        self.inner.lock().recent.get(digest).is_some_and(|at| at.elapsed() < IN_FLIGHT)
     }
 
     /// All blobs for which [`Ledger::is_recent`] holds.
     pub(super) fn recent(&self) -> BTreeSet<Digest> {
-        self.inner()
+        self.inner
+            .lock()
             .recent
             .iter()
             .filter(|(_, at)| at.elapsed() < IN_FLIGHT)
@@ -127,7 +124,7 @@ impl Ledger {
 
     /// Acknowledges a blob. The caller holds the digest's lock.
     pub(super) fn acknowledge(&self, digest: &Digest) -> Generation {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         inner.now.insert(*digest);
         inner.recent.insert(*digest, Instant::now());
         inner.current
@@ -136,7 +133,7 @@ impl Ledger {
     /// Durably reserves a generation that this store has never used, for one fence. `agreed` is the store's
     /// generation in the metadata. Blocks.
     pub(super) fn reserve(&self, agreed: Generation) -> Result<Generation, StoreError> {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         let next = Generation(inner.reserved.max(inner.current).max(agreed).0 + 1);
         write(&self.root, &self.file, next)?;
         inner.reserved = next;
@@ -145,7 +142,7 @@ impl Ledger {
 
     /// Switches to the committed generation `agreed`. Older generations are ignored.
     pub fn adopt(&self, agreed: Generation) {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         if agreed > inner.current {
             inner.current = agreed;
             inner.before = std::mem::take(&mut inner.now);

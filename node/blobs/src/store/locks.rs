@@ -3,8 +3,7 @@
 //! Locks are taken only on blocking threads, where work runs to completion even if the request is cancelled. No
 //! thread holds two locks, so they cannot deadlock.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use parking_lot::{Mutex, MutexGuard};
 use trow_raft_types::Digest;
 
 const STRIPES: usize = 4096;
@@ -21,6 +20,6 @@ impl Locks {
         // Avoid the first bytes, because the blobs of one directory are often processed together.
         let bytes = digest.as_bytes();
         let stripe = usize::from(u16::from_be_bytes([bytes[8], bytes[9]])) % STRIPES;
-        self.0[stripe].lock().unwrap_or_else(PoisonError::into_inner)
+        self.0[stripe].lock()
     }
 }

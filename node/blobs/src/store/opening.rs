@@ -6,8 +6,8 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::copies::is_copy;
@@ -46,7 +46,7 @@ impl Opening {
 /// Completes the opening of the store. Blocks.
 pub(super) fn finish(inner: &Inner) {
     let opening = &inner.opening;
-    let leftovers = std::mem::take(&mut *opening.leftovers.lock().unwrap_or_else(PoisonError::into_inner));
+    let leftovers = std::mem::take(&mut *opening.leftovers.lock());
     let (copies, uploads): (Vec<_>, Vec<_>) = leftovers.into_iter().partition(|path| is_copy(path));
     delete_all(&uploads);
     // Sync after the removal, so that deleted files are not written out. This also makes the index's in-use

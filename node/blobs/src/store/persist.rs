@@ -6,9 +6,9 @@
 
 use std::fs::{self, File};
 use std::path::Path;
-use std::sync::MutexGuard;
 use std::time::SystemTime;
 
+use parking_lot::MutexGuard;
 use trow_raft_types::{Digest, Evidence, Generation, NodeId, RepoName, Variant};
 
 use super::checksum::Checksums;

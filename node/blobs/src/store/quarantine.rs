@@ -10,9 +10,9 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use rustix::fs::{Advice, fadvise};
 use trow_api_admin::types::file_count::FileCount;
 use trow_raft_types::Digest;
@@ -45,7 +45,7 @@ impl Quarantine {
 
     /// Lists the directories again, since operators may add and delete files. Blocks.
     pub(super) fn reload(&self, layout: &Layout) -> Result<(), StoreError> {
-        let mut files = self.files();
+        let mut files = self.files.lock();
         let mut found: BTreeMap<Digest, BTreeMap<PathBuf, u64>> = BTreeMap::new();
         for algorithm in ALGORITHMS {
             let dir = layout.quarantine_dir(algorithm);
@@ -69,12 +69,12 @@ impl Quarantine {
 
     /// Whether the blob has a quarantined file.
     pub fn contains(&self, digest: &Digest) -> bool {
-        self.files().contains_key(digest)
+        self.files.lock().contains_key(digest)
     }
 
     /// The blobs that have quarantined files.
     pub fn digests(&self) -> BTreeSet<Digest> {
-        self.files().keys().copied().collect()
+        self.files.lock().keys().copied().collect()
     }
 
     /// The blobs whose files were all quarantined at least `age` ago, by the wall clock.
@@ -82,12 +82,17 @@ impl Quarantine {
         let limit = u128::from(millis(SystemTime::now())).saturating_sub(age.as_millis());
         let time = |path: &PathBuf| path.extension()?.to_str()?.parse::<u128>().ok();
         let is_old = |path: &PathBuf| time(path).is_none_or(|time| time <= limit);
-        self.files().iter().filter(|(_, files)| files.keys().all(is_old)).map(|(digest, _)| *digest).collect()
+        self.files
+            .lock()
+            .iter()
+            .filter(|(_, files)| files.keys().all(is_old))
+            .map(|(digest, _)| *digest)
+            .collect()
     }
 
     /// Returns the number and total size of the quarantined files.
     pub fn count(&self) -> FileCount {
-        self.files().values().flat_map(BTreeMap::values).copied().collect()
+        self.files.lock().values().flat_map(BTreeMap::values).copied().collect()
     }
 
     /// Returns the number of files that this process has quarantined.
@@ -96,22 +101,18 @@ impl Quarantine {
     }
 
     pub(super) fn paths(&self, digest: &Digest) -> Vec<PathBuf> {
-        self.files().get(digest).into_iter().flat_map(BTreeMap::keys).cloned().collect()
+        self.files.lock().get(digest).into_iter().flat_map(BTreeMap::keys).cloned().collect()
     }
 
     /// Records that a file has left the quarantine.
     pub(super) fn remove(&self, digest: &Digest, path: &Path) {
-        let mut files = self.files();
+        let mut files = self.files.lock();
         if let Some(paths) = files.get_mut(digest) {
             paths.remove(path);
             if paths.is_empty() {
                 files.remove(digest);
             }
         }
-    }
-
-    fn files(&self) -> MutexGuard<'_, BTreeMap<Digest, BTreeMap<PathBuf, u64>>> {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -146,7 +147,7 @@ pub(super) fn quarantine_locked(
     let Some(kept) = names.find(|name| !name.exists()) else { return Ok(()) };
     tracing::error!(%digest, why, kept = %kept.display(), "blob file is corrupt, moving it to quarantine");
     fs::rename(&path, &kept).map_err(|err| StoreError::io("quarantine", &path, err))?;
-    inner.quarantine.files().entry(*digest).or_default().insert(kept, metadata.len());
+    inner.quarantine.files.lock().entry(*digest).or_default().insert(kept, metadata.len());
     // Corruption may have changed the length. The blob was counted with the one in the sidecar. A small blob has none, so the
     // count may be off by its size until the next start.
     let size = sidecar::read(inner, digest).map_or(metadata.len(), |sums| sums.length());

@@ -7,7 +7,8 @@ use std::collections::HashSet;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::error::StoreError;
 
@@ -60,7 +61,7 @@ impl Directories {
     pub(super) fn prepare(&self, dirs: impl Iterator<Item = PathBuf>) -> Result<(), StoreError> {
         for dir in dirs {
             fs::create_dir_all(&dir).map_err(|err| StoreError::io("create directory", &dir, err))?;
-            self.durable().insert(dir);
+            self.durable.lock().insert(dir);
         }
         Ok(())
     }
@@ -72,7 +73,7 @@ impl Directories {
     /// # Errors
     /// A directory cannot be created.
     pub(super) fn ensure(&self, root: &Path, dir: &Path) -> Result<(), StoreError> {
-        if dir == root || self.durable().contains(dir) {
+        if dir == root || self.durable.lock().contains(dir) {
             return Ok(());
         }
         let Some(parent) = dir.parent() else { return Ok(()) };
@@ -84,11 +85,7 @@ impl Directories {
             _ => {}
         }
         directory(parent)?;
-        self.durable().insert(dir.to_owned());
+        self.durable.lock().insert(dir.to_owned());
         Ok(())
-    }
-
-    fn durable(&self) -> std::sync::MutexGuard<'_, HashSet<PathBuf>> {
-        self.durable.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

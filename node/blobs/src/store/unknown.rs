@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use trow_api_admin::types::file_count::FileCount;
 use trow_raft_disk::checked_file;
@@ -53,16 +53,16 @@ impl UnknownFiles {
 
     /// Loads the list and the counter saved by earlier processes. Blocks.
     pub(super) fn load(&self) {
-        let dir = self.dir.lock().unwrap_or_else(PoisonError::into_inner);
+        let dir = self.dir.lock();
         let mut list = checked_file::read(&dir, LIST, List::parse).unwrap_or_default();
         let clock = checked_file::read(&dir, CLOCK, |text| text.trim().parse().ok());
         list.clock = list.clock.max(clock.unwrap_or(0));
-        *self.list() = list;
+        *self.list.lock() = list;
     }
 
     /// The cluster that the list belongs to.
     pub fn cluster(&self) -> Option<ClusterId> {
-        self.list().cluster
+        self.list.lock().cluster
     }
 
     /// Whether the list belongs to the cluster of `view`.
@@ -73,7 +73,7 @@ impl UnknownFiles {
     /// Starts a new list for `cluster` with these files and sizes, unless it already belongs to that cluster.
     /// Blocks.
     pub fn join(&self, cluster: ClusterId, files: &[(Digest, u64)]) {
-        let mut list = self.list();
+        let mut list = self.list.lock();
         if list.cluster == Some(cluster) {
             return;
         }
@@ -86,13 +86,13 @@ impl UnknownFiles {
 
     /// Records a file as unknown. If it is recorded already, its grace continues.
     pub fn insert(&self, digest: Digest, size: Option<u64>) {
-        self.list().insert(digest, size);
+        self.list.lock().insert(digest, size);
         self.added.notify_one();
     }
 
     /// Drops the record of a file that was deleted or that the metadata now lists.
     pub fn remove(&self, digest: &Digest) {
-        let mut list = self.list();
+        let mut list = self.list.lock();
         let Some(entries) = list.buckets.get_mut(&bucket(digest)) else { return };
         let was_there = entries.remove(digest).is_some();
         if entries.is_empty() {
@@ -103,34 +103,34 @@ impl UnknownFiles {
 
     /// Whether the file is recorded as unknown.
     pub fn contains(&self, digest: &Digest) -> bool {
-        self.list().get(digest).is_some()
+        self.list.lock().get(digest).is_some()
     }
 
     /// The unknown files in a bucket.
     pub fn in_bucket(&self, bucket: u8) -> Vec<Digest> {
-        self.list().buckets.get(&bucket).into_iter().flat_map(BTreeMap::keys).copied().collect()
+        self.list.lock().buckets.get(&bucket).into_iter().flat_map(BTreeMap::keys).copied().collect()
     }
 
     /// Whether a bucket has any unknown file.
     pub fn any_in_bucket(&self, bucket: u8) -> bool {
-        self.list().buckets.contains_key(&bucket)
+        self.list.lock().buckets.contains_key(&bucket)
     }
 
     /// Whether the file has been unknown for `grace`.
     pub(super) fn is_expired(&self, digest: &Digest, grace: Duration) -> bool {
-        let list = self.list();
+        let list = self.list.lock();
         list.get(digest).is_some_and(|entry| list.age(entry) >= grace)
     }
 
     /// The files that have been unknown for `grace`.
     pub fn expired(&self, grace: Duration) -> Vec<Digest> {
-        let list = self.list();
+        let list = self.list.lock();
         list.entries().filter(|(_, entry)| list.age(entry) >= grace).map(|(digest, _)| *digest).collect()
     }
 
     /// Counts the files in `blobs/` other than `except`, and returns the age of the oldest.
     pub(super) fn count(&self, except: &BTreeSet<Digest>) -> (FileCount, Option<Duration>) {
-        let list = self.list();
+        let list = self.list.lock();
         let files =
             || list.entries().filter(|(digest, entry)| entry.size.is_some() && !except.contains(digest));
         (
@@ -142,7 +142,7 @@ impl UnknownFiles {
     /// Waits until there is an unknown file, or a change to save. Returns whether it had to wait.
     pub async fn until_any(&self) -> bool {
         let is_idle = || {
-            let list = self.list();
+            let list = self.list.lock();
             list.buckets.is_empty() && (!list.is_dirty || list.is_failing)
         };
         let waits = is_idle();
@@ -154,7 +154,7 @@ impl UnknownFiles {
 
     /// Ages the files by `elapsed`, starts the grace of new ones, and saves. Blocks.
     pub fn advance(&self, elapsed: Duration) {
-        let mut guard = self.list();
+        let mut guard = self.list.lock();
         let list = &mut *guard;
         list.clock = list.clock.saturating_add(elapsed.as_millis() as u64);
         for entry in list.buckets.values_mut().flat_map(BTreeMap::values_mut).filter(|it| it.since.is_none())
@@ -167,13 +167,13 @@ impl UnknownFiles {
     }
 
     fn save(&self) {
-        let dir = self.dir.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut list = self.list();
+        let dir = self.dir.lock();
+        let mut list = self.list.lock();
         let (clock, text) = (list.clock, std::mem::take(&mut list.is_dirty).then(|| list.format()));
         drop(list);
         let saved = text.map_or(Ok(()), |text| checked_file::write(&dir, LIST, &text));
         let saved = saved.and_then(|()| checked_file::write(&dir, CLOCK, &format!("{clock}\n")));
-        let mut list = self.list();
+        let mut list = self.list.lock();
         if let Err(cause) = &saved
             && !list.is_failing
         {
@@ -181,10 +181,6 @@ impl UnknownFiles {
         }
         list.is_failing = saved.is_err();
         list.is_dirty |= saved.is_err();
-    }
-
-    fn list(&self) -> MutexGuard<'_, List> {
-        self.list.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

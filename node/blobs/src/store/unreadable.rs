@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
 use trow_raft_types::Digest;
 
@@ -62,7 +62,7 @@ impl Unreadable {
     }
 
     fn blobs(&self) -> MutexGuard<'_, BTreeMap<Digest, Failure>> {
-        self.blobs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.blobs.lock()
     }
 }
 

@@ -1,7 +1,6 @@
 //! Detects whether new blobs can be stored. A full disk is reported elsewhere.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use parking_lot::Mutex;
 use rustix::fs::{Access, access};
 use trow_api_admin::text::with_causes;
 
@@ -17,24 +16,20 @@ pub struct WriteFailures(Mutex<(u32, String)>);
 impl WriteFailures {
     pub(super) fn record(&self, error: &StoreError) {
         if !matches!(error, StoreError::NoSpace) {
-            let mut failures = self.lock();
+            let mut failures = self.0.lock();
             *failures = (failures.0.saturating_add(1), with_causes(error));
         }
     }
 
     /// Resets the failure count.
     pub fn clear(&self) {
-        self.lock().0 = 0;
+        self.0.lock().0 = 0;
     }
 
     /// The latest error, if writes keep failing.
     pub fn persistent(&self) -> Option<String> {
-        let failures = self.lock();
+        let failures = self.0.lock();
         (failures.0 >= PERSISTENT_AFTER).then(|| failures.1.clone())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, (u32, String)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,13 +5,14 @@
 //! that hangs takes requests and never answers.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use trow_api_oci::{Blobs as _, ByteStream, UploadError, UploadToken};
 use trow_raft_consensus::PeerId;
@@ -100,7 +101,7 @@ pub struct Ledger {
 
 impl Ledger {
     pub fn propose(&self, command: Command) -> Applied {
-        let mut index = self.index.lock().unwrap();
+        let mut index = self.index.lock();
         *index += 1;
         let (node, seq) = (NodeId(1), *index);
         let envelope = Envelope {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
@@ -12,6 +12,7 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use http::{Request, Response};
 use hyper_util::client::legacy;
 use hyper_util::rt::TokioExecutor;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tower::ServiceExt as _;
 use trow_raft_consensus::PeerId;
@@ -160,7 +161,7 @@ impl Net {
         to: NodeId,
         request: Request<Body>,
     ) -> Result<Response<Body>, String> {
-        self.requests.lock().unwrap().push(format!("{from} {to} {} {}", request.method(), request.uri()));
+        self.requests.lock().push(format!("{from} {to} {} {}", request.method(), request.uri()));
         if self.is_down(from) || self.is_down(to) {
             return Err("connection refused".into());
         }

@@ -5,12 +5,13 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use trow_raft_consensus::Unconfirmed;
 use trow_raft_consensus::collected::Collected;
@@ -78,13 +79,13 @@ impl Sim {
         });
         sim.commit(Command::Bootstrap { cluster: ClusterId(1), rf, level: LEVEL });
         for node in &sim.nodes {
-            node.store.lock().unwrap().unknown().join(ClusterId(1), &[]);
+            node.store.lock().unknown().join(ClusterId(1), &[]);
             let member = Member {
                 id: node.id,
                 name: format!("n{}", node.id.0),
                 zone: String::new(),
                 state: MemberState::Joining,
-                generation: node.store.lock().unwrap().generation(),
+                generation: node.store.lock().generation(),
                 max_level: LEVEL,
                 weight: 1,
                 client: String::new(),
@@ -103,7 +104,7 @@ impl Sim {
 
     /// The node's store.
     pub fn store(&self, number: u64) -> Store {
-        self.node(number).store.lock().unwrap().clone()
+        self.node(number).store.lock().clone()
     }
 
     /// Returns the node's applied metadata.
@@ -126,7 +127,7 @@ impl Sim {
     }
 
     fn commit_as(&self, node: NodeId, command: Command) -> Option<Applied> {
-        let mut log = self.log.lock().unwrap();
+        let mut log = self.log.lock();
         let seq = self.seq.fetch_add(1, Ordering::Relaxed) + 1;
         log.push(Envelope {
             node,
@@ -148,7 +149,7 @@ impl Sim {
 
     /// Sets whether the node applies the log.
     pub fn set_following(&self, number: u64, follows: bool) {
-        let log: MutexGuard<'_, Vec<Envelope>> = self.log.lock().unwrap();
+        let log: MutexGuard<'_, Vec<Envelope>> = self.log.lock();
         self.node(number).follows.store(follows, Ordering::Relaxed);
         if follows {
             self.node(number).catch_up(&log, log.len());
@@ -163,7 +164,7 @@ impl Sim {
     /// Closes and opens the node's store, as a restart does.
     pub fn restart(&self, number: u64) -> Store {
         let node = self.node(number);
-        let mut store = node.store.lock().unwrap();
+        let mut store = node.store.lock();
         *store = Store::open(&node.dir.path().join("restarting"), Planted::NONE).unwrap();
         *store = Store::open(&node.dir.path().join("data"), self.planted).unwrap();
         store.clone()
@@ -225,7 +226,7 @@ impl Sim {
     fn reachable(&self, node: NodeId) -> Result<Store, String> {
         let node = self.node(node.0);
         let reachable = node.reachable.load(Ordering::Relaxed);
-        reachable.then(|| node.store.lock().unwrap().clone()).ok_or_else(|| "unreachable".to_owned())
+        reachable.then(|| node.store.lock().clone()).ok_or_else(|| "unreachable".to_owned())
     }
 
     /// Persists `bytes` on the node.
@@ -273,7 +274,7 @@ impl Sim {
 
     /// Returns the nodes that have the blob's file.
     pub fn replicas(&self, digest: &Digest) -> BTreeSet<u64> {
-        let has = |node: &&SimNode| node.store.lock().unwrap().size_of(digest).is_some();
+        let has = |node: &&SimNode| node.store.lock().size_of(digest).is_some();
         self.nodes.iter().filter(has).map(|node| node.id.0).collect()
     }
 }

@@ -40,7 +40,7 @@ async fn pull(nodes: &Nodes, node: u64, bytes: &Bytes) {
 fn transfers(nodes: &Nodes) -> Vec<(u64, u64)> {
     let number =
         |name: &str| *nodes.nodes.keys().find(|node| node.to_string() == name).map(|node| &node.0).unwrap();
-    let requests = nodes.net.requests.lock().unwrap();
+    let requests = nodes.net.requests.lock();
     let gets = requests.iter().filter(|line| line.contains(" GET /blob/"));
     gets.map(|line| line.split(' ').collect::<Vec<_>>())
         .map(|words| (number(words[0]), number(words[1])))

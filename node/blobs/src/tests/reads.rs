@@ -62,7 +62,7 @@ async fn a_pull_survives_a_source_that_hangs() {
     let size = bytes.len() as u64;
     let mut body = soon(nodes.blobs(1).open(&digest, size, 0..size)).await.unwrap();
     let first = soon(futures::StreamExt::next(&mut body)).await.unwrap().unwrap();
-    let requests = nodes.net.requests.lock().unwrap().clone();
+    let requests = nodes.net.requests.lock().clone();
     let source = if requests.last().unwrap().contains(&format!(" {} ", id(2))) { 2 } else { 3 };
     nodes.net.hang(source);
     let (rest, error) = read(body).await;

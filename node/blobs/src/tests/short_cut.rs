@@ -8,7 +8,7 @@ use crate::testing::harness::*;
 
 /// The paths that were asked for since the last call.
 fn asked(nodes: &Nodes) -> Vec<String> {
-    let requests = std::mem::take(&mut *nodes.net.requests.lock().unwrap());
+    let requests = std::mem::take(&mut *nodes.net.requests.lock());
     requests.iter().map(|request| request.split([' ', '?']).nth(3).unwrap().to_owned()).collect()
 }
 

@@ -10,11 +10,12 @@ mod session;
 mod tests;
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tracing::debug;
 use trow_raft_types::{Algorithm, NodeId, RepoName};
 
@@ -101,7 +102,7 @@ impl Sessions {
 
     /// Inserts a session, replacing any with the same ID.
     pub fn insert(&self, session: Arc<Session>) {
-        lock(&self.table).sessions.insert(session.id, session);
+        self.table.lock().sessions.insert(session.id, session);
     }
 
     /// Inserts a replica's session, unless a newer coordinator has opened one with a later term in the meantime.
@@ -109,7 +110,7 @@ impl Sessions {
     /// # Errors
     /// [`Fault::Stale`].
     pub fn insert_replica(&self, session: Arc<Session>) -> Result<(), Fault> {
-        let mut table = lock(&self.table);
+        let mut table = self.table.lock();
         let there = table.sessions.get(&session.id).map(|there| there.status().term);
         if let Some(term) = there.filter(|term| *term > session.status().term) {
             return Err(Fault::Stale { term });
@@ -123,18 +124,18 @@ impl Sessions {
     /// # Errors
     /// [`Fault::Unknown`].
     pub fn get(&self, id: UploadId, repo: &RepoName) -> Result<Arc<Session>, Fault> {
-        let found = lock(&self.table).sessions.get(&id).cloned();
+        let found = self.table.lock().sessions.get(&id).cloned();
         found.filter(|session| session.repo == *repo).ok_or(Fault::Unknown)
     }
 
     /// Returns whether this exact session is still in the table. It may have expired or been replaced.
     pub fn contains(&self, session: &Arc<Session>) -> bool {
-        lock(&self.table).sessions.get(&session.id).is_some_and(|there| Arc::ptr_eq(there, session))
+        self.table.lock().sessions.get(&session.id).is_some_and(|there| Arc::ptr_eq(there, session))
     }
 
     /// Removes a session, unless another session has replaced it.
     pub fn remove(&self, session: &Session) {
-        let mut table = lock(&self.table);
+        let mut table = self.table.lock();
         if table.sessions.get(&session.id).is_some_and(|there| std::ptr::eq(&**there, session)) {
             table.sessions.remove(&session.id);
         }
@@ -142,7 +143,7 @@ impl Sessions {
 
     /// Returns the open sessions that the node `me` coordinates.
     pub fn coordinated_by(&self, me: NodeId) -> Vec<Arc<Session>> {
-        let table = lock(&self.table);
+        let table = self.table.lock();
         let open = |session: &&Arc<Session>| {
             let status = session.status();
             status.coordinator == me && !status.closed && !status.ended && !status.handed_over
@@ -153,7 +154,7 @@ impl Sessions {
     /// Returns the open sessions and staged bytes. `me` is this node.
     pub fn stats(&self, me: NodeId) -> UploadStats {
         let mut stats = UploadStats { bytes: self.usage.bytes(), ..UploadStats::default() };
-        for session in lock(&self.table).sessions.values() {
+        for session in self.table.lock().sessions.values() {
             match session.status() {
                 SessionStatus { closed: true, .. } | SessionStatus { ended: true, .. } => {}
                 SessionStatus { coordinator: home, .. } if home == me => stats.coordinated += 1,
@@ -189,7 +190,7 @@ impl Sessions {
 
     /// Records that a session was closed or ended, and evicts the oldest ones beyond [`CLOSED_MAX`].
     pub fn record_closed(&self, id: UploadId) {
-        let mut table = lock(&self.table);
+        let mut table = self.table.lock();
         table.closed.push_back(id);
         while table.closed.len() > CLOSED_MAX
             && let Some(oldest) = table.closed.pop_front()
@@ -204,16 +205,11 @@ impl Sessions {
 
     /// Removes the idle sessions that expired before `now`, in seconds since the Unix epoch. Returns their number.
     pub fn expire(&self, now: u64) -> usize {
-        let mut table = lock(&self.table);
+        let mut table = self.table.lock();
         let before = table.sessions.len();
         table.sessions.retain(|_, session| now < session.expiry.load(Ordering::Relaxed) || session.is_busy());
         let Table { sessions, closed } = &mut *table;
         closed.retain(|id| sessions.contains_key(id));
         before - sessions.len()
     }
-}
-
-/// Ignores poisoning: a panic terminates the process, so a poisoned lock never exposes broken data.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

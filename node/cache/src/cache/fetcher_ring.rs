@@ -4,9 +4,10 @@
 //! It is chosen by consistent hashing over the active, healthy members, so most keys keep their fetcher when a
 //! node joins or leaves. Nodes may briefly disagree, which only causes a duplicate upstream request.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use hashring::HashRing;
+use parking_lot::Mutex;
 use trow_blobs::ClusterState;
 use trow_blobs::candidates::HEALTHY_WITHIN;
 use trow_raft_consensus::SinceContact;
@@ -94,8 +95,7 @@ impl FetcherRing {
 
     fn ring(&self) -> Arc<Ring> {
         let healthy = self.healthy();
-        // Poisoning is harmless, because the update cannot panic halfway.
-        let mut ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ring = self.ring.lock();
         if ring.members != healthy {
             *ring = Arc::new(Ring::over(healthy));
         }

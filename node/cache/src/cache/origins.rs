@@ -16,8 +16,9 @@
 //! pull the blob anyway, or if that repository's upstream has also sent every byte.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use trow_api_oci::current_rules::CurrentRules;
 use trow_api_spec::UpstreamName;
 use trow_blobs::store::Store;
@@ -82,7 +83,7 @@ impl Origins {
             self.is_public(origin.as_ref()) && (origin.is_some() || self.store.cached().contains(digest));
         let rules_allow = |rules: &CurrentRules| {
             rules.may_share(name.as_stored(), origin.as_ref(), digest).unwrap_or(false)
-                || self.extra_origins().contains(&(*digest, name.as_stored().clone()))
+                || self.extra_origins.lock().contains(&(*digest, name.as_stored().clone()))
         };
         (is_for_everybody || needs_user) && by_document.is_none_or(rules_allow)
     }
@@ -114,7 +115,7 @@ impl Origins {
 
     fn record_extra(&self, digest: &Digest, before: Option<RepoName>, repo: &RepoName) {
         let Some(before) = before.filter(|before| before != repo) else { return };
-        let mut also_from = self.extra_origins();
+        let mut also_from = self.extra_origins.lock();
         if also_from.len() >= ENTRIES_MAX {
             also_from.clear();
         }
@@ -124,7 +125,7 @@ impl Origins {
 
     /// Returns the origin of the local replica, if known.
     pub(super) fn get(&self, digest: &Digest) -> Option<RepoName> {
-        self.store.cached().origin(digest).or_else(|| self.reported().get(digest).cloned())
+        self.store.cached().origin(digest).or_else(|| self.reported.lock().get(digest).cloned())
     }
 
     /// Returns the origin to store for data fetched from `new`. An existing public origin takes precedence.
@@ -134,7 +135,7 @@ impl Origins {
 
     /// Remembers the origin reported by a node that sent the whole blob.
     pub(super) fn record_reported(&self, digest: &Digest, origin: RepoName) {
-        let mut heard = self.reported();
+        let mut heard = self.reported.lock();
         if heard.len() >= ENTRIES_MAX && !heard.contains_key(digest) {
             // Other nodes will report these origins again.
             heard.clear();
@@ -153,13 +154,5 @@ impl Origins {
             Some(name) => !self.registries.is_private(&name),
             None => !self.registries.had_credentials(),
         }
-    }
-
-    fn extra_origins(&self) -> MutexGuard<'_, HashSet<(Digest, RepoName)>> {
-        self.extra_origins.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn reported(&self) -> MutexGuard<'_, HashMap<Digest, RepoName>> {
-        self.reported.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -5,11 +5,12 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -43,7 +44,7 @@ where
     where
         F: Future<Output = T> + Send + 'static,
     {
-        let mut open = lock(&self.open);
+        let mut open = self.open.lock();
         if let Some(flight) = open.get(&key) {
             return flight.clone();
         }
@@ -53,7 +54,7 @@ where
         let (work, all) = (begin(), self.open.clone());
         tokio::spawn(async move {
             let outcome = work.await;
-            lock(&all).remove(&key);
+            all.lock().remove(&key);
             // There may be no waiters.
             let _ = done.send(outcome);
         });
@@ -63,7 +64,7 @@ where
     /// Returns the number of running operations.
     #[cfg(test)]
     pub fn len(&self) -> usize {
-        lock(&self.open).len()
+        self.open.lock().len()
     }
 }
 
@@ -78,10 +79,6 @@ impl<T: Clone> Flight<T> {
     pub async fn within(self, limit: Duration) -> Option<T> {
         tokio::time::timeout_at(self.begun + limit, self.outcome).await.ok().flatten()
     }
-}
-
-fn lock<K, T>(open: &Mutex<HashMap<K, T>>) -> MutexGuard<'_, HashMap<K, T>> {
-    open.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
 }
 
 #[cfg(test)]

@@ -5,9 +5,10 @@
 
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use trow_api_spec::{Host, UpstreamName};
 
 use super::clients::Clients;
@@ -100,7 +101,7 @@ impl ActiveConfig {
                 "upstream {host}: requests are disabled, upstream.offline = true"
             )));
         }
-        let mut registries = self.registries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut registries = self.registries.lock();
         if let Some(registry) = registries.get(host) {
             return Ok(registry.clone());
         }
@@ -146,7 +147,7 @@ impl ActiveConfig {
             timeout,
             connect_to: settings.connect_to.clone(),
         };
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.clients.lock();
         let new = || {
             let certificates = settings.ca.as_ref().map(|path| self.files.certificates(path));
             let guard = AddressGuard {

@@ -5,9 +5,10 @@
 //! responses.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use reqwest::{Client, ClientBuilder, Url, redirect};
 use rustls_pki_types::CertificateDer;
 use trow_tls::outbound::{self, ClientError, Proxy, Roots};
@@ -44,7 +45,7 @@ impl Clients {
         // A proxy would resolve the name itself.
         let is_replaced = url.host_str().is_some_and(|name| self.guard.replacement(name).is_some());
         let proxy = self.proxies.for_url(url).filter(|_| !is_replaced);
-        let mut built = self.built.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut built = self.built.lock();
         if let Some(client) = built.get(&proxy) {
             return Ok((client.clone(), proxy.is_some()));
         }

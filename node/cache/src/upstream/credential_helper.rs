@@ -6,9 +6,10 @@
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
@@ -89,8 +90,7 @@ impl CredentialHelpers {
         rejected: Option<&Credential>,
     ) -> Result<Option<Credential>, String> {
         let key = (helper.to_owned(), server.to_owned());
-        let slot =
-            self.results.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_default().clone();
+        let slot = self.results.lock().entry(key).or_default().clone();
         let mut answer = slot.lock().await;
         let Some(cached) = answer.as_mut().filter(|answer| answer.until > Instant::now()) else {
             let login = self.run(helper, server).await;

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use trow_api_spec::UpstreamName;
 use trow_blobs::peers::wire::KnownCredentials;
 use trow_tls::watch;
@@ -44,14 +44,10 @@ enum Gap {
 }
 
 impl CredentialHistory {
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Loads the history file in `dir`, and persists later changes to it. If there is no file, the node is new
     /// and learns the history through [`merge`](Self::merge).
     pub fn persist_in(&self, dir: &Path) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let path = dir.join(FILE);
         let file = path.exists().then(|| {
             watch::read(&path).and_then(|bytes| {
@@ -74,12 +70,12 @@ impl CredentialHistory {
 
     /// Adds the patterns that currently have credentials.
     pub(super) fn add(&self, patterns: impl Iterator<Item = String>) {
-        self.lock().add(patterns);
+        self.inner.lock().add(patterns);
     }
 
     /// Returns this node's history, for sending to a peer.
     pub fn known(&self) -> KnownCredentials {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         KnownCredentials { is_known: inner.gap.is_none(), places: inner.patterns.clone() }
     }
 
@@ -88,7 +84,7 @@ impl CredentialHistory {
     /// One member with the complete history is enough. If none has it, all have responded, and this node is
     /// new, then there is no earlier history.
     pub fn merge(&self, answers: Vec<KnownCredentials>, all_answered: bool) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let is_known = answers.iter().any(|answer| answer.is_known);
         let is_new = inner.gap == Some(Gap::New);
         inner.add(answers.into_iter().flat_map(|answer| answer.places));
@@ -100,18 +96,18 @@ impl CredentialHistory {
 
     /// Returns whether this node has the complete history.
     pub fn is_complete(&self) -> bool {
-        self.lock().gap.is_none()
+        self.inner.lock().gap.is_none()
     }
 
     /// Returns whether any repository had, or may have had, credentials.
     pub(super) fn has_any(&self) -> bool {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         inner.gap.is_some() || !inner.patterns.is_empty()
     }
 
     /// Returns whether the repository had, or may have had, credentials.
     pub(super) fn covers(&self, name: &UpstreamName) -> bool {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         if inner.gap.is_some() || inner.patterns.len() >= PATTERNS_MAX {
             return true;
         }

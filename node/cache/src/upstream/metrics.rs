@@ -1,9 +1,9 @@
 //! Upstream metrics. No label contains a repository name.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 
 use http::{HeaderMap, Method, StatusCode};
+use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -102,7 +102,7 @@ impl UpstreamMetrics {
             }
             drop(self.in_flight.get_or_create(&HostLabel { host: host.to_string() }));
         }
-        self.hosts.lock().unwrap_or_else(PoisonError::into_inner).configured = configured;
+        self.hosts.lock().configured = configured;
     }
 
     /// Counts a request. `status` is `None` if there was no response.
@@ -139,7 +139,7 @@ impl UpstreamMetrics {
     }
 
     fn label(&self, host: &Host) -> String {
-        let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hosts = self.hosts.lock();
         if hosts.configured.contains(host) || hosts.others.contains(host) {
             return host.to_string();
         }

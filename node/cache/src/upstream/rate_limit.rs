@@ -6,10 +6,11 @@
 //! Blobs are treated differently. They leave a quarter of the concurrency to other requests. They are also
 //! still requested after a 429 for a manifest, so that a pull in progress can finish.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -92,7 +93,7 @@ impl RateLimiter {
 
     /// Returns a limiter with new settings that preserves any backoff requested by the upstream.
     pub(super) fn resized(&self, rate: u64, concurrency: u64) -> RateLimiter {
-        let pauses = *self.pauses.lock().unwrap_or_else(PoisonError::into_inner);
+        let pauses = *self.pauses.lock();
         RateLimiter { pauses: Mutex::new(pauses), ..RateLimiter::new(rate, concurrency) }
     }
 
@@ -139,14 +140,14 @@ impl RateLimiter {
     /// known, a HEAD request, which is not counted, precedes each of them and extends the pause.
     pub(super) fn keep_reserve(&self, headers: &HeaderMap) {
         if is_reserve_reached(headers) {
-            let mut pauses = self.pauses.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut pauses = self.pauses.lock();
             pauses.manifests = pauses.manifests.max(Some(Instant::now() + QUOTA_BACKOFF));
         }
     }
 
     /// Records whether the response to a manifest request shows a pull limit, by its headers or by 429.
     pub(super) fn record_pull_limit(&self, status: StatusCode, headers: &HeaderMap) {
-        let mut has_limit = self.has_pull_limit.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut has_limit = self.has_pull_limit.lock();
         if remaining(headers).is_some() || status == StatusCode::TOO_MANY_REQUESTS {
             *has_limit = Some(true);
         } else if status.is_success() {
@@ -156,12 +157,12 @@ impl RateLimiter {
 
     /// Returns whether the upstream has served a manifest, and has never shown a pull limit.
     pub(super) fn has_unlimited_pulls(&self) -> bool {
-        *self.has_pull_limit.lock().unwrap_or_else(PoisonError::into_inner) == Some(false)
+        *self.has_pull_limit.lock() == Some(false)
     }
 
     /// Reserves a slot for a request arriving at `now`, and returns the time at which it may be sent.
     fn reserve(&self, now: Instant) -> Result<Instant, RateLimited> {
-        let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut free_at = self.free_at.lock();
         let burst =
             BURST.saturating_sub(Duration::from_secs(1) / u32::try_from(self.rate).unwrap_or(u32::MAX));
         let turn = (*free_at).max(now.checked_sub(burst).unwrap_or(now));
@@ -175,7 +176,7 @@ impl RateLimiter {
 
     /// Fails while requests of this class are in a backoff period.
     pub(super) fn check_backoff(&self, class: RequestClass) -> Result<(), RateLimited> {
-        let pauses = *self.pauses.lock().unwrap_or_else(PoisonError::into_inner);
+        let pauses = *self.pauses.lock();
         let until = match class {
             RequestClass::Manifest => pauses.manifests.max(pauses.small),
             RequestClass::Small => pauses.small,
@@ -191,7 +192,7 @@ impl RateLimiter {
 
     /// Updates the backoff periods from a response.
     pub(super) fn record_response(&self, class: RequestClass, status: StatusCode, headers: &HeaderMap) {
-        let mut pauses = self.pauses.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pauses = self.pauses.lock();
         let now = Instant::now();
         if status == StatusCode::TOO_MANY_REQUESTS {
             let until = Some(now + retry_after(headers).unwrap_or(DEFAULT_BACKOFF));

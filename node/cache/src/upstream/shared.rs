@@ -1,9 +1,10 @@
 //! State that is preserved when the upstream settings change.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use parking_lot::Mutex;
 use trow_api_spec::{Host, Prefixes};
 use trow_tls::proxies::Proxies;
 
@@ -55,7 +56,7 @@ impl Shared {
     /// any backoff requested by the upstream.
     pub(super) fn limiter(&self, host: &Host, settings: &HostSettings) -> Arc<RateLimiter> {
         let HostSettings { rate, concurrency, .. } = *settings;
-        let mut budgets = self.limiters.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut budgets = self.limiters.lock();
         let old = budgets.get(host);
         if let Some(old) = old.filter(|old| (old.rate, old.concurrency) == (rate, concurrency)) {
             return old.budget.clone();

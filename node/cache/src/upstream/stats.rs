@@ -6,10 +6,11 @@
 mod hourly;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use http::HeaderMap;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use trow_api_admin::clock::now;
 use trow_api_admin::text::truncate;
@@ -123,7 +124,7 @@ impl UpstreamStats {
         let (tally, now) = (self.for_host(host), now());
         tally.given.add(now, bytes);
         if in_outage {
-            Outage { from: now, to: now, pulls: 1 }.add_to(&mut tally.contact().outages);
+            Outage { from: now, to: now, pulls: 1 }.add_to(&mut tally.contact.lock().outages);
         }
     }
 
@@ -140,7 +141,7 @@ impl UpstreamStats {
         headers: Option<&HeaderMap>,
     ) {
         let (tally, now) = (self.for_host(host), now());
-        let mut contact = tally.contact();
+        let mut contact = tally.contact.lock();
         if let Some((HostFailureKind::Unavailable, _)) = trouble {
             Outage { from: now, to: now, pulls: 0 }.add_to(&mut contact.outages);
         }
@@ -158,7 +159,7 @@ impl UpstreamStats {
         let now = now();
         let is_recent = |at: u64| now.saturating_sub(at) < WEEK;
         let report = |(host, tally): (&Host, &Arc<HostStats>)| {
-            let mut contact = tally.contact().clone();
+            let mut contact = tally.contact.lock().clone();
             contact.outages.retain(|outage| is_recent(outage.to));
             if !contact.asked_at.is_some_and(is_recent) {
                 contact = HostHealth { outages: contact.outages, ..HostHealth::default() };
@@ -186,12 +187,6 @@ impl UpstreamStats {
             hosts
         });
         tally
-    }
-}
-
-impl HostStats {
-    fn contact(&self) -> MutexGuard<'_, HostHealth> {
-        self.contact.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,9 +3,9 @@
 //! A rejection pauses all requests and halves their rate, which then recovers steadily. A pause that is too long to
 //! wait for, as with a daily quota, is left to `rate_limit.rs`, which makes requests fail instead.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 /// How long requests wait for a registry that accepts none.
@@ -44,29 +44,25 @@ impl Throttle {
     pub(super) async fn wait_for_turn(&self) {
         let _first = self.queue.lock().await;
         loop {
-            let Err(later) = self.state().take_turn(Instant::now()) else { return };
+            let Err(later) = self.state.lock().take_turn(Instant::now()) else { return };
             sleep_until(later).await;
         }
     }
 
     /// Records a response other than 429.
     pub(super) fn accepted(&self) {
-        self.state().accepted(Instant::now());
+        self.state.lock().accepted(Instant::now());
     }
 
     /// Records a 429 that asks for `delay`. Returns whether to repeat the request, or else to give up.
     pub(super) fn rejected(&self, delay: Option<Duration>) -> bool {
-        self.state().rejected(delay, Instant::now())
+        self.state.lock().rejected(delay, Instant::now())
     }
 
     /// Pauses all requests until a quota is renewed.
     pub(super) fn pause(&self, delay: Duration) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.paused_until = state.paused_until.max(Instant::now() + delay);
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,9 +4,10 @@
 //! one token request per repository is in flight.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use http::HeaderValue;
+use parking_lot::Mutex;
 use reqwest::Url;
 use tokio::time::Instant;
 use trow_api_spec::UpstreamName;
@@ -88,7 +89,7 @@ impl Tokens {
         // Do not cache a challenge that this credential cannot satisfy. The previous one may be right for other
         // repositories.
         if header.is_some() {
-            *self.challenge.lock().unwrap_or_else(PoisonError::into_inner) = Some(challenge.clone());
+            *self.challenge.lock() = Some(challenge.clone());
         }
         Ok(header.filter(|header| Some(header) != rejected))
     }
@@ -109,7 +110,7 @@ impl Tokens {
     }
 
     fn last_challenge(&self) -> Option<Challenge> {
-        self.challenge.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.challenge.lock().clone()
     }
 
     /// Returns the token for a repository in this registry. `scope` replaces the usual one.
@@ -155,7 +156,7 @@ impl Tokens {
     }
 
     fn slot(&self, key: &str) -> Arc<Slot> {
-        let mut tokens = self.tokens.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tokens = self.tokens.lock();
         if !tokens.contains_key(key) && tokens.len() >= TOKENS_MAX {
             let now = Instant::now();
             tokens.retain(|_, slot| {

@@ -1,10 +1,10 @@
 //! Warming the cache from fake upstreams.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde_json::json;
 use trow_api_admin::types::platform::Platform;
 use trow_api_oci::upstreams::{PulledBlob, UpstreamList};
@@ -102,7 +102,7 @@ impl Upstreams for FakeUpstreams {
         let range = range(size).ok_or(PullError::Range { size })?;
         let (read, most, digest) = (self.read.clone(), self.most.clone(), *digest);
         {
-            let mut most = most.lock().unwrap();
+            let mut most = most.lock();
             most.0 += 1;
             most.1 = most.1.max(most.0);
         }
@@ -117,8 +117,8 @@ impl Upstreams for FakeUpstreams {
                     }
                     Some(bytes) if !bytes.is_empty() => Some((Ok(bytes), Some(Bytes::new()))),
                     _ => {
-                        read.lock().unwrap().insert(digest);
-                        most.lock().unwrap().0 -= 1;
+                        read.lock().insert(digest);
+                        most.lock().0 -= 1;
                         None
                     }
                 }
@@ -190,7 +190,7 @@ async fn an_image_that_fails_stops_no_other() {
     };
     assert!(error("docker.io/library/app:bad").ends_with("interrupted: it broke"));
     assert_eq!(error("docker.io/library/app:none"), PullError::NotFound.to_string());
-    assert!(read.lock().unwrap().contains(&Digest::sha256(b"two")));
+    assert!(read.lock().contains(&Digest::sha256(b"two")));
 }
 
 #[tokio::test]
@@ -226,7 +226,7 @@ async fn of_an_index_what_is_asked_for_is_pulled() {
         let read = fake.read.clone();
         let said = warmed(fake, &["app:multi"], wanted).await;
         assert!(matches!(said["docker.io/library/app:multi"], WarmEvent::Done { .. }), "{said:?}");
-        let read = read.lock().unwrap();
+        let read = read.lock();
         for layer in ["amd64", "v6", "v7", "any", "windows"] {
             assert_eq!(read.contains(&Digest::sha256(layer.as_bytes())), layers.contains(&layer), "{layer}");
         }
@@ -249,8 +249,8 @@ async fn no_more_than_a_bounded_number_of_blobs_is_under_way() {
     let (read, most) = (fake.read.clone(), fake.most.clone());
     let said = warmed(fake, &["app:a", "app:b", "app:c"], Platforms::All).await;
     assert!(said.values().all(|event| matches!(event, WarmEvent::Done { .. })), "{said:?}");
-    assert_eq!(read.lock().unwrap().len(), 63);
-    let (now, most) = *most.lock().unwrap();
+    assert_eq!(read.lock().len(), 63);
+    let (now, most) = *most.lock();
     assert_eq!(now, 0);
     assert!((2..=BLOB_CONCURRENCY).contains(&most), "{most}");
 }

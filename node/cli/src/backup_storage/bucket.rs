@@ -165,9 +165,9 @@ impl BlobSource for Bucket {
     async fn open_blob(&self, blob: Blob) -> Result<Chunks, LayoutError> {
         // The first request is sent here, so that a missing object fails before the stream starts.
         let (first, bucket) =
-            (std::sync::Mutex::new(Some(self.clone().download(blob, 0).await?)), self.clone());
+            (parking_lot::Mutex::new(Some(self.clone().download(blob, 0).await?)), self.clone());
         let open = move |offset| {
-            let (first, bucket) = (first.lock().ok().and_then(|mut first| first.take()), bucket.clone());
+            let (first, bucket) = (first.lock().take(), bucket.clone());
             async move {
                 match first {
                     Some(first) => Ok(first),

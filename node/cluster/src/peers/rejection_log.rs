@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// The minimum interval between log lines for the same address and reason.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
@@ -18,7 +19,7 @@ impl RejectionLog {
     /// Returns whether this rejection should be logged now, and records it if so.
     pub(super) fn should_log(&self, from: IpAddr, why: &str) -> bool {
         let now = Instant::now();
-        let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.0.lock();
         let key = (from, why.to_owned());
         if logged.get(&key).is_some_and(|at| now.duration_since(*at) < REPEAT_INTERVAL) {
             return false;
@@ -49,6 +50,6 @@ mod tests {
         for n in 0..10_000_u32 {
             refusals.should_log(IpAddr::V4(Ipv4Addr::from(n)), "no");
         }
-        assert!(refusals.0.lock().unwrap().len() <= MAX_ENTRIES);
+        assert!(refusals.0.lock().len() <= MAX_ENTRIES);
     }
 }

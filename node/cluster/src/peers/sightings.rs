@@ -1,9 +1,9 @@
 //! Nodes that were seen in another cluster of the same origin.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use trow_raft_types::{ClusterId, Member, NodeId};
 
 use crate::origin::Relation;
@@ -34,7 +34,7 @@ pub(super) struct Sightings(Mutex<BTreeMap<NodeId, Sighting>>);
 impl Sightings {
     /// Locks the map and drops the expired sightings.
     fn current(&self) -> MutexGuard<'_, BTreeMap<NodeId, Sighting>> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|_, seen| {
             seen.at.elapsed()
                 < if seen.relation == Relation::Predecessor { PREDECESSOR_TTL } else { SIGHTING_TTL }

@@ -3,9 +3,9 @@
 //! Every node ID in it was authenticated, is in the metadata, or was reported by another node.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use trow_raft_types::{Member, NodeId};
 
 use super::status::PeerStatus;
@@ -48,11 +48,6 @@ impl PeerTable {
         PeerTable { me, dial, entries: Mutex::default() }
     }
 
-    // No method panics half way through a change, so the content is usable even if the lock is poisoned.
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Entry>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sets the members from the metadata. `removed` returns whether a node was removed. A voter is a member even
     /// without a member row, because a new cluster votes before its members are committed. An expected member
     /// remains a member until it is removed.
@@ -62,7 +57,7 @@ impl PeerTable {
         voters: &BTreeSet<NodeId>,
         removed: impl Fn(NodeId) -> bool,
     ) {
-        let mut entries = self.lock();
+        let mut entries = self.entries.lock();
         for (id, entry) in entries.iter_mut() {
             entry.removed = entry.removed || removed(*id);
             entry.member = entry.member && !entry.removed;
@@ -81,7 +76,7 @@ impl PeerTable {
 
     /// Treats these nodes as members, as reported by peers, until the metadata provides the membership.
     pub(super) fn expect_members(&self, members: &[Member]) {
-        let mut entries = self.lock();
+        let mut entries = self.entries.lock();
         for member in members.iter().filter(|member| member.id != self.me) {
             let entry = entries.entry(member.id).or_default();
             if entry.recorded_address.is_empty() {
@@ -94,7 +89,7 @@ impl PeerTable {
 
     /// Records the address that `node` advertised or was discovered at.
     pub(super) fn set_address(&self, node: &Member, address: &str) {
-        let mut entries = self.lock();
+        let mut entries = self.entries.lock();
         if node.id == self.me || (!entries.contains_key(&node.id) && entries.len() >= NON_MEMBERS_MAX) {
             return;
         }
@@ -107,42 +102,42 @@ impl PeerTable {
 
     /// Records a contact with the node.
     pub(super) fn record_contact(&self, id: NodeId) {
-        if let Some(entry) = self.lock().get_mut(&id) {
+        if let Some(entry) = self.entries.lock().get_mut(&id) {
             entry.last_heard = Some(Instant::now());
         }
     }
 
     /// Records the node's status. `None` means that the request failed, for example with a refused connection.
     pub(super) fn set_status(&self, id: NodeId, status: Option<PeerStatus>) {
-        if let Some(entry) = self.lock().get_mut(&id) {
+        if let Some(entry) = self.entries.lock().get_mut(&id) {
             entry.status = status;
         }
     }
 
     /// Returns the node's last status, if it was in contact within `limit` and no request has failed since.
     pub(super) fn last_status(&self, id: NodeId, limit: Duration) -> Option<PeerStatus> {
-        let entries = self.lock();
+        let entries = self.entries.lock();
         let entry = entries.get(&id)?;
         entry.last_heard.filter(|at| at.elapsed() < limit)?;
         entry.status.clone()
     }
 
     pub(super) fn is_removed(&self, id: NodeId) -> bool {
-        self.lock().get(&id).is_some_and(|entry| entry.removed)
+        self.entries.lock().get(&id).is_some_and(|entry| entry.removed)
     }
 
     pub(super) fn is_member(&self, id: NodeId) -> bool {
-        self.lock().get(&id).is_some_and(|entry| entry.member)
+        self.entries.lock().get(&id).is_some_and(|entry| entry.member)
     }
 
     /// Returns whether the configuration overrides the node's address.
     pub(super) fn has_fixed_address(&self, id: NodeId) -> bool {
-        self.lock().get(&id).is_some_and(|entry| self.dial.contains_key(&entry.name))
+        self.entries.lock().get(&id).is_some_and(|entry| self.dial.contains_key(&entry.name))
     }
 
     /// Returns the addresses to try for the node, most likely first.
     pub(super) fn addresses(&self, id: NodeId) -> Vec<String> {
-        let entries = self.lock();
+        let entries = self.entries.lock();
         let Some(entry) = entries.get(&id) else { return Vec::new() };
         if let Some(only) = self.dial.get(&entry.name) {
             return vec![only.clone()];
@@ -161,15 +156,15 @@ impl PeerTable {
 
     /// The members, and the other nodes that were in contact with this process and are not removed.
     pub(super) fn known(&self) -> Vec<NodeId> {
-        self.lock().iter().filter(|(_, entry)| !entry.removed).map(|(id, _)| *id).collect()
+        self.entries.lock().iter().filter(|(_, entry)| !entry.removed).map(|(id, _)| *id).collect()
     }
 
     pub(super) fn since_contact(&self, id: NodeId) -> Option<Duration> {
-        self.lock().get(&id)?.last_heard.map(|at| at.elapsed())
+        self.entries.lock().get(&id)?.last_heard.map(|at| at.elapsed())
     }
 
     pub(super) fn members(&self) -> Vec<KnownMember> {
-        let entries = self.lock();
+        let entries = self.entries.lock();
         let members = entries.iter().filter(|(_, entry)| entry.member);
         let known = |(id, entry): (&NodeId, &Entry)| KnownMember {
             id: *id,

@@ -1,9 +1,10 @@
 //! Counts the bytes between peers by their purpose and by zone, without the overhead of TLS.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use trow_raft_types::{Member, NodeId};
 
 /// The purpose of a peer connection. Each kind has its own connections, so that a large blob transfer never
@@ -70,7 +71,7 @@ impl Traffic {
     /// Returns the bytes received from and sent to each zone. The bytes since the last call count towards the zones
     /// that `members` have now, so no total ever decreases.
     pub fn by_zone(&self, members: &[Member]) -> BTreeMap<String, [u64; 2]> {
-        let ZoneCounters { pending, totals } = &mut *self.zones();
+        let ZoneCounters { pending, totals } = &mut *self.0.by_zone.lock();
         for member in members {
             let Some(bytes) = pending.get(&member.id) else { continue };
             for (total, bytes) in totals.entry(member.zone.clone()).or_default().iter_mut().zip(&**bytes) {
@@ -82,12 +83,8 @@ impl Traffic {
 
     /// Returns the counter for a connection of `kind` with `peer`.
     pub(super) fn meter(&self, kind: Kind, peer: NodeId) -> Meter {
-        let peer = Arc::clone(self.zones().pending.entry(peer).or_default());
+        let peer = Arc::clone(self.0.by_zone.lock().pending.entry(peer).or_default());
         Meter { traffic: self.clone(), kind, peer }
-    }
-
-    fn zones(&self) -> MutexGuard<'_, ZoneCounters> {
-        self.0.by_zone.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,9 +4,10 @@
 //! with other evidence from the source.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 use trow_api_policy::replication::Mode;
@@ -67,7 +68,7 @@ impl RecentTags {
     /// Concurrent callers share one search.
     async fn get(&self, remote: &Remote, repo: &RepoName) -> Result<Option<Arc<Evidence>>, UpstreamError> {
         let slot = {
-            let mut slots = self.slots();
+            let mut slots = self.0.lock();
             slots.retain(|_, slot| {
                 slot.get().map_or(Arc::strong_count(slot) > 1, |(at, _)| at.elapsed() < LIST_TTL)
             });
@@ -83,11 +84,7 @@ impl RecentTags {
     }
 
     pub(super) fn forget(&self, repo: &RepoName) {
-        self.slots().remove(repo);
-    }
-
-    fn slots(&self) -> MutexGuard<'_, HashMap<RepoName, Arc<Slot>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().remove(repo);
     }
 }
 

@@ -1,16 +1,16 @@
 //! Verifies the images of one repository: their manifests, children and blobs.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::Mutex;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use trow_api_admin::types::replication::VerifyResult::{
     self, BrokenAtSource, ChangedHere, Failed, Missing, Same, Unsupported,
 };
 use trow_raft_types::{Digest, Reference};
 
-use super::{Verification, lock};
+use super::Verification;
 use crate::blob;
 use crate::error::CopyError;
 use crate::repository::{DEPTH_MAX, Repo, not_served};
@@ -59,11 +59,11 @@ impl<'a> Checker<'a> {
     }
 
     pub(super) fn has_checked(&self, digest: &Digest) -> bool {
-        lock(&self.checked).contains_key(digest)
+        self.checked.lock().contains_key(digest)
     }
 
     pub(super) fn take_found(&self) -> BTreeSet<Digest> {
-        std::mem::take(&mut lock(&self.found))
+        std::mem::take(&mut self.found.lock())
     }
 
     /// Returns the references to check even if the source does not list them: the queued ones, and the copies.
@@ -107,7 +107,7 @@ impl<'a> Checker<'a> {
 
     fn manifest(&self, digest: Digest, depth: usize) -> BoxFuture<'_, Result<Verdict, CopyError>> {
         async move {
-            if let Some(verdict) = lock(&self.checked).get(&digest) {
+            if let Some(verdict) = self.checked.lock().get(&digest) {
                 return Ok(verdict.clone());
             }
             if depth > DEPTH_MAX {
@@ -119,7 +119,7 @@ impl<'a> Checker<'a> {
                 Err(error @ CopyError::Unsupported(_)) => error.into(),
                 other => other?,
             };
-            lock(&self.checked).insert(digest, verdict.clone());
+            self.checked.lock().insert(digest, verdict.clone());
             Ok(verdict)
         }
         .boxed()
@@ -140,7 +140,7 @@ impl<'a> Checker<'a> {
                 }
             },
         };
-        lock(&self.found).insert(digest);
+        self.found.lock().insert(digest);
         for blob in &parsed.manifest.blobs {
             verdict = verdict.max(self.blob(*blob, parsed.sizes[blob]).await?);
         }
@@ -157,7 +157,7 @@ impl<'a> Checker<'a> {
     async fn blob(&self, digest: Digest, size: u64) -> Result<Verdict, CopyError> {
         let Verification { blobs: done, counts, rule, .. } = self.verification;
         if self.repo.local_blob(&digest)?.is_some() {
-            if !lock(done).contains(&digest)
+            if !done.lock().contains(&digest)
                 && rule.cx.blobs.locate_replicas(&digest).await?.confirmed.is_empty()
             {
                 return Ok(Verdict(
@@ -165,7 +165,7 @@ impl<'a> Checker<'a> {
                     format!("no reachable node has the blob {digest}: run `trow scrub`"),
                 ));
             }
-            lock(done).insert(digest);
+            done.lock().insert(digest);
             return Ok(SAME);
         }
         let found = self.repo.remote()?.blob_size(&self.repo.source, &digest).await?;
@@ -174,8 +174,8 @@ impl<'a> Checker<'a> {
             return Ok(broken.into());
         }
         let is_lost = self.repo.view().blob(&digest)?.map(|blob| blob.lost);
-        if is_lost != Some(false) && lock(done).insert(digest) {
-            let mut counts = lock(counts);
+        if is_lost != Some(false) && done.lock().insert(digest) {
+            let mut counts = counts.lock();
             counts.bytes_to_copy = counts.bytes_to_copy.saturating_add(size);
         }
         let remedy = format!("`trow replication approve {} IMAGE` copies it again", rule.rule.name);

@@ -31,14 +31,14 @@ pub(super) fn start(
     health: &Health,
     closing: &CancellationToken,
     tasks: &mut JoinSet<()>,
-) -> anyhow::Result<AuditQueries> {
+) -> AuditQueries {
     let Cluster { peers, metadata, audit, .. } = cluster;
     let trails = AuditClient::new(audit.clone(), peers.clone(), metadata.clone());
     let events = EventDispatcher::new(&config.events, metadata.clone(), audit.clone(), trails.clone());
-    let mut registry = health.registry()?;
+    let mut registry = health.registry();
     audit.register(&mut registry);
     events.register(&mut registry);
     tasks.spawn(audit.clone().write());
     tasks.spawn(events.run());
-    Ok(AuditQueries { logs: trails, closing: closing.clone(), records_pulls: config.audit.pulls })
+    AuditQueries { logs: trails, closing: closing.clone(), records_pulls: config.audit.pulls }
 }

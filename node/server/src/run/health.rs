@@ -3,8 +3,9 @@
 //! It serves from before the metadata store is opened, however long that takes, until the last request has
 //! finished. Each metric appears once its component is open. [`super::ready`] decides readiness.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -57,8 +58,8 @@ pub(super) fn serve(config: &Config, id: NodeId, listener: TcpListener, tasks: &
 
 impl Health {
     /// Returns the metrics registry, for a component that registers its own metrics.
-    pub(super) fn registry(&self) -> anyhow::Result<MutexGuard<'_, Registry>> {
-        self.registry.lock().map_err(|_| anyhow::anyhow!("the metrics registry is unavailable"))
+    pub(super) fn registry(&self) -> MutexGuard<'_, Registry> {
+        self.registry.lock()
     }
 
     /// Registers the metrics of all components. `certificates` belong to the client listener and the webhook.
@@ -71,7 +72,7 @@ impl Health {
         upkeep: &Maintenance,
         kubernetes: Option<&Kubernetes>,
     ) -> anyhow::Result<ApiMetrics> {
-        let mut registry = self.registry()?;
+        let mut registry = self.registry();
         let requests = HttpMetrics::register(&mut registry);
         let admission = AdmissionMetrics::register(&mut registry);
         let manifest_cache = content.manifest_cache.clone();

@@ -18,11 +18,11 @@ pub(super) fn start(
     kubernetes: Option<&Kubernetes>,
     health: &Health,
     tasks: &mut JoinSet<()>,
-) -> anyhow::Result<Arc<dyn TokenVerifier>> {
+) -> Arc<dyn TokenVerifier> {
     let issuers = OidcVerifier::new(disk.data.path(), kubernetes.cloned().map(kubernetes_client));
-    health.registry()?.register_collector(Box::new(issuers.clone()));
+    health.registry().register_collector(Box::new(issuers.clone()));
     tasks.spawn(issuers.clone().run(cluster.rules.clone(), cluster.metadata.applied()));
-    Ok(Arc::new(issuers))
+    Arc::new(issuers)
 }
 
 fn kubernetes_client(kubernetes: Kubernetes) -> KubernetesGet {

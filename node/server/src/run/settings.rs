@@ -137,7 +137,9 @@ fn auth(config: &Config, problems: &Problems, closing: &CancellationToken) -> an
 mod tests {
     use std::collections::BTreeMap;
     use std::io::{self, Write};
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
+
+    use parking_lot::Mutex;
 
     use super::*;
     use crate::config::Sources;
@@ -148,7 +150,7 @@ mod tests {
 
     impl Write for Lines {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().unwrap().write(bytes)
+            self.0.lock().write(bytes)
         }
 
         fn flush(&mut self) -> io::Result<()> {
@@ -178,7 +180,7 @@ mod tests {
             api(&config, &Problems::default(), &closing).unwrap()
         });
         closing.cancel();
-        let text = lines.0.lock().unwrap().clone();
+        let text = lines.0.lock().clone();
         String::from_utf8(text).unwrap()
     }
 

@@ -3,12 +3,12 @@
 //! An outage gives at most two lines, at its begin and its end. One that begins within a minute of the last is logged only if
 //! it lasts. Spans that find no room in the exporter's queue are not counted.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{SpanData, SpanExporter};
+use parking_lot::Mutex;
 
 /// The shortest time between two outages that are logged.
 const BETWEEN: Duration = Duration::from_secs(60);
@@ -27,7 +27,7 @@ impl<E> LoggedExporter<E> {
     }
 
     fn log(&self, spans: usize, result: &OTelSdkResult) {
-        let mut outage = self.outage.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut outage = self.outage.lock();
         let collector = self.endpoint.as_str();
         match (outage.after(spans as u64, result.is_ok(), Instant::now()), result) {
             (Some(Event::Began), Err(error)) => {

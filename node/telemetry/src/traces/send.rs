@@ -4,7 +4,7 @@
 //! validated headers, and finds the protocol. Errors never include headers, which may be secrets.
 
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -16,6 +16,7 @@ use opentelemetry_otlp::{WithExportConfig as _, WithHttpConfig as _, WithTonicCo
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::{OTelSdkError, OTelSdkResult};
 use opentelemetry_sdk::trace::{SpanData, SpanExporter};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tonic::metadata::MetadataMap;
 use tonic::transport::Endpoint;
@@ -58,14 +59,14 @@ impl Sender {
 
     /// Returns the first exporter's error if all of them fail.
     async fn send(&self, batch: Vec<SpanData>) -> OTelSdkResult {
-        let working = lock(&self.working).take();
+        let working = self.working.lock().take();
         let mut first_error = None;
         for index in working.map_or(0..self.exporters.len(), |index| index..index + 1) {
             let sent = tokio::time::timeout(self.timeout, self.exporters[index].export(batch.clone())).await;
-            let cause = lock(&self.http_failure).take().map(OTelSdkError::InternalFailure);
+            let cause = self.http_failure.lock().take().map(OTelSdkError::InternalFailure);
             match sent.unwrap_or(Err(OTelSdkError::Timeout(self.timeout))) {
                 Ok(()) => {
-                    *lock(&self.working) = Some(index);
+                    *self.working.lock() = Some(index);
                     return Ok(());
                 }
                 Err(error) => first_error = first_error.or(cause).or(Some(error)),
@@ -89,10 +90,6 @@ impl SpanExporter for Sender {
     fn set_resource(&mut self, resource: &Resource) {
         self.exporters.iter_mut().for_each(|exporter| exporter.set_resource(resource));
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn grpc(settings: &Settings) -> Result<opentelemetry_otlp::SpanExporter, String> {
@@ -179,7 +176,7 @@ impl HttpTransport {
 impl HttpClient for HttpTransport {
     async fn send_bytes(&self, request: http::Request<Bytes>) -> Result<http::Response<Bytes>, HttpError> {
         let result = self.post(request.into_body()).await;
-        *lock(&self.failure) = result.as_ref().err().cloned();
+        *self.failure.lock() = result.as_ref().err().cloned();
         Ok(result?)
     }
 }

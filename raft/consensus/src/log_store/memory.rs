@@ -5,10 +5,10 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 use openraft::storage::LogState;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::table::Loaded;
@@ -58,46 +58,46 @@ impl Memory {
     }
 
     pub(super) fn limit_tail_bytes(&self, bytes: u64) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.tail_limit = inner.tail_limit.min(usize::try_from(bytes).unwrap_or(usize::MAX));
     }
 
     /// Returns the size limit for durable entries in the tail, in bytes.
     pub(super) fn tail_limit(&self) -> usize {
-        self.lock().tail_limit
+        self.inner.lock().tail_limit
     }
 
     pub(super) fn is_used(&self) -> bool {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         inner.vote.is_some() || inner.last.is_some()
     }
 
     pub(super) fn vote(&self) -> Option<Vote> {
-        self.lock().vote
+        self.inner.lock().vote
     }
 
     pub(super) fn set_vote(&self, vote: Vote) {
-        self.lock().vote = Some(vote);
+        self.inner.lock().vote = Some(vote);
     }
 
     pub(super) fn committed(&self) -> Option<LogId> {
-        self.lock().committed
+        self.inner.lock().committed
     }
 
     pub(super) fn set_committed(&self, committed: Option<LogId>) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.committed_is_dirty |= inner.committed != committed;
         inner.committed = committed;
     }
 
     /// Returns the committed log ID if it has not been persisted yet. The caller must write it.
     pub(super) fn take_committed(&self) -> Option<LogId> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if std::mem::take(&mut inner.committed_is_dirty) { inner.committed } else { None }
     }
 
     pub(super) fn log_state(&self) -> LogState<TypeConfig> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         LogState { last_purged_log_id: inner.purged, last_log_id: inner.last }
     }
 
@@ -106,12 +106,12 @@ impl Memory {
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.lock().log_bytes
+        self.inner.lock().log_bytes
     }
 
     /// Returns the first index of the tail, once the tail is full. The tail is empty at startup.
     pub(super) fn tail_start(&self) -> Option<u64> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         // The tail may be empty, because a single entry can exceed the limit.
         let after_last = inner.last.map(|id| id.index + 1);
         let first = inner.tail.front().map(|(id, _)| id.index).or(after_last);
@@ -120,7 +120,7 @@ impl Memory {
 
     /// Appends `entries` and returns the new size of the log in bytes.
     pub(super) fn append(&self, entries: &[(LogId, Bytes)]) -> u64 {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         for (id, bytes) in entries {
             inner.tail_bytes += bytes.len();
             inner.log_bytes += bytes.len() as u64;
@@ -131,7 +131,7 @@ impl Memory {
     }
 
     pub(super) fn truncate_after(&self, last: Option<LogId>) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let keep = |id: &LogId| last.is_some_and(|last| id.index <= last.index);
         while inner.tail.back().is_some_and(|(id, _)| !keep(id)) {
             if let Some((_, bytes)) = inner.tail.pop_back() {
@@ -148,7 +148,7 @@ impl Memory {
     /// Purges the entries up to `upto` and returns the remaining size of the log in bytes. Entries before the
     /// tail are assumed to be of equal size.
     pub(super) fn purge(&self, upto: LogId) -> u64 {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let after = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
         let tail_from = inner.tail.front().map_or(after(inner.last), |(id, _)| id.index);
         let older = tail_from.saturating_sub(after(inner.purged));
@@ -172,7 +172,7 @@ impl Memory {
     /// Marks all entries below `end` as durable, and evicts the oldest entries that exceed the tail limit.
     /// Entries from `first_in_wal` on are kept, because readers do not read the WAL.
     pub(super) fn mark_flushed(&self, end: u64, first_in_wal: Option<u64>) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         // The log may have been truncated during the write.
         let end = end.min(inner.last.map_or(0, |id| id.index + 1));
         self.flushed.send_if_modified(|flushed| std::mem::replace(flushed, end.max(*flushed)) < end);
@@ -189,7 +189,7 @@ impl Memory {
 
     /// Splits `range` into the part that must be read from disk and the entries that are in memory.
     pub(super) fn read(&self, range: Range<u64>, max_bytes: usize) -> (Range<u64>, Vec<Bytes>) {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let end = range.end.min(inner.last.map_or(0, |id| id.index + 1));
         let start = range.start.max(inner.purged.map_or(0, |id| id.index + 1));
         let first = inner.tail.front().map_or(end, |(id, _)| id.index);
@@ -207,9 +207,5 @@ impl Memory {
             }
         }
         (on_disk, in_memory)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 }

@@ -7,8 +7,9 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use redb::StorageBackend;
 use trow_raft_disk::checksum::crc32c;
 
@@ -32,7 +33,7 @@ impl VerifiedBackend {
         let (mut page, mut from) = ([0; PAGE as usize], 0);
         loop {
             // Hold the lock during the read to exclude concurrent writes.
-            let pages = self.lock();
+            let pages = self.pages.lock();
             let Some((&offset, &known)) = pages.range(from..).next() else { return Ok(()) };
             self.file.read(offset, &mut page)?;
             if crc32c(&page) != known {
@@ -40,10 +41,6 @@ impl VerifiedBackend {
             }
             from = offset + PAGE;
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, u32>> {
-        self.pages.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -54,7 +51,7 @@ impl StorageBackend for VerifiedBackend {
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.file.read(offset, out)?;
-        let mut pages = self.lock();
+        let mut pages = self.pages.lock();
         match whole_pages(offset, out).find(|(at, read)| pages.entry(*at).or_insert(*read) != read) {
             Some((at, _)) => Err(corrupt(at)),
             None => Ok(()),
@@ -62,7 +59,7 @@ impl StorageBackend for VerifiedBackend {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        let mut pages = self.lock();
+        let mut pages = self.pages.lock();
         pages.split_off(&(len - len % PAGE));
         self.file.set_len(len)
     }
@@ -72,7 +69,7 @@ impl StorageBackend for VerifiedBackend {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let mut pages = self.lock();
+        let mut pages = self.pages.lock();
         // The first and last pages may be written only partially.
         for byte in [offset, offset + data.len().saturating_sub(1) as u64] {
             pages.remove(&(byte - byte % PAGE));

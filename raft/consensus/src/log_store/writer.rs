@@ -6,12 +6,13 @@
 //! acknowledge anything.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
 use openraft::storage::IOFlushed;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use trow_raft_disk::database_file::FsyncStats;
 use trow_raft_disk::fatal;
@@ -114,13 +115,13 @@ impl Writer {
     }
 
     pub(super) fn send(&self, op: Op) -> io::Result<()> {
-        let queue = self.queue.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let queue = self.queue.lock();
         queue.send(op).map_err(|_| io::Error::other("the log writer has stopped"))
     }
 
     pub(super) fn close(&self) {
         let _ = self.send(Op::Close);
-        let thread = self.thread.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).take();
+        let thread = self.thread.lock().take();
         if let Some(thread) = thread {
             let _ = thread.join();
         }

@@ -10,11 +10,11 @@
 //! it learns the leader from the rejected requests, and lets that leader confirm itself with a quorum of the current voters.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
 use openraft::raft::{VoteRequest, VoteResponse};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{sleep, timeout};
 use trow_raft_types::NodeId;
 
@@ -94,7 +94,7 @@ impl Abstention {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -4,9 +4,9 @@
 //! suppressed.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use trow_raft_types::NodeId;
 
 /// The minimum interval between two lines for the same peer and topic.
@@ -50,7 +50,7 @@ impl LogLimiter {
     }
 
     fn allow_at(&self, peer: NodeId, about: LogTopic, now: Instant) -> Option<u64> {
-        let mut lines = self.0.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut lines = self.0.lock();
         let recent = |line: &Line| now.saturating_duration_since(line.at) < PERIOD;
         if let Some(last) = lines.get_mut(&(peer, about)).filter(|last| recent(last)) {
             last.suppressed += 1;

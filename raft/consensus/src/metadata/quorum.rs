@@ -6,12 +6,13 @@
 //! The duration of a quorum loss is measured with the monotonic clock. It restarts after a process pause,
 //! because the node cannot know what happened in the meantime.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use trow_raft_disk::fatal;
 use trow_raft_types::NodeId;
@@ -64,11 +65,6 @@ impl QuorumWatch {
         QuorumWatch { now: watch::Sender::new(none), pauses: watch::Sender::new(0), times, limit }
     }
 
-    // Poisoning can be ignored, because no update panics halfway.
-    fn times(&self) -> MutexGuard<'_, Times> {
-        self.times.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn now(&self) -> Leadership {
         *self.now.borrow()
     }
@@ -84,36 +80,36 @@ impl QuorumWatch {
 
     /// Records contact from the current leader.
     pub(super) fn record_leader_contact(&self) {
-        self.times().leader_contact = Some(Instant::now());
+        self.times.lock().leader_contact = Some(Instant::now());
     }
 
     /// Records whether the leader failed the last read with "no quorum".
     pub(super) fn set_leader_isolated(&self, alone: bool) {
-        let mut times = self.times();
+        let mut times = self.times.lock();
         times.leader_isolated = alone.then(|| times.leader_isolated.unwrap_or_else(Instant::now));
     }
 
     /// Returns whether the leader failed the last read with "no quorum".
     pub(super) fn is_leader_isolated(&self) -> bool {
-        self.times().leader_isolated.is_some()
+        self.times.lock().leader_isolated.is_some()
     }
 
     /// Returns whether the current leader is active. A busy leader occasionally fails to confirm a read, so
     /// only a sustained loss of its quorum counts.
     fn is_leader_active(&self) -> bool {
-        let times = self.times();
+        let times = self.times.lock();
         times.leader_contact.is_some_and(|spoke| spoke.elapsed() < self.limit)
             && times.leader_isolated.is_none_or(|since| since.elapsed() < self.limit)
     }
 
     /// Returns whether this process has resumed from a pause that [`QuorumWatch::tick`] has not handled yet.
     pub(super) fn was_just_paused(&self) -> bool {
-        self.times().ticked.elapsed() >= self.limit
+        self.times.lock().ticked.elapsed() >= self.limit
     }
 
     /// Detects process pauses. Runs every half heartbeat, so a long gap between runs indicates a pause.
     fn tick(&self) {
-        let mut times = self.times();
+        let mut times = self.times.lock();
         let now = Instant::now();
         if now - std::mem::replace(&mut times.ticked, now) >= self.limit {
             times.changed = now;
@@ -139,9 +135,9 @@ impl QuorumWatch {
         loop {
             // The sender lives as long as `self`.
             let _ = now.wait_for(|now| !now.quorum).await;
-            let left = patience.saturating_sub(self.times().changed.elapsed());
+            let left = patience.saturating_sub(self.times.lock().changed.elapsed());
             let found = tokio::time::timeout(left, now.wait_for(|now| now.quorum)).await;
-            if found.is_err() && self.times().changed.elapsed() >= patience {
+            if found.is_err() && self.times.lock().changed.elapsed() >= patience {
                 return;
             }
         }
@@ -152,7 +148,7 @@ impl QuorumWatch {
         self.now.send_if_modified(|now| {
             let since = if now.quorum == quorum { now.since } else { SystemTime::now() };
             if now.quorum != quorum {
-                self.times().changed = Instant::now();
+                self.times.lock().changed = Instant::now();
             }
             let new = Leadership { leader, term, quorum, since };
             let old = std::mem::replace(now, new);

@@ -4,9 +4,9 @@
 //! never span a larger window, so no outcome is evicted while its command may still be retried.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use trow_raft_types::command::ACCESS_LEVEL;
 use trow_raft_types::limits::OUTCOMES_PER_PROPOSER;
@@ -49,7 +49,7 @@ impl SequenceAllocator {
     }
 
     fn try_next(&self) -> Option<SequenceNumber<'_>> {
-        let mut window = self.window();
+        let mut window = self.window.lock();
         let seq = window.next;
         if window.in_use.first().is_some_and(|oldest| seq - oldest >= OUTCOMES_PER_PROPOSER) {
             return None;
@@ -57,10 +57,6 @@ impl SequenceAllocator {
         window.next += 1;
         window.in_use.insert(seq);
         Some(SequenceNumber { allocator: self, seq })
-    }
-
-    fn window(&self) -> MutexGuard<'_, Window> {
-        self.window.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -82,7 +78,7 @@ impl SequenceNumber<'_> {
 
 impl Drop for SequenceNumber<'_> {
     fn drop(&mut self) {
-        self.allocator.window().in_use.remove(&self.seq);
+        self.allocator.window.lock().in_use.remove(&self.seq);
         self.allocator.freed.notify_waiters();
     }
 }

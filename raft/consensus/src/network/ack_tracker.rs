@@ -9,10 +9,11 @@
 //! leader starts with no records, and brings the peer up to date.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use parking_lot::Mutex;
 use trow_raft_types::NodeId;
 
 use crate::types::{LogId, TypeConfig, Vote};
@@ -45,7 +46,7 @@ struct Progress {
 impl AckTracker {
     /// Returns the last entry that `peer` acknowledged under `vote`. Call this before sending a request.
     pub(super) fn last_acked(&self, peer: NodeId, vote: &Vote) -> Option<LogId> {
-        let peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.0.lock();
         peers.get(&peer).filter(|progress| progress.vote == *vote).and_then(|progress| progress.upto)
     }
 
@@ -72,7 +73,7 @@ impl AckTracker {
             }
             AppendEntriesResponse::HigherVote(_) => return Ok(()),
         };
-        let mut peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.0.lock();
         match peers.get_mut(&peer) {
             Some(progress) if progress.vote == sent.vote => progress.upto = progress.upto.max(stored),
             _ => {
@@ -84,12 +85,12 @@ impl AckTracker {
 
     /// Forgets the acknowledgements of `peer`, so that the entries can be resent.
     pub(super) fn forget(&self, peer: NodeId) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&peer);
+        self.0.lock().remove(&peer);
     }
 
     fn report_loss(&self, peer: NodeId) -> LostEntries {
         let error = LostEntries { peer };
-        let mut peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.0.lock();
         let logged = peers.get_mut(&peer).map(|progress| &mut progress.logged);
         if let Some(logged) = logged.filter(|logged| logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL)) {
             *logged = Some(Instant::now());

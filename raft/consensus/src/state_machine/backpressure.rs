@@ -6,9 +6,9 @@
 //! Committed entries are applied without delay, because reads wait for them. The only exception is a node with more
 //! than [`PENDING_MAX`] of pending changes.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::Machine;
@@ -35,10 +35,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) struct WriteThrottle(Mutex<Option<Instant>>);
 
 impl WriteThrottle {
-    fn resume_at(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records a batch that grew the pending changes from `before` to `after` bytes.
     fn charge(&self, now: Instant, before: usize, after: usize) {
         if after <= THROTTLE_THRESHOLD {
@@ -47,13 +43,13 @@ impl WriteThrottle {
         let (added, remaining) =
             (after.saturating_sub(before), THROTTLE_LIMIT.saturating_sub(after).max(REMAINING_MIN));
         let cost = HORIZON.mul_f64(added as f64 / remaining as f64);
-        let mut resume_at = self.resume_at();
+        let mut resume_at = self.0.lock();
         *resume_at = Some((resume_at.unwrap_or(now).max(now) + cost).min(now + MAX_DELAY));
     }
 
     /// Returns how long a write that arrives at `now` must wait.
     fn delay(&self, now: Instant) -> Duration {
-        self.resume_at().map_or(Duration::ZERO, |resume_at| resume_at.saturating_duration_since(now))
+        self.0.lock().map_or(Duration::ZERO, |resume_at| resume_at.saturating_duration_since(now))
     }
 }
 

@@ -2,8 +2,8 @@
 //! writes continue.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use trow_raft_state::check::stored_hash;
 
 use super::Machine;
@@ -18,7 +18,7 @@ pub(super) struct RecentHashes(Mutex<VecDeque<(u64, u64)>>);
 
 impl RecentHashes {
     pub(super) fn lock(&self) -> MutexGuard<'_, VecDeque<(u64, u64)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

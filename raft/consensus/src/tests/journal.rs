@@ -1,7 +1,8 @@
 //! What the journal hears, and when.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tempfile::TempDir;
 use trow_raft_state::journal::{Batch, Journal};
 use trow_raft_types::ClusterId;
@@ -12,11 +13,11 @@ struct Heard(Machine, Mutex<Vec<String>>);
 
 impl Journal for Heard {
     fn applied(&self, batch: Batch) {
-        self.1.lock().unwrap().push(format!("after {} through {}", batch.after, batch.through));
+        self.1.lock().push(format!("after {} through {}", batch.after, batch.through));
     }
 
     fn sync(&self) {
-        self.1.lock().unwrap().push(format!("sync with {} saved", self.0.checkpoint_index().unwrap()));
+        self.1.lock().push(format!("sync with {} saved", self.0.checkpoint_index().unwrap()));
     }
 }
 
@@ -38,5 +39,5 @@ async fn the_journal_hears_of_every_entry_and_is_synced_before_the_state() {
         apply(&mut machine, [entry]).await;
     }
     machine.checkpoint().await.unwrap();
-    assert_eq!(*heard.1.lock().unwrap(), ["after 0 through 2", "after 2 through 3", "sync with 0 saved"]);
+    assert_eq!(*heard.1.lock(), ["after 0 through 2", "after 2 through 3", "sync with 0 saved"]);
 }

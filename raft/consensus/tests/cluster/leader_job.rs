@@ -1,10 +1,11 @@
 //! Jobs that run only on the leader.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use trow_raft_consensus::{Job, Metadata};
 use trow_raft_types::NodeId;
@@ -22,7 +23,7 @@ struct Run(NodeId, Running);
 
 impl Drop for Run {
     fn drop(&mut self) {
-        self.1.lock().unwrap().remove(&self.0);
+        self.1.lock().remove(&self.0);
     }
 }
 
@@ -33,7 +34,7 @@ async fn fail_then_hang(metadata: Metadata, running: Running) {
         if runs.fetch_add(1, SeqCst) < 2 {
             return Err("not yet");
         }
-        running.lock().unwrap().insert(metadata.id());
+        running.lock().insert(metadata.id());
         let _run = Run(metadata.id(), running.clone());
         std::future::pending::<Result<(), _>>().await
     };
@@ -56,7 +57,7 @@ async fn a_job_follows_the_leader_and_needs_a_quorum_and_its_feature_level() {
             jobs.spawn(count_runs(node.metadata.clone(), job, forbidden_runs.clone()));
         }
     }
-    let running_on = || running.lock().unwrap().iter().copied().collect::<Vec<_>>();
+    let running_on = || running.lock().iter().copied().collect::<Vec<_>>();
     let runs_on_leader = || matches!(running_on()[..], [node] if cluster.node(node).metadata.is_leader());
     let isolate = |node| cluster.nodes.iter().for_each(|other| cluster.net.cut(node, other.id));
     eventually("the job runs on the leader", runs_on_leader).await;

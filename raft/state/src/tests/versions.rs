@@ -1,10 +1,11 @@
 //! Cached rows are never older than what their readers may already know.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use trow_raft_types::{Command, Digest, Planted};
 
 use super::super::versions::Versions;
@@ -126,7 +127,7 @@ impl Race {
     /// Reads as a server does: from the cache if the stamp holds, else from a view, and caches that.
     fn read(&self, name: usize) {
         let acknowledged = self.acknowledged[name].load(Ordering::Acquire);
-        let kept = self.kept.lock().unwrap().get(&name).cloned();
+        let kept = self.kept.lock().get(&name).cloned();
         if let Some((_, revision)) = kept.filter(|(stamp, _)| stamp.is_valid()) {
             assert!(revision >= acknowledged, "{revision} was given after {acknowledged}");
             self.hits.fetch_add(1, Ordering::Relaxed);
@@ -141,7 +142,7 @@ impl Race {
             std::thread::yield_now();
         }
         let stamp = view.stamp(&repo, Some(&tag), &row.digest).unwrap();
-        self.kept.lock().unwrap().insert(name, (stamp, row.revision));
+        self.kept.lock().insert(name, (stamp, row.revision));
     }
 }
 

@@ -1,9 +1,9 @@
 //! Renewals of links, with and without a leader.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use trow_raft_types::Outcome;
 
 use super::*;
@@ -34,7 +34,7 @@ fn link_grace(log: &Arc<Log>) -> LinkGrace {
             }
             // Long enough for others to come meanwhile.
             tokio::time::sleep(Duration::from_millis(20)).await;
-            log.entries.lock().unwrap().push(links);
+            log.entries.lock().push(links);
             Ok(Applied { index: 1, outcome: Outcome::Done })
         })
     });
@@ -54,7 +54,7 @@ async fn questions_that_come_together_share_an_entry() {
         async move { link_grace.renew(&repo, &digest).await }
     });
     assert!(futures::future::join_all(asks).await.into_iter().all(|renewed| renewed));
-    let entries = log.entries.lock().unwrap();
+    let entries = log.entries.lock();
     assert!(entries.len() <= 3, "{} entries for what came at once", entries.len());
     let all: BTreeSet<Link> = entries.iter().flatten().cloned().collect();
     assert_eq!(all.len(), (0..100).map(link).collect::<BTreeSet<_>>().len());
@@ -68,13 +68,13 @@ async fn without_a_leader_the_answer_does_not_wait_and_the_link_is_wanted_later(
     let (repo, digest) = link(1);
     let began = Instant::now();
     assert!(link_grace.renew(&repo, &digest).await, "nothing is reclaimed without a leader");
-    assert!(began.elapsed() < Duration::from_millis(500) && log.entries.lock().unwrap().is_empty());
+    assert!(began.elapsed() < Duration::from_millis(500) && log.entries.lock().is_empty());
     log.leaderless.store(false, Ordering::Relaxed);
-    while log.entries.lock().unwrap().is_empty() {
+    while log.entries.lock().is_empty() {
         assert!(began.elapsed() < RETRY_INTERVAL * 10, "it is forgotten");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    assert_eq!(*log.entries.lock().unwrap(), [vec![(repo, digest)]]);
+    assert_eq!(*log.entries.lock(), [vec![(repo, digest)]]);
 }
 
 #[tokio::test]
@@ -98,5 +98,5 @@ async fn a_leader_that_is_busy_is_asked_again_before_the_client_hears() {
     assert!(!asked.is_finished(), "a busy leader is taken for none");
     log.busy.store(false, Ordering::Relaxed);
     assert!(asked.await.unwrap());
-    assert_eq!(log.entries.lock().unwrap().len(), 1);
+    assert_eq!(log.entries.lock().len(), 1);
 }

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, stream};
+use parking_lot::Mutex;
 use trow_raft_consensus::{Metadata, ProposeError};
 use trow_raft_state::StateError;
 use trow_raft_types::{Algorithm, Applied, Command, Digest, Evidence, Outcome, Rejection, RepoName};
@@ -51,7 +51,7 @@ impl FakeBlobs {
 
     /// Removes or replaces a blob's data without updating the metadata, as a faulty disk would.
     pub fn corrupt(&self, digest: &Digest, bytes: Option<Bytes>) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         match bytes {
             Some(bytes) => inner.blobs.insert(*digest, bytes),
             None => inner.blobs.remove(digest),
@@ -60,22 +60,17 @@ impl FakeBlobs {
 
     /// Limits the number of open sessions to `max`.
     pub fn limit_sessions(&self, max: usize) {
-        self.lock().max_sessions = Some(max);
+        self.inner.lock().max_sessions = Some(max);
     }
 
     /// Sets whether to simulate a full disk.
     pub fn set_disk_full(&self, full: bool) {
-        self.lock().full = full;
+        self.inner.lock().full = full;
     }
 
     /// Returns the number of open sessions.
     pub fn open_sessions(&self) -> usize {
-        self.lock().sessions.values().filter(|session| session.closed.is_none()).count()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        // Every update under the lock is complete, so the state is consistent even if the lock is poisoned.
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock().sessions.values().filter(|session| session.closed.is_none()).count()
     }
 
     /// Appends `body` and returns the new length. If `body` is interrupted, the received data is kept.
@@ -86,19 +81,19 @@ impl FakeBlobs {
         at: Option<u64>,
         mut body: ByteStream,
     ) -> Result<u64, UploadError> {
-        let have = self.lock().session(repo, token)?.staged.len() as u64;
+        let have = self.inner.lock().session(repo, token)?.staged.len() as u64;
         if at.is_some_and(|at| at != have) {
             return Err(UploadError::OutOfOrder { have, token: None });
         }
         while let Some(chunk) = body.next().await {
             let chunk = chunk.map_err(UploadError::ClientGone)?;
-            let mut inner = self.lock();
+            let mut inner = self.inner.lock();
             if inner.full {
                 return Err(UploadError::NoSpace);
             }
             inner.session(repo, token)?.staged.extend_from_slice(&chunk);
         }
-        let length = self.lock().session(repo, token)?.staged.len() as u64;
+        let length = self.inner.lock().session(repo, token)?.staged.len() as u64;
         Ok(length)
     }
 }
@@ -118,7 +113,7 @@ impl Inner {
 #[async_trait]
 impl Blobs for FakeBlobs {
     async fn open(&self, digest: &Digest, size: u64, range: Range<u64>) -> Result<ByteStream, ReadBlobError> {
-        let blob = self.lock().blobs.get(digest).cloned().ok_or(ReadBlobError::NotHere)?;
+        let blob = self.inner.lock().blobs.get(digest).cloned().ok_or(ReadBlobError::NotHere)?;
         let damaged = blob.len() as u64 != size || Digest::of(digest.algorithm(), &blob) != *digest;
         let mut chunks: Vec<io::Result<Bytes>> = Vec::new();
         let (mut at, end) = (range.start as usize, (range.end as usize).min(blob.len()));
@@ -136,14 +131,14 @@ impl Blobs for FakeBlobs {
     }
 
     async fn locate_replicas(&self, digest: &Digest) -> Result<BlobReplicas, StateError> {
-        let is_here = self.lock().blobs.contains_key(digest);
+        let is_here = self.inner.lock().blobs.contains_key(digest);
         let confirmed = self.evidence.iter().filter(|_| is_here).map(|word| word.node).collect();
         Ok(BlobReplicas { confirmed, unreachable: Vec::new() })
     }
 
     async fn start(&self, repo: &RepoName, _hint: Option<Algorithm>) -> Result<UploadToken, UploadError> {
         let open = self.open_sessions();
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if inner.max_sessions.is_some_and(|max| open >= max) {
             return Err(UploadError::TooMany);
         }
@@ -171,7 +166,7 @@ impl Blobs for FakeBlobs {
         repo: &RepoName,
         token: &UploadToken,
     ) -> Result<(UploadToken, u64), UploadError> {
-        let length = self.lock().session(repo, token)?.staged.len() as u64;
+        let length = self.inner.lock().session(repo, token)?.staged.len() as u64;
         Ok((token.clone(), length))
     }
 
@@ -184,18 +179,18 @@ impl Blobs for FakeBlobs {
         body: ByteStream,
         actor: &str,
     ) -> Result<Applied, UploadError> {
-        if let Some(applied) = self.lock().outcome(repo, token, digest) {
+        if let Some(applied) = self.inner.lock().outcome(repo, token, digest) {
             return Ok(applied);
         }
         self.stage(repo, token, at, body).await?;
-        let blob = self.lock().session(repo, token)?.staged.clone().freeze();
+        let blob = self.inner.lock().session(repo, token)?.staged.clone().freeze();
         if Digest::of(digest.algorithm(), &blob) != *digest {
             // This data can never match the client's digest.
-            self.lock().sessions.remove(token);
+            self.inner.lock().sessions.remove(token);
             return Err(UploadError::DigestMismatch);
         }
         let size = blob.len() as u64;
-        self.lock().blobs.insert(*digest, blob);
+        self.inner.lock().blobs.insert(*digest, blob);
         let command = Command::CommitBlob {
             repo: repo.clone(),
             digest: *digest,
@@ -209,7 +204,7 @@ impl Blobs for FakeBlobs {
         if let Outcome::Rejected(refusal @ Rejection::StaleEvidence { .. }) = &applied.outcome {
             return Err(UploadError::Unavailable(refusal.to_string()));
         }
-        if let Some(session) = self.lock().sessions.get_mut(token) {
+        if let Some(session) = self.inner.lock().sessions.get_mut(token) {
             session.staged = BytesMut::new();
             session.closed = Some((*digest, applied.clone()));
         }
@@ -217,7 +212,7 @@ impl Blobs for FakeBlobs {
     }
 
     async fn cancel(&self, repo: &RepoName, token: &UploadToken) -> Result<(), UploadError> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.session(repo, token)?;
         inner.sessions.remove(token);
         Ok(())

@@ -62,7 +62,7 @@ impl Server {
     }
 
     fn put(&self, path: &str, status: &str, body: &str) {
-        lock(&self.pages).insert(path.to_owned(), (status.to_owned(), body.to_owned()));
+        self.pages.lock().insert(path.to_owned(), (status.to_owned(), body.to_owned()));
     }
 
     async fn said(&self, issuer: &OidcProvider) -> String {
@@ -82,7 +82,7 @@ impl Server {
 async fn answer(stream: impl AsyncRead + AsyncWrite + Unpin, pages: &Pages) {
     let (mut stream, mut head) = (BufReader::new(stream), String::new());
     while stream.read_line(&mut head).await.is_ok_and(|read| read > 2) {}
-    let page = lock(pages).get(head.split(' ').nth(1).unwrap_or_default()).cloned();
+    let page = pages.lock().get(head.split(' ').nth(1).unwrap_or_default()).cloned();
     let (status, body) = page.unwrap_or(("404 Not Found".to_owned(), String::new()));
     let reply =
         format!("HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}", body.len());
@@ -154,7 +154,7 @@ async fn a_private_issuer_is_believed_with_its_ca_alone() {
 #[tokio::test]
 async fn with_keys_in_the_document_the_issuer_is_not_asked() {
     let server = Server::start(None).await;
-    lock(&server.pages).clear();
+    server.pages.lock().clear();
     let with = |keys: &str| issuer(Some(&server.url), Some(keys.to_owned()));
     assert_eq!(server.said(&with(&server.signer.set())).await, "fine");
     assert!(server.believes(&with(&server.signer.set())).await);

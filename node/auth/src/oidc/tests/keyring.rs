@@ -31,16 +31,16 @@ struct Site {
 impl Site {
     fn publishing(signer: &Signer) -> Site {
         let (dir, api) = (TempDir::new().unwrap(), Arc::new(Mutex::new(Api::default())));
-        lock(&api).keys = Some(signer.set());
+        api.lock().keys = Some(signer.set());
         Site { node: node(&dir, &api), dir, api }
     }
 
     fn publish(&self, keys: Option<String>) {
-        lock(&self.api).keys = keys;
+        self.api.lock().keys = keys;
     }
 
     fn fetches(&self) -> usize {
-        lock(&self.api).fetches
+        self.api.lock().fetches
     }
 
     fn restart(&mut self) {
@@ -53,8 +53,8 @@ impl Site {
 
     /// From now on the API answers only when the guard is dropped. The second is told of each question.
     async fn hold(&self) -> (impl Sized + use<>, Arc<Notify>) {
-        let (gate, asked) = (lock(&self.api).gate.clone(), Arc::new(Notify::new()));
-        lock(&self.api).asked = asked.clone();
+        let (gate, asked) = (self.api.lock().gate.clone(), Arc::new(Notify::new()));
+        self.api.lock().asked = asked.clone();
         (gate.write_owned().await, asked)
     }
 
@@ -70,7 +70,7 @@ impl Site {
 fn node(dir: &TempDir, api: &Arc<Mutex<Api>>) -> OidcVerifier {
     let api = api.clone();
     let ask: KubernetesGet = Arc::new(move |path| {
-        let mut api = lock(&api);
+        let mut api = api.lock();
         let mut answer = api.keys.clone();
         if path != "/openid/v1/jwks" {
             api.fetches += 1;

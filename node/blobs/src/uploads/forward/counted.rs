@@ -2,12 +2,13 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
+use parking_lot::Mutex;
 use trow_api_oci::ByteStream;
 
 /// The number of forwarded bytes of a body, and how the body ended.
@@ -31,7 +32,7 @@ impl BodyCount {
 
     /// Takes the error that interrupted the client's body.
     pub fn take_error(&self) -> Option<io::Error> {
-        self.error.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.error.lock().take()
     }
 }
 
@@ -59,7 +60,7 @@ impl Stream for Counted {
             }
             Poll::Ready(Some(Err(error))) => {
                 let copy = io::Error::new(error.kind(), error.to_string());
-                *self.count.error.lock().unwrap_or_else(PoisonError::into_inner) = Some(copy);
+                *self.count.error.lock() = Some(copy);
             }
             Poll::Ready(None) => self.count.complete.store(true, Ordering::Release),
             Poll::Pending => {}

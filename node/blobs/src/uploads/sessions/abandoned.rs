@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use trow_api_admin::types::file_count::FileCount;
 
-use super::{Content, Session, Sessions, lock};
+use super::{Content, Session, Sessions};
 
 /// The idle time after which an upload is no longer considered to be between two requests of a push.
 pub(super) const ABANDONED_AFTER: Duration = Duration::from_secs(600);
@@ -23,16 +23,16 @@ pub(super) enum Activity {
 impl Session {
     /// Records that a request begins, or has succeeded.
     pub fn touch(&self) {
-        *lock(&self.activity) = Activity::Request(Instant::now());
+        *self.activity.lock() = Activity::Request(Instant::now());
     }
 
     /// Records that the body of the last request did not arrive completely.
     pub fn mark_interrupted(&self) {
-        *lock(&self.activity) = Activity::Interrupted(Instant::now());
+        *self.activity.lock() = Activity::Interrupted(Instant::now());
     }
 
     fn abandoned(&self, now: Instant) -> Option<Activity> {
-        match *lock(&self.activity) {
+        match *self.activity.lock() {
             Activity::Request(at) if now.saturating_duration_since(at) < ABANDONED_AFTER => None,
             activity => Some(activity),
         }
@@ -46,7 +46,7 @@ impl Sessions {
             let activity = session.abandoned(now)?;
             session.update(|status| !status.closed && !status.ended).then(|| (activity, session.clone()))
         };
-        let mut candidates: Vec<_> = lock(&self.table).sessions.values().filter_map(abandoned).collect();
+        let mut candidates: Vec<_> = self.table.lock().sessions.values().filter_map(abandoned).collect();
         candidates.sort_by_key(|(activity, _)| *activity);
         let mut dropped = FileCount::default();
         for (activity, session) in candidates.into_iter().take_while(|_| is_needed()) {

@@ -3,15 +3,16 @@
 //! One request at a time works on a session. A request that does not finish is interrupted.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedMutexGuard, watch};
 use trow_raft_types::{Algorithm, Digest, NodeId, RepoName};
 
+use super::Reservation;
 use super::abandoned::Activity;
-use super::{Reservation, lock};
 use crate::fault::store_fault;
 use crate::peers::wire::Fault;
 use crate::store::Staged;
@@ -216,12 +217,12 @@ impl Session {
 
     /// A copy of the session's status.
     pub fn status(&self) -> SessionStatus {
-        lock(&self.status).clone()
+        self.status.lock().clone()
     }
 
     /// Updates the session's status. The caller holds the session's lock.
     pub fn update<T>(&self, change: impl FnOnce(&mut SessionStatus) -> T) -> T {
-        change(&mut lock(&self.status))
+        change(&mut self.status.lock())
     }
 
     /// Waits until all received data is retained, and records its length.

@@ -4,10 +4,11 @@
 //! its size. Beyond that, or if such a request fails, a reader waits for the fill. The data is not verified.
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
@@ -58,21 +59,17 @@ impl Budget {
 
     /// Returns whether a client has been served without the fill, and will want other ranges.
     pub fn is_used(&self) -> bool {
-        self.used().0 > 0
+        self.used.lock().0 > 0
     }
 
     /// Returns how many of the `wanted` bytes may be requested from a blob of `size` bytes, and counts them.
     fn take(&self, wanted: u64, size: u64) -> Option<u64> {
-        let (mut used, share) = (self.used(), if wanted <= SMALL { SHARE } else { LARGE_SHARE });
+        let (mut used, share) = (self.used.lock(), if wanted <= SMALL { SHARE } else { LARGE_SHARE });
         let granted = wanted.min((size / 100 * share).saturating_sub(used.1));
         (granted > 0 && used.0 < REQUESTS_MAX).then(|| {
             *used = (used.0 + 1, used.1 + granted);
             granted
         })
-    }
-
-    fn used(&self) -> MutexGuard<'_, (u32, u64)> {
-        self.used.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -133,7 +130,7 @@ impl Ahead {
             let permit = budget.permits[usize::from(wanted > SMALL)].clone().acquire_owned().await.ok()?;
             let body = self.upstream.open_range(&piece).await.ok()?;
             if body.is_none() {
-                budget.used().0 = REQUESTS_MAX;
+                budget.used.lock().0 = REQUESTS_MAX;
             }
             Some(detach(body?, permit))
         };

@@ -5,10 +5,11 @@
 //! a fill, nor do repositories that the access policy restricts. A fill continues when its readers disconnect.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use trow_api_oci::http::task;
 use trow_api_oci::upstreams::PullError;
@@ -104,7 +105,7 @@ impl Fills {
     pub fn join(&self, request: &BlobRequest) -> Joined {
         let BlobRequest { name, digest, size, range } = request;
         let key = self.key(name, digest, *size);
-        let mut running = self.running();
+        let mut running = self.inner.running.lock();
         if let Some(fill) = running.get(&key)
             && (!fill.data.has_failed() || fill.name == *name)
         {
@@ -129,7 +130,7 @@ impl Fills {
     /// Joins a running fill, but only one that reads from the upstream itself. Also returns its repository.
     pub fn join_in_flight(&self, request: &BlobRequest) -> Option<(Reader, UpstreamName)> {
         let key = self.key(&request.name, &request.digest, request.size);
-        let running = self.running();
+        let running = self.inner.running.lock();
         let fill = running.get(&key).filter(|fill| fill.is_source())?;
         Some((fill.data.reader(request.range.clone()), fill.name.clone()))
     }
@@ -138,7 +139,7 @@ impl Fills {
     /// its fill.
     pub fn in_flight_size(&self, name: &UpstreamName, digest: &Digest) -> Option<u64> {
         let (sharers, digest, _) = self.key(name, digest, 0);
-        let running = self.running();
+        let running = self.inner.running.lock();
         let fits = |key: &Key| (&key.0, key.1) == (&sharers, digest);
         let mut arriving = running.iter().filter(|(key, fill)| fits(key) && fill.is_source());
         arriving.next().map(|((.., size), _)| *size)
@@ -169,14 +170,14 @@ impl Fills {
     pub async fn wait_until_stored(&self, digest: &Digest) {
         let is_storing =
             |(key, fill): (&Key, &Arc<UpstreamFill>)| key.1 == *digest && fill.data.readable() == key.2;
-        let is_done = |(): &()| !self.running().iter().any(is_storing);
+        let is_done = |(): &()| !self.inner.running.lock().iter().any(is_storing);
         // This cannot fail, since the sender lives as long as `self`.
         let _ = self.inner.removed.subscribe().wait_for(is_done).await;
     }
 
     /// Returns the number of running fills.
     pub fn in_flight(&self) -> u64 {
-        self.running().values().filter(|fill| !fill.data.has_ended()).count() as u64
+        self.inner.running.lock().values().filter(|fill| !fill.data.has_ended()).count() as u64
     }
 
     /// Returns the number of ended fills by outcome, with their metric labels.
@@ -198,7 +199,7 @@ impl Fills {
         if ended == FillOutcome::Failed {
             tokio::time::sleep(FAILURE_TTL).await;
         }
-        let mut running = self.running();
+        let mut running = self.inner.running.lock();
         // A fill for another repository may have replaced this one.
         if running.get(&key).is_some_and(|there| Arc::ptr_eq(there, &fill)) {
             running.remove(&key);
@@ -215,7 +216,7 @@ impl Fills {
         let Inner { local, sources, permits, .. } = &*self.inner;
         let host = fill.name.host();
         let new = || Arc::new(Semaphore::new(PER_HOST));
-        let turn = self.host_permits().entry(host.clone()).or_insert_with(new).clone();
+        let turn = self.inner.host_permits.lock().entry(host.clone()).or_insert_with(new).clone();
         // Take the registry's permit first, so that waiting for it does not block other registries.
         let permit = async { (turn.acquire().await, permits.acquire().await) };
         let ended = match permit.await {
@@ -228,19 +229,11 @@ impl Fills {
                 FillOutcome::Failed
             }
         };
-        let mut turns = self.host_permits();
+        let mut turns = self.inner.host_permits.lock();
         drop(turn);
         if turns.get(host).is_some_and(|turn| Arc::strong_count(turn) == 1) {
             turns.remove(host);
         }
         ended
-    }
-
-    fn running(&self) -> MutexGuard<'_, HashMap<Key, Arc<UpstreamFill>>> {
-        self.inner.running.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn host_permits(&self) -> MutexGuard<'_, HashMap<Host, Arc<Semaphore>>> {
-        self.inner.host_permits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

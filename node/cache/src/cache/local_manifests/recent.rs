@@ -5,10 +5,11 @@
 //! in this cache.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tracing::info;
 use trow_api_spec::UpstreamName;
 use trow_api_spec::manifest::kind;
@@ -94,7 +95,7 @@ impl RecentManifests {
     }
 
     fn lock(&self) -> MutexGuard<'_, Lru> {
-        self.kept.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.kept.lock()
     }
 
     /// Returns the manifest if it is cached.

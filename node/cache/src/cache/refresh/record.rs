@@ -6,10 +6,11 @@
 mod attempt;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use backon::Retryable as _;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tracing::debug;
 use trow_api_spec::UpstreamName;
@@ -86,10 +87,6 @@ impl Recorder {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<Key, Option<Instant>>> {
-        self.known.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
-    }
-
     /// Starts recording a local manifest, unless that is already in progress or failed recently.
     pub fn record(self: &Arc<Self>, name: &UpstreamName, record: NewRecord) {
         let Some(manifest) = self.local.to_record(name, &record.digest) else { return };
@@ -103,7 +100,7 @@ impl Recorder {
         let Ok(room) = Arc::clone(&self.byte_permits).try_acquire_many_owned(bytes as u32) else { return };
         let (key, now) = ((name.as_stored().clone(), record), self.responses.now());
         {
-            let mut known = self.lock();
+            let mut known = self.known.lock();
             match known.get(&key) {
                 Some(None) => return,
                 Some(Some(since)) if now.saturating_duration_since(*since) < FAILURE_TTL => return,
@@ -140,13 +137,13 @@ impl Recorder {
     fn finish(&self, key: Key, attempt: AttemptOutcome, begun: Instant) {
         let revision = match attempt {
             AttemptOutcome::Retry | AttemptOutcome::Rejected => {
-                self.lock().insert(key, Some(begun));
+                self.known.lock().insert(key, Some(begun));
                 return;
             }
             AttemptOutcome::Done(revision) => Some(revision),
             AttemptOutcome::Moved => None,
         };
-        self.lock().remove(&key);
+        self.known.lock().remove(&key);
         let (repo, NewRecord { digest, tag }) = key;
         // The lookup drops the in-memory copy once the metadata store has the manifest.
         self.local.has(&repo, &digest);

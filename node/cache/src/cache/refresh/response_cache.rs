@@ -3,9 +3,10 @@
 //! The cache is bounded, and is lost on restart. A miss causes a new upstream request.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use tracing::debug;
 use trow_api_oci::upstreams::PullError;
 use trow_api_spec::UpstreamName;
@@ -48,7 +49,7 @@ impl ResponseCache {
     }
 
     fn lock(&self) -> MutexGuard<'_, Entries> {
-        self.all.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.all.lock()
     }
 
     /// Returns the cached status of a reference.

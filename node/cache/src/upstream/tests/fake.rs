@@ -1,7 +1,7 @@
 //! A fake registry. A test says what it answers, and sees the requests.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -9,6 +9,7 @@ use axum::extract::Request;
 use axum::response::Response;
 use futures::future::BoxFuture;
 use http::{HeaderMap, Method, StatusCode};
+use parking_lot::Mutex;
 use trow_api_spec::{Host, UpstreamName};
 use trow_raft_types::Digest;
 
@@ -66,7 +67,7 @@ impl Fake {
                 let body = String::from_utf8(body.to_vec()).unwrap();
                 let (path, query) = (parts.uri.path().to_owned(), parts.uri.query().unwrap_or("").to_owned());
                 let seen = Seen { method: parts.method, path, query, headers: parts.headers, body };
-                told.lock().unwrap().push(seen.clone());
+                told.lock().push(seen.clone());
                 answer(seen).await
             }
         });
@@ -76,7 +77,7 @@ impl Fake {
 
     /// The requests so far.
     pub fn seen(&self) -> Vec<Seen> {
-        self.seen.lock().unwrap().clone()
+        self.seen.lock().clone()
     }
 
     /// The same, as lines of method and path.

@@ -6,10 +6,11 @@ use std::error::Error;
 use std::fmt::Debug;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::future::{BoxFuture, Either, Ready, ready};
+use parking_lot::Mutex;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{ClientBuilder, Url};
 use tower::{Layer, Service};
@@ -25,14 +26,14 @@ static LED: Mutex<Vec<IpAddr>> = Mutex::new(Vec::new());
 
 /// Whether the client of any test tried to connect there.
 pub fn was_led_to(address: &str) -> bool {
-    LED.lock().unwrap().contains(&address.parse().unwrap())
+    LED.lock().contains(&address.parse().unwrap())
 }
 
 fn judge(address: IpAddr) -> Result<(), BoxError> {
     if address.to_canonical().is_loopback() {
         return Ok(());
     }
-    LED.lock().unwrap().push(address);
+    LED.lock().push(address);
     Err(format!("a client of a test is led to {address}").into())
 }
 

@@ -1,8 +1,9 @@
 //! Requests by way of an HTTP proxy.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use trow_tls::proxies::Proxies;
@@ -32,7 +33,7 @@ impl Proxy {
     }
 
     fn heads(&self) -> Vec<String> {
-        self.heads.lock().unwrap().clone()
+        self.heads.lock().clone()
     }
 }
 
@@ -45,7 +46,7 @@ async fn pass(mut client: TcpStream, to: SocketAddr, told: Arc<Mutex<Vec<String>
         }
     }
     let text = String::from_utf8(head.clone()).unwrap();
-    told.lock().unwrap().push(text.clone());
+    told.lock().push(text.clone());
     let Ok(mut server) = TcpStream::connect(to).await else { return };
     if text.starts_with("CONNECT ") {
         let _ = client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await;

@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use trow_raft_types::Digest;
 use trow_tls::proxies::Proxies;
 
@@ -28,7 +29,7 @@ impl Names {
 
 impl Lookup for Names {
     fn lookup(&self, name: String) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> {
-        let mut names = self.0.lock().unwrap();
+        let mut names = self.0.lock();
         let found = names.get_mut(&name).map(|addresses| {
             let first = addresses[0];
             addresses.rotate_left(1);
@@ -188,7 +189,7 @@ async fn what_is_shown_to_a_registry_is_shown_to_no_other_port() {
 async fn what_a_hop_left_is_not_shown_again_when_it_comes_back() {
     let back = Arc::new(Mutex::new(String::new()));
     let there = back.clone();
-    let elsewhere = Fake::start(move |_| with(307, &[("location", &there.lock().unwrap())], "")).await;
+    let elsewhere = Fake::start(move |_| with(307, &[("location", &there.lock())], "")).await;
     let to = format!("http://{}/", elsewhere.address);
     let fake = Fake::start(move |seen| match (seen.path.as_str(), seen.header("authorization")) {
         ("/back", _) => with(200, &[], "x"),
@@ -196,7 +197,7 @@ async fn what_a_hop_left_is_not_shown_again_when_it_comes_back() {
         _ => with(307, &[("location", &to)], ""),
     })
     .await;
-    *back.lock().unwrap() = format!("http://{}/back", fake.address);
+    *back.lock() = format!("http://{}/back", fake.address);
     let registries = settled(&fake, r#"{"auths": {"registry.test": {"username": "u", "password": "p"}}}"#);
     registries.blob(&name("app"), &digest(), 0).await.unwrap();
     assert_eq!(fake.seen().last().unwrap().header("authorization"), "");

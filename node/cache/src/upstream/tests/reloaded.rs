@@ -1,9 +1,10 @@
 //! Settings and files that change while the client is in use.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::fake::{BOUND, Fake, host_named, manifest, name, tag, with};
@@ -24,7 +25,7 @@ type Parsed = Arc<Mutex<Option<UpstreamSettings>>>;
 
 /// A client that reads its configuration file again when it changes.
 fn following(file: &Path, parsed: Parsed) -> (Registries, tokio_util::sync::DropGuard) {
-    let read_settings = move || parsed.lock().unwrap().clone();
+    let read_settings = move || parsed.lock().clone();
     let (registries, closing) = (Registries::on_loopback(read_settings().unwrap()), CancellationToken::new());
     tokio::spawn(registries.clone().reload_on_change(Some(file.to_owned()), read_settings, closing.clone()));
     (registries, closing.drop_guard())
@@ -48,7 +49,7 @@ async fn credentials_settings_and_prefixes_count_when_they_change() {
     let parsed = Parsed::default();
     let save = |settings: Option<UpstreamSettings>| {
         let text = format!("{settings:?}");
-        *parsed.lock().unwrap() = settings;
+        *parsed.lock() = settings;
         std::fs::write(&file, text).unwrap();
     };
     let settings = |seconds: u64| {

@@ -1,11 +1,12 @@
 //! The bucket against an in-memory store with the reported behaviors of real ones.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use http::{Method, StatusCode};
 use object_store::ClientOptions;
 use object_store::client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService};
+use parking_lot::Mutex;
 
 use super::responses::Inspecting;
 use super::*;
@@ -51,7 +52,7 @@ impl Store {
             Paging::StartAfter => query.get("start-after"),
             Paging::FirstPageOnly => None,
         };
-        let objects = self.objects.lock().unwrap();
+        let objects = self.objects.lock();
         let listed =
             objects.iter().filter(|(key, _)| key.starts_with(&query["prefix"]) && Some(*key) > after);
         let (listed, mut xml): (Vec<_>, _) = (listed.collect(), String::new());
@@ -81,11 +82,11 @@ impl HttpService for Store {
         let query = url::form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes());
         let (query, method): (HashMap<_, _>, _) = (query.into_owned().collect(), request.method().clone());
         let quirk = self.quirk.and_then(|quirk| quirk(&request, self));
-        self.requests.lock().unwrap().push(format!("{method} {key}"));
+        self.requests.lock().push(format!("{method} {key}"));
         let (status, body): (u16, Bytes) = match (quirk, method) {
             (Some((status, code)), _) => error(status, code),
             (_, Method::GET) if query.contains_key("list-type") => (200, self.list(&query).into()),
-            (_, Method::GET) => match self.objects.lock().unwrap().get(&key) {
+            (_, Method::GET) => match self.objects.lock().get(&key) {
                 Some(content) => (200, content.clone()),
                 None => error(404, "NoSuchKey"),
             },
@@ -93,11 +94,11 @@ impl HttpService for Store {
                 let body =
                     reqwest::Response::from(http::Response::new(reqwest::Body::wrap(request.into_body())));
                 let content = body.bytes().await.unwrap();
-                self.objects.lock().unwrap().insert(key, content);
+                self.objects.lock().insert(key, content);
                 (200, Bytes::new())
             }
             (_, Method::DELETE) => {
-                let mut objects = self.objects.lock().unwrap();
+                let mut objects = self.objects.lock();
                 objects.insert(format!("{}/", key.rsplit_once('/').unwrap().0), Bytes::new());
                 objects.remove(&key).map_or_else(|| error(404, "NoSuchKey"), |_| (204, Bytes::new()))
             }
@@ -194,8 +195,7 @@ async fn a_listing_that_cannot_continue_never_selects_an_older_backup() {
 
 #[tokio::test]
 async fn an_upload_is_repeated_after_a_request_timeout() {
-    let store =
-        Store::with(|_, store| store.requests.lock().unwrap().is_empty().then_some((400, "RequestTimeout")));
+    let store = Store::with(|_, store| store.requests.lock().is_empty().then_some((400, "RequestTimeout")));
     let bucket = store.open(&[]);
     bucket.put("file", "text").await.unwrap();
     assert_eq!(bucket.read("file").await.unwrap(), "text");

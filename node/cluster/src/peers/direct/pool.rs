@@ -8,11 +8,12 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::AsyncBufReadExt as _;
 use tokio::time::timeout;
 use tonic::Status;
@@ -98,7 +99,7 @@ impl Pools {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<NodeId, Pool>> {
-        self.pools.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pools.lock()
     }
 }
 

@@ -27,7 +27,7 @@ fn complaints_of_many_peers_take_bounded_memory() {
         due.is_some()
     });
     assert_eq!(written.count(), MAX_LINES);
-    assert_eq!(complaints.0.lock().unwrap().len(), MAX_LINES);
+    assert_eq!(complaints.0.lock().len(), MAX_LINES);
     assert_eq!(complaints.allow_at(NodeId(9999), LogTopic::InvalidRequest, began + PERIOD), Some(0));
-    assert_eq!(complaints.0.lock().unwrap().len(), 1);
+    assert_eq!(complaints.0.lock().len(), 1);
 }

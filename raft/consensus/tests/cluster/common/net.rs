@@ -6,13 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot};
@@ -86,54 +87,54 @@ impl Default for Net {
 
 impl Net {
     pub fn up(&self, node: NodeId, address: SocketAddr) {
-        self.channels.lock().unwrap().retain(|(_, to), _| *to != node);
-        self.addresses.lock().unwrap().insert(node, address);
+        self.channels.lock().retain(|(_, to), _| *to != node);
+        self.addresses.lock().insert(node, address);
     }
 
     pub fn down(&self, node: NodeId) {
-        self.addresses.lock().unwrap().remove(&node);
-        self.direct.lock().unwrap().remove(&node);
-        self.gone.lock().unwrap().insert(node, Instant::now());
+        self.addresses.lock().remove(&node);
+        self.direct.lock().remove(&node);
+        self.gone.lock().insert(node, Instant::now());
     }
 
     pub fn cut(&self, a: NodeId, b: NodeId) {
-        self.cut.lock().unwrap().extend([(a, b), (b, a)]);
-        self.channels.lock().unwrap().retain(|link, _| *link != (a, b) && *link != (b, a));
+        self.cut.lock().extend([(a, b), (b, a)]);
+        self.channels.lock().retain(|link, _| *link != (a, b) && *link != (b, a));
     }
 
     pub fn fault(&self, from: NodeId, to: NodeId, call: &'static str, fault: Fault) {
-        self.rules.lock().unwrap().push(Rule { from, to, call, fault });
+        self.rules.lock().push(Rule { from, to, call, fault });
     }
 
     /// Calls that were done and whose reply was held back or lost, so far.
     pub fn hits(&self) -> usize {
-        *self.hits.lock().unwrap()
+        *self.hits.lock()
     }
 
     /// Lifts the faults of one kind of call; held replies arrive.
     pub fn lift(&self, call: &str) {
-        self.rules.lock().unwrap().retain(|rule| rule.call != call);
+        self.rules.lock().retain(|rule| rule.call != call);
     }
 
     /// Replies that are held are lost; later ones arrive.
     pub fn lose_held(&self) {
-        *self.lost.lock().unwrap() += 1;
-        self.rules.lock().unwrap().retain(|rule| rule.fault != Fault::ReplyHeld);
+        *self.lost.lock() += 1;
+        self.rules.lock().retain(|rule| rule.fault != Fault::ReplyHeld);
     }
 
     /// Undoes all cuts and faults.
     pub fn heal(&self) {
-        self.cut.lock().unwrap().clear();
-        self.rules.lock().unwrap().clear();
+        self.cut.lock().clear();
+        self.rules.lock().clear();
     }
 
     /// A node that is up and reachable has just been heard.
     pub fn silence(&self, from: NodeId, of: NodeId) -> Option<Duration> {
-        let up = self.addresses.lock().unwrap().contains_key(&of);
-        if up && !self.cut.lock().unwrap().contains(&(from, of)) {
+        let up = self.addresses.lock().contains_key(&of);
+        if up && !self.cut.lock().contains(&(from, of)) {
             return Some(Duration::ZERO);
         }
-        self.gone.lock().unwrap().get(&of).map(|at| at.elapsed())
+        self.gone.lock().get(&of).map(|at| at.elapsed())
     }
 
     pub fn connect(self: &Arc<Self>, from: NodeId) -> trow_raft_consensus::Connect {
@@ -148,10 +149,9 @@ impl Net {
     pub fn direct(self: &Arc<Self>, from: NodeId) -> Direct {
         let (net, calls) = (self.clone(), Mutex::new(BTreeMap::<NodeId, bool>::new()));
         Arc::new(move |to| {
-            let is_direct = *calls.lock().unwrap().entry(to).and_modify(|it| *it = !*it).or_default();
-            let is_usable = is_direct && !net.cut.lock().unwrap().contains(&(from, to));
-            let server =
-                net.direct.lock().unwrap().get(&to).filter(|it| is_usable && !it.is_closed())?.clone();
+            let is_direct = *calls.lock().entry(to).and_modify(|it| *it = !*it).or_default();
+            let is_usable = is_direct && !net.cut.lock().contains(&(from, to));
+            let server = net.direct.lock().get(&to).filter(|it| is_usable && !it.is_closed())?.clone();
             Some(Box::new(move |call, _headers| {
                 let (reply, replied) = oneshot::channel();
                 let _ = server.send((from, call, reply));
@@ -167,7 +167,7 @@ impl Net {
         service: metadata::Service,
     ) -> impl Future<Output = ()> + use<> {
         let (net, (sender, mut calls)) = (self.clone(), mpsc::unbounded_channel::<DirectCall>());
-        self.direct.lock().unwrap().insert(node, sender);
+        self.direct.lock().insert(node, sender);
         async move {
             let mut running = JoinSet::new();
             while let Some((peer, call, mut reply)) = calls.recv().await {
@@ -199,31 +199,31 @@ impl Net {
         call: impl Future<Output = T>,
     ) -> Option<T> {
         let fault = self.rule(from, to, path);
-        if self.cut.lock().unwrap().contains(&(from, to)) || fault == Some(Fault::Refused) {
+        if self.cut.lock().contains(&(from, to)) || fault == Some(Fault::Refused) {
             return None;
         }
         let reply = call.await;
         if fault.is_some() {
-            *self.hits.lock().unwrap() += 1;
+            *self.hits.lock() += 1;
         }
         if fault == Some(Fault::ReplyLost) {
             return None;
         }
-        let before = *self.lost.lock().unwrap();
+        let before = *self.lost.lock();
         while fault.is_some() && self.rule(from, to, path).is_some() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        (*self.lost.lock().unwrap() == before).then_some(reply)
+        (*self.lost.lock() == before).then_some(reply)
     }
 
     fn channel(&self, from: NodeId, to: NodeId) -> Result<Channel, &'static str> {
-        if self.cut.lock().unwrap().contains(&(from, to)) {
+        if self.cut.lock().contains(&(from, to)) {
             return Err("the link is cut");
         }
-        if let Some(channel) = self.channels.lock().unwrap().get(&(from, to)) {
+        if let Some(channel) = self.channels.lock().get(&(from, to)) {
             return Ok(channel.clone());
         }
-        let address = self.addresses.lock().unwrap().get(&to).copied().ok_or("not up")?;
+        let address = self.addresses.lock().get(&to).copied().ok_or("not up")?;
         let number = self.number;
         let dial = tower::service_fn(move |_| async move {
             // The first bytes of a connection name the network, the receiver and the sender: what
@@ -235,7 +235,7 @@ impl Net {
             Ok::<_, std::io::Error>(TokioIo::new(stream))
         });
         let channel = Endpoint::from_static("http://peer").connect_with_connector_lazy(dial);
-        self.channels.lock().unwrap().insert((from, to), channel.clone());
+        self.channels.lock().insert((from, to), channel.clone());
         Ok(channel)
     }
 
@@ -250,7 +250,7 @@ impl Net {
 
     fn rule(&self, from: NodeId, to: NodeId, path: &str) -> Option<Fault> {
         let call = path.rsplit('/').next()?;
-        let rules = self.rules.lock().unwrap();
+        let rules = self.rules.lock();
         rules.iter().find(|r| r.from == from && r.to == to && r.call == call).map(|rule| rule.fault)
     }
 }

@@ -170,7 +170,7 @@ async fn a_node_that_is_taken_for_the_fetcher_asks_no_third_one_and_the_fetcher_
         assert!(got == bytes);
     }
     assert_eq!(cluster.upstream.gets(&bytes), [0], "the blob arrived once");
-    let gets = cluster.nodes.net.requests.lock().unwrap().clone();
+    let gets = cluster.nodes.net.requests.lock().clone();
     let gets: Vec<_> = gets.iter().filter(|line| line.contains(" GET /cache/blob/")).cloned().collect();
     let asked = |from: u64, to: u64| format!("{} {} GET /cache/blob/{digest}", node(from), node(to));
     assert_eq!(gets, [asked(from, others[0]), asked(fetcher, others[0])]);
@@ -192,7 +192,7 @@ async fn a_cold_blob_is_transferred_to_each_node_once_including_its_second_repli
     for node in 1..=5 {
         assert!(read(cluster.open(node, &digest).await.unwrap()).await.0 == bytes);
     }
-    let requests = cluster.nodes.net.requests.lock().unwrap().clone();
+    let requests = cluster.nodes.net.requests.lock().clone();
     let senders: Vec<_> =
         requests.iter().filter(|line| line.contains(" GET /")).map(|line| line.split(' ').nth(1)).collect();
     assert_eq!(senders.len(), 4, "{requests:?}");

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
+use parking_lot::Mutex;
 use trow_api_oci::ByteStream;
 use trow_api_oci::upstreams::PullError;
 use trow_api_spec::UpstreamName;
@@ -103,7 +104,7 @@ impl Cluster {
                 local: LocalBlobs::new(node.store.clone(), registries.clone(), None),
                 registries,
                 listed: Arc::new(move |name, digest| {
-                    let size = listed.lock().unwrap().get(&(name, digest)).copied();
+                    let size = listed.lock().get(&(name, digest)).copied();
                     Box::pin(async move { Ok(size) })
                 }),
             }));
@@ -131,7 +132,7 @@ impl Cluster {
     /// A manifest of the repository lists the blob, with this size.
     pub fn list_as(&self, name: UpstreamName, bytes: &Bytes, size: usize) -> Digest {
         let digest = Digest::sha256(bytes);
-        self.listed.lock().unwrap().insert((name, digest), size as u64);
+        self.listed.lock().insert((name, digest), size as u64);
         digest
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -10,6 +10,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures::stream;
 use http::{Method, StatusCode, header};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use trow_raft_types::Digest;
 
@@ -60,9 +61,9 @@ impl Upstream {
                     (first.parse().unwrap(), last.parse().ok())
                 });
                 let (range, last) = (range.map(|range| range.0), range.and_then(|range| range.1));
-                asked.lock().unwrap().push((request.method().clone(), path.clone(), range));
+                asked.lock().push((request.method().clone(), path.clone(), range));
                 let (repo, digest) = path.strip_prefix("/v2/").unwrap().split_once("/blobs/").unwrap();
-                let mut blobs = blobs.lock().unwrap();
+                let mut blobs = blobs.lock();
                 let given = blobs.get_mut(&digest.parse::<Digest>().unwrap());
                 match given.filter(|given| given.repos.contains(&repo)) {
                     None => Response::builder().status(StatusCode::NOT_FOUND).body(Body::empty()).unwrap(),
@@ -87,19 +88,19 @@ impl Upstream {
             holds_ranges: true,
         };
         change(&mut given);
-        self.blobs.lock().unwrap().insert(Digest::sha256(named), given);
+        self.blobs.lock().insert(Digest::sha256(named), given);
         open
     }
 
     /// It forgot everything.
     pub fn forget(&self) {
-        self.blobs.lock().unwrap().clear();
+        self.blobs.lock().clear();
     }
 
     /// Where the GETs of the blob began.
     pub fn gets(&self, named: &Bytes) -> Vec<u64> {
         let end = format!("/blobs/{}", Digest::sha256(named));
-        let asked = self.asked.lock().unwrap();
+        let asked = self.asked.lock();
         let gets = asked.iter().filter(|(method, path, _)| method == Method::GET && path.ends_with(&end));
         gets.map(|(_, _, from)| from.unwrap_or(0)).collect()
     }

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
 use bytes::Bytes;
 use http::{Method, StatusCode, header};
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::watch;
 use trow_raft_types::Digest;
@@ -120,7 +121,7 @@ impl Fake {
 
     /// Gives the manifest from now on, also under this tag if it is not empty.
     pub fn has(&self, repo: &str, tag: &str, made: &Made) {
-        let mut content = self.inner.content.lock().unwrap();
+        let mut content = self.inner.content.lock();
         for at in [made.digest.to_string(), tag.to_owned()].iter().filter(|at| !at.is_empty()) {
             let what = (made.media_type.to_owned(), made.bytes.clone());
             content.at.insert(format!("{repo}/manifests/{at}"), what);
@@ -130,7 +131,7 @@ impl Fake {
     /// Gives these bytes from now on, whatever they are said to be.
     pub fn says(&self, repo: &str, tag: &str, media_type: &str, bytes: &'static str) -> Digest {
         let digest = Digest::sha256(bytes.as_bytes());
-        let mut content = self.inner.content.lock().unwrap();
+        let mut content = self.inner.content.lock();
         for at in [digest.to_string(), tag.to_owned()] {
             let what = (media_type.to_owned(), Bytes::from_static(bytes.as_bytes()));
             content.at.insert(format!("{repo}/manifests/{at}"), what);
@@ -139,28 +140,28 @@ impl Fake {
     }
 
     pub fn deletes(&self, repo: &str, tag: &str) {
-        self.inner.content.lock().unwrap().at.remove(&format!("{repo}/manifests/{tag}"));
+        self.inner.content.lock().at.remove(&format!("{repo}/manifests/{tag}"));
     }
 
     pub fn lists(&self, path: &str, json: &serde_json::Value) {
-        let mut content = self.inner.content.lock().unwrap();
+        let mut content = self.inner.content.lock();
         content.has_referrers = true;
         content.at.insert(path.to_owned(), ("application/json".into(), json.to_string().into()));
     }
 
     /// How often it was asked this: `HEAD app/manifests/1`.
     pub fn count(&self, what: &str) -> usize {
-        self.inner.asked.lock().unwrap().iter().filter(|asked| *asked == what).count()
+        self.inner.asked.lock().iter().filter(|asked| *asked == what).count()
     }
 
     pub fn asked(&self) -> Vec<String> {
-        self.inner.asked.lock().unwrap().clone()
+        self.inner.asked.lock().clone()
     }
 
     async fn answer(&self, request: Request) -> Response {
         let path = request.uri().path().trim_start_matches("/v2/").to_owned();
-        self.inner.asked.lock().unwrap().push(format!("{} {path}", request.method()));
-        let found = self.inner.content.lock().unwrap().at.get(&path).cloned();
+        self.inner.asked.lock().push(format!("{} {path}", request.method()));
+        let found = self.inner.content.lock().at.get(&path).cloned();
         let mut mood = self.inner.mood.subscribe();
         let mood = *mood.wait_for(|mood| *mood != Mood::Waits).await.unwrap();
         let empty = |status| Response::builder().status(status).body(Body::empty()).unwrap();

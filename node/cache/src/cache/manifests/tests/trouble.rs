@@ -227,7 +227,7 @@ async fn a_peer_that_gives_other_bytes_is_not_believed() {
         let pulled = world.get(other, "app", reference).await.unwrap();
         assert_eq!(pulled.bytes, Some(made.bytes.clone()), "by {reference}");
     }
-    assert!(world.net.calls.lock().unwrap().iter().any(|call| *call == format!("{fetcher} /cache/manifest")));
+    assert!(world.net.calls.lock().iter().any(|call| *call == format!("{fetcher} /cache/manifest")));
 }
 
 #[tokio::test]

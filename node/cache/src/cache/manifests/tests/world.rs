@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, mpsc};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 use axum::Router;
@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::{Request, Response};
+use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tower::ServiceExt as _;
 use trow_api_oci::upstreams::{PullError, PulledManifest};
@@ -71,7 +72,7 @@ pub type PausedRead = mpsc::Sender<()>;
 impl Ledger {
     fn view(&self) -> View {
         let view = self.state.view().unwrap();
-        let pause = self.pause.lock().unwrap().take_if(|(skip, _)| {
+        let pause = self.pause.lock().take_if(|(skip, _)| {
             let is_due = *skip == 0;
             *skip = skip.saturating_sub(1);
             is_due
@@ -85,9 +86,9 @@ impl Ledger {
     }
 
     fn propose(&self, command: Command) -> Applied {
-        let mut index = self.index.lock().unwrap();
+        let mut index = self.index.lock();
         *index += 1;
-        self.proposed.lock().unwrap().push(command.clone());
+        self.proposed.lock().push(command.clone());
         let level = command.level();
         let (node, seq) = (NodeId(1), *index);
         let envelope = Envelope {
@@ -131,7 +132,7 @@ impl MetadataSource for Ledger {
         let applied = match quorum {
             true if full => {
                 let refusal = Rejection::TooMany { limit: CACHED_MAX };
-                Ok(Applied { index: *self.index.lock().unwrap(), outcome: Outcome::Rejected(refusal) })
+                Ok(Applied { index: *self.index.lock(), outcome: Outcome::Rejected(refusal) })
             }
             true => Ok(Ledger::propose(self, command)),
             false => Err(ProposeError::NoLeader),
@@ -151,19 +152,19 @@ pub struct Net {
 
 impl Net {
     pub fn down(&self, node: NodeId) {
-        self.down.lock().unwrap().insert(node);
+        self.down.lock().insert(node);
     }
 
     pub fn up(&self, node: NodeId) {
-        self.down.lock().unwrap().remove(&node);
+        self.down.lock().remove(&node);
     }
 
     pub fn lies(&self, node: NodeId) {
-        self.liars.lock().unwrap().insert(node);
+        self.liars.lock().insert(node);
     }
 
     fn is_cut(&self, one: NodeId, other: NodeId) -> bool {
-        let down = self.down.lock().unwrap();
+        let down = self.down.lock();
         down.contains(&one) || down.contains(&other)
     }
 
@@ -173,7 +174,7 @@ impl Net {
         to: NodeId,
         mut request: Request<Body>,
     ) -> Result<Response<Body>, String> {
-        self.calls.lock().unwrap().push(format!("{} {}", to.0, request.uri()));
+        self.calls.lock().push(format!("{} {}", to.0, request.uri()));
         if self.is_cut(from, to) {
             return Err("connection refused".into());
         }
@@ -183,7 +184,7 @@ impl Net {
         if self.is_cut(from, to) {
             return Err("the connection was reset".into());
         }
-        if self.liars.lock().unwrap().contains(&to) {
+        if self.liars.lock().contains(&to) {
             let (parts, body) = reply.into_parts();
             let mut bytes = axum::body::to_bytes(body, usize::MAX).await.unwrap().to_vec();
             if let Some(last) = bytes.last_mut() {
@@ -346,7 +347,7 @@ impl World {
     /// Pauses one read of the state, after letting `skip` reads pass. Needs a multi-threaded runtime.
     pub fn pause_read(&self, skip: usize) -> oneshot::Receiver<PausedRead> {
         let (announce, paused) = oneshot::channel();
-        *self.ledger.pause.lock().unwrap() = Some((skip, announce));
+        *self.ledger.pause.lock() = Some((skip, announce));
         paused
     }
 
@@ -360,7 +361,7 @@ impl World {
 
     /// All that was proposed so far.
     pub fn proposed(&self) -> Vec<Command> {
-        self.ledger.proposed.lock().unwrap().clone()
+        self.ledger.proposed.lock().clone()
     }
 
     pub fn node(&self, id: u64) -> &Arc<Manifests> {
