@@ -7,7 +7,6 @@
 pub mod artifact;
 pub mod audit;
 pub mod client;
-pub mod clock;
 pub mod diff;
 pub mod endpoint;
 pub mod endpoints;

@@ -91,9 +91,8 @@ impl FromStr for ImageName {
             Some((before, tag)) if !tag.contains('/') => (before, Some(tag)),
             _ => (named, None),
         };
-        let is_host = |first: &str| first.contains(['.', ':']) || first == "localhost";
         let (host, path) = match named.split_once('/') {
-            Some((first, rest)) if is_host(first) => (first, rest),
+            Some((first, rest)) if is_registry_host(first) => (first, rest),
             _ => ("docker.io", named),
         };
         let host: Host = host.parse().map_err(|why| invalid(&why))?;
@@ -150,6 +149,12 @@ impl UpstreamImage {
         };
         Some(UpstreamImage { name: UpstreamName::new(image.host.clone(), &image.path)?, reference })
     }
+}
+
+/// Returns whether clients treat the first component of an image name as a registry host. Otherwise, it is a
+/// namespace on Docker Hub.
+pub fn is_registry_host(first: &str) -> bool {
+    first.contains(['.', ':']) || first == "localhost"
 }
 
 #[cfg(test)]

@@ -7,8 +7,9 @@ use std::time::Duration;
 use trow_api_admin::endpoints::access::{CreateRobot, DeleteRobot, ListRobots, RotateRobotSecret};
 use trow_api_admin::types::access::{RevocationResponse, RobotAccount, RobotList, RobotSecretResponse};
 use trow_api_oci::Auth;
-use trow_api_oci::auth::robot::{new_secret, now};
+use trow_api_oci::auth::robot::new_secret;
 use trow_api_policy::access::{Caller, ROBOT_PREFIX, RobotCaller, is_valid_name};
+use trow_raft_types::clock::now;
 use trow_raft_types::{Command, Outcome, Rejection, Robot, RobotSecret};
 
 use super::blob::rfc3339;

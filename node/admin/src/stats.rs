@@ -9,7 +9,6 @@ use axum::Router;
 use http::Method;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use trow_api_admin::clock::now;
 use trow_api_admin::types::cache::ReadCacheSummary;
 use trow_api_admission::{SeenImages, SeenList};
 use trow_api_spec::UpstreamName;
@@ -19,6 +18,7 @@ use trow_cache::upstream::stats::{HostReport, UpstreamStats, WEEK};
 use trow_cluster::call::{PeerCall, PeerCalls, route};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
+use trow_raft_types::clock::now;
 
 /// Reads this node's statistics and queries the other members for theirs. Cheap to clone.
 #[derive(Clone)]

@@ -8,6 +8,7 @@ use trow_api_admin::endpoints::cache::WarmCache;
 use trow_api_admin::types::platform::Platform;
 use trow_api_admin::types::warm::WarmRequest;
 use trow_api_spec::image::imported;
+use trow_api_spec::reference::is_registry_host;
 use trow_api_spec::repository_resolver::{Namespace, RepositoryResolver};
 use trow_api_spec::{ImageName, Prefixes, Repository, UpstreamImage};
 use trow_cache::warm::{AllNodes, Platforms, WarmImage, Warmer};
@@ -111,8 +112,7 @@ fn own_repository(
     }
     // Any explicit host makes the parser keep the path as written.
     let repository = resolve(&format!("localhost/{image}").parse().ok()?)?;
-    let has_host =
-        image.split_once('/').is_some_and(|(first, _)| first.contains(['.', ':']) || first == "localhost");
+    let has_host = image.split_once('/').is_some_and(|(first, _)| is_registry_host(first));
     match &repository {
         _ if has_host => None,
         Repository::Local(repo) if !exists(repo) => None,

@@ -11,9 +11,9 @@ use std::fs::{self, File};
 use std::io;
 
 use trow_api_admin::audit::record::AuditRecord;
-use trow_api_admin::clock;
 use trow_raft_disk::atomic_file;
 use trow_raft_types::ClusterId;
+use trow_raft_types::clock;
 
 use super::change_page::{EntryReader, MissingEntries, Source};
 use super::change_queue::QueuedBatch;

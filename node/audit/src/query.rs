@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use futures::future::join_all;
 use trow_api_admin::audit::filter::Filter;
 use trow_api_admin::audit::record::{AuditRecord, kind};
-use trow_api_admin::clock;
 use trow_raft_state::StateError;
+use trow_raft_types::clock;
 use trow_raft_types::{ClusterId, NodeId};
 
 use super::ChangePage;

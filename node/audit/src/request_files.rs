@@ -6,9 +6,9 @@ use std::io::{self, BufRead as _};
 use serde::{Deserialize, Serialize};
 use trow_api_admin::audit::filter::Filter;
 use trow_api_admin::audit::record::{AuditRecord, kind};
-use trow_api_admin::clock;
 use trow_raft_disk::atomic_file;
 use trow_raft_types::ClusterId;
+use trow_raft_types::clock;
 
 use super::change_page::PAGE_BYTES;
 use super::files::{Segment, Segments, read_between};

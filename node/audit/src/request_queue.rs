@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use trow_api_admin::audit::record::{AuditRecord, RecordData, kind};
-use trow_api_admin::clock;
 use trow_api_admin::text::truncate;
 use trow_api_oci::audit::{DeniedObject, RequestEvent, RequestKind};
 use trow_api_oci::http::request_id;
 use trow_api_policy::image_policy::Mode;
 use trow_raft_types::ClusterId;
+use trow_raft_types::clock;
 
 use super::queued_pull;
 use super::repeats::Repeats;

@@ -7,8 +7,8 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use trow_api_admin::audit::record::AuditRecord;
-use trow_api_admin::clock;
 use trow_raft_types::ClusterId;
+use trow_raft_types::clock;
 
 /// The maximum number of bytes queued for the reader.
 const QUEUE_MAX: usize = 16 << 20;

@@ -8,9 +8,9 @@ use std::path::PathBuf;
 use serde_json::Value;
 use tempfile::TempDir;
 use trow_api_admin::audit::filter::Filter;
-use trow_api_admin::clock;
 use trow_cluster::call::PeerCall;
 use trow_raft_state::journal::{Change, Image, ImageAction, Record};
+use trow_raft_types::clock;
 use trow_raft_types::{Digest, NodeId, Origin};
 
 use super::peers::{AuditClient, AuditPeerError, QueryScope};

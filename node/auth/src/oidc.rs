@@ -19,7 +19,6 @@ mod token;
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use async_trait::async_trait;
 pub use fetch::KubernetesGet;
@@ -37,6 +36,7 @@ use trow_api_policy::access::oidc::{
     OidcProvider, ProviderProblem, TokenRejection, TokenVerifier, VerifiedToken,
 };
 use trow_blobs::store::blocking;
+use trow_raft_types::clock;
 
 const NO_KUBERNETES: &str = "this node does not use the Kubernetes API (kubernetes.statefulset is empty), so it \
     rejects this issuer's tokens: set `keys` to the output of `kubectl get --raw /openid/v1/jwks`";
@@ -127,7 +127,7 @@ impl OidcVerifier {
         let token = Token::parse(text)?;
         let candidates = token.candidates(issuers)?;
         // Check this before the signature, so that an expired token with an old key triggers no fetch.
-        let expires_at = token.check_times(now())?;
+        let expires_at = token.check_times(clock::now_seconds())?;
         let mut flaw = TokenError::UnknownIssuer;
         for issuer in candidates {
             match self.check_signature(issuer, &token).await {
@@ -172,7 +172,7 @@ impl TokenVerifier for OidcVerifier {
         let error = self.0.fetcher.fetch(&source).await.err()?;
         let keyring = self.0.keyrings.lock().get(&source).cloned();
         let age = match keyring {
-            Some(keyring) => keyring.last_good().await.map(|keys| keys.age(now())),
+            Some(keyring) => keyring.last_good().await.map(|keys| keys.age(clock::now_seconds())),
             None => None,
         };
         // A provider that has worked before is only a warning. Otherwise its outage would block revoking permissions.
@@ -181,9 +181,4 @@ impl TokenVerifier for OidcVerifier {
             _ => ProviderProblem::Warning(format!("{error}; {}", keyring::outage_impact(age))),
         })
     }
-}
-
-/// Returns the Unix time in seconds.
-fn now() -> u64 {
-    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }

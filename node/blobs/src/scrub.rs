@@ -22,11 +22,11 @@ use tokio::time::{Instant, timeout};
 use trow_api_admin::types::node::PeerScrub;
 use trow_api_admin::types::scrub::{ScrubPass, ScrubPasses};
 use trow_cluster::problems::Problems;
+use trow_raft_types::clock;
 
 use crate::ClusterState;
 use crate::store::Store;
 use blobs::BlobScrub;
-use pass::now_ms;
 use progress::Persisted;
 use state::StateScrub;
 
@@ -100,7 +100,7 @@ impl Scrub {
             }
             let due_in = || match self.record.get().last {
                 _ if interval.is_zero() => Duration::MAX,
-                Some(last) => pass::next_in(&last, interval, now_ms()),
+                Some(last) => pass::next_in(&last, interval, clock::now()),
                 None => first.saturating_duration_since(Instant::now()),
             };
             let asked = self.record.wait_for(|passes| passes.running.is_some());

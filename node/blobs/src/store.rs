@@ -59,7 +59,7 @@ use tokio::sync::broadcast;
 use trow_api_admin::types::file_count::FileCount;
 use trow_raft_consensus::Changes;
 use trow_raft_disk::write_times::WriteTimes;
-use trow_raft_types::{Algorithm, Digest, Generation, Planted};
+use trow_raft_types::{Algorithm, Digest, Generation, Planted, clock};
 
 pub use blocking::blocking;
 pub use cached::CachedTotals;
@@ -315,7 +315,7 @@ impl Store {
 
     /// Returns whether the blob is present and intact. Reads the whole file unless it was verified within `max_age`.
     pub async fn is_intact(&self, digest: &Digest, max_age: Duration) -> bool {
-        let now = index::millis(std::time::SystemTime::now());
+        let now = clock::millis(std::time::SystemTime::now());
         let age = self.verified_at(digest).and_then(|at| now.checked_sub(at)).map(Duration::from_millis);
         if age.is_some_and(|age| age < max_age) && !self.inner.unreadable.contains(digest) {
             return true;
@@ -326,7 +326,7 @@ impl Store {
     /// Returns the time of the blob's last full verification, in milliseconds since the Unix epoch.
     pub fn verified_at(&self, digest: &Digest) -> Option<u64> {
         let written = fs::metadata(self.inner.layout.blob(digest)).ok()?.modified().ok()?;
-        Some(self.inner.index.verified_at(digest).unwrap_or_else(|| index::millis(written)))
+        Some(self.inner.index.verified_at(digest).unwrap_or_else(|| clock::millis(written)))
     }
 
     /// Reads an unreadable blob again, and returns whether it is intact. After another error, repair replaces it.

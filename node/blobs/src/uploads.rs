@@ -27,7 +27,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use tracing::debug;
-use trow_raft_types::{NodeId, Planted};
+use trow_raft_types::{NodeId, Planted, clock};
 
 use super::ClusterState;
 use super::peers::PeerBlobs;
@@ -126,7 +126,7 @@ async fn expire(sessions: Weak<Sessions>, every: Duration) {
     loop {
         tokio::time::sleep(every).await;
         let Some(sessions) = sessions.upgrade() else { return };
-        let expired = sessions.expire(ticket::now());
+        let expired = sessions.expire(clock::now_seconds());
         if expired > 0 {
             debug!(expired, "upload sessions expired");
         }

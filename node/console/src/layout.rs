@@ -8,12 +8,12 @@ use futures::{StreamExt as _, stream};
 use http::header;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use tracing::Instrument as _;
-use trow_api_admin::clock::millis;
 use trow_api_admin::endpoints::cluster::GetPartitions;
 use trow_api_admin::text::is_deceptive;
 use trow_api_admin::types::cluster::PartitionPlacement;
 use trow_api_policy::access::ClusterPermission;
-use trow_raft_types::Member;
+use trow_raft_types::clock::millis;
+use trow_raft_types::{Member, clock};
 
 use super::cluster::charts;
 use super::page::{Footer, Kind};
@@ -185,7 +185,7 @@ fn ending(visit: &PageRequest, page: &Page) -> String {
                     span { "API: " code { (json) } }
                 }
                 span #answered data-live {
-                    "served by " (visit.console().node.me.name) " at " (markup::exact_time(markup::now_ms()))
+                    "served by " (visit.console().node.me.name) " at " (markup::exact_time(clock::now()))
                     @if *stale { ", possibly stale" }
                 }
             }

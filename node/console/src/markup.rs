@@ -1,10 +1,7 @@
 //! HTML components and formatters shared by several pages.
 
-use std::time::SystemTime;
-
 use maud::{Markup, Render, html};
 use time::OffsetDateTime;
-use trow_api_admin::clock::millis;
 use trow_api_admin::text::{human_bytes, join_names};
 use url::Url;
 
@@ -118,11 +115,6 @@ pub(crate) fn remark(state: State, message: &str) -> Markup {
 /// Renders a warning that `nodes` did not report `what`, if there are any.
 pub(crate) fn unreported_warning(nodes: &[String], what: &str) -> Markup {
     html! { @if !nodes.is_empty() { (remark(State::Warn, &format!("{} did not report {what}", list(nodes)))) } }
-}
-
-/// Returns the current time in Unix milliseconds.
-pub(crate) fn now_ms() -> u64 {
-    millis(SystemTime::now())
 }
 
 /// Renders a time to the minute, with the date unless it is today. The script converts it from UTC to local time.

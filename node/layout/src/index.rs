@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+use trow_api_spec::reference::is_registry_host;
 use trow_raft_types::{Digest, RepoName, SourceOrder, Tag, Visibility};
 
 use super::{Blob, Manifest};
@@ -199,7 +200,7 @@ impl Entry {
 }
 
 fn split_host(name: &str) -> Option<(&str, &str)> {
-    name.split_once('/').filter(|(host, _)| *host == "localhost" || host.contains(['.', ':']))
+    name.split_once('/').filter(|(host, _)| is_registry_host(host))
 }
 
 /// Extracts the repository and tag from `TAG`, `DIGEST` or `[HOST/]REPOSITORY[:TAG][@DIGEST]`.

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use trow_api_admin::clock;
 use trow_api_oci::ByteStream;
 use trow_api_oci::migration::{Source, SourceError, SourceManifest, SourceResult};
 use trow_api_policy::replication::Mode;
@@ -18,6 +17,7 @@ use trow_cache::upstream::remote::Remote;
 use trow_cache::upstream::{ManifestInfo, UpstreamError};
 use trow_raft_state::StateError;
 use trow_raft_state::replication::Lane;
+use trow_raft_types::clock;
 use trow_raft_types::replication::QueueCause;
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 

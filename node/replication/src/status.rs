@@ -1,10 +1,10 @@
 //! Reports the progress of the rules from the metadata, so that every node gives the same result.
 
-use trow_api_admin::clock;
 use trow_api_admin::types::replication::{Phase, ReplicationStatus, RuleFailure, RuleStatus};
 use trow_api_policy::replication::ReplicationPolicy;
 use trow_raft_state::replication::Lane;
 use trow_raft_state::{PolicyKind, StateError, View};
+use trow_raft_types::clock;
 
 use crate::ownership::Owners;
 

@@ -10,10 +10,10 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
-use trow_api_admin::clock;
 use trow_api_admin::text::truncate;
 use trow_raft_state::replication::{Lane, QueueRow, RuleRow};
 use trow_raft_types::Command;
+use trow_raft_types::clock;
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::replication::{RuleStep, WorkItem};
 

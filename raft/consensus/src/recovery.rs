@@ -8,7 +8,6 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use openraft::storage::RaftLogStorage as _;
 use tokio::task::spawn_blocking;
@@ -17,7 +16,7 @@ use trow_raft_state::backup::BackupReadError;
 use trow_raft_state::lineage::Ancestor;
 use trow_raft_state::successor::{self, Losses, SuccessorBootstrap};
 use trow_raft_state::{Import, ImportError, State, StateError, View};
-use trow_raft_types::{BackupId, ClusterId, Digest, NodeId, PartitionId, Planted};
+use trow_raft_types::{BackupId, ClusterId, Digest, NodeId, PartitionId, Planted, clock};
 
 use crate::log_store::LogStore;
 use crate::proto::raft as pb;
@@ -209,7 +208,7 @@ fn begin(
         cluster: ClusterId(rand::random()),
         founder: me,
         replaces: Ancestor { cluster: replaced, end: log_tail::position(ends[1]), committed },
-        at: SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64),
+        at: clock::now(),
         index,
         log_id: wire::encode_log_id(&first),
         membership: wire::encode_stored_membership(&StoredMembership::new(Some(first), membership)),

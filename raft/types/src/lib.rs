@@ -5,6 +5,7 @@
 //!
 //! `docs/development/protocol.md` explains rules such as C1 and H3.
 
+pub mod clock;
 pub mod codec;
 pub mod command;
 pub mod digest;

@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use trow_api_spec::pattern::{InvalidPattern, Pattern};
+use trow_raft_types::clock::millis;
 use trow_raft_types::name::{CACHED_PREFIX, IMPORTED_PREFIX};
 use trow_raft_types::request::wildcard_match;
 
 use super::record::{AuditRecord, PREFIX, kind};
-use crate::clock::millis;
 
 /// Criteria that a record must all match. An empty criterion matches every record.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

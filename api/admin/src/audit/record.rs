@@ -6,8 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trow_api_policy::image_policy::Denial;
 use trow_raft_types::ClusterId;
-
-use crate::clock::{millis, timestamp};
+use trow_raft_types::clock::{millis, timestamp};
 
 /// The prefix of every record's `type`.
 pub const PREFIX: &str = "io.trow.";

@@ -18,7 +18,7 @@ use trow_api_policy::access::{
 use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{AccessVersions, StateError};
-use trow_raft_types::Origin;
+use trow_raft_types::{Origin, clock};
 
 use super::admin_token::AdminToken;
 use super::challenge::unauthorized;
@@ -116,7 +116,7 @@ impl Auth {
     /// # Errors
     /// Fails if the metadata store cannot be read.
     pub fn accounts(&self) -> Result<Accounts, StateError> {
-        let (parts, now) = (self.parts(), robot::now());
+        let (parts, now) = (self.parts(), clock::now());
         let robots = parts.metadata.local().robots()?.into_iter();
         let valid = robots.filter(|(_, row)| row.robot.secrets_at(now).next().is_some());
         Ok(Accounts {

@@ -1,10 +1,11 @@
 //! Secrets of robot accounts. They have 256 random bits, so a fast hash is sufficient for storing them.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use http::HeaderValue;
 use sha2::{Digest, Sha256};
 use trow_api_policy::access::Caller;
+use trow_raft_types::clock;
 
 /// The prefix of all secrets, which lets secret scanners detect them.
 pub const SECRET_PREFIX: &str = "trow_robot_";
@@ -22,11 +23,6 @@ pub(super) fn hash(secret: &[u8]) -> [u8; 32] {
     Sha256::digest(secret).into()
 }
 
-/// Returns the local system time in Unix milliseconds.
-pub fn now() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
-}
-
 /// Formats Unix milliseconds as an RFC 3339 timestamp.
 pub(super) fn format_timestamp(at: u64) -> String {
     // Years after 9999 cannot be formatted.
@@ -39,7 +35,7 @@ pub fn warning(caller: &Caller) -> Option<HeaderValue> {
     let Caller::Robot(robot) = caller else { return None };
     let end = robot
         .expires_at
-        .filter(|end| end.saturating_sub(now()) <= EXPIRY_WARNING_PERIOD.as_millis() as u64)?;
+        .filter(|end| end.saturating_sub(clock::now()) <= EXPIRY_WARNING_PERIOD.as_millis() as u64)?;
     let text = format!(
         "299 - \"the secret of {} expires at {}: create a new one with `trow robot rotate`\"",
         robot.name,

@@ -8,12 +8,13 @@ use std::time::SystemTime;
 use subtle::ConstantTimeEq as _;
 use trow_api_policy::access::{Caller, Permissions};
 use trow_api_spec::{Error, Problem};
+use trow_raft_types::clock;
 
 use super::client::Client;
 use super::credentials::Credentials;
 use super::login::{Auth, Expiry, Login, invalid_credentials};
 use super::token_endpoint::admit_login;
-use super::tokens::{Holder, Signer, unix_seconds};
+use super::tokens::{Holder, Signer};
 
 /// Browsers silently drop a cookie that exceeds 4096 bytes, including its name.
 const TOKEN_MAX: usize = 4000;
@@ -55,7 +56,7 @@ impl Auth {
         let life = match ends {
             Expiry::Never | Expiry::OidcToken(_) => life,
             // Otherwise a login could be renewed indefinitely.
-            Expiry::LoginToken(end) => life.min(end.saturating_sub(unix_seconds(now))),
+            Expiry::LoginToken(end) => life.min(end.saturating_sub(clock::seconds(now))),
         };
         let token = signer.for_sessions().issue_session(holder, now, life.max(1));
         if token.len() > TOKEN_MAX {

@@ -15,6 +15,7 @@ use serde_json::json;
 use trow_api_policy::access::{Caller, Permissions, Verb};
 use trow_api_spec::repository_resolver::{Namespace, RepositoryResolver};
 use trow_api_spec::{Error, Problem, Repository};
+use trow_raft_types::clock;
 
 use super::challenge::unauthorized;
 use super::client::Client;
@@ -22,7 +23,6 @@ use super::credentials::Credentials;
 use super::login::{Auth, Expiry, Login};
 use super::robot;
 use super::scope::{Resource, Scope};
-use super::tokens::unix_seconds;
 use crate::audit::{RequestEvent, RequestKind};
 use crate::http::body::RequestBody;
 use crate::http::headers;
@@ -81,7 +81,7 @@ pub(crate) async fn handle(
     let (settings, now) = (&auth.parts().settings, SystemTime::now());
     let left = match ends {
         Expiry::Never => u64::MAX,
-        Expiry::OidcToken(end) | Expiry::LoginToken(end) => end.saturating_sub(unix_seconds(now)),
+        Expiry::OidcToken(end) | Expiry::LoginToken(end) => end.saturating_sub(clock::seconds(now)),
     };
     let life = settings.token_life.as_secs().min(left).max(1);
     let token = signer.issue(holder.clone(), &scopes, now, life);

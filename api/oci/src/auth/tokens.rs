@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -14,7 +14,7 @@ use parking_lot::RwLock;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 use trow_raft_consensus::Metadata;
-use trow_raft_types::ClusterId;
+use trow_raft_types::{ClusterId, clock};
 
 use super::fingerprint::Fingerprint;
 use super::scope::Scope;
@@ -137,7 +137,7 @@ impl Signer {
         self.sign(&Token {
             holder,
             scopes: select_scopes(scopes, room),
-            made: unix_seconds(now),
+            made: clock::seconds(now),
             life,
             is_login: false,
         })
@@ -145,7 +145,7 @@ impl Signer {
 
     /// Issues a login token, which substitutes for a password for `life` seconds.
     pub(super) fn issue_login(&self, holder: Holder, now: SystemTime, life: u64) -> String {
-        let token = Token { holder, scopes: Vec::new(), made: unix_seconds(now), life, is_login: true };
+        let token = Token { holder, scopes: Vec::new(), made: clock::seconds(now), life, is_login: true };
         format!("{LOGIN_PREFIX}{}", self.sign(&token))
     }
 
@@ -155,7 +155,7 @@ impl Signer {
         let token = self.verify(text).filter(|token| !token.is_login)?;
         let skew = if matches!(token.holder, Holder::Issued { .. }) { OIDC_SKEW } else { SKEW }.as_secs();
         let more = if streams { token.life.max(skew) } else { skew };
-        (unix_seconds(now) < token.expires_at().saturating_add(more)).then_some(token)
+        (clock::seconds(now) < token.expires_at().saturating_add(more)).then_some(token)
     }
 
     /// Like [`Signer::read`], for a HEAD request. Write scopes remain valid as long as for a stream, because a HEAD
@@ -171,7 +171,7 @@ impl Signer {
     /// Returns the payload of an unexpired token from [`Signer::issue_login`].
     pub(super) fn read_login(&self, text: &str, now: SystemTime) -> Option<Token> {
         self.verify(text.strip_prefix(LOGIN_PREFIX)?)
-            .filter(|token| token.is_login && unix_seconds(now) < token.expires_at())
+            .filter(|token| token.is_login && clock::seconds(now) < token.expires_at())
     }
 
     /// Returns the signer for console sessions. Neither signer accepts the other's tokens.
@@ -182,12 +182,12 @@ impl Signer {
 
     /// Issues a session token that is valid for `life` seconds.
     pub(super) fn issue_session(&self, holder: Holder, now: SystemTime, life: u64) -> String {
-        self.sign(&Token { holder, scopes: Vec::new(), made: unix_seconds(now), life, is_login: false })
+        self.sign(&Token { holder, scopes: Vec::new(), made: clock::seconds(now), life, is_login: false })
     }
 
     /// Returns the payload of an unexpired token from [`Signer::issue_session`].
     pub(super) fn read_session(&self, text: &str, now: SystemTime) -> Option<Token> {
-        self.verify(text).filter(|token| unix_seconds(now) < token.expires_at())
+        self.verify(text).filter(|token| clock::seconds(now) < token.expires_at())
     }
 
     /// Derives the CSRF token for the session with this token.
@@ -218,7 +218,7 @@ impl Token {
 
     /// Returns whether the token is so recent that the issuing node may have a newer htpasswd file.
     pub(super) fn is_fresh(&self, now: SystemTime) -> bool {
-        unix_seconds(now) < self.made.saturating_add(FRESH.as_secs())
+        clock::seconds(now) < self.made.saturating_add(FRESH.as_secs())
     }
 }
 
@@ -243,10 +243,6 @@ fn select_scopes(scopes: &[Scope], mut room: usize) -> Vec<Scope> {
         left.is_some()
     };
     from_both_ends(writes).into_iter().chain(from_both_ends(reads)).take_while(fits).collect()
-}
-
-pub(super) fn unix_seconds(time: SystemTime) -> u64 {
-    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 #[cfg(test)]

@@ -9,10 +9,11 @@ use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, watch};
+use trow_raft_types::clock;
 use trow_raft_types::command::SYSTEM;
 
 use super::fingerprint::{Fingerprint, RemovedLines};
@@ -211,7 +212,7 @@ impl Users {
 }
 
 fn timestamp() -> u64 {
-    UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64
+    clock::since_epoch(SystemTime::now()).as_micros() as u64
 }
 
 /// Returns the address that per-client limits apply to. An IPv6 client usually controls a whole /64.

@@ -8,7 +8,7 @@ use trow_api_policy::access::oidc::TokenRejection;
 use trow_api_policy::access::{AccessRules, Caller, OidcCaller, ROBOT_PREFIX, RobotCaller};
 use trow_api_spec::{Error, Problem};
 use trow_raft_state::StateError;
-use trow_raft_types::{Robot, RobotSecret};
+use trow_raft_types::{Robot, RobotSecret, clock};
 
 use super::challenge::unauthorized;
 use super::client::Client;
@@ -88,7 +88,7 @@ impl Auth {
         );
         let mut secrets = std::iter::once(&row.robot.secret).chain(&row.robot.previous);
         let shown = secrets.find(|known| known.hash.ct_eq(&hash).into()).ok_or_else(invalid_credentials)?;
-        if let Some(end) = shown.expires_at.filter(|end| *end <= robot::now()) {
+        if let Some(end) = shown.expires_at.filter(|end| *end <= clock::now()) {
             return Err(unauthorized(format!(
                 "the secret of {ROBOT_PREFIX}{name} expired at {}: create a new one with `trow robot rotate`",
                 robot::format_timestamp(end)
@@ -146,7 +146,7 @@ impl Auth {
                 self.parts().metadata.local().robot(name)?.and_then(|row| {
                     let shown = row
                         .robot
-                        .secrets_at(robot::now())
+                        .secrets_at(clock::now())
                         .find(|secret| Fingerprint::from_hash(&secret.hash) == *fingerprint)?;
                     Some(robot_caller(name, &row.robot, shown))
                 })

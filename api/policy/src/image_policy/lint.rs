@@ -6,6 +6,7 @@
 use std::collections::{HashMap, HashSet};
 
 use trow_api_spec::Host;
+use trow_api_spec::reference::is_registry_host;
 use trow_raft_types::{RepoName, Tag};
 
 use super::decision::{RuleRef, Verdict};
@@ -260,7 +261,7 @@ fn never_matches(pattern: &ImagePattern) -> Option<String> {
     if known.as_str() != host {
         return Some(format!("{host} is normalized to {known}: use {known}"));
     }
-    if !host.contains(['.', ':']) && host != "localhost" {
+    if !is_registry_host(&host) {
         return Some(format!(
             "{host} is not a registry host: for Docker Hub, use docker.io/{}",
             pattern.text()

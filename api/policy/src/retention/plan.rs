@@ -13,6 +13,7 @@ use trow_api_spec::image;
 use trow_api_spec::image::attachment::Subject;
 use trow_api_spec::image::contents::{PushInfo, RepositoryContents};
 use trow_raft_state::{StateError, View};
+use trow_raft_types::clock::millis;
 use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::order::{Sequence, SequencePosition, Timeline};
@@ -89,7 +90,7 @@ pub fn plan(view: &View, rules: &RetentionPolicy, repo: &RepoName, clock: Clock)
     };
     if rules.delete.iter().any(|rule| rule.repos.matches(repo)) && (repo.is_imported() || !is_migrating()?) {
         let (contents, time) = (RepositoryContents::read(view, repo)?, Duration::from_millis(view.time()?));
-        let now = clock.now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        let now = millis(clock.now);
         let timeline = Timeline::new(contents.pushes(), view.cluster()?, now);
         let planner = Planner {
             view,

@@ -8,9 +8,9 @@ use std::str::FromStr;
 
 use trow_api_admin::audit::filter::Filter;
 use trow_api_admin::audit::record::{AuditRecord, kind};
-use trow_api_admin::clock::now;
 use trow_api_admin::types::audit::AuditEventList;
 use trow_raft_state::StateError;
+use trow_raft_types::clock::now;
 
 use super::scan::Scan;
 

@@ -4,8 +4,8 @@
 
 use std::collections::HashMap;
 
-use trow_api_admin::clock;
 use trow_raft_state::{Page, StateError, View};
+use trow_raft_types::clock;
 use trow_raft_types::{Digest, RepoName};
 
 use crate::blob::rfc3339;

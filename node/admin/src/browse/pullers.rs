@@ -10,7 +10,6 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 use trow_api_admin::audit::filter::Filter;
 use trow_api_admin::audit::record::{AuditRecord, kind};
-use trow_api_admin::clock;
 use trow_api_admin::endpoints::browse::GetImagePulls;
 use trow_api_admin::types::browse::{ImagePuller, ImagePulls};
 use trow_api_spec::image::resolve;
@@ -18,6 +17,7 @@ use trow_audit::peers::{AuditClient, AuditPeerError};
 use trow_audit::query::Query;
 use trow_raft_state::StateError;
 use trow_raft_types::Reference;
+use trow_raft_types::clock;
 
 use super::image::reference;
 use super::{PAGE, Repositories, Viewer};

@@ -7,9 +7,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
-use trow_api_admin::clock;
 use trow_audit::peers::{AuditClient, AuditRequest, AuditResponse};
 use trow_raft_state::StateError;
+use trow_raft_types::clock;
 
 use crate::blob::rfc3339;
 use crate::survey::SURVEY_TIMEOUT;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use trow_api_admin::artifact;
 use trow_api_admin::endpoints::browse::Search;
 use trow_api_admin::types::browse::{ArtifactSummary, DigestKind, DigestMatch, IMAGE, SearchResults};
+use trow_api_spec::reference::is_registry_host;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, RepoName, Tag};
 
@@ -126,8 +127,7 @@ impl SearchTerms {
         }
         let image = text.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
         let (name, tag) = image.unwrap_or((&text, &text));
-        let without_host =
-            name.split_once('/').filter(|(host, _)| host.contains(['.', ':']) || *host == "localhost");
+        let without_host = name.split_once('/').filter(|(host, _)| is_registry_host(host));
         SearchTerms {
             names: [name].into_iter().chain(without_host.map(|(_, rest)| rest)).map(str::to_owned).collect(),
             is_image: image.is_some(),

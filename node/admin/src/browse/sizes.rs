@@ -6,8 +6,8 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use trow_api_admin::clock;
 use trow_raft_state::{StateError, View};
+use trow_raft_types::clock;
 use trow_raft_types::{Digest, RepoName};
 
 use super::count::RepoStats;

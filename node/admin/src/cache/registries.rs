@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use trow_api_admin::clock::{now, timestamp};
 use trow_api_admin::endpoints::cache::ListUpstreams;
 use trow_api_admin::types::cache::{
     ReadCacheSummary, UpstreamFailureStatus, UpstreamList, UpstreamOutage, UpstreamRateLimit, UpstreamSummary,
@@ -11,6 +10,7 @@ use trow_api_spec::UpstreamName;
 use trow_blobs::store::blocking;
 use trow_cache::upstream::stats::{HostHealth, Outage};
 use trow_raft_state::{StateError, View};
+use trow_raft_types::clock::{now, timestamp};
 use trow_raft_types::name::CACHED_PREFIX;
 
 use super::{Cache, recent};

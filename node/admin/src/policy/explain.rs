@@ -10,7 +10,6 @@ use std::time::Duration;
 use axum::body::Body;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::Instant;
-use trow_api_admin::clock::timestamp;
 use trow_api_admin::endpoints::policy::ExplainImages;
 use trow_api_admin::types::policy::{
     DEFAULT_NAMESPACE, ExplainRequest, ExplainResponse, ImageDecision, SeenImagesCoverage,
@@ -19,6 +18,7 @@ use trow_api_admission::{ExplainQuery, ExplainedImage, Explainer, SEEN_MAX, Seen
 use trow_api_policy::access::ClusterPermission;
 use trow_api_policy::image_policy::{LENGTH_MAX, Labels, Policy, SourceMap};
 use trow_blobs::store::blocking;
+use trow_raft_types::clock::timestamp;
 
 use super::ImagePolicy;
 use crate::error::AdminError;

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use trow_api_admin::audit::filter::Filter;
 use trow_api_admin::audit::record::{AuditRecord, kind};
-use trow_api_admin::clock;
+use trow_raft_types::clock;
 use trow_raft_types::{ClusterId, NodeId};
 
 use super::metrics::SinkMetrics;

@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 use trow_api_admin::audit::record::kind;
-use trow_api_admin::clock;
 use trow_raft_state::journal::Record;
+use trow_raft_types::clock;
 
 use super::*;
 use crate::tests::{Node, lines, pushed, trails};

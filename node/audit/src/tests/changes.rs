@@ -3,7 +3,7 @@
 use std::fs;
 
 use trow_api_admin::audit::record::kind;
-use trow_api_admin::clock;
+use trow_raft_types::clock;
 
 use super::*;
 use crate::change_queue::CHANGES_MAX;

@@ -1,7 +1,7 @@
 //! Requests, and queries over several nodes.
 
 use trow_api_admin::audit::record::kind;
-use trow_api_admin::clock;
+use trow_raft_types::clock;
 
 use super::*;
 use crate::repeats::{TRACKED_MAX, WINDOW};

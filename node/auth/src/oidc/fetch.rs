@@ -14,12 +14,12 @@ use reqwest::{Client, Url, redirect};
 use serde::Deserialize;
 use trow_api_admin::text::with_causes;
 use trow_blobs::store::blocking;
+use trow_raft_types::clock;
 use trow_tls::handshake_error;
 use trow_tls::outbound::{self, Proxy, Roots};
 use trow_tls::proxies::Proxies;
 
 use super::key_set::KeySet;
-use super::now;
 use super::source::{self, KeySource, ProviderKeys};
 
 const DISCOVERY: &str = "/.well-known/openid-configuration";
@@ -171,7 +171,7 @@ fn parse_discovery(at: &str, text: &str) -> Result<Discovery, FetchError> {
 fn parse_keys(at: &str, issuer: String, text: String) -> Result<ProviderKeys, FetchError> {
     reject_html(at, &text)?;
     let keys = KeySet::parse(&text).map_err(|why| FetchError::Invalid(format!("{at} {why}")))?;
-    Ok(ProviderKeys { issuer, keys, text, fetched_at: now() })
+    Ok(ProviderKeys { issuer, keys, text, fetched_at: clock::now_seconds() })
 }
 
 fn reject_html(at: &str, text: &str) -> Result<(), FetchError> {

@@ -12,10 +12,10 @@ use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
 use trow_api_admin::text::human_duration;
 use trow_blobs::store::blocking;
+use trow_raft_types::clock;
 
 use super::fetch::Fetcher;
 use super::files::KeyFiles;
-use super::now;
 use super::source::{KEYS_TTL, KeySource, ProviderKeys};
 use super::token::{Token, TokenError};
 
@@ -66,10 +66,11 @@ impl Keyring {
 
     /// Verifies that this provider signed the token.
     pub async fn verify(self: &Arc<Self>, token: &Token<'_>) -> Result<(), TokenError> {
-        let by_keys_at_hand = async || match self.last_good().await.filter(|keys| keys.is_valid(now())) {
-            Some(keys) => keys.verify(token),
-            None => Err(TokenError::KeyUnavailable),
-        };
+        let by_keys_at_hand =
+            async || match self.last_good().await.filter(|keys| keys.is_valid(clock::now_seconds())) {
+                Some(keys) => keys.verify(token),
+                None => Err(TokenError::KeyUnavailable),
+            };
         let is_final =
             |verdict: &Result<(), TokenError>| matches!(verdict, Ok(()) | Err(TokenError::Signature));
         let verdict = by_keys_at_hand().await;
@@ -149,7 +150,7 @@ impl Keyring {
     fn record_failure(&self, why: String) {
         let mut state = self.state.lock();
         state.failures += 1;
-        let age = state.last_good.as_ref().map(|keys| keys.age(now()));
+        let age = state.last_good.as_ref().map(|keys| keys.age(clock::now_seconds()));
         let trouble = (why, age.is_some_and(|age| age < KEYS_TTL));
         if state.last_failure.as_ref() != Some(&trouble) {
             tracing::warn!(issuer = %self.source, cause = trouble.0, "failed to fetch OIDC keys; {}", outage_impact(age));

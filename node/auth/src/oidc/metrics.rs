@@ -5,12 +5,13 @@ use std::fmt;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
+use trow_raft_types::clock;
 
-use super::{OidcVerifier, now};
+use super::OidcVerifier;
 
 impl Collector for OidcVerifier {
     fn encode(&self, mut out: DescriptorEncoder) -> fmt::Result {
-        let (now, named) = (now(), self.0.named.lock().clone());
+        let (now, named) = (clock::now_seconds(), self.0.named.lock().clone());
         let states: Vec<_> =
             named.iter().map(|(name, keys)| ([("issuer", name.as_str())], keys.state())).collect();
 

@@ -9,6 +9,7 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use ring::rand::SystemRandom;
 use ring::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _, RsaKeyPair, RsaPublicKeyComponents};
 use serde_json::{Value, json};
+use trow_raft_types::clock;
 
 use super::*;
 
@@ -80,7 +81,7 @@ impl Signer {
     fn token_with(&self, header: Value, claims: Value) -> String {
         let header = changed(json!({ "alg": self.public["alg"], "kid": self.public["kid"] }), header);
         let usual = json!({
-            "iss": URL, "aud": "trow", "sub": "system:serviceaccount:a:b", "iat": now(), "exp": now() + 600,
+            "iss": URL, "aud": "trow", "sub": "system:serviceaccount:a:b", "iat": clock::now_seconds(), "exp": clock::now_seconds() + 600,
         });
         let signed = format!("{}.{}", encode(header.to_string()), encode(changed(usual, claims).to_string()));
         format!("{signed}.{}", encode((self.sign)(signed.as_bytes())))

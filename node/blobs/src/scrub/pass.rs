@@ -1,22 +1,19 @@
 //! Starts, updates, ends and schedules scrub passes.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use trow_api_admin::types::scrub::{ScrubPass, ScrubPasses};
+use trow_raft_types::clock;
 
 /// The maximum time between the start of an aborted pass and the next pass.
 const ABORT_RETRY: Duration = Duration::from_secs(3600);
-
-pub(super) fn now_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
-}
 
 /// Starts a pass if none is running. A requested pass also replaces a scheduled one, which may have read its
 /// first blobs weeks ago.
 pub(super) fn begin(passes: &mut ScrubPasses, asked: bool) {
     if passes.running.as_ref().is_none_or(|running| asked && !running.asked) {
         let number = passes.number().wrapping_add(1);
-        passes.running = Some(ScrubPass { number, asked, began_at_ms: now_ms(), ..ScrubPass::default() });
+        passes.running = Some(ScrubPass { number, asked, began_at_ms: clock::now(), ..ScrubPass::default() });
     }
 }
 
@@ -40,7 +37,7 @@ pub(super) fn end(passes: &mut ScrubPasses, number: u64) {
             }
         }
         passes.completed_at_ms = passes.completed_at().filter(|_| pass.aborted);
-        passes.last = Some(ScrubPass { ended_at_ms: Some(now_ms()), after: None, ..pass });
+        passes.last = Some(ScrubPass { ended_at_ms: Some(clock::now()), after: None, ..pass });
     }
 }
 

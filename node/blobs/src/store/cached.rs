@@ -15,10 +15,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
+use trow_raft_types::clock::millis;
 use trow_raft_types::{Digest, RepoName};
 
 use super::error::StoreError;
-use super::index::{Index, millis};
+use super::index::Index;
 use super::layout::Layout;
 use super::locks::Locks;
 use rows::{Row, Rows};

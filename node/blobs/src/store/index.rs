@@ -8,9 +8,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use trow_raft_disk::atomic_file::is_disk_full;
+use trow_raft_types::clock::millis;
 use trow_raft_types::{Digest, RepoName};
 
 use super::space::Space;
@@ -172,11 +173,6 @@ impl Drop for Index {
             let _ = fs::remove_file(&self.running);
         }
     }
-}
-
-/// Converts `time` to milliseconds since the Unix epoch.
-pub(super) fn millis(time: SystemTime) -> u64 {
-    time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
 
 fn open(path: &Path) -> sled::Result<Trees> {

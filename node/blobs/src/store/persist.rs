@@ -9,11 +9,11 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use parking_lot::MutexGuard;
+use trow_raft_types::clock::millis;
 use trow_raft_types::{Digest, Evidence, Generation, NodeId, RepoName, Variant};
 
 use super::checksum::Checksums;
 use super::error::StoreError;
-use super::index::millis;
 use super::layout::bucket;
 use super::{Inner, SMALL, sidecar, sync};
 

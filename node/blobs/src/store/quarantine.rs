@@ -16,11 +16,11 @@ use parking_lot::Mutex;
 use rustix::fs::{Advice, fadvise};
 use trow_api_admin::types::file_count::FileCount;
 use trow_raft_types::Digest;
+use trow_raft_types::clock::millis;
 
 use super::delete::remove_derived;
 use super::error::StoreError;
 use super::hash::verify_file;
-use super::index::millis;
 use super::layout::{ALGORITHMS, Layout, bucket};
 use super::{Inner, SMALL, sidecar, sync};
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use trow_api_oci::{UploadError, UploadToken};
-use trow_raft_types::RepoName;
+use trow_raft_types::{RepoName, clock};
 
 use super::sessions::Session;
-use super::ticket::{InvalidTicket, Ticket, TicketSealer, now};
+use super::ticket::{InvalidTicket, Ticket, TicketSealer};
 use crate::fault::upload_error;
 use crate::peers::wire::{Fault, UploadStatus};
 
@@ -28,7 +28,7 @@ impl TicketIssuer {
 
     /// Returns the expiry time of an upload that is acknowledged now, in seconds since the Unix epoch.
     pub fn expiry(&self) -> u64 {
-        now().saturating_add(self.lifetime.as_secs().max(1))
+        clock::now_seconds().saturating_add(self.lifetime.as_secs().max(1))
     }
 
     /// Issues a sealed ticket for the session's current state.
@@ -62,7 +62,7 @@ impl TicketIssuer {
     /// # Errors
     /// The ticket was not issued by this cluster for `repo`, or has expired.
     pub fn open(&self, repo: &RepoName, text: &str) -> Result<Ticket, InvalidTicket> {
-        self.seal.open(repo, text, now())
+        self.seal.open(repo, text, clock::now_seconds())
     }
 
     /// Opens the ticket in a client's token.

@@ -3,8 +3,6 @@
 //! A [`Ticket`] returned by [`TicketSealer::open`] was sealed by a node of this cluster for this repository, and
 //! has not expired. Only the nodes that it names know whether the session still exists.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
@@ -111,11 +109,6 @@ impl TicketSealer {
         mac.update(repo.as_str().as_bytes());
         mac
     }
-}
-
-/// Returns the time that ticket expiry is based on, in seconds since the Unix epoch.
-pub fn now() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
 fn keyed(key: &[u8]) -> Hmac<Sha256> {

@@ -1,10 +1,11 @@
 //! Finds cached blobs that no cached manifest references, because their image was purged or never recorded.
 
 use std::collections::HashSet;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use trow_blobs::ClusterState;
 use trow_blobs::store::{CachedBlob, Store};
+use trow_raft_types::clock;
 
 use super::EvictError;
 use super::recovery::unreferenced;
@@ -18,7 +19,7 @@ pub(super) fn find(
     state: &ClusterState,
     age: Duration,
 ) -> Result<Vec<CachedBlob>, EvictError> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = clock::since_epoch(SystemTime::now());
     let before = now.saturating_sub(age).as_millis() as u64;
     let old = store.cached().oldest(usize::MAX, |blob| blob.accessed < before);
     let digests: HashSet<_> = old.iter().map(|blob| blob.digest).collect();

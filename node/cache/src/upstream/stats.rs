@@ -12,10 +12,10 @@ use arc_swap::ArcSwap;
 use http::HeaderMap;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use trow_api_admin::clock::now;
 use trow_api_admin::text::truncate;
 use trow_api_admin::types::cache::HostFailureKind;
 use trow_api_spec::Host;
+use trow_raft_types::clock::now;
 
 use super::limit_headers;
 use hourly::Hourly;

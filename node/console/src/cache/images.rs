@@ -2,6 +2,7 @@
 
 use maud::{Markup, html};
 use trow_api_admin::types::cache::{CachedImage, CachedImageList};
+use trow_raft_types::clock;
 
 use super::actions::may_change;
 use crate::{PageRequest, markup};
@@ -36,7 +37,7 @@ pub(super) fn table(visit: &PageRequest, cached: &CachedImageList, total: u64) -
 }
 
 fn row(visit: &PageRequest, image: &CachedImage, pins: &[String]) -> Markup {
-    let asked = markup::time(markup::now_ms().saturating_sub(image.unused_ms));
+    let asked = markup::time(clock::now().saturating_sub(image.unused_ms));
     let nodes: Vec<&str> = image.nodes.iter().filter_map(|held| held.node.as_deref()).collect();
     html! {
         tr {

@@ -5,13 +5,14 @@
 use std::fmt;
 use std::fs;
 use std::sync::OnceLock;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
+use trow_raft_types::clock;
 
 /// The unit of CPU time in `/proc`, regardless of the kernel's tick rate.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -26,7 +27,7 @@ impl ProcessMetrics {
     /// Creates the collector. The first call sets the process start time.
     pub fn new() -> Self {
         static STARTED: OnceLock<f64> = OnceLock::new();
-        let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
+        let now = || clock::since_epoch(SystemTime::now()).as_secs_f64();
         ProcessMetrics { started: *STARTED.get_or_init(now) }
     }
 }

@@ -7,7 +7,6 @@ use tokio::task::JoinSet;
 use trow_admin::StatsCollector;
 use trow_admin::recovery::survivors::QuorumRecovery;
 use trow_admin::recovery::{ClusterReplacer, RecoveryTransport};
-use trow_api_admin::clock;
 use trow_api_admission::{Explainer, Namespaces, SeenImages};
 use trow_api_oci::ManifestCache;
 use trow_api_oci::imports::WithImports;
@@ -29,6 +28,7 @@ use trow_cluster::client::PeerClient;
 use trow_cluster::peers::StatusFn;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::Planted;
+use trow_raft_types::clock;
 use trow_replication::{Replication, ReplicationParts};
 
 use super::cluster::Cluster;

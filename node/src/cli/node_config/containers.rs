@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use trow_api_spec::Host;
+use trow_api_spec::reference::is_registry_host;
 
 use super::arguments::{Mirror, Upstream};
 use super::config_file::{ConfigFile, Existing, Settings};
@@ -80,7 +81,7 @@ fn location(mirror: &Mirror) -> Result<Mirror, String> {
         ));
     }
     // A first component without a dot or a port would be taken for a namespace on Docker Hub.
-    let is_host = mirror.address.contains(['.', ':']) || mirror.address == "localhost";
+    let is_host = is_registry_host(&mirror.address);
     let port = if mirror.tls { 443 } else { 80 };
     let address = if is_host { mirror.address.clone() } else { format!("{}:{port}", mirror.address) };
     Ok(Mirror { address, tls: mirror.tls })

@@ -4,13 +4,12 @@
 //! never span a larger window, so no outcome is evicted while its command may still be retried.
 
 use std::collections::BTreeSet;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use trow_raft_types::command::ACCESS_LEVEL;
 use trow_raft_types::limits::OUTCOMES_PER_PROPOSER;
-use trow_raft_types::{ClientRequest, Command, Envelope, NodeId};
+use trow_raft_types::{ClientRequest, Command, Envelope, NodeId, clock};
 
 /// The sequence number allocator for one boot of this node.
 pub(super) struct SequenceAllocator {
@@ -67,7 +66,7 @@ impl SequenceNumber<'_> {
             node: self.allocator.node,
             boot: self.allocator.boot,
             seq: self.seq,
-            now: SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_millis() as u64),
+            now: clock::now(),
             actor: actor.to_owned(),
             level: command.level().max(if request == ClientRequest::default() { 0 } else { ACCESS_LEVEL }),
             command,

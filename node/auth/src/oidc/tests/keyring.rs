@@ -1,12 +1,13 @@
 //! When keys are fetched and how long they count. The issuer is Kubernetes, which needs no socket.
 
 use std::fs;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures::FutureExt as _;
 use tempfile::TempDir;
 use tokio::sync::{Notify, RwLock};
 use tokio::time::Instant;
+use trow_raft_types::clock;
 
 use super::super::keyring::{may_trigger_fetch, next_fetch_delay};
 use super::super::source::KEYS_TTL;
@@ -144,7 +145,11 @@ async fn keys_count_for_seven_days_without_their_issuer() {
     site.publish(None);
     for (age, expected) in [(KEYS_TTL - 600, Ok(())), (KEYS_TTL, Err(TokenError::KeyUnavailable))] {
         let stored = serde_json::from_slice(&fs::read(site.file()).unwrap()).unwrap();
-        fs::write(site.file(), changed(stored, json!({ "fetched_at": now() - age })).to_string()).unwrap();
+        fs::write(
+            site.file(),
+            changed(stored, json!({ "fetched_at": clock::now_seconds() - age })).to_string(),
+        )
+        .unwrap();
         site.restart();
         assert_eq!(site.verify(&signer).await, expected);
     }

@@ -3,6 +3,7 @@
 use futures::FutureExt as _;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
+use trow_raft_types::clock;
 
 use super::super::key_set::KeySetError;
 use super::*;
@@ -65,7 +66,7 @@ fn issuer_audience_and_times_must_be_there_and_right() {
     let other_audience = || Err(TokenError::Audience("trow".to_owned()));
     for (claims, expected) in [
         (json!({ "aud": ["other", "trow"] }), Ok(())),
-        (json!({ "exp": now() as f64 + 60.5 }), Ok(())),
+        (json!({ "exp": clock::now_seconds() as f64 + 60.5 }), Ok(())),
         (json!({ "iss": null }), Err(TokenError::Claim("iss"))),
         (json!({ "iss": [URL] }), Err(TokenError::Claim("iss"))),
         (json!({ "iss": format!("{URL}/") }), Err(TokenError::UnknownIssuer)),
@@ -75,7 +76,7 @@ fn issuer_audience_and_times_must_be_there_and_right() {
         (json!({ "iat": null }), Err(TokenError::Claim("iat"))),
         (json!({ "iat": -1 }), Err(TokenError::Claim("iat"))),
         (json!({ "exp": null }), Err(TokenError::Claim("exp"))),
-        (json!({ "exp": (now() + 60).to_string() }), Err(TokenError::Claim("exp"))),
+        (json!({ "exp": (clock::now_seconds() + 60).to_string() }), Err(TokenError::Claim("exp"))),
         (json!({ "exp": 1e300 }), Err(TokenError::LongLived)),
         (json!({ "nbf": "now" }), Err(TokenError::Claim("nbf"))),
         (json!({ "groups": "a".repeat(16 << 10) }), Err(TokenError::TooLong)),

@@ -1,7 +1,7 @@
 //! Warns before a certificate expires, and exports its expiry time as a metric.
 
 use std::fmt;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
@@ -9,6 +9,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use tokio_util::sync::CancellationToken;
+use trow_raft_types::clock;
 
 use crate::tls::files::TlsListener;
 
@@ -44,7 +45,7 @@ impl Validity {
 
     /// Logs a warning if the certificate has expired, expires soon or is not valid yet.
     pub(super) fn warn(self, of: TlsListener) {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = clock::since_epoch(SystemTime::now());
         if let Some(problem) = self.problem(i64::try_from(now.as_secs()).unwrap_or(i64::MAX)) {
             let (what, cert, key) = (of.description(), of.cert_setting(), of.key_setting());
             tracing::warn!(expires = %self, "{what} {problem}; replace the files set in {cert} and {key}");

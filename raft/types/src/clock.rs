@@ -1,4 +1,4 @@
-//! Wall-clock time as milliseconds since the Unix epoch.
+//! Wall-clock time since the Unix epoch. An earlier time counts as zero.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -12,7 +12,22 @@ pub fn now() -> u64 {
 
 /// Converts `time` to milliseconds since the Unix epoch.
 pub fn millis(time: SystemTime) -> u64 {
-    time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
+    since_epoch(time).as_millis() as u64
+}
+
+/// Returns the wall-clock time in seconds since the Unix epoch.
+pub fn now_seconds() -> u64 {
+    seconds(SystemTime::now())
+}
+
+/// Converts `time` to seconds since the Unix epoch.
+pub fn seconds(time: SystemTime) -> u64 {
+    since_epoch(time).as_secs()
+}
+
+/// Returns the time from the Unix epoch to `time`.
+pub fn since_epoch(time: SystemTime) -> Duration {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 /// Formats milliseconds since the Unix epoch as a record's timestamp.
