@@ -13,6 +13,7 @@ pub mod endpoints;
 pub mod health;
 pub mod openapi;
 pub mod pod_name;
+pub mod policy_kind;
 pub mod text;
 pub mod types;
 pub mod warnings;

@@ -8,11 +8,9 @@ use std::sync::Arc;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use trow_api_admin::client::Call;
-use trow_api_admin::client::IntoCall;
 use trow_api_admin::endpoints::access::RevokeSessions;
-use trow_api_admin::endpoints::access::{
-    CheckAccessPolicy, ExplainAccess, GetAccessHistory, GetAccessPolicy, SetAccessPolicy,
-};
+use trow_api_admin::endpoints::access::{CheckAccessPolicy, ExplainAccess, SetAccessPolicy};
+use trow_api_admin::policy_kind;
 use trow_api_admin::text::human_duration;
 use trow_api_admin::types::access::{AccessExplainRequest, AccessExplainResponse, RevocationResponse};
 use trow_api_policy::access::{AccessPolicy, AccessRules, AnonymousLimits, Verb, explain};
@@ -21,13 +19,11 @@ use super::client::block_on;
 use super::common::Common;
 use super::failure::Failure;
 use super::output::{Output, note};
-use super::policy_commands::{DiffArguments, PolicyKind, errors, file};
+use super::policy_commands::{DiffArguments, GetArguments, PolicyCommands, SetArguments, errors, file};
 
-const ACCESS: PolicyKind = PolicyKind {
-    get: |revision| GetAccessPolicy { revision }.into_call(),
-    history: || GetAccessHistory {}.into_call(),
+const ACCESS: PolicyCommands = PolicyCommands {
+    kind: &policy_kind::ACCESS,
     check: |text| Call::yaml(CheckAccessPolicy::default(), text),
-    command: "access",
     name: "the access policy",
     none: "no access policy is set: these defaults follow from the auth settings",
     stale: "no quorum: the result is based on the last known access policy",
@@ -37,28 +33,14 @@ const ACCESS: PolicyKind = PolicyKind {
 #[derive(Debug, Subcommand)]
 pub enum Access {
     /// Print the access policy and its revision
-    Get {
-        /// Print this revision instead of the current one
-        #[arg(long, value_name = "N")]
-        revision: Option<u64>,
-        #[command(flatten)]
-        common: Common,
-    },
+    Get(GetArguments),
     /// Replace the access policy and wait until all reachable nodes apply it
     Set {
-        /// Access policy in YAML, or - for standard input
-        file: PathBuf,
-        /// Fail unless this is the current revision
-        #[arg(long, value_name = "N")]
-        revision: Option<u64>,
         /// Apply the policy even if it locks out all current administrators (requires the admin token)
         #[arg(long)]
         force: bool,
-        /// Print the diff and the warnings, and change nothing
-        #[arg(long)]
-        dry_run: bool,
         #[command(flatten)]
-        common: Common,
+        arguments: SetArguments,
     },
     /// List the revisions of the access policy, with the time and author of each
     History {
@@ -159,17 +141,13 @@ impl Access {
             ACCESS.finish(common.print(&answer, text::format_response), answer.stale)
         };
         match self {
-            Access::Get { revision, common } => ACCESS.get(revision, &common),
+            Access::Get(arguments) => ACCESS.get(arguments),
             Access::History { common } => ACCESS.history(&common),
-            Access::Set { file, revision, force, dry_run: true, common } => ACCESS.dry_run(
-                &file,
-                revision,
+            Access::Set { force, arguments } => ACCESS.set(
+                arguments,
                 |text| Call::yaml(CheckAccessPolicy { force, changes: false }, text),
-                &common,
+                |revision, text| Call::yaml(SetAccessPolicy { revision, force }, text),
             ),
-            Access::Set { file, revision, force, common, .. } => {
-                ACCESS.set(&file, |text| Call::yaml(SetAccessPolicy { revision, force }, text), &common)
-            }
             Access::Diff(arguments) => {
                 ACCESS.diff(arguments, |path, common| Ok(read_valid_policy(path, common)?.1))
             }

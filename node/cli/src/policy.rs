@@ -8,10 +8,9 @@ mod offline;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use trow_api_admin::client::{Call, IntoCall};
-use trow_api_admin::endpoints::policy::{
-    CheckImagePolicy, ExplainImages, GetImagePolicy, GetImagePolicyHistory, SetImagePolicy,
-};
+use trow_api_admin::client::Call;
+use trow_api_admin::endpoints::policy::{CheckImagePolicy, ExplainImages, SetImagePolicy};
+use trow_api_admin::policy_kind;
 use trow_api_admin::text::pluralize;
 use trow_api_admin::types::policy::{DEFAULT_NAMESPACE, ExplainRequest, ExplainResponse, ImageDecision};
 use trow_api_policy::image_policy::{self as language, Invalid, Label, Labels, Policy as Rules};
@@ -20,16 +19,14 @@ use super::client::{Client, block_on};
 use super::common::Common;
 use super::failure::Failure;
 use super::output::{Output, note, print, print_json, print_line};
-use super::policy_commands::{DiffArguments, PolicyKind, errors, file};
+use super::policy_commands::{DiffArguments, GetArguments, PolicyCommands, SetArguments, errors, file};
 use super::table::Table;
 use crate::LocalNode;
 use offline::OfflineFlags;
 
-const POLICY: PolicyKind = PolicyKind {
-    get: |revision| GetImagePolicy { revision }.into_call(),
-    history: || GetImagePolicyHistory {}.into_call(),
+const POLICY: PolicyCommands = PolicyCommands {
+    kind: &policy_kind::IMAGE,
     check: |text| Call::yaml(CheckImagePolicy::default(), text),
-    command: "policy",
     name: "the policy",
     none: "no policy is set: every image is allowed",
     stale: STALE,
@@ -43,13 +40,7 @@ const STALE: &str = "no quorum: this is the last known policy and may be stale; 
 pub enum Policy {
     /// Print the image policy, with its revision in a comment on the first line
     #[command(after_help = WITHOUT_QUORUM)]
-    Get {
-        /// Print this revision instead of the current one
-        #[arg(long, value_name = "N")]
-        revision: Option<u64>,
-        #[command(flatten)]
-        common: Common,
-    },
+    Get(GetArguments),
     /// Replace the image policy and wait until all reachable nodes apply it
     #[command(after_help = "\
 An invalid policy is rejected, and each error is reported with its line and column. With --output json, the errors \
@@ -61,18 +52,7 @@ from its first line with --revision. If the policy has changed since, the comman
 
 Without a quorum, the command exits with code 3. If the quorum is lost during the request, the error says that the \
 outcome is unknown. Retrying is safe. With --revision, the retry fails if the first attempt succeeded.")]
-    Set {
-        /// Policy file in YAML or JSON, or - for standard input
-        file: PathBuf,
-        /// Fail unless this is the current revision; 0 means that no policy is set
-        #[arg(long, value_name = "N")]
-        revision: Option<u64>,
-        /// Print the diff and the warnings, and change nothing
-        #[arg(long)]
-        dry_run: bool,
-        #[command(flatten)]
-        common: Common,
-    },
+    Set(SetArguments),
     /// List the revisions of the image policy, with the time and author of each
     History {
         #[command(flatten)]
@@ -154,14 +134,10 @@ impl Namespace {
 impl Policy {
     pub(crate) fn run(self, local: &dyn LocalNode) -> Result<(), Failure> {
         match self {
-            Policy::Get { revision, common } => POLICY.get(revision, &common),
+            Policy::Get(arguments) => POLICY.get(arguments),
             Policy::History { common } => POLICY.history(&common),
-            Policy::Set { file, revision, dry_run: true, common } => {
-                POLICY.dry_run(&file, revision, POLICY.check, &common)
-            }
-            Policy::Set { file, revision, common, .. } => {
-                POLICY.set(&file, |text| Call::yaml(SetImagePolicy { revision }, text), &common)
-            }
+            Policy::Set(arguments) => POLICY
+                .set(arguments, POLICY.check, |revision, text| Call::yaml(SetImagePolicy { revision }, text)),
             Policy::Diff(arguments) => POLICY.diff(arguments, read_as_stored),
             Policy::Test { images, file, offline, namespace, common } => {
                 test(images, file.as_deref(), &offline, namespace, &common, local)

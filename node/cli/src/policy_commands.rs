@@ -5,11 +5,13 @@ pub(crate) mod errors;
 pub(crate) mod file;
 mod revisions;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use clap::Args;
 use trow_api_admin::client::Call;
 use trow_api_admin::endpoint::Json;
-use trow_api_admin::types::policy::{PolicyCheck, PolicyHistory, PolicyResponse, SetPolicyResponse};
+use trow_api_admin::policy_kind::PolicyKind;
+use trow_api_admin::types::policy::{PolicyCheck, SetPolicyResponse};
 
 use super::client::{ClientError, block_on};
 use super::common::Common;
@@ -18,16 +20,36 @@ use super::output::{Output, note, print, print_json, print_line};
 use file::{PolicyFile, REVISION};
 pub use revisions::DiffArguments;
 
-/// The route and messages of one kind of policy.
-pub(crate) struct PolicyKind {
-    /// Returns the request that gets a revision, or the current one.
-    pub get: fn(Option<u64>) -> Call<Json<PolicyResponse>>,
-    /// Returns the request that lists the revisions.
-    pub history: fn() -> Call<Json<PolicyHistory>>,
+/// The arguments of `get`.
+#[derive(Debug, Args)]
+pub struct GetArguments {
+    /// Print this revision instead of the current one
+    #[arg(long, value_name = "N")]
+    revision: Option<u64>,
+    #[command(flatten)]
+    common: Common,
+}
+
+/// The arguments of `set`.
+#[derive(Debug, Args)]
+pub struct SetArguments {
+    /// Policy file in YAML or JSON, or - for standard input
+    file: PathBuf,
+    /// Fail unless this is the current revision; 0 means that no policy is set
+    #[arg(long, value_name = "N")]
+    revision: Option<u64>,
+    /// Print the diff and the warnings, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+/// The commands for one kind of policy, with their messages.
+pub(crate) struct PolicyCommands {
+    pub kind: &'static PolicyKind,
     /// Returns the request that checks the text of a policy.
     pub check: fn(String) -> Call<Json<PolicyCheck>>,
-    /// The command that manages it, such as `access`.
-    pub command: &'static str,
     /// The name used in messages.
     pub name: &'static str,
     /// The message if no policy is set.
@@ -36,14 +58,14 @@ pub(crate) struct PolicyKind {
     pub stale: &'static str,
 }
 
-impl PolicyKind {
+impl PolicyCommands {
     /// Returns the result of a command that has printed its output: a failure if that was stale.
     pub(crate) fn finish(&self, printed: Result<(), Failure>, stale: bool) -> Result<(), Failure> {
         if stale { Err(Failure::Unavailable(self.stale.to_owned()).after(printed)) } else { printed }
     }
 
-    pub(crate) fn get(&self, revision: Option<u64>, common: &Common) -> Result<(), Failure> {
-        let current = self.fetch(revision, common)?;
+    pub(crate) fn get(&self, GetArguments { revision, common }: GetArguments) -> Result<(), Failure> {
+        let current = self.fetch(revision, &common)?;
         let stale = if current.stale { ", stale: not confirmed by a quorum" } else { "" };
         let printed = match (common.output, &current.document) {
             (Output::Json, _) => print_json(&current),
@@ -59,8 +81,21 @@ impl PolicyKind {
         self.finish(printed, current.stale)
     }
 
-    /// Sets the policy in the file at `path`, with the request that `request` builds from its text.
+    /// Runs `set`. `request` builds its request from the expected revision and the text, and `check` the request
+    /// for a dry run.
     pub(crate) fn set(
+        &self,
+        SetArguments { file, revision, dry_run, common }: SetArguments,
+        check: impl FnOnce(String) -> Call<Json<PolicyCheck>>,
+        request: impl FnOnce(Option<u64>, String) -> Call<Json<SetPolicyResponse>>,
+    ) -> Result<(), Failure> {
+        match dry_run {
+            true => self.dry_run(&file, revision, check, &common),
+            false => self.replace(&file, |text| request(revision, text), &common),
+        }
+    }
+
+    fn replace(
         &self,
         path: &Path,
         request: impl FnOnce(String) -> Call<Json<SetPolicyResponse>>,
@@ -69,7 +104,7 @@ impl PolicyKind {
         let file = PolicyFile::read(path)?;
         let client = common.server.client()?;
         let (before, set) = block_on(async {
-            let before = client.call((self.get)(None)).await.ok();
+            let before = client.call((self.kind.get)(None)).await.ok();
             Ok((
                 before.map(|before| before.revision.unwrap_or(0)),
                 client.call(request(file.text.clone())).await,
@@ -81,7 +116,7 @@ impl PolicyKind {
             && saved != replaced
             && replaced != set.revision
         {
-            let command = self.command;
+            let command = self.kind.command;
             set.warnings.push(format!(
                 "the file is based on revision {saved}, but replaced revision {replaced}, so it may have reverted other \
                  changes: see `trow {command} diff --revision {}`, and use `set --revision` to prevent this",

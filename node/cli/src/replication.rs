@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use serde_json::json;
-use trow_api_admin::client::{Call, IntoCall};
+use trow_api_admin::client::Call;
 use trow_api_admin::endpoints::replication::{
-    ApproveRule, CheckReplicationPolicy, GetReplicationHistory, GetReplicationPolicy, RunRule,
-    SetReplicationPolicy,
+    ApproveRule, CheckReplicationPolicy, RunRule, SetReplicationPolicy,
 };
+use trow_api_admin::policy_kind;
 use trow_api_admin::text::pluralize;
 use trow_api_admin::types::replication::{RUN_NAMES_MAX, RunRequest};
 use trow_api_policy::replication::ReplicationPolicy;
@@ -20,14 +20,12 @@ use trow_api_policy::replication::ReplicationPolicy;
 use super::client::block_on;
 use super::common::Common;
 use super::failure::Failure;
-use super::policy_commands::{DiffArguments, PolicyKind, errors, file};
+use super::policy_commands::{DiffArguments, GetArguments, PolicyCommands, SetArguments, errors, file};
 use super::transfer::with_outcome;
 
-const POLICY: PolicyKind = PolicyKind {
-    get: |revision| GetReplicationPolicy { revision }.into_call(),
-    history: || GetReplicationHistory {}.into_call(),
+const POLICY: PolicyCommands = PolicyCommands {
+    kind: &policy_kind::REPLICATION,
     check: |text| Call::yaml(CheckReplicationPolicy::default(), text),
-    command: "replication",
     name: "the replication policy",
     none: "no replication policy is set",
     stale: "no quorum: this is the last known replication policy",
@@ -40,26 +38,9 @@ const INPUT_MAX: u64 = 64 << 20;
 #[derive(Debug, Subcommand)]
 pub enum Replication {
     /// Print the replication policy and its revision
-    Get {
-        /// Print this revision instead of the current one
-        #[arg(long, value_name = "N")]
-        revision: Option<u64>,
-        #[command(flatten)]
-        common: Common,
-    },
+    Get(GetArguments),
     /// Replace the replication policy; its rules start immediately
-    Set {
-        /// Replication policy in YAML, or - for standard input
-        file: PathBuf,
-        /// Fail unless this is the current revision
-        #[arg(long, value_name = "N")]
-        revision: Option<u64>,
-        /// Print the diff and the warnings, and change nothing
-        #[arg(long)]
-        dry_run: bool,
-        #[command(flatten)]
-        common: Common,
-    },
+    Set(SetArguments),
     /// List the revisions of the replication policy, with the time and author of each
     History {
         #[command(flatten)]
@@ -120,13 +101,10 @@ pub enum Replication {
 impl Replication {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match self {
-            Replication::Get { revision, common } => POLICY.get(revision, &common),
-            Replication::Set { file, revision, dry_run: true, common } => {
-                POLICY.dry_run(&file, revision, POLICY.check, &common)
-            }
-            Replication::Set { file, revision, common, .. } => {
-                POLICY.set(&file, |text| Call::yaml(SetReplicationPolicy { revision }, text), &common)
-            }
+            Replication::Get(arguments) => POLICY.get(arguments),
+            Replication::Set(arguments) => POLICY.set(arguments, POLICY.check, |revision, text| {
+                Call::yaml(SetReplicationPolicy { revision }, text)
+            }),
             Replication::History { common } => POLICY.history(&common),
             Replication::Diff(arguments) => POLICY.diff(arguments, read_valid_policy),
             Replication::Status { rule, common } => status::print(rule, &common),

@@ -4,12 +4,11 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use trow_api_admin::client::Call;
-use trow_api_admin::client::IntoCall;
 use trow_api_admin::endpoints::images::ListImageUsers;
 use trow_api_admin::endpoints::policy::{
-    CheckRetentionPolicy, GetRetentionHistory, GetRetentionPlan, GetRetentionPolicy, PreviewRetentionPlan,
-    SetRetentionPolicy,
+    CheckRetentionPolicy, GetRetentionPlan, PreviewRetentionPlan, SetRetentionPolicy,
 };
+use trow_api_admin::policy_kind;
 use trow_api_admin::text::human_duration;
 use trow_api_admin::types::images::{InUseTracking, RetentionPlan};
 use trow_api_policy::retention::RetentionPolicy;
@@ -18,15 +17,15 @@ use super::client::block_on;
 use super::common::Common;
 use super::failure::Failure;
 use super::output::Output;
-use super::policy_commands::{DiffArguments, PolicyKind, errors, file, print_warnings};
+use super::policy_commands::{
+    DiffArguments, GetArguments, PolicyCommands, SetArguments, errors, file, print_warnings,
+};
 use super::spinner::spinner;
 use super::table::Table;
 
-const RULES: PolicyKind = PolicyKind {
-    get: |revision| GetRetentionPolicy { revision }.into_call(),
-    history: || GetRetentionHistory {}.into_call(),
+const RULES: PolicyCommands = PolicyCommands {
+    kind: &policy_kind::RETENTION,
     check: |text| Call::yaml(CheckRetentionPolicy::default(), text),
-    command: "retention",
     name: "the retention policy",
     none: "no retention policy is set: nothing is deleted, and there are no quotas",
     stale: "no quorum: this is the last known retention policy",
@@ -36,26 +35,9 @@ const RULES: PolicyKind = PolicyKind {
 #[derive(Debug, Subcommand)]
 pub enum Retention {
     /// Print the retention policy and its revision
-    Get {
-        /// Print this revision instead of the current one
-        #[arg(long, value_name = "N")]
-        revision: Option<u64>,
-        #[command(flatten)]
-        common: Common,
-    },
+    Get(GetArguments),
     /// Replace the retention policy; it deletes images only with `mode: delete`
-    Set {
-        /// Retention policy in YAML, or - for standard input
-        file: PathBuf,
-        /// Fail unless this is the current revision
-        #[arg(long, value_name = "N")]
-        revision: Option<u64>,
-        /// Print the diff and the warnings, and change nothing
-        #[arg(long)]
-        dry_run: bool,
-        #[command(flatten)]
-        common: Common,
-    },
+    Set(SetArguments),
     /// List the revisions of the retention policy, with the time and author of each
     History {
         #[command(flatten)]
@@ -85,14 +67,11 @@ pub struct WhoUses {
 impl Retention {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match self {
-            Retention::Get { revision, common } => RULES.get(revision, &common),
+            Retention::Get(arguments) => RULES.get(arguments),
             Retention::History { common } => RULES.history(&common),
-            Retention::Set { file, revision, dry_run: true, common } => {
-                RULES.dry_run(&file, revision, RULES.check, &common)
-            }
-            Retention::Set { file, revision, common, .. } => {
-                RULES.set(&file, |text| Call::yaml(SetRetentionPolicy { revision }, text), &common)
-            }
+            Retention::Set(arguments) => RULES.set(arguments, RULES.check, |revision, text| {
+                Call::yaml(SetRetentionPolicy { revision }, text)
+            }),
             Retention::Diff(arguments) => RULES.diff(arguments, read_valid_policy),
             Retention::Plan { file, common } => {
                 let rules = file.map(|file| read_valid_policy(&file, &common)).transpose()?;

@@ -7,12 +7,12 @@ use http::StatusCode;
 use maud::{Markup, html};
 use trow_api_admin::client::Call;
 use trow_api_admin::endpoint::Json;
+use trow_api_admin::policy_kind::PolicyKind;
 use trow_api_admin::types::policy::{PolicyResponse, SetPolicyResponse};
 use trow_api_policy::access::ClusterPermission;
 
 use crate::markup::{self, State};
 use crate::policy::text;
-use crate::policy_kind::PolicyKind;
 use crate::{ApiError, Failure, Page, PageRequest, Reply};
 pub(crate) use current::{current, history};
 

@@ -24,7 +24,6 @@ mod markdown;
 mod markup;
 mod page;
 mod policy;
-mod policy_kind;
 mod replication;
 mod request;
 mod retention;

@@ -4,13 +4,14 @@ use futures::FutureExt as _;
 use maud::{Markup, html};
 use trow_api_admin::client::Call;
 use trow_api_admin::endpoints::policy::{GetRetentionPolicy, PreviewRetentionPlan, SetRetentionPolicy};
+use trow_api_admin::policy_kind;
 use trow_api_admin::text::human_duration;
 use trow_api_admin::types::images::{InUseTracking, PlannedDeletion};
 
 use super::editor::{self, Editor, Preview};
 use super::images::quotas::Quotas;
 use super::markup::{self, State, counted, number};
-use super::{ApiError, Failure, Page, PageRequest, Reply, policy_kind};
+use super::{ApiError, Failure, Page, PageRequest, Reply};
 
 const TITLE: &str = "Retention";
 /// The maximum number of deletions shown.

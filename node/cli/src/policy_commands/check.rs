@@ -10,13 +10,13 @@ use trow_api_admin::types::policy::PolicyCheck;
 
 use super::file::PolicyFile;
 use super::revisions::format_with_context;
-use super::{PolicyKind, print_warnings, rejection};
+use super::{PolicyCommands, print_warnings, rejection};
 use crate::client::block_on;
 use crate::common::Common;
 use crate::failure::Failure;
 use crate::output::{Output, note, print_json, print_line};
 
-impl PolicyKind {
+impl PolicyCommands {
     /// Prints the diff and the warnings of `set`, and fails if `set` would. `base` is the value of `--revision`.
     pub(crate) fn dry_run(
         &self,

@@ -8,7 +8,7 @@ use trow_api_admin::text::human_bytes;
 use trow_api_admin::types::policy::{PolicyHistory, PolicyResponse};
 
 use super::file::PolicyFile;
-use super::{PolicyKind, print_warnings};
+use super::{PolicyCommands, print_warnings};
 use crate::common::Common;
 use crate::escape::escape;
 use crate::failure::Failure;
@@ -35,10 +35,10 @@ pub struct DiffArguments {
     common: Common,
 }
 
-impl PolicyKind {
+impl PolicyCommands {
     /// Returns a revision, or the current one.
     pub(super) fn fetch(&self, revision: Option<u64>, common: &Common) -> Result<PolicyResponse, Failure> {
-        let found = common.call((self.get)(revision))?;
+        let found = common.call((self.kind.get)(revision))?;
         if revision.is_some() && found.revision != revision {
             return Err(Failure::Failed("the server does not keep earlier revisions: upgrade it".to_owned()));
         }
@@ -46,7 +46,7 @@ impl PolicyKind {
     }
 
     pub(crate) fn history(&self, common: &Common) -> Result<(), Failure> {
-        let history = common.call((self.history)())?;
+        let history = common.call((self.kind.history)())?;
         let format = |history: &PolicyHistory| {
             let mut table = Table::new(["REVISION", "SET AT", "SET BY", "SIZE"]);
             for one in &history.revisions {
@@ -98,7 +98,7 @@ impl PolicyKind {
 
     /// Returns the revision before `revision`, or an empty policy if there is none.
     fn replaced_by(&self, revision: u64, common: &Common) -> Result<PolicyResponse, Failure> {
-        let history = common.call((self.history)())?;
+        let history = common.call((self.kind.history)())?;
         let Some(before) = history.before(revision) else {
             note(&format!("no revision before {revision} is kept, so all of its lines are shown as added"));
             return Ok(PolicyResponse { stale: history.stale, ..PolicyResponse::default() });

@@ -6,11 +6,12 @@ use futures::FutureExt as _;
 use maud::{Markup, html};
 use trow_api_admin::client::Call;
 use trow_api_admin::endpoints::access::{CheckAccessPolicy, SetAccessPolicy};
+use trow_api_admin::policy_kind;
 use trow_api_policy::access::changes::{AccessChange, AccessChanges};
 
 use crate::editor::{Editor, Preview};
 use crate::markup::{self, State, counted, number};
-use crate::{ApiError, PageRequest, policy_kind};
+use crate::{ApiError, PageRequest};
 
 pub(super) const EDITOR: Editor = Editor {
     kind: &policy_kind::ACCESS,

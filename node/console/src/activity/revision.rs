@@ -1,10 +1,11 @@
 //! The page that shows what one revision of a policy changed.
 
 use maud::html;
+use trow_api_admin::policy_kind;
 use trow_api_policy::access::ClusterPermission;
 
 use crate::policy::text::difference;
-use crate::{Failure, Page, PageRequest, markup, policy_kind};
+use crate::{Failure, Page, PageRequest, markup};
 
 pub(super) async fn page(visit: &PageRequest) -> Result<Page, Failure> {
     visit.require(ClusterPermission::View)?;

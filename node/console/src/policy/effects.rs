@@ -6,12 +6,13 @@ use futures::FutureExt as _;
 use maud::{Markup, html};
 use trow_api_admin::client::Call;
 use trow_api_admin::endpoints::policy::SetImagePolicy;
+use trow_api_admin::policy_kind;
 use trow_api_admin::types::policy::{ExplainRequest, ExplainResponse, ImageDecision};
 
 use super::check::denial_summary;
 use crate::editor::{Editor, Preview};
 use crate::markup::{self, State};
-use crate::{ApiError, PageRequest, policy_kind};
+use crate::{ApiError, PageRequest};
 
 pub(super) const EDITOR: Editor = Editor {
     kind: &policy_kind::IMAGE,
