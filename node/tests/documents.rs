@@ -76,7 +76,7 @@ fn manuals() -> Vec<Document> {
 }
 
 /// What the program's own parser says of a command line that asks for help at its end.
-fn refusal(words: &[String]) -> Option<String> {
+fn rejection(words: &[String]) -> Option<String> {
     let mut command = Command::new(env!("CARGO_BIN_EXE_trow"));
     command.args(words).arg("--help").stdin(Stdio::null());
     let output = command.output().unwrap();
@@ -88,7 +88,7 @@ fn every_command_in_the_documents_is_one_that_the_program_takes() {
     let (mut seen, mut rejected) = (BTreeSet::new(), Vec::new());
     for document in manuals() {
         for words in document.commands() {
-            if let Some(why) = refusal(&words) {
+            if let Some(why) = rejection(&words) {
                 rejected.push(format!("{}: trow {}: {why}", document.path.display(), words.join(" ")));
             }
             seen.insert(words.into_iter().take_while(|word| !word.starts_with('-')).collect::<Vec<_>>());
@@ -111,8 +111,8 @@ fn a_command_that_the_program_does_not_take_would_be_noticed() {
     let commands = document.commands();
     assert_eq!(commands[0], ["serve", "--nane", "n1", "--join", "a:1"]);
     assert_eq!(commands[1], ["resurrect"]);
-    assert!(commands.iter().all(|words| refusal(words).is_some()));
-    assert!(refusal(&["serve".to_owned(), "--name".to_owned(), "n1".to_owned()]).is_none());
+    assert!(commands.iter().all(|words| rejection(words).is_some()));
+    assert!(rejection(&["serve".to_owned(), "--name".to_owned(), "n1".to_owned()]).is_none());
 }
 
 #[test]

@@ -145,8 +145,8 @@ impl Explainer {
         text: &str,
     ) -> ExplainedImage {
         let parsed = self.0.names.parse(text, context.other_hosts).ok();
-        if let (Some(rights), Some((written, image))) = (question.permissions, &parsed)
-            && !may_pull(rights, image)
+        if let (Some(permissions), Some((written, image))) = (question.permissions, &parsed)
+            && !may_pull(permissions, image)
         {
             return explain_by_name(context.scope, written, image);
         }
@@ -165,10 +165,10 @@ impl Explainer {
     }
 }
 
-fn may_pull(rights: &Permissions, image: &ResolvedImage) -> bool {
+fn may_pull(permissions: &Permissions, image: &ResolvedImage) -> bool {
     match &image.repository {
-        Some(Repository::Local(repo)) => rights.may(Verb::Pull, repo),
-        Some(Repository::Upstream(name)) => rights.may(Verb::Pull, name.as_stored()),
+        Some(Repository::Local(repo)) => permissions.may(Verb::Pull, repo),
+        Some(Repository::Upstream(name)) => permissions.may(Verb::Pull, name.as_stored()),
         None => false,
     }
 }

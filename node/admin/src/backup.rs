@@ -144,8 +144,8 @@ async fn change_hold(metadata: &Metadata, actor: &str, command: Command) -> Resu
         Outcome::Rejected(Rejection::InUse) => {
             Err(AdminError::Conflict("another backup is writing to this destination".to_owned()))
         }
-        Outcome::Rejected(refusal) => {
-            Err(AdminError::Conflict(format!("failed to update the backup hold: {refusal}")))
+        Outcome::Rejected(rejection) => {
+            Err(AdminError::Conflict(format!("failed to update the backup hold: {rejection}")))
         }
     }
 }

@@ -176,8 +176,8 @@ impl Browse {
 }
 
 impl Viewer {
-    fn new(rights: Permissions) -> Viewer {
-        Viewer { sees_all: rights.decide_cluster(ClusterPermission::View).is_some(), permissions: rights }
+    fn new(permissions: Permissions) -> Viewer {
+        Viewer { sees_all: permissions.decide_cluster(ClusterPermission::View).is_some(), permissions }
     }
 
     fn sees(&self, repo: &RepoName) -> bool {

@@ -67,10 +67,10 @@ impl From<ProposeError> for AdminError {
 }
 
 impl From<Rejection> for AdminError {
-    fn from(refusal: Rejection) -> Self {
-        match refusal {
+    fn from(rejection: Rejection) -> Self {
+        match rejection {
             Rejection::UnknownMember | Rejection::NotFound | Rejection::Removed => {
-                AdminError::NotFound(refusal.to_string())
+                AdminError::NotFound(rejection.to_string())
             }
             other => AdminError::Conflict(other.to_string()),
         }

@@ -50,7 +50,7 @@ pub(super) async fn propagate_access(metadata: &Metadata, index: u64) -> Option<
 pub(super) fn accepted(applied: Applied) -> Result<Applied, AdminError> {
     match applied.outcome {
         Outcome::Done => Ok(applied),
-        Outcome::Rejected(refusal) => Err(refusal.into()),
+        Outcome::Rejected(rejection) => Err(rejection.into()),
     }
 }
 

@@ -40,7 +40,7 @@ async fn raise_level(metadata: &Metadata, actor: &str) -> Result<FinishUpgradeRe
             Outcome::Done => return wait_for_level(metadata, level).await,
             // The leader wrote a concurrent update. Retry.
             Outcome::Rejected(Rejection::RevisionDiffers { .. }) => {}
-            Outcome::Rejected(refusal) => return Err(refusal.into()),
+            Outcome::Rejected(rejection) => return Err(rejection.into()),
         }
     }
 }

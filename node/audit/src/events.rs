@@ -93,15 +93,15 @@ impl EventDispatcher {
 
     async fn lead(&self) {
         let mut applied = self.metadata.applied();
-        let agreed = loop {
-            if let Some(agreed) = self.init_positions().await {
-                break agreed;
+        let committed = loop {
+            if let Some(committed) = self.init_positions().await {
+                break committed;
             }
             let _ = tokio::time::timeout(RETRY, applied.changed()).await;
         };
         let at = |receiver: &EventSink| {
             Position::new(
-                agreed.get(receiver.name()).copied().unwrap_or_default(),
+                committed.get(receiver.name()).copied().unwrap_or_default(),
                 self.stored_aside(receiver),
             )
         };
@@ -120,7 +120,7 @@ impl EventDispatcher {
             }
             .run(applied.clone())
         });
-        tokio::join!(join_all(deliveries), self.commit_periodically(agreed.clone(), &positions));
+        tokio::join!(join_all(deliveries), self.commit_periodically(committed.clone(), &positions));
     }
 
     /// Returns the committed positions, starting new sinks at the current index. Returns `None` if they cannot be
@@ -142,14 +142,14 @@ impl EventDispatcher {
         Some(all)
     }
 
-    async fn commit_periodically(&self, mut agreed: BTreeMap<String, u64>, positions: &[Position]) {
+    async fn commit_periodically(&self, mut committed: BTreeMap<String, u64>, positions: &[Position]) {
         let began = Instant::now();
         loop {
             sleep(COMMIT_INTERVAL).await;
-            let mut next = if began.elapsed() < KEEP_UNKNOWN { agreed.clone() } else { BTreeMap::new() };
+            let mut next = if began.elapsed() < KEEP_UNKNOWN { committed.clone() } else { BTreeMap::new() };
             let mut is_due = false;
             for (receiver, position) in self.receivers.iter().zip(positions) {
-                let before = agreed.get(receiver.name()).copied().unwrap_or_default();
+                let before = committed.get(receiver.name()).copied().unwrap_or_default();
                 let passed = position.passed.load(Relaxed);
                 let passed =
                     if self.commit_aside(receiver, position.aside()).await { passed } else { before };
@@ -157,9 +157,9 @@ impl EventDispatcher {
                 is_due |= has_sent || passed.saturating_sub(before) >= IDLE_ENTRIES;
                 next.insert(receiver.name().to_owned(), passed);
             }
-            if (is_due || next.len() != agreed.len()) && self.commit_positions(&next).await {
+            if (is_due || next.len() != committed.len()) && self.commit_positions(&next).await {
                 tracing::debug!(last = next.values().max(), "committed event delivery positions");
-                agreed = next;
+                committed = next;
             }
         }
     }

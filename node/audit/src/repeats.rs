@@ -18,13 +18,13 @@ struct Window {
 
 impl Repeats {
     /// Counts the denial if it is a repeat, and returns whether it is.
-    pub(crate) fn count(&mut self, refusal: String, now: u64) -> bool {
-        if let Some(window) = self.0.get_mut(&refusal) {
+    pub(crate) fn count(&mut self, record: String, now: u64) -> bool {
+        if let Some(window) = self.0.get_mut(&record) {
             window.repeats += 1;
             return true;
         }
         if self.0.len() < TRACKED_MAX {
-            self.0.insert(refusal, Window { began: now, repeats: 0 });
+            self.0.insert(record, Window { began: now, repeats: 0 });
         }
         false
     }
@@ -33,6 +33,6 @@ impl Repeats {
     pub(crate) fn expire(&mut self, now: u64) -> Vec<(String, u64)> {
         // The clock may have been set back.
         let over = self.0.extract_if(|_, window| now.abs_diff(window.began) >= WINDOW);
-        over.map(|(refusal, window)| (refusal, window.repeats)).filter(|(_, repeats)| *repeats > 0).collect()
+        over.map(|(record, window)| (record, window.repeats)).filter(|(_, repeats)| *repeats > 0).collect()
     }
 }

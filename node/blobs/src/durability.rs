@@ -38,8 +38,8 @@ const RETRY_DEADLINE: Duration = Duration::from_secs(15);
 /// Commits the blob to `repo` with the evidence in `finished`, replicating it to more members if necessary.
 /// Stale evidence is collected again while members are reachable.
 pub async fn commit(
-    agreed: &ClusterState,
-    missing_holders: &QuorumReplicator,
+    cluster_state: &ClusterState,
+    replicator: &QuorumReplicator,
     repo: &RepoName,
     digest: &Digest,
     finished: StoredBlob,
@@ -55,9 +55,9 @@ pub async fn commit(
                 break;
             }
             tokio::time::sleep(delay).await;
-            evidence = missing_holders.collect_evidence(digest).await?;
+            evidence = replicator.collect_evidence(digest).await?;
         }
-        if let Err(error) = missing_holders.reach_quorum(digest, &mut evidence, refused).await {
+        if let Err(error) = replicator.reach_quorum(digest, &mut evidence, refused).await {
             debug!(%digest, %error, "blob has too few replicas so far");
             missing = Some(error);
             continue;
@@ -65,7 +65,7 @@ pub async fn commit(
         let command =
             Command::CommitBlob { repo: repo.clone(), digest: *digest, size, evidence: evidence.clone() };
         failpoint::reached(Point::BeforeCommit).await;
-        let applied = match agreed.propose(actor, command).await {
+        let applied = match cluster_state.propose(actor, command).await {
             Ok(applied) => applied,
             Err(ProposeError::Unknown(why)) => return Err(UploadError::OutcomeUnknown(why)),
             Err(error) => return Err(UploadError::Unavailable(error.to_string())),
@@ -79,8 +79,8 @@ pub async fn commit(
                 debug!(%digest, ?evidence, needed = more, "replica confirmations are stale, retrying");
                 refused = Some(RequiredReplicas { count: *more as usize, index: applied.index });
             }
-            Outcome::Rejected(refusal) => {
-                warn!(%digest, %repo, %refusal, "commit of uploaded blob rejected");
+            Outcome::Rejected(rejection) => {
+                warn!(%digest, %repo, %rejection, "commit of uploaded blob rejected");
                 return Ok(applied);
             }
         }
@@ -94,11 +94,11 @@ pub async fn commit(
 /// Returns a successful commit if the blob is already in `repo`. This serves a client that retries its final
 /// request after the response was lost and the upload has ended.
 pub async fn already_committed(
-    agreed: &ClusterState,
+    cluster_state: &ClusterState,
     repo: &RepoName,
     digest: &Digest,
 ) -> Result<Option<Applied>, UploadError> {
-    let view = agreed.confirmed().await.map_err(unavailable)?;
+    let view = cluster_state.confirmed().await.map_err(unavailable)?;
     let link = view.link(repo, digest).map_err(unavailable)?;
     let blob = view.blob(digest).map_err(unavailable)?;
     let index = view.applied().map_err(unavailable)?;

@@ -90,22 +90,22 @@ impl ClusterBlobs {
     pub fn new(
         me: NodeId,
         store: Store,
-        agreed: ClusterState,
+        cluster_state: ClusterState,
         peers: PeerBlobs,
         secret: &[u8],
         limits: UploadLimits,
         planted: Planted,
     ) -> ClusterBlobs {
         let local = LocalReplicas { me, store: store.clone(), peers: peers.clone() };
-        let missing_holders = QuorumReplicator::new(agreed.clone(), local.clone());
-        let read_cache = ReadCache::new(me, store.clone(), agreed.clone(), peers.clone());
-        let uploads = Uploads::new(me, store, agreed.clone(), peers, secret, limits, planted);
+        let replicator = QuorumReplicator::new(cluster_state.clone(), local.clone());
+        let read_cache = ReadCache::new(me, store.clone(), cluster_state.clone(), peers.clone());
+        let uploads = Uploads::new(me, store, cluster_state.clone(), peers, secret, limits, planted);
         ClusterBlobs {
             inner: Arc::new(Inner {
                 local,
-                state: agreed,
+                state: cluster_state,
                 uploads: Arc::new(uploads),
-                replicator: missing_holders,
+                replicator,
                 read_cache,
             }),
         }

@@ -76,11 +76,11 @@ enum TaskDone {
 
 impl Repair {
     /// Creates the repair task for this node's store. It fetches at most `rate` bytes per second; 0 is unlimited.
-    pub fn new(store: Store, agreed: ClusterState, others: PeerOps, rate: u64) -> Repair {
+    pub fn new(store: Store, cluster_state: ClusterState, others: PeerOps, rate: u64) -> Repair {
         let limit = Arc::new(rate_limit::RateLimiter::new(rate));
         let meter = RepairMetrics::new(Arc::clone(&limit));
         let (work, tasks, questions) = (WorkQueue::default(), JoinSet::new(), mpsc::channel(1));
-        Repair { store, state: agreed, others, limit, metrics: meter, work, tasks, queries: questions }
+        Repair { store, state: cluster_state, others, limit, metrics: meter, work, tasks, queries: questions }
     }
 
     /// Returns a handle for querying the blocked partitions once repair is running.
@@ -169,24 +169,24 @@ impl Repair {
         for id in &partitions {
             self.work.partitions.remove(id);
         }
-        let (store, agreed) = (self.store.clone(), self.state.clone());
+        let (store, cluster_state) = (self.store.clone(), self.state.clone());
         let asked = partitions.clone();
         let compared = tokio::task::spawn_blocking(move || {
-            let view = agreed.view()?;
+            let view = cluster_state.view()?;
             let (mut single, mut whole) = (Differences::default(), Differences::default());
             for digest in &blobs {
-                compare::blob(&store, &view, agreed.me, digest, &mut single)?;
+                compare::blob(&store, &view, cluster_state.me, digest, &mut single)?;
             }
             for id in asked {
-                compare::partition(&store, &view, agreed.me, id, &mut whole)?;
+                compare::partition(&store, &view, cluster_state.me, id, &mut whole)?;
             }
             Ok::<_, trow_raft_state::StateError>((single, whole))
         });
         match compared.await {
             Ok(Ok((single, whole))) => {
-                let agreed = &self.state;
-                self.work.compared(&[], single, |digest| settle_delay(agreed, digest));
-                self.work.compared(&partitions, whole, |digest| settle_delay(agreed, digest));
+                let cluster_state = &self.state;
+                self.work.compared(&[], single, |digest| settle_delay(cluster_state, digest));
+                self.work.compared(&partitions, whole, |digest| settle_delay(cluster_state, digest));
             }
             Ok(Err(err)) => {
                 tracing::error!(cause = %err, "repair failed to read the metadata store, will retry");
@@ -200,19 +200,20 @@ impl Repair {
 
     fn start_fetching(&mut self) {
         for digest in self.work.start_fetches() {
-            let (store, agreed, others) = (self.store.clone(), self.state.clone(), self.others.clone());
+            let (store, cluster_state, others) =
+                (self.store.clone(), self.state.clone(), self.others.clone());
             let limit = Arc::clone(&self.limit);
             self.tasks.spawn(async move {
-                TaskDone::Fetch(digest, fetch::fetch(&store, &agreed, &others, &limit, digest).await)
+                TaskDone::Fetch(digest, fetch::fetch(&store, &cluster_state, &others, &limit, digest).await)
             });
         }
     }
 
     fn start_settling(&mut self) {
         let Some(asked) = self.work.start_settling() else { return };
-        let (store, agreed, others) = (self.store.clone(), self.state.clone(), self.others.clone());
+        let (store, cluster_state, others) = (self.store.clone(), self.state.clone(), self.others.clone());
         self.tasks.spawn(async move {
-            let left = settle::settle(&store, &agreed, &others, asked.clone()).await;
+            let left = settle::settle(&store, &cluster_state, &others, asked.clone()).await;
             TaskDone::Settle { asked, left }
         });
     }
@@ -220,11 +221,11 @@ impl Repair {
     /// Reports the complete partitions.
     fn start_reporting(&mut self) {
         let Some(partitions) = self.work.start_reporting() else { return };
-        let (agreed, generation) = (self.state.clone(), self.store.generation());
+        let (cluster_state, generation) = (self.state.clone(), self.store.generation());
         self.tasks.spawn(async move {
-            let node = agreed.me;
+            let node = cluster_state.me;
             let command = Command::PartitionReady { node, generation, partitions: partitions.clone() };
-            let reported = agreed.propose(SYSTEM, command).await;
+            let reported = cluster_state.propose(SYSTEM, command).await;
             let is_done = reported.is_ok_and(|applied| applied.outcome == Outcome::Done);
             TaskDone::Report { partitions, is_done }
         });
@@ -256,10 +257,10 @@ impl Repair {
 }
 
 /// Returns how long this node lets the owners before it settle the blob.
-fn settle_delay(agreed: &ClusterState, digest: &Digest) -> Duration {
-    let partition = agreed.view().and_then(|view| view.partition(digest.partition()));
+fn settle_delay(cluster_state: &ClusterState, digest: &Digest) -> Duration {
+    let partition = cluster_state.view().and_then(|view| view.partition(digest.partition()));
     let rank = partition
         .ok()
-        .and_then(|partition| partition.owners.iter().position(|owner| owner.node == agreed.me));
+        .and_then(|partition| partition.owners.iter().position(|owner| owner.node == cluster_state.me));
     SETTLE_STAGGER.saturating_mul(rank.unwrap_or(0) as u32)
 }

@@ -68,14 +68,14 @@ impl Scrub {
         dir: &Path,
         settings: ScrubSettings,
         store: Store,
-        agreed: ClusterState,
+        cluster_state: ClusterState,
         state: StateScrub,
     ) -> Scrub {
         let record = Persisted::open(dir);
         let limit = state.limit.clone();
         Scrub {
             settings,
-            blobs: BlobScrub { store, state: agreed, limit, record: record.clone() },
+            blobs: BlobScrub { store, state: cluster_state, limit, record: record.clone() },
             record,
             state,
         }

@@ -454,13 +454,13 @@ impl Store {
         self.inner.ledger.generation()
     }
 
-    /// Durably reserves an unused generation for one `FenceStore`. `agreed` is the generation in the metadata.
+    /// Durably reserves an unused generation for one `FenceStore`. `committed` is the generation in the metadata.
     ///
     /// # Errors
     /// The generation cannot be written.
-    pub async fn reserve_generation(&self, agreed: Generation) -> Result<Generation, StoreError> {
+    pub async fn reserve_generation(&self, committed: Generation) -> Result<Generation, StoreError> {
         let inner = Arc::clone(&self.inner);
-        blocking(move || inner.ledger.reserve(agreed)).await
+        blocking(move || inner.ledger.reserve(committed)).await
     }
 
     /// Lists the blobs in a bucket, in no particular order. Blocks.

@@ -65,7 +65,7 @@ impl Uploads {
     pub fn new(
         me: NodeId,
         store: Store,
-        agreed: ClusterState,
+        cluster_state: ClusterState,
         peers: PeerBlobs,
         secret: &[u8],
         limits: UploadLimits,
@@ -79,11 +79,11 @@ impl Uploads {
         store.space().set_drop_uploads(Box::new(move |is_needed| {
             table.upgrade().map(|table| table.drop_abandoned(Instant::now(), is_needed)).unwrap_or_default()
         }));
-        let slow = SlowReplicas { me, state: agreed.clone(), peers: peers.clone() };
+        let slow = SlowReplicas { me, state: cluster_state.clone(), peers: peers.clone() };
         let mirrors = Arc::new(ReplicaManager {
             me,
             slow: slow.clone(),
-            state: agreed.clone(),
+            state: cluster_state.clone(),
             peers: peers.clone(),
             issuer: issuer.clone(),
             sessions: sessions.clone(),
@@ -106,9 +106,9 @@ impl Uploads {
             issuer: issuer.clone(),
         };
         Uploads {
-            forwarder: Forwarder::new(agreed.clone(), homes),
+            forwarder: Forwarder::new(cluster_state.clone(), homes),
             coordinator: home,
-            replica: Arc::new(UploadReplica::new(me, store, agreed, sessions.clone(), issuer.clone())),
+            replica: Arc::new(UploadReplica::new(me, store, cluster_state, sessions.clone(), issuer.clone())),
             failover: hand_over,
             issuer,
             sessions,

@@ -91,15 +91,15 @@ pub struct CacheParts {
 impl Cache {
     /// Creates the cache. Must be called within a Tokio runtime.
     pub fn new(parts: CacheParts) -> Cache {
-        let CacheParts { me, store, state: agreed, peers, blobs, registries, rules } = parts;
-        let ring = FetcherRing::new(me, agreed.clone(), peers.since_contact_unless_slow());
+        let CacheParts { me, store, state: cluster_state, peers, blobs, registries, rules } = parts;
+        let ring = FetcherRing::new(me, cluster_state.clone(), peers.since_contact_unless_slow());
         let local_blobs = LocalBlobs::new(store, registries.clone(), Some(rules));
-        let local_manifests = Arc::new(LocalManifests::new(agreed.clone()));
+        let local_manifests = Arc::new(LocalManifests::new(cluster_state.clone()));
         let manifests = Arc::new(Manifests::new(manifests::Parts {
             registries: registries.clone(),
             ring: ring.clone(),
             peers: peers.clone(),
-            agreed: agreed.clone(),
+            cluster_state: cluster_state.clone(),
             local: local_manifests.clone(),
             clock: Arc::new(Instant::now),
         }));
@@ -118,7 +118,7 @@ impl Cache {
         });
         let blobs = UpstreamBlobs::new(blobs::Parts {
             me,
-            agreed: agreed.clone(),
+            cluster_state: cluster_state.clone(),
             cluster_blobs: blobs,
             listed: Arc::new(move |name, digest| {
                 let listed = listed.clone();
@@ -129,7 +129,7 @@ impl Cache {
             peers: peers.clone(),
             local: local_blobs.clone(),
         });
-        let logins = CredentialSync { me, agreed, peers, registries: registries.clone() };
+        let logins = CredentialSync { me, cluster_state, peers, registries: registries.clone() };
         let (lists, blobs) = (Arc::new(lists), Arc::new(blobs));
         Cache {
             registries,

@@ -111,8 +111,8 @@ impl Evictor {
         disk: DiskUsageFn,
     ) -> Evictor {
         let fence = Fence::new(store.clone(), state.clone());
-        let (files, agreed, meter) = (store.clone(), state.clone(), EvictionMetrics::default());
-        let unlinker = Unlinker { store: files, state: agreed, fence, meter };
+        let (files, cluster_state, meter) = (store.clone(), state.clone(), EvictionMetrics::default());
+        let unlinker = Unlinker { store: files, state: cluster_state, fence, meter };
         let inner = Arc::new(Inner {
             store,
             state,

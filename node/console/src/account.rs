@@ -68,15 +68,15 @@ fn of_cluster(right: ClusterPermission, rule: &str) -> PermissionRow {
     PermissionRow { what: what.to_owned(), place: html! { (place) }, rule: rule.to_owned() }
 }
 
-fn table(rights: &[PermissionRow]) -> Markup {
+fn table(permissions: &[PermissionRow]) -> Markup {
     html! {
-        @if rights.is_empty() {
+        @if permissions.is_empty() {
             p { "You have no repository permissions. Ask an administrator for access." }
         } @else {
             table {
                 thead { tr { th scope="col" { "Permission" } th scope="col" { "Scope" } th.wide-only scope="col" { "Granted by" } } }
                 tbody {
-                    @for PermissionRow { what, place, rule } in rights {
+                    @for PermissionRow { what, place, rule } in permissions {
                         tr {
                             th scope="row" { (what) }
                             td.wrap { (place) span.small { (rule) } }

@@ -41,7 +41,7 @@ impl RequestHead {
     pub(crate) fn new(console: Arc<Console>, mut head: Parts) -> Result<RequestHead, Error> {
         let (auth, cluster) = (&console.node.auth, console.node.metadata().local().cluster()?);
         let tokens = cluster.map(|cluster| login::tokens(&head, cluster)).unwrap_or_default();
-        let ((rights, session), client) = (auth.session(&tokens)?, auth.client(&head));
+        let ((permissions, session), client) = (auth.session(&tokens)?, auth.client(&head));
         // An undecodable path matches no page.
         let path = head.uri.path().strip_prefix(BASE).and_then(decode).unwrap_or("?".into()).into_owned();
         let query = Fields::parse(head.uri.query().unwrap_or_default().as_bytes());
@@ -50,7 +50,7 @@ impl RequestHead {
         {
             head.extensions.insert(RequestTarget::new(&repo, reference.as_ref()));
         }
-        Ok(RequestHead { console, head, session, path, permissions: rights, client, cluster, query })
+        Ok(RequestHead { console, head, session, path, permissions, client, cluster, query })
     }
 
     pub(crate) fn with(self, form: Fields) -> PageRequest {

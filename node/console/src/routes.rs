@@ -56,16 +56,16 @@ impl Section {
     }
 
     fn authorize(self, visit: &PageRequest) -> Result<(), Failure> {
-        let rights = visit.permissions();
+        let permissions = visit.permissions();
         match self {
             Section::Cluster | Section::Cache | Section::Disk | Section::Replication => {
                 visit.require(ClusterPermission::View)
             }
             Section::Access => visit.require(ClusterPermission::Admin),
             Section::Activity => visit.require(ClusterPermission::Audit),
-            Section::Images if rights.may_below(Verb::Pull, "") => Ok(()),
+            Section::Images if permissions.may_below(Verb::Pull, "") => Ok(()),
             Section::Images | Section::Policy => {
-                rights.is_authenticated().then_some(()).ok_or(Failure::LoginRequired)
+                permissions.is_authenticated().then_some(()).ok_or(Failure::LoginRequired)
             }
         }
     }

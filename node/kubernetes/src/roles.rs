@@ -115,7 +115,7 @@ impl RoleWatch {
 
     /// Proposes the rules whenever the objects change, for as long as they should be synced.
     async fn sync(&self, told: &mut Logged) {
-        let mut agreed = None;
+        let mut committed = None;
         while self.should_sync() == Some(true) {
             let complete = self.known.lock().complete();
             if let Some((changes, objects)) = complete {
@@ -125,10 +125,10 @@ impl RoleWatch {
                 // Compare the revision too: a suspended former leader may have proposed an older translation.
                 let revision = self.metadata.local().access_versions().map(|versions| versions.roles);
                 let inputs = Some((changes, revision.ok()));
-                if inputs != agreed {
+                if inputs != committed {
                     let done = self.translate(objects, told).await;
                     told.failures.record("sync Kubernetes Roles", &done);
-                    agreed = inputs.filter(|_| done.is_ok());
+                    committed = inputs.filter(|_| done.is_ok());
                 }
             }
             sleep(POLL_INTERVAL).await;
@@ -163,8 +163,8 @@ impl RoleWatch {
 
     async fn propose(&self, document: Vec<u8>) -> anyhow::Result<()> {
         let applied = self.metadata.propose(ACTOR, Command::SetRoles { document: document.into() }).await?;
-        if let Outcome::Rejected(refusal) = applied.outcome {
-            anyhow::bail!("the cluster rejected them: {refusal:?}");
+        if let Outcome::Rejected(rejection) = applied.outcome {
+            anyhow::bail!("the cluster rejected them: {rejection:?}");
         }
         tracing::info!(revision = applied.index, "updated permissions from Kubernetes Roles");
         Ok(())

@@ -83,7 +83,7 @@ enum CertificateSource {
 /// Fails if the configured files are unusable.
 pub fn start(
     settings: Settings,
-    agreed: ClusterState,
+    cluster_state: ClusterState,
     cluster: Arc<ClusterDir>,
     closing: &CancellationToken,
 ) -> Result<WebhookTls, WebhookError> {
@@ -95,7 +95,7 @@ pub fn start(
         }
         None => {
             let served = ServedCertificate::default();
-            let keyring = Keyring { state: agreed, cluster };
+            let keyring = Keyring { state: cluster_state, cluster };
             let keeper = Renewer { keyring, names: settings.names, served: served.clone(), stored: None };
             tokio::spawn(keeper.run(closing.clone()));
             (CertificateSource::OwnAuthority(served.clone()), Arc::new(served))

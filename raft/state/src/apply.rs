@@ -137,17 +137,17 @@ fn apply_once(
     if envelope.level > max_level() {
         return Err(StateError::Level { level: envelope.level });
     }
-    let refused = |refusal| Applied { index, outcome: Outcome::Rejected(refusal) };
+    let refused = |rejection| Applied { index, outcome: Outcome::Rejected(rejection) };
     match dedup::lookup(writer, envelope, planted)? {
         dedup::Seen::Removed => return Ok(refused(Rejection::Removed)),
         dedup::Seen::Expired => return Ok(refused(Rejection::StaleSequence)),
         dedup::Seen::Duplicate(applied) => return Ok(applied),
         dedup::Seen::New => {}
     }
-    let agreed = writer.number(Table::Meta, meta::LEVEL)?;
+    let active = writer.number(Table::Meta, meta::LEVEL)?;
     let context = Context {
         index,
-        level: agreed as u32,
+        level: active as u32,
         time: writer.number(Table::Meta, meta::TIME)?,
         now: envelope.now,
         actor: &envelope.actor,
@@ -155,12 +155,12 @@ fn apply_once(
     };
     // A new cluster has no feature level yet, and every version supports level 1.
     let level = envelope.level.max(envelope.command.level());
-    let above = u64::from(level) > agreed.max(1);
+    let above = u64::from(level) > active.max(1);
     let effect = match above {
         true => Err(Rejection::LevelUnsupported),
         false => {
             match immutable_tags::rejection(writer, &envelope.request.immutable_tags, &envelope.command)? {
-                Some(refusal) => Err(refusal),
+                Some(rejection) => Err(rejection),
                 None => dispatch(writer, &context, &envelope.command)?,
             }
         }
@@ -169,7 +169,7 @@ fn apply_once(
     writer.records.extend(record);
     let applied = match effect {
         Ok(index) => Applied { index, outcome: Outcome::Done },
-        Err(refusal) => refused(refusal),
+        Err(rejection) => refused(rejection),
     };
     dedup::record_outcome(writer, envelope, &applied)?;
     Ok(applied)

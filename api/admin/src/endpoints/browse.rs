@@ -141,7 +141,7 @@ pub enum ImageOrder {
 
 /// Returns whether the caller may see the digests of untagged images. `/v2` does not list them, so removing
 /// a tag hides an accidental push from pull-only users.
-pub fn sees_untagged(rights: &Permissions, repo: &RepoName) -> bool {
-    let may_change = [Verb::Create, Verb::Delete].into_iter().any(|verb| rights.may(verb, repo));
-    may_change || rights.decide_cluster(ClusterPermission::View).is_some()
+pub fn sees_untagged(permissions: &Permissions, repo: &RepoName) -> bool {
+    let may_change = [Verb::Create, Verb::Delete].into_iter().any(|verb| permissions.may(verb, repo));
+    may_change || permissions.decide_cluster(ClusterPermission::View).is_some()
 }

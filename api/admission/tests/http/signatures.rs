@@ -332,13 +332,13 @@ async fn a_signature_that_was_seen_stays_known_until_the_policy_changes() {
     registry.upstreams.put(name(), upstream(false, true));
     let revision = set_policy(&registry, "version: 1\n").await;
     assert_eq!(by_both(&verifier, &at, revision).await, known(&["ecdsa"]));
-    let agreed = || registry.metadata.local().verdict(&app()).unwrap();
+    let stored = || registry.metadata.local().verdict(&app()).unwrap();
     let began = Instant::now();
-    while agreed().is_none() {
+    while stored().is_none() {
         assert!(began.elapsed() < BOUND, "no verdict is agreed");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    assert_eq!(agreed(), Some(vec!["ecdsa".to_owned()]));
+    assert_eq!(stored(), Some(vec!["ecdsa".to_owned()]));
 
     // The upstream is gone and this verifier is new, so the answer can only come from the cluster's metadata.
     let gone = PullError::Unavailable { why: "upstream is down".into(), retry: Duration::from_secs(5) };

@@ -62,7 +62,7 @@ pub(crate) struct AccessRequest {
     pub(crate) client: Client,
     pub(crate) permission: RequiredPermission,
     scope: RequiredScope,
-    agreed: AuthState,
+    auth_state: AuthState,
 }
 
 impl RequiredPermission {
@@ -79,11 +79,11 @@ impl RequiredPermission {
         }
     }
 
-    fn is_met_by(&self, rights: &Permissions) -> bool {
+    fn is_met_by(&self, permissions: &Permissions) -> bool {
         match self {
-            RequiredPermission::Repo(verb, repo) => rights.may(*verb, repo),
+            RequiredPermission::Repo(verb, repo) => permissions.may(*verb, repo),
             RequiredPermission::Prefix(verb, prefix) => {
-                rights.is_authenticated() || rights.may_below(*verb, prefix)
+                permissions.is_authenticated() || permissions.may_below(*verb, prefix)
             }
         }
     }
@@ -110,7 +110,7 @@ impl RequiredPermission {
 impl AccessRequest {
     /// Returns whether anyone other than the holder of the admin token can log in.
     pub(crate) fn has_users(&self) -> bool {
-        self.agreed.has_users
+        self.auth_state.has_users
     }
 
     fn is_covered_by(&self, sender: &Sender) -> bool {
@@ -124,8 +124,8 @@ impl AccessRequest {
     fn allows_anonymous_fallback(&self, sender: &Sender, anonymous: &Permissions) -> bool {
         // With an access policy, the anonymous catalog may be shorter than the caller's, who would not notice.
         let is_other_list = self.scope == RequiredScope::For(Resource::Catalog)
-            && self.agreed.rules.revision().is_some()
-            && sender.rights.is_authenticated();
+            && self.auth_state.rules.revision().is_some()
+            && sender.permissions.is_authenticated();
         self.permission.verb() == Verb::Pull && self.permission.is_met_by(anonymous) && !is_other_list
     }
 
@@ -153,7 +153,7 @@ impl Authenticator {
             client: self.auth.client(head),
             permission: need,
             scope,
-            agreed: self.auth.state()?,
+            auth_state: self.auth.state()?,
         })
     }
 
@@ -179,7 +179,7 @@ impl Authenticator {
                 }
                 AuthMethod::None => {}
                 AuthMethod::Password => {
-                    admit_login(&self.auth, &sender.rights, &request.client)
+                    admit_login(&self.auth, &sender.permissions, &request.client)
                         .map_err(|error| self.with_challenge(request, None, error))?;
                     return Ok(sender);
                 }
@@ -187,11 +187,11 @@ impl Authenticator {
                 AuthMethod::Token => {}
             }
         }
-        if !request.permission.is_met_by(&sender.rights) {
+        if !request.permission.is_met_by(&sender.permissions) {
             return Err(self.deny(request, &sender));
         }
         if !request.is_covered_by(&sender) {
-            let anonymous = request.agreed.rules.permissions(Caller::Anonymous);
+            let anonymous = request.auth_state.rules.permissions(Caller::Anonymous);
             if !request.allows_anonymous_fallback(&sender, &anonymous) {
                 let why =
                     "insufficient token scope: request a token with the scope in the WWW-Authenticate header";
@@ -201,7 +201,7 @@ impl Authenticator {
                     unauthorized(why),
                 ));
             }
-            sender.rights = anonymous;
+            sender.permissions = anonymous;
         }
         Ok(sender)
     }
@@ -212,11 +212,11 @@ impl Authenticator {
         head: &Parts,
         streams: bool,
     ) -> Result<Sender, Error> {
-        let agreed = &request.agreed;
+        let auth_state = &request.auth_state;
         let credentials = Credentials::from_headers(&head.headers);
-        let (caller, proof, scopes) = match self.auth.classify(agreed, &credentials) {
+        let (caller, proof, scopes) = match self.auth.classify(auth_state, &credentials) {
             CredentialKind::ScopedToken(text) => {
-                let Some((caller, scopes)) = self.auth.read_token(agreed, text, &head.method, streams)?
+                let Some((caller, scopes)) = self.auth.read_token(auth_state, text, &head.method, streams)?
                 else {
                     let why = "the token is invalid, expired or revoked: log in again";
                     let event = RequestEvent {
@@ -235,15 +235,16 @@ impl Authenticator {
             }
             kind => {
                 let error = matches!(credentials, Credentials::Bearer(_)).then_some(TokenError::InvalidToken);
-                let login = self.auth.log_in_as(kind, agreed, &credentials, &request.client).await;
-                let caller = login.map_err(|refusal| self.with_challenge(request, error, refusal))?.caller;
+                let login = self.auth.log_in_as(kind, auth_state, &credentials, &request.client).await;
+                let caller =
+                    login.map_err(|rejection| self.with_challenge(request, error, rejection))?.caller;
                 let proof = if caller == Caller::Anonymous { AuthMethod::None } else { AuthMethod::Password };
                 (caller, proof, Vec::new())
             }
         };
         Ok(Sender {
             name: caller.name().to_owned(),
-            rights: agreed.rules.permissions(caller),
+            permissions: auth_state.rules.permissions(caller),
             method: proof,
             scopes,
         })
@@ -259,7 +260,7 @@ impl Authenticator {
         request: &AccessRequest,
         sender: &Sender,
     ) -> Result<(), Error> {
-        let is_enabled = self.auth.parts().settings.catalog_challenge && request.agreed.has_logins;
+        let is_enabled = self.auth.parts().settings.catalog_challenge && request.auth_state.has_logins;
         if is_enabled && sender.method == AuthMethod::None {
             let why = "authentication required to list repositories: log in, or request an anonymous token";
             return Err(self.with_challenge(request, None, unauthorized(why)));
@@ -274,14 +275,14 @@ impl Authenticator {
         if sender.method != AuthMethod::None {
             self.record_denial(request, sender, &why);
         }
-        if *sender.rights.caller() != Caller::Anonymous {
+        if *sender.permissions.caller() != Caller::Anonymous {
             return Error::new(Problem::Denied, why);
         }
-        let how = match (request.permission.verb(), request.agreed.rules.revision()) {
+        let how = match (request.permission.verb(), request.auth_state.rules.revision()) {
             (Verb::Delete, None) => {
                 "admin token required: send it as a bearer token, or as the password of user admin"
             }
-            _ if request.agreed.has_logins => AUTH_REQUIRED,
+            _ if request.auth_state.has_logins => AUTH_REQUIRED,
             _ => {
                 "admin token required because no users are configured: send it as a bearer token, or as the \
                  password of user admin"
@@ -305,7 +306,7 @@ impl Authenticator {
     /// Adds an authentication challenge if the client needs one, and a warning if a robot account's secret
     /// expires soon.
     pub(crate) fn add_headers(&self, request: &AccessRequest, sender: &Sender, response: &mut Response) {
-        headers::warning(response, robot::warning(sender.rights.caller()));
+        headers::warning(response, robot::warning(sender.permissions.caller()));
         let challenge = match response.status() {
             StatusCode::UNAUTHORIZED => self.challenge(request, sender.method.error()),
             // podman, buildah and skopeo only send credentials later if this response has a challenge.
@@ -331,7 +332,7 @@ impl Authenticator {
     /// Returns the token endpoint URL for this client, or `None` if it should use basic authentication: logins
     /// are not configured, not all nodes support tokens, or the URL that the client used is unknown.
     fn realm(&self, request: &AccessRequest) -> Option<String> {
-        if !request.agreed.has_logins || !self.auth.tokens_supported() {
+        if !request.auth_state.has_logins || !self.auth.tokens_supported() {
             return None;
         }
         if let Some(realm) = &self.auth.parts().settings.realm {

@@ -137,14 +137,14 @@ impl Auth {
         head: &Parts,
         client: &Client,
     ) -> Result<Permissions, Error> {
-        let agreed = self.state()?;
-        let caller = self.log_in(&agreed, Credentials::from_headers(&head.headers), client).await?.caller;
-        let rights = agreed.rules.permissions(caller);
-        if rights.decide_cluster(right).is_some() {
-            return Ok(rights);
+        let auth_state = self.state()?;
+        let caller = self.log_in(&auth_state, Credentials::from_headers(&head.headers), client).await?.caller;
+        let permissions = auth_state.rules.permissions(caller);
+        if permissions.decide_cluster(right).is_some() {
+            return Ok(permissions);
         }
-        let who = rights.caller().name();
-        let why = match rights.caller() {
+        let who = permissions.caller().name();
+        let why = match permissions.caller() {
             Caller::Anonymous => {
                 "admin token required: send it as a bearer token, or as the password of user admin".to_owned()
             }
@@ -153,7 +153,8 @@ impl Auth {
             ),
         };
         self.record_denial(who, head, client, &why);
-        let has_any = ClusterPermission::ALL.iter().any(|(_, other)| rights.decide_cluster(*other).is_some());
+        let has_any =
+            ClusterPermission::ALL.iter().any(|(_, other)| permissions.decide_cluster(*other).is_some());
         let error = if has_any { Error::new(Problem::Denied, why) } else { unauthorized(why) };
         Err(error.detail(serde_json::json!({ "permission": right })))
     }
@@ -163,15 +164,15 @@ impl Auth {
     /// # Errors
     /// 401 if the credentials are invalid. 503 if they cannot be verified now.
     pub async fn identify(&self, head: &Parts, client: &Client) -> Result<Permissions, Error> {
-        let agreed = self.state()?;
-        let caller = self.log_in(&agreed, Credentials::from_headers(&head.headers), client).await?.caller;
-        Ok(agreed.rules.permissions(caller))
+        let auth_state = self.state()?;
+        let caller = self.log_in(&auth_state, Credentials::from_headers(&head.headers), client).await?.caller;
+        Ok(auth_state.rules.permissions(caller))
     }
 
     /// Records a denial in the audit log, and returns 401 for an anonymous caller or 403 for any other.
-    pub fn deny(&self, rights: &Permissions, head: &Parts, client: &Client, why: String) -> Error {
-        self.record_denial(rights.caller().name(), head, client, &why);
-        if *rights.caller() == Caller::Anonymous {
+    pub fn deny(&self, permissions: &Permissions, head: &Parts, client: &Client, why: String) -> Error {
+        self.record_denial(permissions.caller().name(), head, client, &why);
+        if *permissions.caller() == Caller::Anonymous {
             unauthorized(why)
         } else {
             Error::new(Problem::Denied, why)
@@ -219,32 +220,32 @@ impl Auth {
 
     pub(super) fn classify<'c>(
         &self,
-        agreed: &AuthState,
+        auth_state: &AuthState,
         credentials: &'c Credentials,
     ) -> CredentialKind<'c> {
-        CredentialKind::of(credentials, &self.parts().admin_token, !agreed.rules.issuers().is_empty())
+        CredentialKind::of(credentials, &self.parts().admin_token, !auth_state.rules.issuers().is_empty())
     }
 
     /// Authenticates `credentials`. Adds the caller's name to the request's span, or records the failure in the
     /// audit log.
     pub(super) async fn log_in(
         &self,
-        agreed: &AuthState,
+        auth_state: &AuthState,
         credentials: Credentials,
         client: &Client,
     ) -> Result<Login, Error> {
-        self.log_in_as(self.classify(agreed, &credentials), agreed, &credentials, client).await
+        self.log_in_as(self.classify(auth_state, &credentials), auth_state, &credentials, client).await
     }
 
     /// Like [`Auth::log_in`], for credentials that are already classified as `kind`.
     pub(super) async fn log_in_as(
         &self,
         kind: CredentialKind<'_>,
-        agreed: &AuthState,
+        auth_state: &AuthState,
         credentials: &Credentials,
         client: &Client,
     ) -> Result<Login, Error> {
-        let checked = self.verify(agreed, kind, client).await;
+        let checked = self.verify(auth_state, kind, client).await;
         match &checked {
             Ok(login) => drop(tracing::Span::current().record("caller", login.caller.name())),
             Err(error) if error.problem() == Problem::Unauthorized => {
@@ -273,19 +274,19 @@ impl Auth {
     /// credentials have changed.
     pub(super) fn read_token(
         &self,
-        agreed: &AuthState,
+        auth_state: &AuthState,
         text: &str,
         method: &http::Method,
         streams: bool,
     ) -> Result<Option<(Caller, Vec<Scope>)>, Error> {
-        let (Some(signer), now) = (&agreed.signer, SystemTime::now()) else { return Ok(None) };
+        let (Some(signer), now) = (&auth_state.signer, SystemTime::now()) else { return Ok(None) };
         let token = if method == http::Method::HEAD {
             signer.read_for_head(text, now)
         } else {
             signer.read(text, streams, now)
         };
         let Some(token) = token else { return Ok(None) };
-        Ok(self.caller_of(agreed, &token)?.map(|caller| (caller, token.scopes)))
+        Ok(self.caller_of(auth_state, &token)?.map(|caller| (caller, token.scopes)))
     }
 
     /// Returns whether `name` is a user in `auth.htpasswd`.

@@ -10,7 +10,7 @@ use super::scope::{Resource, Scope};
 #[derive(Clone)]
 pub struct Sender {
     /// The effective permissions. These are the anonymous ones if the token's scopes do not cover the request.
-    pub(crate) rights: Permissions,
+    pub(crate) permissions: Permissions,
     /// The name of the account that the credentials or token belong to.
     pub(crate) name: String,
     pub(crate) method: AuthMethod,
@@ -36,12 +36,12 @@ impl Sender {
     /// Returns whether both permissions and scopes allow a pull from the repository `full`. `written` is the
     /// name that the client used for it.
     pub(crate) fn may_pull(&self, written: &RepoName, full: &RepoName) -> bool {
-        self.covers(&Resource::Repo(written.clone()), Verb::Pull) && self.rights.may(Verb::Pull, full)
+        self.covers(&Resource::Repo(written.clone()), Verb::Pull) && self.permissions.may(Verb::Pull, full)
     }
 
     /// Returns whether both permissions and scopes allow an upload to `repo`.
     pub(crate) fn may_upload(&self, repo: &RepoName) -> bool {
-        self.covers(&Resource::Repo(repo.clone()), Verb::Create) && self.rights.may(Verb::Create, repo)
+        self.covers(&Resource::Repo(repo.clone()), Verb::Create) && self.permissions.may(Verb::Create, repo)
     }
 }
 

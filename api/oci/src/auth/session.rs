@@ -41,17 +41,17 @@ impl Auth {
         password: &str,
         client: &Client,
     ) -> Result<(String, u64), Error> {
-        let agreed = self.state()?;
+        let auth_state = self.state()?;
         let credentials = Credentials::Basic { user: user.to_owned(), password: password.into() };
-        let Login { caller, holder, expiry: ends } = self.log_in(&agreed, credentials, client).await?;
+        let Login { caller, holder, expiry: ends } = self.log_in(&auth_state, credentials, client).await?;
         // If only the administrator can log in, other credentials are ignored and yield an anonymous caller.
         if caller == Caller::Anonymous {
             return Err(invalid_credentials());
         }
-        admit_login(self, &agreed.rules.permissions(caller), client)?;
+        admit_login(self, &auth_state.rules.permissions(caller), client)?;
         let not_yet =
             || Error::new(Problem::Unavailable, "this node is not ready to accept logins; try again");
-        let (holder, signer) = holder.zip(agreed.signer).ok_or_else(not_yet)?;
+        let (holder, signer) = holder.zip(auth_state.signer).ok_or_else(not_yet)?;
         let (now, life) = (SystemTime::now(), self.parts().settings.login_life.as_secs());
         let life = match ends {
             Expiry::Never | Expiry::OidcToken(_) => life,
@@ -72,12 +72,12 @@ impl Auth {
     /// # Errors
     /// Fails if the metadata store cannot be read.
     pub fn session(&self, tokens: &[&str]) -> Result<(Permissions, Option<Session>), Error> {
-        let agreed = self.state()?;
+        let auth_state = self.state()?;
         for text in tokens {
-            let Some(signer) = agreed.signer.clone() else { break };
+            let Some(signer) = auth_state.signer.clone() else { break };
             let own = signer.for_sessions();
             let Some(token) = own.read_session(text, SystemTime::now()) else { continue };
-            let caller = self.caller_of(&agreed, &token)?.filter(|caller| *caller != Caller::Anonymous);
+            let caller = self.caller_of(&auth_state, &token)?.filter(|caller| *caller != Caller::Anonymous);
             let Some(caller) = caller else { continue };
             tracing::Span::current().record("caller", caller.name());
             let session = Session {
@@ -86,9 +86,9 @@ impl Auth {
                 csrf_token: own.csrf_token(text),
                 signer,
             };
-            return Ok((agreed.rules.permissions(caller), Some(session)));
+            return Ok((auth_state.rules.permissions(caller), Some(session)));
         }
-        Ok((agreed.rules.permissions(Caller::Anonymous), None))
+        Ok((auth_state.rules.permissions(Caller::Anonymous), None))
     }
 }
 

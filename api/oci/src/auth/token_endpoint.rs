@@ -69,15 +69,15 @@ pub(crate) async fn handle(
     let scopes =
         parameters.all("scope").flat_map(str::split_whitespace).filter_map(|scope| scope.parse().ok());
     let scopes: Vec<Scope> = scopes.collect();
-    let (agreed, client) = (auth.state()?, auth.client(head));
-    let Login { caller, holder, expiry: ends } = auth.log_in(&agreed, credentials, &client).await?;
-    let rights = agreed.rules.permissions(caller);
+    let (auth_state, client) = (auth.state()?, auth.client(head));
+    let Login { caller, holder, expiry: ends } = auth.log_in(&auth_state, credentials, &client).await?;
+    let permissions = auth_state.rules.permissions(caller);
     if parameters.all("scope").all(|scope| scope.trim().is_empty()) {
-        admit_login(auth, &rights, &client)?;
+        admit_login(auth, &permissions, &client)?;
     }
     // Either the htpasswd file has just changed, or the node does not belong to a cluster yet.
     let not_yet = || Error::new(Problem::Unavailable, "this node is not ready to issue tokens; try again");
-    let (holder, signer) = holder.zip(agreed.signer).ok_or_else(not_yet)?;
+    let (holder, signer) = holder.zip(auth_state.signer).ok_or_else(not_yet)?;
     let (settings, now) = (&auth.parts().settings, SystemTime::now());
     let left = match ends {
         Expiry::Never => u64::MAX,
@@ -87,7 +87,7 @@ pub(crate) async fn handle(
     let token = signer.issue(holder.clone(), &scopes, now, life);
     let granted = scopes
         .iter()
-        .filter_map(|scope| scope.granted(|verb| is_granted(&rights, resolver, scope.resource(), verb)));
+        .filter_map(|scope| scope.granted(|verb| is_granted(&permissions, resolver, scope.resource(), verb)));
     let granted: Vec<String> = granted.map(|scope| scope.to_string()).collect();
     // The issue time is omitted, because a client with a wrong clock would consider the token expired.
     let mut reply =
@@ -100,14 +100,14 @@ pub(crate) async fn handle(
         // Otherwise a login could be renewed indefinitely.
         Expiry::LoginToken(_) => false,
     };
-    if wants_login && may_log_in && rights.is_authenticated() {
+    if wants_login && may_log_in && permissions.is_authenticated() {
         let life = settings.login_life.as_secs().max(1);
         reply["refresh_token"] = signer.issue_login(holder, now, life).into();
         reply["refresh_expires_in"] = life.into();
     }
     let mut response = Json(reply).into_response();
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    headers::warning(&mut response, robot::warning(rights.caller()));
+    headers::warning(&mut response, robot::warning(permissions.caller()));
     Ok(response)
 }
 
@@ -115,12 +115,12 @@ pub(crate) async fn handle(
 ///
 /// # Errors
 /// 401 for a valid token that matches no group or rule.
-pub(super) fn admit_login(auth: &Auth, rights: &Permissions, client: &Client) -> Result<(), Error> {
-    let (who, trail) = (rights.caller().name(), &auth.parts().audit);
-    if *rights.caller() == Caller::Anonymous {
+pub(super) fn admit_login(auth: &Auth, permissions: &Permissions, client: &Client) -> Result<(), Error> {
+    let (who, trail) = (permissions.caller().name(), &auth.parts().audit);
+    if *permissions.caller() == Caller::Anonymous {
         return Ok(());
     }
-    if rights.is_authenticated() {
+    if permissions.is_authenticated() {
         trail.record(&RequestEvent { actor: Some(who), ..client.audit_event(RequestKind::LoggedIn) });
         return Ok(());
     }
@@ -136,12 +136,17 @@ pub(super) fn admit_login(auth: &Auth, rights: &Permissions, client: &Client) ->
 
 /// Returns whether the response reports `verb` on `resource` as granted. The token itself carries the
 /// requested scopes, because `ns=` can resolve a name to another repository and permissions may change.
-fn is_granted(rights: &Permissions, resolver: &RepositoryResolver, resource: &Resource, verb: Verb) -> bool {
+fn is_granted(
+    permissions: &Permissions,
+    resolver: &RepositoryResolver,
+    resource: &Resource,
+    verb: Verb,
+) -> bool {
     match resource {
-        Resource::Catalog => rights.is_authenticated() || rights.may_below(verb, ""),
+        Resource::Catalog => permissions.is_authenticated() || permissions.may_below(verb, ""),
         Resource::Repo(written) => match resolver.resolve(written, &Namespace::Own) {
-            Ok(Repository::Upstream(name)) => rights.may(verb, name.as_stored()),
-            _ => rights.may(verb, written),
+            Ok(Repository::Upstream(name)) => permissions.may(verb, name.as_stored()),
+            _ => permissions.may(verb, written),
         },
     }
 }

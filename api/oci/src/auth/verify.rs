@@ -25,7 +25,7 @@ impl Auth {
     /// Returns the caller that the credentials prove.
     pub(super) async fn verify(
         &self,
-        agreed: &AuthState,
+        auth_state: &AuthState,
         kind: CredentialKind<'_>,
         client: &Client,
     ) -> Result<Login, Error> {
@@ -33,41 +33,46 @@ impl Auth {
             CredentialKind::Anonymous => Ok(ANONYMOUS),
             CredentialKind::Admin => Ok(Login {
                 caller: Caller::Admin,
-                holder: self.admin_fingerprint(agreed).map(|fingerprint| Holder::Admin { fingerprint }),
+                holder: self.admin_fingerprint(auth_state).map(|fingerprint| Holder::Admin { fingerprint }),
                 expiry: Expiry::Never,
             }),
             CredentialKind::RobotSecret { name, secret } => self.check_robot(name, secret),
             CredentialKind::LoginToken { token, user } => {
-                self.check_username(agreed, user, self.check_login_token(agreed, token)?)
+                self.check_username(auth_state, user, self.check_login_token(auth_state, token)?)
             }
             CredentialKind::OidcToken { token, user } => {
-                self.check_username(agreed, user, self.check_oidc_token(agreed, token).await?)
+                self.check_username(auth_state, user, self.check_oidc_token(auth_state, token).await?)
             }
             CredentialKind::Password { user, password } => {
-                self.check_password(agreed, user, password, client).await
+                self.check_password(auth_state, user, password, client).await
             }
             CredentialKind::ScopedToken(_) | CredentialKind::Invalid => Err(invalid_credentials()),
         }
     }
 
     /// Rejects a token that was sent under the name of a user.
-    fn check_username(&self, agreed: &AuthState, user: Option<&str>, login: Login) -> Result<Login, Error> {
+    fn check_username(
+        &self,
+        auth_state: &AuthState,
+        user: Option<&str>,
+        login: Login,
+    ) -> Result<Login, Error> {
         // Anyone can obtain a valid token that matches no rule, and must not be able to enumerate users with it.
         let is_misnamed = user.is_some_and(|user| self.is_user(user))
-            && agreed.rules.permissions(login.caller.clone()).is_authenticated();
+            && auth_state.rules.permissions(login.caller.clone()).is_authenticated();
         if is_misnamed { Err(invalid_credentials()) } else { Ok(login) }
     }
 
     async fn check_password(
         &self,
-        agreed: &AuthState,
+        auth_state: &AuthState,
         user: &str,
         password: &[u8],
         client: &Client,
     ) -> Result<Login, Error> {
         let Some(users) = &self.parts().settings.users else {
             // Credentials are ignored if logins are not configured.
-            return if agreed.has_logins { Err(invalid_credentials()) } else { Ok(ANONYMOUS) };
+            return if auth_state.has_logins { Err(invalid_credentials()) } else { Ok(ANONYMOUS) };
         };
         let holder = users.fingerprint(user).map(|(fingerprint, at)| Holder::User {
             name: user.to_owned(),
@@ -102,23 +107,23 @@ impl Auth {
         })
     }
 
-    fn check_login_token(&self, agreed: &AuthState, text: &str) -> Result<Login, Error> {
+    fn check_login_token(&self, auth_state: &AuthState, text: &str) -> Result<Login, Error> {
         let over = || unauthorized("the session has expired or was revoked: log in again");
-        let token = agreed.signer.as_ref().and_then(|signer| signer.read_login(text, SystemTime::now()));
+        let token = auth_state.signer.as_ref().and_then(|signer| signer.read_login(text, SystemTime::now()));
         let token = token.ok_or_else(over)?;
-        let caller = self.caller_of(agreed, &token)?.ok_or_else(over)?;
+        let caller = self.caller_of(auth_state, &token)?.ok_or_else(over)?;
         Ok(Login { caller, expiry: Expiry::LoginToken(token.expires_at()), holder: Some(token.holder) })
     }
 
-    async fn check_oidc_token(&self, agreed: &AuthState, text: &str) -> Result<Login, Error> {
+    async fn check_oidc_token(&self, auth_state: &AuthState, text: &str) -> Result<Login, Error> {
         let (issued, end) =
-            self.verify_oidc_token(&agreed.rules, text).await.map_err(|refusal| match refusal {
+            self.verify_oidc_token(&auth_state.rules, text).await.map_err(|rejection| match rejection {
                 TokenRejection::Invalid(why) => unauthorized(format!("token rejected: {why}")),
                 TokenRejection::Unavailable(why) => {
                     Error::new(Problem::Unavailable, format!("failed to verify the token: {why}"))
                 }
             })?;
-        let holder = issuer_fingerprint(&agreed.rules, &issued).map(|fingerprint| Holder::Issued {
+        let holder = issuer_fingerprint(&auth_state.rules, &issued).map(|fingerprint| Holder::Issued {
             name: issued.name.clone(),
             claims: issued.claims.clone(),
             fingerprint,
@@ -127,11 +132,15 @@ impl Auth {
     }
 
     /// Returns the token's caller, or `None` if the credentials that it was issued for have changed.
-    pub(super) fn caller_of(&self, agreed: &AuthState, token: &Token) -> Result<Option<Caller>, StateError> {
+    pub(super) fn caller_of(
+        &self,
+        auth_state: &AuthState,
+        token: &Token,
+    ) -> Result<Option<Caller>, StateError> {
         Ok(match &token.holder {
             Holder::Nobody => Some(Caller::Anonymous),
             Holder::Admin { fingerprint } => {
-                (self.admin_fingerprint(agreed) == Some(*fingerprint)).then_some(Caller::Admin)
+                (self.admin_fingerprint(auth_state) == Some(*fingerprint)).then_some(Caller::Admin)
             }
             Holder::User { name, fingerprint, loaded_at } => match &self.parts().settings.users {
                 Some(users) => {
@@ -140,7 +149,7 @@ impl Auth {
                     is_valid.then(|| Caller::User(name.as_str().into()))
                 }
                 // A password would likewise be ignored or rejected.
-                None => (!agreed.has_logins).then_some(Caller::Anonymous),
+                None => (!auth_state.has_logins).then_some(Caller::Anonymous),
             },
             Holder::Robot { name, fingerprint } => {
                 self.parts().metadata.local().robot(name)?.and_then(|row| {
@@ -153,14 +162,14 @@ impl Auth {
             }
             Holder::Issued { name, claims, fingerprint } => {
                 let issued = OidcCaller { name: name.clone(), claims: claims.clone() };
-                (issuer_fingerprint(&agreed.rules, &issued) == Some(*fingerprint))
+                (issuer_fingerprint(&auth_state.rules, &issued) == Some(*fingerprint))
                     .then(|| Caller::Oidc(Arc::new(issued)))
             }
         })
     }
 
-    fn admin_fingerprint(&self, agreed: &AuthState) -> Option<Fingerprint> {
-        Some(agreed.signer.as_ref()?.fingerprint(self.parts().admin_token.hash()))
+    fn admin_fingerprint(&self, auth_state: &AuthState) -> Option<Fingerprint> {
+        Some(auth_state.signer.as_ref()?.fingerprint(self.parts().admin_token.hash()))
     }
 }
 

@@ -37,7 +37,7 @@ struct Cursor {
 pub(crate) async fn list(
     reader: &MetadataReader,
     metadata: &Metadata,
-    rights: &Permissions,
+    permissions: &Permissions,
     query: &Query,
 ) -> Result<Response, Error> {
     let page = Page::parse(query)?;
@@ -48,10 +48,11 @@ pub(crate) async fn list(
         })
     });
     let cursor = Cursor { last: page.after.map(str::to_owned), within: within.transpose()? };
-    let found = reader.by_name(|view| pullable_repos(view, rights, page.after, PAGE_MAX).map(Some)).await?;
+    let found =
+        reader.by_name(|view| pullable_repos(view, permissions, page.after, PAGE_MAX).map(Some)).await?;
     let (view, repos, limit) = (metadata.local(), found.value.unwrap_or_default(), page.limit.max(1));
-    let rights = rights.clone();
-    let read = tokio::task::spawn_blocking(move || read_page(&view, &rights, &repos, cursor, limit));
+    let permissions = permissions.clone();
+    let read = tokio::task::spawn_blocking(move || read_page(&view, &permissions, &repos, cursor, limit));
     let (attachments, next) = read.await.map_err(|cause| Error::internal(&cause))??;
 
     let mut response = Json(json!({ "attachments": attachments })).into_response();
@@ -72,7 +73,7 @@ pub(crate) async fn list(
 /// Returns up to `limit` attachments and the cursor for the next page. This call blocks.
 fn read_page(
     view: &View,
-    rights: &Permissions,
+    permissions: &Permissions,
     repos: &[RepoName],
     Cursor { mut last, within }: Cursor,
     limit: usize,
@@ -80,7 +81,7 @@ fn read_page(
     let (began, mut page) = (Instant::now(), Vec::new());
     for repo in repos {
         let after = within.as_ref().filter(|(name, _)| name == repo).map(|(_, after)| after);
-        let all = detached(view, repo, |other| rights.may(Verb::Pull, other))?;
+        let all = detached(view, repo, |other| permissions.may(Verb::Pull, other))?;
         for one in all.into_iter().filter(|one| after.is_none_or(|after| one.reference() > *after)) {
             let reference = one.reference();
             page.push(one);

@@ -166,9 +166,9 @@ impl Endpoints {
             return Err(Error::new(Problem::Unsupported, why));
         }
         match route {
-            Route::Catalog if reads => tags::catalog(reader, &sender.rights, query).await,
+            Route::Catalog if reads => tags::catalog(reader, &sender.permissions, query).await,
             Route::Attachments if reads => {
-                super::attachments::list(reader, metadata, &sender.rights, query).await
+                super::attachments::list(reader, metadata, &sender.permissions, query).await
             }
             // The source is read first, so that an entry that is copied meanwhile is in one of the two lists.
             Route::Tags(repo) if reads => {
@@ -201,7 +201,7 @@ impl Endpoints {
             }
             Route::Manifest(repo, reference) if method == Method::DELETE => {
                 self.check_deletes(&repo).await?;
-                manifest::delete(metadata, &sender.rights, (repo, reference), request).await
+                manifest::delete(metadata, &sender.permissions, (repo, reference), request).await
             }
             Route::Blob(repo, digest) if method == Method::DELETE => {
                 self.check_deletes(&repo).await?;

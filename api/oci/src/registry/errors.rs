@@ -17,8 +17,8 @@ const OUTCOME_UNKNOWN: &str =
 pub(super) fn outcome(applied: Applied) -> Result<u64, Error> {
     match applied.outcome {
         Outcome::Done => Ok(applied.index),
-        Outcome::Rejected(refusal) => {
-            Err(from_rejection(refusal).header(LOG_ID, HeaderValue::from(applied.index)))
+        Outcome::Rejected(rejection) => {
+            Err(from_rejection(rejection).header(LOG_ID, HeaderValue::from(applied.index)))
         }
     }
 }
@@ -63,8 +63,8 @@ pub(super) fn from_propose_error(error: ProposeError) -> Error {
 }
 
 /// Converts the state machine's rejection of a command into an error response.
-pub(crate) fn from_rejection(refusal: Rejection) -> Error {
-    match refusal {
+pub(crate) fn from_rejection(rejection: Rejection) -> Error {
+    match rejection {
         Rejection::BlobsUnknown { digests } | Rejection::ManifestsUnknown { digests } => missing(&digests),
         Rejection::NotFound => Error::new(Problem::ManifestUnknown, "not found in the repository"),
         Rejection::InUse => Error::new(
@@ -79,10 +79,10 @@ pub(crate) fn from_rejection(refusal: Rejection) -> Error {
             Error::new(Problem::SizeInvalid, "the blob already exists with a different size")
                 .detail(json!({ "known": known }))
         }
-        Rejection::Restoring => Error::new(Problem::Unavailable, refusal.to_string()),
+        Rejection::Restoring => Error::new(Problem::Unavailable, rejection.to_string()),
         // The remaining rejections concern the cluster, so the client can only retry.
         other => {
-            tracing::warn!(refusal = %other, "write rejected by the metadata store, client asked to retry");
+            tracing::warn!(rejection = %other, "write rejected by the metadata store, client asked to retry");
             Error::new(Problem::Unavailable, "the change was rejected; try again")
         }
     }

@@ -67,12 +67,12 @@ fn unknown(repo: &RepoName, reference: &Reference, log_index: u64) -> Error {
 /// Handles DELETE of a tag, or of a manifest and the tags that point to it.
 pub(crate) async fn delete(
     metadata: &Metadata,
-    rights: &Permissions,
+    permissions: &Permissions,
     (repo, reference): (RepoName, Reference),
     request: &HeaderMap,
 ) -> Result<Response, Error> {
     let condition = condition::from_headers(request)?;
-    check_not_running(&metadata.local(), rights, &repo, &reference)?;
+    check_not_running(&metadata.local(), permissions, &repo, &reference)?;
     let named = json!({ "name": &repo, "reference": reference.to_string() });
     let command = match reference {
         Reference::Tag(tag) => Command::DeleteTag { repo: repo.clone(), tag, condition },
@@ -82,8 +82,10 @@ pub(crate) async fn delete(
             None => Command::DeleteManifest { repo: repo.clone(), digest },
         },
     };
-    let (fixed, remedy) = ((&repo, rights.undeletable_tags(&repo)), "only an administrator can delete it");
-    let deleted = propose_with_immutable_tags(metadata, rights.caller().name(), command, fixed, remedy).await;
+    let (fixed, remedy) =
+        ((&repo, permissions.undeletable_tags(&repo)), "only an administrator can delete it");
+    let deleted =
+        propose_with_immutable_tags(metadata, permissions.caller().name(), command, fixed, remedy).await;
     let index = deleted.map_err(|error| match error.problem() {
         Problem::ManifestUnknown => error.detail(named),
         Problem::ConditionFailed if condition.is_none() => {
@@ -99,11 +101,11 @@ pub(crate) async fn delete(
 
 fn check_not_running(
     view: &View,
-    rights: &Permissions,
+    permissions: &Permissions,
     repo: &RepoName,
     reference: &Reference,
 ) -> Result<(), Error> {
     let Some(digest) = image::resolve(view, repo, reference)? else { return Ok(()) };
-    running::in_use_message(view, rights, repo, &digest)?
+    running::in_use_message(view, permissions, repo, &digest)?
         .map_or(Ok(()), |why| Err(Error::new(Problem::Running, why)))
 }

@@ -158,7 +158,7 @@ fn full(
 ) -> Result<Error, StateError> {
     let Some(sender) = sender else { return Ok(exceeded(usage, remedy)) };
     let mut others = usage.repos.clone();
-    others.retain(|other| other != repo && sender.rights.may(Verb::Create, other));
+    others.retain(|other| other != repo && sender.permissions.may(Verb::Create, other));
     let (in_scope, out_of_scope): (Vec<_>, Vec<_>) =
         others.into_iter().partition(|other| sender.may_upload(other));
     let unused = UnusedManifests::find(view, &[vec![repo.clone()], in_scope].concat())?.advice();

@@ -56,12 +56,13 @@ pub(crate) async fn list(
 /// Handles GET of the catalog, which lists the repositories that the caller may pull from.
 pub(crate) async fn catalog(
     reader: &MetadataReader,
-    rights: &Permissions,
+    permissions: &Permissions,
     query: &Query,
 ) -> Result<Response, Error> {
     let page = Page::parse(query)?;
-    let found =
-        reader.by_name(|view| pullable_repos(view, rights, page.after, page.limit + 1).map(Some)).await?;
+    let found = reader
+        .by_name(|view| pullable_repos(view, permissions, page.after, page.limit + 1).map(Some))
+        .await?;
     let mut repos: Vec<RepoName> = found.value.unwrap_or_default();
     let more = page.truncate(&mut repos);
     let mut response = Json(json!({ "repositories": repos })).into_response();
@@ -78,17 +79,17 @@ pub(crate) async fn catalog(
 /// the caller's patterns.
 pub(super) fn pullable_repos(
     view: &View,
-    rights: &Permissions,
+    permissions: &Permissions,
     after: Option<&str>,
     limit: usize,
 ) -> Result<Vec<RepoName>, StateError> {
     let mut found = Vec::new();
-    for prefix in rights.pull_prefixes() {
+    for prefix in permissions.pull_prefixes() {
         let mut last = after.map(str::to_owned);
         while found.len() < limit {
             let Some(repo) = view.next_repo(&prefix, last.as_deref())? else { break };
             last = Some(repo.to_string());
-            found.extend(Some(repo).filter(|repo| rights.may(Verb::Pull, repo)));
+            found.extend(Some(repo).filter(|repo| permissions.may(Verb::Pull, repo)));
         }
     }
     Ok(found)

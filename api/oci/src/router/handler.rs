@@ -245,7 +245,7 @@ impl Handler {
             response = Error::new(Problem::Unavailable, why).into_response();
         }
         if reads && head.headers.contains_key(headers::WANT_DETAILS) {
-            let (view, permissions) = (self.endpoints.metadata.local(), &sender.rights);
+            let (view, permissions) = (self.endpoints.metadata.local(), &sender.permissions);
             let details =
                 Details { view, upstreams: &self.upstreams, permissions, has_users: access.has_users() };
             if let Err(cause) = details.add(&request.route, &request.target, &mut response) {
@@ -292,14 +292,14 @@ impl Handler {
         head: &Parts,
     ) -> Result<Response, Error> {
         let Endpoints { metadata, reader, metrics, pulls, .. } = &self.endpoints;
-        let audience = match sender.rights.is_authenticated() {
+        let audience = match sender.permissions.is_authenticated() {
             true => Audience::Trusted,
             false => Audience::Anonymous { has_users: access.has_users() },
         };
         let upstreams = &(Arc::new(self.upstreams.for_audience(audience)) as Arc<dyn Upstreams>);
-        if !sender.rights.is_authenticated() && upstreams.requires_auth(name) {
+        if !sender.permissions.is_authenticated() && upstreams.requires_auth(name) {
             let why = "authentication required for this private upstream registry";
-            return Err(match sender.rights.caller() {
+            return Err(match sender.permissions.caller() {
                 Caller::Anonymous => {
                     auth::unauthorized(format!("{why}: log in with a username and password"))
                 }

@@ -132,22 +132,23 @@ pub fn for_name(
 }
 
 /// Explains a caller's permissions on `repo`.
-pub fn for_permissions(rights: &Permissions, repo: &RepoName) -> Explanation {
+pub fn for_permissions(permissions: &Permissions, repo: &RepoName) -> Explanation {
     let decision = |right: &str, grant: Option<Grant<'_>>| PermissionDecision {
         right: right.to_owned(),
         allowed: grant.is_some(),
         rule: grant.map(|grant| grant.rule.to_owned()),
         line: grant.and_then(|grant| grant.line),
     };
-    let (who, values, mut notes) = (rights.caller().name().to_owned(), rights.placeholders(), Vec::new());
-    if !rights.is_authenticated() && rights.caller != Caller::Anonymous {
+    let (who, values, mut notes) =
+        (permissions.caller().name().to_owned(), permissions.placeholders(), Vec::new());
+    if !permissions.is_authenticated() && permissions.caller != Caller::Anonymous {
         notes.push(format!(
             "no group or rule matches {who}, so it cannot log in and has only anonymous permissions"
         ));
     }
     for (verb, setting) in [(Verb::Pull, "auth.anonymous_pull"), (Verb::Create, "auth.anonymous_push")] {
-        if !rights.settings_allow(verb)
-            && rights.applicable_rules().any(|rule| rule.allows(verb, repo, values))
+        if !permissions.settings_allow(verb)
+            && permissions.applicable_rules().any(|rule| rule.allows(verb, repo, values))
         {
             notes.push(format!("{setting} = false overrides the rules for anonymous clients"));
         }
@@ -158,14 +159,14 @@ pub fn for_permissions(rights: &Permissions, repo: &RepoName) -> Explanation {
             .all(|patterns| patterns.iter().any(|it| it.matches(repo.as_str(), values)))
     };
     notes.extend(
-        rights
+        permissions
             .applicable_rules()
             .filter(excepts)
             .map(|rule| format!("{} excludes {repo} with `except`", rule.name)),
     );
-    for rule in rights.rules.policy.rules.iter().filter(|rule| rule.allows(Verb::Pull, repo, values)) {
+    for rule in permissions.rules.policy.rules.iter().filter(|rule| rule.allows(Verb::Pull, repo, values)) {
         notes.extend(rule.who.iter().filter_map(|named| match named {
-            Principal::User(name) if *name != who && rights.groups.contains(name) => {
+            Principal::User(name) if *name != who && permissions.groups.contains(name) => {
                 Some(format!("{} names the user {name}: for the group, write group:{name}", rule.name))
             }
             _ => None,
@@ -180,11 +181,11 @@ RepoKind::Local | RepoKind::Staging => {}
     }
     Explanation {
         who,
-        groups: rights.groups.iter().cloned().collect(),
-        verbs: Verb::ALL.iter().map(|(word, verb)| decision(word, rights.decide(*verb, repo))).collect(),
+        groups: permissions.groups.iter().cloned().collect(),
+        verbs: Verb::ALL.iter().map(|(word, verb)| decision(word, permissions.decide(*verb, repo))).collect(),
         cluster: ClusterPermission::ALL
             .iter()
-            .map(|(word, right)| decision(word, rights.decide_cluster(*right)))
+            .map(|(word, right)| decision(word, permissions.decide_cluster(*right)))
             .collect(),
         notes,
     }

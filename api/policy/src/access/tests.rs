@@ -41,8 +41,8 @@ fn issued(rules: &AccessRules, issuer: &str, claims: serde_json::Value) -> Calle
 
 /// The verbs that the caller has.
 fn can(rules: &Arc<AccessRules>, caller: &Caller, repo: &str) -> String {
-    let (rights, repo) = (rules.permissions(caller.clone()), repo.parse().unwrap());
-    let verbs = Verb::ALL.iter().filter(|(_, verb)| rights.may(*verb, &repo));
+    let (permissions, repo) = (rules.permissions(caller.clone()), repo.parse().unwrap());
+    let verbs = Verb::ALL.iter().filter(|(_, verb)| permissions.may(*verb, &repo));
     verbs.map(|(word, _)| *word).collect::<Vec<_>>().join(" ")
 }
 

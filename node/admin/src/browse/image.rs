@@ -170,16 +170,17 @@ fn tagged_before(manifests: &ManifestReader<'_>, digest: &Digest) -> Result<Opti
 /// Returns the changes that `/v2` would accept from the caller.
 fn allowed_changes(
     manifests: &ManifestReader<'_>,
-    rights: &Permissions,
+    permissions: &Permissions,
     (tag, digest): (Option<&Tag>, &Digest),
     may_delete: bool,
 ) -> Result<AllowedChanges, StateError> {
     let (view, repo): (&View, _) = (manifests.view, manifests.repo);
-    let move_tag = tag.is_some_and(|tag| !rights.unmovable_tags(repo).contains(tag));
-    if !may_delete || !rights.may(Verb::Delete, repo) {
+    let move_tag = tag.is_some_and(|tag| !permissions.unmovable_tags(repo).contains(tag));
+    if !may_delete || !permissions.may(Verb::Delete, repo) {
         return Ok(AllowedChanges { move_tag, delete_tag: false, delete_image: false, why_not: None });
     }
-    let (runs, fixed) = (in_use_message(view, rights, repo, digest)?, rights.undeletable_tags(repo));
+    let (runs, fixed) =
+        (in_use_message(view, permissions, repo, digest)?, permissions.undeletable_tags(repo));
     let delete_tag = runs.is_none() && tag.is_some_and(|tag| !fixed.contains(tag));
     let immutable = first_immutable_tag(view, &fixed, repo, digest)?;
     let why_not = runs.or(immutable

@@ -45,11 +45,11 @@ struct Tally {
 
 pub(super) async fn get(r: Request<GetImagePulls, Repositories>) -> Result<ImagePulls, AdminError> {
     let state = &*r.state;
-    let rights = &r.permissions;
+    let permissions = &r.permissions;
     let query = r.parameters()?;
     let (repo, reference) = (&query.name.repo, reference(&query.name)?);
-    if !Viewer::new(rights.clone()).sees(repo) {
-        return Err(AdminError::Denied(format!("{} may not pull from {repo}", rights.caller().name())));
+    if !Viewer::new(permissions.clone()).sees(repo) {
+        return Err(AdminError::Denied(format!("{} may not pull from {repo}", permissions.caller().name())));
     }
     let digest = resolve(&state.browse.metadata.local(), repo, &reference)?
         .ok_or_else(|| not_found(&query.name))?

@@ -37,8 +37,8 @@ pub(crate) async fn delete(
         };
         Ok((manifests, super::target::links(&target, view)?, indexes_listing(view, &target)?, stays.or(runs)))
     };
-    let (manifests, links, incomplete, refusal) = steps.read(read).await?;
-    if let Some(why) = refusal.filter(|_| !force) {
+    let (manifests, links, incomplete, rejection) = steps.read(read).await?;
+    if let Some(why) = rejection.filter(|_| !force) {
         return Err(AdminError::Conflict(why));
     }
     if manifests.is_empty() && links.is_empty() {

@@ -64,9 +64,9 @@ struct PolicyEvaluation<'a> {
 
 /// Handles `POST policy/explain`.
 pub(super) async fn explain(r: Request<ExplainImages, ImagePolicy>) -> Result<ExplainResponse, AdminError> {
-    let rights = &r.permissions;
+    let permissions = &r.permissions;
     let body = r.body();
-    let may_view = rights.decide_cluster(ClusterPermission::View).is_some();
+    let may_view = permissions.decide_cluster(ClusterPermission::View).is_some();
     let request = read_request(body, may_view).await?;
     let (view, stale) = read_or_stale(&r.metadata).await;
     let set = match view.policy()? {
@@ -94,7 +94,7 @@ pub(super) async fn explain(r: Request<ExplainImages, ImagePolicy>) -> Result<Ex
         namespace: &namespace,
         labels: request.labels.as_ref(),
         images: &request.images,
-        permissions: Some(rights).filter(|_| !may_view),
+        permissions: Some(permissions).filter(|_| !may_view),
         resolve: request.resolve,
         deadline: Instant::now() + LOOKUP_TIMEOUT,
     };

@@ -41,8 +41,8 @@ pub struct RequiredReplicas {
 
 impl QuorumReplicator {
     /// Creates a replicator that stores this node's replicas through `local`.
-    pub fn new(agreed: ClusterState, local: LocalReplicas) -> QuorumReplicator {
-        QuorumReplicator { state: agreed, local }
+    pub fn new(cluster_state: ClusterState, local: LocalReplicas) -> QuorumReplicator {
+        QuorumReplicator { state: cluster_state, local }
     }
 
     /// Replicates a blob that some members have cached to a write quorum. Returns its size and the evidence, or

@@ -93,8 +93,8 @@ impl StepRunner {
     ) -> Result<u64, GcError> {
         let began = Instant::now();
         let applied = self.metadata.propose_with_immutable_tags(&self.actor, command, fixed).await?;
-        if let Outcome::Rejected(refusal) = applied.outcome {
-            return Err(refusal.into());
+        if let Outcome::Rejected(rejection) = applied.outcome {
+            return Err(rejection.into());
         }
         sleep((began.elapsed() * PAUSE.0).min(PAUSE.1)).await;
         Ok(applied.index)

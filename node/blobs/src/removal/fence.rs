@@ -49,8 +49,8 @@ impl Fence {
         let member = self.state.view()?.member(me)?.ok_or(RemovalError::NotMember)?;
         let generation = self.store.reserve_generation(member.generation).await?;
         let applied = self.state.propose(SYSTEM, Command::FenceStore { node: me, generation }).await?;
-        if let Outcome::Rejected(refusal) = applied.outcome {
-            return Err(RemovalError::Rejected(refusal));
+        if let Outcome::Rejected(rejection) = applied.outcome {
+            return Err(RemovalError::Rejected(rejection));
         }
         let mut batches = self.state.applied.clone();
         let is_applied = async {

@@ -36,12 +36,15 @@ pub(super) enum FetchOutcome {
 /// Fetches, verifies and stores a blob.
 pub(super) async fn fetch(
     store: &Store,
-    agreed: &ClusterState,
+    cluster_state: &ClusterState,
     others: &PeerOps,
     limit: &RateLimiter,
     digest: Digest,
 ) -> FetchOutcome {
-    let (order, seen) = match agreed.view().and_then(|view| sources(&view, agreed.me, &digest, others)) {
+    let (order, seen) = match cluster_state
+        .view()
+        .and_then(|view| sources(&view, cluster_state.me, &digest, others))
+    {
         Ok(Some(found)) => found,
         Ok(None) => return FetchOutcome::Done,
         Err(err) => {
@@ -50,15 +53,15 @@ pub(super) async fn fetch(
         }
     };
     // The file may have become readable again, or have been restored from quarantine.
-    let row = agreed.view().and_then(|view| view.blob(&digest)).ok().flatten();
+    let row = cluster_state.view().and_then(|view| view.blob(&digest)).ok().flatten();
     if row.is_some_and(|row| store.size_of(&digest) == Some(row.size))
         && !store.unreadable().contains(&digest)
     {
         return FetchOutcome::Done;
     }
     let has_copy = store.copies().contains(&digest);
-    for node in has_copy.then_some(&agreed.me).into_iter().chain(&order) {
-        match fetch_from(store, agreed, others, limit, *node, digest).await {
+    for node in has_copy.then_some(&cluster_state.me).into_iter().chain(&order) {
+        match fetch_from(store, cluster_state, others, limit, *node, digest).await {
             Ok(()) => {
                 tracing::debug!(%digest, source = %node, "fetched a missing blob");
                 return FetchOutcome::Done;
@@ -89,7 +92,7 @@ enum Failure {
 /// Fetches the blob from `node`, or from the read cache if that is this node.
 async fn fetch_from(
     store: &Store,
-    agreed: &ClusterState,
+    cluster_state: &ClusterState,
     others: &PeerOps,
     limit: &RateLimiter,
     node: NodeId,
@@ -99,7 +102,7 @@ async fn fetch_from(
         PersistError::Store(crate::store::StoreError::NoSpace) => Failure::NoSpace,
         err => Failure::Source(err.to_string()),
     };
-    let mut body = match node == agreed.me {
+    let mut body = match node == cluster_state.me {
         true => {
             store.open_whole_copy(&digest).await.ok_or(Failure::Source("the copy was evicted".to_owned()))?.1
         }
@@ -113,13 +116,13 @@ async fn fetch_from(
     }
     // The partition may have been reassigned during the fetch. Removal may already have run, so notify it again.
     let unreadable = |err: StateError| Failure::Source(err.to_string());
-    let before = agreed.view().map_err(unreadable)?;
-    if wanted(&before, agreed.me, &digest).map_err(unreadable)?.is_some() {
+    let before = cluster_state.view().map_err(unreadable)?;
+    if wanted(&before, cluster_state.me, &digest).map_err(unreadable)?.is_some() {
         staged.persist(&digest).await.map_err(store_failed)?;
-        let after = agreed.view().map_err(unreadable)?;
-        if wanted(&after, agreed.me, &digest).map_err(unreadable)?.is_none() {
-            agreed.changes.touch_blob(&digest);
-            agreed.collected.record_dropped(&before, &after, &digest).map_err(unreadable)?;
+        let after = cluster_state.view().map_err(unreadable)?;
+        if wanted(&after, cluster_state.me, &digest).map_err(unreadable)?.is_none() {
+            cluster_state.changes.touch_blob(&digest);
+            cluster_state.collected.record_dropped(&before, &after, &digest).map_err(unreadable)?;
         }
     }
     Ok(())

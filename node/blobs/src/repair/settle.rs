@@ -37,11 +37,11 @@ fn pending(view: &View, digests: &[Digest]) -> Result<BTreeMap<Digest, Pending>,
 /// stores. Returns the blobs that remain unsettled.
 pub(super) async fn settle(
     store: &Store,
-    agreed: &ClusterState,
+    cluster_state: &ClusterState,
     others: &PeerOps,
     digests: Vec<Digest>,
 ) -> Vec<Digest> {
-    let pending = match agreed.view().and_then(|view| pending(&view, &digests)) {
+    let pending = match cluster_state.view().and_then(|view| pending(&view, &digests)) {
         Ok(pending) => pending,
         Err(err) => {
             tracing::error!(cause = %err, "repair failed to read the metadata store, will retry");
@@ -50,14 +50,14 @@ pub(super) async fn settle(
     };
     let mut questions: HashMap<NodeId, Vec<Digest>> = HashMap::new();
     for (digest, blob) in &pending {
-        for owner in blob.owners.iter().filter(|owner| **owner != agreed.me) {
+        for owner in blob.owners.iter().filter(|owner| **owner != cluster_state.me) {
             questions.entry(*owner).or_default().push(*digest);
         }
     }
     let mut evidence: BTreeMap<Digest, Vec<Evidence>> = BTreeMap::new();
     for digest in pending.keys() {
         if let Ok(Some(held)) = store.confirm(digest).await {
-            evidence.entry(*digest).or_default().push(held.evidence(agreed.me));
+            evidence.entry(*digest).or_default().push(held.evidence(cluster_state.me));
         }
     }
     for (_, said) in others.confirm_all(questions).await {
@@ -71,7 +71,7 @@ pub(super) async fn settle(
     if !blobs.is_empty() {
         let settled: Vec<Digest> = blobs.iter().map(|(digest, _)| *digest).collect();
         // The proposal is rejected if a fence has invalidated the evidence. The next attempt collects it again.
-        if let Ok(applied) = agreed.propose(SYSTEM, Command::SettleBlobs { blobs }).await
+        if let Ok(applied) = cluster_state.propose(SYSTEM, Command::SettleBlobs { blobs }).await
             && applied.outcome == Outcome::Done
         {
             left.retain(|digest, _| !settled.contains(digest));

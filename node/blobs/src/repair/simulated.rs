@@ -58,15 +58,17 @@ fn start(repair: &mut Repair, done: &mpsc::UnboundedSender<TaskDone>) {
     let node = repair.state.me;
     let mut tasks = Vec::new();
     for digest in repair.work.start_fetches() {
-        let (store, agreed, others) = (repair.store.clone(), repair.state.clone(), repair.others.clone());
+        let (store, cluster_state, others) =
+            (repair.store.clone(), repair.state.clone(), repair.others.clone());
         let limit = repair.limit.clone();
-        let fetched = async move { fetch::fetch(&store, &agreed, &others, &limit, digest).await };
+        let fetched = async move { fetch::fetch(&store, &cluster_state, &others, &limit, digest).await };
         tasks.push(fetched.map(move |outcome| TaskDone::Fetch(digest, outcome)).boxed());
     }
     if let Some(asked) = repair.work.start_settling() {
-        let (store, agreed, others) = (repair.store.clone(), repair.state.clone(), repair.others.clone());
+        let (store, cluster_state, others) =
+            (repair.store.clone(), repair.state.clone(), repair.others.clone());
         let settled = async move {
-            let left = settle::settle(&store, &agreed, &others, asked.clone()).await;
+            let left = settle::settle(&store, &cluster_state, &others, asked.clone()).await;
             TaskDone::Settle { asked, left }
         };
         tasks.push(settled.boxed());

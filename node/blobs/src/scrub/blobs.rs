@@ -75,8 +75,9 @@ impl BlobScrub {
     async fn find_missing(&self, number: u64) -> Vec<CorruptBlob> {
         let (corrupt, mut missing) = (self.record.get().running.unwrap_or_default().damage, Vec::new());
         for id in PartitionId::all() {
-            let (store, agreed) = (self.store.clone(), self.state.clone());
-            let found = blocking(move || vanished(&store, &agreed.view()?, agreed.me, id)).await;
+            let (store, cluster_state) = (self.store.clone(), self.state.clone());
+            let found =
+                blocking(move || vanished(&store, &cluster_state.view()?, cluster_state.me, id)).await;
             for digest in found.inspect_err(|error| self.record_unchecked(number, error)).unwrap_or_default()
             {
                 self.store.report_missing(&digest);

@@ -13,8 +13,8 @@ use super::world::{BLOBS, GC, World};
 
 /// Checks an entry that changed the metadata from `before` to `after`.
 pub fn check_entry(world: &World, command: &Command, outcome: &Outcome, before: &View, after: &View) {
-    if let Outcome::Rejected(refusal) = outcome {
-        if matches!((command, refusal), (Command::CommitBlob { .. }, Rejection::StaleEvidence { .. })) {
+    if let Outcome::Rejected(rejection) = outcome {
+        if matches!((command, rejection), (Command::CommitBlob { .. }, Rejection::StaleEvidence { .. })) {
             world.count(Event::StaleEvidenceRefused);
         }
         return;

@@ -80,18 +80,21 @@ pub fn start(world: &Arc<World>, node: NodeId) {
     }
     let applied = watch::Sender::new(index);
     let boot = world.machines().get(&node).map_or(0, |machine| machine.boots) + 1;
-    let agreed = cluster_state(world, (node, boot), &state, &applied);
+    let cluster_state = cluster_state(world, (node, boot), &state, &applied);
     let others = network::peer_ops(world, node);
-    let removal = Removal::new(store.clone(), agreed.clone(), others.clone(), GC.grace, world.planted);
+    let removal = Removal::new(store.clone(), cluster_state.clone(), others.clone(), GC.grace, world.planted);
     let expiry = removal.clone();
     spawn(Some(node), async move { removal.follow_changes().await });
     spawn(Some(node), async move { expiry.expire_unknown().await });
-    spawn(Some(node), simulated::run(Repair::new(store.clone(), agreed.clone(), others, 0), PARTITIONS));
-    spawn(Some(node), follow(world.clone(), node, state, agreed.clone(), applied));
+    spawn(
+        Some(node),
+        simulated::run(Repair::new(store.clone(), cluster_state.clone(), others, 0), PARTITIONS),
+    );
+    spawn(Some(node), follow(world.clone(), node, state, cluster_state.clone(), applied));
     let mut machines = world.machines();
     let machine = machines.entry(node).or_default();
     (machine.boots, machine.watched) = (boot, 0);
-    machine.process = Some(Process(Arc::new(Parts { store, state: agreed })));
+    machine.process = Some(Process(Arc::new(Parts { store, state: cluster_state })));
 }
 
 /// Kills the process.
@@ -181,7 +184,7 @@ async fn follow(
     world: Arc<World>,
     node: NodeId,
     state: Arc<State>,
-    agreed: ClusterState,
+    cluster_state: ClusterState,
     applied: watch::Sender<u64>,
 ) {
     let mut last = world.log.last.subscribe();
@@ -195,8 +198,8 @@ async fn follow(
         }
         let entries = world.log.after(index, 1 + below(40) as usize);
         let commands = entries.iter().flat_map(|entry| &entry.envelope).map(|envelope| &envelope.command);
-        agreed.changes.track(commands, || state.apply(&entries)).unwrap();
-        agreed.collected.record_entries(&entries, || state.view().unwrap());
+        cluster_state.changes.track(commands, || state.apply(&entries)).unwrap();
+        cluster_state.collected.record_entries(&entries, || state.view().unwrap());
         applied.send_replace(index + entries.len() as u64);
         checker::check_state(&world, node, &state.view().unwrap());
         if one_in(100) {

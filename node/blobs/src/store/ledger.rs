@@ -130,21 +130,21 @@ impl Ledger {
         inner.current
     }
 
-    /// Durably reserves a generation that this store has never used, for one fence. `agreed` is the store's
+    /// Durably reserves a generation that this store has never used, for one fence. `committed` is the store's
     /// generation in the metadata. Blocks.
-    pub(super) fn reserve(&self, agreed: Generation) -> Result<Generation, StoreError> {
+    pub(super) fn reserve(&self, committed: Generation) -> Result<Generation, StoreError> {
         let mut inner = self.inner.lock();
-        let next = Generation(inner.reserved.max(inner.current).max(agreed).0 + 1);
+        let next = Generation(inner.reserved.max(inner.current).max(committed).0 + 1);
         write(&self.root, &self.file, next)?;
         inner.reserved = next;
         Ok(next)
     }
 
-    /// Switches to the committed generation `agreed`. Older generations are ignored.
-    pub fn adopt(&self, agreed: Generation) {
+    /// Switches to the committed generation `committed`. Older generations are ignored.
+    pub fn adopt(&self, committed: Generation) {
         let mut inner = self.inner.lock();
-        if agreed > inner.current {
-            inner.current = agreed;
+        if committed > inner.current {
+            inner.current = committed;
             inner.before = std::mem::take(&mut inner.now);
             inner.recent.retain(|_, at| at.elapsed() < IN_FLIGHT);
         }

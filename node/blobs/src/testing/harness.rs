@@ -268,12 +268,12 @@ impl Nodes {
     }
 
     /// One that sees the state in its own way.
-    pub fn stranger_with(&self, node: u64, agreed: ClusterState) -> ClusterBlobs {
+    pub fn stranger_with(&self, node: u64, cluster_state: ClusterState) -> ClusterBlobs {
         let dir = self.dir(node);
         std::fs::create_dir(&dir).unwrap();
         let store = Store::open(&dir, Planted::NONE).unwrap();
         let peers = peers(&self.net, NodeId(node));
-        ClusterBlobs::new(NodeId(node), store, agreed, peers, b"secret", LIMITS, Planted::NONE)
+        ClusterBlobs::new(NodeId(node), store, cluster_state, peers, b"secret", LIMITS, Planted::NONE)
     }
 
     /// The file of the blob on the node.

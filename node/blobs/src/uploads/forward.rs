@@ -32,8 +32,8 @@ pub struct Forwarder {
 
 impl Forwarder {
     /// Creates a forwarder that reaches coordinators through `homes`.
-    pub fn new(agreed: ClusterState, homes: CoordinatorClient) -> Forwarder {
-        Forwarder { state: agreed, coordinators: homes }
+    pub fn new(cluster_state: ClusterState, homes: CoordinatorClient) -> Forwarder {
+        Forwarder { state: cluster_state, coordinators: homes }
     }
 
     /// Starts an upload. This node coordinates it, unless it is joining or leaving and its replica would not count.

@@ -42,11 +42,11 @@ impl UploadReplica {
     pub fn new(
         me: NodeId,
         store: Store,
-        agreed: ClusterState,
+        cluster_state: ClusterState,
         sessions: Arc<Sessions>,
         issuer: TicketIssuer,
     ) -> UploadReplica {
-        UploadReplica { me, store, state: agreed, sessions, issuer }
+        UploadReplica { me, store, state: cluster_state, sessions, issuer }
     }
 
     /// Becomes a replica of the session, and returns the length already stored. Starts from zero if this node did

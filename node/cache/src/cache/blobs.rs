@@ -56,7 +56,7 @@ pub type ListedSize =
 
 /// The service for upstream blobs.
 pub struct UpstreamBlobs {
-    agreed: ClusterState,
+    cluster_state: ClusterState,
     cluster_blobs: ClusterBlobs,
     listed: ListedSize,
     registries: Registries,
@@ -76,7 +76,7 @@ pub struct Parts {
     /// This node's ID.
     pub me: NodeId,
     /// The cluster's metadata.
-    pub agreed: ClusterState,
+    pub cluster_state: ClusterState,
     /// The cluster's durable blobs.
     pub cluster_blobs: ClusterBlobs,
     /// The lookup for blob sizes in cached manifests.
@@ -94,7 +94,7 @@ pub struct Parts {
 impl UpstreamBlobs {
     /// Creates the service. Must be called within a Tokio runtime.
     pub fn new(parts: Parts) -> UpstreamBlobs {
-        let Parts { me, agreed, cluster_blobs, listed, registries, ring, peers, local } = parts;
+        let Parts { me, cluster_state, cluster_blobs, listed, registries, ring, peers, local } = parts;
         let upstream = Upstream::new(registries.clone());
         let sources = Sources { ring: ring.clone(), peers: peers.clone(), upstream: upstream.clone() };
         let fills = Fills::new(me, local.clone(), sources);
@@ -103,7 +103,7 @@ impl UpstreamBlobs {
             BlobFetcher { me, local: local.clone(), fills, read_cache: read_cache.clone(), upstream, reads };
         let copies = ReplicaWriter::new(me, local.clone(), read_cache, peers.clone(), registries.clone());
         UpstreamBlobs {
-            agreed,
+            cluster_state,
             cluster_blobs,
             listed,
             registries,
@@ -129,7 +129,7 @@ impl UpstreamBlobs {
         let rules = RepoRules::of(&self.registries, name)?;
         // The upstream may not have a foreign layer even though its manifest lists it.
         let is_foreign = || {
-            let view = self.agreed.view();
+            let view = self.cluster_state.view();
             view.and_then(|view| trow_api_spec::image::is_listed_as_foreign(&view, name.as_stored(), digest))
                 .unwrap_or(false)
         };
@@ -211,7 +211,7 @@ impl UpstreamBlobs {
 
     /// Returns whether the cluster already stores the blob durably.
     fn is_durable(&self, digest: &Digest, size: u64) -> bool {
-        let row = self.agreed.view().and_then(|view| view.blob(digest));
+        let row = self.cluster_state.view().and_then(|view| view.blob(digest));
         matches!(row, Ok(Some(row)) if !row.lost && row.size == size)
     }
 }

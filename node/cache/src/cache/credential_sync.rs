@@ -27,7 +27,7 @@ const INITIAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub struct CredentialSync {
     pub(super) me: NodeId,
-    pub(super) agreed: ClusterState,
+    pub(super) cluster_state: ClusterState,
     pub(super) peers: PeerBlobs,
     pub(super) registries: Registries,
 }
@@ -73,7 +73,7 @@ impl CredentialSync {
 
     /// Returns the other members, or `None` while this node is not a member.
     fn other_members(&self) -> Result<Option<Vec<NodeId>>, StateError> {
-        let members = self.agreed.view()?.members()?;
+        let members = self.cluster_state.view()?.members()?;
         let others = members.iter().map(|member| member.id).filter(|id| *id != self.me).collect();
         Ok(members.iter().any(|member| member.id == self.me).then_some(others))
     }

@@ -20,7 +20,7 @@ const POINTS_PER_MEMBER: u16 = 256;
 #[derive(Clone)]
 pub struct FetcherRing {
     me: NodeId,
-    agreed: ClusterState,
+    cluster_state: ClusterState,
     since_contact: SinceContact,
     /// Rebuilt only when the set of healthy members changes.
     ring: Arc<Mutex<Arc<Ring>>>,
@@ -49,8 +49,8 @@ impl Ring {
 
 impl FetcherRing {
     /// Creates the ring as seen by node `me`. `silence` returns the time since the last contact with a member.
-    pub fn new(me: NodeId, agreed: ClusterState, silence: SinceContact) -> FetcherRing {
-        FetcherRing { me, agreed, since_contact: silence, ring: Arc::default() }
+    pub fn new(me: NodeId, cluster_state: ClusterState, silence: SinceContact) -> FetcherRing {
+        FetcherRing { me, cluster_state, since_contact: silence, ring: Arc::default() }
     }
 
     /// Returns the fetcher of `key` among the healthy members not in `without`, or this node if none remains.
@@ -78,7 +78,7 @@ impl FetcherRing {
 
     /// Returns the healthy, active members, which may include this node.
     fn healthy(&self) -> Vec<NodeId> {
-        let members = match self.agreed.view().and_then(|view| view.members()) {
+        let members = match self.cluster_state.view().and_then(|view| view.members()) {
             Ok(members) => members,
             Err(error) => {
                 tracing::error!(cause = %error, "failed to read cluster members, fetching from upstreams directly");

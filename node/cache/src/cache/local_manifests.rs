@@ -20,7 +20,7 @@ const RECENT_BYTES: usize = 64 << 20;
 
 /// The cached manifests available on this node.
 pub struct LocalManifests {
-    agreed: ClusterState,
+    cluster_state: ClusterState,
     recent: RecentManifests,
 }
 
@@ -61,8 +61,8 @@ impl LocalManifest {
 
 impl LocalManifests {
     /// Creates an instance with an empty in-memory cache.
-    pub fn new(agreed: ClusterState) -> LocalManifests {
-        LocalManifests { agreed, recent: RecentManifests::new(RECENT_BYTES) }
+    pub fn new(cluster_state: ClusterState) -> LocalManifests {
+        LocalManifests { cluster_state, recent: RecentManifests::new(RECENT_BYTES) }
     }
 
     /// Clears the in-memory cache.
@@ -72,7 +72,7 @@ impl LocalManifests {
 
     /// Returns a view of this node's applied metadata.
     pub fn state(&self) -> Result<View, PullError> {
-        self.agreed.view().map_err(errors::from_state)
+        self.cluster_state.view().map_err(errors::from_state)
     }
 
     /// Returns this node's applied log index.

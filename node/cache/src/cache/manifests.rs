@@ -62,7 +62,7 @@ pub struct Parts {
     /// The client for other nodes.
     pub peers: PeerBlobs,
     /// The cluster's metadata.
-    pub agreed: ClusterState,
+    pub cluster_state: ClusterState,
     /// This node's cached manifests.
     pub local: Arc<LocalManifests>,
     /// The time source.
@@ -72,10 +72,10 @@ pub struct Parts {
 impl Manifests {
     /// Creates the service. Must be called within a Tokio runtime.
     pub fn new(parts: Parts) -> Manifests {
-        let Parts { registries, ring, peers, agreed, local, clock } = parts;
+        let Parts { registries, ring, peers, cluster_state, local, clock } = parts;
         let meter = ManifestMetrics::default();
         let answers = Arc::new(ResponseCache::new(response_cache::LIMIT, clock));
-        let recorder = Recorder::new(agreed.clone(), local.clone(), answers.clone(), meter.clone());
+        let recorder = Recorder::new(cluster_state.clone(), local.clone(), answers.clone(), meter.clone());
         let recorder = Arc::new(recorder);
         let downloads =
             ManifestDownloads::new(registries.clone(), local.clone(), answers.clone(), recorder.clone());
@@ -97,7 +97,7 @@ impl Manifests {
             downloads,
             tags,
         };
-        Manifests { registries, ring, peers, local, fetcher, usage: UsageRecorder::new(agreed), meter }
+        Manifests { registries, ring, peers, local, fetcher, usage: UsageRecorder::new(cluster_state), meter }
     }
 
     /// Registers the metrics of manifests.

@@ -73,14 +73,14 @@ async fn what_nobody_asks_for_is_forgotten_and_what_somebody_asks_for_is_not() {
     }
     let pin = (repo.clone(), Reference::Digest(pinned.digest));
     done(&metadata, Command::SetPins { add: vec![pin], remove: Vec::new() }).await;
-    let agreed = ClusterState::from(&metadata);
-    let usage = UsageRecorder::new(agreed.clone());
+    let cluster_state = ClusterState::from(&metadata);
+    let usage = UsageRecorder::new(cluster_state.clone());
     usage.record(&repo, &pulled.digest);
     assert!(!is_due(&metadata.local(), &repo, &pulled.digest).unwrap(), "it came today");
 
     let days = |days: u32| Command::Tick { elapsed: (days * DAY).as_millis() as u64 };
     done(&metadata, days(25)).await;
-    assert_eq!(remove_expired(&agreed, SIZE_LIMITS).await.unwrap(), 0, "it is too early");
+    assert_eq!(remove_expired(&cluster_state, SIZE_LIMITS).await.unwrap(), 0, "it is too early");
     usage.record(&repo, &pulled.digest);
     usage.record(&repo, &Digest::sha256(b"never here"));
     let noted = async {
@@ -91,13 +91,13 @@ async fn what_nobody_asks_for_is_forgotten_and_what_somebody_asks_for_is_not() {
     tokio::time::timeout(BOUND, noted).await.expect("it is noted");
     done(&metadata, days(6)).await;
 
-    assert_eq!(remove_expired(&agreed, SIZE_LIMITS).await.unwrap(), 2);
+    assert_eq!(remove_expired(&cluster_state, SIZE_LIMITS).await.unwrap(), 2);
     let digests = |of: &[&NewManifest]| of.iter().map(|one| one.digest).collect::<BTreeSet<_>>();
     assert_eq!(left(&metadata), digests(&[&pulled, &pinned, &child]), "the child was named until now");
-    assert_eq!(remove_expired(&agreed, SIZE_LIMITS).await.unwrap(), 1);
+    assert_eq!(remove_expired(&cluster_state, SIZE_LIMITS).await.unwrap(), 1);
     assert_eq!(left(&metadata), digests(&[&pulled, &pinned]));
     done(&metadata, days(31)).await;
-    assert_eq!(remove_expired(&agreed, SIZE_LIMITS).await.unwrap(), 1);
+    assert_eq!(remove_expired(&cluster_state, SIZE_LIMITS).await.unwrap(), 1);
     assert_eq!(left(&metadata), digests(&[&pinned]));
 }
 
@@ -105,7 +105,7 @@ async fn what_nobody_asks_for_is_forgotten_and_what_somebody_asks_for_is_not() {
 async fn when_there_are_too_many_the_least_recently_wanted_go_first() {
     let (metadata, _dir) = alone().await;
     let repo: RepoName = "f/quay.io/app".parse().unwrap();
-    let agreed = ClusterState::from(&metadata);
+    let cluster_state = ClusterState::from(&metadata);
     let days = |days: u32| Command::Tick { elapsed: (days * DAY).as_millis() as u64 };
     // One a day, all of the same size.
     let all: Vec<NewManifest> = (0..10).map(|n| manifest(&n.to_string(), &[])).collect();
@@ -122,12 +122,12 @@ async fn when_there_are_too_many_the_least_recently_wanted_go_first() {
     assert_eq!(metadata.local().cached_bytes().unwrap(), 10 * one);
     let kept = |numbers: &[usize]| numbers.iter().map(|n| all[*n].digest).collect::<BTreeSet<_>>();
     let room = |high: u64, low: u64| SizeLimits { high: high * one, low: low * one };
-    assert_eq!(remove_expired(&agreed, room(10, 5)).await.unwrap(), 0, "there is room");
+    assert_eq!(remove_expired(&cluster_state, room(10, 5)).await.unwrap(), 0, "there is room");
     // Four should go, but one of them is pinned.
-    assert_eq!(remove_expired(&agreed, room(9, 6)).await.unwrap(), 3);
+    assert_eq!(remove_expired(&cluster_state, room(9, 6)).await.unwrap(), 3);
     assert_eq!(left(&metadata), kept(&[0, 1, 5, 6, 7, 8, 9]));
     // What was pulled in the last two days stays in any case.
-    assert_eq!(remove_expired(&agreed, room(0, 0)).await.unwrap(), 3);
+    assert_eq!(remove_expired(&cluster_state, room(0, 0)).await.unwrap(), 3);
     assert_eq!(left(&metadata), kept(&[0, 1, 8, 9]));
     assert_eq!(metadata.local().cached_bytes().unwrap(), 4 * one);
 }

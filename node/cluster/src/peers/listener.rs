@@ -269,12 +269,12 @@ impl Caller {
         mut request: Request<Incoming>,
     ) -> Result<Response<Body>, Infallible> {
         if let Err(why) = self.authorize(request.uri().path()) {
-            let mut refusal = match self.greeting.kind {
+            let mut rejection = match self.greeting.kind {
                 Kind::Blob => Response::new(Body::from(why)),
                 _ => return Ok(Status::permission_denied(why).into_http()),
             };
-            *refusal.status_mut() = StatusCode::FORBIDDEN;
-            return Ok(refusal);
+            *rejection.status_mut() = StatusCode::FORBIDDEN;
+            return Ok(rejection);
         }
         request.extensions_mut().insert(PeerId(self.node));
         let span =

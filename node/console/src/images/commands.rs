@@ -78,12 +78,12 @@ fn pull_imported(visit: &PageRequest, image: UpstreamImage) -> Markup {
 
 /// Renders the commands for a first push. Returns `None` if the user has no obvious repository to push to.
 pub(super) fn first_push(visit: &PageRequest) -> Option<Markup> {
-    let rights = visit.permissions();
-    let mut places = rights
+    let permissions = visit.permissions();
+    let mut places = permissions
         .pull_prefixes()
         .into_iter()
         .filter_map(|prefix| format!("{prefix}alpine").parse::<RepoName>().ok());
-    let repo = places.find(|repo| rights.may(Verb::Create, repo))?;
+    let repo = places.find(|repo| permissions.may(Verb::Create, repo))?;
     let (host, full) = (visit.host(), format!("{}/{repo}:3", visit.host()));
     Some(html! {
         @if visit.is_logged_in() { (markup::copy("Log in", &format!("docker login {host}"))) }

@@ -90,8 +90,8 @@ pub(super) fn build(
     planted: Planted,
 ) -> (Content, Maintenance) {
     let (me, metadata) = (cluster.peers.me().clone(), &cluster.metadata);
-    let agreed = ClusterState::from(metadata);
-    let counts = ReplicaCounter::new(store.clone(), agreed.clone());
+    let cluster_state = ClusterState::from(metadata);
+    let counts = ReplicaCounter::new(store.clone(), cluster_state.clone());
     let peer_blobs = PeerBlobs::from_peers(&cluster.peers);
     let calls = PeerCalls::new(metadata.clone(), PeerClient::from_peers(&cluster.peers));
     let disks = peer_blobs.disks().clone();
@@ -119,7 +119,7 @@ pub(super) fn build(
     let blobs = ClusterBlobs::new(
         me.id,
         store.clone(),
-        agreed.clone(),
+        cluster_state.clone(),
         peer_blobs.clone(),
         &secret,
         settings::limits(config),
@@ -137,7 +137,7 @@ pub(super) fn build(
     let cache = Cache::new(cache::CacheParts {
         me: me.id,
         store: store.clone(),
-        state: agreed.clone(),
+        state: cluster_state.clone(),
         peers: peer_blobs,
         blobs: blobs.clone(),
         registries: registries.clone(),
@@ -161,7 +161,8 @@ pub(super) fn build(
         &config.server.hostnames,
         &registries.prefixes(),
     );
-    let scrub = Scrub::open(disk.data.path(), config.scrub, store.clone(), agreed.clone(), state_scrub);
+    let scrub =
+        Scrub::open(disk.data.path(), config.scrub, store.clone(), cluster_state.clone(), state_scrub);
     let status = wiring::status(
         me,
         cluster,
@@ -171,13 +172,13 @@ pub(super) fn build(
         scrub.clone(),
         disks.clone(),
     );
-    let repair = Repair::new(store.clone(), agreed.clone(), others.clone(), config.repair_rate.0);
+    let repair = Repair::new(store.clone(), cluster_state.clone(), others.clone(), config.repair_rate.0);
     let manifest_cache = ManifestCache::default();
     let forget =
         wiring::erase_purged(disk.data.path(), metadata.clone(), manifest_cache.clone(), cache.clone());
-    let removal = Removal::new(store.clone(), agreed.clone(), others, config.gc_grace, planted);
+    let removal = Removal::new(store.clone(), cluster_state.clone(), others, config.gc_grace, planted);
     let removal = removal.with_purge_hook(forget).with_problems(cluster.problems.clone());
-    let evictor = Evictor::new(store.clone(), agreed, settings::watermarks(config));
+    let evictor = Evictor::new(store.clone(), cluster_state, settings::watermarks(config));
     (
         Content {
             store,

@@ -34,7 +34,7 @@ pub(super) struct InitialSync {
     /// Whether this node joined recently.
     newcomer: JoinMarker,
     store: Store,
-    agreed: ClusterState,
+    cluster_state: ClusterState,
     /// The query for what prevents partitions from being complete.
     blockers: BlockedQuery,
     /// The time since the last contact with each other member.
@@ -70,7 +70,7 @@ pub(super) fn new(
     InitialSync {
         newcomer: newcomer.clone(),
         store: content.store.clone(),
-        agreed: (&cluster.metadata).into(),
+        cluster_state: (&cluster.metadata).into(),
         blockers: upkeep.repair.blocked_query(),
         since_contact: cluster.peers.since_contact_fn(),
         grace: config.repair_grace,
@@ -137,14 +137,14 @@ impl InitialSync {
 
     async fn progress(&self, started: Instant) -> Result<Progress, StateError> {
         let held_up = self.blockers.get().await;
-        let (agreed, silence, grace, planted) =
-            (self.agreed.clone(), self.since_contact.clone(), self.grace, self.planted);
+        let (cluster_state, silence, grace, planted) =
+            (self.cluster_state.clone(), self.since_contact.clone(), self.grace, self.planted);
         blocking(move || {
-            let view = agreed.view()?;
+            let view = cluster_state.view()?;
             let (members, partitions, rf) = (view.members()?, view.partitions()?, view.rf()?);
             drop(view);
             let silent_for = |node| silence(node).unwrap_or_else(|| started.elapsed());
-            let id = agreed.me;
+            let id = cluster_state.me;
             let given_up = std::cell::Cell::new(0);
             let newcomer =
                 readiness::NewMember { id, members: &members, partitions: &partitions, rf, planted };
@@ -168,8 +168,8 @@ impl InitialSync {
 
     /// Returns the number and total size of the missing blobs.
     async fn missing(&self) -> Result<(u64, u64), StateError> {
-        let (store, agreed) = (self.store.clone(), self.agreed.clone());
-        blocking(move || repair::missing(&store, &agreed.view()?, agreed.me)).await
+        let (store, cluster_state) = (self.store.clone(), self.cluster_state.clone());
+        blocking(move || repair::missing(&store, &cluster_state.view()?, cluster_state.me)).await
     }
 }
 
@@ -256,7 +256,7 @@ mod tests {
             let sync = InitialSync {
                 newcomer: newcomer.clone(),
                 store: sim.store(3),
-                agreed: sim.cluster_state(3),
+                cluster_state: sim.cluster_state(3),
                 blockers: repair.blocked_query(),
                 since_contact: Arc::new(move |_| Some(Duration::from_secs(said.load(Ordering::Relaxed)))),
                 grace: GRACE,

@@ -43,10 +43,10 @@ pub(super) fn start(
     tasks.spawn(ClusterSecret(kubernetes.clone()).run(metadata.clone(), copy));
     tasks.spawn(drain_orphans(kubernetes.clone(), metadata.clone(), silence));
     tasks.spawn(watch_spread(kubernetes.clone(), metadata.clone()));
-    let (labels, agreed) = (NamespaceLabels(kubernetes.clone()), metadata.clone());
+    let (labels, state) = (NamespaceLabels(kubernetes.clone()), metadata.clone());
     tasks.spawn(async move {
         labels.check_permission().await;
-        labels.watch(agreed).await;
+        labels.watch(state).await;
     });
     tasks.spawn(DisruptionBudget(kubernetes.clone()).run(
         metadata.clone(),

@@ -103,7 +103,7 @@ impl Keyring {
         match applied.outcome {
             Outcome::Done => Ok(Some(applied.index)),
             Outcome::Rejected(Rejection::RevisionDiffers { .. }) => Ok(None),
-            Outcome::Rejected(refusal) => Err(WebhookCaError::Refused(refusal)),
+            Outcome::Rejected(rejection) => Err(WebhookCaError::Refused(rejection)),
         }
     }
 }

@@ -183,7 +183,7 @@ mod tests {
     fn a_node_waits_for_the_feature_level_of_a_new_cluster_but_not_for_ever() {
         let mut failures = Failures::default();
         let mut gives_up = || {
-            failures.note(Err(ProposeError::Level { needs: 3, agreed: 1, rise: None }.into()), false);
+            failures.note(Err(ProposeError::Level { needs: 3, active: 1, rise: None }.into()), false);
             failures.are_persistent
         };
         let waited = STARTUP_POLL * (0..1000).take_while(|_| !gives_up()).count() as u32;

@@ -65,12 +65,12 @@ impl Trust {
     /// Creates the handle. `listens` is whether the webhook is enabled, and `tls` names its certificate files if
     /// it does not use the cluster's CA.
     pub fn new(
-        agreed: ClusterState,
+        cluster_state: ClusterState,
         cluster: Arc<ClusterDir>,
         listens: bool,
         tls: Option<CertificateFiles>,
     ) -> Trust {
-        Trust { keyring: Keyring { state: agreed, cluster }, listens, tls }
+        Trust { keyring: Keyring { state: cluster_state, cluster }, listens, tls }
     }
 
     /// Returns the current CA bundle according to `view`.

@@ -154,7 +154,7 @@ async fn propose(metadata: &Metadata, step: Step) {
         (Some(command), None) => match metadata.propose(SYSTEM, command).await {
             Ok(applied) => match applied.outcome {
                 trow_raft_types::Outcome::Done => Ok(()),
-                trow_raft_types::Outcome::Rejected(refusal) => Err(refusal.to_string()),
+                trow_raft_types::Outcome::Rejected(rejection) => Err(rejection.to_string()),
             },
             Err(error) => Err(error.to_string()),
         },

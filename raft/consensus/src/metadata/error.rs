@@ -111,12 +111,12 @@ pub enum ProposeError {
     #[error("too many proposals in flight")]
     Busy,
     /// The command requires a higher feature level. It had no effect, and can be retried once the level is raised.
-    #[error("this requires feature level {needs}, but the cluster is at {agreed}: {}", describe_level_rise(.rise.as_ref()))]
+    #[error("this requires feature level {needs}, but the cluster is at {active}: {}", describe_level_rise(.rise.as_ref()))]
     Level {
         /// The required feature level.
         needs: u32,
         /// The cluster's feature level.
-        agreed: u32,
+        active: u32,
         /// When the level will be raised far enough, or `None` while a member does not support it.
         rise: Option<LevelRise>,
     },

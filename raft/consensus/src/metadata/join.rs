@@ -19,7 +19,7 @@ pub(super) async fn join(metadata: &Metadata, member: Member) -> Result<ClusterI
     let applied = metadata.0.proposer.propose(SYSTEM, command, TagPatterns::default(), Purpose::Join).await?;
     match applied.outcome {
         Outcome::Done => Ok(cluster),
-        Outcome::Rejected(refusal) => Err(JoinError::Rejected(refusal)),
+        Outcome::Rejected(rejection) => Err(JoinError::Rejected(rejection)),
     }
 }
 

@@ -17,12 +17,12 @@ pub(super) fn check(machine: &Machine, planted: Planted, level: u32) -> Result<(
         return Ok(());
     }
     let view = machine.view();
-    let agreed = view.level().map_err(|error| ProposeError::Rejected(error.to_string()))?.max(1);
-    if level <= agreed || planted.is(Variant::H9AboveLevel) {
+    let active = view.level().map_err(|error| ProposeError::Rejected(error.to_string()))?.max(1);
+    if level <= active || planted.is(Variant::H9AboveLevel) {
         return Ok(());
     }
     let rise = LevelRise::next(&view).ok().flatten().filter(|rise| rise.level >= level);
-    Err(ProposeError::Level { needs: level, agreed, rise })
+    Err(ProposeError::Level { needs: level, active, rise })
 }
 
 /// Clears the scheduled feature level increase. Returns `false` if the call must be retried.

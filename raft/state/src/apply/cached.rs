@@ -38,9 +38,9 @@ pub(super) fn put(
     }
     let digest = &manifest.digest;
     if let Some((tag, seen)) = tag
-        && let Err(refusal) = check_revision(writer, repo, digest, (tag, *seen))?
+        && let Err(rejection) = check_revision(writer, repo, digest, (tag, *seen))?
     {
-        return Ok(Err(refusal));
+        return Ok(Err(rejection));
     }
     let at = key::repo_digest(repo, digest);
     let weight = |writer: &Writer<'_>| -> Result<u64, StateError> {
@@ -51,8 +51,8 @@ pub(super) fn put(
     let is_known = writer.has(Table::Cached, &at)?;
     let before = if is_known { weight(writer)? } else { 0 };
     let new = if is_known { 0 } else { row::ManifestRow::weight_of(manifest) + row::TAG_WEIGHT * tags };
-    if let Err(refusal) = check_capacity(writer, repo, digest, tag.map(|(tag, _)| tag), new)? {
-        return Ok(Err(refusal));
+    if let Err(rejection) = check_capacity(writer, repo, digest, tag.map(|(tag, _)| tag), new)? {
+        return Ok(Err(rejection));
     }
     let stored = manifests::store(writer, cx, repo, manifest, cx.push_order(None))?;
     touch(writer, cx, &at)?;
@@ -79,11 +79,11 @@ pub(super) fn put_tag(
     if !writer.is_cached(repo, digest)? {
         return Ok(Err(Rejection::NotFound));
     }
-    if let Err(refusal) = check_revision(writer, repo, digest, (tag, seen))? {
-        return Ok(Err(refusal));
+    if let Err(rejection) = check_revision(writer, repo, digest, (tag, seen))? {
+        return Ok(Err(rejection));
     }
-    if let Err(refusal) = check_capacity(writer, repo, digest, Some(tag), 0)? {
-        return Ok(Err(refusal));
+    if let Err(rejection) = check_capacity(writer, repo, digest, Some(tag), 0)? {
+        return Ok(Err(rejection));
     }
     touch(writer, cx, &key::repo_digest(repo, digest))?;
     Ok(Ok(set_tag(writer, cx, repo, tag, digest)?))

@@ -30,8 +30,8 @@ pub(super) struct Put<'c> {
 
 /// Stores the manifest and points the tags to it. Returns the earlier entry's index if nothing changes.
 pub(super) fn put(writer: &mut Writer<'_>, cx: &Context<'_>, put: &Put<'_>) -> Effect {
-    if let Some(refusal) = rejection(writer, put)? {
-        return Ok(Err(refusal));
+    if let Some(rejection) = rejection(writer, put)? {
+        return Ok(Err(rejection));
     }
     let order = cx.push_order(put.manifest.source_order);
     let stored = store(writer, cx, put.repo, put.manifest, order)?;
@@ -48,8 +48,8 @@ fn rejection(writer: &Writer<'_>, put: &Put<'_>) -> Result<Option<Rejection>, St
             return Ok(Some(Rejection::Invalid));
         }
         for tag in put.tags {
-            if let Err(refusal) = check_condition(writer, put.repo, tag, condition)? {
-                return Ok(Some(refusal));
+            if let Err(rejection) = check_condition(writer, put.repo, tag, condition)? {
+                return Ok(Some(rejection));
             }
         }
     }

@@ -72,9 +72,9 @@ pub(super) fn delete(
     condition: Option<TagCondition>,
 ) -> Effect {
     if let Some(condition) = condition
-        && let Err(refusal) = check_condition(writer, repo, tag, condition)?
+        && let Err(rejection) = check_condition(writer, repo, tag, condition)?
     {
-        return Ok(Err(refusal));
+        return Ok(Err(rejection));
     }
     let Some(digest) = remove(writer, cx, repo, tag)? else {
         return Ok(Err(Rejection::NotFound));

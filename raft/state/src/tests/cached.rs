@@ -35,7 +35,7 @@ fn drop_all(name: &str, manifests: &[&NewManifest]) -> Command {
 
 fn refused(outcome: Outcome) -> Rejection {
     match outcome {
-        Outcome::Rejected(refusal) => refusal,
+        Outcome::Rejected(rejection) => rejection,
         Outcome::Done => panic!("it was done"),
     }
 }
@@ -344,7 +344,7 @@ fn what_is_cached_has_a_bound_and_room_comes_back() {
     let full = loop {
         match bench.run(cache(NGINX, &padded(index), None)) {
             Outcome::Done => index += 1,
-            Outcome::Rejected(refusal) => break refusal,
+            Outcome::Rejected(rejection) => break rejection,
         }
         assert!(index < 100, "there is no end of it");
     };
@@ -455,13 +455,14 @@ fn tags_alone_do_not_fill_the_state() {
     let mut index = 0;
     'full: loop {
         let m = manifest(&format!("m{index}"), &[], &[]);
-        if let Outcome::Rejected(refusal) = bench.run(cache(NGINX, &m, None)) {
-            assert_eq!(refusal, Rejection::TooMany { limit: CACHED_MAX });
+        if let Outcome::Rejected(rejection) = bench.run(cache(NGINX, &m, None)) {
+            assert_eq!(rejection, Rejection::TooMany { limit: CACHED_MAX });
             break;
         }
         for of in 0..CACHED_TAGS_MAX {
-            if let Outcome::Rejected(refusal) = bench.run(tag_only(NGINX, &m, &format!("{index}-{of}"), 0)) {
-                assert_eq!(refusal, Rejection::TooMany { limit: CACHED_MAX });
+            if let Outcome::Rejected(rejection) = bench.run(tag_only(NGINX, &m, &format!("{index}-{of}"), 0))
+            {
+                assert_eq!(rejection, Rejection::TooMany { limit: CACHED_MAX });
                 break 'full;
             }
         }

@@ -20,7 +20,7 @@ fn blob(text: &str) -> Digest {
 
 fn refused(outcome: Outcome) -> Rejection {
     match outcome {
-        Outcome::Rejected(refusal) => refusal,
+        Outcome::Rejected(rejection) => rejection,
         Outcome::Done => panic!("it was done"),
     }
 }

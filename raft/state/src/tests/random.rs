@@ -255,8 +255,8 @@ fn check(view: &View, hash_now: u64) {
     let of = |wanted: Table| all.iter().filter(move |(table, _, _)| *table == wanted);
     let keys = |table| of(table).map(|(_, key, _)| key.clone()).collect::<BTreeSet<_>>();
 
-    let agreed = all.iter().filter(|(table, _, _)| table.is_hashed());
-    let sum = agreed.map(|(table, key, value)| hash::of_row(*table, key, value));
+    let hashed = all.iter().filter(|(table, _, _)| table.is_hashed());
+    let sum = hashed.map(|(table, key, value)| hash::of_row(*table, key, value));
     assert_eq!(sum.fold(0, u64::wrapping_add), hash_now, "the hash follows the rows");
 
     let blobs: BTreeMap<Digest, BlobRow> = of(Table::Blob)

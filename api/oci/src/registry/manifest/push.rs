@@ -145,8 +145,8 @@ impl ManifestPush<'_> {
             repo,
             digest,
             condition,
-            fixed: self.sender.rights.unmovable_tags(repo),
-            permissions: &self.sender.rights,
+            fixed: self.sender.permissions.unmovable_tags(repo),
+            permissions: &self.sender.permissions,
         };
         let look = |view: &View| self.references(view, parsed).map(Some);
         let references = self.reader.confirm(CHECK_WAIT, look).await?.value;
@@ -179,7 +179,7 @@ impl ManifestPush<'_> {
         tags: &[Tag],
         condition: Option<TagCondition>,
     ) -> Result<u64, Error> {
-        let (repo, actor) = (self.repo, self.sender.rights.caller().name());
+        let (repo, actor) = (self.repo, self.sender.permissions.caller().name());
         let command = |condition, sparse| Command::PutManifest {
             repo: repo.clone(),
             manifest: manifest.clone(),
@@ -187,7 +187,7 @@ impl ManifestPush<'_> {
             condition,
             sparse,
         };
-        let fixed = self.sender.rights.unmovable_tags(repo);
+        let fixed = self.sender.permissions.unmovable_tags(repo);
         let proposed =
             self.metadata.propose_with_immutable_tags(actor, command(condition, self.sparse), fixed);
         let applied = proposed.await.map_err(errors::from_propose_error)?;
@@ -195,7 +195,7 @@ impl ManifestPush<'_> {
             return errors::outcome(applied);
         };
         if Subject::of_tag(tag, digest).is_none() || tags != std::slice::from_ref(tag) {
-            return Err(unmovable(&self.sender.rights, repo, tag, digest, "push another tag"));
+            return Err(unmovable(&self.sender.permissions, repo, tag, digest, "push another tag"));
         }
         let look = |view: &View| append::only_adds(view, repo, tag, digest, &manifest).map(Some);
         let unmoved = TagCondition::Is(*digest);
@@ -209,7 +209,7 @@ impl ManifestPush<'_> {
             }
         }
         Err(unmovable(
-            &self.sender.rights,
+            &self.sender.permissions,
             repo,
             tag,
             digest,

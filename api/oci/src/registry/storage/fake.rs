@@ -201,8 +201,8 @@ impl Blobs for FakeBlobs {
             ProposeError::Unknown(why) => UploadError::OutcomeUnknown(why),
             other => UploadError::Unavailable(other.to_string()),
         })?;
-        if let Outcome::Rejected(refusal @ Rejection::StaleEvidence { .. }) = &applied.outcome {
-            return Err(UploadError::Unavailable(refusal.to_string()));
+        if let Outcome::Rejected(rejection @ Rejection::StaleEvidence { .. }) = &applied.outcome {
+            return Err(UploadError::Unavailable(rejection.to_string()));
         }
         if let Some(session) = self.inner.lock().sessions.get_mut(token) {
             session.staged = BytesMut::new();

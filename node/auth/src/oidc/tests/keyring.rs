@@ -198,6 +198,6 @@ async fn a_token_of_kubernetes_needs_the_iss_that_its_discovery_names() {
 async fn outside_of_kubernetes_the_administrator_is_told_why_its_tokens_are_refused() {
     let (node, kubernetes) = (OidcVerifier::new(Path::new("/nowhere"), None), issuer(None, None));
     assert_eq!(node.check(&kubernetes).await, Some(ProviderProblem::Warning(NO_KUBERNETES.to_owned())));
-    let refusal = node.verify(&[kubernetes], &Signer::new("1").token(json!({}))).await.unwrap_err();
-    assert!(matches!(refusal, TokenRejection::Invalid(_)), "{refusal:?}");
+    let rejection = node.verify(&[kubernetes], &Signer::new("1").token(json!({}))).await.unwrap_err();
+    assert!(matches!(rejection, TokenRejection::Invalid(_)), "{rejection:?}");
 }

@@ -20,7 +20,7 @@ impl UpstreamBlobs {
     /// A message that names the members that failed, and the first cause.
     pub async fn warm_all_nodes(&self, digest: &Digest, blob: &WarmBlobRequest) -> Result<(), String> {
         let mut members =
-            self.agreed.view().and_then(|view| view.members()).map_err(|error| error.to_string())?;
+            self.cluster_state.view().and_then(|view| view.members()).map_err(|error| error.to_string())?;
         members.retain(|member| member.state != MemberState::Draining);
         let results = members.iter().map(|member| async move {
             let result = match member.id == self.fetcher.me {

@@ -71,13 +71,13 @@ pub struct Recorder {
 impl Recorder {
     /// Creates a recorder that reads manifests from `local` and notifies `answers` when a tag is recorded.
     pub fn new(
-        agreed: ClusterState,
+        cluster_state: ClusterState,
         local: Arc<LocalManifests>,
         answers: Arc<ResponseCache>,
         meter: ManifestMetrics,
     ) -> Recorder {
         Recorder {
-            proposer: Proposer { agreed, meter: meter.clone() },
+            proposer: Proposer { cluster_state, meter: meter.clone() },
             local,
             responses: answers,
             meter,

@@ -64,8 +64,8 @@ impl Model {
     fn counts(&self, node: &Node, number: u64) -> bool {
         let view = node.sim.view(1);
         let durable = view.blob(&digest(number)).unwrap().is_some();
-        let agreed = view.member(NodeId(1)).unwrap().unwrap().generation;
-        durable || self.words.get(&number) == Some(&agreed) || self.pinned.contains(&number)
+        let committed = view.member(NodeId(1)).unwrap().unwrap().generation;
+        durable || self.words.get(&number) == Some(&committed) || self.pinned.contains(&number)
     }
 
     async fn run(&mut self, mut node: Node, steps: &[Step]) -> Result<(), TestCaseError> {

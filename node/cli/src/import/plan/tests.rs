@@ -77,8 +77,8 @@ fn names_are_never_guessed() {
         ("a:v1", "f/b:v1", Naming::default(), "does not have the form f/<registry>/<repository>"),
         ("a:v1", "b/../c:v1", Naming::default(), "index.json is not valid"),
     ] {
-        let refusal = plan(index, other, &naming).unwrap_err().to_string();
-        assert!(refusal.contains(said), "{refusal}");
+        let error = plan(index, other, &naming).unwrap_err().to_string();
+        assert!(error.contains(said), "{error}");
     }
 }
 

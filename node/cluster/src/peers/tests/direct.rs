@@ -32,7 +32,7 @@ fn read() -> Call {
     Call::ReadIndex(ReadIndexRequest::default())
 }
 
-async fn refusal(connection: DirectConnection) -> String {
+async fn rejection(connection: DirectConnection) -> String {
     let Reply::Failure(Failure { code, message }) = connection(read(), MetadataMap::new()).await.unwrap()
     else {
         panic!("a read is confirmed to a node that is no member");
@@ -45,11 +45,11 @@ async fn refusal(connection: DirectConnection) -> String {
 async fn a_connection_is_opened_in_the_background_and_then_used_again_and_again() {
     let Scene { member, victim, .. } = &Scene::new().await;
     assert!(take(member, victim).is_none(), "the first call does not wait");
-    assert_eq!(refusal(until(|| take(member, victim)).await).await, "not a member");
+    assert_eq!(rejection(until(|| take(member, victim)).await).await, "not a member");
     let sent = || member.peers.traffic().bytes(Kind::Raft, Direction::Out);
     let before = sent();
     for _ in 0..20 {
-        refusal(take(member, victim).expect("it is free again")).await;
+        rejection(take(member, victim).expect("it is free again")).await;
     }
     assert!(sent() > before, "they count as consensus");
     assert_eq!(victim.peers.traffic().bytes(Kind::Raft, Direction::In), sent());
@@ -60,14 +60,14 @@ async fn a_node_that_is_removed_is_refused_on_a_connection_that_is_open() {
     let Scene { member, victim, .. } = &Scene::new().await;
     let connection = until(|| take(member, victim)).await;
     victim.peers.0.local.table.set_members(&[], &BTreeSet::new(), |_| true);
-    assert!(refusal(connection).await.contains("removed"));
+    assert!(rejection(connection).await.contains("removed"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_call_without_its_reply_no_connection_is_given() {
     let Scene { member, victim, .. } = &Scene::new().await;
     let (one, other) = (until(|| take(member, victim)).await, until(|| take(member, victim)).await);
-    refusal(other).await;
+    rejection(other).await;
     drop(one(read(), MetadataMap::new()));
     assert!(take(member, victim).is_none());
 }

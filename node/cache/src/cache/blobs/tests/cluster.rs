@@ -97,7 +97,7 @@ impl Cluster {
             let registries = Registries::on_loopback(settings);
             let cache = Arc::new(UpstreamBlobs::new(Parts {
                 me,
-                agreed: agreed_state(ledger),
+                cluster_state: agreed_state(ledger),
                 cluster_blobs: node.blobs.clone(),
                 ring: FetcherRing::new(me, agreed_state(ledger), peers.since_contact_fn()),
                 peers: peers.clone(),

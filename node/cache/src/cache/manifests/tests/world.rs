@@ -131,8 +131,8 @@ impl MetadataSource for Ledger {
         let full = self.full.load(Ordering::SeqCst) && matches!(command, Command::PutCached { .. });
         let applied = match quorum {
             true if full => {
-                let refusal = Rejection::TooMany { limit: CACHED_MAX };
-                Ok(Applied { index: *self.index.lock(), outcome: Outcome::Rejected(refusal) })
+                let rejection = Rejection::TooMany { limit: CACHED_MAX };
+                Ok(Applied { index: *self.index.lock(), outcome: Outcome::Rejected(rejection) })
             }
             true => Ok(Ledger::propose(self, command)),
             false => Err(ProposeError::NoLeader),
@@ -278,18 +278,18 @@ impl World {
     }
 
     fn start_with(&self, me: NodeId, store: Store, settings: UpstreamSettings) -> HandlerState {
-        let agreed = agreed_state(&self.ledger);
+        let cluster_state = agreed_state(&self.ledger);
         let peers = self.net.peers(me);
-        let ring = FetcherRing::new(me, agreed.clone(), peers.since_contact_fn());
+        let ring = FetcherRing::new(me, cluster_state.clone(), peers.since_contact_fn());
         let (later, start) = (self.later.clone(), Instant::now());
         let clock = Arc::new(move || start + Duration::from_millis(later.load(Ordering::SeqCst)));
         let registries = Registries::on_loopback(settings);
-        let local = Arc::new(LocalManifests::new(agreed.clone()));
+        let local = Arc::new(LocalManifests::new(cluster_state.clone()));
         let manifests = Arc::new(Manifests::new(Parts {
             registries: registries.clone(),
             ring: ring.clone(),
             peers: peers.clone(),
-            agreed,
+            cluster_state,
             local: local.clone(),
             clock,
         }));

@@ -27,7 +27,7 @@ pub enum AttemptOutcome {
 
 /// Proposes cache changes through Raft.
 pub struct Proposer {
-    pub agreed: ClusterState,
+    pub cluster_state: ClusterState,
     pub meter: ManifestMetrics,
 }
 
@@ -53,13 +53,13 @@ impl Proposer {
             }
             Err(error) => return unreadable(&error),
         };
-        match self.agreed.propose(SYSTEM, command).await {
+        match self.cluster_state.propose(SYSTEM, command).await {
             Ok(applied) => match applied.outcome {
                 Outcome::Done => {
                     self.meter.count_record(RecordResult::Stored);
                     AttemptOutcome::Done(applied.index)
                 }
-                Outcome::Rejected(refusal) => self.handle_rejection(repo, record, &refusal),
+                Outcome::Rejected(rejection) => self.handle_rejection(repo, record, &rejection),
             },
             Err(error @ ProposeError::TooLarge(_)) => {
                 self.meter.count_record(RecordResult::Failed);
@@ -71,8 +71,8 @@ impl Proposer {
         }
     }
 
-    fn handle_rejection(&self, repo: &RepoName, record: &NewRecord, refusal: &Rejection) -> AttemptOutcome {
-        match refusal {
+    fn handle_rejection(&self, repo: &RepoName, record: &NewRecord, rejection: &Rejection) -> AttemptOutcome {
+        match rejection {
             Rejection::ConditionFailed { .. } => {
                 self.meter.count_record(RecordResult::Dropped);
                 AttemptOutcome::Moved
@@ -82,12 +82,12 @@ impl Proposer {
             // The leader frees space and logs the condition (see `expiry.rs`).
             Rejection::TooMany { .. } => {
                 self.meter.count_record(RecordResult::Failed);
-                debug!(%repo, digest = %record.digest, %refusal, "cache metadata limit reached, keeping manifest in memory only");
+                debug!(%repo, digest = %record.digest, %rejection, "cache metadata limit reached, keeping manifest in memory only");
                 AttemptOutcome::Rejected
             }
-            refusal => {
+            rejection => {
                 self.meter.count_record(RecordResult::Failed);
-                warn!(%repo, digest = %record.digest, %refusal, "metadata store rejected cached manifest, keeping it in memory only");
+                warn!(%repo, digest = %record.digest, %rejection, "metadata store rejected cached manifest, keeping it in memory only");
                 AttemptOutcome::Rejected
             }
         }
@@ -99,7 +99,7 @@ impl Proposer {
         repo: &RepoName,
         record: &NewRecord,
     ) -> Result<Option<AttemptOutcome>, StateError> {
-        let state = self.agreed.view()?;
+        let state = self.cluster_state.view()?;
         let Some((tag, seen)) = &record.tag else {
             let row = state.manifest(repo, &record.digest)?;
             return Ok(row.map(|row| AttemptOutcome::Done(row.index)));
@@ -124,7 +124,7 @@ impl Proposer {
         record: &NewRecord,
         manifest: &NewManifest,
     ) -> Result<Option<Command>, StateError> {
-        let state = self.agreed.view()?;
+        let state = self.cluster_state.view()?;
         let (repo, digest) = (repo.clone(), record.digest);
         if record.tag.is_some() && state.tag_count(&repo, &digest)? >= CACHED_TAGS_MAX {
             return Ok(None);
@@ -145,7 +145,7 @@ impl Proposer {
     pub async fn delete_tag(&self, repo: RepoName, tag: Tag, manifest: Digest) {
         let condition = Some(TagCondition::Is(manifest));
         let command = Command::DeleteTag { repo: repo.clone(), tag: tag.clone(), condition };
-        if let Err(error) = self.agreed.propose(SYSTEM, command).await {
+        if let Err(error) = self.cluster_state.propose(SYSTEM, command).await {
             debug!(%repo, %tag, %error, "postponed deleting cached tag");
         }
     }
