@@ -8,17 +8,17 @@
 //! - [`cleanup`]: ending processes and thawing disks when a test is killed;
 //! - [`binary`], [`ports`], [`process`], [`cluster`]: the program under test, running;
 //! - [`content`], [`client`], [`upload`], [`image`], [`admin`], [`metrics`]: pushing, pulling, asking;
-//! - [`front`], [`conformance`]: one address for all nodes, and the official judge of what it answers;
+//! - [`load_balancer`], [`conformance`]: one address for all nodes, and the official judge of what it answers;
 //! - [`tool`], [`layout`], [`registry`], [`containerd`], [`docker`]: what other people's programs need, and
 //!   those programs;
 //! - [`browser`]: Chromium, for the console;
 //! - [`webhook`]: asking as an API server does;
-//! - [`upstream`], [`way`]: a registry to pull from, which counts what it is asked and can be made to behave badly,
+//! - [`upstream`], [`proxies`]: a registry to pull from, which counts what it is asked and can be made to behave badly,
 //!   and what may lie before it;
 //! - [`issuer`]: an issuer of tokens that plays GitHub's;
-//! - [`exposed`]: every metric there is;
-//! - [`history`], [`check`], [`load`], [`kept`], [`mixed`], [`audit`]: what clients saw, and whether it was right;
-//! - [`fault`], [`failpoint`], [`disk`], [`powered`], [`strace`], [`steps`], [`link`], [`away`]: what is
+//! - [`metric_catalog`]: every metric there is;
+//! - [`history`], [`check`], [`load`], [`keep_alive_client`], [`mixed`], [`audit`]: what clients saw, and whether it was right;
+//! - [`fault`], [`failpoint`], [`disk`], [`powered`], [`strace`], [`steps`], [`link`], [`lagging_follower`]: what is
 //!   done to it;
 //! - [`kubernetes`]: a real Kubernetes, and Trow on it;
 //! - [`report`], [`timing`]: what a scenario found, and whether it was fast enough;
@@ -38,8 +38,8 @@ pub mod process;
 pub mod admin;
 pub mod client;
 pub mod content;
-pub mod exposed;
 pub mod image;
+pub mod metric_catalog;
 pub mod metrics;
 pub mod upload;
 pub mod webhook;
@@ -48,27 +48,27 @@ pub mod browser;
 pub mod conformance;
 pub mod containerd;
 pub mod docker;
-pub mod front;
 pub mod issuer;
 pub mod layout;
+pub mod load_balancer;
+pub mod proxies;
 pub mod registry;
 pub mod s3;
 pub mod tool;
 pub mod tutorial;
 pub mod upstream;
-pub mod way;
 
 pub mod audit;
 pub mod check;
 pub mod history;
-pub mod kept;
+pub mod keep_alive_client;
 pub mod load;
 pub mod mixed;
 
-pub mod away;
 pub mod disk;
 pub mod failpoint;
 pub mod fault;
+pub mod lagging_follower;
 pub mod link;
 pub mod powered;
 pub mod steps;

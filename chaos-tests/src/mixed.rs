@@ -1,4 +1,4 @@
-//! Clients that push and pull continuously, and retry only in the cases that [`crate::kept`] lists.
+//! Clients that push and pull continuously, and retry only in the cases that [`crate::keep_alive_client`] lists.
 //!
 //! Blobs go up in one request, in two and in several, from a few KiB to 64 MiB; images are pushed and
 //! tags moved; everything that was acknowledged is read back by tag and by digest, and each byte checked.
@@ -22,7 +22,7 @@ use crate::client::{Answer, Unknown, location};
 use crate::content::Content;
 use crate::history::{Event, History, Kind, Op};
 use crate::image::{Image, MANIFEST};
-use crate::kept::{Kept, Reply, Target};
+use crate::keep_alive_client::{Kept, Reply, Target};
 use crate::load::Acked;
 
 /// How many tags all clients move.

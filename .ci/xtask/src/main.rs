@@ -29,7 +29,7 @@ Usage:
 Suites:
   default   unit and HTTP tests, checks of the docs, a few three-node scenarios
   system    real clients, faults, upgrades, browser, Kubernetes; needs root and `setup`
-  release   all scenarios at full size, and the Kubernetes stories; needs the same
+  release   all scenarios at full size, and the Kubernetes end-to-end tests; needs the same
 
 Examples:
   cargo xtask test                        the default suite

@@ -60,7 +60,7 @@ fn command(subcommand: &str, suite: Suite, options: &[OsString]) -> Result<Comma
     let mut command = workspace::command(nextest::find_or_install(&target_dir)?);
     command.args(["nextest", subcommand, "--workspace", "--profile", name]);
     command.arg("--config-file").arg(write_config(suite, &target_dir)?);
-    // Cargo builds the stories only on request.
+    // Cargo builds the end-to-end tests only on request.
     if suite == Suite::Release && !options.iter().any(|option| option == "--test" || option == "--lib") {
         command.args(["--lib", "--test", "*"]);
     }

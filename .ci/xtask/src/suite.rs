@@ -10,7 +10,7 @@ const SCENARIOS: &str = "package(chaos-tests) & kind(test)";
 
 /// The scenarios in the default suite: checks of the docs, and a few with three nodes.
 const QUICK_SCENARIOS: &str = "
-    test(/^(clients::documented|legible::pages)::/)
+    test(/^(clients::documented|observability::pages)::/)
     | test(=the_table_of_values_is_made_from_their_comments)
     | test(=alerts_and_dashboard_are_those_of_the_documentation)
     | test(=the_kubernetes_object_takes_the_language_of_policies)
@@ -33,9 +33,9 @@ const SLOW: &str = "
     | binary_id(trow::blobs)
     | binary_id(trow::program) & test(/^(moved|webhook)::/)";
 
-/// The Kubernetes stories, the rehearsal of the release run, and unit tests whose subject is elapsed time.
+/// The Kubernetes end-to-end tests, the rehearsal of the release run, and unit tests whose subject is elapsed time.
 const RELEASE_ONLY: &str = "
-    binary(stories)
+    binary(kubernetes_e2e)
     | package(chaos-tests) & test(/^release_run::/)
     | test(=replica_counts::tests::asking_takes_less_than_a_second_whatever_there_is)
     | test(=tests::takeover::a_node_that_hangs_is_waited_for_two_seconds)";

@@ -13,7 +13,7 @@ use crate::admin::Admin;
 use crate::binary;
 use crate::client::Client;
 use crate::image::Image;
-use crate::kept::Target;
+use crate::keep_alive_client::Target;
 use crate::load::Acked;
 use crate::require;
 use crate::tool::Tool;

@@ -47,7 +47,7 @@ pub async fn story(machines: usize, limit: Duration, run: impl AsyncFnOnce(Kuber
         }
         told
     };
-    // All stories of a clone have one folder for their cluster.
+    // All tests of a clone have one folder for their cluster.
     scenario_alone(&format!("{name}, with its cluster"), limit + AROUND, around).await;
 }
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::conformance::{Run, Totals};
-use chaos_tests::front::{Front, strict};
+use chaos_tests::load_balancer::{Front, strict};
 use chaos_tests::report::scenario;
 use chaos_tests::require;
 

@@ -19,7 +19,7 @@ use anyhow::{Context, Result, ensure};
 use chaos_tests::audit;
 use chaos_tests::client::Client;
 use chaos_tests::cluster::{Cluster, Plan};
-use chaos_tests::front::{Front, strict};
+use chaos_tests::load_balancer::{Front, strict};
 use chaos_tests::report::scenario;
 use futures::future::try_join_all;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestRng, TestRunner};

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::away::{self, INDEX, SHORT_LOG};
 use chaos_tests::client::Client;
 use chaos_tests::cluster::{Cluster, Plan};
+use chaos_tests::lagging_follower::{self, INDEX, SHORT_LOG};
 use chaos_tests::report::{median_and_worst, scenario_alone};
 use chaos_tests::{metrics, timing};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -36,7 +36,7 @@ fn repo(number: usize) -> String {
 }
 
 fn manifest(number: usize) -> bytes::Bytes {
-    away::index(&format!("m{number}"), 300)
+    lagging_follower::index(&format!("m{number}"), 300)
 }
 
 async fn run(many: usize) -> Result<()> {
@@ -48,7 +48,7 @@ async fn run(many: usize) -> Result<()> {
     let began = Instant::now();
     fill(&cluster.clients(), many).await?;
     eprintln!("{many} manifests in {:.1} s", began.elapsed().as_secs_f64());
-    away::until_cut(&mut cluster, follower).await?;
+    lagging_follower::until_cut(&mut cluster, follower).await?;
 
     let clients = cluster.clients();
     let (stop, begun, over) = (AtomicBool::new(false), AtomicBool::new(false), AtomicBool::new(false));
@@ -77,7 +77,7 @@ async fn run(many: usize) -> Result<()> {
     );
     timing::check("the slowest request", worst, BOUND)?;
 
-    away::agree(&cluster, leader, follower, Duration::from_secs(60)).await?;
+    lagging_follower::agree(&cluster, leader, follower, Duration::from_secs(60)).await?;
     for node in [leader, follower] {
         let (node, peak) = (&cluster.nodes[node], cluster.nodes[node].peak_memory()?);
         eprintln!("{}: {} MB resident at most", node.name, peak / 1_000_000);
@@ -135,7 +135,7 @@ async fn at_work(
     while !stop.load(Ordering::Relaxed) {
         number += 1;
         let counted = counts();
-        let (tag, bytes) = (format!("w{number}"), away::index(&format!("while {number}"), 300));
+        let (tag, bytes) = (format!("w{number}"), lagging_follower::index(&format!("while {number}"), 300));
         let began = Instant::now();
         let writer = &clients[number % clients.len()];
         let answer = writer.put_manifest("while", &tag, INDEX, bytes.clone()).await?;

@@ -9,9 +9,9 @@ use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::away::{self, SHORT_LOG};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::fault;
+use chaos_tests::lagging_follower::{self, SHORT_LOG};
 use chaos_tests::link::Link;
 use chaos_tests::metrics;
 use chaos_tests::process::Node;
@@ -41,7 +41,9 @@ async fn begun(cluster: &mut Cluster) -> Result<(usize, usize)> {
     let client = cluster.nodes[leader].client();
     for number in 0..20 {
         let name = format!("m{number}");
-        let pushed = client.put_manifest("some", &name, away::INDEX, away::index(&name, 200_000)).await?;
+        let pushed = client
+            .put_manifest("some", &name, lagging_follower::INDEX, lagging_follower::index(&name, 200_000))
+            .await?;
         ensure!(pushed.status == 201, "{pushed}");
     }
     Ok((leader, follower))
@@ -50,14 +52,14 @@ async fn begun(cluster: &mut Cluster) -> Result<(usize, usize)> {
 /// Kills the follower and goes on without it until it cannot come back by the log.
 async fn left_behind(cluster: &mut Cluster, follower: usize) -> Result<()> {
     cluster.nodes[follower].kill();
-    away::until_cut(cluster, follower).await
+    lagging_follower::until_cut(cluster, follower).await
 }
 
 /// The follower, started again, has the state that the leader has.
 async fn comes_back(cluster: &mut Cluster, leader: usize, follower: usize) -> Result<()> {
     cluster.nodes[follower].start()?;
     cluster.nodes[follower].ready(BACK).await?;
-    away::agree(cluster, leader, follower, BACK).await?;
+    lagging_follower::agree(cluster, leader, follower, BACK).await?;
     let left = std::fs::read_dir(cluster.nodes[follower].data_dir.join("raft/state"))?.count();
     ensure!(left == 2, "{left} files instead of CURRENT and the state");
     Ok(())

@@ -7,8 +7,8 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::away::{self, SHORT_LOG};
 use chaos_tests::cluster::{Cluster, Plan};
+use chaos_tests::lagging_follower::{self, SHORT_LOG};
 use chaos_tests::metrics;
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
@@ -34,7 +34,9 @@ async fn a_node_killed_soon_after_starts_that_cut_its_log_starts_again_with_ever
 
 async fn push(cluster: &Cluster, tag: &str, padding: usize) -> Result<()> {
     let client = cluster.nodes[0].client();
-    let answer = client.put_manifest("some", tag, away::INDEX, away::index(tag, padding)).await?;
+    let answer = client
+        .put_manifest("some", tag, lagging_follower::INDEX, lagging_follower::index(tag, padding))
+        .await?;
     ensure!(answer.status == 201, "{tag}: {answer}");
     Ok(())
 }
@@ -42,7 +44,10 @@ async fn push(cluster: &Cluster, tag: &str, padding: usize) -> Result<()> {
 async fn has(cluster: &Cluster, tags: &[String]) -> Result<()> {
     for tag in tags {
         let answer = cluster.nodes[0].client().manifest("some", tag).await?;
-        ensure!(answer.status == 200 && answer.body == away::index(tag, 1000), "{tag} is lost: {answer}");
+        ensure!(
+            answer.status == 200 && answer.body == lagging_follower::index(tag, 1000),
+            "{tag} is lost: {answer}"
+        );
     }
     Ok(())
 }

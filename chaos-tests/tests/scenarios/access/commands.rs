@@ -1,8 +1,8 @@
 //! `trow access`, and what older commands do under its rules.
 
 use anyhow::{Result, ensure};
-use chaos_tests::away::INDEX;
 use chaos_tests::image::{Image, MANIFEST};
+use chaos_tests::lagging_follower::INDEX;
 use chaos_tests::report::scenario;
 use reqwest::Method;
 

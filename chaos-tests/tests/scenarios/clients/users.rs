@@ -12,13 +12,13 @@ use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::containerd::Containerd;
 use chaos_tests::content::Content;
 use chaos_tests::docker::Docker;
-use chaos_tests::front::Front;
 use chaos_tests::issuer::{Algorithm, Issuer};
 use chaos_tests::layout::Layout;
+use chaos_tests::load_balancer::Front;
+use chaos_tests::proxies::Tls;
 use chaos_tests::report::scenario;
 use chaos_tests::tool::Tool;
-use chaos_tests::way::Tls;
-use chaos_tests::{away, binary, require};
+use chaos_tests::{binary, lagging_follower, require};
 use hyper::header::{HeaderMap, HeaderValue};
 use reqwest::Method;
 use trow_raft_types::Digest;
@@ -237,7 +237,7 @@ async fn run(setup: Setup) -> Result<()> {
     let from = layout.dir.display().to_string();
     let tar = Tool::new("tar", &dir)?;
     tar.run(&["-C", &from, "-cf", &archive.display().to_string(), "."]).await?;
-    let mut site = Site { cluster, layout, signed: away::index("signed", 10), layer, archive };
+    let mut site = Site { cluster, layout, signed: lagging_follower::index("signed", 10), layer, archive };
 
     let mut headers = HeaderMap::new();
     if !mixed {
@@ -445,7 +445,10 @@ fn write_hosts(dir: &Path, ctr: &Tool, door: &Door) -> Result<()> {
 async fn to_sign(site: &Site, door: &Door) -> Result<()> {
     let (node, path) =
         (site.cluster.nodes[1].client(), format!("/v2/users/cosign-{}/manifests/v1", door.name));
-    let put = node.request(Method::PUT, &path).header("content-type", away::INDEX).body(site.signed.clone());
+    let put = node
+        .request(Method::PUT, &path)
+        .header("content-type", lagging_follower::INDEX)
+        .body(site.signed.clone());
     let answer = node.send("PUT manifest", put.basic_auth("alice", Some(PASSWORD))).await?;
     ensure!(answer.status == 201, "{answer}");
     Ok(())

@@ -4,10 +4,10 @@ use anyhow::{Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::disk::Room;
 use chaos_tests::image::Image;
+use chaos_tests::proxies::{Proxy, Tls};
 use chaos_tests::report::scenario;
 use chaos_tests::require;
 use chaos_tests::upstream::Upstream;
-use chaos_tests::way::{Proxy, Tls};
 
 use super::site::{KEEPS, LIMIT, REPO, pull, until};
 

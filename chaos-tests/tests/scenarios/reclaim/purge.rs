@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use chaos_tests::away::{self, INDEX, SHORT_LOG};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::image::Image;
 use chaos_tests::kubernetes::until;
+use chaos_tests::lagging_follower::{self, INDEX, SHORT_LOG};
 use chaos_tests::link::Link;
 use chaos_tests::metrics;
 use chaos_tests::process::Node;
@@ -42,13 +42,13 @@ async fn manifest() -> Result<()> {
     let mut site = Site::start(Plan::of(3).config(SHORT_LOG)).await?;
     // It has no blobs, and is in two repositories.
     let put = async |site: &Site, repo| {
-        site.nodes[0].put_manifest(repo, "leak", INDEX, away::index(SECRET, 0)).await
+        site.nodes[0].put_manifest(repo, "leak", INDEX, lagging_follower::index(SECRET, 0)).await
     };
     ensure!(put(&site, "shop").await?.status == 201);
     // The leader keeps what it sent to a member for the next one.
     let behind = if site.cluster.leader(SOON).await? == 1 { 2 } else { 1 };
     site.cluster.nodes[behind].kill();
-    away::until_cut(&mut site.cluster, behind).await?;
+    lagging_follower::until_cut(&mut site.cluster, behind).await?;
     site.cluster.start_all().await?;
     ensure!(
         site.cluster.nodes.iter().any(|node| has_exported(node).is_ok_and(|has| has)),

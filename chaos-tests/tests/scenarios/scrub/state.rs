@@ -3,10 +3,10 @@
 use std::cell::Cell;
 
 use anyhow::{Result, ensure};
-use chaos_tests::away;
 use chaos_tests::client::Client;
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::image::{Image, MANIFEST};
+use chaos_tests::lagging_follower;
 use chaos_tests::metrics;
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
@@ -191,8 +191,8 @@ async fn metadata_is_read_no_faster_than_the_rate() {
         let cluster = Cluster::start(Plan::of(1).config("scrub.rate = \"500KiB/s\"\n")).await?;
         let client = cluster.nodes[0].client();
         for name in ["a", "b", "c", "d"] {
-            let manifest = away::index(name, 500 << 10);
-            ensure!(client.put_manifest(REPO, name, away::INDEX, manifest).await?.status == 201);
+            let manifest = lagging_follower::index(name, 500 << 10);
+            ensure!(client.put_manifest(REPO, name, lagging_follower::INDEX, manifest).await?.status == 201);
         }
         let began = std::time::Instant::now();
         scrub(&cluster, 0).await?;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::Cluster;
-use chaos_tests::exposed::{Changes, METRICS};
+use chaos_tests::metric_catalog::{Changes, METRICS};
 use chaos_tests::metrics::{self, Family};
 use tokio::task::JoinSet;
 
@@ -108,7 +108,7 @@ impl Seen {
 
     fn family(&mut self, node: &str, name: &str, family: &Family) {
         let Some(metric) = METRICS.iter().find(|metric| metric.name == name) else {
-            self.wrong.insert(format!("{name} is shown and not listed in chaos-tests/src/exposed.rs"));
+            self.wrong.insert(format!("{name} is shown and not listed in chaos-tests/src/metric_catalog.rs"));
             return;
         };
         if family.kind != metric.kind {

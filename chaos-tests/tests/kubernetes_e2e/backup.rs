@@ -151,7 +151,7 @@ async fn next_release(kubernetes: Kubernetes) -> Result<()> {
     ensure!(ended(&trow, "restore").await?.0, "the restore failed");
     run_job(&trow, "next-backup", "trow-backup").await?;
 
-    // The clients of stories speak plain HTTP.
+    // The clients of these tests speak plain HTTP.
     trow.upgrade("tls: { existingSecret: '' }").await?;
     trow.has(1, SOON).await?;
     audit::everything(&trow.nodes().await?, &acked).await?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use chaos_tests::exposed::METRICS;
+use chaos_tests::metric_catalog::METRICS;
 use serde_json::Value;
 
 fn page(name: &str) -> String {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chaos_tests::front::{Front, strict};
+use chaos_tests::load_balancer::{Front, strict};
 use chaos_tests::process::Node;
 use futures::{StreamExt, stream};
 use hyper::body::Incoming;

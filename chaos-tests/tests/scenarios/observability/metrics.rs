@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use chaos_tests::away;
 use chaos_tests::client::{Client, location};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::content::Content;
-use chaos_tests::exposed::METRICS;
 use chaos_tests::fault::{Damage, damage};
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::issuer::{Algorithm, Behaviour, Issuer};
+use chaos_tests::lagging_follower;
+use chaos_tests::metric_catalog::METRICS;
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
 use chaos_tests::upstream::{Hold, Kind, Rule, Twist, Upstream};
@@ -268,7 +268,7 @@ async fn lose_the_leader(cluster: &mut Cluster, watch: &Watch) -> Result<()> {
         watch.once(name).await?;
     }
     // What it lacks is in no log any more, so that it is sent the state.
-    away::until_cut(cluster, leader).await?;
+    lagging_follower::until_cut(cluster, leader).await?;
     watch.until("trow_raft_purged_index", "", |index| index > 0.0).await?;
     cluster.nodes[leader].start()?;
     cluster.healthy(LIMIT).await?;
