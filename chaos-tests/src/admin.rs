@@ -1,7 +1,6 @@
-//! Asking a cluster about itself: status, settling, where a blob is.
+//! Queries a cluster's status and blob locations, and waits for it to settle.
 //!
-//! Everything goes through the program's own command line or the HTTP interface below it, as an
-//! operator would ask.
+//! Like an operator, it uses only the CLI and the admin API.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Reads everything that was acknowledged through every node, and checks each byte.
+//! Reads all acknowledged content through every node, and verifies each byte.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

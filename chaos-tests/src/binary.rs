@@ -1,4 +1,4 @@
-//! The programs under test, built once per test process unless they are named.
+//! The binaries under test. They are built once per test process, unless their paths are set.
 
 use std::env;
 use std::path::PathBuf;

@@ -1,7 +1,7 @@
-//! A real browser: Debian's Chromium without a window, driven as a person would.
+//! Automates Debian's Chromium in headless mode.
 //!
-//! It resolves no names but those below `.test`, which are loopback. Browsers trust loopback addresses as they do HTTPS, so
-//! such a name is how a test gets what plain HTTP is like elsewhere.
+//! It resolves only names below `.test`, to loopback. Browsers trust loopback addresses as they trust HTTPS, so a
+//! test uses such a name to see how plain HTTP behaves on another host.
 
 mod check;
 mod driver;
@@ -63,7 +63,7 @@ impl Browser {
         text(self.0.get("url").await?)
     }
 
-    /// Its title.
+    /// Returns the page's title.
     pub async fn title(&self) -> Result<String> {
         text(self.0.get("title").await?)
     }
@@ -107,7 +107,7 @@ impl Browser {
         self.each(css, "(it.innerText ?? it.textContent).trim()").await
     }
 
-    /// How many match.
+    /// Returns the number of elements that match a CSS selector.
     pub async fn count(&self, css: &str) -> Result<usize> {
         Ok(self.each(css, "''").await?.len())
     }

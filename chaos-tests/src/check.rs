@@ -1,16 +1,15 @@
-//! Judges a recorded history: pure functions from events to violations.
+//! Checks a recorded history, with pure functions from events to violations.
 //!
-//! The oracle is the log id that answers about tags carry: the index of the entry that last moved the
-//! tag. It turns linearizability of a tag into a check that is linear in the history's length:
+//! Responses about a tag carry the log ID of the entry that last moved it. That makes the linearizability check linear
+//! in the length of the history:
 //!
-//! - an id belongs to one digest, and to one move;
-//! - an operation that began after another ended has seen no less than it (a write: strictly more);
-//! - what is read was written, by a write that had begun.
+//! - An ID belongs to one digest and one move.
+//! - An operation that started after another ended sees at least the same ID. A write sees a higher one.
+//! - A value that is read was written by a write that had started.
 //!
-//! By digest, what was acknowledged is read back, always and whole: through a live node such a read
-//! does not fail while a quorum and a holder live. A node is excused from `kill` to `ready` and from
-//! `pause` to `resume`. A scenario that takes quorum or holders away passes [`Expect::no_failed_reads`]
-//! as false.
+//! A read by digest through a live node must return acknowledged content in full, while a quorum and a replica are
+//! available. A node is exempt from `kill` to `ready`, and from `pause` to `resume`. A scenario that removes the quorum
+//! or all replicas sets [`Expect::no_failed_reads`] to false.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -31,7 +30,7 @@ pub struct Expect {
 /// A promise that was broken, with the event that shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which rule.
+    /// The name of the violated rule.
     pub rule: &'static str,
     /// What happened, in words.
     pub what: String,

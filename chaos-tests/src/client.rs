@@ -1,7 +1,7 @@
-//! A client of one node, speaking the distribution-spec as docker and containerd do.
+//! A distribution API client for one node, which behaves like Docker and containerd.
 //!
-//! Nothing is retried here: an answer is an [`Answer`] whatever its status, and a connection that broke
-//! or a time that ran out is an [`Unknown`], so that a history records what really was seen.
+//! It never retries, so that a history records what really happened. A response of any status is an [`Answer`]. A
+//! broken connection or a timeout is an [`Unknown`].
 
 use std::fmt;
 use std::sync::OnceLock;

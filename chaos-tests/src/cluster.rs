@@ -1,7 +1,7 @@
-//! A cluster of real processes, made by `trow serve` or by `trow dev`.
+//! A cluster of real processes, started with `trow serve` or `trow dev`.
 //!
-//! Everything lies in one temporary directory; unless [`Cluster::done`] was reached it is kept and
-//! named, so that the nodes' logs can be read.
+//! All files are in one temporary directory. If the test does not reach [`Cluster::done`], the directory is kept and
+//! its path is printed, so that the nodes' logs can be read.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -23,7 +23,7 @@ use crate::process::{Node, PROXIES};
 /// What a cluster is made of.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// How many nodes.
+    /// The number of nodes.
     pub nodes: usize,
     /// The program.
     pub program: PathBuf,
@@ -77,7 +77,7 @@ impl Plan {
 pub struct Cluster {
     /// The nodes, `n1` first. Before the rest, so that they are dead when their files go.
     pub nodes: Vec<Node>,
-    /// Its administrator.
+    /// The admin client.
     pub admin: Admin,
     dev: Option<Child>,
     plan: Plan,
@@ -208,7 +208,7 @@ impl Cluster {
         Ok(node)
     }
 
-    /// Where everything lies.
+    /// Returns the directory with all of the cluster's files.
     pub fn root(&self) -> &Path {
         self.root.as_ref().expect("kept until the cluster is dropped").path()
     }

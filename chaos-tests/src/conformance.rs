@@ -1,8 +1,7 @@
-//! The official conformance program of the distribution-spec: running it, and what it reports.
+//! Runs the official conformance tests of the distribution-spec, and reads their reports.
 //!
-//! No API or DATA switch is turned off: the program gets no setting but those of [`Run`], and what it
-//! says it ran with is checked. Its word is read from the reports that it writes, every test of them,
-//! so that a program which ended early is never taken for one that found nothing.
+//! No API or DATA switch is disabled: the only settings are in [`Run`], and the reported configuration is checked.
+//! Every test result is read from the reports, so that a run that ended early cannot pass.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -95,9 +94,9 @@ pub struct Report {
 /// How many tests ended in which way. A test that asks for several things counts for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Totals {
-    /// What passed.
+    /// The number of tests that passed.
     pub passed: usize,
-    /// What failed.
+    /// The number of tests that failed.
     pub failed: usize,
     /// What went wrong in the program itself.
     pub errors: usize,

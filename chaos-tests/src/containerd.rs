@@ -1,7 +1,7 @@
-//! A containerd of the test's own.
+//! A containerd instance for one test.
 //!
-//! It runs with its own directories and in its own mount namespace, and has no part that needs the kernel's help;
-//! nothing of another containerd on this machine is touched. It reaches no more than loopback.
+//! It has its own directories and mount namespace, and no plugins that need kernel support. It does not affect another
+//! containerd on the machine, and connects only to loopback.
 
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ use crate::tool::{NOWHERE, Tool};
 #[derive(Debug)]
 pub struct Containerd {
     root: PathBuf,
-    /// Where it listens.
+    /// The path of containerd's socket.
     pub socket: PathBuf,
     log: PathBuf,
     process: Child,

@@ -1,7 +1,7 @@
-//! Bytes to push: any amount, unlike any other, made as they are sent.
+//! Unique blob content of any size, generated while it is sent.
 //!
-//! A [`Content`] is a seed and a length; its bytes are the same each time they are read, and neither
-//! their making nor their checking holds more than a chunk in memory.
+//! A [`Content`] is a seed and a length, and always yields the same bytes. Generating or verifying it keeps at most one
+//! chunk in memory.
 
 use std::ops::Range;
 use std::sync::OnceLock;
@@ -31,7 +31,7 @@ impl Content {
         Content { seed: 0, len: 0 }
     }
 
-    /// How many bytes.
+    /// Returns the length in bytes.
     pub fn len(&self) -> u64 {
         self.len
     }

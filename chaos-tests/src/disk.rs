@@ -1,8 +1,8 @@
-//! Small ext4 disks in files, in a mount namespace of their own, whose power can be cut.
+//! Small ext4 file systems on loop devices, with simulated power loss.
 //!
-//! A [`Room`] is a process that does nothing but hold a mount namespace; disks are mounted there, nodes
-//! are started there with `nsenter`, and the harness looks in through `/proc/<pid>/root`. When the room
-//! goes, the mounts and the loop devices go with it, whatever happened before.
+//! A [`Room`] is an idle process that keeps a mount namespace alive. Disks are mounted there, nodes enter it with
+//! `nsenter`, and the harness reads it through `/proc/<pid>/root`. The mounts and loop devices are released when that
+//! process exits.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};

@@ -1,7 +1,7 @@
-//! A Docker daemon of the test's own.
+//! A Docker daemon for one test.
 //!
-//! It runs with its own directories and in its own mount namespace, makes no network, and has no rule
-//! of the machine's firewall changed. It reaches no more than loopback.
+//! It has its own directories and mount namespace, creates no network, and changes no firewall rule. It connects only
+//! to loopback.
 
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,6 @@
-//! Points at which the planted program stands still, so that a fault meets it exactly there.
+//! Failpoints, which pause a debug build so that a fault hits at an exact step.
 //!
-//! The program's side is `node/src/failpoint.rs`. Always holds: what is held is let go when the value is
-//! dropped.
+//! The node's side is `node/blobs/src/failpoint.rs`. A failpoint is released when its handle is dropped.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! What is done to a node from outside, each recorded in the history.
+//! Faults that are injected into a node from outside, and recorded in the history.
 
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::Path;

@@ -1,8 +1,8 @@
-//! What clients did and saw, in the order in which one harness process recorded it.
+//! The operations of clients and their results, in the order in which one harness process recorded them.
 //!
-//! One line of JSON per event. An operation is an `invoke` and at most one completion by the same
-//! `proc`; a mutation that timed out, was reset or answered 5xx completes as `info`: it may have taken
-//! effect then, later, or never. After an `info` its proc does nothing more.
+//! Each event is a line of JSON. An operation is an `invoke` and at most one completion by the same `proc`. A write that
+//! timed out, was reset or got 5xx completes as `info`: it may take effect then, later or never. A `proc` does nothing
+//! after an `info`.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -56,14 +56,14 @@ impl Op {
 pub struct Event {
     /// Nanoseconds on the monotonic clock since the history began.
     pub t: u64,
-    /// Who.
+    /// The client process.
     pub proc: u64,
     /// Through which node, or to which.
     pub node: String,
-    /// How far.
+    /// Whether the operation started, or how it completed.
     #[serde(rename = "type")]
     pub kind: Kind,
-    /// What.
+    /// The operation.
     pub f: Op,
     /// In which repository; for a fault, which.
     pub repo: String,

@@ -1,4 +1,4 @@
-//! Small images to push: a configuration, layers, and the manifest that names them.
+//! Small test images, each with a config, layers and a manifest.
 
 use bytes::Bytes;
 use serde_json::json;

@@ -1,6 +1,6 @@
-//! An issuer of tokens on loopback that plays GitHub's: discovery, keys that change, and outages.
+//! A fake OIDC provider on loopback, modelled on GitHub's, with discovery, key rotation and outages.
 //!
-//! Its keys are made when it starts. It signs whatever it is given, so tokens can have any claims and times.
+//! It generates its keys at startup. It signs any payload, so tokens can have any claims and times.
 
 mod key;
 

@@ -85,7 +85,7 @@ struct Connection {
     is_reused: bool,
 }
 
-/// What was answered.
+/// A response.
 #[derive(Clone, Debug)]
 pub struct Reply {
     /// By which node.

@@ -1,7 +1,7 @@
-//! A real Kubernetes on this computer, and what its owner does with it: kubectl, Helm, machines that fail.
+//! A real local Kubernetes cluster, with kubectl, Helm and failures of Kubernetes nodes.
 //!
-//! The scripts in `chaos-tests/kubernetes` start it. A [`story()`] has one to itself, and is told by a process in the cluster's
-//! network, which reaches Services, node ports and Pods, and nothing else. Always holds: every wait ends, and says what for.
+//! The scripts in `chaos-tests/kubernetes` start it. Each [`story()`] has its own cluster, and runs in that cluster's
+//! network, from which it reaches only Services, node ports and Pods. Every wait has a timeout, and names its condition.
 
 mod api;
 mod app;

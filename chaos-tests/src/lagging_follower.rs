@@ -1,4 +1,4 @@
-//! A follower that was away until the log was cut, so that only the whole state brings it back.
+//! A follower that was down until the log was compacted, so that it needs a snapshot to catch up.
 
 use std::time::{Duration, Instant};
 

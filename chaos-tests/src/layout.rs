@@ -1,5 +1,4 @@
-//! Images as programs read them: an OCI image layout on disk, with configurations that are real and
-//! layers that can be unpacked.
+//! OCI image layouts on disk for third-party clients, with valid configs and layers that can be unpacked.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -28,7 +27,7 @@ pub struct Descriptor {
     media: &'static str,
     /// Its digest.
     pub digest: Digest,
-    /// How many bytes.
+    /// The size in bytes.
     pub size: u64,
     architecture: Option<String>,
 }

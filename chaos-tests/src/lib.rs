@@ -1,31 +1,23 @@
-//! Real processes, real faults, recorded histories, checkers.
+//! The system test harness: real processes, fault injection, recorded histories and their checkers.
 //!
-//! This crate starts the built `trow` program and looks at it from outside: over HTTP, through its
-//! command line, and in its data directories. It imports nothing of Trow but value types, so that it
-//! keeps judging what a user sees whatever changes inside.
+//! It starts the built `trow` binary and observes it from outside: over HTTP, through the CLI and in its data
+//! directories. It imports only value types from Trow, so it tests what a user sees.
 //!
-//! - [`require`]: what a test needs of the machine, and how it says that it was not run;
-//! - [`cleanup`]: ending processes and thawing disks when a test is killed;
-//! - [`binary`], [`ports`], [`process`], [`cluster`]: the program under test, running;
-//! - [`content`], [`client`], [`upload`], [`image`], [`admin`], [`metrics`]: pushing, pulling, asking;
-//! - [`load_balancer`], [`conformance`]: one address for all nodes, and the official judge of what it answers;
-//! - [`tool`], [`layout`], [`registry`], [`containerd`], [`docker`]: what other people's programs need, and
-//!   those programs;
-//! - [`browser`]: Chromium, for the console;
-//! - [`webhook`]: asking as an API server does;
-//! - [`upstream`], [`proxies`]: a registry to pull from, which counts what it is asked and can be made to behave badly,
-//!   and what may lie before it;
-//! - [`issuer`]: an issuer of tokens that plays GitHub's;
-//! - [`metric_catalog`]: every metric there is;
-//! - [`history`], [`check`], [`load`], [`keep_alive_client`], [`mixed`], [`audit`]: what clients saw, and whether it was right;
-//! - [`fault`], [`failpoint`], [`disk`], [`powered`], [`strace`], [`steps`], [`link`], [`lagging_follower`]: what is
-//!   done to it;
-//! - [`kubernetes`]: a real Kubernetes, and Trow on it;
-//! - [`report`], [`timing`]: what a scenario found, and whether it was fast enough;
-//! - [`release`]: every fault with every other, until each has happened often enough.
+//! - [`require`], [`cleanup`]: test prerequisites, and cleanup when a test is killed
+//! - [`binary`], [`ports`], [`process`], [`cluster`]: running nodes and clusters
+//! - [`content`], [`client`], [`upload`], [`image`], [`admin`], [`metrics`], [`webhook`]: test data and clients
+//! - [`load_balancer`], [`conformance`]: one address for all nodes, and the OCI conformance tests
+//! - [`tool`], [`layout`], [`registry`], [`containerd`], [`docker`], [`browser`]: third-party programs
+//! - [`upstream`], [`proxies`], [`issuer`]: a fake upstream registry, proxies in front of it, and a fake OIDC provider
+//! - [`metric_catalog`]: the list of all metrics
+//! - [`history`], [`check`], [`load`], [`keep_alive_client`], [`mixed`], [`audit`]: workloads, and checks of their results
+//! - [`fault`], [`failpoint`], [`disk`], [`powered`], [`strace`], [`steps`], [`link`], [`lagging_follower`]: fault injection
+//! - [`kubernetes`]: a real Kubernetes cluster with the chart installed
+//! - [`report`], [`timing`]: results and timing assertions
+//! - [`release`]: the release run, which combines all classes of faults
 //!
-//! Invariant: whatever a scenario starts or mounts is gone when its handle is dropped or its test is killed.
-//! Invariant: an outcome that is not known counts as unknown, never as success or failure.
+//! - **Invariant:** a scenario's processes and mounts are removed when its handle is dropped or its test is killed.
+//! - **Invariant:** an unknown outcome never counts as a success or a failure.
 
 pub mod cleanup;
 pub mod require;

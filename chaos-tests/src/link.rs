@@ -1,6 +1,6 @@
-//! The way to one listener: it passes bytes, counts those towards the listener, and can delay them or stop after some.
+//! A TCP proxy for one listener. It counts the bytes sent to the listener, and can delay them or stall after a limit.
 //!
-//! What is held stays held, as on a link that went silent; nothing is lost or changed.
+//! Stalled bytes are buffered, and never lost or changed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

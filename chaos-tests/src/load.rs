@@ -1,7 +1,7 @@
-//! Clients at work: pushing images and moving tags, reading both back, through every node.
+//! A workload that pushes images, moves tags and reads both back, through every node.
 //!
-//! A few tags are shared by all clients, so that each has many writers and readers at once; what was
-//! acknowledged is kept for the [`audit`](crate::audit) at the end.
+//! All clients share a few tags, so each has many concurrent writers and readers. Acknowledged content is recorded for
+//! the final [`audit`](crate::audit).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -21,7 +21,7 @@ use crate::image::{Image, MANIFEST};
 /// How many tags all clients move.
 const TAGS: usize = 4;
 
-/// What was acknowledged.
+/// Content that the registry has acknowledged.
 #[derive(Clone, Debug)]
 pub enum Acked {
     /// A blob in a repository.
@@ -57,7 +57,7 @@ impl Shared {
 /// Clients that work until they are told to stop.
 #[derive(Debug)]
 pub struct Load {
-    /// What they share.
+    /// The state that the clients share.
     pub shared: Arc<Shared>,
     clients: JoinSet<()>,
 }

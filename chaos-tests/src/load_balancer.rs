@@ -1,11 +1,10 @@
-//! A front that passes each HTTP request, not each connection, to the next node in strict rotation.
+//! A strict round-robin load balancer, which sends each HTTP request to the next node, even on one connection.
 //!
-//! What a registry keeps in the memory of one node only is found out behind it: no two requests in a
-//! row are answered by the same node. Bodies stream in both directions and are never held whole;
-//! headers pass as they are, `Location` too, but for those that are about one connection.
+//! It reveals state that only one node has in memory, because consecutive requests never reach the same node. Bodies are
+//! streamed in both directions. Headers, including `Location`, pass unchanged, except for hop-by-hop headers.
 //!
-//! Each request is one line of a log, from which [`strict`] judges whether the rotation was kept. The
-//! front chooses no other node when one fails: that request is answered 502.
+//! Each request is logged, and [`strict`] checks the rotation in that log. There is no failover: a request to a failed
+//! node gets 502.
 
 use std::fs::File;
 use std::io::Write;

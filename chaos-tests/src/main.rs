@@ -1,4 +1,4 @@
-//! The program `chaos-tests`, for what takes too long to be a test. `RELEASE.md` is its manual.
+//! The `chaos-tests` binary, for runs that take too long to be tests. See `RELEASE.md`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

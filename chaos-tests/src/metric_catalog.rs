@@ -1,8 +1,7 @@
-//! Every metric that a node shows: name, kind, labels, and whether its value changes.
+//! Every metric that a node exports, with its type, its labels and whether its value changes.
 //!
-//! Always holds: the list is complete; a test compares it with real pages in both directions, and
-//! another one the dashboard, the alerts and their page with the list. No label has a value that
-//! somebody outside can invent.
+//! Tests compare this list with real scrapes in both directions, and with the dashboard, the alerts and their runbooks.
+//! No label has a value that a client can choose.
 
 use std::collections::BTreeMap;
 

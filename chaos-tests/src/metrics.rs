@@ -1,4 +1,4 @@
-//! Reading a node's `/metrics`.
+//! Scrapes a node's `/metrics`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,7 +37,7 @@ pub struct Family {
     pub kind: String,
     /// What it says of itself.
     pub help: String,
-    /// Its numbers.
+    /// The samples.
     pub samples: Vec<Sample>,
 }
 

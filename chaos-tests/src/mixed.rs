@@ -1,9 +1,8 @@
 //! Clients that push and pull continuously, and retry only in the cases that [`crate::keep_alive_client`] lists.
 //!
-//! Blobs go up in one request, in two and in several, from a few KiB to 64 MiB; images are pushed and
-//! tags moved; everything that was acknowledged is read back by tag and by digest, and each byte checked.
-//! Whatever is not the right answer is a [`Failure`]. Tags are shared by all clients and recorded in a
-//! history, whose judge knows what a reader of a tag may see.
+//! They upload blobs of a few KiB to 64 MiB in one, two or several requests, push images and move tags. All acknowledged
+//! content is read back by tag and by digest, and verified. Any incorrect response is a [`Failure`]. Operations on the
+//! shared tags are recorded in a history, which is checked for linearizability.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -37,7 +36,7 @@ const MIDDLE: u64 = 1 << 20;
 pub struct Failure {
     /// When, since the load began.
     pub at: Duration,
-    /// Which operation.
+    /// The operation that failed.
     pub what: &'static str,
     /// What was seen instead of the right answer.
     pub saw: String,
@@ -137,7 +136,7 @@ pub struct Shared {
 /// Clients at work until they are told to stop.
 #[derive(Debug)]
 pub struct Mixed {
-    /// What they share.
+    /// The state that the clients share.
     pub shared: Arc<Shared>,
     clients: JoinSet<()>,
 }

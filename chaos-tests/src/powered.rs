@@ -1,7 +1,7 @@
-//! A cluster each of whose nodes has a disk of its own whose power can be cut.
+//! A cluster whose nodes have their own disks, with simulated power loss.
 //!
-//! Consensus has another disk than the blobs: one journal for both would make a blob's rename durable
-//! whenever the log is synced, and so hide a missing sync.
+//! The Raft log and the blobs are on separate disks. With one journal, syncing the log would also make a blob's rename
+//! durable, and hide a missing fsync.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! One node as a process: how it is started, watched and ended.
+//! Starts, monitors and stops the process of one node.
 //!
-//! The command is kept, so a node that was killed is started again exactly as it was. Output goes to
-//! a file beside the data directory. A dropped node is killed.
+//! A killed node restarts with the same command. Its output is written to a file beside the data directory. A node is
+//! killed when it is dropped.
 
 use std::fs::File;
 use std::os::unix::process::CommandExt as _;

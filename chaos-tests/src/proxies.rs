@@ -1,4 +1,4 @@
-//! What may lie on the way to a registry: TLS with an authority of one's own, and a proxy.
+//! Proxies in front of a registry: TLS termination with a private CA, and a forward proxy.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,4 +1,4 @@
-//! Another registry: Debian's docker-registry, to copy from and to compare with.
+//! Debian's docker-registry, as a source of images and a reference for comparisons.
 
 mod token_proxy;
 

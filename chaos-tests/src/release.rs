@@ -1,11 +1,11 @@
-//! The run before a release: every class of fault with every other, in rounds, until the counts are reached.
+//! The release run, which combines all classes of faults in rounds until each has reached its target count.
 //!
-//! A round strikes a settled cluster with several faults that are in force together, lifts them, does what the manual
-//! asks of an operator, and judges all that clients saw. `RELEASE.md` says what each fault is.
+//! A round injects several concurrent faults into a settled cluster and removes them. It then follows the manual's
+//! procedures, and checks what the clients saw. `RELEASE.md` describes each fault.
 //!
-//! Invariant: a fault counts only with evidence that it took effect, and a pair only if one of its faults was still in
-//! force when the other struck.
-//! Invariant: a round that is not judged to its end is a failure.
+//! - **Invariant:** a fault counts only with evidence that it took effect. A pair counts only if one fault was still
+//!   active when the other was injected.
+//! - **Invariant:** a round whose checks do not finish is a failure.
 
 mod backup;
 mod cast;

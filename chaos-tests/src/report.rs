@@ -1,7 +1,7 @@
-//! What a scenario found, as a person or a script reads it.
+//! The results of a scenario.
 //!
-//! Each scenario ends with one line of numbers on standard error, and with its history written below
-//! `TROW_REPORT_DIR` when that is set. Violations end it with a panic that names each of them.
+//! Each scenario prints one line of counters to standard error, and writes its history below `TROW_REPORT_DIR` if that is
+//! set. It panics with a list of any violations.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

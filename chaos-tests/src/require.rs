@@ -1,7 +1,7 @@
-//! What a test needs of the machine it runs on.
+//! Test prerequisites.
 //!
-//! A test that lacks a tool or a right prints `not run: <why>` and returns; with `TROW_REQUIRE_ALL`
-//! set it fails instead, so that a complete run cannot leave something out unnoticed.
+//! A test that lacks a tool or a privilege prints `not run: <why>` and returns. With `TROW_REQUIRE_ALL` it fails instead,
+//! so that a full run cannot skip a test unnoticed.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};

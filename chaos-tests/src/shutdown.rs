@@ -1,4 +1,4 @@
-//! The ext4 ioctl that ends a file system as a power loss would: what was not synced is gone.
+//! The ext4 ioctl that shuts down a file system like a power loss, discarding unsynced data.
 //!
 //! The only unsafe code of this crate.
 #![allow(unsafe_code)]

@@ -1,8 +1,8 @@
-//! A node that stands still after each of its durable steps, so that it can be killed between any two.
+//! Pauses a node after each durable step, so that it can be killed between any two.
 //!
-//! strace runs the node and lets a SIGSTOP follow each call that syncs or renames, whichever thread makes it:
-//! a step that the program gains is met without a word here. Always holds: what comes after the last step
-//! that was seen has not begun, but for what other threads do between their own steps.
+//! strace runs the node, and injects SIGSTOP after each sync or rename on any thread. A new step in the product is
+//! therefore covered automatically. While the node is paused, the step after the last observed one has not started,
+//! although other threads may be between their own steps.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
-//! System calls of a running node: seen, and made to fail.
+//! Traces the system calls of a running node, and makes them fail.
 //!
-//! strace is attached to the running process and detached when the handle is dropped. A failing call is
-//! chosen by the path it works on, since strace counts calls for each thread on its own.
+//! strace attaches to the process, and detaches when the handle is dropped. A failing call is selected by its path,
+//! because strace counts calls per thread.
 
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};

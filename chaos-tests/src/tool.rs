@@ -1,8 +1,7 @@
-//! Programs of other people, run as a person would run them.
+//! Runs third-party programs.
 //!
-//! A [`Tool`] has a home directory of its own, so that what it remembers, credentials above all, is the
-//! test's alone and gone with it, and loopback is all that it reaches. Every run ends within a limit, and
-//! one that fails says with which words it was called and what it answered.
+//! A [`Tool`] has its own temporary home directory, which isolates its credentials, and connects only to loopback. Every
+//! run has a timeout. A failure reports the arguments and the output.
 
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};

@@ -1,8 +1,7 @@
-//! One upload in chunks, by a client that does not give up.
+//! A chunked upload by a client that resumes after errors.
 //!
-//! It does what the contract allows and no more: after an answer that did not come, or a 503, it asks any
-//! node how far the upload is, and goes on from there; the last request it repeats as it is. Always holds:
-//! a byte that was once acknowledged is never missing later, or the upload fails with a violation.
+//! After a missing response or a 503, it queries any node for the upload's offset and continues from there. It repeats
+//! the final request unchanged. If an acknowledged byte is missing later, the upload fails with a violation.
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +25,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// An upload that was begun.
 #[derive(Clone, Debug)]
 pub struct Upload {
-    /// What is uploaded.
+    /// The content to upload.
     pub content: Content,
     /// Its digest.
     pub digest: Digest,

@@ -1,11 +1,10 @@
-//! An upstream registry of the test's own, which counts what it is asked and can be made to behave badly.
+//! A fake upstream registry, with a request log and fault injection.
 //!
-//! It serves plain HTTP on loopback what it was given (a `Shelf`), writes down every request ([`Seen`]), and
-//! does to those that a [`Rule`] matches what the rule says: holds a body, truncates it, sends wrong bytes,
-//! redirects, demands credentials, answers 429. Without rules it is an honest registry with ranges, tags and
-//! referrers.
+//! It serves the content of a `Shelf` over plain HTTP on loopback, and logs every request ([`Seen`]). A [`Rule`] can stall
+//! or truncate a body, send wrong bytes, redirect, require credentials or return 429. Without rules, it is a conforming
+//! read-only registry with ranges, tags and referrers.
 //!
-//! Always holds: a request is in the book before it is answered. Never does: take anything from clients.
+//! **Invariant:** a request is logged before its response is sent.
 
 mod dialect;
 mod guard;

@@ -1,8 +1,6 @@
-//! A client of the admission webhooks that knows what an API server knows: an address, and the bundle of
-//! certificates from its configuration.
+//! An admission webhook client that, like an API server, has only an address and a CA bundle.
 //!
-//! Always holds: nothing is retried, and a verdict is an answer with the review's own uid. Never does: trust any
-//! other certificate.
+//! It never retries, trusts no other certificate, and accepts only a response with the review's own UID.
 
 use std::time::Duration;
 

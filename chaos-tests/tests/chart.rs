@@ -1,5 +1,5 @@
-//! The Helm chart: it gives the same objects each time, its settings are ones that nodes accept, wrong values are
-//! refused by name, and what is made from something else is as that is.
+//! The Helm chart renders deterministically, produces settings that nodes accept, and rejects invalid values by name.
+//! Its generated files match their sources.
 
 #[path = "chart/backup.rs"]
 mod backup;

@@ -1,6 +1,6 @@
-//! Trow's life on Kubernetes in a few minutes: installed with defaults, used, upgraded, scaled and uninstalled.
+//! A short lifecycle test on Kubernetes: install with defaults, use, upgrade, scale and uninstall.
 //!
-//! The target `stories` has the rest, at length.
+//! The target `kubernetes_e2e` has the long tests.
 
 use std::time::Duration;
 

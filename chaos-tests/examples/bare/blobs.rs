@@ -1,4 +1,4 @@
-//! Holds blobs as Trow does: hash, write, sync, rename, sync of the directory. Two nodes do so at once, the third later.
+//! Stores blobs as Trow does: hash, write, sync, rename and sync the directory. Two nodes do so concurrently, the third later.
 
 use std::fs::{self, File};
 use std::io::{Read, Write as _};

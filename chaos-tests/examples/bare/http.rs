@@ -1,4 +1,4 @@
-//! As much HTTP as `trow bench run` speaks.
+//! The subset of HTTP that `trow bench run` uses.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;

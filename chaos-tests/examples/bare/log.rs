@@ -1,4 +1,4 @@
-//! A log on three disks. Node 0 leads, and an entry counts once two nodes have synced it. What waits is written together.
+//! A log on three disks. Node 0 leads, and an entry is committed once two nodes have synced it. Writes are batched.
 
 use std::collections::HashMap;
 use std::fs::File;

@@ -1,4 +1,4 @@
-//! Calls between the nodes, over TLS connections that are kept: a head, the bytes, and one byte back.
+//! Calls between the nodes over persistent TLS connections: a header, the payload, and a one-byte response.
 
 use std::fs;
 use std::io::{self, BufReader, Read, Write};

@@ -1,4 +1,4 @@
-//! What every page must be: without complaints of the browser, accessible, and no wider than a phone.
+//! Checks that a page logs no browser errors, is accessible, and fits a phone's screen.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! chromedriver, and as much of the WebDriver protocol as it takes: <https://www.w3.org/TR/webdriver2/>.
+//! chromedriver, and the part of the WebDriver protocol that the tests use: <https://www.w3.org/TR/webdriver2/>.
 //!
 //! This uses no WebDriver library. `fantoccini` depends on an MPL-licensed crate, which `deny.toml` rejects, and the
 //! browser's log and DevTools commands would still need raw requests.

@@ -1,4 +1,4 @@
-//! A proxy as people put before a console: below a path prefix, with `Host` rewritten, to each node in turn that answers.
+//! A round-robin reverse proxy for the console, which adds a path prefix, rewrites `Host` and skips unreachable nodes.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! The schema of policies as Kubernetes takes it: without references, and with one type for each value.
+//! The image policy's schema in the form that Kubernetes accepts: without references, and with one type per value.
 //!
-//! Fields that it does not know are kept, for the nodes to refuse. The definition of the kind may be older than they are, since
-//! it belongs to the whole Kubernetes cluster; a field that were dropped on the way would make a policy weaker than it is written.
+//! Unknown fields are preserved, so that the nodes can reject them. The CRD is cluster-wide, and may be older than the
+//! nodes. Pruning a field would make a policy weaker than it was written.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The table of values, from `values.yaml` with its comments.
+//! Generates the table of chart values from the comments in `values.yaml`.
 
 /// The values that most installations set.
 const COMMON: [&str; 10] = [

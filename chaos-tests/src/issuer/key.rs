@@ -1,4 +1,4 @@
-//! A key of the issuer, and the tokens that it signs.
+//! A signing key of the fake OIDC provider, and its tokens.
 
 use std::process::Command;
 

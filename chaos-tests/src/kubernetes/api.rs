@@ -1,4 +1,4 @@
-//! The API server, asked as any program asks it.
+//! A client for the Kubernetes API server.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! An image that Pods can run, and that no machine has.
+//! A runnable image that no Kubernetes node has cached.
 
 use std::path::{Path, PathBuf};
 

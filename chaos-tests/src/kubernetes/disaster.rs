@@ -1,4 +1,4 @@
-//! Volumes that are lost, and what shows that a cluster was made anew afterwards.
+//! Loss of volumes, and checks that a cluster was recreated afterwards.
 
 use std::time::Duration;
 

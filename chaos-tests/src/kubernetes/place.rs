@@ -1,4 +1,4 @@
-//! Starting and ending the cluster of a story, and keeping what it wrote if the story fails.
+//! Starts and stops a test's Kubernetes cluster, and keeps its logs if the test fails.
 
 use std::env;
 use std::os::linux::fs::MetadataExt as _;

@@ -1,4 +1,4 @@
-//! Trow as Helm installs it: the release, its nodes, and clients of them.
+//! A Helm release of Trow, with its nodes and clients for them.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

@@ -1,6 +1,6 @@
-//! People who make Pods all the time, of images that may run and of others: each verdict must come, and be right.
+//! Continuously creates Pods with allowed and denied images, and checks that every admission decision is correct.
 //!
-//! The API server is asked to make a Pod and to forget it again, and asks the webhooks as ever (`dryRun`).
+//! The requests use `dryRun`, so the API server calls the webhooks but stores no Pod.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,7 +23,7 @@ pub struct Reviews {
     people: JoinSet<Reviewed>,
 }
 
-/// What they saw.
+/// The results of the reviews.
 #[derive(Clone, Debug, Default)]
 pub struct Reviewed {
     /// Right verdicts.

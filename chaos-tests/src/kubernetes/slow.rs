@@ -1,4 +1,4 @@
-//! Layers that take minutes, as on a slow line: one after the other, some pushed and some pulled.
+//! Slow pushes and pulls of layers, one after another, which take minutes each.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,7 +27,7 @@ pub struct Slow {
     pub pushed: usize,
     /// Layers that were pulled.
     pub pulled: usize,
-    /// What failed.
+    /// The errors of the failed transfers.
     pub failed: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! A story is told in two processes: one has the cluster, and the other, which is the same test started again, is in its network.
+//! Runs an end-to-end test in two processes. One owns the cluster, and restarts the same test in its network.
 
 use std::env;
 use std::os::linux::fs::MetadataExt as _;

@@ -1,4 +1,4 @@
-//! Everybody who uses Trow while something is done to it: none of them may notice.
+//! The workloads that run during a disruption, none of which may see an error.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const CLIENTS: usize = 4;
 const BIG: usize = 2;
 /// Unlimited, the clients fill the volumes by more than 1 GiB a minute, and a story can take 40 minutes.
 const PUSH_LIMIT: PushLimit = PushLimit { burst: 512 << 20, per_second: 1 << 20 };
-/// Whoever makes Pods.
+/// The number of clients that create Pods.
 const PEOPLE: usize = 2;
 /// What the policy lets run, and what it does not.
 const POLICY: &str = "version: 1\ndefault: allow\ndeny: [{ image: docker.io/library/evil }]\n";

@@ -1,4 +1,4 @@
-//! What a cluster must have and must not have, and whether one that is restored from a backup does.
+//! The content that a cluster must and must not have, and the check of a restored cluster against it.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
-//! Which node each fault of a round strikes, and in which order.
+//! Selects the target node and the order of each fault in a round.
 //!
-//! A blob has two copies when it is acknowledged and three when the cluster is settled. So one disk may be lost at any
-//! time, and a second one only before the clients begin.
+//! A blob has two replicas when it is acknowledged, and three when the cluster is settled. One disk may therefore be lost
+//! at any time, and a second one only before the clients start.
 
 use rand::Rng;
 use rand::rngs::StdRng;

@@ -1,6 +1,6 @@
-//! What an administrator has the cluster do while faults strike: reclaim, scrub, back up.
+//! Maintenance that runs during faults: garbage collection, scrubs and backups.
 //!
-//! Any of it may fail then. Only its outcome is counted, and what a backup that succeeded must have is noted.
+//! Any of them may fail. The outcomes are counted, and the required content of a successful backup is recorded.
 
 use std::time::Duration;
 

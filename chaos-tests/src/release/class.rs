@@ -1,4 +1,4 @@
-//! The classes of fault, and what each takes from a cluster.
+//! The classes of faults, and the redundancy that each one uses up.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! A wall clock of its own for each node, by libfaketime. The machine's clock and the monotonic one stay as they are.
+//! A separate wall clock for each node, through libfaketime. The machine's clock and the monotonic clock are unchanged.
 
 use std::path::{Path, PathBuf};
 

@@ -1,6 +1,6 @@
-//! One fault: how it strikes, whether it is still in force, and how it is lifted.
+//! Injects one fault, checks whether it is still active, and removes it.
 //!
-//! Invariant: a fault has evidence only when something was seen that would not have been so without it.
+//! **Invariant:** only an observation that the fault alone can explain counts as evidence.
 
 mod damage;
 mod disk;

@@ -1,7 +1,7 @@
-//! What a supervisor and an operator do once all faults are lifted, and no more than that.
+//! The only actions that a supervisor and an operator take after all faults are removed.
 //!
-//! A member that does not run is started. A node that has left is emptied, and a spare one joins while there are fewer
-//! than five. A scrub that was aborted by injected read errors is repeated. The cluster must then settle automatically.
+//! A stopped member is started. A node that has left is wiped, and spare nodes join until there are five. A scrub that
+//! was aborted by injected read errors is repeated. The cluster must then settle automatically.
 
 use std::time::{Duration, Instant};
 

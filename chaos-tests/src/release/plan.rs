@@ -1,6 +1,6 @@
-//! Which classes the next round has: those that the counts lack most, as many as a cluster of five can bear.
+//! Selects the next round's fault classes: those furthest from their target counts, as many as five nodes tolerate.
 //!
-//! Invariant: at most two members go for good in a round, so that a majority of the voters and a copy of each blob stay.
+//! **Invariant:** a round permanently removes at most two members, so a majority and a replica of each blob remain.
 
 use rand::Rng;
 use rand::rngs::StdRng;

@@ -1,4 +1,4 @@
-//! What a run is to reach, and how far it is. It is written after each round, and is the report in JSON.
+//! The targets and the progress of a run. They are saved after each round, and form the JSON report.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -88,7 +88,7 @@ pub struct Failure {
     pub faults: Vec<Class>,
     /// Which rule was broken.
     pub rule: String,
-    /// How.
+    /// The description of the failure.
     pub what: String,
 }
 

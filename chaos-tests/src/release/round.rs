@@ -1,4 +1,4 @@
-//! One round: faults strike one after the other while clients work, are all in force together, and are lifted.
+//! One round: faults are injected one after another under load, overlap, and are removed.
 
 mod recovery;
 mod storm;

@@ -1,9 +1,9 @@
-//! Images that live through many rounds and are deleted in the end, and the clients that push and delete them.
+//! Images that exist for many rounds before they are deleted, and the clients that push and delete them.
 //!
-//! A new image may have a layer of one that was deleted lately, and does not push it if a HEAD finds it. So pushes meet
-//! the reclaiming of that very layer.
+//! A new image may reuse a layer of a recently deleted one, and skips its upload if HEAD finds it. Pushes therefore race
+//! with the garbage collection of that layer.
 //!
-//! Invariant: an image is `Present` or `Gone` only by an acknowledgement, and is never pushed again.
+//! **Invariant:** an image is `Present` or `Gone` only after an acknowledgement, and is never pushed again.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! A cluster to which anything can be done: each node has a disk, a clock, and a link of its own to each other node.
+//! A cluster that supports every fault: each node has its own disk and clock, and its own link to each other node.
 //!
-//! Invariant: a node that ends although no fault may end it is noted in `surprises`.
+//! **Invariant:** a node that exits without a fault that explains it is recorded in `surprises`.
 
 mod corrupt_log;
 mod found;

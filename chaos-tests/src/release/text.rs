@@ -1,4 +1,4 @@
-//! The report as people read it.
+//! The report in text form.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! What must hold after a round: of its history, and of the cluster once it is settled.
+//! The checks after a round, of its history and of the settled cluster.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Who is let in.
+//! Authentication of the fake registry.
 
 use std::collections::BTreeMap;
 

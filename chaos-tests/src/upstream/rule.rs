@@ -1,4 +1,4 @@
-//! What can be done to a request, and to which.
+//! Fault injection rules, and the requests that they match.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -53,7 +53,7 @@ impl Hold {
     }
 }
 
-/// What is done.
+/// The effect of a rule.
 #[derive(Clone, Debug)]
 pub enum Twist {
     /// Answers with this status, and nothing that was asked for.

@@ -1,4 +1,4 @@
-//! What the upstream was asked, request by request.
+//! The log of requests to the fake registry.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Answering.
+//! The request handlers of the fake registry.
 
 use std::convert::Infallible;
 use std::io;

@@ -1,4 +1,4 @@
-//! What the upstream has.
+//! The content of the fake registry.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,17 +12,17 @@ use trow_raft_types::Digest;
 use crate::content::Content;
 use crate::image::MANIFEST;
 
-/// Bytes that it has.
+/// The content of a blob.
 #[derive(Clone, Debug)]
 pub enum Object {
-    /// Made as they are sent.
+    /// Generated while it is sent.
     Made(Content),
-    /// As they are.
+    /// Stored in memory.
     Plain(Bytes),
 }
 
 impl Object {
-    /// How many.
+    /// Returns the length in bytes.
     pub fn len(&self) -> u64 {
         match self {
             Object::Made(content) => content.len(),
@@ -30,12 +30,12 @@ impl Object {
         }
     }
 
-    /// Whether there are none.
+    /// Returns whether the content is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Those in the range, in pieces of at most 64 KiB.
+    /// Returns the bytes in the range, in chunks of at most 64 KiB.
     pub(super) fn part(&self, range: Range<u64>) -> Box<dyn Iterator<Item = Bytes> + Send> {
         match self {
             Object::Made(content) => Box::new(content.part(range)),
@@ -63,7 +63,7 @@ struct Repository {
     tags: BTreeMap<String, String>,
 }
 
-/// All of it.
+/// All repositories.
 #[derive(Debug, Default)]
 pub(super) struct Shelf {
     repositories: BTreeMap<String, Repository>,
@@ -144,7 +144,7 @@ impl Shelf {
         Some((json!({"name": repo, "tags": page}), after.next().is_some()))
     }
 
-    /// What refers to `subject`, as an index.
+    /// Returns the referrers of `subject`, as an index.
     pub(super) fn referrers(&self, repo: &str, subject: &str, artifact_type: Option<&str>) -> Value {
         let all = self.repositories.get(repo).into_iter().flat_map(|repository| &repository.manifests);
         let found = all.filter_map(|(digest, manifest)| {

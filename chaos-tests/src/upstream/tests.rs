@@ -1,4 +1,4 @@
-//! That the upstream is an honest registry without rules, and does with rules what they say.
+//! The fake registry conforms without rules, and injects the faults that its rules specify.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! What must hold for the objects of `backup`, whatever else changes in the stored renderings.
+//! Invariants of the `backup` objects, independent of the stored renderings.
 
 use chaos_tests::chart::chart;
 use chaos_tests::chart::helm::{Helm, text_of};

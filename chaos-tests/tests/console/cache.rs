@@ -1,4 +1,4 @@
-//! What the cache has saved, what fills the disks, and who did what.
+//! The cache, disk usage and audit pages.
 
 use anyhow::{Result, ensure};
 use chaos_tests::browser::Browser;

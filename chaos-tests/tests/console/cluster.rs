@@ -1,4 +1,4 @@
-//! The page Cluster says how the cluster is, as the command does, without being loaded again.
+//! The cluster page shows the same health as the CLI, and updates without a reload.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! The console in a real browser, before real nodes. Pictures of the pages are kept in `target/console`.
+//! The console in a real browser, with real nodes. Screenshots are saved in `target/console`.
 
 mod access;
 mod cache;

@@ -1,4 +1,4 @@
-//! A cluster with users, for the stories about the frame of the console.
+//! A cluster with users, for the tests of login and layout.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Pods that pull private images by their service accounts, and Roles that say who may.
+//! Pods that pull private images with their service accounts, and Roles that grant permissions.
 
 mod site;
 

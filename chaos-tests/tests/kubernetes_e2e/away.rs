@@ -1,4 +1,4 @@
-//! Nodes that are scaled while others, or the Kubernetes API, are away.
+//! Scaling while other nodes or the Kubernetes API are unreachable.
 
 use std::time::{Duration, Instant};
 

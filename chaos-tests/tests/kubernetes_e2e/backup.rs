@@ -1,4 +1,4 @@
-//! The chart's backups, and the nights on which they are needed.
+//! The chart's backups, and restores from them.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Mistakes, each of which is named where people look.
+//! Configuration mistakes are reported where users look for them.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Machines that are drained, one after another, while their volumes stay where they are.
+//! Kubernetes nodes with local volumes are drained one after another.
 
 use std::time::{Duration, Instant};
 

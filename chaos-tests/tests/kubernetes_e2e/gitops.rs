@@ -1,4 +1,4 @@
-//! The same values again and again, by Helm and as GitOps applies them.
+//! Applying the same values repeatedly, with Helm and as GitOps tools do.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The first quarter of an hour: installed, logged in, pushed.
+//! A first installation, login and push.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! What people do with Trow on Kubernetes, each told against a real one: `cargo xtask test release --test stories`.
+//! End-to-end tests on a real Kubernetes cluster: `cargo xtask test release --test kubernetes_e2e`.
 //!
-//! They take an hour or two together, so `cargo test` without their name leaves them out; the target `kubernetes` is short.
+//! They take an hour or two, so `cargo test` runs them only by name. The target `kubernetes` is a short test.
 
 mod access;
 mod air_gap;

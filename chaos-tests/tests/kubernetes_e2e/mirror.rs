@@ -1,4 +1,4 @@
-//! Machines that pull every image through Trow, and do without it when it is away.
+//! Kubernetes nodes pull every image through Trow, and fall back to the upstream registry when it is down.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What people do while blobs are still being copied.
+//! Operations while a new node is still copying its replicas.
 
 use std::time::Duration;
 

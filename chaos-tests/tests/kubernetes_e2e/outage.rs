@@ -1,4 +1,4 @@
-//! Machines lose power, and with them all of Trow, while Kubernetes asks it about images.
+//! All Trow nodes lose power while Kubernetes sends admission reviews.
 
 use std::time::{Duration, Instant};
 

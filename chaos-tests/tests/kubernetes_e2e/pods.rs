@@ -1,4 +1,4 @@
-//! Pods that go, with their volume and without.
+//! Pods are deleted, with and without their volumes.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Two of three volumes are lost for good, and the last node goes on.
+//! Recovery after two of three volumes are permanently lost.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What runs stays, whatever the rules say.
+//! Retention never deletes images in use.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Upgrades, and the way back, while everybody works.
+//! Upgrades and rollbacks under load.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The ways out of a policy that keeps Pods from starting.
+//! Recovery from a policy that prevents Pods from starting.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What Kubernetes asks Trow, when its certificates change and when all of Trow is deleted.
+//! Admission reviews during a certificate rotation, and after all Trow Pods are deleted.
 
 use std::time::{Duration, Instant};
 

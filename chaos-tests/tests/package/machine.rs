@@ -1,4 +1,4 @@
-//! A machine that systemd runs: a view of this one, whose changes are gone with it.
+//! A disposable overlay of this machine, booted with systemd.
 
 use std::fs;
 use std::os::unix::process::CommandExt as _;

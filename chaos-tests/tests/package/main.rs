@@ -1,5 +1,4 @@
-//! The Debian package does what people expect of one: it starts a service, and takes nothing away that cannot be had
-//! again.
+//! The Debian package starts a service, and never deletes data that cannot be recreated.
 
 mod machine;
 

@@ -1,4 +1,4 @@
-//! Rights per repository, robots and immutable tags, on real nodes.
+//! Repository permissions, robot accounts and immutable tags, on real nodes.
 
 mod commands;
 mod history;

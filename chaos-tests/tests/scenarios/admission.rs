@@ -1,4 +1,4 @@
-//! The admission webhooks of three nodes, as an API server asks them: over HTTPS, with only the caBundle.
+//! The admission webhooks of three nodes, called as an API server calls them: over HTTPS, with only the caBundle.
 
 mod copies;
 mod leader;

@@ -1,6 +1,6 @@
-//! What was acknowledged through one node is so through every other one at once, under load too.
+//! A write that one node has acknowledged is immediately visible through all others, also under load.
 //!
-//! Ten tags in one push are all there; what was deleted is gone when the 202 arrives.
+//! This includes ten tags in one push, and a deletion as soon as its 202 arrives.
 
 use std::time::{Duration, Instant};
 

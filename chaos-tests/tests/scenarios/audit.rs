@@ -1,4 +1,4 @@
-//! The audit trail of three nodes, by the commands that people type.
+//! The audit log of three nodes, through the CLI.
 
 use std::collections::BTreeSet;
 use std::process::Stdio;

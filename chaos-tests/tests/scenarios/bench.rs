@@ -1,6 +1,6 @@
-//! `trow bench` against three nodes: every row is there, nothing fails, and what it counts holds.
+//! `trow bench` against three nodes prints every row, has no failures, and counts correctly.
 //!
-//! Times are not judged here, since the machine is shared with everything else; counts are.
+//! Timings are not checked, because other tests share the machine.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The client speaks the distribution-spec, shown on a registry that is not Trow.
+//! The harness's client conforms to the distribution-spec, tested against another registry.
 
 use chaos_tests::content::Content;
 use chaos_tests::image::Image;

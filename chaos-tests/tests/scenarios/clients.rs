@@ -1,12 +1,10 @@
-//! The clients that people use, as they use them, against three nodes: each pushes through one node,
-//! pulls through another and deletes through the third.
+//! Real clients against three nodes. Each pushes through one node, pulls through another and deletes through the third.
 //!
-//! Clients are Debian's packages, or built by `cargo xtask setup`. What comes back is checked by digest
-//! against what went in, and what was deleted must be gone on every node. Of a client that has no verb to
-//! delete with, the harness deletes the work. No client reaches more than loopback.
+//! The clients are Debian packages, or built by `cargo xtask setup`, and connect only to loopback. Pulled content is
+//! compared by digest, and deleted content must be absent on every node. The harness deletes for clients that cannot.
 //!
-//! `TROW_LAYER_MIB` is how big the one big layer is: 16 unless said; a full run uses 1024 and takes 5 GiB
-//! of the disk until it is done. docs/guides/clients.md shows the same commands to people.
+//! `TROW_LAYER_MIB` is the size of the large layer, 16 by default. A full run uses 1024, and needs 5 GiB of disk space.
+//! docs/guides/clients.md shows the same commands.
 
 mod buildah;
 mod containerd;

@@ -1,4 +1,4 @@
-//! Clients on all nodes move the same tag at once under a condition: one wins, and every node says so.
+//! Clients on all nodes conditionally move one tag concurrently. One wins, and every node reports the same winner.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,8 +1,7 @@
-//! The official conformance program finds no fault, with one node and with three in strict rotation.
+//! The official conformance tests pass on one node, and on three behind a round-robin load balancer.
 //!
-//! Four runs with `TROW_CONFORMANCE=all`: as it comes, and with manifests that name what was never
-//! pushed, each against a single node and against three nodes behind the front. Without it the one run
-//! that asks most of a cluster: as it comes, against three nodes.
+//! `TROW_CONFORMANCE=all` runs both setups, with the default settings and with manifests that reference missing content.
+//! Otherwise, only the default settings run, against three nodes.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

@@ -1,5 +1,4 @@
-//! A blob file that goes bad on disk is never served past the bad chunk, and heals from a peer. A read error is not
-//! corruption.
+//! A corrupt blob file is never served past the corrupt chunk, and is repaired from a peer. A read error is not corruption.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Disks that run out of inodes, turn read-only, or finish no write; and those that are slow.
+//! Disks that run out of inodes, become read-only, stall or are slow.
 
 mod slow;
 

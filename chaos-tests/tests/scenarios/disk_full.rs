@@ -1,4 +1,4 @@
-//! A full disk is answered 507; reads and consensus go on, and pushes too when there is room again.
+//! A full disk causes 507. Reads and consensus continue, and pushes resume when there is free space.
 
 use std::io::Write;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Events reach a receiver that fails for a while, through the death of the leader.
+//! Events reach an event sink despite its temporary failure and the loss of the leader.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! The fault tools do what they say, shown on files and programs that have nothing to do with Trow.
+//! The fault injection tools work, tested on files and programs other than Trow.
 
 use std::fs::{self, File};
 use std::io::Write;

@@ -1,6 +1,6 @@
-//! An fsync error ends the node, and what the fsync covered was never acknowledged.
+//! A failed fsync terminates the node, and the data that it covered is never acknowledged.
 //!
-//! First a push is watched to learn what it syncs; then each of those syncs fails in turn.
+//! A push is traced first to find its fsyncs. Each of them then fails in turn.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

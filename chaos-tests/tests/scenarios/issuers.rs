@@ -1,4 +1,4 @@
-//! Tokens of another issuer, through three nodes: keys that change, outages, clocks that differ, and logins.
+//! OIDC tokens through three nodes: key rotation, outages, clock skew and logins.
 
 mod keys;
 mod site;

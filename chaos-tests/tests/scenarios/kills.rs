@@ -1,6 +1,6 @@
-//! kill -9 of any one node, the leader included, loses nothing that was acknowledged.
+//! kill -9 of any one node, including the leader, loses no acknowledged write.
 //!
-//! Three kills unless `TROW_KILLS` says how many; every other one is the leader's.
+//! `TROW_KILLS` is the number of kills, three by default. Every second one hits the leader.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,4 @@
-//! Nodes are upgraded one after the other to the next feature level, which has one command more. A debug build acts as
-//! a program of that level.
+//! A rolling upgrade to the next feature level, which has one more command. A debug build acts as that next version.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! The rotation front on servers that have nothing to do with Trow: it does what it says.
+//! The harness's load balancer rotates strictly, tested on servers other than Trow.
 
 use std::convert::Infallible;
 use std::path::PathBuf;

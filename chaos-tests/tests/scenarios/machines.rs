@@ -1,4 +1,4 @@
-//! Machines come, go and are replaced, and nothing that was acknowledged goes with them.
+//! Adding, removing and replacing machines loses no acknowledged write.
 
 mod leaving;
 mod replaced;

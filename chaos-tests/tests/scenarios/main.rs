@@ -1,7 +1,7 @@
-//! Real nodes, real faults: one module a scenario, or a folder of them.
+//! Scenarios with real nodes and faults, each in its own module.
 //!
-//! They are one program, so that they are linked once and wait side by side; `scenario` in
-//! `chaos_tests::report` says which of them run at once. `chaos-tests/README.md` lists them.
+//! They form one binary, so that they are linked once and can wait concurrently. `chaos_tests::report::scenario` limits
+//! which of them run together. `chaos-tests/README.md` lists them.
 
 mod access;
 mod admission;

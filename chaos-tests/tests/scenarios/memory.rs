@@ -1,8 +1,7 @@
-//! Memory is bounded: blobs pass through in pieces, whatever their size and number.
+//! Memory use is bounded, whatever the size and number of blobs.
 //!
-//! Eight blobs of `TROW_MEMORY_MIB` (64 unless said; a full run uses 512) are pushed while eight pulls
-//! of others go on, spread over three nodes. Each of the others is pulled twice, to spare the disk: a
-//! full run takes 18 GiB.
+//! Eight blobs of `TROW_MEMORY_MIB` (64 by default, 512 in a full run) are pushed during eight pulls, across three nodes.
+//! Each pulled blob is pulled twice, to save disk space. A full run needs 18 GiB.
 
 use std::time::Duration;
 

@@ -1,8 +1,7 @@
-//! Random calls against a small model of what a registry is, each request through the next node.
+//! Random requests, each through the next node, are checked against a small model of a registry.
 //!
-//! After each change everything it touched is read through every node at once; at the end of a run
-//! everything there is. `TROW_RUNS` says how many runs there are, `TROW_SEED` repeats them. A run that
-//! fails is made shorter as long as it fails.
+//! After each change, the affected objects are read through every node. At the end of a run, all objects are. `TROW_RUNS`
+//! is the number of runs, and `TROW_SEED` repeats them. A failing run is shrunk.
 
 mod changes;
 mod content;

@@ -1,5 +1,5 @@
-//! Without a quorum content by digest is served, names are served as stale, and the rest says when to
-//! come back; with it, everything goes on by itself.
+//! Without a quorum, reads by digest work, reads by name are marked as stale, and other requests get a retry delay. The
+//! cluster recovers automatically when the quorum returns.
 
 use std::time::{Duration, Instant};
 

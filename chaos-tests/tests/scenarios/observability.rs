@@ -1,4 +1,4 @@
-//! What an operator reads: metrics, status, logs, traces, and the pages that explain them.
+//! Metrics, status, logs, traces, and their documentation.
 
 mod busy;
 mod logs;

@@ -1,4 +1,4 @@
-//! A leader that stands still and wakes up again is not believed: tags stay linearizable.
+//! Tags stay linearizable when a paused leader resumes.
 
 use std::time::Duration;
 

@@ -1,8 +1,7 @@
-//! Five nodes at factor 3: each blob lies in exactly three data directories, evenly, and a sixth node
-//! moves a sixth.
+//! With five nodes and replication factor 3, each blob is in exactly three data directories, and the load is even. A sixth
+//! node receives a sixth of the replicas.
 //!
-//! One tiny blob is pushed into each of the 1024 partitions, so that counting files measures the agreed
-//! table itself and not the luck of a sample.
+//! One tiny blob is pushed into each of the 1024 partitions, so counting files measures the assignment without sampling error.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! The power of every node goes at once; what was acknowledged is there when it comes back.
+//! All nodes lose power simultaneously, and no acknowledged write is lost.
 //!
-//! The same cut meets a program that skips one fsync of the blob store or of
-//! the log, and must find it out. Votes, truncation and checkpoints need a finer cut: `storage_cut.rs`.
+//! The same test must detect a build that skips one fsync of the blob store or the log. `storage_cut.rs` covers votes,
+//! truncation and checkpoints, which need more precise timing.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -1,8 +1,6 @@
-//! Images of other registries through three nodes: fetched once, streamed as they arrive, kept, and served when
-//! the registry is gone.
+//! Upstream images through three nodes are fetched once, streamed while they arrive, cached, and served during an outage.
 //!
-//! The registry is one of the test's own ([`chaos_tests::upstream`]), which counts what it is asked; no client
-//! and no node reaches more than loopback.
+//! The upstream registry is a fake ([`chaos_tests::upstream`]) that counts requests. Clients and nodes connect only to loopback.
 
 mod arriving;
 mod clients;

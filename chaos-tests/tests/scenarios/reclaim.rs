@@ -1,4 +1,4 @@
-//! Deleting, undo, retention and reclaiming, by the commands that people type.
+//! Deletion, undo, retention and garbage collection, through the CLI.
 
 mod files;
 mod purge;

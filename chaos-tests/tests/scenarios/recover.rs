@@ -1,4 +1,4 @@
-//! A majority is lost for good, and the rest goes on.
+//! Recovery after the permanent loss of a majority.
 
 mod corrupt;
 mod left_out;

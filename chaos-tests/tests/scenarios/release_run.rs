@@ -1,4 +1,4 @@
-//! The run before a release, in short: each class of fault once.
+//! A short release run, with each class of fault once.
 
 use std::time::Duration;
 

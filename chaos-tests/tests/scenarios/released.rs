@@ -1,4 +1,4 @@
-//! What the released program wrote, and the released program itself, beside the present one.
+//! Compatibility with released versions and their data.
 
 mod archive;
 mod foreign_layers;

@@ -1,5 +1,5 @@
-//! Planned stops are silent: every node is told to end and started again, one after the other, the next as
-//! soon as `/readyz` of the last is 200, while 16 clients push and pull.
+//! A rolling restart is invisible to 16 clients that push and pull. Each node is stopped as soon as the previous one's
+//! `/readyz` returns 200.
 //!
 //! A client retries only if a connection is refused or an idle one is closed. It must see no 5xx, truncated body or broken
 //! connection, and at most 5 % stale responses. Each node exits with 0 within 30 s. A full run (`TROW_ROLLING_OPS=10000`)

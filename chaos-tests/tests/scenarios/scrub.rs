@@ -1,4 +1,4 @@
-//! The scrub finds what went bad on a disk although nobody reads it.
+//! The scrub finds corruption in data that no client reads.
 
 mod blobs;
 pub(crate) mod state;

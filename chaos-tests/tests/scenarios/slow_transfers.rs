@@ -1,4 +1,4 @@
-//! A node is told to stop while a client pulls a blob slowly.
+//! A node shuts down while a client pulls a blob slowly.
 
 use std::time::{Duration, Instant};
 

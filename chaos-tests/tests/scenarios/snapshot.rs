@@ -1,8 +1,7 @@
-//! A follower was away until the log was cut, with many manifests in the state, and comes back while clients
-//! go on writing and reading.
+//! A follower catches up from a large snapshot while clients write and read.
 //!
-//! `TROW_MANIFESTS` is how many (2,000 unless said). Prints what the transfer cost: bytes, time, and the peak
-//! memory of both ends.
+//! `TROW_MANIFESTS` is the number of manifests, 2,000 by default. The test prints the transfer's size and duration, and the
+//! peak memory of both nodes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};

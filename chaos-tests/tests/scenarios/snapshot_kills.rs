@@ -1,9 +1,8 @@
-//! The receiver of a snapshot is killed: after each of its durable steps, and at each tenth of the stream.
+//! The receiver of a snapshot is killed after each durable step, and at each tenth of the stream.
 //!
-//! Each time it was away until the log was cut, so that nothing but the whole state brings it back; each time
-//! it is started again, and its state hash is the leader's. Of the syncs of the rows, which are many and alike,
-//! the first three are such steps unless `TROW_KILLS` says how many.
-//! With `TROW_KILLS=1`, the stream is interrupted only near its start, middle and end.
+//! Each time, it needs a snapshot to catch up, and after a restart its state hash must match the leader's. Only the first
+//! three syncs of rows count as steps, unless `TROW_KILLS` sets another number. With `TROW_KILLS=1`, the stream is
+//! interrupted only near its start, middle and end.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
-//! A node is killed while it starts, and again soon after: it starts all the same, and has everything.
+//! A node is killed during startup, and again soon after. It still starts, and has all its data.
 //!
-//! Its state on disk is behind its log then, and what the next start relies on must be on disk before anything else
-//! does. One node alone: nobody could give it what it lost.
+//! Its metadata store is behind its log at that point, so everything that the next start needs must be synced first. The
+//! cluster has one node, so no peer can restore lost data.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

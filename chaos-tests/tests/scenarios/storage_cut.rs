@@ -1,8 +1,7 @@
-//! Log append, vote, truncation and checkpoint each survive a power cut that comes right after they
-//! said that they are done.
+//! A log append, vote, truncation and checkpoint each survive a power loss right after they are acknowledged.
 //!
-//! In a whole node the next append would sync what an earlier step left out, so the steps are done one
-//! at a time by `storage_probe`, an example program of the consensus crate that stands still after each.
+//! In a full node, the next append would sync whatever an earlier step missed. The steps therefore run one at a time in
+//! `storage_probe`, an example of the consensus crate that pauses after each.
 
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};

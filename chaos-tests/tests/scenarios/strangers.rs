@@ -1,4 +1,4 @@
-//! Who does not hold the cluster directory gets nothing from the peer listener, and is logged.
+//! The peer listener rejects and logs a client that lacks the cluster directory.
 
 use std::time::Duration;
 

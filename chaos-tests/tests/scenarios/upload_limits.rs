@@ -1,5 +1,5 @@
-//! Uploads that nobody finishes cost a bounded amount of space for a bounded time, which is shown; uploads of
-//! others, and `Location`s that were tampered with, are unknown.
+//! Abandoned uploads use bounded space for a bounded time, which the node reports. Another user's uploads and modified
+//! `Location` headers are treated as unknown.
 
 use std::time::{Duration, Instant};
 

@@ -1,11 +1,11 @@
-//! An upload survives the loss of any node at any moment: its home, its mirror, and the leader while it is
-//! neither, each killed after the POST, in mid-PATCH, before the acknowledgement of a PATCH, and in the last
-//! PUT before it is held, before it is committed, and after the commit before the reply.
+//! An upload survives the loss of its coordinator, its replica, or a leader that is neither.
 //!
-//! Four uploads meet each kill: a blob in chunks of a byte, others in chunks of 64 KiB, 5 MiB and 16 MiB; in a
-//! full run (`TROW_UPLOAD_MIB=64`) the last are 64 MiB of a blob of 256 MiB, and the first has 4 KiB. Half of
-//! them are under way through the node that is killed, half through one that is not, which must see the
-//! request through. A debug build alone can be held between two steps.
+//! Each is killed after the POST, during a PATCH, before a PATCH is acknowledged, and in the final PUT: before the blob is
+//! stored, before it is committed, and before the response. Only a debug build can be paused between these steps.
+//!
+//! Four uploads run during each kill, with chunks of one byte, 64 KiB, 5 MiB and 16 MiB. In a full run
+//! (`TROW_UPLOAD_MIB=64`), the last has 64 MiB chunks of a 256 MiB blob, and the first blob has 4 KiB. Half of them go through
+//! the killed node. The others go through a surviving node, which must complete the request.
 
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
-//! The home or the mirror of an upload stands still: it is given up two seconds after it was last heard, while
-//! the request in hand waits. When the home wakes up it can acknowledge nothing any more.
+//! A paused upload coordinator or replica is abandoned two seconds after the last contact, while the current request
+//! waits. A coordinator that resumes can no longer acknowledge anything.
 //!
-//! A program whose homes do acknowledge meets the same, and is caught.
+//! The same test must detect a build whose coordinators still do.
 
 use std::time::{Duration, Instant};
 

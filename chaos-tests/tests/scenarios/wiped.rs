@@ -1,4 +1,4 @@
-//! A node that lost its disk comes back as a new member under its old name, and gets its copies again.
+//! A node that lost its disk rejoins as a new member under its old name, and rebuilds its replicas.
 
 use std::time::Duration;
 

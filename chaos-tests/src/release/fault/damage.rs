@@ -1,4 +1,4 @@
-//! Files that go bad: blobs and the state.
+//! Corruption of blob files and of the metadata store.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! Faults of a disk: no room, no inodes, no writes, slow syncs, failing syncs.
+//! Disk faults: no free space, no inodes, a read-only file system, and slow or failing fsyncs.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;

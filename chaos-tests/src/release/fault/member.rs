@@ -1,6 +1,6 @@
-//! Changes of the members: one joins, is drained, removed, replaced by an empty disk, or upgraded.
+//! Membership changes: joining, draining, removal, replacement with an empty disk, and upgrades.
 //!
-//! They go on by themselves, so their evidence is what the settled cluster says of its members.
+//! They finish asynchronously, so their evidence is the member list of the settled cluster.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! Faults of the links between nodes. Clients reach every node all the time.
+//! Faults of the links between nodes. Clients can always reach every node.
 //!
-//! A link carries the calls of one node to another, so with one way cut the other node still calls and is answered.
+//! A link carries one node's calls to another. If one direction is cut, calls in the other still succeed.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Faults of a process or its whole machine: it is killed, stands still, loses its power, or has the wrong time.
+//! Faults of a process or its machine: kills, pauses, power loss and a wrong clock.
 
 use std::os::unix::process::ExitStatusExt;
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! Rounds in which `trow recover` replaces the cluster: rightly, or by mistake.
+//! Rounds in which `trow recover` replaces the cluster, with or without a good reason.
 //!
-//! The clients stop before the command runs, so their history is that of one cluster and must be linearizable as usual.
+//! The clients stop before the command runs, so their history covers one cluster and must be linearizable.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! The part of a round in which clients work: faults strike, last, and are lifted.
+//! The phase of a round in which clients run while faults are injected and removed.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

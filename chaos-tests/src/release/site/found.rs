@@ -1,4 +1,4 @@
-//! Makes the machines, founds a cluster on five of them, and pushes what stays in it.
+//! Creates the machines, bootstraps a cluster on five of them, and pushes the permanent images.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Lists that say what things are, and the pages of charts, models and SBOMs.
+//! Artifact types in lists, and the pages of charts, models and SBOMs.
 
 use anyhow::{Result, ensure};
 use chaos_tests::browser::Browser;

@@ -1,4 +1,4 @@
-//! Markup in all that others write stays text.
+//! Markup in user-supplied content is rendered as text.
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::browser::{Browser, Look};

@@ -1,4 +1,4 @@
-//! `repos`, `images`, `image` and `search`, as a script asks them.
+//! The JSON routes `repos`, `images`, `image` and `search`.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Images as builders make them, with platforms, build steps and an SBOM, and clients that push and ask.
+//! Realistic images with platforms, build steps and an SBOM, and clients that push and query them.
 
 use anyhow::{Context, Result, ensure};
 use base64::Engine as _;

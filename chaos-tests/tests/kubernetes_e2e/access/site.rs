@@ -1,4 +1,4 @@
-//! Two machines, of which one has the credential plugin, and Pods and tokens of the service account `web`.
+//! Two Kubernetes nodes, one with the credential provider, and Pods and tokens of the service account `web`.
 
 use std::fs;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The life of a robot, and of the tokens that it gets.
+//! The lifecycle of a robot account and its tokens.
 
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::Plan;

@@ -1,4 +1,4 @@
-//! The replies by the sample document of the manual: through every node, after a restore, and after a recovery.
+//! The responses under the manual's sample policy: through every node, after a restore, and after a recovery.
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::client::{Answer, Client};

@@ -1,4 +1,4 @@
-//! Ways to the content or the names of a repository other than asking for it.
+//! Indirect access to a repository's content or names.
 
 use anyhow::{Result, ensure};
 use chaos_tests::client::Client;

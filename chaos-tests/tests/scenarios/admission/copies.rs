@@ -1,5 +1,5 @@
-//! What rules require of our own images, while nodes are dead or lack a copy: `exists` and `resolves` go by what was
-//! agreed, whoever leads; `replicated` asks the nodes that should hold an image, and takes what they say.
+//! Requirements on local images while nodes are down or lack a replica. `exists` and `resolves` use the committed
+//! metadata, under any leader. `replicated` queries the image's owners.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

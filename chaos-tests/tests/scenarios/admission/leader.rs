@@ -1,6 +1,5 @@
-//! A stream of reviews through three nodes, two images by turns of which the policy lets one run, while the leader
-//! and then a follower is killed and comes back, and the policy changes: no answer is wrong, before, during or after
-//! an election, and no review is lost beyond those that were in flight to the node that died.
+//! Reviews alternate between an allowed and a denied image on three nodes. The leader and then a follower are killed and
+//! restarted, and the policy changes. No decision is wrong, and only reviews in flight to a killed node are lost.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

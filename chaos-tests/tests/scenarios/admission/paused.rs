@@ -1,6 +1,6 @@
-//! A node that stands still while the policy changes: what it is asked after `trow policy set` returned on another
-//! node it decides by the new policy once it goes on, whether it led or not. One that finds no quorum for seconds after
-//! that may go by what it has, and says so in its answer; most must find it.
+//! A leader or follower is paused while the policy changes. After it resumes, it uses the new policy for reviews that were
+//! sent after `trow policy set` returned. If it finds no quorum for seconds, it may use the old policy and says so in its
+//! response. Most nodes must find the quorum.
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,6 @@
-//! Images that the real cosign signed, required by a policy: of our own repositories and of another registry's,
-//! by bundle, by tag and by referrer, with keys of ECDSA, Ed25519 and RSA. What nobody signed, or another key, is denied; what
-//! was seen once counts on every node when the other registry is gone.
+//! A policy requires signatures made by the real cosign: on local and upstream images, by bundle, tag and referrer, with
+//! ECDSA, Ed25519 and RSA keys. Unsigned images and other keys are denied. A verified signature stays valid on every node
+//! when the upstream registry is down.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! What the scenarios share: Pods, policies that let one of two run, the webhooks, and setting the policy.
+//! Shared fixtures: Pods, policies that allow one of two images, and the webhooks.
 
 use std::time::{Duration, Instant};
 

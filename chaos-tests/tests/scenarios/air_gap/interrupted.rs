@@ -1,4 +1,4 @@
-//! Both commands are killed halfway. A link that stops after so many bytes decides where, not the clock.
+//! Export and import are killed halfway. A link that stalls after a byte count selects the point, so timing does not matter.
 
 use std::fs;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Bad input is named, and changes nothing.
+//! Invalid input is rejected with its cause, and changes nothing.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! What arrives, and what stays behind.
+//! The content that an export and import transfer or omit.
 
 use anyhow::{Result, ensure};
 use chaos_tests::image::{Image, MANIFEST};

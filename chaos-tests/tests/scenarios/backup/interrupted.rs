@@ -1,4 +1,4 @@
-//! Backups and restores that are cut off, and backups that are damaged.
+//! Interrupted backups and restores, and corrupt backups.
 
 use std::fs;
 

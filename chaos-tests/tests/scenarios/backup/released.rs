@@ -1,4 +1,4 @@
-//! A backup that a released program wrote, restored by the present one.
+//! The current version restores a backup from a released version.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! What a backup has, and that a restored cluster has the same.
+//! A restored cluster has the same content as its backup.
 
 use std::fs;
 

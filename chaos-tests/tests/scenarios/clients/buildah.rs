@@ -1,4 +1,4 @@
-//! buildah: images built from nothing for two architectures. It has no verb to delete with in a registry.
+//! buildah: images built from scratch for two architectures. It cannot delete from a registry.
 
 use anyhow::{Result, ensure};
 use chaos_tests::tool::Tool;

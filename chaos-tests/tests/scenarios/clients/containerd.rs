@@ -1,4 +1,4 @@
-//! containerd: the nodes as mirrors of a name in `hosts.toml`, where it says `ns=` with each request.
+//! containerd: the nodes as mirrors in `hosts.toml`, which adds `ns=` to each request.
 
 use std::path::Path;
 

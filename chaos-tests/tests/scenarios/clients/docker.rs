@@ -1,5 +1,5 @@
-//! Docker's daemon where users push and everybody may pull, which it decides about by the first answer; also while
-//! nodes of the released version are replaced one by one.
+//! Docker with authenticated pushes and anonymous pulls, where the first response decides whether it logs in. Also during
+//! a rolling upgrade from the released version.
 
 use std::time::{Duration, Instant};
 

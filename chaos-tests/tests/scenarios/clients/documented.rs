@@ -1,4 +1,4 @@
-//! docs/guides/clients.md shows people no verb and no flag that the tests do not run.
+//! docs/guides/clients.md shows only commands and flags that the tests run.
 
 use std::path::Path;
 

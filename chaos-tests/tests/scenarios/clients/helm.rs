@@ -1,4 +1,4 @@
-//! helm: charts. It has no verb to delete with.
+//! Helm: charts. It cannot delete from a registry.
 
 use anyhow::{Result, ensure};
 use chaos_tests::layout::hash;

@@ -1,4 +1,4 @@
-//! oras: artifacts, what refers to them, and single blobs.
+//! oras: artifacts, their referrers, and single blobs.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;

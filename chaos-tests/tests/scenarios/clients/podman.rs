@@ -1,5 +1,5 @@
-//! podman: images in both formats, a multi-architecture one, and a registry that is a mirror by name, as
-//! CRI-O has it too. It has no verb to delete with in a registry.
+//! podman: images in both formats, a multi-architecture image, and a mirror configured as for CRI-O. It cannot delete from
+//! a registry.
 
 use std::path::Path;
 

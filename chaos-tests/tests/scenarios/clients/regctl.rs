@@ -1,4 +1,4 @@
-//! regctl: images with what refers to them, indexes, deleting tags alone.
+//! regctl: images with their referrers, indexes, and deletion of single tags.
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::layout::{Layout, blobs};

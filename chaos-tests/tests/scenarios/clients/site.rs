@@ -1,4 +1,4 @@
-//! Three nodes, and what every client's test asks of them.
+//! Three nodes, and the checks that all client tests share.
 
 use std::path::Path;
 use std::time::Duration;

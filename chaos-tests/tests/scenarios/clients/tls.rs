@@ -1,4 +1,4 @@
-//! Every client over TLS, with a certificate that a CA of one's own signed, each told of it in its own way.
+//! Every client over TLS with a private CA, configured in that client's own way.
 
 use std::path::PathBuf;
 

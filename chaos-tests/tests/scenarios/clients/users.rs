@@ -1,7 +1,7 @@
-//! Every client as a user who logs in and as nobody, where anybody may pull and where nobody may without a login:
-//! at a node in plain HTTP, at one that speaks TLS, and at a proxy that ends TLS and gives each request to the next
-//! node; and at all three by turns while two of them are of the released version. And under an access document, over TLS:
-//! as a robot, and after a node was killed with the token of an issuer.
+//! Every client, logged in and anonymous, with and without anonymous pulls.
+//!
+//! They connect over plain HTTP, over TLS, through a round-robin proxy that terminates TLS, and to a cluster in which two
+//! nodes run the released version. Under an access policy, they use a robot account, and an OIDC token after a node was killed.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A disk on which every sync takes long is passed over, unless those of the others are no better.
+//! A disk with slow fsyncs is avoided, unless the other disks are equally slow.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! The issuer changes its keys, goes away, and answers rubbish.
+//! The OIDC provider rotates its keys, becomes unreachable, and sends invalid responses.
 
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::Plan;

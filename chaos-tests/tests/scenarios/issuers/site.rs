@@ -1,4 +1,4 @@
-//! Three nodes that believe an issuer on loopback, and an image that only its tokens may pull.
+//! Three nodes that trust an OIDC provider on loopback, and an image that only its tokens may pull.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Which tokens count, what their holders are told, and how long logins last.
+//! Accepted tokens, the errors for rejected ones, and the lifetime of logins.
 
 use std::time::{Duration, Instant};
 

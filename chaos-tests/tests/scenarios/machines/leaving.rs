@@ -1,4 +1,4 @@
-//! Three nodes become one under pushes: both drains end, and nothing goes with the disks of those that left.
+//! Three nodes shrink to one under pushes. Both drains finish, and the removed disks have no data that is still needed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

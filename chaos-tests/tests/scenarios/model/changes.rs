@@ -1,5 +1,4 @@
-//! Every change a client can make: the request, the answer that the model expects, and the change of
-//! the model.
+//! Every change that a client can make, with its expected response and its effect on the model.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;

@@ -1,7 +1,7 @@
-//! What one run pushes: repositories, blobs and manifests that no other run has.
+//! The repositories, blobs and manifests of one run, which no other run shares.
 //!
-//! Everything is named by small numbers, so that random requests meet, and follows from the run's own
-//! number, so that a run can be repeated.
+//! They are identified by small numbers, so that random requests collide. They derive from the run's number, so that a run
+//! can be repeated.
 
 use bytes::Bytes;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! Every read a client can make, and that it gives what the model has.
+//! Every read that a client can make, checked against the model.
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::client::{Answer, Client};

@@ -1,4 +1,4 @@
-//! The model: what a registry is, in as few words as possible.
+//! A minimal model of a registry.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! `trow cluster wait --for settled` while clients push all the time: it is about what was there before.
+//! `trow cluster wait --for settled` finishes under continuous pushes, because it covers only earlier writes.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};

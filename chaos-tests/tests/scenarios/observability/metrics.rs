@@ -1,4 +1,4 @@
-//! Every metric is as listed, and each is seen to change while a cluster lives through its worst day.
+//! Every metric matches the catalog, and changes during a series of faults.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! The alerts, the dashboard and their page speak of metrics that there are, and of all of them.
+//! The alerts, the dashboard and the manual mention only metrics that exist, and together cover all of them.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

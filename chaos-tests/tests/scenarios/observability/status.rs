@@ -1,4 +1,4 @@
-//! `trow cluster status` says how a cluster is, and what to do, before anything else.
+//! `trow cluster status` starts with the cluster's health and the recommended action.
 
 use std::path::Path;
 use std::process::Stdio;

@@ -1,4 +1,4 @@
-//! One trace spans the nodes that take part in a request; a collector that is gone disturbs nobody.
+//! One trace spans the nodes that take part in a request. An unreachable collector affects no request.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};

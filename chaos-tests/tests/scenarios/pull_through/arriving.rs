@@ -1,4 +1,4 @@
-//! Blobs that are still arriving: what is there reaches everybody, whoever dies or dawdles.
+//! A blob that is still downloading reaches all clients, even if a node or client fails or is slow.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Clients that people have, set up by `trow node-config`, pull through the nodes; and again when the registry is
-//! gone. Where they would go without the nodes leads nowhere.
+//! Real clients, configured by `trow node-config`, pull through the nodes, also when the upstream registry is down. They
+//! cannot reach it directly.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

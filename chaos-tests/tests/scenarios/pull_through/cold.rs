@@ -1,4 +1,4 @@
-//! Many clients at once ask for what nobody has asked for before.
+//! Many clients concurrently request content that is not cached.
 
 use std::time::{Duration, Instant};
 

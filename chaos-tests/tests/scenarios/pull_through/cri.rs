@@ -1,6 +1,6 @@
-//! The kubelet's side of the Container Runtime Interface, as far as images go.
+//! A client for the image service of the Container Runtime Interface, as the kubelet uses it.
 //!
-//! The messages are those of `runtime.v1` with the fields that are used here. Never does: start a container.
+//! The messages are from `runtime.v1`, with only the fields that the tests need. It never starts a container.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! How old an answer may be, and what is answered when nobody can be asked.
+//! The maximum age of a cached response, and the responses while the upstream registry is unreachable.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Registries that lie, and redirects that lead where nobody may go.
+//! Upstream registries that send wrong content, and redirects to forbidden addresses.
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
-//! containerd as the kubelet asks it, by the files that `trow node-config` writes: who is asked in which order,
-//! what is asked of a mirror, and whom a Pod's pull secret reaches.
+//! containerd through the CRI, with the files that `trow node-config` writes: the order of hosts, the requests to a mirror,
+//! and the hosts that receive a Pod's pull secret.
 
 use std::path::Path;
 use std::process::Command;

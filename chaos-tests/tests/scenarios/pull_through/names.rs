@@ -1,4 +1,4 @@
-//! One repository by all its names; nobody writes there; what is mounted from there is kept.
+//! All names of a cached repository are equivalent and read-only. Blobs that are mounted from it are kept.
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::content::Content;

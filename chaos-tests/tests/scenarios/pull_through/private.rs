@@ -1,4 +1,4 @@
-//! Images that are fetched with credentials are for users who are known.
+//! Images that are fetched with credentials require authentication.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Registries of others behind the nodes: Debian's docker-registry, and another Trow.
+//! Real upstream registries: Debian's docker-registry, and another Trow.
 
 use std::time::Duration;
 

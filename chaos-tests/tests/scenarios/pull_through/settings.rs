@@ -1,4 +1,4 @@
-//! Settings of upstreams that change while a node runs, and how much a registry is asked at once.
+//! Upstream settings that change at runtime, and the limit on concurrent requests.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,4 @@
-//! A small disk: what is cached makes room for what comes, but for what is pinned and what was pulled last; and
-//! without room a pull goes on without keeping.
+//! Cache eviction on a small disk keeps pinned and recently pulled images. Without free space, a pull continues uncached.
 
 use std::io::Write as _;
 use std::time::Duration;

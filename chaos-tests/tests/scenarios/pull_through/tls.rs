@@ -1,4 +1,4 @@
-//! Registries with a certificate of an authority of one's own, reached directly and through a proxy.
+//! Upstream registries with a private CA, reached directly and through a proxy.
 
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};

@@ -1,4 +1,4 @@
-//! `trow warm`: what it pulled is here when the registry is not.
+//! Images that `trow warm` has fetched are served when the upstream registry is down.
 
 use anyhow::{Result, ensure};
 use chaos_tests::image::Image;

@@ -1,4 +1,4 @@
-//! Rules delete, and quotas refuse.
+//! Retention rules delete images, and quotas reject pushes.
 
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::Plan;

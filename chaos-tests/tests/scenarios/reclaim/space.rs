@@ -1,4 +1,4 @@
-//! Space comes back by itself.
+//! Garbage collection frees space automatically.
 
 use std::time::{Duration, Instant};
 

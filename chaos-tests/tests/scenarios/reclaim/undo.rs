@@ -1,4 +1,4 @@
-//! What was deleted comes back, unless it was given up or purged.
+//! Deleted images can be restored, unless their undo history was discarded or they were purged.
 
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::Plan;

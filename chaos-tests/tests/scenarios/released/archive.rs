@@ -1,6 +1,6 @@
-//! Data directories of released programs as files of the repository: an archive, and the record beside it.
+//! Fixtures with the data directories of released versions: an archive, and the record of its content.
 //!
-//! Always holds: what a node makes again by itself is left out. The keys in these directories are for tests only.
+//! Files that a node can recreate are omitted. The keys in these directories are only for tests.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Data directories of every released program, opened by the present one.
+//! The current version opens the data directories of every released version.
 
 use std::time::{Duration, Instant};
 

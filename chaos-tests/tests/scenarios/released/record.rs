@@ -1,7 +1,7 @@
-//! What a cluster was given, written down so that any later program can be asked for it.
+//! The record of what was written to a cluster, against which any later version can be checked.
 //!
-//! Always holds: a record has what clients were told, and digests of bytes. Never does: say where in a data directory
-//! anything is, which is the program's business.
+//! It contains the clients' responses and the digests of content. It never refers to locations in a data directory, which
+//! may change between versions.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

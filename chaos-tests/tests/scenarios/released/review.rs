@@ -1,4 +1,4 @@
-//! The webhooks of all nodes, and the verdicts that they must give.
+//! The webhooks of all nodes, and their expected decisions.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Gives a cluster one of everything that lasts, as clients do, while nodes end and start again.
+//! Writes one of each kind of persistent object through the API, while nodes restart.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! A client that writes down what it was told.
+//! A client that records its responses.
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Damaged blobs are found on demand and by the clock, also across a kill and beside the released version.
+//! Manual and scheduled scrubs find corrupt blobs, also across a kill and in a cluster with the released version.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! Rows of the state file go bad: one node's, the same node's again, and those of a majority.
+//! Corrupt rows in the metadata store: on one node, on the same node again, and on a majority.
 
 use std::cell::Cell;
 
