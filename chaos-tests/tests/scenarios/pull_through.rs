@@ -1,6 +1,7 @@
 //! Upstream images through three nodes are fetched once, streamed while they arrive, cached, and served during an outage.
 //!
-//! The upstream registry is a fake ([`chaos_tests::upstream`]) that counts requests. Clients and nodes connect only to loopback.
+//! The upstream registry is a fake ([`chaos_tests::upstream`]) that counts requests. Clients and nodes connect only
+//! to loopback.
 
 mod arriving;
 mod clients;

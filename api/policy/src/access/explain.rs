@@ -174,10 +174,15 @@ pub fn for_permissions(permissions: &Permissions, repo: &RepoName) -> Explanatio
     }
     match repo.kind() {
         RepoKind::Imported => notes.push(
-            "only administrators can use this name: others pull imported images by their upstream names".to_owned(),
+            "only administrators can use this name: others pull imported images by their upstream names"
+                .to_owned(),
         ),
-RepoKind::Cached => notes.push("upstream repositories are read-only, and require authentication if they are fetched with credentials".to_owned()),
-RepoKind::Local | RepoKind::Staging => {}
+        RepoKind::Cached => notes.push(
+            "upstream repositories are read-only, and require authentication if they are fetched with \
+             credentials"
+                .to_owned(),
+        ),
+        RepoKind::Local | RepoKind::Staging => {}
     }
     Explanation {
         who,

@@ -81,7 +81,8 @@ impl Signer {
     fn token_with(&self, header: Value, claims: Value) -> String {
         let header = changed(json!({ "alg": self.public["alg"], "kid": self.public["kid"] }), header);
         let usual = json!({
-            "iss": URL, "aud": "trow", "sub": "system:serviceaccount:a:b", "iat": clock::now_seconds(), "exp": clock::now_seconds() + 600,
+            "iss": URL, "aud": "trow", "sub": "system:serviceaccount:a:b",
+            "iat": clock::now_seconds(), "exp": clock::now_seconds() + 600,
         });
         let signed = format!("{}.{}", encode(header.to_string()), encode(changed(usual, claims).to_string()));
         format!("{signed}.{}", encode((self.sign)(signed.as_bytes())))
