@@ -1,6 +1,6 @@
 //! Every endpoint of the admin API, with its parameters, permission and body types.
 //!
-//! To add one, declare it here, and give it a handler in the server's `admin::routes`. Then run `cargo xtask generate`.
+//! To add one, declare it here, and give it a handler in `node/admin`. Then run `cargo xtask generate`.
 
 pub mod access;
 pub mod audit;

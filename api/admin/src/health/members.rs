@@ -2,6 +2,7 @@
 
 use super::{Diagnosis, Severity, disks};
 use crate::types::node::{LOG_DIVERGED, PeerScrub};
+use crate::types::scrub::RESYNC_REMEDY;
 use crate::types::status::{ClusterStatus, Lag, MemberCondition, MemberRole, MemberStatus};
 
 /// Earlier versions do not report lag. A member counts as lagging if it is more than this many entries behind.
@@ -19,7 +20,7 @@ pub(super) fn check(verdict: &mut Diagnosis, status: &ClusterStatus, member: &Me
     }
     if let Some(PeerScrub { problem: Some(problem), remedy: Some(remedy), .. }) = &member.scrub {
         verdict.add_finding("metadata_problem", Severity::Degraded, format!("{} {problem}", member.name));
-        verdict.advise(remedy);
+        if remedy == RESYNC_REMEDY { verdict.advise_waiting(remedy) } else { verdict.advise(remedy) }
     }
     let is_explained = verdict.findings.len() > findings_before;
     disks::check(verdict, status, member);

@@ -40,6 +40,7 @@ open_enum! {
 
 /// The result of a health check, or a warning.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "StatusFinding")]
 pub struct Finding {
     /// A stable name for programs, such as `low_disk_space`. Later versions may add names.
     pub kind: String,

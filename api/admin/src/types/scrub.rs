@@ -145,6 +145,9 @@ pub enum MetadataCondition {
     NoMajority,
 }
 
+/// The remedy while a node resyncs its metadata. It must not change, because other members recognize it by its text.
+pub const RESYNC_REMEDY: &str = "nothing while the node resyncs its metadata; if this persists, see its log";
+
 impl StateReport {
     /// Returns whether the node rejects client requests.
     pub fn rejects_clients(&self) -> bool {
@@ -157,10 +160,9 @@ impl StateReport {
             MetadataCondition::Sound | MetadataCondition::NotCompared | MetadataCondition::Replaced => {
                 return None;
             }
-            MetadataCondition::Differs => (
-                "rejects client requests, because its metadata differs from the majority's",
-                "nothing while the node resyncs its metadata; if this persists, see its log",
-            ),
+            MetadataCondition::Differs => {
+                ("rejects client requests, because its metadata differs from the majority's", RESYNC_REMEDY)
+            }
             MetadataCondition::DiffersAgain => (
                 "rejects client requests, because its metadata differs from the majority's for the second time",
                 "replace its disk or host: add a node if needed for capacity, then drain this one; see docs/operations/scrub.md",

@@ -3,6 +3,7 @@
 use trow_api_admin::health::Diagnosis;
 use trow_api_admin::types::finding::Finding;
 use trow_api_admin::types::node::PeerScrub;
+use trow_api_admin::types::scrub::RESYNC_REMEDY;
 
 use super::*;
 
@@ -46,4 +47,15 @@ fn each_finding_has_its_kind_severity_and_action() {
         ("low_disk_space", "degraded", false),
     ];
     assert_eq!(found, expected);
+}
+
+#[test]
+fn a_resync_needs_no_action_but_other_metadata_problems_do() {
+    for (remedy, is_automatic) in [(RESYNC_REMEDY, true), ("replace its disk", false)] {
+        let scrub =
+            PeerScrub { problem: Some("differs".into()), remedy: Some(remedy.into()), ..Default::default() };
+        let differs =
+            status(vec![member("n1"), member("n2"), MemberStatus { scrub: Some(scrub), ..member("n3") }]);
+        assert_eq!(Diagnosis::of(&differs).document(&differs, 0).todo[0].automatic, is_automatic, "{remedy}");
+    }
 }
