@@ -80,7 +80,7 @@ pub struct RecommendedAction {
     pub text: String,
     /// The first command in the description, if any.
     pub command: Option<String>,
-    /// Whether the advice is only to wait, because the cluster resolves the finding by itself.
+    /// Whether the advice is only to wait, because the cluster resolves the finding automatically.
     #[serde(default)]
     pub automatic: bool,
 }

@@ -99,7 +99,7 @@ pub(super) fn must_wait_for_restore(writer: &Writer<'_>, command: &Command) -> R
         | Command::PutRobot { .. }
         | Command::RemoveRobot { .. }
         | Command::HoldForBackup { .. } => true,
-        // These commands maintain the cluster, cache upstream content, or need images, which it does not have yet.
+        // These are allowed. Most maintain the cluster or the cache, or need images, which a restore starts without.
         Command::Bootstrap { .. }
         | Command::WantLinks { .. }
         | Command::DeleteLink { .. }
