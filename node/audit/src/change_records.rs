@@ -7,12 +7,14 @@ use trow_api_policy::access::ROBOT_PREFIX;
 use trow_api_spec::image::attachment::Subject;
 use trow_raft_state::PolicyKind;
 use trow_raft_state::journal::{Change, Image, ImageAction, MemberAction, Record, RobotAction, RuleAction};
-use trow_raft_types::{ClusterId, Reference, RepoName};
+use trow_raft_types::{ClusterId, RecordAudit, Reference, RepoName};
 
 use crate::queued_pull::NAME_MAX;
 
 /// The `action` for a member's removal.
 pub(crate) const REMOVED: &str = "removed";
+/// The maximum length of a `reason`, in bytes.
+const REASON_MAX: usize = 1024;
 
 /// Appends an audit record for each change.
 pub(crate) fn write(cluster: ClusterId, record: &Record, to: &mut Vec<u8>) {
@@ -42,7 +44,7 @@ pub(crate) fn write(cluster: ClusterId, record: &Record, to: &mut Vec<u8>) {
 }
 
 /// Returns the record's type, its subject (empty for an image) and its details.
-fn describe(change: &Change, index: u64) -> (&'static str, String, RecordData<'_>) {
+fn describe(change: &Change, index: u64) -> (&str, String, RecordData<'_>) {
     let revised = |action: &'static str| RecordData {
         action: action.into(),
         revision: Some(index),
@@ -90,6 +92,11 @@ fn describe(change: &Change, index: u64) -> (&'static str, String, RecordData<'_
         Change::LoggedOut => (kind::ACCESS, "tokens".to_owned(), revised("log-out")),
         Change::Action(subject, action) => {
             (kind::ADMIN, subject.clone(), RecordData::of_action(subject.into(), action))
+        }
+        Change::Records(RecordAudit { kind, subject, action, repository, digest, reason }) => {
+            let [action, repository, digest] = [action, repository, digest].map(|text| text.as_str().into());
+            let reason = truncate(reason, REASON_MAX);
+            (kind, subject.clone(), RecordData { action, repository, digest, reason, ..revised("") })
         }
         Change::Robot(name, action, groups) => {
             let action = match action {

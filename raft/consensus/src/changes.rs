@@ -255,6 +255,7 @@ impl Inner {
             | Command::SetReplication { .. }
             | Command::Replicate { .. }
             | Command::DropRuleState
+            | Command::ChangeRecords { .. }
             | Command::Probe => {}
         }
     }

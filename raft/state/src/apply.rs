@@ -5,6 +5,7 @@
 //! outcome is recorded.
 
 mod access;
+mod audit;
 mod backup;
 mod blobs;
 mod cached;
@@ -21,7 +22,7 @@ mod partitions;
 mod pins;
 mod policy;
 mod purge;
-mod record;
+mod records;
 mod replication;
 mod restore;
 mod retention;
@@ -165,7 +166,7 @@ fn apply_once(
             }
         }
     };
-    let record = record::take(writer, index, envelope, effect.as_ref().ok().copied())?;
+    let record = audit::take(writer, index, envelope, effect.as_ref().ok().copied())?;
     writer.records.extend(record);
     let applied = match effect {
         Ok(index) => Applied { index, outcome: Outcome::Done },
@@ -277,6 +278,7 @@ fn dispatch(writer: &mut Writer<'_>, cx: &Context<'_>, command: &Command) -> Eff
         }
         Command::Replicate { rule, id, step } => replication::step(writer, cx, rule, *id, step),
         Command::DropRuleState => replication::drop_orphans(writer, cx),
+        Command::ChangeRecords { changes, .. } => records::change(writer, cx, changes),
         Command::RecordAction { .. } | Command::Probe => Ok(Ok(cx.index)),
     }
 }

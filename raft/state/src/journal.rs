@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use trow_raft_types::replication::WorkItem;
-use trow_raft_types::{ClusterId, Digest, Member, NodeId, Origin, Reference, RepoName, Tag};
+use trow_raft_types::{ClusterId, Digest, Member, NodeId, Origin, RecordAudit, Reference, RepoName, Tag};
 
 use crate::{ManifestRow, PolicyKind};
 
@@ -73,6 +73,8 @@ pub enum Change {
     Robot(String, RobotAction, Option<Vec<String>>),
     /// An administrator performed an action, the second field, on a subject such as `gc`.
     Action(String, String),
+    /// Generic records changed, as their command describes.
+    Records(RecordAudit),
     /// The replication rule with this name changed, or made a decision about one image.
     Rule(String, RuleAction, Option<WorkItem>),
     /// The member with this ID and name changed.

@@ -240,6 +240,11 @@ pub(super) fn event(sink: &str, id: &str) -> Vec<u8> {
     [sink, "\0", id].concat().into_bytes()
 }
 
+/// Encodes a generic record. With an empty `key`, it is the prefix of all records of the kind.
+pub(super) fn record(kind: &str, key: &str) -> Vec<u8> {
+    [kind, "\0", key].concat().into_bytes()
+}
+
 pub(super) fn running(of: &Digest, via: &str) -> Vec<u8> {
     [&digest(of), via.as_bytes()].concat()
 }

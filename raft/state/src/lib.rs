@@ -59,8 +59,8 @@ pub use incoming::ImportError;
 pub use level_rise::LevelRise;
 pub use policy_kind::PolicyKind;
 pub use row::{
-    BlobRow, ChangeInfo, DeletedManifest, FormerTag, LinkRow, ManifestRow, Moment, PolicyRow, RevisionRow,
-    RobotRow, SealedRow, TagMove, TagRow,
+    BlobRow, ChangeInfo, DeletedManifest, FormerTag, LinkRow, ManifestRow, Moment, PolicyRow, RecordRow,
+    RecordSummary, RevisionRow, RobotRow, SealedRow, TagMove, TagRow,
 };
 pub use store::State;
 pub use versions::Stamp;

@@ -3,6 +3,7 @@
 //! A row must encode to the same bytes on every node, because the state hash is computed from them.
 
 mod proposer;
+mod record;
 mod retention;
 mod revision;
 mod robot;
@@ -20,6 +21,7 @@ use trow_raft_types::{
 use crate::StateError;
 use crate::proto;
 pub(crate) use proposer::Proposer;
+pub use record::{RecordRow, RecordSummary};
 pub use retention::Moment;
 pub use revision::RevisionRow;
 pub use robot::RobotRow;

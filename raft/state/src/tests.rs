@@ -7,6 +7,7 @@ mod commands;
 mod cost;
 mod file;
 mod history;
+mod journal;
 mod policy;
 mod random;
 mod reclaim;

@@ -11,8 +11,8 @@ use trow_raft_types::{Digest, NodeId, Partition, PartitionId, Tag};
 use crate::hash::HashAt;
 use crate::key::{self, Table, meta, migration, only_digest as digest};
 use crate::row::{
-    self, BlobRow, DeletedManifest, FormerTag, LinkRow, ManifestRow, Moment, RevisionRow, RobotRow, Row,
-    SealedRow, TagRow, VerdictRow,
+    self, BlobRow, DeletedManifest, FormerTag, LinkRow, ManifestRow, Moment, RecordRow, RecordSummary,
+    RevisionRow, RobotRow, Row, SealedRow, TagRow, VerdictRow,
 };
 use crate::{proto, replication};
 
@@ -54,6 +54,11 @@ pub(super) fn row(table: Table, key: &[u8], value: &[u8]) -> bool {
         | Table::QueueOrder
         | Table::PurgeRecord => replication::is_valid(table, key, value),
         Table::Robot => std::str::from_utf8(key).is_ok() && RobotRow::decode(value).is_some(),
+        Table::Record | Table::LocalRecord => match std::str::from_utf8(key) {
+            Ok(text) if text.contains('\0') => RecordRow::decode(value).is_some(),
+            Ok(_) => RecordSummary::decode(value).is_some(),
+            Err(_) => false,
+        },
         Table::Delivered => std::str::from_utf8(key).is_ok() && number(value).is_some(),
         Table::Revision => key.len() == 9 && RevisionRow::decode(value).is_some(),
         Table::EventAside => std::str::from_utf8(key).is_ok() && std::str::from_utf8(value).is_ok(),

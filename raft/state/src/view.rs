@@ -11,6 +11,7 @@ mod migration;
 mod origin;
 mod page;
 mod policy;
+mod records;
 mod replication;
 mod retention;
 mod undo;

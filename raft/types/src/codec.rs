@@ -4,6 +4,7 @@
 
 pub mod decode;
 pub mod encode;
+mod record;
 mod rejection;
 mod replication;
 #[cfg(test)]

@@ -15,13 +15,14 @@ use crate::marks::Marks;
 use crate::member::{Evidence, Member, MemberState};
 use crate::name::{Reference, RepoName, Tag};
 use crate::push_order::SourceOrder;
+use crate::record::{RecordAudit, RecordChange};
 use crate::replication::{RuleSpec, RuleStep};
 use crate::request::ClientRequest;
 use crate::robot::Robot;
 
 /// The highest feature level that this version supports. Levels 5, 9 and 11 add no commands. Level 5 introduced
 /// policies that match namespace labels.
-pub const LEVEL: u32 = 15;
+pub const LEVEL: u32 = 16;
 
 /// The feature level that introduced garbage collection, undo and retention.
 pub const RECLAIM_LEVEL: u32 = 6;
@@ -53,6 +54,9 @@ pub const REPLICATION_LEVEL: u32 = 14;
 
 /// The feature level from which the rules of one remote share a record, which includes local deletions and purges.
 pub const SHARED_RECORD_LEVEL: u32 = 15;
+
+/// The feature level that introduced [generic records](crate::record), and `login` and `manage` in the access policy.
+pub const RECORDS_LEVEL: u32 = 16;
 
 /// Returns the highest feature level that this process supports.
 ///
@@ -319,6 +323,8 @@ pub enum Command {
     Replicate { rule: String, id: u64, step: RuleStep },
     /// Deletes some of the rows of replication rules that no longer exist.
     DropRuleState,
+    /// Writes and removes records atomically. Rejected unless each has its expected revision.
+    ChangeRecords { changes: Vec<RecordChange>, audit: Option<RecordAudit> },
     /// A no-op at the next feature level, for upgrade tests. See [`max_level`].
     Probe,
 }

@@ -48,6 +48,14 @@ pub const BACKUPS_MAX: u64 = 64;
 pub const EVENT_SINKS_MAX: usize = 256;
 /// Maximum number of events that are set aside for one sink.
 pub const EVENTS_ASIDE_MAX: usize = 1000;
+/// Maximum number of records that one command changes.
+pub const RECORD_CHANGES_MAX: usize = 64;
+/// Maximum length of the name of a kind of record, in bytes.
+pub const RECORD_KIND_MAX: usize = 64;
+/// Maximum length of a record's key, in bytes.
+pub const RECORD_KEY_MAX: usize = 1024;
+/// Maximum size of a record's value, in bytes.
+pub const RECORD_VALUE_MAX: usize = 1 << 20;
 
 /// Maximum number of voters. Additional members are learners, which also store all metadata.
 pub const VOTERS_MAX: usize = 5;

@@ -29,6 +29,10 @@ pub mod kind {
     pub const REPLICATION: &str = "io.trow.replication.changed";
     /// A robot account changed.
     pub const ROBOT: &str = "io.trow.robot.changed";
+    /// A single sign-on user changed.
+    pub const SSO: &str = "io.trow.sso.changed";
+    /// A personal access token was created or revoked.
+    pub const TOKEN: &str = "io.trow.token.changed";
     /// The cluster membership changed.
     pub const MEMBER: &str = "io.trow.member.changed";
     /// A cached image was pinned, unpinned or purged.
@@ -52,7 +56,7 @@ pub mod kind {
 
     /// The types that every node records.
     pub const CHANGES: &[&str] =
-        &[PUSHED, DELETED, ACCESS, POLICY, RETENTION, REPLICATION, ROBOT, MEMBER, CACHE, ADMIN];
+        &[PUSHED, DELETED, ACCESS, POLICY, RETENTION, REPLICATION, ROBOT, SSO, TOKEN, MEMBER, CACHE, ADMIN];
     /// The types that only the node that served the request records. [`ADMIN`] is recorded this way if it
     /// cannot be replicated.
     pub const REQUESTS: &[&str] = &[PULLED, LOGGED_IN, LOGIN_FAILED, DENIED, ADMISSION_DENIED, USER, ADMIN];
@@ -139,7 +143,7 @@ pub struct RecordData<'a> {
     /// The affected cluster member.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub member: Cow<'a, str>,
-    /// The reason for a denial or gap.
+    /// The reason for a denial or gap, or the details of a change.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub reason: Cow<'a, str>,
     /// The Kubernetes namespace of an admission review.
@@ -200,7 +204,7 @@ impl<'a> RecordData<'a> {
 
 impl<'a> AuditRecord<'a> {
     /// Creates a record without a subject. `time` is in milliseconds since the Unix epoch.
-    pub fn new(cluster: ClusterId, id: String, kind: &'static str, time: u64, data: RecordData<'a>) -> Self {
+    pub fn new(cluster: ClusterId, id: String, kind: &'a str, time: u64, data: RecordData<'a>) -> Self {
         AuditRecord {
             specversion: "1.0".into(),
             id: id.into(),

@@ -98,6 +98,7 @@ pub(super) fn must_wait_for_restore(writer: &Writer<'_>, command: &Command) -> R
         | Command::SetAccess { .. }
         | Command::PutRobot { .. }
         | Command::RemoveRobot { .. }
+        | Command::ChangeRecords { .. }
         | Command::HoldForBackup { .. } => true,
         // These are allowed. Most maintain the cluster or the cache, or need images, which a restore starts without.
         Command::Bootstrap { .. }

@@ -93,6 +93,7 @@ pub(super) fn rejection(
         | Command::SetReplication { .. }
         | Command::Replicate { .. }
         | Command::DropRuleState
+        | Command::ChangeRecords { .. }
         | Command::Probe => return Ok(None),
     };
     for (tag, after) in changes.into_iter().filter(|(tag, _)| fixed.contains(tag)) {

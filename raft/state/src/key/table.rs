@@ -1,6 +1,7 @@
 //! The tables of the metadata store, each with its number, name and class.
 
 use redb::TableDefinition;
+use trow_raft_types::RecordClass;
 
 /// A redb table definition with byte keys and values.
 pub(crate) type Definition = TableDefinition<'static, &'static [u8], &'static [u8]>;
@@ -137,9 +138,21 @@ tables! {
     QueueOrder = (49, "queue_order", BackedUp),
     /// record ID, digest → the log index at which the manifest or blob was purged.
     PurgeRecord = (50, "purge_record", BackedUp),
+    /// kind, NUL, key → revision and value of a generic record. kind → the kind's last revision and its count.
+    Record = (51, "record", BackedUp),
+    /// Like [`Table::Record`], for the records that backups omit.
+    LocalRecord = (52, "local_record", NotBackedUp),
 }
 
 impl Table {
+    /// Returns the table for generic records of this class.
+    pub(crate) const fn of_records(class: RecordClass) -> Table {
+        match class {
+            RecordClass::BackedUp => Table::Record,
+            RecordClass::ClusterLocal => Table::LocalRecord,
+        }
+    }
+
     /// Returns the redb table definition.
     pub(crate) const fn definition(self) -> Definition {
         TableDefinition::new(self.name())

@@ -1,110 +1,99 @@
-//! What entries tell the journal.
+//! Generic records.
 
 use bytes::Bytes;
-use trow_raft_types::command::NewManifest;
-use trow_raft_types::{Command, MemberState, Planted, Reference};
+use trow_raft_types::command::{RECORDS_LEVEL, RestoreStep};
+use trow_raft_types::limits::{RECORD_CHANGES_MAX, RECORD_VALUE_MAX};
+use trow_raft_types::{
+    Command, Outcome, Planted, RecordAudit, RecordChange, RecordClass, RecordKind, Rejection,
+};
 
-use super::bench::{Bench, manifest, member, node, put, repo, tag};
-use crate::journal::{Change, Image, ImageAction, ManifestKind, MemberAction};
-use crate::{ApplyEntry, PolicyKind};
+use super::bench::{Bench, node};
+use crate::journal::Change;
+use crate::{RecordSummary, View, backup, successor};
+
+const USERS: RecordKind = RecordKind { name: "user", class: RecordClass::BackedUp, limit: 2 };
+/// Its name starts with the name of the other kind.
+const GROUPS: RecordKind = RecordKind { name: "users", ..USERS };
+const SECRETS: RecordKind = RecordKind { name: "secret", class: RecordClass::ClusterLocal, limit: 2 };
 
 fn bench() -> Bench {
-    Bench::born(Planted::NONE, 2, 1).raised()
+    Bench::born(Planted::NONE, 1, 1).raised()
 }
 
-fn changes_of(bench: &Bench, entry: ApplyEntry) -> Vec<Change> {
-    let (_, records) = bench.state.apply_recorded(&[entry]).unwrap();
-    records.into_iter().flat_map(|record| record.changes).collect()
+fn put(kind: RecordKind, key: &str, base: u64) -> RecordChange {
+    kind.change(key, base, Some(Bytes::from_static(b"{}")))
 }
 
-#[track_caller]
-fn check(bench: &mut Bench, command: Command, expected: &[Change]) {
-    let entry = bench.entry(command);
-    assert_eq!(changes_of(bench, entry), expected);
+fn command(changes: impl IntoIterator<Item = RecordChange>) -> Command {
+    Command::ChangeRecords { changes: changes.into_iter().collect(), audit: None }
 }
 
-fn image(of: &NewManifest, name: Option<&str>, action: ImageAction) -> Change {
-    Change::Image(Image { repo: repo("a"), tag: name.map(tag), digest: of.digest, kind: kind(of) }, action)
+fn keys(view: &View, kind: RecordKind) -> Vec<String> {
+    let mut keys = Vec::new();
+    let mut visit = |key: &str, _| {
+        keys.push(key.to_owned());
+        Ok(())
+    };
+    view.scan_records(kind, "", &mut visit).unwrap();
+    keys
 }
 
-fn kind(of: &NewManifest) -> ManifestKind {
-    ManifestKind {
-        media_type: of.media_type.clone(),
-        artifact_type: of.artifact_type.clone(),
-        subject: of.subject,
+#[test]
+fn a_command_changes_all_of_its_records_or_none() {
+    let mut bench = bench();
+    let first = bench.done(command([put(USERS, "a", 0), put(GROUPS, "g", 0)]));
+    let huge = USERS.change("b", 0, Some(vec![0; RECORD_VALUE_MAX + 1].into()));
+    let many = (0..=RECORD_CHANGES_MAX).map(|key| USERS.change(&key.to_string(), 0, None));
+    for (changes, rejection) in [
+        (vec![put(USERS, "b", 0), put(USERS, "a", 0)], Rejection::RevisionDiffers { current: first }),
+        (vec![put(USERS, "b", first)], Rejection::RevisionDiffers { current: 0 }),
+        (vec![put(USERS, "b", 0), put(USERS, "c", 0)], Rejection::TooMany { limit: 2 }),
+        (vec![put(USERS, "b", 0), put(USERS, "b", 0)], Rejection::Invalid),
+        (vec![huge], Rejection::Invalid),
+        (vec![put(RecordKind { name: "user\0a", ..USERS }, "", 0)], Rejection::Invalid),
+        (many.collect(), Rejection::TooMany { limit: 64 }),
+    ] {
+        assert_eq!(bench.run(command(changes)), Outcome::Rejected(rejection));
+        assert_eq!(keys(&bench.view(), USERS), ["a"]);
     }
+    let second =
+        bench.done(command([put(USERS, "b", 0), put(USERS, "c", 0), USERS.change("a", first, None)]));
+    assert_eq!(keys(&bench.view(), USERS), ["b", "c"]);
+    assert_eq!(bench.view().record_summary(USERS).unwrap(), RecordSummary { revision: second, count: 2 });
+    assert_eq!(bench.view().record_summary(GROUPS).unwrap(), RecordSummary { revision: first, count: 1 });
+    // A lower limit does not prevent changes to existing records.
+    bench.done(command([put(RecordKind { limit: 1, ..USERS }, "b", second)]));
 }
 
 #[test]
-fn a_push_is_one_change_for_each_tag_that_moved_or_one_for_the_digest() {
-    let (mut bench, one) = (bench(), manifest("1", &[], &[]));
-    let pushed = |name| image(&one, name, ImageAction::Pushed);
-    check(&mut bench, put("a", &one, &[]), &[pushed(None)]);
-    check(&mut bench, put("a", &one, &["x", "y"]), &[pushed(Some("x")), pushed(Some("y"))]);
-    check(&mut bench, put("a", &one, &["y", "z"]), &[pushed(Some("z"))]);
+fn a_backup_is_valid_with_records_and_omits_the_local_ones() {
+    let mut bench = bench();
+    bench.done(command([put(USERS, "a", 0), put(SECRETS, "a", 0)]));
+    let saved = successor::for_backup(&bench.view()).unwrap();
+    assert_eq!((keys(&saved, USERS).len(), keys(&saved, SECRETS).len()), (1, 0));
+    assert_eq!(saved.record_summary(SECRETS).unwrap(), RecordSummary::default());
+    let (mut bytes, mut reader) = (Vec::new(), backup::Reader::default());
+    backup::write(&bench.view(), &mut bytes).unwrap();
+    reader.push(&bytes, |_| ()).unwrap();
+    reader.finish().unwrap();
 }
 
 #[test]
-fn what_is_refused_retried_or_there_already_is_no_change() {
-    let (mut bench, one) = (bench(), manifest("1", &[], &[]));
-    let first = bench.entry_as(node(2), 1, 1, put("a", &one, &["x"]));
-    assert_eq!(changes_of(&bench, first).len(), 1);
-    check(&mut bench, put("a", &one, &["x"]), &[]);
-    bench.done(Command::DeleteManifest { repo: repo("a"), digest: one.digest });
-    let retry = bench.entry_as(node(2), 1, 1, put("a", &one, &["x"]));
-    assert_eq!(changes_of(&bench, retry), []);
-    check(&mut bench, put("a", &manifest("2", &[one.digest], &[]), &["x"]), &[]);
-    let access = |base| Command::SetAccess { base, document: Bytes::from_static(b"a") };
-    check(&mut bench, access(Some(1)), &[]);
-    check(&mut bench, access(None), &[Change::Document(PolicyKind::Access)]);
-    check(&mut bench, access(None), &[]);
+fn records_are_rejected_below_their_level_and_during_a_restore() {
+    let mut old = Bench::born(Planted::NONE, 1, 1).raised_to(RECORDS_LEVEL - 1);
+    assert_eq!(old.run(command([put(USERS, "a", 0)])), Outcome::Rejected(Rejection::LevelUnsupported));
+    let mut bench = bench();
+    bench.done(Command::SetRestoring { node: node(1), step: RestoreStep::Fill });
+    assert_eq!(bench.run(command([put(USERS, "a", 0)])), Outcome::Rejected(Rejection::Restoring));
 }
 
 #[test]
-fn every_way_of_deleting_and_putting_back_names_the_tags_that_it_was_about() {
-    let (mut bench, one, absent) = (bench(), manifest("1", &[], &[]), manifest("2", &[], &[]));
-    let (a, digest) = (repo("a"), one.digest);
-    bench.done(put("a", &one, &["w", "x", "y", "z"]));
-    let untag = Command::DeleteTag { repo: a.clone(), tag: tag("w"), condition: None };
-    check(&mut bench, untag, &[image(&one, Some("w"), ImageAction::Untagged)]);
-    let due = |name| (a.clone(), Reference::Tag(tag(name)));
-    let planned = bench.done(Command::SetDue { add: vec![due("x")], remove: Vec::new() });
-    let expire = Command::DeleteDue { references: vec![due("x"), due("y")], planned };
-    check(&mut bench, expire, &[image(&one, Some("x"), ImageAction::Expired)]);
-    let many = Command::DeleteMany { repo: a.clone(), manifests: vec![digest, absent.digest], links: vec![] };
-    check(&mut bench, many, &["y", "z"].map(|name| image(&one, Some(name), ImageAction::Deleted)));
-    let back =
-        Command::Restore { repo: a.clone(), manifests: vec![digest], tags: vec![(tag("y"), digest, 0)] };
-    check(&mut bench, back, &[image(&one, Some("y"), ImageAction::Restored)]);
-    let purge = |of: &NewManifest| Command::Purge { manifests: vec![(a.clone(), of.digest)], blobs: vec![] };
-    check(&mut bench, purge(&one), &[image(&one, Some("y"), ImageAction::Purged)]);
-    check(&mut bench, purge(&one), &[]);
-    bench.done(put("a", &absent, &[]));
-    bench.done(Command::DeleteManifest { repo: a.clone(), digest: absent.digest });
-    check(&mut bench, purge(&absent), &[image(&absent, None, ImageAction::Purged)]);
-}
-
-#[test]
-fn bookkeeping_about_cache_and_members_is_no_change_but_what_people_do_is() {
-    let (mut bench, one, cached) = (bench(), manifest("1", &[], &[]), repo("f/quay.io/a"));
-    let fill = Command::PutCached { repo: cached.clone(), manifest: one.clone(), tag: Some((tag("x"), 0)) };
-    check(&mut bench, fill, &[]);
-    let pin = || Command::SetPins { add: vec![(cached.clone(), Reference::Tag(tag("x")))], remove: vec![] };
-    check(&mut bench, pin(), &[Change::Pinned(cached.clone(), Reference::Tag(tag("x")))]);
-    check(&mut bench, pin(), &[]);
-    let gone = Change::Uncached(Image {
-        repo: cached.clone(),
-        tag: Some(tag("x")),
-        digest: one.digest,
-        kind: kind(&one),
-    });
-    check(&mut bench, Command::DropCached { repo: cached, digests: vec![one.digest] }, &[gone]);
-
-    let second = |action| [Change::Member(node(2), "n2".to_owned(), action)];
-    check(&mut bench, Command::ChangeMember { member: member(2) }, &[]);
-    check(&mut bench, Command::SetMemberState { node: node(2), state: MemberState::Retired }, &[]);
-    let drain = Command::SetMemberState { node: node(2), state: MemberState::Draining };
-    check(&mut bench, drain, &second(MemberAction::Draining));
-    check(&mut bench, Command::RemoveMember { node: node(2) }, &second(MemberAction::Removed));
-    check(&mut bench, Command::RemoveMember { node: node(2) }, &[]);
+fn the_audit_record_is_reported_only_if_the_command_takes_effect() {
+    let (mut bench, audit) = (bench(), RecordAudit::new("type", "a", "created"));
+    for expected in [vec![Change::Records(audit.clone())], Vec::new()] {
+        let entry = bench
+            .entry(Command::ChangeRecords { changes: vec![put(USERS, "a", 0)], audit: Some(audit.clone()) });
+        let (_, records) = bench.state.apply_recorded(&[entry]).unwrap();
+        assert_eq!(records.into_iter().flat_map(|record| record.changes).collect::<Vec<_>>(), expected);
+    }
 }

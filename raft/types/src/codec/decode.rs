@@ -179,6 +179,7 @@ pub(super) fn command(coded: Coded) -> Decoded<Command> {
             Command::Replicate { rule: it.rule, id: it.id, step: super::replication::decode(it.step)? }
         }
         Coded::DropRuleState(_) => Command::DropRuleState,
+        Coded::ChangeRecords(it) => super::record::decode(it),
         Coded::Probe(_) if Command::Probe.level() <= max_level() => Command::Probe,
         Coded::Probe(_) => return Err(CodecError::Unknown { what: "a command" }),
     })

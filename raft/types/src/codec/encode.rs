@@ -233,6 +233,9 @@ pub(super) fn command(command: &Command) -> Coded {
             Coded::Replicate(proto::Replicate { rule: rule.clone(), id: *id, step })
         }
         Command::DropRuleState => Coded::DropRuleState(proto::Nothing {}),
+        Command::ChangeRecords { changes, audit } => {
+            Coded::ChangeRecords(super::record::encode(changes, audit.as_ref()))
+        }
         Command::Probe => Coded::Probe(proto::Nothing {}),
     }
 }

@@ -6,6 +6,7 @@ use crate::digest::PartitionId;
 use crate::id::{ClusterId, Generation};
 use crate::member::{Evidence, Member, MemberState};
 use crate::name::Reference;
+use crate::record::{RecordAudit, RecordClass, RecordKind};
 
 fn envelope(command: Command) -> Envelope {
     Envelope {
@@ -153,6 +154,21 @@ fn commands() -> Vec<Command> {
         },
         Command::DeleteUnchanged { repo: repo(), digest: b, seen: 5 },
         Command::RecordAction { subject: "gc".to_owned(), action: "run".to_owned() },
+        Command::ChangeRecords {
+            changes: vec![
+                RecordKind { name: "a", class: RecordClass::BackedUp, limit: 3 }.change(
+                    "k",
+                    7,
+                    Some(Bytes::new()),
+                ),
+                RecordKind { name: "b", class: RecordClass::ClusterLocal, limit: 1 }.change("", 0, None),
+            ],
+            audit: Some(RecordAudit {
+                repository: "r".to_owned(),
+                digest: "d".to_owned(),
+                ..RecordAudit::new("t", "s", "a").with_reason("why")
+            }),
+        },
     ]
 }
 

@@ -4,7 +4,7 @@
 
 use super::{
     ACCESS_LEVEL, BACKUP_LEVEL, Command, DATA_SAFETY_LEVEL, HISTORY_LEVEL, IMPORT_LEVEL, LEVEL, NewManifest,
-    RECLAIM_LEVEL, REPLICATION_LEVEL, SHARED_RECORD_LEVEL,
+    RECLAIM_LEVEL, RECORDS_LEVEL, REPLICATION_LEVEL, SHARED_RECORD_LEVEL,
 };
 use crate::marks::Marks;
 use crate::replication::{CopyAction, RuleStep};
@@ -16,6 +16,7 @@ impl Command {
     pub fn level(&self) -> u32 {
         match self {
             Command::Probe => LEVEL + 1,
+            Command::ChangeRecords { .. } => RECORDS_LEVEL,
             Command::Replicate { step, .. } => step.level(),
             Command::HoldForBackup { destination: Some(_), .. }
             | Command::SetReplication { .. }
@@ -149,6 +150,7 @@ impl Command {
             | Command::RecordAction { .. }
             | Command::SetReplication { .. }
             | Command::DropRuleState
+            | Command::ChangeRecords { .. }
             | Command::Probe => None,
         }
     }

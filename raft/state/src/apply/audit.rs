@@ -97,6 +97,9 @@ fn audited(command: &Command) -> Audited {
         Command::RecordAction { subject, action } => {
             Audited::As(Change::Action(subject.clone(), action.clone()))
         }
+        Command::ChangeRecords { audit, .. } => {
+            audit.clone().map_or(Audited::No, |audit| Audited::As(Change::Records(audit)))
+        }
         // Housekeeping, such as cache fills and evictions, is not recorded.
         Command::Bootstrap { .. }
         | Command::CommitBlob { .. }
