@@ -39,6 +39,12 @@ pub enum Access {
     Authenticated,
     /// Any caller. The handler must limit its response to the repositories that the caller can pull from.
     PerRepository,
+    /// Administrators, and people who manage any repository. The handler must limit the latter to what they manage.
+    Manager,
+    /// A single sign-on user with a console session or a token from `trow login`.
+    SsoUser,
+    /// Any caller.
+    Public,
 }
 
 impl Access {

@@ -12,4 +12,5 @@ pub mod images;
 pub mod policy;
 pub mod replication;
 pub mod repository;
+pub mod sso;
 pub mod storage;

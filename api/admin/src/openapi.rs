@@ -80,7 +80,10 @@ pub fn document(endpoints: &[Description]) -> OpenApi {
         extensions: Default::default(),
     };
     let _ = TransformOpenApi::new(&mut api)
-        .security_scheme("bearer", scheme("bearer", "The admin token or an OIDC token."))
+        .security_scheme(
+            "bearer",
+            scheme("bearer", "The admin token, a login token, a personal access token or an OIDC token."),
+        )
         .security_scheme("basic", scheme("basic", "A user or a robot account."))
         .security_requirement("bearer")
         .security_requirement("basic")
@@ -117,6 +120,9 @@ fn operation(context: &mut GenContext, endpoint: &Description) -> Operation {
         Access::Cluster(permission) => permission.to_string(),
         Access::Authenticated => "authenticated".to_owned(),
         Access::PerRepository => "pull".to_owned(),
+        Access::Manager => "manage".to_owned(),
+        Access::SsoUser => "sso".to_owned(),
+        Access::Public => "none".to_owned(),
     };
     let body = content(context, endpoint.body).map(|content| RequestBody {
         content: content.collect(),
@@ -138,10 +144,10 @@ fn operation(context: &mut GenContext, endpoint: &Description) -> Operation {
         }),
         // An empty requirement means that anonymous callers are accepted too.
         security: match endpoint.access {
-            Access::PerRepository => [None, Some("bearer"), Some("basic")]
+            Access::PerRepository | Access::Public => [None, Some("bearer"), Some("basic")]
                 .map(|scheme| scheme.map(|name| (name.to_owned(), Vec::new())).into_iter().collect())
                 .into(),
-            Access::Cluster(_) | Access::Authenticated => Vec::new(),
+            Access::Cluster(_) | Access::Authenticated | Access::Manager | Access::SsoUser => Vec::new(),
         },
         extensions: [(PERMISSION.to_owned(), permission.into())].into_iter().collect(),
         ..Operation::default()

@@ -22,6 +22,7 @@ pub mod policy;
 pub mod recovery;
 pub mod replication;
 pub mod scrub;
+pub mod sso;
 pub mod status;
 pub mod target;
 pub mod usage;

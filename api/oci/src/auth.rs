@@ -9,19 +9,25 @@
 
 mod admin_token;
 mod authenticator;
+mod browser_login;
 mod challenge;
 mod client;
 mod credential_kind;
 mod credentials;
+pub mod expiry;
 mod fingerprint;
 mod htpasswd;
 mod login;
 mod password_cache;
+pub mod personal_token;
 pub mod robot;
 mod scope;
+pub mod scoped_robot;
 mod sender;
 mod session;
 mod settings;
+pub mod sso_user;
+mod sso_verify;
 pub(crate) mod token_endpoint;
 mod tokens;
 mod users;
@@ -29,6 +35,7 @@ mod verify;
 
 pub use admin_token::AdminToken;
 pub(crate) use authenticator::{AccessRequest, Authenticator, RequiredPermission, RequiredScope};
+pub use browser_login::{CODE_PREFIX, LoginAttempt, pkce_challenge, random_text};
 pub(crate) use challenge::unauthorized;
 pub use client::{Client, InvalidNetwork, Network};
 pub use htpasswd::{Htpasswd, InvalidLine, Work};

@@ -15,6 +15,7 @@ pub mod http;
 pub mod imports;
 pub mod migration;
 pub mod proxy;
+pub mod records;
 pub mod registry;
 pub mod router;
 pub mod upstreams;

@@ -15,8 +15,10 @@ mod pattern;
 mod permissions;
 mod principal;
 mod protection;
+mod restriction;
 pub mod roles;
 mod rules;
+pub mod teams;
 #[cfg(test)]
 mod tests;
 
@@ -26,10 +28,13 @@ use std::str::FromStr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use caller::{Caller, OidcCaller, ROBOT_PREFIX, RobotCaller, is_valid_name};
+pub use caller::{
+    Caller, OidcCaller, PersonalTokenCaller, ROBOT_PREFIX, RobotCaller, ScopedRobotCaller, is_valid_name,
+};
 pub use caller_rules::CallerRule;
-pub use oidc::OidcProvider;
+pub use oidc::{LoginSettings, OidcProvider};
 pub use permissions::{Grant, Permissions};
+pub use restriction::Restriction;
 pub use rules::{AccessRules, AnonymousLimits};
 
 use crate::yaml::reader::Invalid;
@@ -49,6 +54,8 @@ pub enum Verb {
     Push,
     /// Delete tags, manifests and blobs.
     Delete,
+    /// Push, delete, and manage the robot accounts that are limited to the repository.
+    Manage,
 }
 
 /// A cluster-wide permission.
@@ -116,17 +123,37 @@ impl AccessPolicy {
     pub fn parse_as(text: &str, syntax: Syntax) -> Result<AccessPolicy, Vec<Invalid>> {
         parse::document(&yaml::parse_document(text, syntax)?, syntax)
     }
+
+    /// Returns the OIDC provider that people log in with.
+    pub fn login_provider(&self) -> Option<(&OidcProvider, &LoginSettings)> {
+        self.issuers.iter().find_map(|issuer| Some((issuer, issuer.login.as_ref()?)))
+    }
+
+    /// Returns whether any rule grants `manage`.
+    pub fn grants_manage(&self) -> bool {
+        self.rules.iter().any(|rule| rule.can.contains(&Verb::Manage))
+    }
 }
 
 impl Verb {
     /// All verbs, with their names in a policy.
-    pub const ALL: [(&str, Verb); 4] =
-        [("pull", Verb::Pull), ("create", Verb::Create), ("push", Verb::Push), ("delete", Verb::Delete)];
+    pub const ALL: [(&str, Verb); 5] = [
+        ("pull", Verb::Pull),
+        ("create", Verb::Create),
+        ("push", Verb::Push),
+        ("delete", Verb::Delete),
+        ("manage", Verb::Manage),
+    ];
+    /// The verbs that apply to a repository's content, which any kind of caller can have.
+    pub const CONTENT: [Verb; 4] = [Verb::Pull, Verb::Create, Verb::Push, Verb::Delete];
 
     /// Returns whether permission for this verb implies permission for `other`. Every verb implies `Pull`,
     /// because clients read before they push or delete.
     pub fn includes(self, other: Verb) -> bool {
-        self == other || other == Verb::Pull || (self, other) == (Verb::Push, Verb::Create)
+        self == other
+            || self == Verb::Manage
+            || other == Verb::Pull
+            || (self, other) == (Verb::Push, Verb::Create)
     }
 }
 
@@ -144,7 +171,7 @@ impl FromStr for Verb {
 
     fn from_str(text: &str) -> Result<Verb, &'static str> {
         let found = Verb::ALL.into_iter().find(|(word, _)| *word == text);
-        found.map(|(_, verb)| verb).ok_or("expected pull, create, push or delete")
+        found.map(|(_, verb)| verb).ok_or("expected pull, create, push, delete or manage")
     }
 }
 

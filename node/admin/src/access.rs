@@ -2,27 +2,29 @@
 //!
 //! A policy is validated before it is set, so an invalid one never replaces the policy in effect.
 
-use std::sync::Arc;
+mod explain;
+
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use futures::future::join_all;
 use trow_api_admin::endpoints::access::{
-    CheckAccessPolicy, ExplainAccess, GetAccessHistory, GetAccessPolicy, GetIdentity, RevokeSessions,
-    SetAccessPolicy,
+    CheckAccessPolicy, GetAccessHistory, GetAccessPolicy, RevokeSessions, SetAccessPolicy,
 };
-use trow_api_admin::types::access::{AccessExplainResponse, Identity, IdentityKind, RevocationResponse};
+use trow_api_admin::types::access::RevocationResponse;
 use trow_api_admin::types::policy::{PolicyCheck, PolicyHistory, PolicyResponse, SetPolicyResponse};
 use trow_api_oci::Auth;
+use trow_api_oci::auth::sso_user::{SsoUser, provider_id};
+use trow_api_oci::records::Record as _;
 use trow_api_policy::access::changes::AccessChanges;
 use trow_api_policy::access::check::{Accounts, Validator};
-use trow_api_policy::access::oidc::{ProviderProblem, TokenRejection};
-use trow_api_policy::access::{AccessPolicy, AccessRules, Caller, Permissions, explain};
+use trow_api_policy::access::oidc::ProviderProblem;
+use trow_api_policy::access::{AccessPolicy, AccessRules, Caller, Permissions};
 use trow_api_policy::image_policy::{Invalid, LENGTH_MAX};
 use trow_api_spec::Prefixes;
 use trow_blobs::store::blocking;
 use trow_raft_state::PolicyKind;
-use trow_raft_types::command::ACCESS_LEVEL;
+use trow_raft_types::command::{ACCESS_LEVEL, RECORDS_LEVEL};
 use trow_raft_types::{Command, Outcome, Rejection};
 
 use super::error::AdminError;
@@ -31,6 +33,7 @@ use super::metadata::{
 };
 use super::request::{self, Request};
 use super::revisions;
+use super::robots::scoped::manager_changes;
 use super::router::Scope;
 use crate::metadata::Committed;
 
@@ -42,8 +45,8 @@ pub(crate) fn routes(routes: &mut Scope<'_, Prefixes>) {
     routes.add(history);
     routes.add(set);
     routes.add(check);
-    routes.add(explain);
-    routes.add(identity);
+    routes.add(explain::explain);
+    routes.add(explain::identity);
     routes.add(log_out);
 }
 
@@ -119,13 +122,33 @@ async fn validate(
     let (document, text) = blocking(move || (AccessPolicy::parse(&text), text)).await;
     let document = document.map_err(AdminError::Policy)?;
     super::syntax::check(metadata, "access policy", |syntax| super::syntax::access_policy(&text, syntax))?;
+    if document.login_provider().is_some() || document.grants_manage() {
+        metadata.check_level(RECORDS_LEVEL).map_err(|error| {
+            AdminError::Conflict(format!(
+                "the access policy was not set, because it has `login` or `manage`: {error}"
+            ))
+        })?;
+    }
     let view = metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?;
     let current = view.access()?;
-    let (unmatched, document) = blocking(move || (document.protection_warnings(&view), document)).await;
-    let accounts = auth.accounts()?;
+    let (old, is_admin, reader) = (auth.parts().rules.get()?, caller.is_admin(), auth.clone());
+    let read = move || {
+        let mut warnings = document.protection_warnings(&view)?;
+        // Only an administrator can see all robot accounts.
+        if is_admin {
+            warnings.extend(manager_changes(
+                &view,
+                &old,
+                &AccessRules::new(document.clone(), 0, Vec::new(), limits),
+            )?);
+        }
+        Ok::<_, AdminError>((warnings, reader.accounts()?, document))
+    };
+    let (of_state, accounts, document) = blocking(read).await?;
     let check = Validator::new(&document, &accounts);
     let (mut mistakes, mut warnings) = (check.errors(), check.warnings(limits, prefixes));
-    warnings.extend(unmatched?);
+    warnings.extend(of_state);
+    warnings.extend(login_warning(auth, &document)?);
     // Only an administrator can make a node send requests to the addresses in a policy.
     let problems = join_all(
         document
@@ -150,6 +173,23 @@ async fn validate(
         check_lockout(&String::from_utf8_lossy(&current.document), &accounts, caller.caller(), force)?;
     }
     Ok((text, warnings))
+}
+
+/// Warns if single sign-on cannot work on this node, or if the policy invalidates the current users.
+fn login_warning(auth: &Auth, new: &AccessPolicy) -> Result<Option<String>, AdminError> {
+    let (parts, provider) = (auth.parts(), new.login_provider().map(|(provider, _)| provider_id(provider)));
+    let old = parts.rules.get()?.login_provider().map(|(provider, _)| provider_id(provider));
+    let has_users = parts.metadata.local().record_summary(SsoUser::KIND)?.count > 0;
+    let why = match (old, provider) {
+        (Some(old), new) if has_users && new.as_ref() != Some(&old) => {
+            "the login provider is removed, or its name, url or audience changes: the sessions and personal access tokens of all its users stop working"
+        }
+        (_, Some(_)) if !parts.settings.has_console => {
+            "single sign-on needs the console, but server.console is false on this node"
+        }
+        _ => return Ok(None),
+    };
+    Ok(Some(why.to_owned()))
 }
 
 async fn set(r: Request<SetAccessPolicy, Prefixes>) -> Result<Committed<SetPolicyResponse>, AdminError> {
@@ -188,64 +228,6 @@ fn check_lockout(current: &str, accounts: &Accounts, caller: &Caller, force: boo
         (true, _) => Err(AdminError::Denied(format!("{why}, which this request did not use"))),
         (false, _) => Err(AdminError::Conflict(why)),
     }
-}
-
-async fn explain(r: Request<ExplainAccess, Prefixes>) -> Result<AccessExplainResponse, AdminError> {
-    let auth = &r.auth;
-    let prefixes = &*r.state;
-    let question = r.json().await?;
-    let repo = explain::repository(&question.repository, prefixes).map_err(AdminError::BadRequest)?;
-    let (_, stale) = read_or_stale(&auth.parts().metadata).await;
-    let (rules, accounts) = (auth.parts().rules.get()?, auth.accounts()?);
-    let mut answer = AccessExplainResponse {
-        repository: repo.to_string(),
-        revision: rules.revision(),
-        immutable: rules.immutable_tags(&repo).0,
-        stale,
-        ..AccessExplainResponse::default()
-    };
-    match (question.who, question.token) {
-        (None, None) => {
-            answer.holders = Some(blocking(move || explain::grantees(&rules, &accounts, &repo)).await)
-        }
-        (Some(who), None) => {
-            let explained = explain::for_name(&rules, Some(&accounts), &who, question.claims, &repo);
-            answer.caller = Some(explained.map_err(AdminError::BadRequest)?);
-        }
-        (None, Some(token)) => match auth.verify_oidc_token(&rules, token.trim()).await {
-            Ok((holder, _)) => {
-                answer.caller =
-                    Some(explain::for_permissions(&rules.permissions(Caller::Oidc(Arc::new(holder))), &repo));
-            }
-            Err(TokenRejection::Invalid(why)) => answer.refused = Some(why),
-            Err(TokenRejection::Unavailable(why)) => return Err(AdminError::Unavailable(why)),
-        },
-        (Some(_), Some(_)) => {
-            return Err(AdminError::BadRequest("specify either `who` or `token`".to_owned()));
-        }
-    }
-    Ok(answer)
-}
-
-/// Describes the caller.
-async fn identity(r: Request<GetIdentity, Prefixes>) -> Result<Identity, AdminError> {
-    let auth = &r.auth;
-    let caller = r.permissions.caller();
-    let (_, stale) = read_or_stale(&auth.parts().metadata).await;
-    let permissions = auth.parts().rules.get()?.permissions(caller.clone());
-    Ok(Identity {
-        name: caller.name().to_owned(),
-        kind: match caller {
-            Caller::Anonymous => IdentityKind::Anonymous,
-            Caller::User(_) => IdentityKind::User,
-            Caller::Robot(_) => IdentityKind::Robot,
-            Caller::Oidc(_) => IdentityKind::Oidc,
-            Caller::Admin => IdentityKind::Admin,
-        },
-        groups: permissions.groups().iter().cloned().collect(),
-        rules: permissions.caller_rules(),
-        stale,
-    })
 }
 
 async fn log_out(r: Request<RevokeSessions, Prefixes>) -> Result<Committed<RevocationResponse>, AdminError> {

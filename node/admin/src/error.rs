@@ -4,6 +4,7 @@ use axum::Json;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use trow_api_admin::types::errors::{ErrorResponse, NO_QUORUM};
+use trow_api_oci::records::UpdateError;
 use trow_api_policy::image_policy::Invalid;
 use trow_api_spec::{Error, Problem};
 use trow_blobs::gc::steps::GcError;
@@ -73,6 +74,20 @@ impl From<Rejection> for AdminError {
                 AdminError::NotFound(rejection.to_string())
             }
             other => AdminError::Conflict(other.to_string()),
+        }
+    }
+}
+
+impl From<UpdateError> for AdminError {
+    fn from(error: UpdateError) -> Self {
+        match error {
+            UpdateError::Unconfirmed(why) => why.into(),
+            UpdateError::Propose(error) => error.into(),
+            UpdateError::State(error) => error.into(),
+            UpdateError::Rejected(Rejection::StaleBase) => {
+                AdminError::Conflict("conflict with concurrent changes: try again".to_owned())
+            }
+            UpdateError::Rejected(rejection) => rejection.into(),
         }
     }
 }

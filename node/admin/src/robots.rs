@@ -1,19 +1,30 @@
 //! `robots`: creates, lists, rotates and deletes robot accounts. A secret appears in one response only.
+//!
+//! Only administrators reach the accounts of this module. All other requests go to `scoped`.
+
+pub(super) mod scoped;
 
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::response::{IntoResponse as _, Response};
 use trow_api_admin::endpoints::access::{CreateRobot, DeleteRobot, ListRobots, RotateRobotSecret};
-use trow_api_admin::types::access::{RevocationResponse, RobotAccount, RobotList, RobotSecretResponse};
+use trow_api_admin::types::access::{
+    RobotAccount, RobotDeletion, RobotList, RobotRequest, RobotSecretResponse,
+};
 use trow_api_oci::Auth;
 use trow_api_oci::auth::robot::new_secret;
+use trow_api_policy::access::teams::is_scoped_name;
 use trow_api_policy::access::{Caller, ROBOT_PREFIX, RobotCaller, is_valid_name};
+use trow_blobs::store::blocking;
+use trow_raft_state::StateError;
 use trow_raft_types::clock::now;
 use trow_raft_types::{Command, Outcome, Rejection, Robot, RobotSecret};
 
 use super::blob::rfc3339;
 use super::error::AdminError;
+use super::lifetime::{self, milliseconds};
 use super::metadata::{
     READ_BEFORE_WRITE_TIMEOUT, accepted, commit_response, propagate_access, read_or_stale,
 };
@@ -23,8 +34,6 @@ use crate::metadata::Committed;
 
 /// The default time for which the previous secret remains valid after a rotation.
 const OVERLAP: Duration = Duration::from_secs(24 * 3600);
-/// The maximum lifetime or overlap.
-const TIME_MAX: Duration = Duration::from_secs(100 * 366 * 24 * 3600);
 /// The maximum number of groups per robot account.
 const GROUPS_MAX: usize = 64;
 
@@ -42,6 +51,20 @@ impl FromStr for RobotName {
     }
 }
 
+/// Like [`RobotName`], but it may include a scope.
+struct ExistingName(String);
+
+impl FromStr for ExistingName {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<ExistingName, &'static str> {
+        match text.strip_prefix(ROBOT_PREFIX).unwrap_or(text) {
+            name if is_scoped_name(name) => Ok(ExistingName(name.to_owned())),
+            _ => text.parse().map(|RobotName(name)| ExistingName(name)),
+        }
+    }
+}
+
 pub(crate) fn routes(routes: &mut Scope<'_>) {
     routes.add(list);
     routes.add(create);
@@ -50,19 +73,44 @@ pub(crate) fn routes(routes: &mut Scope<'_>) {
 }
 
 async fn list(r: Request<ListRobots>) -> Result<RobotList, AdminError> {
-    let auth = &r.auth;
-    let (view, stale) = read_or_stale(&auth.parts().metadata).await;
-    Ok(RobotList {
-        robots: view.robots()?.iter().map(|(name, row)| document(name, &row.robot)).collect(),
-        stale,
+    let ((view, stale), auth, caller) =
+        (read_or_stale(&r.metadata).await, r.auth.clone(), r.permissions.clone());
+    let read = move || {
+        let mut robots = scoped::list(&view, &auth, &caller)?;
+        if caller.is_admin() {
+            robots.extend(view.robots()?.iter().map(|(name, row)| document(name, &row.robot)));
+        }
+        robots.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok::<_, StateError>(robots)
+    };
+    Ok(RobotList { robots: blocking(read).await?, stale })
+}
+
+async fn create(r: Request<CreateRobot>) -> Result<Committed<RobotSecretResponse>, Response> {
+    let work = async {
+        let (RobotName(name), asked) = (parsed(&r.parameters()?.name)?, r.json().await?);
+        match asked.can.is_some() || asked.repos.is_some() {
+            true => scoped::create(&r.auth, &r.permissions, &name, asked).await,
+            false if r.permissions.is_admin() => create_unscoped(&r.auth, r.actor(), name, asked).await,
+            false => Err(AdminError::Denied(
+                "only an administrator can create an account that the access policy applies to: specify --can and --repos".to_owned(),
+            )),
+        }
+    };
+    work.await.map_err(|error| match error {
+        AdminError::Denied(why) => {
+            r.auth.deny(&r.permissions, &r.head, &r.auth.client(&r.head), why).into_response()
+        }
+        other => other.into_response(),
     })
 }
 
-async fn create(r: Request<CreateRobot>) -> Result<Committed<RobotSecretResponse>, AdminError> {
-    let auth = &r.auth;
-    let actor = r.actor();
-    let RobotName(name) = parsed(&r.parameters()?.name)?;
-    let asked = r.json().await?;
+async fn create_unscoped(
+    auth: &Auth,
+    actor: &str,
+    name: String,
+    asked: RobotRequest,
+) -> Result<Committed<RobotSecretResponse>, AdminError> {
     let expires = asked.expires.ok_or_else(|| {
         AdminError::BadRequest("expires is missing: specify a duration such as 90d, or never".to_owned())
     })?;
@@ -71,7 +119,7 @@ async fn create(r: Request<CreateRobot>) -> Result<Committed<RobotSecretResponse
             "{ROBOT_PREFIX}{name} is a user in auth.htpasswd: choose another name"
         )));
     }
-    let (life, (secret, hash)) = (parse_lifetime(&expires)?, new_secret());
+    let (life, (secret, hash)) = (lifetime::unlimited(&expires)?, new_secret());
     let robot = Robot {
         groups: groups(asked.groups.unwrap_or_default())?,
         secret: RobotSecret { hash, expires_at: life.map(|life| now() + life) },
@@ -86,9 +134,22 @@ async fn create(r: Request<CreateRobot>) -> Result<Committed<RobotSecretResponse
 async fn rotate(r: Request<RotateRobotSecret>) -> Result<Committed<RobotSecretResponse>, AdminError> {
     let auth = &r.auth;
     let actor = r.actor();
-    let RobotName(name) = parsed(&r.parameters()?.name)?;
-    let asked = r.json().await?;
+    let (ExistingName(name), asked) = (parsed(&r.parameters()?.name)?, r.json().await?);
     let overlap = asked.overlap.as_deref().map(|text| milliseconds("overlap", text)).transpose()?;
+    if asked.can.is_some() || asked.repos.is_some() {
+        let why = "a rotation cannot change `can` or `repos`: create another account";
+        return Err(AdminError::BadRequest(why.to_owned()));
+    }
+    if is_scoped_name(&name) || !r.permissions.is_admin() {
+        return scoped::rotate(
+            auth,
+            &r.permissions,
+            &name,
+            asked,
+            overlap.unwrap_or(OVERLAP.as_millis() as u64),
+        )
+        .await;
+    }
     let row = auth
         .parts()
         .metadata
@@ -97,7 +158,7 @@ async fn rotate(r: Request<RotateRobotSecret>) -> Result<Committed<RobotSecretRe
         .robot(&name)?
         .ok_or_else(|| unknown(&name))?;
     let (old, (secret, hash)) = (row.robot, new_secret());
-    let life = asked.expires.as_deref().map_or(Ok(old.secret_lifetime), parse_lifetime)?;
+    let life = asked.expires.as_deref().map_or(Ok(old.secret_lifetime), lifetime::unlimited)?;
     let until = (now() + overlap.unwrap_or(OVERLAP.as_millis() as u64))
         .min(old.secret.expires_at.unwrap_or(u64::MAX));
     let robot = Robot {
@@ -145,10 +206,13 @@ async fn put(
     ))
 }
 
-async fn delete(r: Request<DeleteRobot>) -> Result<Committed<RevocationResponse>, AdminError> {
+async fn delete(r: Request<DeleteRobot>) -> Result<Committed<RobotDeletion>, AdminError> {
     let auth = &r.auth;
     let actor = r.actor();
-    let RobotName(name) = parsed(&r.parameters()?.name)?;
+    let ExistingName(name) = parsed(&r.parameters()?.name)?;
+    if is_scoped_name(&name) || !r.permissions.is_admin() {
+        return scoped::delete(auth, &r.permissions, &name).await;
+    }
     let metadata = &auth.parts().metadata;
     let applied = metadata.propose(actor, Command::RemoveRobot { name: name.clone() }).await?;
     if applied.outcome == Outcome::Rejected(Rejection::NotFound) {
@@ -157,7 +221,10 @@ async fn delete(r: Request<DeleteRobot>) -> Result<Committed<RevocationResponse>
     let applied = accepted(applied)?;
     let warnings = Vec::from_iter(propagate_access(metadata, applied.index).await);
     tracing::info!(robot = name, index = applied.index, "deleted robot account");
-    Ok(commit_response(RevocationResponse { log_id: applied.index, warnings }, &applied))
+    Ok(commit_response(
+        RobotDeletion { name: Some(format!("{ROBOT_PREFIX}{name}")), log_id: applied.index, warnings },
+        &applied,
+    ))
 }
 
 fn document(name: &str, robot: &Robot) -> RobotAccount {
@@ -173,26 +240,12 @@ fn document(name: &str, robot: &Robot) -> RobotAccount {
             .and_then(rfc3339),
         created_at: rfc3339(robot.created_at),
         created_by: robot.created_by.clone(),
+        scoped: None,
     }
 }
 
 fn unknown(name: &str) -> AdminError {
     AdminError::NotFound(format!("{ROBOT_PREFIX}{name} not found: see `trow robot list`"))
-}
-
-fn parse_lifetime(text: &str) -> Result<Option<u64>, AdminError> {
-    match (text != "never").then(|| milliseconds("expires", text)).transpose()? {
-        Some(0) => Err(AdminError::BadRequest("expires: expected more than 0s, or never".to_owned())),
-        life => Ok(life),
-    }
-}
-
-fn milliseconds(field: &str, text: &str) -> Result<u64, AdminError> {
-    let time = trow_api_policy::duration::parse_period(text).ok().filter(|time| *time <= TIME_MAX);
-    let why = || {
-        format!("{field}: expected a duration of at most 100 years, such as 90d, 12h or 30min, not {text:?}")
-    };
-    time.map(|time| time.as_millis() as u64).ok_or_else(|| AdminError::BadRequest(why()))
 }
 
 fn groups(mut groups: Vec<String>) -> Result<Vec<String>, AdminError> {

@@ -22,8 +22,8 @@ use trow_api_admin::openapi::{self, Description};
 use trow_api_admin::types::target::Target;
 use trow_api_oci::Auth;
 use trow_api_oci::audit::RequestTarget;
-use trow_api_oci::auth::{Client, robot};
-use trow_api_policy::access::{ClusterPermission, Permissions};
+use trow_api_oci::auth::{Client, expiry};
+use trow_api_policy::access::{Caller, ClusterPermission, Permissions};
 use trow_api_spec::ImageName;
 
 use super::error::AdminError;
@@ -119,7 +119,7 @@ async fn serve(auth: Auth, access: Access, request: extract::Request, handler: H
         Ok(permissions) => permissions,
         Err(denied) => return denied.into_response(),
     };
-    let (origin, warning) = (auth.origin(&client), robot::warning(permissions.caller()));
+    let (origin, warning) = (auth.origin(&client), expiry::warning(permissions.caller()));
     let mut response = match Path::<PathParameters>::from_request_parts(&mut head, &()).await {
         Ok(Path(path)) => origin.scope(handler(Authorized { auth, permissions, head, path, body })).await,
         Err(_) => AdminError::NoSuchPath.into_response(),
@@ -151,7 +151,23 @@ async fn authorize(
 ) -> Result<Permissions, trow_api_spec::Error> {
     match access {
         Access::Cluster(permission) => auth.require(permission, head, client).await,
-        Access::PerRepository => auth.identify(head, client).await,
+        Access::PerRepository | Access::Public => auth.identify(head, client).await,
+        Access::Manager => match auth.identify(head, client).await? {
+            permissions if permissions.is_manager() => Ok(permissions),
+            other => {
+                let needs =
+                    (ClusterPermission::Admin, ", or a person's login and a rule with `can: [manage]`");
+                Err(auth.deny_cluster(&other, needs, head, client))
+            }
+        },
+        Access::SsoUser => match auth.identify(head, client).await? {
+            permissions if matches!(permissions.caller(), Caller::Sso(_)) => Ok(permissions),
+            other => {
+                let why =
+                    "managing personal access tokens requires a single sign-on session: run `trow login`";
+                Err(auth.deny(&other, head, client, why.to_owned()))
+            }
+        },
         Access::Authenticated => match auth.identify(head, client).await? {
             permissions if permissions.is_authenticated() => Ok(permissions),
             _ => auth.require(ClusterPermission::View, head, client).await,
@@ -179,7 +195,7 @@ impl<T: Serialize> Reply<Json<T>> for T {
 
 impl<T: Serialize> Reply<Json<T>> for Committed<T> {
     fn into_reply(self) -> Response {
-        // Some of these responses contain a robot account's secret.
+        // Some of these responses contain a secret.
         let no_store = [(CACHE_CONTROL, "no-store")];
         ([("trow-log-id", HeaderValue::from(self.index))], no_store, axum::Json(self.body)).into_response()
     }

@@ -17,7 +17,7 @@ use super::router::Routes;
 use super::survey::Members;
 use super::{
     access, audit, backup, blob, browse, cache, health, lost, members, partitions, policy, recovery,
-    replication, robots, scrub, status, upgrade, usage, warm, webhook,
+    replication, robots, scrub, sso, status, tokens, upgrade, usage, warm, webhook,
 };
 
 /// The state of each area. A handler receives only its own area's state.
@@ -73,6 +73,8 @@ fn all(admin: Option<&Admin>) -> Routes {
     routes.tag("Access control and audit log");
     routes.scope(admin.map(|admin| admin.access.clone()), access::routes);
     routes.scope(stateless(), robots::routes);
+    routes.scope(stateless(), sso::routes);
+    routes.scope(stateless(), tokens::routes);
     routes.scope(admin.map(|admin| admin.audit.clone()), audit::routes);
 
     routes.tag("Repositories and images");

@@ -1,4 +1,4 @@
-//! The sources of credentials outside the cluster: OIDC providers and the htpasswd file.
+//! The sources of credentials outside the cluster: OIDC providers, single sign-on and the htpasswd file.
 //!
 //! `trow_api_oci::auth` checks a request's credentials with them, and `trow_api_policy::access` decides what the
 //! caller may do.
@@ -7,4 +7,5 @@
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
 pub mod oidc;
+pub mod sso;
 pub mod users;

@@ -6,7 +6,7 @@
 //! - **Invariant:** only URLs derived from the access policy are requested, never one taken from a token.
 //! - **Invariant:** errors for a token's bearer reveal no URLs, files or underlying causes.
 
-mod fetch;
+pub(crate) mod fetch;
 mod files;
 mod key_set;
 mod keyring;
@@ -159,6 +159,17 @@ impl TokenVerifier for OidcVerifier {
         if let Some(Err(why)) = issuer.ca.as_deref().map(source::certificates) {
             return Some(ProviderProblem::Error(why));
         }
+        match self.check_keys(issuer).await {
+            None if issuer.login.is_some() => {
+                crate::sso::check_endpoints(issuer).await.err().map(ProviderProblem::Warning)
+            }
+            problem => problem,
+        }
+    }
+}
+
+impl OidcVerifier {
+    async fn check_keys(&self, issuer: &OidcProvider) -> Option<ProviderProblem> {
         if let Some(keys) = &issuer.keys {
             let why = KeySet::parse(keys).err()?;
             return Some(ProviderProblem::Error(format!(

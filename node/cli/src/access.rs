@@ -53,7 +53,7 @@ pub enum Access {
     Test {
         /// Identity: a user, robot+NAME, ISSUER:SUBJECT, group:NAME or anyone
         who: String,
-        /// Action: pull, create, push or delete
+        /// Action: pull, create, push, delete or manage
         verb: Verb,
         /// Repository name; use f/HOST/REPO for an upstream repository
         repo: String,
@@ -91,7 +91,7 @@ pub enum Access {
         #[command(flatten)]
         common: Common,
     },
-    /// Revoke all sessions and bearer tokens; passwords and robot secrets stay valid
+    /// Revoke all sessions and bearer tokens; passwords, robot secrets and personal access tokens stay valid
     #[command(name = "revoke-sessions", alias = "log-out")]
     LogOut {
         #[command(flatten)]

@@ -4,7 +4,7 @@
 
 pub(crate) mod address;
 pub(crate) mod credentials;
-mod docker;
+pub(crate) mod docker;
 pub(crate) mod logins;
 pub mod registry;
 pub(crate) mod server;
@@ -134,7 +134,23 @@ impl Client {
             ("password", password),
             ("access_type", "offline"),
         ];
-        let form = form.into_iter().chain(allow_password.then_some(("client_id", CLI_CLIENT_ID)));
+        self.post_grant(&Vec::from_iter(
+            form.into_iter().chain(allow_password.then_some(("client_id", CLI_CLIENT_ID))),
+        ))
+        .await
+    }
+
+    /// Exchanges a login code from the console for a login token, like [`Client::request_login`].
+    pub(crate) async fn redeem_code(
+        &self,
+        code: &str,
+        verifier: &str,
+    ) -> Result<Option<(String, u64)>, ClientError> {
+        self.post_grant(&[("grant_type", "authorization_code"), ("code", code), ("code_verifier", verifier)])
+            .await
+    }
+
+    async fn post_grant(&self, form: &[(&str, &str)]) -> Result<Option<(String, u64)>, ClientError> {
         let url = format!("{}/v2/token", self.base.as_str().trim_end_matches('/'));
         let form = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
         let request =

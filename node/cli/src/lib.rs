@@ -37,13 +37,16 @@ mod quota;
 mod recover;
 mod replication;
 mod restore;
+mod restriction;
 mod retention;
 mod robot;
 mod scrub;
 mod spinner;
+mod sso;
 mod status;
 pub mod table;
 mod tag;
+mod token;
 mod transfer;
 mod warm;
 mod webhook;
@@ -139,6 +142,12 @@ pub enum Command {
     /// Manage robot accounts
     #[command(subcommand)]
     Robot(robot::Robot),
+    /// Manage your personal access tokens
+    #[command(subcommand)]
+    Token(token::Token),
+    /// List, block and delete single sign-on users
+    #[command(subcommand)]
+    Sso(sso::Sso),
     /// Query the audit log
     Audit(audit::Audit),
     /// Manage and test the image policy that the admission webhook enforces
@@ -187,6 +196,8 @@ impl Command {
             Command::Recover(recover) => recover.run(),
             Command::Access(access) => access.run(),
             Command::Robot(robot) => robot.run(),
+            Command::Token(token) => token.run(),
+            Command::Sso(sso) => sso.run(),
             Command::Audit(audit) => audit.run(),
             Command::Policy(policy) => policy.run(node),
             Command::Webhook(webhook) => webhook.run(),

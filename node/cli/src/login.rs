@@ -1,5 +1,7 @@
 //! `trow login` and `trow logout`.
 
+mod browser;
+mod docker;
 mod prompt;
 
 use std::path::PathBuf;
@@ -8,6 +10,7 @@ use std::time::{Duration, SystemTime};
 use clap::Args;
 use serde_json::json;
 use trow_api_admin::endpoints::access::GetIdentity;
+use trow_api_admin::endpoints::sso::GetLoginOptions;
 use trow_api_admin::text::human_duration;
 use url::Url;
 
@@ -18,6 +21,7 @@ use super::client::{ClientError, address, block_on};
 use super::escape::escape;
 use super::failure::Failure;
 use super::output::{Output, note, print_json, print_line};
+use browser::Proof;
 
 /// The longest lifetime that is recorded for a token, in seconds.
 const LIFETIME_MAX: u64 = 100 * 365 * 24 * 3600;
@@ -25,6 +29,9 @@ const LIFETIME_MAX: u64 = 100 * 365 * 24 * 3600;
 /// `trow login`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
+If the registry has single sign-on and no name is given, you log in with a browser and paste the code that it shows. \
+Docker is then logged in too, if it is installed.
+
 The server, its CA file and a login token are saved in ~/.config/trow/logins.json. The password is not saved. The \
 token is valid for auth.session_ttl, 12 hours by default.
 
@@ -42,6 +49,12 @@ pub struct Login {
     /// Read the password from standard input even if that is a terminal
     #[arg(long)]
     password_stdin: bool,
+    /// Print the login token, which other clients accept as a password
+    #[arg(long)]
+    print: bool,
+    /// Do not run `docker login` after a login with the browser
+    #[arg(long)]
+    no_docker: bool,
     /// Allow the password and the token to be sent over plain HTTP to another machine
     #[arg(long)]
     insecure: bool,
@@ -95,20 +108,44 @@ impl Login {
             is_saved: false,
         };
         let last_user = previous.as_ref().map(|login| login.user.as_str());
-        let (user, token, seconds) = self.exchange(connection.clone(), last_user)?;
+        let proof = self.read_proof(connection.clone(), last_user)?;
+        let in_docker = matches!(proof, Proof::Code(..)) && !self.no_docker;
+        let (user, token, seconds) = exchange(connection.clone(), proof)?;
         let expires_at =
             humantime::format_rfc3339_seconds(SystemTime::now() + Duration::from_secs(seconds)).to_string();
-        let result = json!({ "server": server, "name": user, "expires_at": expires_at });
+        let mut result = json!({ "server": server, "name": user, "expires_at": expires_at });
         let summary =
             format!("logged in to {server} as {} for {}", escape(&user), human_duration(seconds * 1000));
         let Connection { ca_file, tls_server_name, .. } = connection;
         // Another login may have been saved while the user was typing.
         let mut logins = Logins::load()?;
-        logins.insert(&base, SavedLogin { user, token, expires_at, ca_file, tls_server_name, insecure });
+        logins.insert(
+            &base,
+            SavedLogin {
+                user,
+                token: token.clone(),
+                expires_at,
+                ca_file,
+                tls_server_name,
+                insecure,
+                in_docker,
+            },
+        );
         logins.save()?;
         warn_if_overridden(&base);
+        if in_docker {
+            docker::log_in(&base, &token);
+        }
         match self.output {
+            Output::Json if self.print => {
+                result["token"] = token.into();
+                print_json(&result)
+            }
             Output::Json => print_json(&result),
+            Output::Table if self.print => {
+                note(&summary);
+                print_line(&token)
+            }
             Output::Table => print_line(&summary),
         }
     }
@@ -135,33 +172,54 @@ impl Login {
         Ok(if !uses_tls && (self.insecure || address::is_loopback(&plain)) { plain } else { secure })
     }
 
-    /// Asks for the password. Returns the caller's name, a login token and its lifetime in seconds.
-    fn exchange(
-        &self,
-        connection: Connection,
-        last_user: Option<&str>,
-    ) -> Result<(String, String, u64), Failure> {
-        let (client, server) = (connection.clone().client()?, address::display(&connection.base));
-        let (user, password) = prompt::read(self.user.as_deref(), last_user, self.password_stdin)?;
-        let failed = |why: &str| Failure::Failed(format!("failed to log in to {server}: {why}"));
-        block_on(async {
-            let (token, seconds) = match client.request_login(&user, &password, true).await {
-                Ok(Some(login)) => login,
-                Ok(None) => {
-                    return Err(failed(
-                        "it issued no login token. If it has no users, log in as admin with the admin token. If it \
-                         runs an earlier version, use --token-file",
-                    ));
+    /// Asks for a code from the browser if the server has single sign-on and no name is given, or else for a password.
+    fn read_proof(&self, connection: Connection, last_user: Option<&str>) -> Result<Proof, Failure> {
+        if self.user.is_none() && !self.password_stdin {
+            let (server, client) = (connection.base.clone(), connection.client()?);
+            let console = block_on(async {
+                match client.call(GetLoginOptions {}).await {
+                    Ok(options) => Ok(options.console),
+                    // An earlier version has no such route.
+                    Err(ClientError::Rejected(_)) => Ok(None),
+                    Err(other) => Err(other.into()),
                 }
-                Err(ClientError::Rejected(why)) => return Err(failed(&why)),
-                Err(other) => return Err(other.into()),
-            };
-            // An OIDC token has its own name.
-            let credentials = Some(Credentials::login_token(token.clone()));
-            let identity = Connection { credentials, ..connection }.client()?.call(GetIdentity {}).await;
-            Ok((identity.map_or(user, |identity| identity.name), token, seconds.min(LIFETIME_MAX)))
-        })
+            })?;
+            if let Some(console) = console {
+                return browser::read(&server, &console);
+            }
+        }
+        let (user, password) = prompt::read(self.user.as_deref(), last_user, self.password_stdin)?;
+        Ok(Proof::Password(user, password))
     }
+}
+
+/// Returns the caller's name, a login token and its lifetime in seconds.
+fn exchange(connection: Connection, proof: Proof) -> Result<(String, String, u64), Failure> {
+    let (client, server) = (connection.clone().client()?, address::display(&connection.base));
+    let failed = |why: &str| Failure::Failed(format!("failed to log in to {server}: {why}"));
+    block_on(async {
+        let (login, user) = match proof {
+            Proof::Password(user, password) => (client.request_login(&user, &password, true).await, user),
+            Proof::Code(code, verifier) => {
+                (client.redeem_code(&code, &verifier).await, "a single sign-on user".to_owned())
+            }
+        };
+        let (token, seconds) = match login {
+            Ok(Some(login)) => login,
+            Ok(None) => {
+                return Err(failed(
+                    "it issued no login token. If it has no users, log in as admin with the admin token. If it \
+                     runs an earlier version, use --token-file",
+                ));
+            }
+            Err(ClientError::Rejected(why)) => return Err(failed(&why)),
+            Err(other) => return Err(other.into()),
+        };
+        // A token or a code has its own name.
+        let credentials = Some(Credentials::login_token(token.clone()));
+        let identity = Connection { credentials, ..connection }.client()?.call(GetIdentity {}).await;
+        Ok((identity.map_or(user, |identity| identity.name), token, seconds.min(LIFETIME_MAX)))
+    })
 }
 
 /// Warns if later commands would not use the login.
@@ -197,7 +255,14 @@ impl Logout {
         if selected.is_empty() {
             return print_line("no such login is saved");
         }
-        selected.iter().for_each(|url| logins.remove(url));
+        for url in &selected {
+            logins
+                .find(url)
+                .iter()
+                .filter(|login| login.in_docker)
+                .for_each(|login| docker::log_out(url, &login.token));
+            logins.remove(url);
+        }
         logins.save()?;
         selected.iter().try_for_each(|url| print_line(&format!("logged out of {}", address::display(url))))
     }

@@ -4,35 +4,48 @@ use clap::Subcommand;
 use trow_api_admin::client::Call;
 use trow_api_admin::endpoints::access::ListRobots;
 use trow_api_admin::endpoints::access::{CreateRobot, DeleteRobot, RotateRobotSecret};
-use trow_api_admin::types::access::{RevocationResponse, RobotList, RobotRequest, RobotSecretResponse};
-use trow_api_policy::access::{ROBOT_PREFIX, is_valid_name};
+use trow_api_admin::types::access::{RobotAccount, RobotList, RobotRequest, RobotSecretResponse};
+use trow_api_policy::access::teams::is_scoped_name;
+use trow_api_policy::access::{ROBOT_PREFIX, Verb, is_valid_name};
 
 use super::common::Common;
+use super::escape::escape;
 use super::failure::Failure;
 use super::output::{Output, note};
+use super::restriction::{describe, given, verb};
 use super::table::Table;
 
 /// `trow robot`.
 #[derive(Debug, Subcommand)]
 pub enum Robot {
-    /// Create the robot account robot+NAME and print its secret, which is shown only once
+    /// Create a robot account and print its secret, which is shown only once
+    #[command(after_help = "\
+With --can and --repos, the account is scoped: it has exactly those permissions, and is named robot+SCOPE+NAME. Anyone \
+with `manage` on the repositories can create one. Without them, it is named robot+NAME and gets its permissions from the \
+access policy, which requires `admin`.")]
     Create {
         /// Name of the robot account
         #[arg(value_parser = name)]
         name: String,
-        /// Lifetime of the secret, such as 90d, or `never`
-        #[arg(long, value_name = "TIME")]
-        expires: String,
+        /// Lifetime of the secret, such as 90d, or `never` unless the account is scoped [default for a scoped account: 90d]
+        #[arg(long, value_name = "TIME", required_unless_present_any = ["can", "repos"])]
+        expires: Option<String>,
         /// Access policy group to add the account to (repeatable)
-        #[arg(long, value_name = "NAME")]
+        #[arg(long, value_name = "NAME", conflicts_with_all = ["can", "repos"])]
         group: Vec<String>,
+        /// Actions of a scoped account: pull, create, push or delete (repeatable)
+        #[arg(long, value_name = "ACTION", value_parser = verb, value_delimiter = ',', requires = "repos")]
+        can: Vec<Verb>,
+        /// Repositories of a scoped account, such as 'team-a/**' (repeatable)
+        #[arg(long, value_name = "PATTERN", value_delimiter = ',', requires = "can")]
+        repos: Vec<String>,
         #[command(flatten)]
         common: Common,
     },
     /// Generate a new secret; the previous one stays valid for the overlap period
     Rotate {
         /// Name of the robot account
-        #[arg(value_parser = name)]
+        #[arg(value_parser = existing_name)]
         name: String,
         /// How long the previous secret stays valid; use 0s if it has leaked
         #[arg(long, value_name = "TIME", default_value = "24h")]
@@ -57,7 +70,7 @@ pub enum Robot {
     /// Delete a robot account and immediately revoke its secrets and tokens
     Delete {
         /// Name of the robot account
-        #[arg(value_parser = name)]
+        #[arg(value_parser = existing_name)]
         name: String,
         #[command(flatten)]
         common: Common,
@@ -69,16 +82,30 @@ fn name(text: &str) -> Result<String, &'static str> {
     name.map(str::to_owned).ok_or("expected at most 64 lower-case letters, digits, '.', '_' and '-'")
 }
 
+fn existing_name(text: &str) -> Result<String, &'static str> {
+    match text.strip_prefix(ROBOT_PREFIX).unwrap_or(text) {
+        scoped if is_scoped_name(scoped) => Ok(scoped.to_owned()),
+        _ => name(text),
+    }
+}
+
 impl Robot {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match self {
-            Robot::Create { name, expires, group, common } => {
-                let request = RobotRequest { expires: Some(expires), groups: Some(group), overlap: None };
+            Robot::Create { name, expires, group, can, repos, common } => {
+                let request = RobotRequest {
+                    expires,
+                    groups: Some(group),
+                    overlap: None,
+                    can: given(can),
+                    repos: given(repos),
+                };
                 print_secret(&common.call(Call::json(CreateRobot { name }, &request))?, &common)
             }
             Robot::Rotate { name, overlap, expires, group, no_groups, common } => {
                 let groups = Some(group).filter(|groups| no_groups || !groups.is_empty());
-                let request = RobotRequest { expires, groups, overlap: Some(overlap) };
+                let request =
+                    RobotRequest { expires, groups, overlap: Some(overlap), ..RobotRequest::default() };
                 print_secret(&common.call(Call::json(RotateRobotSecret { name }, &request))?, &common)
             }
             Robot::List { common } => {
@@ -92,9 +119,14 @@ impl Robot {
                 if list.stale { Err(stale().after(printed)) } else { printed }
             }
             Robot::Delete { name, common } => {
-                let done: RevocationResponse = common.call(DeleteRobot { name: name.clone() })?;
+                let done = common.call(DeleteRobot { name: name.clone() })?;
                 done.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
-                common.print(&done, |_| format!("deleted {ROBOT_PREFIX}{name}"))
+                common.print(&done, |done| {
+                    format!(
+                        "deleted {}",
+                        done.name.clone().unwrap_or_else(|| format!("{ROBOT_PREFIX}{name}"))
+                    )
+                })
             }
         }
     }
@@ -113,18 +145,42 @@ fn print_secret(new: &RobotSecretResponse, common: &Common) -> Result<(), Failur
             .previous_until
             .iter()
             .for_each(|until| note(&format!("the previous secret is valid until {until}")));
-        new.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
+        new.warnings.iter().for_each(|warning| note(&format!("warning: {}", escape(warning))));
     }
     common.print(new, |new| new.secret.clone())
 }
 
 fn table(list: &RobotList) -> String {
-    let mut table = Table::new(["NAME", "GROUPS", "EXPIRES", "OLD SECRET UNTIL", "CREATED BY"]);
+    let mut unscoped = Table::new(["NAME", "GROUPS", "EXPIRES", "OLD SECRET UNTIL", "CREATED BY"]);
+    let mut scoped = Table::new(["NAME", "PERMISSIONS", "EXPIRES", "OLD SECRET UNTIL", "SECRET ISSUED TO"]);
     for one in &list.robots {
         let expires = one.expires_at.as_deref().unwrap_or("never");
         let expires = if one.expired { format!("{expires} (expired)") } else { expires.to_owned() };
-        let until = one.previous_until.clone().unwrap_or_default();
-        table.row([one.name.clone(), one.groups.join(", "), expires, until, one.created_by.clone()]);
+        let (name, until) = (one.name.clone(), one.previous_until.clone().unwrap_or_default());
+        match &one.scoped {
+            None => {
+                unscoped.row([name, one.groups.join(", "), expires, until, escape(&one.created_by).into()])
+            }
+            Some(it) => scoped.row([
+                name,
+                describe(&it.can, &it.repos),
+                expires,
+                until,
+                escape(&it.secret_issued_to).into(),
+            ]),
+        }
     }
-    if list.robots.is_empty() { "no robot accounts".to_owned() } else { table.to_string() }
+    let advice: Vec<String> = list.robots.iter().filter_map(advice).collect();
+    let parts = [unscoped.unless_empty(), scoped.unless_empty(), advice.join("\n")];
+    let parts: Vec<String> = parts.into_iter().filter(|part| !part.is_empty()).collect();
+    if parts.is_empty() { "no robot accounts".to_owned() } else { parts.join("\n\n") }
+}
+
+fn advice(robot: &RobotAccount) -> Option<String> {
+    match robot.scoped.as_ref()? {
+        it if it.unmanaged => {
+            Some(format!("{} has no access: no rule lets anyone manage its repositories", robot.name))
+        }
+        it => Some(format!("rotate {}: {}", robot.name, escape(it.rotation_reason.as_ref()?))),
+    }
 }

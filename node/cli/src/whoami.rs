@@ -62,6 +62,7 @@ fn format_report(Report { server, identity, credentials, expires_at }: &Report) 
             "groups",
             Some(if identity.groups.is_empty() { "none".to_owned() } else { identity.groups.join(", ") }),
         ),
+        ("limited to", identity.limited_to.as_ref().map(|repos| repos.join(", "))),
     ]);
     let mut table = Table::new(["PERMISSIONS", "SCOPE", "RULE"]);
     let mut row = |permissions: Vec<String>, scope: &str, rule: &str| {

@@ -1,7 +1,8 @@
 //! The access page: who can access a repository, the robot accounts, and the access policy.
 
 mod preview;
-mod robots;
+pub(crate) mod robots;
+mod users;
 
 use maud::{Markup, html};
 use trow_api_admin::client::Call;
@@ -20,6 +21,7 @@ pub(crate) async fn handle(visit: &PageRequest, rest: &str) -> Result<Reply, Fai
         "" if visit.is_poll() => Ok(Page::unchanged(TITLE, visit).into()),
         "" => Ok(page(visit).await?.into()),
         "edit" => editor::handle(visit, &preview::EDITOR).await,
+        "users" => users::handle(visit).await,
         _ => Err(Failure::no_such_page()),
     }
 }
@@ -58,6 +60,10 @@ async fn page(visit: &PageRequest) -> Result<Page, Failure> {
             button.main { "Check" }
         }
         @if let Some(answer) = &who_can { (grantees(answer)) }
+        @if visit.permissions().rules().login_provider().is_some() {
+            h2 { "Single sign-on" }
+            p { a href=(visit.link("access/users", &[])) { "List and block users" } }
+        }
         (robots::section(&robots.robots))
         (editor::current(visit, &preview::EDITOR, &policy, &|line| lines.contains(&line)))
         (history?)

@@ -1,4 +1,6 @@
-//! The account page: the session's expiry and the user's permissions.
+//! The account page: the session's expiry, and the user's permissions and personal access tokens.
+
+pub(crate) mod tokens;
 
 use maud::{Markup, html};
 use trow_api_admin::endpoints::access::GetIdentity;
@@ -13,27 +15,43 @@ struct PermissionRow {
     rule: String,
 }
 
-pub(crate) fn handle(visit: &PageRequest) -> Result<Reply, Failure> {
+pub(crate) async fn handle(visit: &PageRequest) -> Result<Reply, Failure> {
     let ends_at = visit.session().ok_or(Failure::LoginRequired)?.expires_at();
     let caller = visit.permissions().caller();
     let name = caller.name();
+    let is_sso = matches!(caller, Caller::Sso(_));
+    if visit.is_post() && visit.field("do").is_some() {
+        return tokens::change(visit).await;
+    }
     let (ends_by, user) = match caller {
+        Caller::Sso(_) | Caller::PersonalToken(_) => {
+            ("It also ends if your account at the OIDC provider is disabled.", name)
+        }
         Caller::Admin => ("Changing the admin token ends it immediately.", name),
-        Caller::Robot(_) => ("It also ends when the robot account's secret expires or is revoked.", name),
+        Caller::Robot(_) | Caller::ScopedRobot(_) => {
+            ("It also ends when the robot account's secret expires or is revoked.", name)
+        }
         Caller::Oidc(_) => ("It also ends if the OIDC provider's configuration changes.", "token"),
         Caller::User(_) | Caller::Anonymous => ("Changing your password ends it immediately.", name),
     };
     let (plain, scheme) =
         if visit.is_plain_http() { (" --tls-verify=false", "--insecure http") } else { ("", "https") };
+    let tokens = if is_sso && !visit.is_poll() { Some(tokens::section(visit).await?) } else { None };
     let main = html! {
         h1.wrap { "Logged in as " (name) " until " (markup::time(ends_at.saturating_mul(1000))) "." }
         p.lede { "Your session expires at that time. " (ends_by) }
         h2 { "Permissions" }
         (table(&permission_rows(visit)))
         h2 { "Command-line login" }
-        (markup::copy("Docker", &format!("docker login -u {} {}", markup::shell_word(user), visit.host())))
-        (markup::copy("Podman", &format!("podman login{plain} -u {} {}", markup::shell_word(user), visit.host())))
-        (markup::copy("Trow", &format!("trow login -u {} {scheme}://{}", markup::shell_word(user), visit.host())))
+        @if is_sso {
+            p.soft { "This command logs in with your browser, and also logs Docker in." }
+            (markup::copy("Trow", &format!("trow login {scheme}://{}", visit.host())))
+            @if let Some(tokens) = &tokens { (tokens) }
+        } @else {
+            (markup::copy("Docker", &format!("docker login -u {} {}", markup::shell_word(user), visit.host())))
+            (markup::copy("Podman", &format!("podman login{plain} -u {} {}", markup::shell_word(user), visit.host())))
+            (markup::copy("Trow", &format!("trow login -u {} {scheme}://{}", markup::shell_word(user), visit.host())))
+        }
         (visit.form(&visit.link("logout", &[]), "acts", html! { button { "Log out" } }))
     };
     Ok(Reply::Page(Page::new(name, main).command("trow whoami".to_owned()).json(&GetIdentity {})))

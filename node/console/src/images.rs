@@ -5,7 +5,7 @@ mod commands;
 mod delete_tags;
 mod deleted;
 mod download;
-mod expiring;
+pub(crate) mod expiring;
 mod image;
 mod pullers;
 pub(crate) mod quotas;

@@ -11,6 +11,7 @@ mod activity;
 mod api;
 mod assets;
 mod cache;
+mod cli_login;
 mod cluster;
 mod disk;
 mod editor;
@@ -26,15 +27,19 @@ mod page;
 mod policy;
 mod replication;
 mod request;
+mod restriction;
 mod retention;
 mod routes;
 mod serve;
+mod sso;
+mod teams;
 
 use std::sync::Arc;
 
 use axum::Router;
 use axum::routing::any;
 use trow_api_oci::Auth;
+use trow_auth::sso::Sso;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::Member;
 
@@ -52,6 +57,8 @@ pub struct Node {
     pub hostname: Option<String>,
     /// Authenticates users.
     pub auth: Auth,
+    /// Logs people in with the OIDC provider.
+    pub sso: Sso,
 }
 
 /// The state shared by all console requests.

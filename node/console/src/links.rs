@@ -39,7 +39,7 @@ impl PageRequest {
 }
 
 /// Encodes a path and its query. Pairs with an empty value are omitted.
-fn route(path: &str, query: &[(&str, &str)]) -> String {
+pub(crate) fn route(path: &str, query: &[(&str, &str)]) -> String {
     let mut text = String::new();
     encode(&mut text, path);
     for (at, (name, value)) in query.iter().filter(|(_, value)| !value.is_empty()).enumerate() {

@@ -11,25 +11,29 @@ use trow_api_spec::Problem;
 use trow_raft_types::ClusterId;
 
 use super::page::see_other;
-use super::{Failure, Page, PageRequest, Reply, Section, form, markup};
+use super::{Failure, Page, PageRequest, Reply, Section, form, markup, sso};
 
 /// The maximum number of session cookies tried. A browser has several if one host serves the console under
 /// several paths.
 const COOKIES_MAX: usize = 4;
 
 /// Returns the cookie name. It includes the cluster ID, so that clusters on one host keep separate sessions.
-fn cookie_name(cluster: ClusterId) -> String {
+pub(crate) fn cookie_name(cluster: ClusterId) -> String {
     format!("trow_{:.8}", cluster.to_string())
 }
 
 /// Returns the session tokens in a request's cookies.
 pub(crate) fn tokens(head: &Parts, cluster: ClusterId) -> Vec<&str> {
-    let name = cookie_name(cluster);
+    cookies(head, &cookie_name(cluster))
+}
+
+/// Returns the values of a request's cookies with this name.
+pub(crate) fn cookies<'h>(head: &'h Parts, name: &str) -> Vec<&'h str> {
     // Other cookies for the host may contain any bytes.
     let cookies =
         head.headers.get_all(header::COOKIE).iter().flat_map(|all| all.as_bytes().split(|b| *b == b';'));
     let ours = cookies
-        .filter_map(|cookie| std::str::from_utf8(cookie).ok()?.trim().strip_prefix(&name)?.strip_prefix('='));
+        .filter_map(|cookie| std::str::from_utf8(cookie).ok()?.trim().strip_prefix(name)?.strip_prefix('='));
     ours.take(COOKIES_MAX).collect()
 }
 
@@ -77,12 +81,14 @@ pub(crate) fn in_place(visit: &PageRequest) -> Page {
 }
 
 fn page(visit: &PageRequest, next: &str, said: Markup) -> Page {
+    let sso_link = sso::link(visit, next);
     let main = html! {
         div.login {
             h1.wrap { "Log in to " (visit.host()) }
+            @if let Some(link) = &sso_link { p { a.button.main href=(link) { "Log in with single sign-on" } } }
             p.lede {
-                "Use the same credentials as for " code { "docker login" } ", or log in as " code { "admin" }
-                " with the admin token."
+                @if sso_link.is_some() { "Or use the password of a local user" } @else { "Use the same credentials as for " code { "docker login" } }
+                ", or log in as " code { "admin" } " with the admin token."
             }
             (said)
             form method="post" action=(visit.link("login", &[])) {
@@ -93,7 +99,7 @@ fn page(visit: &PageRequest, next: &str, said: Markup) -> Page {
                         required;
                 }
                 label { "Password" input name="password" type="password" autocomplete="current-password" required; }
-                button.main { "Log in" }
+                button.main[sso_link.is_none()] { "Log in" }
             }
             @if !visit.is_logged_in() && Section::Images.is_open_to(visit) {
                 p { a href=(visit.link("images/", &[])) { "Browse public images without logging in" } }
@@ -104,7 +110,7 @@ fn page(visit: &PageRequest, next: &str, said: Markup) -> Page {
 }
 
 /// Returns whether `./` followed by `address` stays within the console.
-fn is_page(address: &str) -> bool {
+pub(crate) fn is_page(address: &str) -> bool {
     let path = address.split(['?', '#']).next().unwrap_or_default();
     let climbs = |segment: &str| segment.to_ascii_lowercase().replace("%2e", ".") == "..";
     address.bytes().all(|byte| byte.is_ascii_graphic()) && !path.split(['/', '\\']).any(climbs)
@@ -116,16 +122,21 @@ fn with_cookie(visit: &PageRequest, to: &str, token: &str, life: u64) -> Respons
         Some(origin) if origin.starts_with(b"http") => origin.starts_with(b"https:"),
         _ => visit.client().is_https(),
     };
-    let secure = if is_https { "; Secure" } else { "" };
-    let cookie = visit.cluster().and_then(|cluster| {
-        // With `Strict`, following a link from another site, such as a chat, would appear logged out.
-        format!("{}={token}; Max-Age={life}; HttpOnly; SameSite=Lax{secure}", cookie_name(cluster))
-            .parse()
-            .ok()
-    });
     let mut response = see_other(to);
-    response.headers_mut().extend(cookie.map(|cookie: http::HeaderValue| (header::SET_COOKIE, cookie)));
+    visit
+        .cluster()
+        .iter()
+        .for_each(|cluster| set_cookie(&mut response, (&cookie_name(*cluster), token), life, is_https));
     response
+}
+
+/// Sets a cookie for `life` seconds, or clears it if that is 0.
+pub(crate) fn set_cookie(response: &mut Response, (name, value): (&str, &str), life: u64, is_https: bool) {
+    let secure = if is_https { "; Secure" } else { "" };
+    // With `Strict`, following a link from another site, such as a chat or the OIDC provider, would appear logged out.
+    if let Ok(cookie) = format!("{name}={value}; Max-Age={life}; HttpOnly; SameSite=Lax{secure}").parse() {
+        response.headers_mut().append(header::SET_COOKIE, cookie);
+    }
 }
 
 #[cfg(test)]

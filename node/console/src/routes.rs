@@ -1,6 +1,7 @@
 //! Maps paths to pages, and authorizes access to them.
 
 use futures::FutureExt as _;
+use http::StatusCode;
 use trow_api_policy::access::{ClusterPermission, Verb};
 
 use super::{Failure, PageRequest, Reply, login};
@@ -10,6 +11,7 @@ use super::{Failure, PageRequest, Reply, login};
 pub(crate) enum Section {
     Cluster,
     Images,
+    Teams,
     Cache,
     Policy,
     Access,
@@ -20,9 +22,10 @@ pub(crate) enum Section {
 
 impl Section {
     /// All sections in navigation order, with their labels and paths.
-    pub(crate) const ALL: [(Section, &str, &str); 8] = [
+    pub(crate) const ALL: [(Section, &str, &str); 9] = [
         (Section::Cluster, "Cluster", ""),
         (Section::Images, "Images", "images/"),
+        (Section::Teams, "Teams", "teams/"),
         (Section::Cache, "Cache", "cache/"),
         (Section::Policy, "Admission", "admission/"),
         (Section::Access, "Access", "access/"),
@@ -48,11 +51,16 @@ impl Section {
         self.authorize(visit).is_ok()
     }
 
-    /// Returns whether the navigation shows the section. Most clusters never have a replication policy.
+    /// Returns whether the navigation shows the section. Many clusters never have a replication policy or teams.
     pub(crate) fn is_listed_for(self, visit: &PageRequest) -> bool {
         let has_policy =
             || visit.console().node.metadata().local().replication_revision().is_ok_and(|at| at > 0);
-        self.is_open_to(visit) && (self != Section::Replication || has_policy())
+        self.is_open_to(visit)
+            && match self {
+                Section::Replication => has_policy(),
+                Section::Teams => !visit.permissions().teams().is_empty(),
+                _ => true,
+            }
     }
 
     fn authorize(self, visit: &PageRequest) -> Result<(), Failure> {
@@ -63,6 +71,11 @@ impl Section {
             }
             Section::Access => visit.require(ClusterPermission::Admin),
             Section::Activity => visit.require(ClusterPermission::Audit),
+            Section::Teams if permissions.is_manager() => Ok(()),
+            Section::Teams => {
+                let why = "You manage no repositories. Ask an administrator for a rule with `can: [manage]`";
+                Err(Failure::Other(StatusCode::FORBIDDEN, why.to_owned()))
+            }
             Section::Images if permissions.may_below(Verb::Pull, "") => Ok(()),
             Section::Images | Section::Policy => {
                 permissions.is_authenticated().then_some(()).ok_or(Failure::LoginRequired)
@@ -79,13 +92,16 @@ pub(crate) async fn dispatch(visit: &PageRequest) -> Result<Reply, Failure> {
     }
     match path {
         "login" => return login::handle(visit).await,
+        "sso" => return super::sso::start(visit).boxed().await,
+        "callback" => return super::sso::finish(visit).boxed().await,
         "logout" if !visit.is_logged_in() => return Ok(Reply::SeeOther(visit.link("login", &[]))),
         _ if visit.is_post() => visit.check_form()?,
         _ => {}
     }
     match (path, Section::of(path)) {
         ("logout", _) => Ok(login::log_out(visit)),
-        ("you", _) => super::account::handle(visit),
+        ("you", _) => super::account::handle(visit).boxed().await,
+        ("cli", _) => super::cli_login::handle(visit),
         ("", _) if !Section::Cluster.is_open_to(visit) && Section::Images.is_open_to(visit) => {
             Ok(Reply::SeeOther(visit.link("images/", &[])))
         }
@@ -104,6 +120,7 @@ async fn page(visit: &PageRequest, section: Section, rest: &str) -> Result<Reply
     match section {
         Section::Cluster => super::cluster::handle(visit, rest).boxed().await,
         Section::Images => super::images::handle(visit, rest).boxed().await,
+        Section::Teams => super::teams::handle(visit, rest).boxed().await,
         Section::Cache => super::cache::handle(visit, rest).boxed().await,
         Section::Policy => super::policy::handle(visit, rest).boxed().await,
         Section::Access => super::access::handle(visit, rest).boxed().await,

@@ -123,6 +123,7 @@ async fn run_once(
     let verifier = oidc::start(&disk, &cluster, kubernetes, &health, &mut tasks);
     let audit = audit::start(config, &cluster, &health, &closing, &mut tasks);
     let auth = auth::build(&api.auth, &disk, &cluster, verifier);
+    let sso = oidc::start_sso(&config.auth.sso, &auth, &disk, &health, &mut tasks);
     let drain = stop::drain_timeout(config.server.shutdown_timeout);
     let limits = listener::Limits { drain_timeout: drain, ..Default::default() };
     let limits = listener::Limits { connections: ports::connection_limit(limits.connections), ..limits };
@@ -150,8 +151,8 @@ async fn run_once(
     });
     let trust = webhook::trust(config, &disk, &cluster);
     let router = clients::router(
-        (api, config.server.console),
-        (auth, audit),
+        api,
+        (auth, sso, audit),
         &cluster,
         &content,
         (metrics, health.readiness.clone()),

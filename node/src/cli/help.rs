@@ -17,7 +17,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "warm",
         ],
     ),
-    ("Access", &["login", "logout", "whoami", "robot", "audit"]),
+    ("Access", &["login", "logout", "whoami", "token", "robot", "sso", "audit"]),
     ("Policies", &["access", "policy", "retention", "replication"]),
     ("Cluster", &["serve", "dev", "cluster", "gc", "scrub", "blob", "webhook", "node-config"]),
     ("Disaster recovery", &["backup", "restore", "recover", "lost", "salvage", "discard"]),

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Access, Empty, Json, Yaml, endpoint};
 use crate::types::access::{
-    AccessExplainRequest, AccessExplainResponse, Identity, RevocationResponse, RobotList, RobotRequest,
-    RobotSecretResponse,
+    AccessExplainRequest, AccessExplainResponse, Identity, RevocationResponse, RobotDeletion, RobotList,
+    RobotRequest, RobotSecretResponse,
 };
 use crate::types::policy::{PolicyCheck, PolicyHistory, PolicyResponse, SetPolicyResponse};
 
@@ -70,32 +70,37 @@ pub struct RevokeSessions {}
 endpoint!(RevokeSessions: POST "access/log-out", Access::ADMIN, Empty => Json<RevocationResponse>);
 
 /// Lists robot accounts.
+///
+/// A caller who is not an administrator sees the scoped accounts whose repositories they all manage.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct ListRobots {}
-endpoint!(ListRobots: GET "robots", Access::ADMIN, Empty => Json<RobotList>);
+endpoint!(ListRobots: GET "robots", Access::Manager, Empty => Json<RobotList>);
 
 /// Creates a robot account.
 ///
-/// The field `expires` is required.
+/// With `can` and `repos`, it creates a scoped account, whose name starts with its scope.
+/// Without them, it requires `admin` and the field `expires`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CreateRobot {
     /// The name of the account, with or without the `robot+` prefix.
     pub name: String,
 }
-endpoint!(CreateRobot: PUT "robots/{name}", Access::ADMIN, Json<RobotRequest> => Json<RobotSecretResponse>);
+endpoint!(CreateRobot: PUT "robots/{name}", Access::Manager, Json<RobotRequest> => Json<RobotSecretResponse>);
 
 /// Rotates a robot account's secret.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RotateRobotSecret {
     /// The name of the account, with or without the `robot+` prefix.
+    /// A caller who is not an administrator can omit the scope, if the rest is unambiguous.
     pub name: String,
 }
-endpoint!(RotateRobotSecret: POST "robots/{name}/secret", Access::ADMIN, Json<RobotRequest> => Json<RobotSecretResponse>);
+endpoint!(RotateRobotSecret: POST "robots/{name}/secret", Access::Manager, Json<RobotRequest> => Json<RobotSecretResponse>);
 
 /// Deletes a robot account.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct DeleteRobot {
     /// The name of the account, with or without the `robot+` prefix.
+    /// A caller who is not an administrator can omit the scope, if the rest is unambiguous.
     pub name: String,
 }
-endpoint!(DeleteRobot: DELETE "robots/{name}", Access::ADMIN, Empty => Json<RevocationResponse>);
+endpoint!(DeleteRobot: DELETE "robots/{name}", Access::Manager, Empty => Json<RobotDeletion>);

@@ -2,8 +2,8 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use trow_api_policy::access::CallerRule;
 use trow_api_policy::access::explain::{Explanation, Grantee};
+use trow_api_policy::access::{CallerRule, Verb};
 
 /// The request body of `POST access/explain`. Without `who` or `token`, it lists everyone with access.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -52,6 +52,9 @@ pub struct Identity {
     pub groups: Vec<String>,
     /// The rules that grant permissions to the caller.
     pub rules: Vec<CallerRule>,
+    /// For a personal access token, the repository patterns to which it limits these rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limited_to: Option<Vec<String>>,
     /// Whether the response may be outdated because no quorum confirmed it.
     pub stale: bool,
 }
@@ -70,11 +73,28 @@ pub enum IdentityKind {
     Oidc,
     /// The admin token.
     Admin,
+    /// The session of a single sign-on user.
+    Sso,
+    /// A personal access token.
+    Token,
 }
 
 /// The response to a revocation.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RevocationResponse {
+    /// Warnings that name any members that have not confirmed the change.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+    /// The log index of the change.
+    pub log_id: u64,
+}
+
+/// The response to `DELETE robots/<name>`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RobotDeletion {
+    /// The account's full name.
+    #[serde(default)]
+    pub name: Option<String>,
     /// Warnings that name any members that have not confirmed the change.
     #[serde(default)]
     pub warnings: Vec<String>,
@@ -108,6 +128,27 @@ pub struct RobotAccount {
     pub created_at: Option<String>,
     /// The user who created the account.
     pub created_by: String,
+    /// The details of a scoped account. Absent for other accounts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scoped: Option<ScopedAccount>,
+}
+
+/// The details of a robot account that a team manages.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ScopedAccount {
+    /// The scopes in its name, such as `team-a`.
+    pub scopes: Vec<String>,
+    /// The allowed verbs.
+    pub can: Vec<Verb>,
+    /// The repository patterns.
+    pub repos: Vec<String>,
+    /// The caller who received the current secret.
+    pub secret_issued_to: String,
+    /// Why the secret should be rotated, for example because the person who received it is blocked. Null if there is
+    /// no reason.
+    pub rotation_reason: Option<String>,
+    /// Whether no rule lets anyone manage any of its repositories, so that it has no access to them.
+    pub unmanaged: bool,
 }
 
 /// The request body of `PUT robots/<name>` and `POST robots/<name>/secret`.
@@ -115,6 +156,7 @@ pub struct RobotAccount {
 #[serde(deny_unknown_fields)]
 pub struct RobotRequest {
     /// The lifetime of the secret, such as `90d` or `never`. A rotation defaults to the previous lifetime.
+    /// For a scoped account, the default is `90d` and the maximum is `auth.sso.max_token_ttl`.
     #[serde(default)]
     pub expires: Option<String>,
     /// The account's groups. A rotation defaults to the current groups.
@@ -123,6 +165,12 @@ pub struct RobotRequest {
     /// How long the previous secret remains valid after a rotation. Defaults to `24h`.
     #[serde(default)]
     pub overlap: Option<String>,
+    /// The verbs of a new scoped account. They cannot include `manage`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub can: Option<Vec<Verb>>,
+    /// The repository patterns of a new scoped account. The caller must manage all of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repos: Option<Vec<String>>,
 }
 
 /// The response to creating a robot account or rotating its secret. The secret cannot be retrieved again.

@@ -17,8 +17,8 @@ use super::challenge::{AUTH_REQUIRED, BASIC, TokenError, bearer, unauthorized};
 use super::client::Client;
 use super::credential_kind::CredentialKind;
 use super::credentials::Credentials;
+use super::expiry;
 use super::login::{Auth, AuthState};
-use super::robot;
 use super::scope::{Resource, Scope};
 use super::sender::{AuthMethod, Sender};
 use super::token_endpoint::admit_login;
@@ -88,12 +88,13 @@ impl RequiredPermission {
         }
     }
 
-    /// Returns the message that explains why `who` is denied.
-    fn denial_message(&self, who: &str) -> String {
+    /// Returns the message that explains why the sender is denied.
+    fn denial_message(&self, sender: &Sender) -> String {
         let what = match self.verb() {
             Verb::Pull => "pull from",
             Verb::Create | Verb::Push => "push to",
             Verb::Delete => "delete from",
+            Verb::Manage => "manage",
         };
         let repo = self.repo().map_or("any repository there", RepoName::as_str);
         let remedy = match self.repo().map(RepoName::kind) {
@@ -103,7 +104,18 @@ impl RequiredPermission {
             }
             Some(RepoKind::Local | RepoKind::Cached) | None => "ask an administrator for permission",
         };
-        format!("{who} may not {what} {repo}: {remedy}")
+        let who = &sender.name;
+        match sender.permissions.caller() {
+            Caller::PersonalToken(token) => format!(
+                "{who} may not {what} {repo} with the personal access token {}: it allows {}, within the owner's permissions",
+                token.name, token.restriction
+            ),
+            Caller::ScopedRobot(account) => format!(
+                "{who} may not {what} {repo}: the account allows {}, in repositories that someone manages",
+                account.restriction
+            ),
+            _ => format!("{who} may not {what} {repo}: {remedy}"),
+        }
     }
 }
 
@@ -270,7 +282,7 @@ impl Authenticator {
 
     /// Builds the error for a caller that lacks the required permission.
     fn deny(&self, request: &AccessRequest, sender: &Sender) -> Error {
-        let why = request.permission.denial_message(&sender.name);
+        let why = request.permission.denial_message(sender);
         // Clients first send a request without credentials to get a challenge. That is not audited as a denial.
         if sender.method != AuthMethod::None {
             self.record_denial(request, sender, &why);
@@ -303,10 +315,9 @@ impl Authenticator {
         self.auth.parts().audit.record(&event);
     }
 
-    /// Adds an authentication challenge if the client needs one, and a warning if a robot account's secret
-    /// expires soon.
+    /// Adds an authentication challenge if the client needs one, and a warning if its secret expires soon.
     pub(crate) fn add_headers(&self, request: &AccessRequest, sender: &Sender, response: &mut Response) {
-        headers::warning(response, robot::warning(sender.permissions.caller()));
+        headers::warning(response, expiry::warning(sender.permissions.caller()));
         let challenge = match response.status() {
             StatusCode::UNAUTHORIZED => self.challenge(request, sender.method.error()),
             // podman, buildah and skopeo only send credentials later if this response has a challenge.

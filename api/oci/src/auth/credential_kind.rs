@@ -7,6 +7,7 @@ use trow_api_policy::access::{Caller, ROBOT_PREFIX};
 
 use super::admin_token::AdminToken;
 use super::credentials::Credentials;
+use super::personal_token::TOKEN_PREFIX;
 use super::robot::SECRET_PREFIX;
 use super::tokens::LOGIN_PREFIX;
 
@@ -24,6 +25,8 @@ pub(super) enum CredentialKind<'c> {
     RobotSecret { name: &'c str, secret: &'c str },
     /// A token from `trow login` or the console.
     LoginToken { token: &'c str, user: Option<&'c str> },
+    /// A personal access token, under any name.
+    PersonalToken(&'c str),
     /// A token from an OIDC provider.
     OidcToken { token: &'c str, user: Option<&'c str> },
     /// Any other bearer token. Only the distribution API accepts it, if the token endpoint has issued it.
@@ -50,6 +53,8 @@ impl<'c> CredentialKind<'c> {
             Self::Admin
         } else if token.starts_with(LOGIN_PREFIX) {
             Self::LoginToken { token, user: None }
+        } else if token.starts_with(TOKEN_PREFIX) {
+            Self::PersonalToken(token)
         } else if !is_jwt(token) {
             Self::ScopedToken(token)
         } else if has_providers {
@@ -75,6 +80,7 @@ impl<'c> CredentialKind<'c> {
             _ if is_long && text.starts_with(LOGIN_PREFIX) => {
                 Self::LoginToken { token: text, user: Some(user) }
             }
+            _ if is_long && text.starts_with(TOKEN_PREFIX) => Self::PersonalToken(text),
             _ if is_long && is_jwt(text) && has_providers => {
                 Self::OidcToken { token: text, user: Some(user) }
             }

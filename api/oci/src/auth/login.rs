@@ -12,6 +12,7 @@ use std::time::SystemTime;
 use http::request::Parts;
 use trow_api_policy::access::check::Accounts;
 use trow_api_policy::access::oidc::{TokenRejection, TokenVerifier};
+use trow_api_policy::access::teams::is_scoped_name;
 use trow_api_policy::access::{
     AccessRules, Caller, ClusterPermission, OidcCaller, Permissions, ROBOT_PREFIX, is_valid_name,
 };
@@ -27,10 +28,13 @@ use super::credential_kind::CredentialKind;
 use super::credentials::Credentials;
 use super::robot;
 use super::scope::Scope;
+use super::scoped_robot::ScopedRobot;
 use super::settings::AuthSettings;
+use super::sso_verify::UserCache;
 use super::tokens::{Holder, Signer, SignerCache, TokenKey};
 use crate::audit::{AuditSink, RequestEvent, RequestKind, RequestTarget};
 use crate::current_rules::CurrentRules;
+use crate::records::Record as _;
 
 /// The dependencies of [`Auth`].
 pub struct AuthParts {
@@ -52,7 +56,7 @@ pub struct AuthParts {
 
 /// Authenticates callers. Cheap to clone.
 #[derive(Clone)]
-pub struct Auth(Arc<(AuthParts, SignerCache)>);
+pub struct Auth(Arc<(AuthParts, SignerCache, UserCache)>);
 
 /// A snapshot of the replicated authentication state, used for the duration of one request.
 pub(super) struct AuthState {
@@ -92,7 +96,7 @@ impl Auth {
         if let Some(users) = &parts.settings.users {
             users.record_changes_in(parts.audit.clone());
         }
-        Auth(Arc::new((parts, tokens)))
+        Auth(Arc::new((parts, tokens, UserCache::default())))
     }
 
     /// Returns the dependencies.
@@ -119,7 +123,14 @@ impl Auth {
         let (parts, now) = (self.parts(), clock::now());
         let robots = parts.metadata.local().robots()?.into_iter();
         let valid = robots.filter(|(_, row)| row.robot.secrets_at(now).next().is_some());
+        let mut scoped = Vec::new();
+        ScopedRobot::scan(&parts.metadata.local(), |key, account| {
+            scoped.extend(
+                account.value.secrets_at(now).next().and_then(|secret| account.value.caller(key, secret)),
+            );
+        })?;
         Ok(Accounts {
+            scoped,
             users: parts.settings.users.as_ref().map(|users| users.names()).unwrap_or_default(),
             robots: valid.map(|(name, row)| (format!("{ROBOT_PREFIX}{name}"), row.robot.groups)).collect(),
         })
@@ -137,26 +148,41 @@ impl Auth {
         head: &Parts,
         client: &Client,
     ) -> Result<Permissions, Error> {
-        let auth_state = self.state()?;
-        let caller = self.log_in(&auth_state, Credentials::from_headers(&head.headers), client).await?.caller;
-        let permissions = auth_state.rules.permissions(caller);
-        if permissions.decide_cluster(right).is_some() {
-            return Ok(permissions);
+        let permissions = self.identify(head, client).await?;
+        match permissions.decide_cluster(right) {
+            Some(_) => Ok(permissions),
+            None => Err(self.deny_cluster(&permissions, (right, ""), head, client)),
         }
+    }
+
+    /// Records that the caller lacks a cluster permission, and returns the error of [`Auth::require`].
+    /// `alternative` is appended to the requirement in the message.
+    pub fn deny_cluster(
+        &self,
+        permissions: &Permissions,
+        (right, alternative): (ClusterPermission, &str),
+        head: &Parts,
+        client: &Client,
+    ) -> Error {
         let who = permissions.caller().name();
         let why = match permissions.caller() {
             Caller::Anonymous => {
                 "admin token required: send it as a bearer token, or as the password of user admin".to_owned()
             }
+            Caller::PersonalToken(_) => {
+                format!(
+                    "permission denied for {who}: a personal access token works only for images; use `trow login`"
+                )
+            }
             _ => format!(
-                "permission denied for {who}: this requires the admin token or a rule with `cluster: [{right}]`"
+                "permission denied for {who}: this requires the admin token or a rule with `cluster: [{right}]`{alternative}"
             ),
         };
         self.record_denial(who, head, client, &why);
         let has_any =
             ClusterPermission::ALL.iter().any(|(_, other)| permissions.decide_cluster(*other).is_some());
         let error = if has_any { Error::new(Problem::Denied, why) } else { unauthorized(why) };
-        Err(error.detail(serde_json::json!({ "permission": right })))
+        error.detail(serde_json::json!({ "permission": right }))
     }
 
     /// Authenticates a request and returns the permissions of the caller, who may be anonymous.
@@ -200,6 +226,11 @@ impl Auth {
         token: &str,
     ) -> Result<(OidcCaller, u64), TokenRejection> {
         let verified = self.parts().verifier.verify(rules.issuers(), token).await?;
+        // Accepting them would bypass `trow sso block` and the rechecks.
+        if rules.login_provider().is_some_and(|(provider, _)| provider.name == verified.provider) {
+            let why = "tokens of the single sign-on provider are not passwords: use `trow login` or a personal access token";
+            return Err(TokenRejection::Invalid(why.to_owned()));
+        }
         let holder =
             rules.caller_for_token(&verified).map_err(|why| TokenRejection::Invalid(why.to_owned()))?;
         Ok((holder, verified.expires_at))
@@ -208,6 +239,10 @@ impl Auth {
     /// Returns whether all nodes support tokens, according to this node's metadata.
     pub(crate) fn tokens_supported(&self) -> bool {
         self.0.1.tokens_supported()
+    }
+
+    pub(super) fn user_cache(&self) -> &UserCache {
+        &self.0.2
     }
 
     pub(super) fn state(&self) -> Result<AuthState, StateError> {
@@ -307,6 +342,6 @@ pub(super) fn invalid_credentials() -> Error {
 
 /// Returns whether the credentials are those of a robot account, which may have been deleted.
 fn is_robot_login(user: &str, password: &[u8]) -> bool {
-    user.strip_prefix(ROBOT_PREFIX).is_some_and(is_valid_name)
+    user.strip_prefix(ROBOT_PREFIX).is_some_and(|name| is_valid_name(name) || is_scoped_name(name))
         && password.starts_with(robot::SECRET_PREFIX.as_bytes())
 }

@@ -59,7 +59,7 @@ impl Scope {
     /// Returns the scope that a client needs to perform `action`.
     pub(crate) fn needed(on: Resource, action: Verb) -> Scope {
         let verbs = match (&on, action) {
-            (Resource::Catalog, _) => vec![Word::Any],
+            (Resource::Catalog, _) | (_, Verb::Manage) => vec![Word::Any],
             (_, Verb::Pull) => vec![Word::Pull],
             (_, Verb::Create | Verb::Push) => vec![Word::Pull, Word::Push],
             (_, Verb::Delete) => vec![Word::Delete],

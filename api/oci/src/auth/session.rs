@@ -10,11 +10,15 @@ use trow_api_policy::access::{Caller, Permissions};
 use trow_api_spec::{Error, Problem};
 use trow_raft_types::clock;
 
+use super::challenge::unauthorized;
 use super::client::Client;
 use super::credentials::Credentials;
+use super::fingerprint::Fingerprint;
 use super::login::{Auth, Expiry, Login, invalid_credentials};
+use super::sso_user::{SsoUser, user_id};
 use super::token_endpoint::admit_login;
 use super::tokens::{Holder, Signer};
+use crate::audit::{RequestEvent, RequestKind};
 
 /// Browsers silently drop a cookie that exceeds 4096 bytes, including its name.
 const TOKEN_MAX: usize = 4000;
@@ -23,8 +27,8 @@ const BEARER_TTL_SECS: u64 = 60;
 
 /// A console user's session. Must not be logged.
 pub struct Session {
-    holder: Holder,
-    signer: Signer,
+    pub(super) holder: Holder,
+    pub(super) signer: Signer,
     expires_at: u64,
     csrf_token: String,
 }
@@ -48,9 +52,17 @@ impl Auth {
         if caller == Caller::Anonymous {
             return Err(invalid_credentials());
         }
+        if matches!(caller, Caller::PersonalToken(_)) {
+            let why = "a personal access token cannot open the console: use single sign-on";
+            let event = client.audit_event(RequestKind::LoginFailed);
+            self.parts().audit.record(&RequestEvent {
+                actor: Some(caller.name()),
+                reason: Some(why),
+                ..event
+            });
+            return Err(unauthorized(why));
+        }
         admit_login(self, &auth_state.rules.permissions(caller), client)?;
-        let not_yet =
-            || Error::new(Problem::Unavailable, "this node is not ready to accept logins; try again");
         let (holder, signer) = holder.zip(auth_state.signer).ok_or_else(not_yet)?;
         let (now, life) = (SystemTime::now(), self.parts().settings.login_life.as_secs());
         let life = match ends {
@@ -64,6 +76,21 @@ impl Auth {
             return Err(Error::new(Problem::RequestInvalid, why));
         }
         Ok((token, life.max(1)))
+    }
+
+    /// Returns the token of a session for a user whose login has been stored, and its lifetime in seconds.
+    ///
+    /// # Errors
+    /// 503 if this node does not belong to a cluster yet.
+    pub fn begin_sso_session(&self, user: &SsoUser, client: &Client) -> Result<(String, u64), Error> {
+        let signer = self.state()?.signer.ok_or_else(not_yet)?;
+        let fingerprint = Fingerprint::from_hash(&user.fingerprint.to_be_bytes());
+        let (holder, now) = (Holder::Sso { id: user_id(&user.name), fingerprint }, SystemTime::now());
+        let life = (user.session_until / 1000).saturating_sub(clock::seconds(now)).max(1);
+        self.parts()
+            .audit
+            .record(&RequestEvent { actor: Some(&user.name), ..client.audit_event(RequestKind::LoggedIn) });
+        Ok((signer.for_sessions().issue_session(holder, now, life), life))
     }
 
     /// Returns the permissions and session of the first valid token in `tokens`. If none is valid, returns
@@ -90,6 +117,10 @@ impl Auth {
         }
         Ok((auth_state.rules.permissions(Caller::Anonymous), None))
     }
+}
+
+pub(super) fn not_yet() -> Error {
+    Error::new(Problem::Unavailable, "this node is not ready to accept logins; try again")
 }
 
 impl Session {

@@ -24,6 +24,10 @@ pub struct AuthSettings {
     pub token_life: Duration,
     /// `auth.login_life`.
     pub login_life: Duration,
+    /// `auth.sso.max_token_ttl`.
+    pub max_token_ttl: Duration,
+    /// `server.console`.
+    pub has_console: bool,
     /// `audit.addresses`: whether Raft log entries may contain client addresses.
     pub record_addresses: bool,
     /// `auth.realm`: the token endpoint URL, if it differs from the URL that clients use to reach this node.
@@ -52,6 +56,8 @@ impl Default for AuthSettings {
             catalog_challenge: false,
             token_life: Duration::from_secs(3600),
             login_life: Duration::from_secs(12 * 3600),
+            max_token_ttl: Duration::from_secs(365 * 24 * 3600),
+            has_console: true,
             record_addresses: true,
             realm: None,
             trusted_proxies: Vec::new(),

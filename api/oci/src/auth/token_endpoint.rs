@@ -20,8 +20,8 @@ use trow_raft_types::clock;
 use super::challenge::unauthorized;
 use super::client::Client;
 use super::credentials::Credentials;
+use super::expiry;
 use super::login::{Auth, Expiry, Login};
-use super::robot;
 use super::scope::{Resource, Scope};
 use crate::audit::{RequestEvent, RequestKind};
 use crate::http::body::RequestBody;
@@ -52,7 +52,7 @@ pub(crate) async fn handle(
     head: &Parts,
     body: RequestBody,
 ) -> Result<Response, Error> {
-    let (credentials, parameters) = if head.method == Method::POST {
+    let parameters = if head.method == Method::POST {
         let slow = |_| {
             let why = format!("timed out after {} s reading the form", FORM_READ_TIMEOUT.as_secs());
             Error::new(Problem::RequestInvalid, why)
@@ -60,16 +60,26 @@ pub(crate) async fn handle(
         let (bytes, _reservation) = tokio::time::timeout(FORM_READ_TIMEOUT, body.read_all(FORM_MAX, memory))
             .await
             .map_err(slow)??;
-        let form = parse_form(std::str::from_utf8(&bytes).unwrap_or("%"))?;
-        (form_credentials(&form)?, form)
+        parse_form(std::str::from_utf8(&bytes).unwrap_or("%"))?
     } else {
-        (Credentials::from_headers(&head.headers), parse_form(head.uri.query().unwrap_or_default())?)
+        parse_form(head.uri.query().unwrap_or_default())?
+    };
+    let (auth_state, client, mut redeemed) = (auth.state()?, auth.client(head), None);
+    let credentials = match parameters.get("grant_type") {
+        _ if head.method != Method::POST => Credentials::from_headers(&head.headers),
+        Some("authorization_code") => {
+            let [code, verifier] =
+                ["code", "code_verifier"].map(|name| parameters.get(name).unwrap_or_default());
+            Credentials::Bearer(
+                redeemed.insert(auth.redeem_code(&auth_state, code, verifier, &client)?).0.clone(),
+            )
+        }
+        _ => form_credentials(&parameters)?,
     };
     // Unrecognized scopes are ignored rather than rejected.
     let scopes =
         parameters.all("scope").flat_map(str::split_whitespace).filter_map(|scope| scope.parse().ok());
     let scopes: Vec<Scope> = scopes.collect();
-    let (auth_state, client) = (auth.state()?, auth.client(head));
     let Login { caller, holder, expiry: ends } = auth.log_in(&auth_state, credentials, &client).await?;
     let permissions = auth_state.rules.permissions(caller);
     if parameters.all("scope").all(|scope| scope.trim().is_empty()) {
@@ -100,14 +110,18 @@ pub(crate) async fn handle(
         // Otherwise a login could be renewed indefinitely.
         Expiry::LoginToken(_) => false,
     };
-    if wants_login && may_log_in && permissions.is_authenticated() {
+    let new_login = || {
         let life = settings.login_life.as_secs().max(1);
-        reply["refresh_token"] = signer.issue_login(holder, now, life).into();
+        (wants_login && may_log_in && permissions.is_authenticated())
+            .then(|| (signer.issue_login(holder, now, life), life))
+    };
+    if let Some((token, life)) = redeemed.or_else(new_login) {
+        reply["refresh_token"] = token.into();
         reply["refresh_expires_in"] = life.into();
     }
     let mut response = Json(reply).into_response();
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    headers::warning(&mut response, robot::warning(permissions.caller()));
+    headers::warning(&mut response, expiry::warning(permissions.caller()));
     Ok(response)
 }
 
@@ -124,8 +138,11 @@ pub(super) fn admit_login(auth: &Auth, permissions: &Permissions, client: &Clien
         trail.record(&RequestEvent { actor: Some(who), ..client.audit_event(RequestKind::LoggedIn) });
         return Ok(());
     }
-    let why =
-        format!("the token is valid, but no access rule matches {who}: see `trow access explain --token`");
+    let remedy = match permissions.caller() {
+        Caller::Oidc(_) => "see `trow access explain --token`",
+        _ => "ask an administrator for access",
+    };
+    let why = format!("the token is valid, but no access rule matches {who}: {remedy}");
     trail.record(&RequestEvent {
         actor: Some(who),
         reason: Some(&why),
@@ -170,7 +187,10 @@ fn form_credentials(form: &Query) -> Result<Credentials, Error> {
             Ok(Credentials::Basic { user, password })
         }
         "refresh_token" => Ok(Credentials::Bearer(text("refresh_token").to_owned())),
-        _ => Err(Error::new(Problem::RequestInvalid, "grant_type must be password or refresh_token")),
+        _ => Err(Error::new(
+            Problem::RequestInvalid,
+            "grant_type must be password, refresh_token or authorization_code",
+        )),
     }
 }
 

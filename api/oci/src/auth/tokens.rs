@@ -12,6 +12,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use parking_lot::RwLock;
 use ring::hmac;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{ClusterId, clock};
@@ -28,7 +29,7 @@ const LEVEL: u32 = 4;
 pub(super) const LOGIN_PREFIX: &str = "trow_login_";
 /// How long a token is accepted after it expires, to allow for clock skew between nodes.
 const SKEW: Duration = Duration::from_secs(5 * 60);
-/// The allowance for tokens issued in exchange for an OIDC token, which should expire with it.
+/// The allowance for tokens issued for an OIDC token or a single sign-on session, which should expire with it.
 const OIDC_SKEW: Duration = Duration::from_secs(30);
 /// For this long after a token is issued, the issuing node may have a newer htpasswd file than this node.
 const FRESH: Duration = Duration::from_secs(5 * 60);
@@ -64,6 +65,18 @@ pub(super) enum Holder {
     Issued {
         name: String,
         claims: Vec<(String, String)>,
+        #[serde(rename = "mark")]
+        fingerprint: Fingerprint,
+    },
+    /// A single sign-on user, with the fingerprint in the user's record.
+    Sso {
+        id: String,
+        #[serde(rename = "mark")]
+        fingerprint: Fingerprint,
+    },
+    /// A single sign-on user, with the fingerprint of a personal access token.
+    PersonalToken {
+        id: String,
         #[serde(rename = "mark")]
         fingerprint: Fingerprint,
     },
@@ -118,13 +131,22 @@ impl SignerCache {
             return Some(signer);
         }
         let cluster = self.metadata.local().cluster().ok()??;
-        let signer = Signer(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, &(self.derive)(cluster, log_outs))));
+        let signer = Signer::new(&(self.derive)(cluster, log_outs));
         *self.signer.write() = Some((log_outs, signer.clone()));
         Some(signer)
     }
 }
 
 impl Signer {
+    pub(super) fn new(key: &[u8]) -> Signer {
+        Signer(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, key)))
+    }
+
+    /// Returns a signer with a key of its own for `purpose`. Neither signer accepts the other's tokens.
+    pub(super) fn derive(&self, purpose: &str) -> Signer {
+        Signer::new(hmac::sign(&self.0, purpose.as_bytes()).as_ref())
+    }
+
     /// Returns the fingerprint of the admin token. It is keyed with the cluster's key, so the token cannot be
     /// guessed from it.
     pub(super) fn fingerprint(&self, secret: &[u8]) -> Fingerprint {
@@ -152,8 +174,10 @@ impl Signer {
     /// Returns the payload of a scoped token, if this cluster issued it and it has not expired. A request with a
     /// body (`streams`) may use the token for twice its lifetime, because the client cannot resend a stream.
     pub(super) fn read(&self, text: &str, streams: bool, now: SystemTime) -> Option<Token> {
-        let token = self.verify(text).filter(|token| !token.is_login)?;
-        let skew = if matches!(token.holder, Holder::Issued { .. }) { OIDC_SKEW } else { SKEW }.as_secs();
+        let token = self.verify::<Token>(text).filter(|token| !token.is_login)?;
+        let skew =
+            if matches!(token.holder, Holder::Issued { .. } | Holder::Sso { .. }) { OIDC_SKEW } else { SKEW }
+                .as_secs();
         let more = if streams { token.life.max(skew) } else { skew };
         (clock::seconds(now) < token.expires_at().saturating_add(more)).then_some(token)
     }
@@ -170,14 +194,13 @@ impl Signer {
 
     /// Returns the payload of an unexpired token from [`Signer::issue_login`].
     pub(super) fn read_login(&self, text: &str, now: SystemTime) -> Option<Token> {
-        self.verify(text.strip_prefix(LOGIN_PREFIX)?)
+        self.verify::<Token>(text.strip_prefix(LOGIN_PREFIX)?)
             .filter(|token| token.is_login && clock::seconds(now) < token.expires_at())
     }
 
-    /// Returns the signer for console sessions. Neither signer accepts the other's tokens.
+    /// Returns the signer for console sessions.
     pub(super) fn for_sessions(&self) -> Signer {
-        let key = hmac::sign(&self.0, b"sessions of the console");
-        Signer(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, key.as_ref())))
+        self.derive("sessions of the console")
     }
 
     /// Issues a session token that is valid for `life` seconds.
@@ -187,7 +210,7 @@ impl Signer {
 
     /// Returns the payload of an unexpired token from [`Signer::issue_session`].
     pub(super) fn read_session(&self, text: &str, now: SystemTime) -> Option<Token> {
-        self.verify(text).filter(|token| clock::seconds(now) < token.expires_at())
+        self.verify::<Token>(text).filter(|token| clock::seconds(now) < token.expires_at())
     }
 
     /// Derives the CSRF token for the session with this token.
@@ -195,14 +218,16 @@ impl Signer {
         BASE64_URL_SAFE_NO_PAD.encode(hmac::sign(&self.0, format!("form {token}").as_bytes()))
     }
 
-    fn sign(&self, token: &Token) -> String {
+    /// Returns `token` as JSON with a signature, in base64.
+    pub(super) fn sign(&self, token: &impl Serialize) -> String {
         let mut bytes = serde_json::to_vec(token).unwrap_or_default();
         let tag = hmac::sign(&self.0, &bytes);
         bytes.extend_from_slice(tag.as_ref());
         BASE64_URL_SAFE_NO_PAD.encode(bytes)
     }
 
-    fn verify(&self, text: &str) -> Option<Token> {
+    /// Returns the value in a text from [`Signer::sign`].
+    pub(super) fn verify<T: DeserializeOwned>(&self, text: &str) -> Option<T> {
         let bytes = BASE64_URL_SAFE_NO_PAD.decode(text).ok()?;
         let (content, tag) = bytes.split_last_chunk::<32>()?;
         hmac::verify(&self.0, content, tag).ok()?;

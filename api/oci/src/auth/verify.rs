@@ -5,6 +5,7 @@ use std::time::SystemTime;
 
 use subtle::ConstantTimeEq as _;
 use trow_api_policy::access::oidc::TokenRejection;
+use trow_api_policy::access::teams::is_scoped_name;
 use trow_api_policy::access::{AccessRules, Caller, OidcCaller, ROBOT_PREFIX, RobotCaller};
 use trow_api_spec::{Error, Problem};
 use trow_raft_state::StateError;
@@ -15,8 +16,11 @@ use super::client::Client;
 use super::credential_kind::CredentialKind;
 use super::fingerprint::Fingerprint;
 use super::login::{Auth, AuthState, Expiry, Login, invalid_credentials};
-use super::robot;
+use super::scoped_robot::ScopedRobot;
+use super::sso_verify::log_in_again;
 use super::tokens::{Holder, Token};
+use super::{expiry, robot};
+use crate::records::Record as _;
 
 const ANONYMOUS: Login =
     Login { caller: Caller::Anonymous, holder: Some(Holder::Nobody), expiry: Expiry::Never };
@@ -36,10 +40,14 @@ impl Auth {
                 holder: self.admin_fingerprint(auth_state).map(|fingerprint| Holder::Admin { fingerprint }),
                 expiry: Expiry::Never,
             }),
+            CredentialKind::RobotSecret { name, secret } if is_scoped_name(name) => {
+                self.check_scoped_robot(name, secret)
+            }
             CredentialKind::RobotSecret { name, secret } => self.check_robot(name, secret),
             CredentialKind::LoginToken { token, user } => {
                 self.check_username(auth_state, user, self.check_login_token(auth_state, token)?)
             }
+            CredentialKind::PersonalToken(token) => self.check_personal_token(auth_state, token),
             CredentialKind::OidcToken { token, user } => {
                 self.check_username(auth_state, user, self.check_oidc_token(auth_state, token).await?)
             }
@@ -94,10 +102,7 @@ impl Auth {
         let mut secrets = std::iter::once(&row.robot.secret).chain(&row.robot.previous);
         let shown = secrets.find(|known| known.hash.ct_eq(&hash).into()).ok_or_else(invalid_credentials)?;
         if let Some(end) = shown.expires_at.filter(|end| *end <= clock::now()) {
-            return Err(unauthorized(format!(
-                "the secret of {ROBOT_PREFIX}{name} expired at {}: create a new one with `trow robot rotate`",
-                robot::format_timestamp(end)
-            )));
+            return Err(expired_secret(name, end));
         }
         let holder = Holder::Robot { name: name.to_owned(), fingerprint: Fingerprint::from_hash(&hash) };
         Ok(Login {
@@ -107,11 +112,29 @@ impl Auth {
         })
     }
 
+    fn check_scoped_robot(&self, name: &str, secret: &str) -> Result<Login, Error> {
+        let account =
+            ScopedRobot::get(&self.parts().metadata.local(), name)?.ok_or_else(invalid_credentials)?.value;
+        let hash = robot::hash(secret.as_bytes());
+        let mut secrets = std::iter::once(&account.secret).chain(&account.previous);
+        let shown =
+            secrets.find(|known| known.hash_bytes().ct_eq(&hash).into()).ok_or_else(invalid_credentials)?;
+        if shown.expires_at <= clock::now() {
+            return Err(expired_secret(name, shown.expires_at));
+        }
+        let caller = Caller::ScopedRobot(account.caller(name, shown).ok_or_else(invalid_credentials)?);
+        let holder = Holder::Robot { name: name.to_owned(), fingerprint: Fingerprint::from_hash(&hash) };
+        Ok(Login { caller, holder: Some(holder), expiry: Expiry::Never })
+    }
+
     fn check_login_token(&self, auth_state: &AuthState, text: &str) -> Result<Login, Error> {
         let over = || unauthorized("the session has expired or was revoked: log in again");
         let token = auth_state.signer.as_ref().and_then(|signer| signer.read_login(text, SystemTime::now()));
         let token = token.ok_or_else(over)?;
-        let caller = self.caller_of(auth_state, &token)?.ok_or_else(over)?;
+        let caller = self.caller_of(auth_state, &token)?.ok_or_else(|| match token.holder {
+            Holder::Sso { .. } => log_in_again(&auth_state.rules, "the session has expired or was revoked"),
+            _ => over(),
+        })?;
         Ok(Login { caller, expiry: Expiry::LoginToken(token.expires_at()), holder: Some(token.holder) })
     }
 
@@ -151,6 +174,18 @@ impl Auth {
                 // A password would likewise be ignored or rejected.
                 None => (!auth_state.has_logins).then_some(Caller::Anonymous),
             },
+            Holder::Sso { id, fingerprint } => self.sso_caller(auth_state, id, *fingerprint)?,
+            Holder::PersonalToken { id, fingerprint } => {
+                self.personal_token_caller(auth_state, id, *fingerprint)?
+            }
+            Holder::Robot { name, fingerprint } if is_scoped_name(name) => {
+                ScopedRobot::get(&self.parts().metadata.local(), name)?.and_then(|account| {
+                    let mut secrets = account.value.secrets_at(clock::now());
+                    let shown = secrets
+                        .find(|secret| Fingerprint::from_hash(&secret.hash_bytes()) == *fingerprint)?;
+                    account.value.caller(name, shown).map(Caller::ScopedRobot)
+                })
+            }
             Holder::Robot { name, fingerprint } => {
                 self.parts().metadata.local().robot(name)?.and_then(|row| {
                     let shown = row
@@ -173,6 +208,13 @@ impl Auth {
     }
 }
 
+fn expired_secret(name: &str, end: u64) -> Error {
+    let end = expiry::format_timestamp(end);
+    unauthorized(format!(
+        "the secret of {ROBOT_PREFIX}{name} expired at {end}: create a new one with `trow robot rotate`"
+    ))
+}
+
 fn robot_caller(name: &str, robot: &Robot, shown: &RobotSecret) -> Caller {
     let (name, groups) = (format!("{ROBOT_PREFIX}{name}"), robot.groups.clone());
     Caller::Robot(Arc::new(RobotCaller { name, groups, expires_at: shown.expires_at }))
@@ -180,5 +222,10 @@ fn robot_caller(name: &str, robot: &Robot, shown: &RobotSecret) -> Caller {
 
 fn issuer_fingerprint(rules: &AccessRules, issued: &OidcCaller) -> Option<Fingerprint> {
     let (name, _) = issued.provider_and_subject();
-    rules.issuers().iter().find(|issuer| issuer.name == name).map(Fingerprint::from_issuer)
+    // Adding `login` to a provider ends the sessions that were created with its tokens, which cannot be blocked.
+    rules
+        .issuers()
+        .iter()
+        .find(|issuer| issuer.name == name && issuer.login.is_none())
+        .map(Fingerprint::from_issuer)
 }

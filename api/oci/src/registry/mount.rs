@@ -55,7 +55,9 @@ impl Mount<'_> {
                         .await?
                 }
                 Some(Repository::Upstream(name)) => {
-                    let imported = name.imported().filter(|_| self.sender.permissions.is_authenticated());
+                    let imported = name
+                        .imported()
+                        .filter(|_| self.sender.permissions.may_pull_private(name.as_stored()));
                     let look = |view: &View| match &imported {
                         Some(repo) => Ok(visible_size(view, repo, digest)?.map(|_| repo.clone())),
                         None => Ok(None),
@@ -95,8 +97,8 @@ impl Mount<'_> {
 
     /// Returns whether the sender may pull all blobs of `repo`. Some imported images require a login.
     fn may_mount_from(&self, repo: &RepoName) -> bool {
-        let upstream =
-            UpstreamName::from_imported(repo).filter(|_| self.sender.permissions.is_authenticated());
+        let upstream = UpstreamName::from_imported(repo)
+            .filter(|name| self.sender.permissions.may_pull_private(name.as_stored()));
         self.sender.may_pull(repo, repo)
             || upstream.is_some_and(|name| self.sender.may_pull(name.as_stored(), name.as_stored()))
     }
@@ -114,7 +116,9 @@ impl Mount<'_> {
     /// Mounts a blob from the pull-through cache. The blob is first made as durable as an upload: a write quorum
     /// confirms that it has stored it.
     async fn mount_cached(&self, name: &UpstreamName, digest: &Digest) -> Option<u64> {
-        if !self.sender.permissions.is_authenticated() && self.sources.upstreams.requires_auth(name) {
+        if !self.sender.permissions.may_pull_private(name.as_stored())
+            && self.sources.upstreams.requires_auth(name)
+        {
             return None;
         }
         let (size, evidence) = self.sources.upstreams.make_durable(name, digest).await?;

@@ -292,17 +292,25 @@ impl Handler {
         head: &Parts,
     ) -> Result<Response, Error> {
         let Endpoints { metadata, reader, metrics, pulls, .. } = &self.endpoints;
-        let audience = match sender.permissions.is_authenticated() {
+        let is_trusted = sender.permissions.may_pull_private(name.as_stored());
+        let audience = match is_trusted {
             true => Audience::Trusted,
             false => Audience::Anonymous { has_users: access.has_users() },
         };
         let upstreams = &(Arc::new(self.upstreams.for_audience(audience)) as Arc<dyn Upstreams>);
-        if !sender.permissions.is_authenticated() && upstreams.requires_auth(name) {
+        if !is_trusted && upstreams.requires_auth(name) {
             let why = "authentication required for this private upstream registry";
             return Err(match sender.permissions.caller() {
                 Caller::Anonymous => {
                     auth::unauthorized(format!("{why}: log in with a username and password"))
                 }
+                other if other.restriction().is_some() => Error::new(
+                    Problem::Denied,
+                    format!(
+                        "{why}, and the credentials of {} are limited to other repositories",
+                        other.name()
+                    ),
+                ),
                 other => {
                     Error::new(Problem::Denied, format!("{why}, and no access rule matches {}", other.name()))
                 }

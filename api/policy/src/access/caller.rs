@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use trow_raft_types::command::SYSTEM;
 
+use super::Restriction;
+
 /// The prefix of robot account names.
 pub const ROBOT_PREFIX: &str = "robot+";
 
@@ -19,6 +21,12 @@ pub enum Caller {
     Robot(Arc<RobotCaller>),
     /// A client with an OIDC token.
     Oidc(Arc<OidcCaller>),
+    /// A person who has logged in with the OIDC provider that has `login`.
+    Sso(Arc<OidcCaller>),
+    /// A client with a single sign-on user's personal access token.
+    PersonalToken(Arc<PersonalTokenCaller>),
+    /// A robot account that a team manages.
+    ScopedRobot(Arc<ScopedRobotCaller>),
     /// A client with the admin token.
     Admin,
 }
@@ -34,10 +42,35 @@ pub struct RobotCaller {
     pub expires_at: Option<u64>,
 }
 
-/// A client authenticated by an OIDC token.
+/// An authenticated scoped robot account.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ScopedRobotCaller {
+    /// The account name, including [`ROBOT_PREFIX`] and the scope.
+    pub name: String,
+    /// The permissions that are stored with the account.
+    pub restriction: Restriction,
+    /// The expiry of the secret that it authenticated with, in milliseconds since the Unix epoch.
+    pub expires_at: u64,
+}
+
+/// A client authenticated by a personal access token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PersonalTokenCaller {
+    /// The user who created the token.
+    pub owner: Arc<OidcCaller>,
+    /// The token's name.
+    pub name: String,
+    /// The part of the owner's permissions that the token has.
+    pub restriction: Restriction,
+    /// The token's expiry, in milliseconds since the Unix epoch.
+    pub expires_at: u64,
+}
+
+/// An identity at an OIDC provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OidcCaller {
-    /// `<provider>:<subject>`. For Kubernetes, the subject is `<namespace>/<name>`.
+    /// `<provider>:<subject>`. For Kubernetes, the subject is `<namespace>/<name>`. For a single sign-on user,
+    /// it is the username.
     pub name: String,
     /// The token's claims that the access policy matches on. A multi-valued claim has one entry per value.
     pub claims: Vec<(String, String)>,
@@ -56,8 +89,43 @@ impl Caller {
             Caller::Anonymous => Caller::ANONYMOUS,
             Caller::User(name) => name,
             Caller::Robot(robot) => &robot.name,
-            Caller::Oidc(issued) => &issued.name,
+            Caller::ScopedRobot(robot) => &robot.name,
+            Caller::Oidc(issued) | Caller::Sso(issued) => &issued.name,
+            Caller::PersonalToken(token) => &token.owner.name,
             Caller::Admin => Caller::ADMIN,
+        }
+    }
+
+    /// Returns the limit on the permissions of a personal access token or a scoped robot account.
+    #[deny(clippy::wildcard_enum_match_arm)]
+    pub fn restriction(&self) -> Option<&Restriction> {
+        match self {
+            Caller::PersonalToken(token) => Some(&token.restriction),
+            Caller::ScopedRobot(robot) => Some(&robot.restriction),
+            Caller::Anonymous
+            | Caller::User(_)
+            | Caller::Robot(_)
+            | Caller::Oidc(_)
+            | Caller::Sso(_)
+            | Caller::Admin => None,
+        }
+    }
+
+    /// Returns whether a person is using their own password or session. Only they can use `manage`.
+    pub(super) fn is_person(&self) -> bool {
+        matches!(self, Caller::User(_) | Caller::Sso(_))
+    }
+
+    /// Returns the identity that the rules for an OIDC provider are matched against.
+    pub(super) fn oidc_identity(&self) -> Option<&OidcCaller> {
+        match self {
+            Caller::Oidc(issued) | Caller::Sso(issued) => Some(issued),
+            Caller::PersonalToken(token) => Some(&token.owner),
+            Caller::Anonymous
+            | Caller::User(_)
+            | Caller::Robot(_)
+            | Caller::ScopedRobot(_)
+            | Caller::Admin => None,
         }
     }
 }

@@ -1,13 +1,15 @@
 //! Validates a parsed access policy against the existing accounts, and reports errors and warnings.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
 
 use trow_api_spec::Prefixes;
 use trow_api_spec::upstream_name::ROOT;
 
 use super::pattern::RepoPattern;
 use super::principal::Principal;
-use super::{AccessPolicy, AnonymousLimits, ClusterPermission, Rule, Verb};
+use super::teams::ManageRule;
+use super::{AccessPolicy, AnonymousLimits, ClusterPermission, Rule, ScopedRobotCaller, Verb};
 use crate::yaml::reader::Invalid;
 
 /// The maximum number of warnings reported.
@@ -30,6 +32,8 @@ pub struct Accounts {
     pub users: BTreeSet<String>,
     /// The groups of each robot account that has a valid secret, keyed by its prefixed name.
     pub robots: BTreeMap<String, Vec<String>>,
+    /// The scoped robot accounts that have a valid secret.
+    pub scoped: Vec<Arc<ScopedRobotCaller>>,
 }
 
 /// Validates an access policy against the existing accounts.
@@ -90,7 +94,36 @@ impl<'a> Validator<'a> {
                 .chain(self.rule_warnings(rule, limits, prefixes));
             odd.map(|why| format!("line {}: {}: {why}", rule.line.unwrap_or_default(), rule.name))
         });
-        of_groups.chain(of_rules).take(WARNINGS_MAX).collect()
+        self.login_warning()
+            .into_iter()
+            .chain(of_groups)
+            .chain(of_rules)
+            .chain(self.manage_warnings())
+            .take(WARNINGS_MAX)
+            .collect()
+    }
+
+    fn login_warning(&self) -> Option<String> {
+        let (provider, login) = self.policy.login_provider()?;
+        let why = match &login.console {
+            url if !url.ends_with("/ui/") => "does not end with /ui/, where nodes serve the console",
+            url if !super::parse::is_secure_url(url) => {
+                "uses plain HTTP, so sessions can be stolen on the network"
+            }
+            _ => return None,
+        };
+        Some(format!("line {}: issuers.{}.login.console: {why}", provider.line, provider.name))
+    }
+
+    fn manage_warnings(&self) -> impl Iterator<Item = String> {
+        let usable: HashSet<usize> = ManageRule::all(self.policy).iter().map(ManageRule::index).collect();
+        let rules = self.policy.rules.iter().enumerate();
+        rules.filter(move |(at, rule)| rule.can.contains(&Verb::Manage) && !usable.contains(at)).map(
+            |(_, rule)| {
+                let why = "only people can use `manage`, so the rule grants just push and delete";
+                format!("line {}: {}: {why}", rule.line.unwrap_or_default(), rule.name)
+            },
+        )
     }
 
     pub(super) fn members(&self, group: &str) -> &[Principal] {

@@ -12,9 +12,12 @@ use trow_raft_types::{RepoKind, RepoName};
 
 use super::check::{Accounts, Validator};
 use super::pattern::Placeholders;
+use super::permissions::SCOPED_ACCOUNT;
 use super::principal::Principal;
+use super::teams::is_scoped_name;
 use super::{
-    AccessRules, Caller, ClusterPermission, Grant, OidcCaller, Permissions, RobotCaller, Rule, Verb,
+    AccessRules, Caller, ClusterPermission, Grant, OidcCaller, Permissions, ROBOT_PREFIX, RobotCaller, Rule,
+    Verb,
 };
 
 /// The maximum number of entries in the response to `who`.
@@ -96,6 +99,11 @@ pub fn for_name(
     let caller = match who.parse::<Principal>() {
         _ if who == Caller::ADMIN => Caller::Admin,
         _ if who == Caller::ANONYMOUS => Caller::Anonymous,
+        _ if who.strip_prefix(ROBOT_PREFIX).is_some_and(is_scoped_name) => {
+            let account = accounts.and_then(|accounts| accounts.scoped.iter().find(|it| it.name == who));
+            let why = || format!("{who} does not exist or has expired, or the policy is not the cluster's");
+            Caller::ScopedRobot(account.ok_or_else(why)?.clone())
+        }
         Ok(Principal::Anyone) => Caller::Anonymous,
         Ok(Principal::Users) => Caller::User(who.into()),
         Ok(Principal::User(name)) => {
@@ -112,7 +120,24 @@ pub fn for_name(
             note = (groups == Some(None)).then(|| format!("{name} does not exist or has expired"));
             robot(groups.flatten().cloned().unwrap_or_default())
         }
-        Ok(Principal::Group(name)) => robot(vec![name]),
+        Ok(Principal::Group(name)) => {
+            let mut explanation = for_permissions(&rules.permissions(robot(vec![name.clone()])), repo);
+            // The stand-in is a robot account, but the people in the group can use `manage`.
+            let group = Principal::Group(name);
+            let mut granting = rules.policy.rules.iter().filter(|rule| rule.who.contains(&group));
+            let rule = granting.find(|rule| {
+                repo.kind() == RepoKind::Local && rule.allows(Verb::Manage, repo, Placeholders::default())
+            });
+            if let Some(rule) = rule {
+                explanation.verbs[Verb::Manage as usize] = decision("manage", Some(rule.grant()));
+            }
+            return Ok(explanation);
+        }
+        Ok(Principal::Subject { issuer, .. })
+            if rules.login_provider().is_some_and(|(it, _)| it.name == issuer) =>
+        {
+            Caller::Sso(Arc::new(OidcCaller { name: who.to_ascii_lowercase(), claims }))
+        }
         Ok(Principal::Subject { issuer, pattern }) if rules.issuers().iter().any(|it| it.name == issuer) => {
             let sub = match rules.is_kubernetes(&issuer) {
                 true => format!("system:serviceaccount:{}", pattern.replace('/', ":")),
@@ -131,19 +156,30 @@ pub fn for_name(
     Ok(explanation)
 }
 
-/// Explains a caller's permissions on `repo`.
-pub fn for_permissions(permissions: &Permissions, repo: &RepoName) -> Explanation {
-    let decision = |right: &str, grant: Option<Grant<'_>>| PermissionDecision {
+fn decision(right: &str, grant: Option<Grant<'_>>) -> PermissionDecision {
+    PermissionDecision {
         right: right.to_owned(),
         allowed: grant.is_some(),
         rule: grant.map(|grant| grant.rule.to_owned()),
         line: grant.and_then(|grant| grant.line),
-    };
+    }
+}
+
+/// Explains a caller's permissions on `repo`.
+pub fn for_permissions(permissions: &Permissions, repo: &RepoName) -> Explanation {
     let (who, values, mut notes) =
         (permissions.caller().name().to_owned(), permissions.placeholders(), Vec::new());
     if !permissions.is_authenticated() && permissions.caller != Caller::Anonymous {
         notes.push(format!(
             "no group or rule matches {who}, so it cannot log in and has only anonymous permissions"
+        ));
+    }
+    if let Caller::ScopedRobot(account) = permissions.caller()
+        && account.restriction.allows(Verb::Pull, repo)
+        && !permissions.rules.is_managed(repo)
+    {
+        notes.push(format!(
+            "no rule lets anyone manage {repo}, so the account's own permissions do not apply"
         ));
     }
     for (verb, setting) in [(Verb::Pull, "auth.anonymous_pull"), (Verb::Create, "auth.anonymous_push")] {
@@ -220,7 +256,17 @@ pub fn grantees(rules: &AccessRules, accounts: &Accounts, repo: &RepoName) -> Ve
             })
         })
     });
-    let can = Verb::ALL.map(|(_, verb)| verb).to_vec();
+    let is_managed = !accounts.scoped.is_empty() && rules.is_managed(repo);
+    let scoped = accounts.scoped.iter().filter(|it| is_managed && it.restriction.allows(Verb::Pull, repo));
+    let scoped = scoped.map(|account| Grantee {
+        who: account.name.clone(),
+        group: None,
+        can: Verb::CONTENT.into_iter().filter(|verb| account.restriction.has_verb(*verb)).collect(),
+        rule: SCOPED_ACCOUNT.rule.to_owned(),
+        line: None,
+    });
+    // Earlier clients cannot parse `manage`, so it is listed only for the rules that name it.
+    let can = Verb::CONTENT.to_vec();
     let admin = Grantee {
         who: Caller::ADMIN.to_owned(),
         group: None,
@@ -228,7 +274,7 @@ pub fn grantees(rules: &AccessRules, accounts: &Accounts, repo: &RepoName) -> Ve
         rule: "the admin token".to_owned(),
         line: None,
     };
-    of_rules.take(GRANTEES_MAX).chain([admin]).collect()
+    of_rules.chain(scoped).take(GRANTEES_MAX).chain([admin]).collect()
 }
 
 /// Returns the callers within `who` to which the rule grants verbs, with those verbs. This is either all of
@@ -243,7 +289,10 @@ fn grants_within(
         let gives = |verb: &Verb| {
             rule.cluster.contains(&ClusterPermission::Admin) || rule.allows(*verb, repo, values)
         };
-        Verb::ALL.iter().map(|(_, verb)| *verb).filter(gives).collect()
+        let manages = repo.kind() == RepoKind::Local
+            && rules.policy.can_be_person(who)
+            && rule.allows(Verb::Manage, repo, values);
+        Verb::CONTENT.into_iter().filter(gives).chain(manages.then_some(Verb::Manage)).collect()
     };
     let user = if let Principal::User(name) = who { Some(name.as_str()) } else { None };
     let mut found = vec![(who.to_string(), can(Placeholders { user, namespace: None }))];

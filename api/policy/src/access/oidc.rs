@@ -17,8 +17,32 @@ pub struct OidcProvider {
     pub ca: Option<String>,
     /// A static JSON Web Key Set. If it is set, no keys are fetched.
     pub keys: Option<String>,
+    /// How people log in with this provider. At most one provider has it, and its tokens are not passwords.
+    pub login: Option<LoginSettings>,
     /// The line of the access policy that defines the provider.
     pub line: u64,
+}
+
+/// The `login` field of an OIDC provider.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct LoginSettings {
+    /// The console's external URL, which ends with a slash.
+    pub console: String,
+    /// The scopes of the authorization request.
+    pub scopes: Vec<String>,
+    /// The claim that contains the username.
+    pub username: String,
+    /// Whether the userinfo endpoint adds claims to those of the ID token.
+    pub userinfo: bool,
+    /// Further parameters of the authorization request.
+    pub params: Vec<(String, String)>,
+}
+
+impl LoginSettings {
+    /// Returns the redirect URI, which must be registered at the provider.
+    pub fn redirect_uri(&self) -> String {
+        format!("{}callback", self.console)
+    }
 }
 
 impl OidcProvider {
@@ -37,6 +61,29 @@ pub struct VerifiedToken {
     pub claims: Map<String, Value>,
     /// The `exp` claim, in seconds since the Unix epoch.
     pub expires_at: u64,
+}
+
+/// Returns the claims that rules can match, with one entry for each value. The names of nested claims are joined
+/// with dots. `email` counts only if the provider has verified it.
+pub fn flatten_claims(claims: &Map<String, Value>) -> Vec<(String, String)> {
+    let mut flat = Vec::new();
+    let is_verified = matches!(claims.get("email_verified"), Some(it) if *it == true || *it == "true");
+    for (name, value) in claims.iter().filter(|(name, _)| *name != "email" || is_verified) {
+        flatten(name, value, &mut flat);
+    }
+    flat
+}
+
+fn flatten(name: &str, value: &Value, into: &mut Vec<(String, String)>) {
+    match value {
+        Value::Null => {}
+        Value::String(text) => into.push((name.to_owned(), text.clone())),
+        Value::Bool(_) | Value::Number(_) => into.push((name.to_owned(), value.to_string())),
+        Value::Array(items) => items.iter().for_each(|item| flatten(name, item, into)),
+        Value::Object(fields) => {
+            fields.iter().for_each(|(key, item)| flatten(&format!("{name}.{key}"), item, into))
+        }
+    }
 }
 
 /// The reason for rejecting a token. The message is safe to return to the client.

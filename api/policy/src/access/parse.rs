@@ -1,5 +1,7 @@
 //! Parses the access policy. An empty field is an error, because it would appear to grant or protect something.
 
+mod login;
+
 use super::pattern::RepoPattern;
 use super::principal::Principal;
 use super::{
@@ -44,7 +46,7 @@ pub(super) fn document(root: &Node, syntax: Syntax) -> Result<AccessPolicy, Vec<
             );
         }
     }
-    let document = AccessPolicy {
+    let mut document = AccessPolicy {
         groups: named_entries(&mut r, top.get("groups"), |r, field, place| {
             Some(group(r, field, place, &known))
         }),
@@ -52,6 +54,7 @@ pub(super) fn document(root: &Node, syntax: Syntax) -> Result<AccessPolicy, Vec<
         immutable: r.items(top.get("immutable"), |r, place| immutable(r, &place)),
         issuers,
     };
+    login::finish(&mut r, &mut document);
     r.finish(document)
 }
 
@@ -76,7 +79,7 @@ fn issuer(r: &mut Reader, field: &Field, place: &FieldValue<'_>) -> Option<OidcP
     if field.key == "group" {
         r.error(&place.field, field.at, "this name is reserved for group:NAME: rename the issuer");
     }
-    let fields = r.fields(place, &["url", "kubernetes", "audience", "ca", "keys"])?;
+    let fields = r.fields(place, &["url", "kubernetes", "audience", "ca", "keys", "login"])?;
     r.require(&fields, "audience", "specify the audience (aud) of tokens for this registry");
     let is_kubernetes = r.flag(fields.get("kubernetes")).unwrap_or_default();
     let mut text = |key| {
@@ -93,11 +96,17 @@ fn issuer(r: &mut Reader, field: &Field, place: &FieldValue<'_>) -> Option<OidcP
         Value::Text(text) => text.clone(),
         other => other.to_json().to_string(),
     });
+    let login = r.not_empty(&fields, "login", EMPTY).and_then(|place| {
+        if is_kubernetes {
+            r.error(&place.field, place.node.at, "people cannot log in with the Kubernetes provider");
+        }
+        login::settings(r, &place)
+    });
     match (&url, is_kubernetes) {
         (Some(_), true) | (None, false) => {
             r.error(&place.field, field.at, "requires either `url` or `kubernetes: true`")
         }
-        (Some(url), _) if keys.is_none() && !is_secure_url(url) => {
+        (Some(url), _) if (keys.is_none() || login.is_some()) && !is_secure_url(url) => {
             let at = fields.get("url").map_or(field.at, |place| place.node.at);
             r.error(
                 &fields.path_of("url"),
@@ -107,12 +116,20 @@ fn issuer(r: &mut Reader, field: &Field, place: &FieldValue<'_>) -> Option<OidcP
         }
         _ => {}
     }
-    Some(OidcProvider { name: field.key.clone(), url, audience: audience?, ca, keys, line: field.at.line })
+    Some(OidcProvider {
+        name: field.key.clone(),
+        url,
+        audience: audience?,
+        ca,
+        keys,
+        login,
+        line: field.at.line,
+    })
 }
 
 /// Returns whether keys can safely be fetched from `url`. Without TLS they could be forged, so plain HTTP is
 /// allowed only for loopback addresses.
-fn is_secure_url(url: &str) -> bool {
+pub(super) fn is_secure_url(url: &str) -> bool {
     let Ok(uri) = url.parse::<http::Uri>() else { return false };
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
     let is_loopback =
@@ -180,7 +197,7 @@ fn rule(r: &mut Reader, place: &FieldValue<'_>, issuers: &[String]) -> Option<Ru
     let fields = r.fields(place, &["who", "can", "repos", "except", "cluster"])?;
     r.require(&fields, "who", "list users, groups, robot accounts or `anyone`");
     if ["can", "repos", "except"].iter().any(|key| fields.has(key)) || !fields.has("cluster") {
-        r.require(&fields, "can", "list one or more of pull, create, push and delete");
+        r.require(&fields, "can", "list one or more of pull, create, push, delete and manage");
         r.require(&fields, "repos", "list repositories, or use [\"**\"] for all");
     }
     let rule = Rule {
@@ -197,6 +214,13 @@ fn rule(r: &mut Reader, place: &FieldValue<'_>, issuers: &[String]) -> Option<Ru
             &place.field,
             fields.at,
             "would allow anyone to administer the cluster: list specific users or groups",
+        );
+    }
+    if rule.who.contains(&Principal::Anyone) && rule.can.contains(&Verb::Manage) {
+        r.error(
+            &place.field,
+            fields.at,
+            "`anyone` cannot manage repositories: list specific users or groups",
         );
     }
     if rule.cluster.contains(&ClusterPermission::Admin) && fields.has("repos") {

@@ -1,6 +1,8 @@
 //! Repository patterns. They extend [`trow_api_spec::pattern`] with the placeholders `<user>` and
 //! `<namespace>`, each of which matches one segment.
 
+mod compare;
+
 use std::str::FromStr;
 
 use trow_api_spec::pattern::Pattern;
@@ -152,6 +154,21 @@ impl RepoPattern {
             Segment::Namespace => values.namespace.unwrap_or_default(),
         });
         Some(texts.collect::<Vec<_>>().join("/"))
+    }
+
+    /// Returns the pattern without placeholders that matches the same names for `values`, unless there are none.
+    pub(super) fn resolve(&self, values: Placeholders<'_>) -> Option<RepoPattern> {
+        let literal = |at: usize, value: Option<&str>| {
+            let is_segment =
+                |text: &&str| !text.is_empty() && !text.contains(['*', '/']) && (at > 0 || *text != ROOT);
+            value.filter(is_segment).map(|text| Segment::Text(text.to_owned()))
+        };
+        let resolved = self.0.iter().enumerate().map(|(at, segment)| match segment {
+            Segment::User => literal(at, values.user),
+            Segment::Namespace => literal(at, values.namespace),
+            Segment::Any | Segment::Text(_) => Some(segment.clone()),
+        });
+        resolved.collect::<Option<_>>().map(RepoPattern)
     }
 
     pub(super) fn has_user(&self) -> bool {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use trow_raft_types::{RepoName, TagPatterns};
+use trow_raft_types::{RepoKind, RepoName, TagPatterns};
 
 use super::pattern::Placeholders;
 use super::principal::Principal;
@@ -30,6 +30,7 @@ pub struct Grant<'r> {
 }
 
 pub(super) const ADMIN_TOKEN: Grant<'static> = Grant { rule: "the admin token", line: None };
+pub(super) const SCOPED_ACCOUNT: Grant<'static> = Grant { rule: "the account's own permissions", line: None };
 
 impl Permissions {
     /// Returns the caller.
@@ -53,6 +54,12 @@ impl Permissions {
         self.is_authenticated
     }
 
+    /// Returns whether the caller may pull from `repo` as an authenticated caller, which private upstream registries
+    /// and private imported images require. Outside its [`Restriction`](super::Restriction), a caller is anonymous.
+    pub fn may_pull_private(&self, repo: &RepoName) -> bool {
+        self.is_authenticated && self.decide_as_self(Verb::Pull, repo).is_some()
+    }
+
     /// Returns whether any rule applies to the caller, ignoring rules for `anyone`.
     pub fn has_explicit_rule(&self) -> bool {
         self.applicable_rules().any(|rule| !rule.who.contains(&Principal::Anyone))
@@ -61,12 +68,32 @@ impl Permissions {
     /// Returns the first rule that allows the caller to perform `verb` on `repo`. Upstream repositories are named
     /// `f/<host>/<repository>`.
     pub fn decide(&self, verb: Verb, repo: &RepoName) -> Option<Grant<'_>> {
-        let is_open = self.settings_allow(verb) && repo.kind().follows_access_rules();
+        self.decide_as_self(verb, repo).or_else(|| {
+            let is_public =
+                self.caller.restriction().is_some() && verb == Verb::Pull && self.rules.limits.pull;
+            let rules = self.applicable_rules().filter(|_| is_public && repo.kind().follows_access_rules());
+            let mut for_anyone = rules.filter(|rule| rule.who.contains(&Principal::Anyone));
+            for_anyone.find(|rule| rule.allows(verb, repo, Placeholders::default())).map(Rule::grant)
+        })
+    }
+
+    /// Like [`Permissions::decide`], without the anonymous pulls that a restricted caller falls back to.
+    fn decide_as_self(&self, verb: Verb, repo: &RepoName) -> Option<Grant<'_>> {
+        let (kind, follows_rules) = (repo.kind(), repo.kind().follows_access_rules());
+        let is_outside = self.caller.restriction().is_some_and(|it| !follows_rules || !it.allows(verb, repo));
+        if is_outside || verb == Verb::Manage && kind != RepoKind::Local {
+            return None;
+        }
+        if matches!(self.caller, Caller::ScopedRobot(_)) {
+            return self.rules.is_managed(repo).then_some(SCOPED_ACCOUNT);
+        }
+        let is_open =
+            self.settings_allow(verb) && follows_rules && (verb != Verb::Manage || self.caller.is_person());
         let rule = self
             .applicable_rules()
             .filter(|_| is_open)
             .find(|rule| rule.allows(verb, repo, self.placeholders()));
-        rule.map(Rule::grant).or_else(|| self.decide_cluster(ClusterPermission::Admin))
+        rule.map(Rule::grant).or_else(|| self.cluster_rule(ClusterPermission::Admin))
     }
 
     /// Returns whether [`Permissions::decide`] finds a grant.
@@ -76,6 +103,11 @@ impl Permissions {
 
     /// Returns the first rule that grants a cluster permission to the caller.
     pub fn decide_cluster(&self, right: ClusterPermission) -> Option<Grant<'_>> {
+        self.cluster_rule(right).filter(|_| self.caller.restriction().is_none())
+    }
+
+    /// Like [`Permissions::decide_cluster`], but for a personal access token it returns the rule of the owner.
+    pub(super) fn cluster_rule(&self, right: ClusterPermission) -> Option<Grant<'_>> {
         if self.caller == Caller::Admin {
             return Some(ADMIN_TOKEN);
         }
@@ -85,7 +117,7 @@ impl Permissions {
     }
 
     /// Returns whether the caller may perform `verb` on some repository that starts with `prefix`, which is empty
-    /// or ends with a slash. Ignores `except`.
+    /// or ends with a slash. Ignores `except`, and the patterns of a personal access token.
     pub fn may_below(&self, verb: Verb, prefix: &str) -> bool {
         let reaches = |rule: &Rule| {
             let mut patterns =
@@ -93,16 +125,26 @@ impl Permissions {
             rule.has_verb(verb)
                 && patterns.any(|pattern| pattern.can_match_under(prefix, self.placeholders()))
         };
-        self.is_admin() || self.settings_allow(verb) && self.applicable_rules().any(reaches)
+        let by_rules = self.settings_allow(verb) && self.applicable_rules().any(reaches);
+        let has_verb = self.caller.restriction().is_none_or(|it| it.has_verb(verb));
+        match &self.caller {
+            Caller::ScopedRobot(robot) => {
+                let mut own = robot.restriction.repos.iter().filter(|_| has_verb);
+                own.any(|pattern| pattern.can_match_under(prefix, Placeholders::default()))
+                    || by_rules && verb == Verb::Pull && self.rules.limits.pull
+            }
+            _ => has_verb && (by_rules || self.cluster_rule(ClusterPermission::Admin).is_some()),
+        }
     }
 
     /// Returns prefixes that cover every repository that the caller may pull from. They are sorted, and none is a
     /// prefix of another.
     pub fn pull_prefixes(&self) -> Vec<String> {
-        if self.is_admin() {
+        if self.cluster_rule(ClusterPermission::Admin).is_some() {
             return vec![String::new()];
         }
-        let patterns = self.applicable_rules().flat_map(|rule| &rule.repos);
+        let own = self.caller.restriction().into_iter().flat_map(|restriction| &restriction.repos);
+        let patterns = self.applicable_rules().flat_map(|rule| &rule.repos).chain(own);
         let mut prefixes: Vec<String> =
             patterns.filter_map(|pattern| pattern.prefix(self.placeholders())).collect();
         prefixes.sort();
@@ -159,7 +201,7 @@ impl Rule {
         self.can.iter().any(|given| given.includes(verb))
     }
 
-    fn grant(&self) -> Grant<'_> {
+    pub(super) fn grant(&self) -> Grant<'_> {
         Grant { rule: &self.name, line: self.line }
     }
 }

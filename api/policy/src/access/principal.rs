@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use trow_raft_types::request::wildcard_match;
 
-use super::caller::{Caller, ROBOT_PREFIX, is_valid_name};
+use super::caller::{Caller, OidcCaller, ROBOT_PREFIX, is_valid_name};
 
 /// An entry of a rule's `who` list, or a member of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -39,9 +39,8 @@ impl Principal {
         }
     }
 
-    /// Returns whether `caller` has an OIDC token that this principal matches. Other callers are looked up by name.
-    pub(super) fn matches_token(&self, caller: &Caller) -> bool {
-        let Caller::Oidc(issued) = caller else { return false };
+    /// Returns whether this principal matches an identity at an OIDC provider. Other callers are looked up by name.
+    pub(super) fn matches_identity(&self, issued: &OidcCaller) -> bool {
         let (issuer, subject) = issued.provider_and_subject();
         let has = |(claim, pattern): &(String, String)| {
             issued.claims.iter().any(|(name, value)| name == claim && wildcard_match(pattern, value))
@@ -86,6 +85,9 @@ impl FromStr for Principal {
                     Err("a name must not contain spaces: separate names with commas")
                 }
                 _ => match text.strip_prefix(ROBOT_PREFIX) {
+                    Some(name) if name.contains('+') => {
+                        Err("no rule applies to a scoped robot account, whose permissions are stored with it")
+                    }
                     Some(name) => plain(name).map(|_| Principal::Robot(text.to_owned())),
                     None => Ok(Principal::User(text.to_owned())),
                 },

@@ -7,11 +7,12 @@ use serde_json::Value;
 use trow_raft_types::request::wildcard_match;
 use trow_raft_types::{RepoName, TagPatterns};
 
-use super::oidc::VerifiedToken;
+use super::oidc::{VerifiedToken, flatten_claims};
 use super::pattern::Placeholders;
 use super::principal::Principal;
 use super::roles::RoleRule;
-use super::{AccessPolicy, Caller, OidcCaller, OidcProvider, Permissions, Verb};
+use super::teams::ManageRule;
+use super::{AccessPolicy, Caller, LoginSettings, OidcCaller, OidcProvider, Permissions, Verb};
 
 /// The maximum sizes in bytes of a token's subject and of its retained claims. Both are embedded in the tokens
 /// that Trow issues, and so must fit in an HTTP header.
@@ -39,6 +40,8 @@ pub struct AccessRules {
     by_name: HashMap<Principal, Mentions>,
     /// The mentions of OIDC principals, which must be matched against a token one by one.
     by_token: Vec<(Principal, Mentions)>,
+    /// The rules that let a person manage repositories.
+    pub(super) manage_rules: Vec<ManageRule>,
 }
 
 /// The indexes of the groups and rules that list a principal.
@@ -65,7 +68,15 @@ impl AccessRules {
             rule.who.iter().for_each(|who| all.entry(who.clone()).or_default().rules.push(at));
         }
         let by_token = all.extract_if(|who, _| who.issuer().is_some()).collect();
-        AccessRules { policy: document, limits, revision: Some(revision), by_name: all, by_token }
+        let manage_rules = ManageRule::all(&document);
+        AccessRules {
+            policy: document,
+            limits,
+            revision: Some(revision),
+            by_name: all,
+            by_token,
+            manage_rules,
+        }
     }
 
     /// Returns the text of the default policy, which applies until a policy is set.
@@ -93,24 +104,34 @@ impl AccessRules {
         &self.policy.issuers
     }
 
+    /// Returns the OIDC provider that people log in with.
+    pub fn login_provider(&self) -> Option<(&OidcProvider, &LoginSettings)> {
+        self.policy.login_provider()
+    }
+
     /// Computes the permissions of `caller`.
     pub fn permissions(self: &Arc<Self>, caller: Caller) -> Permissions {
         let mut names = Vec::new();
         match &caller {
             Caller::User(name) => names.extend([Principal::Users, Principal::User(name.to_string())]),
             Caller::Robot(robot) => names.push(Principal::Robot(robot.name.clone())),
-            Caller::Anonymous | Caller::Oidc(_) | Caller::Admin => {}
+            Caller::Anonymous
+            | Caller::Oidc(_)
+            | Caller::Sso(_)
+            | Caller::PersonalToken(_)
+            | Caller::ScopedRobot(_)
+            | Caller::Admin => {}
         }
         let mut mentions: Vec<&Mentions> = names.iter().filter_map(|who| self.by_name.get(who)).collect();
-        if matches!(caller, Caller::Oidc(_)) {
-            mentions
-                .extend(self.by_token.iter().filter(|(who, _)| who.matches_token(&caller)).map(|(_, at)| at));
+        if let Some(identity) = caller.oidc_identity() {
+            mentions.extend(
+                self.by_token.iter().filter(|(who, _)| who.matches_identity(identity)).map(|(_, at)| at),
+            );
         }
         // An audience is not a secret: anyone can obtain a valid token from a public provider.
-        let has_name = match caller {
-            Caller::Anonymous => false,
-            Caller::Oidc(_) => !mentions.is_empty(),
-            _ => true,
+        let has_name = match caller.oidc_identity() {
+            Some(_) => !mentions.is_empty(),
+            None => caller != Caller::Anonymous,
         };
         let groups = mentions.iter().flat_map(|mentions| &mentions.groups);
         let mut groups: BTreeSet<String> = groups.map(|at| self.policy.groups[*at].name.clone()).collect();
@@ -185,12 +206,7 @@ impl AccessRules {
             },
             false => format!("{}:{sub}", token.provider),
         };
-        let mut claims = Vec::new();
-        let is_verified =
-            matches!(token.claims.get("email_verified"), Some(it) if *it == true || *it == "true");
-        for (name, value) in token.claims.iter().filter(|(name, _)| *name != "email" || is_verified) {
-            flatten(name, value, &mut claims);
-        }
+        let mut claims = flatten_claims(&token.claims);
         claims.retain(|claim| self.matches_claim(&token.provider, claim));
         // Dropping a claim is safe, because it can only reduce permissions.
         let mut size = 0;
@@ -199,6 +215,15 @@ impl AccessRules {
             size <= CLAIMS_MAX
         });
         Ok(OidcCaller { name, claims })
+    }
+
+    /// Returns the identity of a single sign-on user, with those of `claims` that a group or rule matches on.
+    pub fn sso_identity(&self, name: &str, claims: impl Iterator<Item = (String, String)>) -> OidcCaller {
+        let provider = name.split(':').next().unwrap_or_default();
+        OidcCaller {
+            name: name.to_owned(),
+            claims: claims.filter(|claim| self.matches_claim(provider, claim)).collect(),
+        }
     }
 
     pub(super) fn is_kubernetes(&self, issuer: &str) -> bool {
@@ -212,18 +237,5 @@ impl AccessRules {
             }
             _ => false,
         })
-    }
-}
-
-/// Appends the values of a claim as strings. The names of nested claims are joined with dots.
-fn flatten(name: &str, value: &Value, into: &mut Vec<(String, String)>) {
-    match value {
-        Value::Null => {}
-        Value::String(text) => into.push((name.to_owned(), text.clone())),
-        Value::Bool(_) | Value::Number(_) => into.push((name.to_owned(), value.to_string())),
-        Value::Array(items) => items.iter().for_each(|item| flatten(name, item, into)),
-        Value::Object(fields) => {
-            fields.iter().for_each(|(key, item)| flatten(&format!("{name}.{key}"), item, into))
-        }
     }
 }

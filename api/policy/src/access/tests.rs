@@ -48,6 +48,7 @@ fn can(rules: &Arc<AccessRules>, caller: &Caller, repo: &str) -> String {
 
 fn accounts() -> Accounts {
     Accounts {
+        scoped: Vec::new(),
         users: ["alice", "bob"].map(str::to_owned).into(),
         robots: [("robot+ci".to_owned(), vec!["ci".to_owned()])].into(),
     }
@@ -78,7 +79,7 @@ fn rights_add_up_and_except_narrows_its_own_rule() {
         (&other, "public/x", "pull"),
         (&pod, "team-a/app", "pull"),
         (&pod, "team-b/app", ""),
-        (&Caller::Admin, "team-b/app", "pull create push delete"),
+        (&Caller::Admin, "team-b/app", "pull create push delete manage"),
     ] {
         assert_eq!(can(&rules, caller, repo), expected, "{} at {repo}", caller.name());
     }
@@ -251,7 +252,7 @@ proptest::proptest! {
         if let Ok(document) = AccessPolicy::parse(&format!("{}{put}{}", &text[..at], &text[(at + cut).min(text.len())..])) {
             Validator::new(&document, &accounts()).warnings(OPEN, &Default::default());
             let rules = Arc::new(AccessRules::new(document, 1, Vec::new(), OPEN));
-            proptest::prop_assert_eq!(can(&rules, &Caller::Admin, "a"), "pull create push delete");
+            proptest::prop_assert_eq!(can(&rules, &Caller::Admin, "a"), "pull create push delete manage");
             explain::grantees(&rules, &accounts(), &"team-a/app".parse().unwrap());
         }
     }

@@ -117,8 +117,7 @@ impl PageBuilder<'_> {
     }
 
     fn verbs(&self, repo: &RepoName) -> Vec<Verb> {
-        let verbs =
-            Verb::ALL.iter().map(|(_, verb)| *verb).filter(|verb| *verb != Verb::Delete || self.may_delete);
+        let verbs = Verb::CONTENT.into_iter().filter(|verb| *verb != Verb::Delete || self.may_delete);
         verbs.filter(|verb| self.viewer.permissions.may(*verb, repo)).collect()
     }
 }

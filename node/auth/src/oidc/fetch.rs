@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use http::StatusCode;
 use http::header::ACCEPT;
-use reqwest::{Client, Url, redirect};
+use reqwest::{Client, Response, Url, redirect};
 use serde::Deserialize;
 use trow_api_admin::text::with_causes;
 use trow_blobs::store::blocking;
@@ -37,7 +37,7 @@ pub type KubernetesGet =
 
 /// A failure to fetch keys.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum FetchError {
+pub(crate) enum FetchError {
     /// A retry may succeed.
     #[error("{0}")]
     Unreachable(String),
@@ -84,37 +84,65 @@ impl Fetcher {
     }
 }
 
+/// A provider's discovery document.
+pub(crate) struct Discovered {
+    /// The document's URL.
+    pub at: String,
+    pub text: String,
+    /// Whether the provider runs on this host.
+    pub is_local: bool,
+    jwks_uri: String,
+    client: Client,
+}
+
 async fn discover(issuer: &str, ca: Option<String>) -> Result<ProviderKeys, FetchError> {
+    let Discovered { at, jwks_uri, is_local, client, .. } = discovery_document(issuer, ca).await?;
+    let keys_at = Url::parse(&jwks_uri).ok().filter(|url| is_safe(url, is_local));
+    let keys_at = keys_at.ok_or_else(|| {
+        FetchError::Invalid(format!(
+            "{at} has a jwks_uri that is not an https:// URL: set the issuer's `keys`"
+        ))
+    })?;
+    parse_keys(&sanitize(keys_at.as_str()), issuer.to_owned(), get(&client, keys_at).await?)
+}
+
+/// Fetches a provider's discovery document, and checks its `issuer`. The caller must set a timeout.
+pub(crate) async fn discovery_document(issuer: &str, ca: Option<String>) -> Result<Discovered, FetchError> {
     let at = format!("{}{DISCOVERY}", issuer.trim_end_matches('/'));
     let url = Url::parse(&at).ok().filter(|url| is_safe(url, true));
     let url = url.ok_or_else(|| FetchError::Invalid(format!("{issuer} is not an https:// URL")))?;
     let is_local = is_loopback(&url);
-    // Building the client reads the system certificates from disk.
-    let client = blocking(move || client(ca.as_deref(), is_local)).await.map_err(|why| {
-        FetchError::Unreachable(format!(
-            "failed to create a client for {issuer} ({why}): check its `ca` and HTTPS_PROXY"
-        ))
-    })?;
-    let found = parse_discovery(&at, &get(&client, url).await?)?;
+    let client = new_client(issuer, ca, is_local, REDIRECTS_MAX).await?;
+    let text = get(&client, url).await?;
+    let found = parse_discovery(&at, &text)?;
     if found.issuer != issuer {
         return Err(FetchError::Invalid(format!(
             "{at} reports the issuer \"{}\": `url` must match the iss claim exactly",
             sanitize(&found.issuer)
         )));
     }
-    let keys_at = Url::parse(&found.jwks_uri).ok().filter(|url| is_safe(url, is_local));
-    let keys_at = keys_at.ok_or_else(|| {
-        FetchError::Invalid(format!(
-            "{at} has a jwks_uri that is not an https:// URL: set the issuer's `keys`"
+    Ok(Discovered { at, text, is_local, jwks_uri: found.jwks_uri, client })
+}
+
+/// Builds an HTTP client for a provider. It follows up to `redirects_max` redirects.
+pub(crate) async fn new_client(
+    issuer: &str,
+    ca: Option<String>,
+    is_local: bool,
+    redirects_max: usize,
+) -> Result<Client, FetchError> {
+    // Building the client reads the system certificates from disk.
+    blocking(move || client(ca.as_deref(), is_local, redirects_max)).await.map_err(|why| {
+        FetchError::Unreachable(format!(
+            "failed to create a client for {issuer} ({why}): check its `ca` and HTTPS_PROXY"
         ))
-    })?;
-    parse_keys(&sanitize(keys_at.as_str()), found.issuer, get(&client, keys_at).await?)
+    })
 }
 
 /// Builds the HTTP client, which uses the same proxy variables as the upstream clients.
-fn client(ca: Option<&str>, is_local: bool) -> Result<Client, String> {
+fn client(ca: Option<&str>, is_local: bool, redirects_max: usize) -> Result<Client, String> {
     let redirects = redirect::Policy::custom(move |next| match is_safe(next.url(), is_local) {
-        true if next.previous().len() <= REDIRECTS_MAX => next.follow(),
+        true if next.previous().len() <= redirects_max => next.follow(),
         _ => next.stop(),
     });
     // A proxy would resolve loopback to its own host, and the request has no TLS.
@@ -129,14 +157,8 @@ fn client(ca: Option<&str>, is_local: bool) -> Result<Client, String> {
 
 async fn get(client: &Client, url: Url) -> Result<String, FetchError> {
     let at = sanitize(url.as_str());
-    let unreachable = |error: reqwest::Error| {
-        let tls = handshake_error::find(&error).map(handshake_error::describe);
-        let why = tls.unwrap_or_else(|| anyhow::Error::from(error.without_url()).root_cause().to_string());
-        let remedy = if why.contains("certificate") { ": set the issuer's `ca`" } else { "" };
-        FetchError::Unreachable(format!("{at} is unreachable ({why}){remedy}"))
-    };
     let request = client.get(url).header(ACCEPT, "application/json, application/jwk-set+json");
-    let mut response = request.send().await.map_err(unreachable)?;
+    let response = request.send().await.map_err(|error| unreachable(&at, error))?;
     let status = response.status();
     if status.is_server_error()
         || matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT)
@@ -146,8 +168,21 @@ async fn get(client: &Client, url: Url) -> Result<String, FetchError> {
     if status != StatusCode::OK {
         return Err(FetchError::Invalid(format!("{at} returned {status}: {CHECK_URL}")));
     }
+    read_body(&at, response).await
+}
+
+/// Describes a failed request to `at`.
+pub(crate) fn unreachable(at: &str, error: reqwest::Error) -> FetchError {
+    let tls = handshake_error::find(&error).map(handshake_error::describe);
+    let why = tls.unwrap_or_else(|| anyhow::Error::from(error.without_url()).root_cause().to_string());
+    let remedy = if why.contains("certificate") { ": set the issuer's `ca`" } else { "" };
+    FetchError::Unreachable(format!("{at} is unreachable ({why}){remedy}"))
+}
+
+/// Reads a response from `at`, up to the size limit.
+pub(crate) async fn read_body(at: &str, mut response: Response) -> Result<String, FetchError> {
     let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(unreachable)? {
+    while let Some(chunk) = response.chunk().await.map_err(|error| unreachable(at, error))? {
         if body.len() + chunk.len() > LENGTH_MAX {
             return Err(FetchError::Invalid(format!(
                 "{at} returned more than {} KiB: {CHECK_URL}",
@@ -182,7 +217,7 @@ fn reject_html(at: &str, text: &str) -> Result<(), FetchError> {
 }
 
 /// Returns whether `url` may be requested. Plain HTTP is allowed only from a loopback provider to loopback.
-pub(super) fn is_safe(url: &Url, issuer_is_local: bool) -> bool {
+pub(crate) fn is_safe(url: &Url, issuer_is_local: bool) -> bool {
     let has_credentials = !url.username().is_empty() || url.password().is_some();
     !has_credentials
         && (url.scheme() == "https" || url.scheme() == "http" && issuer_is_local && is_loopback(url))
@@ -198,6 +233,6 @@ fn is_loopback(url: &Url) -> bool {
 }
 
 /// Truncates provider-supplied text and removes control characters, so that it fits on one line.
-fn sanitize(text: &str) -> String {
+pub(crate) fn sanitize(text: &str) -> String {
     text.chars().filter(|letter| !letter.is_control()).take(200).collect()
 }

@@ -104,5 +104,13 @@ fn encode(bytes: impl AsRef<[u8]>) -> String {
 /// Without a `url` it is Kubernetes.
 fn issuer(url: Option<&str>, keys: Option<String>) -> OidcProvider {
     let url = url.map(str::to_owned);
-    OidcProvider { name: "ci".to_owned(), url, audience: "trow".to_owned(), ca: None, keys, line: 1 }
+    OidcProvider {
+        name: "ci".to_owned(),
+        url,
+        audience: "trow".to_owned(),
+        ca: None,
+        keys,
+        login: None,
+        line: 1,
+    }
 }

@@ -14,7 +14,7 @@ pub(super) const TOKEN_FILES: [&str; 3] =
 pub(crate) struct Credentials {
     /// The name for basic authentication. Without one, the secret is a bearer token.
     pub(super) user: Option<String>,
-    pub(super) secret: String,
+    pub(crate) secret: String,
     pub(crate) source: Source,
 }
 

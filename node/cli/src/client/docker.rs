@@ -53,7 +53,7 @@ type Found = Option<(Option<String>, String)>;
 
 /// Returns Docker's credentials for `server`. A broken configuration causes only a warning, because many commands
 /// work without credentials.
-pub(super) fn credentials(server: &Url) -> Option<Credentials> {
+pub(crate) fn credentials(server: &Url) -> Option<Credentials> {
     if address::is_exposed(server) {
         return None;
     }

@@ -33,6 +33,9 @@ pub(crate) struct SavedLogin {
     /// Whether the token may be sent over plain HTTP beyond loopback.
     #[serde(default)]
     pub(crate) insecure: bool,
+    /// Whether the token was passed to Docker.
+    #[serde(default)]
+    pub(crate) in_docker: bool,
 }
 
 /// Returns the directory that a variable names. Empty and relative values are ignored.

@@ -28,7 +28,7 @@ pub struct Server {
     #[allow(rustdoc::bare_urls, reason = "this is help text")]
     #[arg(long, value_name = "URL", env = "TROW_SERVER", help_heading = CONNECTION)]
     server: Option<String>,
-    /// File containing the admin token, NAME:SECRET of a user or robot account, or an OIDC token [default: admin.token
+    /// File containing the admin token, NAME:SECRET of a user or robot account, or another token [default: admin.token
     /// in ./data/cluster, ./trow-dev/cluster or /var/lib/trow/cluster; then the saved login; then Docker's credentials]
     #[arg(long, value_name = "FILE", env = "TROW_TOKEN_FILE", help_heading = CONNECTION)]
     token_file: Option<PathBuf>,
@@ -194,8 +194,15 @@ mod tests {
             [("http://plain.example", false), ("http://allowed.example", true), (SAVED, false)]
         {
             let [user, token, expires_at] = ["ann", "login", ""].map(str::to_owned);
-            let login =
-                SavedLogin { user, token, expires_at, ca_file: None, tls_server_name: None, insecure };
+            let login = SavedLogin {
+                user,
+                token,
+                expires_at,
+                ca_file: None,
+                tls_server_name: None,
+                insecure,
+                in_docker: false,
+            };
             logins.insert(&url.parse().unwrap(), login);
         }
         let admin =

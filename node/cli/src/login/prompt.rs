@@ -8,7 +8,7 @@ use crate::escape::escape;
 use crate::failure::Failure;
 
 /// The maximum size of the input in bytes. An OIDC token can take several kilobytes.
-const INPUT_MAX: usize = 32 << 10;
+pub(super) const INPUT_MAX: usize = 32 << 10;
 
 /// Returns the name and the password. `user` comes from the command line, and `previous` from the last login.
 pub(super) fn read(
@@ -20,7 +20,7 @@ pub(super) fn read(
     if from_stdin || !std::io::stdin().is_terminal() {
         let mut bytes = Vec::new();
         std::io::stdin().take(INPUT_MAX as u64 + 1).read_to_end(&mut bytes).map_err(unreadable)?;
-        return parse(user, &bytes).map_err(|why| Failure::Usage(format!("standard input: {why}")));
+        return parse_input(user, &bytes);
     }
     let terminal = Term::stderr();
     if !terminal.is_term() {
@@ -40,6 +40,11 @@ pub(super) fn read(
     };
     terminal.write_str("Password: ").map_err(unreadable)?;
     Ok((user, terminal.read_secure_line().map_err(unreadable)?))
+}
+
+/// Returns the name and the password in the content of standard input.
+pub(super) fn parse_input(user: Option<&str>, bytes: &[u8]) -> Result<(String, String), Failure> {
+    parse(user, bytes).map_err(|why| Failure::Usage(format!("standard input: {why}")))
 }
 
 /// Spaces are part of a password, but line endings and a byte order mark are not.

@@ -6,6 +6,7 @@ use maud::{Markup, html};
 use trow_api_admin::types::access::RobotAccount;
 
 use crate::markup::{self, State, counted};
+use crate::restriction;
 
 /// A secret is marked for this long before it expires.
 const SOON: Duration = Duration::from_secs(14 * 24 * 3600);
@@ -30,13 +31,14 @@ pub(super) fn headline(robots: &[RobotAccount]) -> String {
 pub(super) fn section(robots: &[RobotAccount]) -> Markup {
     html! {
         h2 { "Robot accounts" }
+        (warnings(robots))
         @if robots.is_empty() {
             p { "There are none. Create one for each CI system or cluster:" }
             (markup::copy("", "trow robot create NAME --expires 90d"))
         } @else {
             table #robots {
                 thead { tr {
-                    th scope="col" { "Name" } th.wide-only scope="col" { "Groups" } th scope="col" { "Secret expires" } th.wide-only scope="col" { "Created" }
+                    th scope="col" { "Name" } th.wide-only scope="col" { @if robots.iter().any(|robot| robot.scoped.is_some()) { "Groups or permissions" } @else { "Groups" } } th scope="col" { "Secret expires" } th.wide-only scope="col" { "Created" }
                 } }
                 tbody { @for robot in robots { (row(robot)) } }
             }
@@ -46,21 +48,41 @@ pub(super) fn section(robots: &[RobotAccount]) -> Markup {
 }
 
 fn row(robot: &RobotAccount) -> Markup {
-    let groups = robot.groups.join(", ");
+    let groups = match &robot.scoped {
+        Some(scoped) => restriction::describe(&scoped.can, &scoped.repos),
+        None => html! { (robot.groups.join(", ")) },
+    };
     html! {
         tr {
             th.wrap scope="row" { span.name { (robot.name) } span.small { (groups) } }
             td.wide-only.wrap { (groups) }
-            td {
-                @match robot.expires_at.as_deref().map(markup::time_of) {
-                    None => "never",
-                    Some(at) if robot.expired => (markup::state(State::Bad, html! { "expired " (at) })),
-                    Some(at) if expires_soon(robot) => (markup::state(State::Warn, html! { "soon, " (at) })),
-                    Some(at) => (at),
-                }
-                @if let Some(until) = &robot.previous_until { div.soft { "previous secret until " (markup::time_of(until)) } }
-            }
+            td { (expiry(robot)) }
             td.wide-only.wrap { (markup::time_of(robot.created_at.as_deref().unwrap_or_default())) " " span.soft { "by " bdi { (robot.created_by) } } }
         }
     }
+}
+
+/// Renders the expiry of an account's secrets.
+pub(crate) fn expiry(robot: &RobotAccount) -> Markup {
+    html! {
+        @match robot.expires_at.as_deref().map(markup::time_of) {
+            None => "never",
+            Some(at) if robot.expired => (markup::state(State::Bad, html! { "expired " (at) })),
+            Some(at) if expires_soon(robot) => (markup::state(State::Warn, html! { "soon, " (at) })),
+            Some(at) => (at),
+        }
+        @if let Some(until) = &robot.previous_until { div.soft { "previous secret until " (markup::time_of(until)) } }
+    }
+}
+
+/// Renders a warning for each scoped account that has no access, or whose secret should be rotated.
+pub(crate) fn warnings(robots: &[RobotAccount]) -> Markup {
+    let warning = |robot: &RobotAccount| match robot.scoped.as_ref()? {
+        it if it.unmanaged => Some(format!(
+            "`{}` has no access, because no rule lets anyone manage its repositories",
+            robot.name
+        )),
+        it => Some(format!("Rotate the secret of `{}`: {}", robot.name, it.rotation_reason.as_ref()?)),
+    };
+    html! { @for text in robots.iter().filter_map(warning) { (markup::remark(State::Warn, &text)) } }
 }

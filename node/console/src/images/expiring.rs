@@ -14,15 +14,32 @@ use crate::markup::{self, State, number};
 const ROWS_MAX: usize = 20;
 
 /// The planned deletions of a repository or an image.
-pub(super) struct Expiring(Result<ExpiringImages, Unavailable>);
+pub(crate) struct Expiring(Result<ExpiringImages, Unavailable>);
 
 impl Expiring {
-    pub(super) async fn fetch(visit: &PageRequest, name: Target) -> Expiring {
+    pub(crate) async fn fetch(visit: &PageRequest, name: Target) -> Expiring {
         Expiring(
             optional(visit, true, ListExpiringImages { name })
                 .await
                 .unwrap_or_else(|| Ok(ExpiringImages::default())),
         )
+    }
+
+    /// Combines the planned deletions of several repositories, the earliest first.
+    pub(crate) fn merge(all: Vec<Expiring>) -> Expiring {
+        Expiring(all.into_iter().try_fold(ExpiringImages::default(), |mut sum, Expiring(one)| {
+            let one = one?;
+            sum.total += one.total;
+            sum.due.extend(one.due);
+            sum.due.sort_by_key(|due| due.in_ms);
+            sum.due.truncate(ROWS_MAX);
+            Ok(sum)
+        }))
+    }
+
+    /// Returns whether it is known that no deletion is planned.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.as_ref().is_ok_and(|found| found.total == 0)
     }
 
     /// Renders the mark of a tag or an untagged image in a list, if it is about to be deleted.
@@ -44,6 +61,15 @@ impl Expiring {
 
     /// Renders the section on a repository's page.
     pub(super) fn section(&self, visit: &PageRequest) -> Markup {
+        self.table(visit, |name| name.short_suffix()[1..].to_owned())
+    }
+
+    /// Renders the section on a page with several repositories.
+    pub(crate) fn section_with_repositories(&self, visit: &PageRequest) -> Markup {
+        self.table(visit, |name| format!("{}{}", name.repo, name.short_suffix()))
+    }
+
+    fn table(&self, visit: &PageRequest, label: fn(&ImageName) -> String) -> Markup {
         let Ok(found) = &self.0 else { return unavailable("The retention status") };
         let name = |due: &PlannedDeletion| {
             let Target { repo, reference } = due.image.parse().ok()?;
@@ -54,7 +80,7 @@ impl Expiring {
                 h2 #expiring { "Scheduled for deletion " small { "by the retention policy; a pull restarts the notice period" } }
                 table { tbody { @for due in found.due.iter().take(ROWS_MAX) { @if let Some(name) = name(due) {
                     tr {
-                        th.wrap scope="row" { a.mono href=(name.link(visit, &[])) { (name.short_suffix()[1..]) } }
+                        th.wrap scope="row" { a.mono href=(name.link(visit, &[])) { (label(&name)) } }
                         td.wide-only.soft { "rule " code { (due.rule) } }
                         td.n { (when(due)) }
                     }

@@ -29,6 +29,14 @@ impl Quotas {
         Quotas(Ok(quotas))
     }
 
+    /// Keeps the quotas with a pattern for which `is_wanted` is true.
+    pub(crate) fn matching(mut self, is_wanted: impl Fn(&str) -> bool) -> Quotas {
+        self.0
+            .iter_mut()
+            .for_each(|quotas| quotas.retain(|quota| quota.repos.iter().any(|pattern| is_wanted(pattern))));
+        self
+    }
+
     /// Renders a link to the section, with the usage of the fullest quota.
     pub(crate) fn link(&self) -> Markup {
         let fullest = self.0.iter().flatten().min_by_key(|quota| quota.size.saturating_sub(quota.used));

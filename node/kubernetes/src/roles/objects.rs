@@ -169,8 +169,8 @@ fn grant(rule: &Value) -> Option<Grant> {
     if !has("apiGroups", "trow.io") || !has("resources", "repositories") {
         return None;
     }
-    let verbs = Verb::ALL.into_iter().filter(|(word, _)| has("verbs", word) || has("verbs", "*"));
-    let can: Vec<Verb> = verbs.map(|(_, verb)| verb).collect();
+    let is_granted = |verb: &Verb| has("verbs", &verb.to_string()) || has("verbs", "*");
+    let can: Vec<Verb> = Verb::CONTENT.into_iter().filter(is_granted).collect();
     let written = list(&rule["resourceNames"]);
     let names: Vec<RepoName> = written.iter().filter_map(|name| name.as_str()?.parse().ok()).collect();
     // A rule whose names are all invalid matches nothing, not everything.

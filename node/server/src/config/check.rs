@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use trow_api_admin::pod_name::ordinal;
-use trow_auth::users;
+use trow_auth::{sso, users};
 use trow_kubernetes::Webhooks;
 use trow_raft_types::limits::VOTERS_MAX;
 
@@ -23,6 +23,8 @@ const NAME_MAX: usize = 63;
 const ZONE_MAX: usize = 253;
 /// The minimum time for a graceful shutdown. See `node/src/run/stop.rs`.
 const STOP_MIN: Duration = Duration::from_secs(15);
+/// The maximum time between two rechecks of a single sign-on user.
+const RECHECK_INTERVAL_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Checks all constraints.
 pub(super) fn all(config: &Config, r: &mut Reader) {
@@ -58,6 +60,17 @@ fn tokens(auth: &Auth, r: &mut Reader) {
     }
     if auth.session_ttl.is_zero() {
         r.problem("auth.session_ttl", "must be more than 0s, or sessions expire immediately");
+    }
+    if !(Duration::from_secs(1)..=RECHECK_INTERVAL_MAX).contains(&auth.sso.recheck_interval) {
+        r.problem("auth.sso.recheck_interval", "expected 1s to 30d");
+    } else if auth.sso.grace < auth.sso.recheck_interval * 2 {
+        r.problem(
+            "auth.sso.grace",
+            "must be at least twice auth.sso.recheck_interval, or access ends between two rechecks",
+        );
+    }
+    if auth.max_token_ttl.is_zero() {
+        r.problem("auth.sso.max_token_ttl", "must be more than 0s, or tokens expire immediately");
     }
     if auth.realm.as_ref().is_some_and(|realm| !realm.path().ends_with("/v2/token")) {
         let why = "expected the external URL of /v2/token, such as https://registry.example.com/v2/token";
@@ -124,7 +137,7 @@ fn cluster(config: &Config, r: &mut Reader) {
 
 fn listeners(config: &Config, r: &mut Reader) {
     let listen = config.server.listen;
-    let users = config.auth.htpasswd.is_some();
+    let users = config.auth.has_users();
     if !listen.ip().is_loopback() && !users && !config.auth.anonymous_push {
         let why = format!(
             "server.listen is the non-loopback address {listen} and no users are configured, so anyone could push. \
@@ -187,6 +200,9 @@ fn files(config: &Config, r: &mut Reader) {
     }
     if let Some(Err(problems)) = config.auth.htpasswd.as_deref().map(users::read) {
         problems.into_iter().for_each(|why| r.problem("auth.htpasswd", why));
+    }
+    if let Some(Err(why)) = config.auth.sso.client_secret_file.as_deref().map(sso::read_client_secret) {
+        r.problem("auth.sso.client_secret_file", why);
     }
     if let Some(Err(why)) = config.webhook.client_ca.as_deref().map(webhook_tls::check_client_ca) {
         r.problem("webhook.client_ca", why);

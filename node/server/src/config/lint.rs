@@ -12,9 +12,9 @@ use super::reader::{ConfigError, Reader, format_key};
 use super::tree::Config;
 
 /// The durations that are usually days or months, so that `m` is probably not meant as minutes.
-const LONG_PERIODS: [&str; 2] = ["audit.keep", "scrub.interval"];
+const LONG_PERIODS: [&str; 3] = ["audit.keep", "scrub.interval", "auth.sso.max_token_ttl"];
 /// The durations that are usually much shorter than a month, so that `M` is probably meant as minutes.
-const SHORT_PERIODS: [&str; 11] = [
+const SHORT_PERIODS: [&str; 13] = [
     "server.shutdown_timeout",
     "webhook.max_staleness",
     "cluster.rollback_window",
@@ -24,6 +24,8 @@ const SHORT_PERIODS: [&str; 11] = [
     "uploads.expiry",
     "auth.token_ttl",
     "auth.session_ttl",
+    "auth.sso.recheck_interval",
+    "auth.sso.grace",
     ".tag_ttl",
     ".timeout",
 ];

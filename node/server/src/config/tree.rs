@@ -188,6 +188,17 @@ pub struct Auth {
     pub session_ttl: Duration,
     /// The URL of the token endpoint, if it differs from the address that clients use.
     pub realm: Option<Url>,
+    /// The settings for single sign-on logins and rechecks.
+    pub sso: trow_auth::sso::Settings,
+    /// The maximum lifetime of a personal access token, and of a scoped robot account's secret.
+    pub max_token_ttl: Duration,
+}
+
+impl Auth {
+    /// Returns whether users are configured, so that anonymous clients cannot push by default.
+    pub fn has_users(&self) -> bool {
+        self.htpasswd.is_some() || self.sso.client_secret_file.is_some()
+    }
 }
 
 /// The cache's disk usage watermarks.
@@ -264,6 +275,12 @@ impl Config {
             token_ttl: r.or("auth.token_ttl", HOUR),
             session_ttl: r.or("auth.session_ttl", 12 * HOUR),
             realm: r.optional("auth.realm"),
+            sso: trow_auth::sso::Settings {
+                client_secret_file: r.optional("auth.sso.client_secret_file"),
+                recheck_interval: r.or("auth.sso.recheck_interval", 15 * MINUTE),
+                grace: r.or("auth.sso.grace", 72 * HOUR),
+            },
+            max_token_ttl: r.or("auth.sso.max_token_ttl", 365 * 24 * HOUR),
         };
         let kubernetes = trow_kubernetes::Settings {
             statefulset: r.or("kubernetes.statefulset", String::new()),

@@ -4,8 +4,12 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
+use trow_api_oci::auth::expiry::EXPIRY_WARNING_PERIOD;
+use trow_api_oci::auth::scoped_robot::ScopedRobot;
+use trow_api_oci::records::Record as _;
 use trow_api_policy::access::ROBOT_PREFIX;
 use trow_raft_consensus::Metadata;
+use trow_raft_types::clock;
 
 /// Collects secret expiry times at each scrape. Omits secrets that never expire.
 pub struct RobotMetrics(pub Metadata);
@@ -30,6 +34,24 @@ impl Collector for RobotMetrics {
             let labels = [("robot", format!("{ROBOT_PREFIX}{name}"))];
             ConstGauge::new((end / 1000) as i64).encode(family.encode_family(&labels)?)?;
         }
-        Ok(())
+        self.encode_scoped(&mut encoder)
+    }
+}
+
+impl RobotMetrics {
+    /// Teams choose the names of scoped accounts, so these are only counted.
+    fn encode_scoped(&self, encoder: &mut DescriptorEncoder) -> std::fmt::Result {
+        let (now, soon) = (clock::now(), EXPIRY_WARNING_PERIOD.as_millis() as u64);
+        let mut counts = [("valid", 0), ("expiring", 0), ("expired", 0)];
+        // An unreadable metadata store terminates the process elsewhere.
+        let _ = ScopedRobot::scan(&self.0.local(), |_, account| {
+            let left = account.value.secret.expires_at.saturating_sub(now);
+            counts[usize::from(left <= soon) + usize::from(left == 0)].1 += 1_i64;
+        });
+        let help = "Scoped robot accounts by the state of their newest secret";
+        let mut family = encoder.encode_descriptor("trow_scoped_robots", help, None, MetricType::Gauge)?;
+        counts.iter().try_for_each(|(state, count)| {
+            ConstGauge::new(*count).encode(family.encode_family(&[("state", *state)])?)
+        })
     }
 }

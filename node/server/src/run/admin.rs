@@ -18,6 +18,7 @@ use trow_admin::usage::Usage;
 use trow_admin::warm::Warming;
 use trow_api_admin::warnings::{MemberWarnings, WarningSource};
 use trow_api_oci::Settings;
+use trow_auth::sso::RecheckWarnings;
 use trow_blobs::removal::peers::ClusterFiles;
 use trow_blobs::scrub::peers::ClusterScrub;
 use trow_cache::warm::{AllNodes, Warmer};
@@ -41,7 +42,8 @@ pub(super) fn state(
     let members: Arc<dyn Members> = Arc::new(ClusterMembers::new(cluster, content));
     let images = Images::new(metadata.clone(), content.gc, content.gc_metrics.clone());
     let browse = Browse::new(metadata.clone(), content.gc.deletion_enabled);
-    let warning_sources: Vec<Arc<dyn WarningSource>> = vec![Arc::new(MemberWarnings)];
+    let warning_sources: Vec<Arc<dyn WarningSource>> =
+        vec![Arc::new(MemberWarnings), Arc::new(RecheckWarnings)];
     Admin {
         status: Arc::new(Status::new(members.clone(), kubernetes::stateful_set(kubernetes), warning_sources)),
         members: members.clone(),

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use trow_admin::audit::AuditQueries;
 use trow_api_oci::upstreams::Upstreams;
 use trow_api_oci::{Api, Auth};
+use trow_auth::sso::Sso;
 use trow_cluster::trace_context;
 use trow_console as console;
 use trow_console::Node;
@@ -31,8 +32,8 @@ pub(super) const BACKLOG: u32 = 1024;
 
 /// Builds the router for clients and administrators.
 pub(super) fn router(
-    (settings, has_console): (trow_api_oci::Settings, bool),
-    (auth, audit): (Auth, AuditQueries),
+    settings: trow_api_oci::Settings,
+    (auth, sso, audit): (Auth, Sso, AuditQueries),
     cluster: &Cluster,
     content: &Content,
     (metrics, readiness): (ApiMetrics, Readiness),
@@ -47,7 +48,9 @@ pub(super) fn router(
         me: cluster.peers.me().clone(),
         hostname: settings.hostnames.first().cloned(),
         auth: auth.clone(),
+        sso,
     };
+    let has_console = settings.auth.has_console;
     let api = Api {
         metadata: cluster.metadata.clone(),
         blobs: Arc::new(content.blobs.clone()),

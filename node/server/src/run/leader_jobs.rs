@@ -1,7 +1,7 @@
 //! The periodic jobs that only the leader runs.
 //!
-//! The controllers that follow Kubernetes objects start in `kubernetes`, and the placement controller is part of
-//! `trow_raft_consensus`.
+//! The controllers that follow Kubernetes objects start in `kubernetes`, the rechecks of single sign-on users in
+//! `oidc`, and the placement controller is part of `trow_raft_consensus`.
 
 use trow_api_admin::types::gc::GcResult;
 use trow_blobs::gc::in_use::{self, ListWorkloads};

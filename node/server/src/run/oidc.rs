@@ -1,10 +1,12 @@
-//! Sets up the trusted OIDC providers.
+//! Sets up the trusted OIDC providers and single sign-on.
 
 use std::sync::Arc;
 
 use tokio::task::JoinSet;
+use trow_api_oci::Auth;
 use trow_api_policy::access::oidc::TokenVerifier;
 use trow_auth::oidc::{KubernetesGet, OidcVerifier};
+use trow_auth::sso::{self, Sso};
 use trow_kubernetes::Kubernetes;
 
 use super::cluster::Cluster;
@@ -23,6 +25,20 @@ pub(super) fn start(
     health.registry().register_collector(Box::new(issuers.clone()));
     tasks.spawn(issuers.clone().run(cluster.rules.clone(), cluster.metadata.applied()));
     Arc::new(issuers)
+}
+
+/// Starts the rechecks of single sign-on users, and returns the component that logs them in.
+pub(super) fn start_sso(
+    settings: &sso::Settings,
+    auth: &Auth,
+    disk: &OnDisk,
+    health: &Health,
+    tasks: &mut JoinSet<()>,
+) -> Sso {
+    let sso = Sso::new(auth.clone(), settings.clone(), disk.cluster_dir.clone());
+    health.registry().register_collector(Box::new(sso.clone()));
+    tasks.spawn(sso.clone().run_rechecks());
+    sso
 }
 
 fn kubernetes_client(kubernetes: Kubernetes) -> KubernetesGet {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use trow_api_oci::AuthSettings;
+use trow_api_oci::auth::{Htpasswd, Users};
 use trow_api_spec::Prefixes;
 use trow_auth::users;
 use trow_blobs::UploadLimits;
@@ -111,6 +112,7 @@ fn auth(config: &Config, problems: &Problems, closing: &CancellationToken) -> an
         .map(|file| users::load_and_watch(file, problems.clone(), closing.clone()));
     let users =
         users.transpose().map_err(|problems| anyhow::anyhow!("auth.htpasswd: {}", problems.join("; ")))?;
+    let users = users.or_else(|| config.auth.has_users().then(|| Users::new(Htpasswd::default())));
     if config.server.tls.is_none() && !config.server.listen.ip().is_loopback() {
         let what = "passwords and the admin token are sent unencrypted unless a proxy terminates TLS: set server.tls";
         // This is the chart's default, and its nodes are reached from inside the Kubernetes cluster.
@@ -126,6 +128,8 @@ fn auth(config: &Config, problems: &Problems, closing: &CancellationToken) -> an
         catalog_challenge: config.auth.catalog_challenge,
         token_life: config.auth.token_ttl,
         login_life: config.auth.session_ttl,
+        max_token_ttl: config.auth.max_token_ttl,
+        has_console: config.server.console,
         record_addresses: config.audit.addresses,
         realm: config.auth.realm.as_ref().map(ToString::to_string),
         trusted_proxies: config.server.trusted_proxies.clone(),

@@ -1,0 +1,165 @@
+//! The records of single sign-on (SSO) users. Times are in milliseconds since the Unix epoch.
+//!
+//! Sessions and tokens only name a user, so every request depends on the record, and no request on the provider.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use trow_api_policy::access::{AccessRules, Caller, OidcCaller, OidcProvider, Permissions};
+use trow_raft_types::{RecordClass, RecordKind};
+
+use super::personal_token::PersonalToken;
+use crate::records::{Record, UnknownFields};
+
+/// The maximum number of users.
+const USERS_MAX: u64 = 10_000;
+/// The length of a user ID, in hexadecimal digits.
+pub(super) const ID_LENGTH: usize = 32;
+
+/// The values of each claim, sorted.
+pub type Claims = BTreeMap<String, Vec<String>>;
+
+/// A person who has logged in with the OIDC provider. The key is the [`user_id`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SsoUser {
+    /// `<provider>:<username>`.
+    pub name: String,
+    /// The `sub` claim, which the first login binds to the name.
+    pub sub: String,
+    /// The [`provider_id`] at the last login.
+    pub provider: String,
+    /// The claims from the last login or recheck.
+    pub claims: Claims,
+    /// A random number that sessions contain. Replacing it ends them.
+    pub fingerprint: u64,
+    /// The time of the last login.
+    pub last_login: u64,
+    /// The end of the last session.
+    pub session_until: u64,
+    /// The time at which all of the user's credentials stop working, unless a login or a recheck extends it.
+    pub valid_until: u64,
+    /// The time since which the provider rejects the user's refresh token.
+    pub suspended_at: Option<u64>,
+    /// Whether an administrator has blocked the user.
+    pub blocked: bool,
+    /// The personal access tokens.
+    pub tokens: Vec<PersonalToken>,
+    /// The fields of later versions.
+    #[serde(flatten)]
+    pub unknown: UnknownFields,
+}
+
+impl Record for SsoUser {
+    const KIND: RecordKind = RecordKind { name: "sso-user", class: RecordClass::BackedUp, limit: USERS_MAX };
+}
+
+/// A user's refresh token. The key is the [`user_id`].
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RefreshToken {
+    /// The encrypted token, in base64.
+    pub sealed: String,
+    /// The fields of later versions.
+    #[serde(flatten)]
+    pub unknown: UnknownFields,
+}
+
+impl Record for RefreshToken {
+    const KIND: RecordKind =
+        RecordKind { name: "sso-refresh", class: RecordClass::ClusterLocal, limit: USERS_MAX };
+}
+
+/// Whether a user's credentials work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UserState {
+    /// They work.
+    Active,
+    /// The provider has not confirmed the user recently enough, or is no longer the login provider.
+    Expired,
+    /// The provider has rejected the user's refresh token.
+    Suspended,
+    /// An administrator has blocked the user.
+    Blocked,
+}
+
+impl UserState {
+    /// All states.
+    pub const ALL: [UserState; 4] =
+        [UserState::Active, UserState::Expired, UserState::Suspended, UserState::Blocked];
+
+    /// Returns the name in metrics and in the admin API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            UserState::Active => "active",
+            UserState::Expired => "expired",
+            UserState::Suspended => "suspended",
+            UserState::Blocked => "blocked",
+        }
+    }
+}
+
+/// Returns the key of the user with this name.
+pub fn user_id(name: &str) -> String {
+    hex::encode(&Sha256::digest(name)[..ID_LENGTH / 2])
+}
+
+/// Identifies a provider and Trow's client there. The access policy may reassign a provider's name.
+pub fn provider_id(provider: &OidcProvider) -> String {
+    user_id(&format!(
+        "{}\n{}\n{}",
+        provider.name,
+        provider.url.as_deref().unwrap_or_default(),
+        provider.audience
+    ))
+}
+
+impl SsoUser {
+    /// Returns whether the user belongs to the current login provider.
+    pub fn is_of(&self, rules: &AccessRules) -> bool {
+        rules.login_provider().is_some_and(|(provider, _)| provider_id(provider) == self.provider)
+    }
+
+    /// Returns the user's state at `now`.
+    pub fn state(&self, rules: &AccessRules, now: u64) -> UserState {
+        match self {
+            SsoUser { blocked: true, .. } => UserState::Blocked,
+            SsoUser { suspended_at: Some(_), .. } => UserState::Suspended,
+            _ if now < self.valid_until && self.is_of(rules) => UserState::Active,
+            _ => UserState::Expired,
+        }
+    }
+
+    /// Returns each value of each claim.
+    pub fn claim_pairs(&self) -> impl Iterator<Item = (String, String)> {
+        self.claims.iter().flat_map(|(name, values)| values.iter().map(|value| (name.clone(), value.clone())))
+    }
+
+    /// Returns the identity that `rules` are matched against.
+    pub fn identity(&self, rules: &AccessRules) -> Arc<OidcCaller> {
+        Arc::new(rules.sso_identity(&self.name, self.claim_pairs()))
+    }
+
+    /// Returns the permissions that the user has while active.
+    pub fn permissions(&self, rules: &Arc<AccessRules>) -> Permissions {
+        rules.permissions(Caller::Sso(self.identity(rules)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_record_keeps_the_fields_of_a_later_version_and_defaults_missing_ones() {
+        let later = json!({ "name": "corp:a", "fingerprint": u64::MAX, "new": [1], "tokens": [{ "name": "t", "new": 2 }] });
+        let user: SsoUser = serde_json::from_value(later).unwrap();
+        let written: Value = serde_json::from_slice(&user.put("id", 0).value.unwrap()).unwrap();
+        assert_eq!((&written["new"], &written["tokens"][0]["new"]), (&json!([1]), &json!(2)));
+        assert_eq!((user.fingerprint, user.valid_until, user.tokens[0].expires_at), (u64::MAX, 0, 0));
+    }
+}

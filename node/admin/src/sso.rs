@@ -1,0 +1,149 @@
+//! `login` and `sso/…`: lists, blocks and deletes single sign-on users.
+
+use std::sync::Arc;
+
+use trow_api_admin::audit::record::kind;
+use trow_api_admin::endpoints::sso::{
+    BlockSsoUser, DeleteSsoUser, GetLoginOptions, GetSsoUser, ListSsoUsers, UnblockSsoUser,
+};
+use trow_api_admin::text::truncate;
+use trow_api_admin::types::sso::{LoginOptions, SsoUserChange, SsoUserDetails, SsoUserList, SsoUserSummary};
+use trow_api_oci::auth::sso_user::{RefreshToken, SsoUser, UserState, user_id};
+use trow_api_oci::records::{self, Record as _, Stored, Update};
+use trow_api_policy::access::AccessRules;
+use trow_blobs::store::blocking;
+use trow_raft_state::{StateError, View};
+use trow_raft_types::RecordAudit;
+use trow_raft_types::clock::now;
+
+use super::blob::rfc3339;
+use super::error::AdminError;
+use super::metadata::{Committed, propagate_access, read_or_stale};
+use super::request::Request;
+use super::robots::scoped::issued_to;
+use super::router::Scope;
+use super::tokens;
+
+pub(crate) fn routes(routes: &mut Scope<'_>) {
+    routes.add(login_options);
+    routes.add(list);
+    routes.add(show);
+    routes.add(block);
+    routes.add(unblock);
+    routes.add(delete);
+}
+
+async fn login_options(r: Request<GetLoginOptions>) -> Result<LoginOptions, AdminError> {
+    let found = r.permissions.rules().login_provider();
+    let (provider, console) =
+        found.map(|(provider, login)| (provider.name.clone(), login.console.clone())).unzip();
+    Ok(LoginOptions { provider, console })
+}
+
+async fn list(r: Request<ListSsoUsers>) -> Result<SsoUserList, AdminError> {
+    let ((view, stale), rules) = (read_or_stale(&r.metadata).await, r.auth.parts().rules.get()?);
+    let read = move || {
+        let mut users = Vec::new();
+        SsoUser::scan(&view, |_, user| users.push(summary(&view, &rules, &user.value)))?;
+        users.into_iter().collect::<Result<Vec<_>, StateError>>()
+    };
+    let mut users = blocking(read).await?;
+    users.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(SsoUserList { users, stale })
+}
+
+async fn show(r: Request<GetSsoUser>) -> Result<SsoUserDetails, AdminError> {
+    let name = r.parameters()?.user;
+    let ((view, stale), rules) = (read_or_stale(&r.metadata).await, r.auth.parts().rules.get()?);
+    let read = move || {
+        let user = find(&view, &rules, &name)?.value;
+        Ok(SsoUserDetails {
+            user: summary(&view, &rules, &user)?,
+            suspended_at: user.suspended_at.and_then(rfc3339),
+            tokens: user.tokens.iter().map(tokens::summary).collect(),
+            robots: issued_to(&view, &user.name)?,
+            sub: user.sub,
+            claims: user.claims,
+            stale,
+        })
+    };
+    blocking(read).await
+}
+
+async fn block(r: Request<BlockSsoUser>) -> Result<Committed<SsoUserChange>, AdminError> {
+    let blocked = |user: SsoUser| match user.blocked {
+        true => Some(user),
+        false => Some(SsoUser {
+            blocked: true,
+            fingerprint: rand::random(),
+            valid_until: 0,
+            tokens: Vec::new(),
+            ..user
+        }),
+    };
+    change(&r, &r.parameters()?.user, "blocked", blocked).await
+}
+
+async fn unblock(r: Request<UnblockSsoUser>) -> Result<Committed<SsoUserChange>, AdminError> {
+    change(&r, &r.parameters()?.user, "unblocked", |user| Some(SsoUser { blocked: false, ..user })).await
+}
+
+async fn delete(r: Request<DeleteSsoUser>) -> Result<Committed<SsoUserChange>, AdminError> {
+    change(&r, &r.parameters()?.user, "deleted", |_| None).await
+}
+
+/// Replaces a user with the result of `edit`, or deletes the user if that is `None`. Any change also deletes the
+/// refresh token.
+async fn change<E>(
+    r: &Request<E>,
+    name: &str,
+    action: &str,
+    edit: fn(SsoUser) -> Option<SsoUser>,
+) -> Result<Committed<SsoUserChange>, AdminError> {
+    let plan = |view: &View| {
+        let Stored { revision, value: old } = find(view, r.permissions.rules(), name)?;
+        let (id, audit) = (user_id(&old.name), Some(RecordAudit::new(kind::SSO, &old.name, action)));
+        let changes = match edit(old.clone()) {
+            Some(new) if new == old => Vec::new(),
+            Some(new) => vec![new.put(&id, revision), RefreshToken::remove(view, &id)?],
+            None => vec![SsoUser::remove(view, &id)?, RefreshToken::remove(view, &id)?],
+        };
+        Ok::<_, AdminError>(Update { changes, audit, result: (old.name, revision) })
+    };
+    let ((name, revision), index) = records::update(&r.metadata, r.actor(), plan).await?;
+    let index = index.max(revision);
+    let warnings = Vec::from_iter(propagate_access(&r.metadata, index).await);
+    tracing::info!(user = name, action, index, "changed single sign-on user");
+    let (view, user) = (r.metadata.local(), name.clone());
+    let robots = blocking(move || issued_to(&view, &user)).await?;
+    Ok(Committed { body: SsoUserChange { name, robots, warnings, log_id: index }, index })
+}
+
+/// Returns the user with this name, which may lack the provider's prefix.
+fn find(view: &View, rules: &AccessRules, name: &str) -> Result<Stored<SsoUser>, AdminError> {
+    let name = name.trim().to_ascii_lowercase();
+    let prefixed = rules.login_provider().map(|(provider, _)| format!("{}:{name}", provider.name));
+    for candidate in [&name].into_iter().chain(&prefixed) {
+        if let Some(user) = SsoUser::get(view, &user_id(candidate))? {
+            return Ok(user);
+        }
+    }
+    Err(AdminError::NotFound(format!(
+        "no user named {:?} has logged in: see `trow sso list`",
+        truncate(&name, 400)
+    )))
+}
+
+fn summary(view: &View, rules: &Arc<AccessRules>, user: &SsoUser) -> Result<SsoUserSummary, StateError> {
+    let (now, is_current) = (now(), user.is_of(rules));
+    let state = user.state(rules, now);
+    Ok(SsoUserSummary {
+        name: user.name.clone(),
+        state: state.as_str().to_owned(),
+        groups: user.permissions(rules).groups().iter().filter(|_| is_current).cloned().collect(),
+        last_login: rfc3339(user.last_login),
+        valid_until: rfc3339(user.valid_until).filter(|_| state == UserState::Active),
+        rechecked: is_current && view.record(RefreshToken::KIND, &user_id(&user.name))?.is_some(),
+        token_count: user.tokens.iter().filter(|token| now < token.expires_at).count() as u64,
+    })
+}

@@ -1,0 +1,285 @@
+//! Requests to the login provider's token and userinfo endpoints.
+//!
+//! Error messages are for administrators. They never include a response body, apart from an OAuth error.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::StatusCode;
+use http::header::{ACCEPT, CONTENT_TYPE};
+use reqwest::{Client, RequestBuilder, Url};
+use serde::Deserialize;
+use serde_json::{Map, Value};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout};
+use trow_api_policy::access::OidcProvider;
+use trow_blobs::store::blocking;
+use url::form_urlencoded;
+
+use super::client_secret;
+use crate::oidc::fetch::{self, sanitize};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the result of a discovery is reused, if it succeeded and if it failed. Anyone can start a login.
+const DISCOVERY_TTL: Duration = Duration::from_secs(600);
+const DISCOVERY_RETRY: Duration = Duration::from_secs(1);
+
+/// The OAuth and OIDC errors that concern the grant, whatever the HTTP status. Dex sends `invalid_request` with 500.
+const GRANT_ERRORS: [&str; 7] = [
+    "invalid_grant",
+    "invalid_request",
+    "invalid_scope",
+    "access_denied",
+    "consent_required",
+    "interaction_required",
+    "login_required",
+];
+/// The errors that concern Trow's client or the provider itself.
+const OUTAGE_ERRORS: [&str; 5] = [
+    "invalid_client",
+    "unauthorized_client",
+    "unsupported_grant_type",
+    "server_error",
+    "temporarily_unavailable",
+];
+
+/// A failed request to the provider.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum ProviderError {
+    /// The provider rejected the authorization code or the refresh token.
+    #[error("{0}")]
+    Rejected(String),
+    /// Any other failure.
+    #[error("{0}")]
+    Outage(String),
+}
+
+/// The response of the token endpoint. Must not be logged.
+#[derive(Deserialize)]
+pub(super) struct Tokens {
+    pub access_token: Option<String>,
+    pub id_token: Option<String>,
+    pub refresh_token: Option<String>,
+}
+
+/// A provider's endpoints, with a client for them.
+pub(super) struct Endpoints {
+    pub authorization: Url,
+    token: Url,
+    userinfo: Option<Url>,
+    /// Whether the provider accepts the client secret only in the form.
+    wants_secret_in_form: bool,
+    /// It follows no redirects, which could forward a secret.
+    client: Client,
+}
+
+#[derive(Deserialize)]
+struct DiscoveryDocument {
+    authorization_endpoint: String,
+    token_endpoint: String,
+    userinfo_endpoint: Option<String>,
+    token_endpoint_auth_methods_supported: Option<Vec<String>>,
+}
+
+/// The last discovery, and the provider's `url` and `ca` that it was made for.
+struct LastDiscovery {
+    source: (Option<String>, Option<String>),
+    result: Result<Arc<Endpoints>, String>,
+    valid_until: Instant,
+}
+
+/// Sends requests to the provider as Trow's client.
+pub(super) struct Connector {
+    secret_file: Option<PathBuf>,
+    discovery: Mutex<Option<LastDiscovery>>,
+}
+
+impl Connector {
+    pub fn new(secret_file: Option<PathBuf>) -> Connector {
+        Connector { secret_file, discovery: Mutex::default() }
+    }
+
+    /// Returns the provider's endpoints. At most one discovery is in flight.
+    pub async fn endpoints(&self, provider: &OidcProvider) -> Result<Arc<Endpoints>, ProviderError> {
+        let (mut last, source) = (self.discovery.lock().await, (provider.url.clone(), provider.ca.clone()));
+        if let Some(last) =
+            last.as_ref().filter(|last| last.source == source && Instant::now() < last.valid_until)
+        {
+            return last.result.clone().map_err(ProviderError::Outage);
+        }
+        let result = discover(provider).await.map(Arc::new);
+        let valid_until = Instant::now() + if result.is_ok() { DISCOVERY_TTL } else { DISCOVERY_RETRY };
+        *last = Some(LastDiscovery { source, result: result.clone(), valid_until });
+        result.map_err(ProviderError::Outage)
+    }
+
+    /// Sends a grant to the token endpoint.
+    pub async fn redeem(
+        &self,
+        provider: &OidcProvider,
+        grant: &[(&str, &str)],
+    ) -> Result<Tokens, ProviderError> {
+        let (endpoints, file) = (self.endpoints(provider).await?, self.secret_file.clone());
+        let secret = blocking(move || file.as_deref().map(client_secret::read).transpose()).await;
+        let secret =
+            secret.map_err(|why| ProviderError::Outage(format!("auth.sso.client_secret_file: {why}")))?;
+        let (mut request, mut form) = (endpoints.client.post(endpoints.token.clone()), grant.to_vec());
+        match secret.as_deref() {
+            Some(secret) if !endpoints.wants_secret_in_form => {
+                // RFC 6749, section 2.3.1.
+                let encode =
+                    |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
+                request = request.basic_auth(encode(&provider.audience), Some(encode(secret)));
+            }
+            secret => {
+                form.push(("client_id", &provider.audience));
+                form.extend(secret.map(|secret| ("client_secret", secret)));
+            }
+        }
+        let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
+        let request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form);
+        let (status, body) = send(&endpoints.token, request).await?;
+        parse_tokens(status, &body)
+    }
+
+    /// Returns the claims from the userinfo endpoint.
+    pub async fn userinfo(
+        &self,
+        provider: &OidcProvider,
+        tokens: &Tokens,
+    ) -> Result<Map<String, Value>, ProviderError> {
+        let endpoints = self.endpoints(provider).await?;
+        let missing = || {
+            ProviderError::Outage("the provider has no userinfo endpoint, or sent no access token".to_owned())
+        };
+        let (url, token) =
+            endpoints.userinfo.as_ref().zip(tokens.access_token.as_ref()).ok_or_else(missing)?;
+        match send(url, endpoints.client.get(url.clone()).bearer_auth(token)).await? {
+            (StatusCode::OK, body) => serde_json::from_str(&body).map_err(|_| {
+                ProviderError::Outage(
+                    "the userinfo endpoint did not return JSON: turn off signed userinfo responses"
+                        .to_owned(),
+                )
+            }),
+            (status, _) => Err(ProviderError::Outage(format!("the userinfo endpoint returned {status}"))),
+        }
+    }
+}
+
+/// Checks that a provider publishes the endpoints that a login needs.
+pub(crate) async fn check_endpoints(provider: &OidcProvider) -> Result<(), String> {
+    let endpoints = discover(provider).await.map_err(|why| format!("logins will fail: {why}"))?;
+    match provider.login.as_ref().is_some_and(|login| login.userinfo) && endpoints.userinfo.is_none() {
+        true => {
+            Err("logins will fail: the provider has no userinfo endpoint, so remove `userinfo`".to_owned())
+        }
+        false => Ok(()),
+    }
+}
+
+async fn discover(provider: &OidcProvider) -> Result<Endpoints, String> {
+    let issuer = provider.url.as_deref().unwrap_or_default();
+    let found = timeout(DISCOVERY_TIMEOUT, fetch::discovery_document(issuer, provider.ca.clone())).await;
+    let found = found.map_err(|_| late(issuer, DISCOVERY_TIMEOUT))?.map_err(|error| error.to_string())?;
+    let document: DiscoveryDocument = serde_json::from_str(&found.text)
+        .map_err(|_| format!("{} has no authorization_endpoint or token_endpoint", found.at))?;
+    let url = |text: &str| {
+        let url = Url::parse(text).ok().filter(|url| fetch::is_safe(url, found.is_local));
+        url.ok_or_else(|| format!("{} has an endpoint that is not an https:// URL", found.at))
+    };
+    let supports =
+        |method: &str| document.token_endpoint_auth_methods_supported.iter().flatten().any(|it| it == method);
+    Ok(Endpoints {
+        authorization: url(&document.authorization_endpoint)?,
+        token: url(&document.token_endpoint)?,
+        userinfo: document.userinfo_endpoint.as_deref().and_then(|text| url(text).ok()),
+        wants_secret_in_form: supports("client_secret_post") && !supports("client_secret_basic"),
+        client: fetch::new_client(issuer, provider.ca.clone(), found.is_local, 0)
+            .await
+            .map_err(|error| error.to_string())?,
+    })
+}
+
+async fn send(url: &Url, request: RequestBuilder) -> Result<(StatusCode, String), ProviderError> {
+    let at = sanitize(url.as_str());
+    let exchange = async {
+        let response = request
+            .header(ACCEPT, "application/json")
+            .send()
+            .await
+            .map_err(|error| fetch::unreachable(&at, error))?;
+        Ok::<_, fetch::FetchError>((response.status(), fetch::read_body(&at, response).await?))
+    };
+    match timeout(REQUEST_TIMEOUT, exchange).await {
+        Ok(result) => result.map_err(|error| ProviderError::Outage(error.to_string())),
+        Err(_) => Err(ProviderError::Outage(late(&at, REQUEST_TIMEOUT))),
+    }
+}
+
+fn late(at: &str, limit: Duration) -> String {
+    format!("{at} did not respond within {} s", limit.as_secs())
+}
+
+/// An `error` that is not a standard code counts as a rejection only with status 400. Proxies and failing
+/// providers also send JSON with that field, such as Keycloak's `unknown_error`.
+fn parse_tokens(status: StatusCode, body: &str) -> Result<Tokens, ProviderError> {
+    let json: Value = serde_json::from_str(body).unwrap_or_default();
+    let Some(code) = json["error"].as_str() else {
+        let mut tokens = Tokens::deserialize(&json).ok().filter(|_| status == StatusCode::OK);
+        tokens.iter_mut().for_each(|it| drop(it.refresh_token.take_if(|token| token.is_empty())));
+        return tokens.ok_or_else(|| {
+            ProviderError::Outage(format!("the token endpoint returned {status} without tokens"))
+        });
+    };
+    let is_code = code.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
+    let is_rejection = status != StatusCode::TOO_MANY_REQUESTS
+        && (GRANT_ERRORS.contains(&code)
+            || status == StatusCode::BAD_REQUEST && is_code && !OUTAGE_ERRORS.contains(&code));
+    // The description is omitted, because some providers quote the token in it.
+    let why = format!("the token endpoint returned {} {}", status.as_u16(), sanitize(code));
+    Err(match code {
+        _ if is_rejection => ProviderError::Rejected(why),
+        "invalid_client" | "unauthorized_client" => {
+            ProviderError::Outage(format!("{why}: check `audience` and auth.sso.client_secret_file"))
+        }
+        _ => ProviderError::Outage(why),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_oauth_error_about_the_grant_is_a_rejection() {
+        for (status, body, expected) in [
+            (200, r#"{"id_token":"a"}"#, "tokens"),
+            (400, r#"{"error":"invalid_grant"}"#, "rejected"),
+            (403, r#"{"error":"invalid_grant"}"#, "rejected"),
+            (200, r#"{"error":"access_denied"}"#, "rejected"),
+            (500, r#"{"error":"invalid_request"}"#, "rejected"),
+            (400, r#"{"error":"admin_policy_enforced"}"#, "rejected"),
+            (429, r#"{"error":"invalid_grant"}"#, "outage"),
+            (400, r#"{"error":"invalid_client"}"#, "outage"),
+            (401, r#"{"error":"unauthorized_client"}"#, "outage"),
+            (400, r#"{"error":"temporarily_unavailable"}"#, "outage"),
+            (500, r#"{"error":"unknown_error"}"#, "outage"),
+            (404, r#"{"error":"Realm does not exist"}"#, "outage"),
+            (400, r#"{"error":"Bad Request"}"#, "outage"),
+            (403, r#"{"error":"forbidden"}"#, "outage"),
+            (400, r#"{"error":{"code":400}}"#, "outage"),
+            (401, "", "outage"),
+            (200, "<html>", "outage"),
+            (302, r#"{"id_token":"a"}"#, "outage"),
+        ] {
+            let found = match parse_tokens(StatusCode::from_u16(status).unwrap(), body) {
+                Ok(_) => "tokens",
+                Err(ProviderError::Rejected(_)) => "rejected",
+                Err(ProviderError::Outage(_)) => "outage",
+            };
+            assert_eq!(found, expected, "{status} {body}");
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! `trow sso`: lists, blocks and deletes single sign-on users.
+
+use clap::{Args, Subcommand};
+use trow_api_admin::endpoints::sso::{BlockSsoUser, DeleteSsoUser, GetSsoUser, ListSsoUsers, UnblockSsoUser};
+use trow_api_admin::types::sso::{SsoUserChange, SsoUserDetails, SsoUserList, SsoUserSummary};
+
+use super::common::Common;
+use super::escape::escape;
+use super::failure::Failure;
+use super::output::note;
+use super::table::{Table, fields};
+use super::token;
+
+/// `trow sso`.
+#[derive(Debug, Subcommand)]
+pub enum Sso {
+    /// List the users who have logged in, with their state and groups
+    List {
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Show a user's claims and tokens, and the robot accounts whose secret they received
+    Show(UserArguments),
+    /// End a user's sessions, delete their personal access tokens and reject their logins
+    Block(UserArguments),
+    /// Let a blocked user log in again
+    Unblock(UserArguments),
+    /// Delete a user with their sessions, tokens and any block, which releases the name
+    Delete(UserArguments),
+}
+
+/// The arguments of a command for one user.
+#[derive(Debug, Args)]
+pub struct UserArguments {
+    /// Name of the user, with or without the provider's prefix
+    user: String,
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Sso {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        match self {
+            Sso::List { common } => {
+                let list = common.call(ListSsoUsers {})?;
+                Failure::if_stale(list.stale, common.print(&list, table))
+            }
+            Sso::Show(UserArguments { user, common }) => {
+                let details = common.call(GetSsoUser { user })?;
+                Failure::if_stale(details.stale, common.print(&details, format_details))
+            }
+            Sso::Block(UserArguments { user, common }) => {
+                report(&common.call(BlockSsoUser { user })?, "blocked", &common)
+            }
+            Sso::Delete(UserArguments { user, common }) => {
+                report(&common.call(DeleteSsoUser { user })?, "deleted", &common)
+            }
+            Sso::Unblock(UserArguments { user, common }) => {
+                let change = common.call(UnblockSsoUser { user })?;
+                change.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
+                common.print(&change, |change| format!("unblocked {}", escape(&change.name)))
+            }
+        }
+    }
+}
+
+fn report(change: &SsoUserChange, done: &str, common: &Common) -> Result<(), Failure> {
+    change.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
+    common.print(change, |SsoUserChange { name, robots, .. }| match &robots[..] {
+        [] => format!("{done} {}", escape(name)),
+        robots => format!(
+            "{done} {}\n\nThis user received the secrets of these robot accounts, which still work. \
+             Replace each with `trow robot rotate NAME --overlap 0s`:\n  {}",
+            escape(name),
+            robots.join("\n  ")
+        ),
+    })
+}
+
+fn groups(user: &SsoUserSummary) -> Option<String> {
+    Some(user.groups.join(", ")).filter(|groups| !groups.is_empty())
+}
+
+fn rechecked(user: &SsoUserSummary) -> Option<String> {
+    Some(if user.rechecked { "yes" } else { "no" }.to_owned())
+}
+
+fn table(list: &SsoUserList) -> String {
+    let mut table =
+        Table::new(["NAME", "STATE", "GROUPS", "TOKENS", "LAST LOGIN", "VALID UNTIL", "RECHECKED"]);
+    for user in &list.users {
+        let (name, state, tokens) = (user.name.clone(), user.state.clone(), user.token_count.to_string());
+        table.optional_row([
+            Some(name),
+            Some(state),
+            groups(user),
+            Some(tokens),
+            user.last_login.clone(),
+            user.valid_until.clone(),
+            rechecked(user),
+        ]);
+    }
+    if list.users.is_empty() { "no single sign-on users".to_owned() } else { table.to_string() }
+}
+
+fn format_details(details: &SsoUserDetails) -> String {
+    let user = &details.user;
+    let summary = fields([
+        ("name", Some(user.name.clone())),
+        ("state", Some(user.state.clone())),
+        ("suspended since", details.suspended_at.clone()),
+        ("groups", groups(user).or_else(|| Some("none".to_owned()))),
+        ("last login", user.last_login.clone()),
+        ("valid until", user.valid_until.clone()),
+        ("rechecked", rechecked(user)),
+        ("has secrets of", Some(details.robots.join(", ")).filter(|robots| !robots.is_empty())),
+    ]);
+    let mut claims = Table::new(["CLAIM", "VALUE"]);
+    for (name, values) in &details.claims {
+        values.iter().for_each(|value| claims.optional_row([Some(name.clone()), Some(value.clone())]));
+    }
+    format!("{summary}\n\n{}\n\n{claims}", token::table(&details.tokens))
+}
