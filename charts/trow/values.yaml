@@ -28,6 +28,11 @@ auth:
   anonymousPull: true        # Allow pulls without authentication. If `false`, Kubernetes nodes need credentials too.
   catalogChallenge: false    # Ask clients to log in before they list repositories. oras and regctl need this to list private repositories.
   sessionTTL: ""             # Lifetime of a console session or a login with an OIDC token. Defaults to `12h`.
+  sso:
+    existingSecret: ""       # Secret with the OAuth client secret of the single sign-on provider in the key `client-secret`.
+    recheckInterval: ""      # How often the provider is asked about each user. Defaults to `15m`.
+    grace: ""                # How long sessions and tokens keep working while the provider is unreachable. Defaults to `72h`.
+    maxTokenTTL: ""          # Maximum lifetime of personal access tokens and of scoped robot accounts' secrets. Defaults to `365d`.
 
 access:
   audience: trow             # Audience of the service account tokens that kubelets may request. Must match the access policy. If empty, kubelets do not get this permission.

@@ -1,7 +1,11 @@
 # HTTPS, users, upstream credentials, custom certificates and related settings.
 image: { digest: "sha256:0f53b1f2bcc5a0a51b2b9a21b7f4b0a5ad8e0e0b2a8c5e4c52ea1d1c3d6f9d10", pullSecrets: [pull] }
 hostnames: [registry.example.com, "registry.example.com:8443"]
-auth: { existingSecret: trow-users, anonymousPull: false, sessionTTL: 8h }
+auth:
+  existingSecret: trow-users
+  anonymousPull: false
+  sessionTTL: 8h
+  sso: { existingSecret: trow-sso, recheckInterval: 5m, grace: 24h, maxTokenTTL: 90d }
 tls: { existingSecret: trow-tls }
 upstreams: { existingSecret: trow-upstreams }
 webhook: { exemptNamespaces: [kube-system, cni], mutate: true, tls: { existingSecret: trow-webhook-tls } }

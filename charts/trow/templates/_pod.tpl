@@ -212,6 +212,7 @@ volumes:
 {{- with .Values.cluster.existingSecret }}{{ $_ := set $secrets "cluster" (dict "name" . "items" (dict "ca.crt" "ca.crt" "ca.key" "ca.key" "join.secret" "join.secret" "admin.token" "admin.token")) }}{{ end -}}
 {{- with .Values.tls.existingSecret }}{{ $_ := set $secrets "tls" (dict "name" . "items" (dict "tls.crt" "tls.crt" "tls.key" "tls.key")) }}{{ end -}}
 {{- with .Values.auth.existingSecret }}{{ $_ := set $secrets "users" (dict "name" . "items" (dict "htpasswd" "htpasswd")) }}{{ end -}}
+{{- with (.Values.auth.sso).existingSecret }}{{ $_ := set $secrets "sso" (dict "name" . "items" (dict "client-secret" "client-secret")) }}{{ end -}}
 {{- with .Values.upstreams.existingSecret }}{{ $_ := set $secrets "upstreams" (dict "name" . "items" (dict ".dockerconfigjson" "config.json")) }}{{ end -}}
 {{- if and .Values.webhook.enabled .Values.webhook.tls.existingSecret }}{{ $_ := set $secrets "webhook" (dict "name" .Values.webhook.tls.existingSecret "items" (dict "tls.crt" "tls.crt" "tls.key" "tls.key" "ca.crt" "ca.crt")) }}{{ end -}}
 {{- range $name, $receiver := .Values.events -}}

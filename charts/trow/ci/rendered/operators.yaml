@@ -2669,6 +2669,18 @@ spec:
               If the account is unused, run `trow robot delete NAME`.
             runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowrobotexpires
 
+        - alert: TrowSsoRechecksFailing
+          expr: max by (namespace) (trow_sso_rechecks_failing) > 0
+          for: 30m
+          labels:
+            severity: warning
+          annotations:
+            summary: "Rechecks of {{ $value }} single sign-on users have been failing for 30 minutes"
+            description: >-
+              Users who are disabled at the provider keep their access, and all others lose it after `auth.sso.grace`.
+              Run `trow cluster status` for the cause, and check the provider and the client secret.
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowssorechecksfailing
+
         - alert: TrowKubernetesSilent
           # The metric is 0 while the API is reachable.
           expr: trow_kubernetes_silent_since_timestamp_seconds > 0 and time() - trow_kubernetes_silent_since_timestamp_seconds > 600

@@ -91,6 +91,11 @@ data:
       anonymous_pull = false
       htpasswd = "/users/htpasswd"
       login_life = "8h"
+      [auth.sso]
+        client_secret_file = "/sso/client-secret"
+        grace = "24h"
+        max_token_ttl = "90d"
+        recheck_interval = "5m"
 
     [cache]
       high = "85%"
@@ -666,6 +671,11 @@ spec:
             anonymous_pull = false
             htpasswd = "/users/htpasswd"
             login_life = "8h"
+            [auth.sso]
+              client_secret_file = "/sso/client-secret"
+              grace = "24h"
+              max_token_ttl = "90d"
+              recheck_interval = "5m"
           [cache]
             high = "85%"
             low = "65%"
@@ -817,6 +827,9 @@ spec:
             - name: config
               mountPath: /config
               readOnly: true
+            - name: sso
+              mountPath: /sso
+              readOnly: true
             - name: tls
               mountPath: /tls
               readOnly: true
@@ -839,6 +852,13 @@ spec:
               - path: trow.toml
                 fieldRef:
                   fieldPath: metadata.annotations['trow.io/settings']
+        - name: sso
+          secret:
+            secretName: trow-sso
+            # With explicit items, a missing key delays the Pod and is reported in an event.
+            items:
+              - key: client-secret
+                path: client-secret
         - name: tls
           secret:
             secretName: trow-tls
@@ -1031,6 +1051,11 @@ spec:
             anonymous_pull = false
             htpasswd = "/users/htpasswd"
             login_life = "8h"
+            [auth.sso]
+              client_secret_file = "/sso/client-secret"
+              grace = "24h"
+              max_token_ttl = "90d"
+              recheck_interval = "5m"
           [cache]
             high = "85%"
             low = "65%"
@@ -1129,6 +1154,9 @@ spec:
             - name: config
               mountPath: /config
               readOnly: true
+            - name: sso
+              mountPath: /sso
+              readOnly: true
             - name: tls
               mountPath: /tls
               readOnly: true
@@ -1159,6 +1187,13 @@ spec:
               - path: trow.toml
                 fieldRef:
                   fieldPath: metadata.annotations['trow.io/settings']
+        - name: sso
+          secret:
+            secretName: trow-sso
+            # With explicit items, a missing key delays the Pod and is reported in an event.
+            items:
+              - key: client-secret
+                path: client-secret
         - name: tls
           secret:
             secretName: trow-tls
