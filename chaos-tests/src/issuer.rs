@@ -1,23 +1,29 @@
-//! A fake OIDC provider on loopback, modelled on GitHub's, with discovery, key rotation and outages.
+//! A fake OIDC provider on loopback, modelled on GitHub's, with discovery, key rotation and outages. It also logs
+//! people in, as a company's provider does.
 //!
 //! It generates its keys at startup. It signs any payload, so tokens can have any claims and times.
 
 mod key;
+mod people;
+mod user_agent;
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
 use anyhow::{Context, Result};
-use hyper::Response;
+use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::service::service_fn;
+use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::task::{JoinHandle, JoinSet};
 
 pub use key::{Algorithm, Key, encode};
+pub use people::{CLIENT_SECRET, People};
+pub use user_agent::UserAgent;
 
 /// The `aud` of its tokens, unless they are given another.
 pub const AUDIENCE: &str = "trow.example.com";
@@ -51,6 +57,7 @@ struct State {
     behaviour: Behaviour,
     requests: usize,
     key_requests: usize,
+    people: People,
 }
 
 impl Issuer {
@@ -70,8 +77,8 @@ impl Issuer {
         let listener = TcpListener::bind("127.0.0.1:0").await.context("listen")?;
         let url = format!("http://{}", listener.local_addr()?);
         let keys = vec![Arc::new(Key::new(algorithm)?)];
-        let state =
-            Arc::new(Mutex::new(State { keys, behaviour: Behaviour::Well, requests: 0, key_requests: 0 }));
+        let (behaviour, people) = (Behaviour::Well, People::default());
+        let state = Arc::new(Mutex::new(State { keys, behaviour, requests: 0, key_requests: 0, people }));
         let serving = tokio::spawn(serve(listener, url.clone(), state.clone()));
         Ok(Issuer { url, state, serving })
     }
@@ -129,6 +136,11 @@ impl Issuer {
         lock(&self.state).key_set()
     }
 
+    /// Reads or changes the people who can log in, and the provider's quirks.
+    pub fn people<T>(&self, change: impl FnOnce(&mut People) -> T) -> T {
+        change(&mut lock(&self.state).people)
+    }
+
     /// Changes what it does with new connections.
     pub fn behave(&self, behaviour: Behaviour) {
         lock(&self.state).behaviour = behaviour;
@@ -161,18 +173,26 @@ impl State {
         json!({ "keys": self.keys.iter().map(|key| key.public()).collect::<Vec<_>>() }).to_string()
     }
 
-    fn answer(&mut self, url: &str, path: &str) -> Response<String> {
-        let (status, kind, body) = match path {
+    fn answer(&mut self, url: &str, request: &Request<String>) -> Response<String> {
+        let (status, kind, body) = match request.uri().path() {
             _ if self.behaviour == Behaviour::Html => {
                 (200, "text/html", "<!DOCTYPE html>\n<html><body>Please sign in</body></html>".to_owned())
             }
             "/.well-known/openid-configuration" => {
-                let found = json!({ "issuer": url, "jwks_uri": format!("{url}/.well-known/jwks") });
+                let mut found = self.people.endpoints(url);
+                (found["issuer"], found["jwks_uri"]) = (url.into(), format!("{url}/.well-known/jwks").into());
                 (200, "application/json", found.to_string())
             }
             "/.well-known/jwks" => {
                 self.key_requests += 1;
                 (200, "application/json", self.key_set())
+            }
+            "/authorize" | "/token" | "/userinfo" => {
+                return self.people.respond(
+                    url,
+                    request,
+                    self.keys.last().expect("an issuer always has a key"),
+                );
             }
             _ => (404, "text/plain", "Not found".to_owned()),
         };
@@ -193,8 +213,16 @@ async fn serve(listener: TcpListener, url: String, state: Arc<Mutex<State>>) {
             Behaviour::Silent => unanswered.push(stream),
             Behaviour::Well | Behaviour::Html => {
                 let (url, state) = (url.clone(), state.clone());
-                let service = service_fn(move |request: hyper::Request<_>| {
-                    std::future::ready(Ok::<_, Infallible>(lock(&state).answer(&url, request.uri().path())))
+                let service = service_fn(move |request: Request<Incoming>| {
+                    let (url, state) = (url.clone(), state.clone());
+                    async move {
+                        let (head, body) = request.into_parts();
+                        let body =
+                            reqwest::Response::from(Response::new(reqwest::Body::wrap(body))).text().await;
+                        Ok::<_, Infallible>(
+                            lock(&state).answer(&url, &Request::from_parts(head, body.unwrap_or_default())),
+                        )
+                    }
                 });
                 let mut http = hyper::server::conn::http1::Builder::new();
                 connections.spawn(http.keep_alive(false).serve_connection(TokioIo::new(stream), service));

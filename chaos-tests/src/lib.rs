@@ -41,6 +41,7 @@ pub mod conformance;
 pub mod containerd;
 pub mod docker;
 pub mod issuer;
+pub mod keycloak;
 pub mod layout;
 pub mod load_balancer;
 pub mod proxies;

@@ -12,3 +12,9 @@ pub fn check(operation: &str, elapsed: Duration, limit: Duration) -> Result<()> 
     ensure!(is_off || elapsed < limit, "{operation} took {elapsed:.2?}, and the limit is {limit:?}");
     Ok(())
 }
+
+/// Like [`check`], and also prints the time.
+pub fn within(operation: &str, elapsed: Duration, limit: Duration) -> Result<()> {
+    eprintln!("{operation} took {elapsed:.2?}");
+    check(operation, elapsed, limit)
+}

@@ -8,8 +8,8 @@ use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use tokio::io::AsyncWriteExt;
-use tokio::process::Command;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::process::{Child, Command};
 
 /// A proxy that is not there, for whatever is not on loopback: Go programs do not ask a proxy for that.
 pub(crate) const NOWHERE: &str = "http://127.0.0.1:1";
@@ -124,10 +124,37 @@ impl Tool {
         Ok(String::from_utf8_lossy(&output.stderr).into_owned())
     }
 
-    async fn output(&self, words: &[&str], input: &str) -> Result<Output> {
-        let called = || format!("{} {}", self.name, words.join(" "));
+    /// Runs a program that prints an address to standard error and then waits for a line, as `trow login` does.
+    /// `reply` returns the line for the address.
+    ///
+    /// # Errors
+    /// It does not start, prints no address or does not end in time, or `reply` fails.
+    pub async fn converse(
+        &self,
+        words: &[&str],
+        reply: impl AsyncFnOnce(String) -> Result<String>,
+    ) -> Result<Output> {
+        let mut child = self.spawn(words)?;
+        let (mut stdin, stderr) = child.stdin.take().zip(child.stderr.take()).context("its pipes")?;
+        let work = async {
+            let (mut stderr, mut said) = (BufReader::new(stderr), String::new());
+            while !said.lines().any(|line| line.trim().starts_with("http")) {
+                ensure!(stderr.read_line(&mut said).await? > 0, "{} prints no address: {said}", self.name);
+            }
+            let address = said.lines().last().unwrap_or_default().trim().to_owned();
+            // Standard input stays open, as a terminal's does.
+            stdin.write_all(format!("{}\n", reply(address).await?).as_bytes()).await?;
+            stderr.read_to_string(&mut said).await?;
+            Ok(Output { stderr: said.into_bytes(), ..child.wait_with_output().await? })
+        };
+        tokio::time::timeout(self.limit, work)
+            .await
+            .with_context(|| format!("{} is not done after {:?}", self.name, self.limit))?
+    }
+
+    fn spawn(&self, words: &[&str]) -> Result<Child> {
         let home = self.home.display().to_string();
-        let mut child = Command::new(&self.program)
+        Command::new(&self.program)
             .args(&self.before)
             .args(words)
             .current_dir(&self.home)
@@ -149,7 +176,12 @@ impl Tool {
             .kill_on_drop(true)
             .process_group(crate::cleanup::group())
             .spawn()
-            .with_context(|| format!("start {}", self.name))?;
+            .with_context(|| format!("start {}", self.name))
+    }
+
+    async fn output(&self, words: &[&str], input: &str) -> Result<Output> {
+        let called = || format!("{} {}", self.name, words.join(" "));
+        let mut child = self.spawn(words)?;
         let mut stdin = child.stdin.take().context("its standard input")?;
         let work = async {
             // A program that reads nothing may be gone before it was given anything.

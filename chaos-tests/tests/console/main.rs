@@ -6,6 +6,7 @@ mod cluster;
 mod every_page;
 mod failover;
 mod images;
+mod keycloak;
 mod login;
 mod policy;
 mod replication;

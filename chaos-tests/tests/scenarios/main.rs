@@ -50,6 +50,7 @@ mod skopeo;
 mod slow_transfers;
 mod snapshot;
 mod snapshot_kills;
+mod sso;
 mod start_kills;
 mod storage_cut;
 mod strangers;

@@ -8,6 +8,7 @@ mod record;
 mod replication;
 pub mod review;
 mod signed;
+mod sso;
 mod upgraded;
 mod write;
 mod writer;

@@ -11,6 +11,7 @@ use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::content::Content;
 use chaos_tests::fault::{Damage, damage};
 use chaos_tests::image::{Image, MANIFEST};
+use chaos_tests::issuer::UserAgent;
 use chaos_tests::issuer::{Algorithm, Behaviour, Issuer};
 use chaos_tests::lagging_follower;
 use chaos_tests::metric_catalog::METRICS;
@@ -24,6 +25,7 @@ use trow_raft_types::Digest;
 
 use super::watch::Watch;
 use crate::replication::rules::{add, with_mock};
+use crate::sso::site as sso;
 
 const REPO: &str = "seen/image";
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
@@ -315,20 +317,27 @@ async fn all_is_lost(cluster: &mut Cluster, digest: &Digest, watch: &Watch) -> R
     watch.until("trow_lost_blobs", "", |lost| lost > 0.0).await
 }
 
-/// A node is told of an issuer that is down at first.
+/// A node is told of an issuer that is down at first. Then a person logs in with it, and it fails again.
 async fn issuer_comes_back(watch: &mut Watch) -> Result<()> {
-    let (cluster, issuer) = (Cluster::start(Plan::of(1)).await?, Issuer::with(Algorithm::Es256).await?);
+    let dir = tempfile::tempdir()?;
+    let plan = Plan::of(1).config(&sso::settings(dir.path(), "recheck_interval = '1s'")?);
+    let (cluster, issuer) = (Cluster::start(plan).await?, Issuer::with(Algorithm::Es256).await?);
     watch.nodes_of(&cluster);
     issuer.behave(Behaviour::Down);
     let file = cluster.root().join("access.yaml");
-    let rules = "rules: [{ who: [anyone], can: [pull], repos: [a] }]";
-    std::fs::write(&file, format!("version: 1\nissuers:\n  ci: {}\n{rules}\n", issuer.entry()))?;
+    let console = format!("http://{}/ui/", cluster.nodes[0].client);
+    std::fs::write(&file, sso::policy(&issuer, &console, ""))?;
     let set = ["access", "set", &file.display().to_string()];
     let (code, _, said) = cluster.admin.run(&cluster.nodes[0].client, &set).await?;
     ensure!(code == 0, "{said}");
     watch.until("trow_issuer_fetch_failures_total", "", |failures| failures > 1.0).await?;
     issuer.behave(Behaviour::Well);
     watch.until("trow_issuer_keys_age_seconds", "", |age| age > 1.0).await?;
+    issuer.people(|people| people.put("alice", &["a"]));
+    let mut alice = UserAgent::logged_in(&console, "alice").await?;
+    alice.post_for("teams/team-a?do=create", "name=ci&can=pull&repos=team-a/**", "trow_robot_").await?;
+    issuer.behave(Behaviour::Down);
+    watch.until("trow_sso_rechecks_failing", "", |users| users > 0.0).await?;
     cluster.done();
     Ok(())
 }

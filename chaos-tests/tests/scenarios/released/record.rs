@@ -37,6 +37,9 @@ pub struct Record {
     /// The paths that require a login.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub private: Vec<String>,
+    /// The identity that each username and password has.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub identities: BTreeMap<String, Value>,
     /// Documents of administration, by path.
     pub administered: BTreeMap<String, Value>,
     /// Images, and whether the webhook lets them run.
@@ -122,6 +125,10 @@ impl Record {
         }
         for path in &self.private {
             get(client, path, 401).await?;
+        }
+        for (credentials, identity) in &self.identities {
+            let found = super::sso::identity(client, credentials).await?;
+            ensure!(found == *identity, "{credentials} is {found}, not {identity}");
         }
         for (path, document) in &self.administered {
             let found = administered(client, path, token).await?;

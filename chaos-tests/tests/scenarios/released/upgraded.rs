@@ -13,12 +13,12 @@ use chaos_tests::mixed::{Mixed, Shared};
 use chaos_tests::report::{judge, scenario};
 use chaos_tests::upstream::Upstream;
 use chaos_tests::{audit, binary, fault};
-use trow_raft_types::command::SYNTAX_LEVEL;
+use trow_raft_types::command::{RECORDS_LEVEL, SYNTAX_LEVEL};
 
 use super::opened::{alone, risen};
 use super::record::Record;
 use super::write::{self, stop};
-use super::{archive, replication, review};
+use super::{archive, replication, review, sso};
 
 /// Clients at work while nodes are replaced.
 const CLIENTS: usize = 8;
@@ -27,6 +27,8 @@ const LEVEL_DELAY: &str = "TROW_CLUSTER_LEVEL_DELAY";
 /// Policies that need feature levels 5 and 11.
 const LABELS: &str = "version: 1\nnamespaces: [{match: {labels: {a: b}}, mode: warn}]\n";
 const RELAXED: &str = "version: 1\nforbidTags: latest\n---\n";
+/// An access policy that needs feature level 16.
+const MANAGE: &str = "version: 1\nrules: [{who: [users], can: [manage], repos: [a/**]}]\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_node_is_upgraded_with_all_that_it_has() {
@@ -58,8 +60,10 @@ async fn three_nodes_are_rolled_back_to_the_previous_version_and_upgraded_under_
 
 /// A cluster of the released program that has one of everything, and does not run. It may be packed as `fixture`.
 async fn written(nodes: usize, released: &Path, fixture: Option<&str>) -> Result<(Cluster, Record)> {
-    let upstream = Upstream::start().await?;
-    let settings = write::with_upstream(&upstream) + &replication::settings(released, &upstream)?;
+    let (upstream, dir) = (Upstream::start().await?, tempfile::tempdir()?);
+    let settings = write::with_upstream(&upstream)
+        + &replication::settings(released, &upstream)?
+        + &sso::settings(released, dir.path())?;
     let plan = Plan::of(nodes).program(released.to_owned()).config(&settings);
     let mut cluster = Cluster::prepare(plan).await?;
     review::listen(&mut cluster)?;
@@ -103,10 +107,13 @@ async fn three(released: &Path, fixture: Option<&str>) -> Result<()> {
     ensure!(status["level"] == record.level, "the level does not wait for the last member: {status}");
     // Versions from this level on know labels.
     if record.level < 5 {
-        set_policy(&cluster, LABELS, 1, "for the nodes to upgrade").await?;
+        set(&cluster, "policy", LABELS, 1, "for the nodes to upgrade").await?;
     }
     if record.level < SYNTAX_LEVEL.into() {
-        set_policy(&cluster, RELAXED, 1, "the previous version cannot parse it").await?;
+        set(&cluster, "policy", RELAXED, 1, "the previous version cannot parse it").await?;
+    }
+    if (SYNTAX_LEVEL..RECORDS_LEVEL).contains(&u32::try_from(record.level)?) {
+        set(&cluster, "access", MANAGE, 1, "because it has `login` or `manage`").await?;
     }
     for index in 0..3 {
         stop(&mut cluster, index)?;
@@ -126,7 +133,7 @@ async fn three(released: &Path, fixture: Option<&str>) -> Result<()> {
     rises_later(&mut cluster, record.level).await?;
     // Versions from this level on know labels.
     if record.level < 5 {
-        set_policy(&cluster, LABELS, 1, "or immediately with `trow cluster upgrade --finish`").await?;
+        set(&cluster, "policy", LABELS, 1, "or immediately with `trow cluster upgrade --finish`").await?;
     }
     for index in 0..3 {
         // There is a way back after a crash too.
@@ -169,18 +176,19 @@ async fn three(released: &Path, fixture: Option<&str>) -> Result<()> {
     audit::tags(&nodes, &shared.history.events()).await?;
     audit::same_state(&cluster.admin, &nodes).await?;
     record.read_back(&mut cluster).await.context("by the present version")?;
-    set_policy(&cluster, LABELS, 0, "").await?;
-    set_policy(&cluster, RELAXED, 0, "").await?;
+    set(&cluster, "policy", LABELS, 0, "").await?;
+    set(&cluster, "policy", RELAXED, 0, "").await?;
+    set(&cluster, "access", MANAGE, 0, "").await?;
     cluster.done();
     Ok(())
 }
 
-/// Sets an image policy, and expects this exit code and message.
-async fn set_policy(cluster: &Cluster, text: &str, expected: i32, why: &str) -> Result<()> {
+/// Sets a policy with this command, and expects this exit code and message.
+async fn set(cluster: &Cluster, command: &str, text: &str, expected: i32, why: &str) -> Result<()> {
     let file = cluster.root().join("policy.log");
     std::fs::write(&file, text)?;
     let file = file.to_str().context("a path of text")?;
-    let (code, _, said) = cluster.admin.run(&cluster.nodes[0].client, &["policy", "set", file]).await?;
+    let (code, _, said) = cluster.admin.run(&cluster.nodes[0].client, &[command, "set", file]).await?;
     ensure!(code == expected && said.contains(why), "{text:?}: exit {code}, {said}");
     Ok(())
 }

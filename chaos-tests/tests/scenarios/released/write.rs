@@ -50,6 +50,7 @@ pub async fn everything(cluster: &mut Cluster, upstream: &Upstream) -> Result<Re
     writer.imported(cluster).await?;
     writer.migration(cluster, upstream).await?;
     writer.admission(cluster).await?;
+    writer.sso(cluster).await?;
     stop(cluster, 0)?;
     cluster.start_all().await?;
     writer.migration_progress().await?;

@@ -1,0 +1,175 @@
+//! Access ends when the provider or an administrator says so, and continues while the provider fails.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use chaos_tests::issuer::{Behaviour, UserAgent};
+use chaos_tests::kubernetes::until;
+use chaos_tests::report::scenario;
+use chaos_tests::{require, timing};
+
+use super::site::{Registry, run, text, with_bearer_token};
+use crate::reclaim::site::{LIMIT, SOON};
+
+const APP: &str = "team-a/app";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leaving_a_group_or_being_disabled_or_blocked_ends_access() {
+    scenario("sso-offboarding", LIMIT, offboarding()).await;
+}
+
+async fn offboarding() -> Result<()> {
+    let mut registry = Registry::start(3, "").await?;
+    let ((trow, login), mut session) = (registry.cli("ann").await?, registry.session("ann").await?);
+    let pat = run(&trow, "token create laptop").await?;
+    let (login, pat) = (("x", &*login), ("x", &*pat));
+    let mut bearers = Vec::new();
+    for credentials in [login, pat] {
+        bearers
+            .push(with_bearer_token(&registry.client(1, credentials), "repository:team-a/app:pull").await?);
+    }
+
+    registry.issuer.people(|people| people.put("ann", &["b"]));
+    timing::within("leaving a group", registry.until_pull(pat, APP, 403).await?, Duration::from_secs(5))?;
+    registry.pull(login, APP, 403).await?;
+    registry.issuer.people(|people| people.put("ann", &["a"]));
+    registry.until_pull(pat, APP, 200).await?;
+
+    registry.issuer.people(|people| people.accounts.remove("ann"));
+    timing::within("being disabled", registry.until_pull(pat, APP, 401).await?, Duration::from_secs(5))?;
+    for credentials in [login, pat] {
+        ensure!(
+            text(&registry.pull(credentials, "public/base", 401).await?)
+                .contains(&format!("log in again at {}", registry.console))
+        );
+    }
+    for bearer in &bearers {
+        ensure!(bearer.manifest(APP, "v1").await?.status == 401);
+    }
+    ensure!(!session.has_session().await? && registry.state("ann").await? == "suspended");
+    registry.site.says(1, "access test corp:ann@example.com pull team-a/app", "is suspended").await?;
+
+    // A new leader takes over the rechecks.
+    let leader = registry.site.cluster.leader(SOON).await?;
+    registry.site.cluster.nodes[leader].kill();
+    registry.site.cluster.start_all().await?;
+    registry.issuer.people(|people| people.put("ann", &["a"]));
+    registry.until_pull(pat, APP, 200).await?;
+    ensure!(session.has_session().await? && registry.issuer.people(|people| people.reuses) == 0);
+
+    let began = Instant::now();
+    registry.site.ends(0, "sso block ann@example.com").await?;
+    timing::within("blocking", began.elapsed(), Duration::from_secs(1))?;
+    ensure!(UserAgent::new(&registry.console)?.log_in("ann").await?.status == 403);
+    for step in ["blocked", "unblocked and logged in"] {
+        for credentials in [login, pat] {
+            registry.pull(credentials, APP, 401).await?;
+        }
+        ensure!(
+            !session.has_session().await? && bearers[0].manifest(APP, "v1").await?.status == 401,
+            "{step}"
+        );
+        registry.site.ends(0, "sso unblock ann@example.com").await?;
+        registry.session("ann").await?;
+    }
+    let actions =
+        ["created", "groups-changed", "groups-changed", "suspended", "resumed", "blocked", "unblocked"];
+    let found = registry.audit("sso.changed").await?;
+    ensure!(found == actions.map(|action| format!("corp:ann@example.com {action}")), "{found:?}");
+    registry.site.done()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_request_fails_or_waits_while_the_provider_is_down() {
+    scenario("sso-outage", LIMIT, outage()).await;
+}
+
+async fn outage() -> Result<()> {
+    let registry = Registry::start(3, "").await?;
+    let ((trow, login), mut session) = (registry.cli("alice").await?, registry.session("alice").await?);
+    let pat = run(&trow, "token create laptop").await?;
+    let warns = async |cause: &str| {
+        Ok(registry.site.json("cluster status").await?["warnings"].to_string().contains(cause))
+    };
+
+    registry.issuer.behave(Behaviour::Silent);
+    let (began, mut slowest, mut rounds) = (Instant::now(), Duration::ZERO, 0);
+    while began.elapsed() < Duration::from_secs(require::size(12, 60)) {
+        let round = Instant::now();
+        for credentials in [("x", &*login), ("x", &*pat), ("lu", "wonderland")] {
+            registry.pull(credentials, APP, 200).await?;
+        }
+        ensure!(session.has_session().await?);
+        (slowest, rounds) = (slowest.max(round.elapsed()), rounds + 1);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    timing::within(
+        &format!("the slowest of {rounds} rounds of ten requests"),
+        slowest,
+        Duration::from_secs(1),
+    )?;
+    until("the status warns", SOON, async || warns("did not respond").await).await?;
+
+    registry.issuer.behave(Behaviour::Well);
+    for error in [(429, "invalid_grant"), (500, "unknown_error"), (401, "invalid_client")] {
+        registry.issuer.people(|people| people.refresh_error = Some(error));
+        until("the status names the error", SOON, async || warns(error.1).await).await?;
+        registry.pull(("x", &pat), APP, 200).await?;
+    }
+    ensure!(registry.audit("sso.changed").await? == ["corp:alice@example.com created"]);
+
+    // Dex responds like this both for a user who has left and while its LDAP server is down.
+    registry.issuer.people(|people| people.refresh_error = Some((500, "invalid_request")));
+    registry.until_pull(("x", &pat), APP, 401).await?;
+    registry.issuer.people(|people| people.refresh_error = None);
+    registry.until_pull(("x", &pat), APP, 200).await?;
+    until("the warning ends", SOON, async || Ok(!warns("sso_rechecks_failing").await?)).await?;
+    registry.site.done()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn access_ends_with_the_session_without_a_refresh_token_and_after_the_grace_period_of_an_outage() {
+    scenario("sso-expiry", LIMIT, async {
+        let mut registry = Registry::start(1, "").await?;
+        registry.issuer.people(|people| people.without_refresh_tokens = true);
+        let (ann, _) = registry.cli("ann").await?;
+        let unchecked = run(&ann, "token create laptop").await?;
+        registry.issuer.people(|people| people.without_refresh_tokens = false);
+        let (alice, _) = registry.cli("alice").await?;
+        let rechecked = run(&alice, "token create laptop").await?;
+
+        // The shorter times apply from the next login and the next recheck. A kill could lose a rotated token.
+        let times = [("TROW_AUTH_SESSION_TTL", "3s"), ("TROW_AUTH_SSO_GRACE", "10s")];
+        registry.issuer.behave(Behaviour::Down);
+        until("rechecks fail", SOON, async || {
+            Ok(registry.site.json("cluster status").await?["warnings"][0].is_object())
+        })
+        .await?;
+        registry.site.cluster.nodes[0]
+            .env
+            .extend(times.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        registry.site.cluster.nodes[0].kill();
+        registry.issuer.behave(Behaviour::Well);
+        registry.site.cluster.start_all().await?;
+        until("rechecks succeed", SOON, async || {
+            Ok(registry.site.json("cluster status").await?["warnings"][0].is_null())
+        })
+        .await?;
+
+        registry.issuer.people(|people| people.without_refresh_tokens = true);
+        registry.session("ann").await?;
+        registry.issuer.behave(Behaviour::Down);
+        for (account, token) in [("ann", &unchecked), ("alice", &rechecked)] {
+            registry.until_pull(("x", token), APP, 401).await?;
+            ensure!(registry.state(account).await? == "expired");
+        }
+        registry.issuer.people(|people| people.without_refresh_tokens = false);
+        registry.issuer.behave(Behaviour::Well);
+        registry.until_pull(("x", &rechecked), APP, 200).await?;
+        registry.pull(("x", &unchecked), APP, 401).await?;
+        registry.session("ann").await?;
+        registry.pull(("x", &unchecked), APP, 200).await?;
+        registry.site.done()
+    })
+    .await;
+}

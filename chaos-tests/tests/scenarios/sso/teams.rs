@@ -1,0 +1,189 @@
+//! Teams create, rotate and delete their own robot accounts.
+
+use anyhow::{Result, ensure};
+use chaos_tests::image::Image;
+use chaos_tests::kubernetes::until;
+use chaos_tests::report::scenario;
+use chaos_tests::upstream::Upstream;
+use futures::future::join_all;
+use reqwest::Method;
+
+use super::site::{Registry, fails, request, run, text, with_bearer_token};
+use crate::reclaim::site::{LIMIT, SOON};
+
+const CI: &str = "robot+team-a+ci";
+const APP: &str = "team-a/app";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_manager_reaches_only_the_accounts_and_repositories_of_the_team() {
+    scenario("sso-teams", LIMIT, boundaries()).await;
+}
+
+async fn boundaries() -> Result<()> {
+    let registry = Registry::start(3, "").await?;
+    let ((alice, login), (bob, _)) = (registry.cli("alice").await?, registry.cli("bob").await?);
+    registry.site.ends(0, "robot create ci --expires 1d").await?;
+    let secret = run(&alice, "robot create ci --can push --repos team-a/app,team-a/web/**").await?;
+    let other = run(&bob, "robot create ci --can pull --repos team-b/**").await?;
+    for (repo, status) in [(APP, 201), ("team-a/web/x", 201), ("team-a/other", 403), ("team-b/secret", 403)] {
+        ensure!(
+            Image::random(&[10]).push(&registry.client(1, (CI, &secret)), repo, "v2").await?.status == status,
+            "{repo}"
+        );
+    }
+    registry.pull(("robot+team-b+ci", &other), "team-b/secret", 200).await?;
+    registry.pull(("robot+team-b+ci", &secret), "public/base", 401).await?;
+    registry.site.says(0, "access who-can team-a/app", CI).await?;
+    registry.site.says(0, &format!("access test {CI} push team-a/app"), "own permissions").await?;
+
+    for (arguments, cause) in [
+        ("create x --can push --repos team-a/**", "does not manage team-a/release/**"),
+        ("create x --can pull --repos team-b/secret", "does not manage all of team-b/secret"),
+        ("create x --can pull --repos team-*/app", "does not manage all of"),
+        ("create x --can pull --repos f/**", "cannot be managed"),
+        ("create x --can pull --repos team-a/app --expires never", "at most 365"),
+        ("create x --can pull --repos team-a/app --group staff", "cannot be used with"),
+        ("create x --expires 1d", "only an administrator"),
+        ("create ci --can pull --repos team-a/app", "already exists"),
+        ("rotate ci --group staff", "cannot be in a group"),
+        ("rotate robot+team-b+ci", "not found"),
+        ("delete team-b+ci", "not found"),
+    ] {
+        fails(&alice, &format!("robot {arguments}"), cause).await?;
+    }
+    for body in [
+        r#"{"can":["manage"],"repos":["team-a/app"]}"#,
+        r#"{"can":["pull"],"repos":["team-a/app"],"groups":["staff"]}"#,
+    ] {
+        ensure!(
+            request(&registry.client(0, ("x", &login)), Method::PUT, "/-/trow/v1/robots/x", body)
+                .await?
+                .status
+                == 400,
+            "{body}"
+        );
+    }
+    let listed = run(&alice, "robot list").await?;
+    ensure!(listed.contains(CI) && listed.lines().count() == 2, "{listed}");
+
+    // A local user of the same team rotates it.
+    let lu = registry.trow("lu")?;
+    lu.run_with(&["login", "--user", "lu"], "wonderland").await?;
+    let bearer = with_bearer_token(&registry.client(2, (CI, &secret)), "repository:team-a/app:pull").await?;
+    let second = run(&lu, "robot rotate ci").await?;
+    ensure!(bearer.manifest(APP, "v1").await?.status == 200, "the overlap does not apply");
+    let third = run(&lu, "robot rotate ci --overlap 0s").await?;
+    ensure!(bearer.manifest(APP, "v1").await?.status == 401);
+    registry.pull((CI, &second), APP, 401).await?;
+    registry.pull((CI, &third), APP, 200).await?;
+    ensure!(run(&alice, "robot delete ci").await? == format!("deleted {CI}"));
+    registry.pull((CI, &third), APP, 401).await?;
+    fails(&alice, "robot delete ci", "you manage no robot account").await?;
+    ensure!(
+        registry.site.json("robot list").await?["robots"][0]["name"] == "robot+ci",
+        "the administrator's account is gone"
+    );
+    let found = registry.audit("robot.changed").await?;
+    ensure!(
+        found.ends_with(&["rotated", "rotated", "deleted"].map(|action| format!("{CI} {action}"))),
+        "{found:?}"
+    );
+    registry.site.done()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_account_outlives_its_creator_but_not_the_rule_for_its_repositories() {
+    scenario("sso-departures", LIMIT, departures()).await;
+}
+
+async fn departures() -> Result<()> {
+    let registry = Registry::start(1, "").await?;
+    let ((alice, _), mut ann) = (registry.cli("alice").await?, registry.session("ann").await?);
+    let secret = run(&alice, "robot create ci --can pull --repos team-a/app").await?;
+    let page = text(&ann.get("teams/team-a").await?);
+    ensure!(
+        page.contains(CI)
+            && page.contains("images/team-a/app")
+            && !page.contains("Rotate the secret of")
+            && !page.contains("team-b")
+    );
+
+    registry.issuer.people(|people| people.put("alice", &["staff"]));
+    until("the page asks for a rotation", SOON, async || {
+        Ok(text(&ann.get("teams/team-a").await?).contains("no longer manages"))
+    })
+    .await?;
+    registry.site.says(0, "sso show alice@example.com", CI).await?;
+    registry.site.says(0, "sso block alice@example.com", CI).await?;
+    registry.pull((CI, &secret), APP, 200).await?;
+    let rotate = format!("teams/team-a?do=rotate&account={}", CI.replace('+', "%2B"));
+    ann.post_for(&rotate, "overlap=24h", "trow_robot_").await?;
+    ensure!(text(&ann.get("teams/team-a").await?).contains("received the previous secret and is blocked"));
+    let secret = ann.post_for(&rotate, "overlap=0s", "trow_robot_").await?;
+    ensure!(!text(&ann.get("teams/team-a").await?).contains("Rotate the secret of"));
+
+    ensure!(!registry.set(&registry.policy().replace("team-b/**", "team-c/**")).await?.contains(CI));
+    let output = registry.set(&registry.policy().replace("groups: a }", "groups: c }")).await?;
+    ensure!(output.contains("change managers") && output.contains(CI), "{output}");
+    let output = registry
+        .set(&registry.policy().replace("[manage], repos: [team-a", "[push], repos: [team-a"))
+        .await?;
+    ensure!(output.contains("lose their access") && output.contains(CI), "{output}");
+    registry.pull((CI, &secret), APP, 403).await?;
+    registry.site.says(0, "robot list", "has no access").await?;
+    registry.set(&registry.policy()).await?;
+    registry.pull((CI, &secret), APP, 200).await?;
+    registry.site.done()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_requests_cannot_exceed_the_limit_of_a_scope() {
+    scenario("sso-scope-limit", LIMIT, async {
+        let registry = Registry::start(3, "").await?;
+        let create = async |number: usize| {
+            let (client, body) = (
+                registry.client(number % 3, ("lu", "wonderland")),
+                format!(r#"{{"can":["pull"],"repos":["team-a/{number}"]}}"#),
+            );
+            request(&client, Method::PUT, &format!("/-/trow/v1/robots/ci{number}"), &body)
+                .await
+                .map(|it| it.status)
+        };
+        let mut statuses = Vec::new();
+        for first in (0..105).step_by(7) {
+            statuses.extend(
+                join_all((first..first + 7).map(create)).await.into_iter().collect::<Result<Vec<_>>>()?,
+            );
+        }
+        statuses.sort_unstable();
+        ensure!(statuses == [[200; 100].as_slice(), &[409; 5]].concat(), "{statuses:?}");
+        registry.site.ends(0, "robot create ci --can pull --repos team-b/x").await?;
+        registry.site.ends(0, "robot delete team-a+ci0").await?;
+        ensure!(create(200).await? == 200);
+        registry.site.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn outside_its_patterns_a_token_or_an_account_cannot_pull_from_a_private_upstream() {
+    scenario("sso-upstreams", LIMIT, async {
+        let (upstream, dir) = (Upstream::start().await?, tempfile::tempdir()?);
+        upstream.add("a/b", "v1", &Image::random(&[100]));
+        let logins = dir.path().join("config.json");
+        std::fs::write(&logins, r#"{"auths":{"quay.io":{"username":"u","password":"p"}}}"#)?;
+        let registry =
+            Registry::start(1, &format!("upstream.auth_file = {logins:?}\n{}", upstream.settings("quay.io")))
+                .await?;
+        let (alice, _) = registry.cli("alice").await?;
+        for (user, arguments, status) in [
+            ("x", "token create wide", 200),
+            ("x", "token create narrow --repos team-a/**", 403),
+            (CI, "robot create ci --can pull --repos team-a/app", 403),
+        ] {
+            registry.pull((user, &run(&alice, arguments).await?), "f/quay.io/a/b", status).await?;
+        }
+        registry.site.done()
+    })
+    .await;
+}
