@@ -335,7 +335,7 @@ async fn issuer_comes_back(watch: &mut Watch) -> Result<()> {
     watch.until("trow_issuer_keys_age_seconds", "", |age| age > 1.0).await?;
     issuer.people(|people| people.put("alice", &["a"]));
     let mut alice = UserAgent::logged_in(&console, "alice").await?;
-    alice.post_for("teams/team-a?do=create", "name=ci&can=pull&repos=team-a/**", "trow_robot_").await?;
+    alice.post_for("teams/team-a?do=create", "name=ci&can=pull&repos=team-a/app", "trow_robot_").await?;
     issuer.behave(Behaviour::Down);
     watch.until("trow_sso_rechecks_failing", "", |users| users > 0.0).await?;
     cluster.done();
