@@ -54,7 +54,7 @@ impl CurrentRules {
     }
 
     /// Returns whether every caller who can pull from `asked` can already pull the blob, either from `origin` or
-    /// from a repository that links it.
+    /// from a repository that links it. `is_public` is whether an upstream serves the blob to anyone.
     ///
     /// # Errors
     /// Fails if the metadata store cannot be read.
@@ -63,12 +63,21 @@ impl CurrentRules {
         asked: &RepoName,
         origin: Option<&RepoName>,
         blob: &Digest,
+        is_public: bool,
     ) -> Result<bool, StateError> {
         let rules = self.get()?;
-        let is_open_to_them = |other: &RepoName| rules.readers_may_also_pull(asked, other);
+        let rules_suffice = is_public || !self.has_narrower_callers();
+        let is_open_to_them =
+            |other: &RepoName| other == asked || rules_suffice && rules.readers_may_also_pull(asked, other);
         Ok(rules.revision().is_none()
             || origin.is_some_and(is_open_to_them)
             || self.0.metadata.local().repos_of(blob)?.iter().any(is_open_to_them))
+    }
+
+    /// Returns whether a caller could be limited to any single repository, whatever the rules say. Personal access
+    /// tokens can. Assumes so if the metadata store cannot be read.
+    pub fn has_narrower_callers(&self) -> bool {
+        !self.get().is_ok_and(|rules| rules.login_provider().is_none())
     }
 
     /// Returns the configured limits on anonymous callers.

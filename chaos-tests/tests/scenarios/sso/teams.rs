@@ -169,7 +169,10 @@ async fn concurrent_requests_cannot_exceed_the_limit_of_a_scope() {
 async fn outside_its_patterns_a_token_or_an_account_cannot_pull_from_a_private_upstream() {
     scenario("sso-upstreams", LIMIT, async {
         let (upstream, dir) = (Upstream::start().await?, tempfile::tempdir()?);
-        upstream.add("a/b", "v1", &Image::random(&[100]));
+        let image = Image::random(&[100]);
+        upstream.add("a/b", "v1", &image);
+        // This repository lists the same layers, but does not have them.
+        upstream.add_manifest("a/other", Some("v1"), image.manifest.clone());
         let logins = dir.path().join("config.json");
         std::fs::write(&logins, r#"{"auths":{"quay.io":{"username":"u","password":"p"}}}"#)?;
         let registry =
@@ -182,6 +185,16 @@ async fn outside_its_patterns_a_token_or_an_account_cannot_pull_from_a_private_u
             (CI, "robot create ci --can pull --repos team-a/app", 403),
         ] {
             registry.pull((user, &run(&alice, arguments).await?), "f/quay.io/a/b", status).await?;
+        }
+
+        let layer = format!("blobs/{}", image.blobs[1].0);
+        for (name, status) in [("b", 200), ("other", 404)] {
+            let repo = format!("f/quay.io/a/{name}");
+            let token = run(&alice, &format!("token create {name} --repos {repo}")).await?;
+            registry.pull(("x", &token), &repo, 200).await?;
+            let client = registry.client(0, ("x", &token));
+            let response = request(&client, Method::GET, &format!("/v2/{repo}/{layer}"), "").await?;
+            ensure!(response.status == status, "{repo}: {response}");
         }
         registry.site.done()
     })

@@ -14,6 +14,8 @@
 //! The same attack would work for a user whom the access policy denies the blob's own repository. With an
 //! access policy, a blob is therefore served under another name only if everyone who may pull that name may
 //! pull the blob anyway, or if that repository's upstream has also sent every byte.
+//! A personal access token can be limited to one repository, so with single sign-on, only the latter applies to
+//! private blobs.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -82,16 +84,19 @@ impl Origins {
         let is_for_everybody =
             self.is_public(origin.as_ref()) && (origin.is_some() || self.store.cached().contains(digest));
         let rules_allow = |rules: &CurrentRules| {
-            rules.may_share(name.as_stored(), origin.as_ref(), digest).unwrap_or(false)
+            rules.may_share(name.as_stored(), origin.as_ref(), digest, is_for_everybody).unwrap_or(false)
                 || self.extra_origins.lock().contains(&(*digest, name.as_stored().clone()))
         };
         (is_for_everybody || needs_user) && by_document.is_none_or(rules_allow)
     }
 
-    /// Returns whether the access policy denies anyone access to this repository.
+    /// Returns whether the access policy denies anyone access to this repository, or a token could lack access to
+    /// its private content.
     pub(super) fn is_restricted(&self, name: &UpstreamName) -> bool {
-        let restricts =
-            |rules: &CurrentRules| !rules.get().is_ok_and(|rules| rules.lets_anyone_pull(name.as_stored()));
+        let restricts = |rules: &CurrentRules| {
+            !rules.get().is_ok_and(|rules| rules.lets_anyone_pull(name.as_stored()))
+                || rules.has_narrower_callers() && self.registries.is_private(name)
+        };
         self.rules.as_ref().is_some_and(restricts)
     }
 
