@@ -9,7 +9,7 @@ mod user_agent;
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
 use hyper::body::Incoming;
@@ -18,7 +18,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
 
 pub use key::{Algorithm, Key, encode};
@@ -39,6 +39,8 @@ pub enum Behaviour {
     Down,
     /// It takes connections and never answers.
     Silent,
+    /// It processes each request immediately, but responds only after this delay.
+    Late(Duration),
     /// It answers 200 with a page for people, as a proxy does that wants a login.
     Html,
 }
@@ -58,6 +60,8 @@ struct State {
     requests: usize,
     key_requests: usize,
     people: People,
+    /// The connections that were accepted while silent.
+    unanswered: Vec<TcpStream>,
 }
 
 impl Issuer {
@@ -78,7 +82,14 @@ impl Issuer {
         let url = format!("http://{}", listener.local_addr()?);
         let keys = vec![Arc::new(Key::new(algorithm)?)];
         let (behaviour, people) = (Behaviour::Well, People::default());
-        let state = Arc::new(Mutex::new(State { keys, behaviour, requests: 0, key_requests: 0, people }));
+        let state = Arc::new(Mutex::new(State {
+            keys,
+            behaviour,
+            requests: 0,
+            key_requests: 0,
+            people,
+            unanswered: Vec::new(),
+        }));
         let serving = tokio::spawn(serve(listener, url.clone(), state.clone()));
         Ok(Issuer { url, state, serving })
     }
@@ -146,6 +157,11 @@ impl Issuer {
         lock(&self.state).behaviour = behaviour;
     }
 
+    /// Closes the connections that were accepted while silent, as a restart does.
+    pub fn close_connections(&self) {
+        lock(&self.state).unanswered.clear();
+    }
+
     /// How often it was asked for anything, answered or not.
     pub fn requests(&self) -> usize {
         lock(&self.state).requests
@@ -204,14 +220,14 @@ impl State {
 
 /// One request on each connection, so that a change of behaviour holds for the next request.
 async fn serve(listener: TcpListener, url: String, state: Arc<Mutex<State>>) {
-    let (mut connections, mut unanswered) = (JoinSet::new(), Vec::new());
+    let mut connections = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
         lock(&state).requests += 1;
         let behaviour = lock(&state).behaviour;
         match behaviour {
             Behaviour::Down => drop(stream),
-            Behaviour::Silent => unanswered.push(stream),
-            Behaviour::Well | Behaviour::Html => {
+            Behaviour::Silent => lock(&state).unanswered.push(stream),
+            Behaviour::Well | Behaviour::Html | Behaviour::Late(_) => {
                 let (url, state) = (url.clone(), state.clone());
                 let service = service_fn(move |request: Request<Incoming>| {
                     let (url, state) = (url.clone(), state.clone());
@@ -219,9 +235,12 @@ async fn serve(listener: TcpListener, url: String, state: Arc<Mutex<State>>) {
                         let (head, body) = request.into_parts();
                         let body =
                             reqwest::Response::from(Response::new(reqwest::Body::wrap(body))).text().await;
-                        Ok::<_, Infallible>(
-                            lock(&state).answer(&url, &Request::from_parts(head, body.unwrap_or_default())),
-                        )
+                        let response =
+                            lock(&state).answer(&url, &Request::from_parts(head, body.unwrap_or_default()));
+                        if let Behaviour::Late(delay) = behaviour {
+                            tokio::time::sleep(delay).await;
+                        }
+                        Ok::<_, Infallible>(response)
                     }
                 });
                 let mut http = hyper::server::conn::http1::Builder::new();

@@ -290,7 +290,14 @@ async fn serve<E, T>(
             BrowseError::Denied(why) => why,
             BrowseError::Hidden(repo) => {
                 let (who, what) = (request.actor(), repo.as_ref().map_or("any repository", RepoName::as_str));
-                format!("{who} may not pull from {what}: this requires a rule with `can: [pull]`")
+                match permissions.caller().restriction() {
+                    Some(limit) => {
+                        format!("{who} may not pull from {what}: these credentials allow at most {limit}")
+                    }
+                    None => {
+                        format!("{who} may not pull from {what}: this requires a rule with `can: [pull]`")
+                    }
+                }
             }
         };
         auth.deny(permissions, head, &auth.client(head), why).into_response()

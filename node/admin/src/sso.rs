@@ -18,7 +18,7 @@ use trow_raft_types::clock::now;
 
 use super::blob::rfc3339;
 use super::error::AdminError;
-use super::metadata::{Committed, propagate_access, read_or_stale};
+use super::metadata::{Committed, READ_TIMEOUT, propagate_access, read_or_stale};
 use super::request::Request;
 use super::robots::scoped::issued_to;
 use super::router::Scope;
@@ -57,11 +57,12 @@ async fn show(r: Request<GetSsoUser>) -> Result<SsoUserDetails, AdminError> {
     let ((view, stale), rules) = (read_or_stale(&r.metadata).await, r.auth.parts().rules.get()?);
     let read = move || {
         let user = find(&view, &rules, &name)?.value;
+        let names = names_of(&view, &user)?;
         Ok(SsoUserDetails {
             user: summary(&view, &rules, &user)?,
             suspended_at: user.suspended_at.and_then(rfc3339),
             tokens: user.tokens.iter().map(tokens::summary).collect(),
-            robots: issued_to(&view, &user.name)?,
+            robots: issued_to(&view, &names)?,
             sub: user.sub,
             claims: user.claims,
             stale,
@@ -81,15 +82,25 @@ async fn block(r: Request<BlockSsoUser>) -> Result<Committed<SsoUserChange>, Adm
             ..user
         }),
     };
-    change(&r, &r.parameters()?.user, "blocked", blocked).await
+    change(&r, &r.parameters()?.user, "blocked", Names::All, blocked).await
 }
 
 async fn unblock(r: Request<UnblockSsoUser>) -> Result<Committed<SsoUserChange>, AdminError> {
-    change(&r, &r.parameters()?.user, "unblocked", |user| Some(SsoUser { blocked: false, ..user })).await
+    change(&r, &r.parameters()?.user, "unblocked", Names::All, |user| {
+        Some(SsoUser { blocked: false, ..user })
+    })
+    .await
 }
 
 async fn delete(r: Request<DeleteSsoUser>) -> Result<Committed<SsoUserChange>, AdminError> {
-    change(&r, &r.parameters()?.user, "deleted", |_| None).await
+    change(&r, &r.parameters()?.user, "deleted", Names::One, |_| None).await
+}
+
+/// Which of a person's names a change applies to.
+#[derive(Clone, Copy)]
+enum Names {
+    One,
+    All,
 }
 
 /// Replaces a user with the result of `edit`, or deletes the user if that is `None`. Any change also deletes the
@@ -98,25 +109,51 @@ async fn change<E>(
     r: &Request<E>,
     name: &str,
     action: &str,
+    applies_to: Names,
     edit: fn(SsoUser) -> Option<SsoUser>,
 ) -> Result<Committed<SsoUserChange>, AdminError> {
-    let plan = |view: &View| {
-        let Stored { revision, value: old } = find(view, r.permissions.rules(), name)?;
-        let (id, audit) = (user_id(&old.name), Some(RecordAudit::new(kind::SSO, &old.name, action)));
-        let changes = match edit(old.clone()) {
-            Some(new) if new == old => Vec::new(),
-            Some(new) => vec![new.put(&id, revision), RefreshToken::remove(view, &id)?],
-            None => vec![SsoUser::remove(view, &id)?, RefreshToken::remove(view, &id)?],
-        };
-        Ok::<_, AdminError>(Update { changes, audit, result: (old.name, revision) })
-    };
-    let ((name, revision), index) = records::update(&r.metadata, r.actor(), plan).await?;
-    let index = index.max(revision);
-    let warnings = Vec::from_iter(propagate_access(&r.metadata, index).await);
-    tracing::info!(user = name, action, index, "changed single sign-on user");
-    let (view, user) = (r.metadata.local(), name.clone());
-    let robots = blocking(move || issued_to(&view, &user)).await?;
+    let view = r.metadata.read(READ_TIMEOUT).await?;
+    let user = find(&view, r.permissions.rules(), name)?.value;
+    let name = user.name.clone();
+    let names = blocking(move || names_of(&view, &user)).await?;
+    let (mut index, mut warnings) = (0, Vec::new());
+    for other in names.iter().filter(|other| **other == name || matches!(applies_to, Names::All)) {
+        let plan = |view: &View| plan_change(view, other, action, edit);
+        let (revision, committed) = records::update(&r.metadata, r.actor(), plan).await?;
+        index = index.max(revision).max(committed);
+        tracing::info!(user = other, action, index, "changed single sign-on user");
+        if *other != name {
+            warnings.push(format!("also {action} {other}, which is the same account at the provider"));
+        }
+    }
+    warnings.extend(propagate_access(&r.metadata, index).await);
+    let view = r.metadata.local();
+    let robots = blocking(move || issued_to(&view, &names)).await?;
     Ok(Committed { body: SsoUserChange { name, robots, warnings, log_id: index }, index })
+}
+
+/// The plan's result is the user's revision before the change.
+fn plan_change(
+    view: &View,
+    name: &str,
+    action: &str,
+    edit: fn(SsoUser) -> Option<SsoUser>,
+) -> Result<Update<u64>, AdminError> {
+    let id = user_id(name);
+    let Some(Stored { revision, value: old }) = SsoUser::get(view, &id)? else {
+        return Err(AdminError::NotFound(format!("{name} was deleted by someone else: try again")));
+    };
+    let changes = match edit(old.clone()) {
+        Some(new) if new == old => Vec::new(),
+        Some(new) => vec![new.put(&id, revision), RefreshToken::remove(view, &id)?],
+        None => vec![SsoUser::remove(view, &id)?, RefreshToken::remove(view, &id)?],
+    };
+    Ok(Update { changes, audit: Some(RecordAudit::new(kind::SSO, name, action)), result: revision })
+}
+
+/// Returns the names under which the same person has logged in, including that of `user`.
+fn names_of(view: &View, user: &SsoUser) -> Result<Vec<String>, StateError> {
+    Ok(SsoUser::with_account(view, &user.sub, &user.claims)?.into_iter().map(|user| user.name).collect())
 }
 
 /// Returns the user with this name, which may lack the provider's prefix.

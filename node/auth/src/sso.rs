@@ -12,6 +12,7 @@ mod provider;
 mod recheck;
 mod status;
 
+use std::collections::HashSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +22,7 @@ use base64::prelude::BASE64_STANDARD;
 pub use client_secret::read as read_client_secret;
 pub use login::LoginError;
 use metrics::Metrics;
+use parking_lot::Mutex;
 use provider::Connector;
 pub(crate) use provider::check_endpoints;
 pub use status::RecheckWarnings;
@@ -54,13 +56,22 @@ struct Inner {
     cluster_dir: Arc<ClusterDir>,
     connector: Connector,
     metrics: Metrics,
+    /// The IDs of the users with a recheck in progress.
+    rechecking: Mutex<HashSet<String>>,
 }
 
 impl Sso {
     /// Creates the component. The key for refresh tokens is derived from the join secret in `cluster_dir`.
     pub fn new(auth: Auth, settings: Settings, cluster_dir: Arc<ClusterDir>) -> Sso {
         let connector = Connector::new(settings.client_secret_file.clone());
-        Sso(Arc::new(Inner { auth, settings, cluster_dir, connector, metrics: Metrics::default() }))
+        Sso(Arc::new(Inner {
+            auth,
+            settings,
+            cluster_dir,
+            connector,
+            metrics: Metrics::default(),
+            rechecking: Mutex::default(),
+        }))
     }
 
     fn metadata(&self) -> &Metadata {

@@ -86,7 +86,8 @@ impl Auth {
         let signer = self.state()?.signer.ok_or_else(not_yet)?;
         let fingerprint = Fingerprint::from_hash(&user.fingerprint.to_be_bytes());
         let (holder, now) = (Holder::Sso { id: user_id(&user.name), fingerprint }, SystemTime::now());
-        let life = (user.session_until / 1000).saturating_sub(clock::seconds(now)).max(1);
+        let end = (user.last_login / 1000).saturating_add(self.parts().settings.login_life.as_secs());
+        let life = end.saturating_sub(clock::seconds(now)).max(1);
         self.parts()
             .audit
             .record(&RequestEvent { actor: Some(&user.name), ..client.audit_event(RequestKind::LoggedIn) });

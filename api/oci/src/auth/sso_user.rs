@@ -8,10 +8,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use trow_api_policy::access::{AccessRules, Caller, OidcCaller, OidcProvider, Permissions};
+use trow_raft_state::{StateError, View};
 use trow_raft_types::{RecordClass, RecordKind};
 
 use super::personal_token::PersonalToken;
-use crate::records::{Record, UnknownFields};
+use crate::records::{Record, Stored, UnknownFields};
 
 /// The maximum number of users.
 const USERS_MAX: u64 = 10_000;
@@ -37,7 +38,7 @@ pub struct SsoUser {
     pub fingerprint: u64,
     /// The time of the last login.
     pub last_login: u64,
-    /// The end of the last session.
+    /// The end of the session that lasts longest.
     pub session_until: u64,
     /// The time at which all of the user's credentials stop working, unless a login or a recheck extends it.
     pub valid_until: u64,
@@ -120,6 +121,23 @@ impl SsoUser {
     /// Returns whether the user belongs to the current login provider.
     pub fn is_of(&self, rules: &AccessRules) -> bool {
         rules.login_provider().is_some_and(|(provider, _)| provider_id(provider) == self.provider)
+    }
+
+    /// Returns every user with this account at the provider. There are several after a change of the username, or
+    /// of the provider's name in the access policy. Reads all users, so it blocks.
+    ///
+    /// # Errors
+    /// Fails if the metadata store cannot be read.
+    pub fn with_account(view: &View, sub: &str, claims: &Claims) -> Result<Vec<SsoUser>, StateError> {
+        let mut found = Vec::new();
+        SsoUser::scan(view, |_, Stored { value: user, .. }| {
+            // Claims from userinfo alone have no `iss`.
+            let issuers = claims.get("iss").zip(user.claims.get("iss"));
+            if user.sub == sub && issuers.is_none_or(|(one, other)| one == other) {
+                found.push(user);
+            }
+        })?;
+        Ok(found)
     }
 
     /// Returns the user's state at `now`.

@@ -7,6 +7,7 @@ use chaos_tests::issuer::{Behaviour, UserAgent};
 use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
 use chaos_tests::{require, timing};
+use serde_json::json;
 
 use super::site::{Registry, run, text, with_bearer_token};
 use crate::reclaim::site::{LIMIT, SOON};
@@ -111,6 +112,7 @@ async fn outage() -> Result<()> {
     until("the status warns", SOON, async || warns("did not respond").await).await?;
 
     registry.issuer.behave(Behaviour::Well);
+    registry.issuer.close_connections();
     for error in [(429, "invalid_grant"), (500, "unknown_error"), (401, "invalid_client")] {
         registry.issuer.people(|people| people.refresh_error = Some(error));
         until("the status names the error", SOON, async || warns(error.1).await).await?;
@@ -169,6 +171,60 @@ async fn access_ends_with_the_session_without_a_refresh_token_and_after_the_grac
         registry.pull(("x", &unchecked), APP, 401).await?;
         registry.session("ann").await?;
         registry.pull(("x", &unchecked), APP, 200).await?;
+        registry.site.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_response_does_not_lose_the_rotated_refresh_token() {
+    scenario("sso-late", LIMIT, async {
+        let registry = Registry::start(1, "").await?;
+        let (_, login) = registry.cli("alice").await?;
+        registry.issuer.behave(Behaviour::Late(Duration::from_secs(15)));
+        until("the status warns", SOON, async || {
+            Ok(registry.site.json("cluster status").await?["warnings"]
+                .to_string()
+                .contains("did not respond"))
+        })
+        .await?;
+        registry.issuer.behave(Behaviour::Well);
+        registry.issuer.people(|people| people.put("alice", &["b"]));
+        registry.until_pull(("x", &login), "team-b/secret", 200).await?;
+        ensure!(registry.issuer.people(|people| people.reuses) == 0);
+        registry.site.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_block_covers_every_name_of_a_person_and_an_unverified_address_suspends() {
+    scenario("sso-renames", LIMIT, async {
+        let registry = Registry::start(1, "").await?;
+        let change = |account: &str, claim: &str, value| {
+            registry.issuer.people(|people| people.accounts.get_mut(account).map(|it| it[claim] = value))
+        };
+        let is_blocked = async || {
+            let response = UserAgent::new(&registry.console)?.log_in("ann").await?;
+            anyhow::Ok(response.status == 403 && text(&response).contains("has blocked"))
+        };
+        let (_, bob) = registry.cli("bob").await?;
+        change("bob", "email_verified", json!(false));
+        registry.until_pull(("x", &bob), "team-b/secret", 401).await?;
+
+        let (ann, _) = registry.cli("ann").await?;
+        run(&ann, "robot create ci --can pull --repos team-a/app").await?;
+        change("ann", "email", json!("new@example.com"));
+        let (_, login) = registry.cli("ann").await?;
+        registry.site.says(0, "sso show new@example.com", "robot+team-a+ci").await?;
+        registry.site.says(0, "sso block ann@example.com", "also blocked corp:new@example.com").await?;
+        registry.pull(("x", &login), APP, 401).await?;
+        ensure!(is_blocked().await?);
+
+        registry.set(&registry.policy().replace("corp", "keycloak")).await?;
+        ensure!(is_blocked().await?, "renaming the provider lifts the block");
+        registry.site.ends(0, "sso unblock corp:new@example.com").await?;
+        registry.session("ann").await?;
         registry.site.done()
     })
     .await;

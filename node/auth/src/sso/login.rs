@@ -15,7 +15,7 @@ use trow_raft_state::{StateError, View};
 use trow_raft_types::{RecordAudit, Rejection, clock};
 
 use super::profile::Profile;
-use super::provider::ProviderError;
+use super::provider::{ProviderError, REQUEST_TIMEOUT};
 use super::{Sso, millis};
 use crate::oidc::fetch::sanitize;
 
@@ -154,7 +154,7 @@ impl Sso {
             ("redirect_uri", &login.redirect_uri()),
             ("code_verifier", &attempt.verifier),
         ];
-        let tokens = self.0.connector.redeem(provider, &grant).await?;
+        let tokens = self.0.connector.redeem(provider, &grant, REQUEST_TIMEOUT).await?;
         let profile = self.profile((provider, login), &tokens, Some(&attempt.nonce)).await?;
         drop(permit);
         profile.check_size().map_err(LoginError::Rejected)?;
@@ -162,7 +162,7 @@ impl Sso {
             profile.name((provider, login)).map_err(|why| LoginError::Claims(why, profile.claims.clone()))?,
         );
         let (id, provider) = (user_id(name), provider_id(provider));
-        self.reject_renamed_blocked_user(&id, &provider, &profile.sub).await?;
+        self.reject_renamed_blocked_user(&id, &provider, &profile).await?;
         let sealed = tokens.refresh_token.as_deref().and_then(|token| self.seal(token));
         let plan = |view: &View| self.plan(view, &rules, (name, &provider), &profile, sealed.as_deref());
         let (user, index) = records::update(self.metadata(), name, plan).await?;
@@ -170,25 +170,23 @@ impl Sso {
         Ok(user)
     }
 
-    /// Keeps a block in effect after the person's username has changed at the provider.
+    /// Keeps a block in effect under a new name. A block covers all names that the person has used before.
     async fn reject_renamed_blocked_user(
         &self,
         id: &str,
         provider: &str,
-        sub: &str,
+        profile: &Profile,
     ) -> Result<(), LoginError> {
-        let (view, provider, sub) = (self.metadata().local(), provider.to_owned(), sub.to_owned());
-        if view.record(SsoUser::KIND, id)?.is_some() {
+        let view = self.metadata().local();
+        if SsoUser::get(&view, id)?.is_some_and(|user| user.value.provider == provider) {
             return Ok(());
         }
-        let search = move || {
-            let mut found = false;
-            SsoUser::scan(&view, |_, Stored { value: user, .. }| {
-                found |= user.blocked && user.sub == sub && user.provider == provider
-            })?;
-            Ok::<_, StateError>(found)
-        };
-        if blocking(search).await? { Err(LoginError::Rejected(BLOCKED.to_owned())) } else { Ok(()) }
+        let (sub, claims) = (profile.sub.clone(), profile.claims.clone());
+        let earlier = blocking(move || SsoUser::with_account(&view, &sub, &claims)).await?;
+        match earlier.iter().find(|user| user.blocked) {
+            Some(user) => Err(LoginError::Rejected(format!("{BLOCKED} under the name {}", user.name))),
+            None => Ok(()),
+        }
     }
 
     fn plan(
@@ -217,7 +215,8 @@ impl Sso {
             provider: provider.to_owned(),
             claims: profile.claims.clone(),
             last_login: now,
-            session_until,
+            // An earlier session can last longer, if `auth.session_ttl` was reduced.
+            session_until: session_until.max(old.session_until),
             valid_until: if sealed.is_some() { now.saturating_add(self.grace_ms()) } else { session_until },
             suspended_at: None,
             ..if is_new { SsoUser { fingerprint: rand::random(), ..SsoUser::default() } } else { old.clone() }

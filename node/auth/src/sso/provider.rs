@@ -20,7 +20,7 @@ use url::form_urlencoded;
 use super::client_secret;
 use crate::oidc::fetch::{self, sanitize};
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the result of a discovery is reused, if it succeeded and if it failed. Anyone can start a login.
 const DISCOVERY_TTL: Duration = Duration::from_secs(600);
@@ -115,11 +115,12 @@ impl Connector {
         result.map_err(ProviderError::Outage)
     }
 
-    /// Sends a grant to the token endpoint.
+    /// Sends a grant to the token endpoint, and waits up to `limit` for the response.
     pub async fn redeem(
         &self,
         provider: &OidcProvider,
         grant: &[(&str, &str)],
+        limit: Duration,
     ) -> Result<Tokens, ProviderError> {
         let (endpoints, file) = (self.endpoints(provider).await?, self.secret_file.clone());
         let secret = blocking(move || file.as_deref().map(client_secret::read).transpose()).await;
@@ -140,7 +141,7 @@ impl Connector {
         }
         let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
         let request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form);
-        let (status, body) = send(&endpoints.token, request).await?;
+        let (status, body) = send(&endpoints.token, request, limit).await?;
         parse_tokens(status, &body)
     }
 
@@ -156,7 +157,7 @@ impl Connector {
         };
         let (url, token) =
             endpoints.userinfo.as_ref().zip(tokens.access_token.as_ref()).ok_or_else(missing)?;
-        match send(url, endpoints.client.get(url.clone()).bearer_auth(token)).await? {
+        match send(url, endpoints.client.get(url.clone()).bearer_auth(token), REQUEST_TIMEOUT).await? {
             (StatusCode::OK, body) => serde_json::from_str(&body).map_err(|_| {
                 ProviderError::Outage(
                     "the userinfo endpoint did not return JSON: turn off signed userinfo responses"
@@ -202,7 +203,11 @@ async fn discover(provider: &OidcProvider) -> Result<Endpoints, String> {
     })
 }
 
-async fn send(url: &Url, request: RequestBuilder) -> Result<(StatusCode, String), ProviderError> {
+async fn send(
+    url: &Url,
+    request: RequestBuilder,
+    limit: Duration,
+) -> Result<(StatusCode, String), ProviderError> {
     let at = sanitize(url.as_str());
     let exchange = async {
         let response = request
@@ -212,13 +217,13 @@ async fn send(url: &Url, request: RequestBuilder) -> Result<(StatusCode, String)
             .map_err(|error| fetch::unreachable(&at, error))?;
         Ok::<_, fetch::FetchError>((response.status(), fetch::read_body(&at, response).await?))
     };
-    match timeout(REQUEST_TIMEOUT, exchange).await {
+    match timeout(limit, exchange).await {
         Ok(result) => result.map_err(|error| ProviderError::Outage(error.to_string())),
-        Err(_) => Err(ProviderError::Outage(late(&at, REQUEST_TIMEOUT))),
+        Err(_) => Err(ProviderError::Outage(late(&at, limit))),
     }
 }
 
-fn late(at: &str, limit: Duration) -> String {
+pub(super) fn late(at: &str, limit: Duration) -> String {
     format!("{at} did not respond within {} s", limit.as_secs())
 }
 

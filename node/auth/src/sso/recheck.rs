@@ -1,14 +1,15 @@
 //! The leader's task that redeems each user's refresh token, to learn of disabled users and changed groups.
 //!
 //! Many providers rotate refresh tokens, and revoke the successor if a token is used twice. A token is therefore
-//! read with a quorum, and its successor is stored even if this node is deposed in the meantime.
+//! read with a quorum, and its successor is stored even if it arrives late, or this node is deposed in the meantime.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use trow_api_admin::audit::record::kind;
 use trow_api_oci::auth::scoped_robot::ScopedRobot;
 use trow_api_oci::auth::sso_user::{Claims, RefreshToken, SsoUser};
@@ -20,13 +21,15 @@ use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{RecordAudit, clock};
 
 use super::login::audit_change;
-use super::provider::ProviderError;
+use super::provider::{ProviderError, REQUEST_TIMEOUT, late};
 use super::{Sso, millis};
 
 const CONCURRENT_RECHECKS: usize = 8;
 /// The maximum delay before a new leader's first pass, and before a retry. By then, the requests of the previous
-/// leader have ended.
+/// leader have ended, unless the provider is slow.
 const START_DELAY: Duration = Duration::from_secs(20);
+/// How long a late response is still accepted. Proxies commonly give up after the same time.
+const LATE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a result is proposed, and the pause in between. This outlasts an election.
 const COMMIT_ATTEMPTS: usize = 5;
@@ -38,6 +41,23 @@ enum Outcome {
     Confirmed(Claims),
     Rejected(String),
     Outage(String),
+}
+
+/// Marks a user's refresh token as in use, until it is dropped.
+struct Reservation(Sso, String);
+
+impl Reservation {
+    fn new(sso: &Sso, id: &str) -> Option<Reservation> {
+        let is_free = sso.0.rechecking.lock().insert(id.to_owned());
+        is_free.then(|| Reservation(sso.clone(), id.to_owned()))
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        let Reservation(sso, id) = self;
+        sso.0.rechecking.lock().remove(id);
+    }
 }
 
 impl Sso {
@@ -65,20 +85,15 @@ impl Sso {
         }
         let (view, this) = (self.metadata().read(READ_TIMEOUT).await?, self.clone());
         let due = blocking(move || this.users_with_refresh_tokens(&view)).await?;
-        let spawn = |(id, revision, is_needed): (String, u64, bool)| {
-            let this = self.clone();
-            tokio::spawn(async move {
-                if is_needed { this.recheck(&id).await } else { this.forget(&id, revision).await }
-            })
+        let process = async |(id, revision, is_needed): (String, u64, bool)| {
+            if is_needed { self.recheck(id).await } else { self.forget(&id, revision).await }
         };
-        let mut results = stream::iter(due).map(spawn).buffer_unordered(CONCURRENT_RECHECKS);
+        let mut results = stream::iter(due).map(process).buffer_unordered(CONCURRENT_RECHECKS);
         let (mut outages, mut failure) = (Vec::new(), None);
         while let Some(result) = results.next().await {
             match result {
-                Ok(Ok(outage)) => outages.extend(outage),
-                Ok(Err(error)) => failure = Some(error),
-                // The process is exiting.
-                Err(_) => return Ok(()),
+                Ok(outage) => outages.extend(outage),
+                Err(error) => failure = Some(error),
             }
         }
         failure.map_or(Ok(()), Err)?;
@@ -118,7 +133,27 @@ impl Sso {
     }
 
     /// Rechecks one user. Returns the cause if the provider gave no result.
-    async fn recheck(&self, id: &str) -> Result<Option<String>, UpdateError> {
+    async fn recheck(&self, id: String) -> Result<Option<String>, UpdateError> {
+        let no_response = || Ok(Some(late("the provider", REQUEST_TIMEOUT)));
+        let Some(reservation) = Reservation::new(self, &id) else { return no_response() };
+        let (waiting, responded) = oneshot::channel();
+        // The task outlives both the timeout below and this node's leadership.
+        let task = tokio::spawn(async move {
+            let Reservation(sso, id) = &reservation;
+            sso.redeem_and_store(id, waiting).await
+        });
+        match timeout(REQUEST_TIMEOUT, responded).await {
+            Ok(_) => task.await.unwrap_or_else(|_| Ok(Some("the recheck was interrupted".to_owned()))),
+            Err(_) => no_response(),
+        }
+    }
+
+    /// Drops `waiting` once the provider has responded.
+    async fn redeem_and_store(
+        &self,
+        id: &str,
+        waiting: oneshot::Sender<()>,
+    ) -> Result<Option<String>, UpdateError> {
         let view = self.metadata().read(READ_TIMEOUT).await?;
         let (user, token) = (SsoUser::get(&view, id)?, RefreshToken::get(&view, id)?);
         drop(view);
@@ -129,6 +164,7 @@ impl Sso {
         };
         let Some(secret) = self.open(&token.value) else { return self.discard(id, token.revision).await };
         let (outcome, successor) = self.ask(provider, &user, &secret).await;
+        drop(waiting);
         self.0.metrics.count_recheck(match outcome {
             Outcome::Confirmed(_) => "ok",
             Outcome::Rejected(_) => "rejected",
@@ -168,12 +204,8 @@ impl Sso {
         user: &SsoUser,
         token: &str,
     ) -> (Outcome, Option<String>) {
-        let tokens = match self
-            .0
-            .connector
-            .redeem(provider.0, &[("grant_type", "refresh_token"), ("refresh_token", token)])
-            .await
-        {
+        let grant = [("grant_type", "refresh_token"), ("refresh_token", token)];
+        let tokens = match self.0.connector.redeem(provider.0, &grant, LATE_RESPONSE_TIMEOUT).await {
             Ok(tokens) => tokens,
             Err(ProviderError::Rejected(why)) => return (Outcome::Rejected(why), None),
             Err(ProviderError::Outage(why)) => return (Outcome::Outage(why), None),
@@ -183,13 +215,11 @@ impl Sso {
             Ok(profile) if profile.sub != user.sub => {
                 Outcome::Outage("the provider returned another sub".to_owned())
             }
-            Ok(profile) => match (profile.check_size(), profile.name(provider)) {
-                (Err(why), _) => Outcome::Rejected(why),
-                // The rules for the previous name no longer apply to this person.
-                (_, Ok(name)) if name != user.name => {
-                    Outcome::Rejected(format!("the username has changed to {name}"))
-                }
-                _ => Outcome::Confirmed(profile.claims),
+            // The rules for a name apply only while the provider confirms that name.
+            Ok(profile) => match profile.check_size().and_then(|()| profile.name(provider)) {
+                Ok(name) if name == user.name => Outcome::Confirmed(profile.claims),
+                Ok(name) => Outcome::Rejected(format!("the username has changed to {name}")),
+                Err(why) => Outcome::Rejected(why),
             },
         };
         (outcome, tokens.refresh_token)

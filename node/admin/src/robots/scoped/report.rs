@@ -97,11 +97,11 @@ fn departure(
     Ok(permissions.check_manages(restriction).err().map(|_| "no longer manages its repositories"))
 }
 
-/// Returns the names of the accounts with a valid secret that `user` received.
-pub(crate) fn issued_to(view: &View, user: &str) -> Result<Vec<String>, StateError> {
+/// Returns the names of the accounts with a valid secret that one of `users` received.
+pub(crate) fn issued_to(view: &View, users: &[String]) -> Result<Vec<String>, StateError> {
     let (now, mut names) = (now(), Vec::new());
     ScopedRobot::scan(view, |key, account| {
-        if account.value.secrets_at(now).any(|secret| secret.issued_to == user) {
+        if account.value.secrets_at(now).any(|secret| users.contains(&secret.issued_to)) {
             names.push(format!("{ROBOT_PREFIX}{key}"));
         }
     })?;
