@@ -178,6 +178,8 @@ async fn three(released: &Path, fixture: Option<&str>) -> Result<()> {
     record.read_back(&mut cluster).await.context("by the present version")?;
     set(&cluster, "policy", LABELS, 0, "").await?;
     set(&cluster, "policy", RELAXED, 0, "").await?;
+    // The oldest version's CLI has no `access` command.
+    cluster.admin.program = binary::trow();
     set(&cluster, "access", MANAGE, 0, "").await?;
     cluster.done();
     Ok(())
