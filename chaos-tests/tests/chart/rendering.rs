@@ -25,6 +25,7 @@ pub fn lay_out(rendering: &str, machine: &Path) {
                 ("token", "admin.token")
             }
             _ if folder.starts_with("event-ca-") || folder.starts_with("remote-ca-") => ("ca.crt", "ca.crt"),
+            "sso" => ("client-secret", "admin.token"),
             _ if folder.starts_with("remote-auth-") => {
                 fs::create_dir_all(machine.join(folder)).unwrap();
                 fs::write(machine.join(folder).join("config.json"), r#"{"auths": {}}"#).unwrap();
