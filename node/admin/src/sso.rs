@@ -151,7 +151,7 @@ fn plan_change(
     Ok(Update { changes, audit: Some(RecordAudit::new(kind::SSO, name, action)), result: revision })
 }
 
-/// Returns the names under which the same person has logged in, including that of `user`.
+/// Returns every username under which this person has logged in, including `user.name`.
 fn names_of(view: &View, user: &SsoUser) -> Result<Vec<String>, StateError> {
     Ok(SsoUser::with_account(view, &user.sub, &user.claims)?.into_iter().map(|user| user.name).collect())
 }
