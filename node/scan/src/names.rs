@@ -1,4 +1,4 @@
-//! Resolves the name of an image in a request, and decides who may see its results.
+//! Resolves the name of an image in a request, and authorizes access to its results.
 
 use std::time::Duration;
 

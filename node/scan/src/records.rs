@@ -67,7 +67,7 @@ impl ScanResult {
         Ok(result)
     }
 
-    /// Returns whether the last failure is too recent for another attempt that nobody asked for.
+    /// Returns whether the last failure is too recent for an automatic retry.
     pub(crate) fn is_backing_off(&self, now: u64) -> bool {
         self.failure.as_ref().is_some_and(|Failure { at, attempts, .. }| {
             let delay =
