@@ -82,7 +82,7 @@ mod tests {
         use MemberState::{Active, Draining, Retired};
         let mut members =
             vec![member(1, "trow-0", Active), member(4, "trow-3", Retired), member(5, "trow-4", Active)];
-        let scale = |replicas| Scale { start: 0, replicas, is_deleted: false };
+        let scale = |replicas| Scale { start: 0, replicas, is_deleted: false, keeps_pods: false };
         let found = |members: &[Member], replicas, silent: &[u64]| {
             find_orphan(members, "trow", &scale(replicas), |node| silent.contains(&node.0))
                 .map(|member| member.id.0)

@@ -14,6 +14,8 @@ pub(crate) struct Scale {
     pub(crate) replicas: i32,
     /// Whether the set itself is being deleted.
     pub(crate) is_deleted: bool,
+    /// Whether the deletion leaves the Pods running, as `kubectl delete --cascade=orphan` does.
+    pub(crate) keeps_pods: bool,
 }
 
 impl Scale {
@@ -25,6 +27,7 @@ impl Scale {
             // Kubernetes defaults to one replica.
             replicas: spec.and_then(|spec| spec.replicas).unwrap_or(1),
             is_deleted: set.metadata.deletion_timestamp.is_some(),
+            keeps_pods: set.metadata.finalizers.iter().flatten().any(|finalizer| finalizer == "orphan"),
         }
     }
 
@@ -49,7 +52,7 @@ impl Scale {
 
     /// Returns whether all Pods are being stopped.
     pub(crate) fn is_stopping(&self) -> bool {
-        self.is_deleted || self.replicas <= 0
+        (self.is_deleted && !self.keeps_pods) || self.replicas <= 0
     }
 }
 
@@ -58,7 +61,7 @@ mod tests {
     use super::*;
 
     fn scale(start: i32, replicas: i32) -> Scale {
-        Scale { start, replicas, is_deleted: false }
+        Scale { start, replicas, is_deleted: false, keeps_pods: false }
     }
 
     #[test]
@@ -90,6 +93,20 @@ mod tests {
             (None, Some(3), None)
         );
         assert_eq!(Scale { is_deleted: true, ..scale(0, 3) }.bootstrap_expect(0), None);
+    }
+
+    #[test]
+    fn a_deletion_that_orphans_the_pods_does_not_stop_them() {
+        let is_stopping = |finalizers: &[&str]| {
+            let set = serde_json::json!({
+                "metadata": { "deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": finalizers },
+                "spec": { "replicas": 3, "selector": {}, "template": {} }
+            });
+            Scale::of(&serde_json::from_value(set).unwrap()).is_stopping()
+        };
+        assert!(!is_stopping(&["orphan"]));
+        assert!(is_stopping(&["foregroundDeletion"]));
+        assert!(is_stopping(&[]));
     }
 
     #[test]
