@@ -203,7 +203,7 @@ pub const METRICS: &[Metric] = &[
         &[
             ("host", Host),
             ("method", OneOf(&["GET", "HEAD"])),
-            ("kind", OneOf(&["manifest", "blob", "token", "tags", "referrers"])),
+            ("kind", OneOf(&["manifest", "blob", "token", "tags", "referrers", "release_date"])),
             ("code", Number),
         ],
         Here,
@@ -244,6 +244,7 @@ pub const METRICS: &[Metric] = &[
     ),
     metric("gauge", "trow_sso_rechecks_failing", &[], Here),
     metric("gauge", "trow_scoped_robots", &[("state", OneOf(&["valid", "expiring", "expired"]))], Here),
+    metric("gauge", "trow_cooldown_digests", &[], Here),
     metric("counter", "trow_scan_results", &[("result", OneOf(&["scanned", "failed", "rejected"]))], Here),
     metric("gauge", "trow_scan_queue", &[], Here),
     metric("gauge", "trow_scan_worker_timestamp_seconds", &[], Here),

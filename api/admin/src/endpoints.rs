@@ -8,6 +8,7 @@ pub mod backup;
 pub mod browse;
 pub mod cache;
 pub mod cluster;
+pub mod cooldown;
 pub mod images;
 pub mod policy;
 pub mod replication;

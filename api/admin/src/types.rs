@@ -10,6 +10,7 @@ pub mod browse;
 pub mod cache;
 pub mod cluster;
 pub mod contents;
+pub mod cooldown;
 pub mod errors;
 pub mod file_count;
 pub mod finding;

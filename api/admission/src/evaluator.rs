@@ -124,6 +124,7 @@ pub(super) fn decide_by_names<'i>(
     policy: EffectivePolicy<'_>,
     image: &'i ResolvedImage,
 ) -> (Decision, Vec<(&'i ImageName, RequiredFacts)>) {
+    let policy = for_image(policy, image);
     let mut required = Vec::new();
     let mut without_digest = None;
     for name in &image.aliases {
@@ -172,7 +173,11 @@ pub(super) fn decide_with_facts(
         facts.scan.aliases = image.aliases.iter().chain([&image.name]).cloned().collect();
     }
     let policy = if std::ptr::eq(name, &image.name) { policy } else { policy.for_alias() };
-    policy.decide(name, facts)
+    for_image(policy, image).decide(name, facts)
+}
+
+fn for_image<'p>(policy: EffectivePolicy<'p>, image: &ResolvedImage) -> EffectivePolicy<'p> {
+    if matches!(image.repository, Some(Repository::Local(_))) { policy.for_pushed() } else { policy }
 }
 
 /// Describes the facts that [`decide_by_names`] requires in human-readable form, without duplicates.

@@ -3,6 +3,8 @@
 //! A fact that is not determined before the deadline is unknown, and the image is denied. Only required facts
 //! are looked up, and the image's blobs are not fetched.
 
+mod release_age;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,15 +53,20 @@ impl FactSources {
         deadline: Instant,
     ) -> Facts {
         let signed_by = self.signed_by(purpose, image, in_force, &needs.signed_by);
-        let (exists, digest, replicated, signed_by, outcome) = tokio::join!(
+        let (exists, digest, replicated, signed_by, release_age, outcome) = tokio::join!(
             look_up(needs.exists, deadline, self.exists(image)),
             look_up(needs.digest, deadline, self.resolve_tag(image)),
             look_up(needs.replicated, deadline, self.replicated(image)),
             look_up(!needs.signed_by.is_empty(), deadline, signed_by),
+            look_up(
+                needs.release_age.is_some(),
+                deadline,
+                self.release_age(purpose, image, needs.release_age)
+            ),
             look_up(needs.scan.is_some(), deadline, self.scan_outcome(purpose, image, needs.scan)),
         );
         let scan = ScanFacts { outcome, now: clock::now_seconds(), ..ScanFacts::default() };
-        Facts { exists, digest, replicated, signed_by, scan }
+        Facts { exists, digest, replicated, signed_by, release_age, scan }
     }
 
     /// Looks up a namespace's labels, if the policy depends on them.
@@ -171,6 +178,8 @@ impl FactSources {
     ) -> Result<Option<Digest>, String> {
         match self.upstreams.manifest(name, reference, true).await {
             Ok(pulled) => Ok(Some(pulled.digest)),
+            // The namespace may have a shorter minimum than pulls, and the digest itself can be pulled.
+            Err(PullError::InCooldown { digest, .. }) => Ok(Some(digest)),
             Err(PullError::NotFound) => Ok(None),
             Err(error) => Err(error.to_string()),
         }

@@ -4,7 +4,7 @@
 //! facts that would need to be checked.
 
 use trow_api_policy::image_policy::{
-    Decision, Fact, Facts, Labels, Policy, ReplicationStatus, ScanFacts, ScanOutcome, Verdict,
+    Decision, Fact, Facts, Labels, Policy, ReleaseAge, ReplicationStatus, ScanFacts, ScanOutcome, Verdict,
 };
 use trow_api_spec::{ImageName, Prefixes};
 use trow_raft_types::Digest;
@@ -23,6 +23,8 @@ pub struct AssumedFacts {
     pub replicated: bool,
     /// The names of the keys that signed the image.
     pub signed_by: Vec<String>,
+    /// The image is older than its `minimumReleaseAge`.
+    pub release_age: bool,
     /// The image has a recent scan result without findings.
     pub vulnerabilities: bool,
 }
@@ -39,11 +41,17 @@ impl AssumedFacts {
             true => ScanOutcome::Scanned { reports: Vec::new(), gaps: Vec::new() },
             false => ScanOutcome::NotScanned("the image has not been scanned for vulnerabilities".to_owned()),
         };
+        let age = ReleaseAge {
+            digest: image.digest.unwrap_or_else(|| Digest::sha256(b"")),
+            age: None,
+            is_approved: self.release_age,
+        };
         Facts {
             exists: Fact::Known(self.exists),
             replicated: Fact::Known(if self.replicated { ReplicationStatus::Complete } else { missing() }),
             digest: Fact::Known(digest),
             signed_by: Fact::Known(self.signed_by.clone()),
+            release_age: Fact::Known(Some(age)),
             scan: ScanFacts { outcome: Fact::Known(outcome), ..ScanFacts::default() },
         }
     }

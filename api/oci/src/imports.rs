@@ -86,7 +86,15 @@ impl WithImports {
             }
             let bytes = if head { None } else { view.body(&digest)? };
             let (media_type, size, index) = (row.media_type, row.size, view.applied()?);
-            Ok(Lookup::Found(PulledManifest { digest, media_type, size, bytes, index, stale: None }))
+            Ok(Lookup::Found(PulledManifest {
+                digest,
+                media_type,
+                size,
+                bytes,
+                index,
+                stale: None,
+                cooldown: None,
+            }))
         })
     }
 

@@ -8,6 +8,7 @@
 
 pub mod audit;
 pub mod auth;
+pub mod cooldown;
 pub mod current_rules;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;

@@ -104,6 +104,8 @@ pub struct PulledManifest {
     pub index: u64,
     /// The reason why the response may be stale, as `upstream <host>: <why>`.
     pub stale: Option<String>,
+    /// If the tag is held back, a message that names the newer digest and the rest of its cooldown.
+    pub cooldown: Option<String>,
 }
 
 /// A streamed range of an upstream blob.
@@ -141,6 +143,14 @@ pub enum PullError {
     /// The configuration does not allow this repository.
     #[error("{0}")]
     Denied(String),
+    /// The tag has no digest that has reached the image policy's `minimumReleaseAge`.
+    #[error("{why}")]
+    InCooldown {
+        /// The digest that the tag points to.
+        digest: Digest,
+        /// A message for the client that says how long to wait.
+        why: String,
+    },
     /// Authentication is required. Either the image was imported and is not public, or another node fetches the
     /// repository with credentials that this node does not know about yet.
     #[error("authentication required for this private image: log in with a username and password")]

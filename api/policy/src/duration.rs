@@ -38,6 +38,20 @@ pub fn parse_period(text: &str) -> Result<Duration, InvalidDuration> {
     if is_ambiguous(text) { Err(InvalidDuration::Ambiguous) } else { Ok(duration) }
 }
 
+/// Formats a duration with at most two units, such as `2d 20h`.
+pub fn brief(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    let parts = [
+        (seconds / 86_400, "d"),
+        (seconds / 3600 % 24, "h"),
+        (seconds / 60 % 60, "min"),
+        (seconds % 60, "s"),
+    ];
+    let shown = parts.iter().skip_while(|(count, _)| *count == 0).take(2).filter(|(count, _)| *count > 0);
+    let shown: Vec<String> = shown.map(|(count, unit)| format!("{count}{unit}")).collect();
+    if shown.is_empty() { "0s".to_owned() } else { shown.join(" ") }
+}
+
 /// Returns whether a duration ends with an `m` that does not follow hours, as in `6m` and `1y6m`.
 pub fn is_ambiguous(text: &str) -> bool {
     let units: Vec<&str> = units(text).collect();

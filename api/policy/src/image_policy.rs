@@ -19,6 +19,7 @@ mod lint;
 mod namespace;
 mod parse;
 mod pattern;
+mod release_age;
 mod rules;
 mod schema;
 mod scope;
@@ -29,8 +30,9 @@ mod vulnerabilities;
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
 
-use trow_raft_types::command::SCAN_LEVEL;
+use trow_raft_types::command::{SCAN_LEVEL, TRUST_LEVEL};
 
 pub use crate::yaml::LENGTH_MAX;
 pub use crate::yaml::reader::Invalid;
@@ -39,6 +41,7 @@ pub use denial::Denial;
 pub use facts::{Fact, Facts, ReplicationStatus, RequiredFacts};
 pub use labels::{Label, Labels};
 pub use parse::Mutate;
+pub use release_age::{RELEASE_AGE_MAX, ReleaseAge};
 pub use schema::schema;
 pub use scope::{EffectivePolicy, Scope};
 pub use source_map::SourceMap;
@@ -70,6 +73,7 @@ pub struct Policy {
     exceptions: Vec<Exception>,
     /// Whether any section has a `vulnerabilities` condition.
     needs_scans: bool,
+    longest_release_age: Duration,
     warnings: Vec<String>,
 }
 
@@ -115,6 +119,8 @@ impl Policy {
         let level = document.overrides.iter().map(|over| over.selector.level).max().unwrap_or_default();
         let has_scan_fields = document.has_exceptions || document.vulnerabilities().next().is_some();
         let level = if has_scan_fields { level.max(SCAN_LEVEL) } else { level };
+        let longest_release_age = document.release_ages().max();
+        let level = if longest_release_age.is_some() { TRUST_LEVEL } else { level };
         let needs_scans = document.vulnerabilities().any(Option::is_some);
         let overrides = document.overrides.iter().enumerate();
         let overrides = overrides.map(|(at, over)| top.with(&over.settings, Some(at))).collect();
@@ -129,6 +135,7 @@ impl Policy {
             mutate: document.mutate,
             exceptions: document.exceptions,
             needs_scans,
+            longest_release_age: longest_release_age.unwrap_or_default(),
             warnings,
         }
     }

@@ -55,6 +55,7 @@ mod sso;
 mod start_kills;
 mod storage_cut;
 mod strangers;
+mod trust;
 mod tutorial;
 mod upload_limits;
 mod uploads;

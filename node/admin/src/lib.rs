@@ -16,6 +16,7 @@ pub mod backup;
 mod blob;
 pub mod browse;
 pub mod cache;
+mod cooldown;
 pub mod distinct;
 pub mod error;
 mod health;

@@ -46,6 +46,14 @@ pub(super) async fn propagate_access(metadata: &Metadata, index: u64) -> Option<
     })
 }
 
+/// Waits for the members to apply a change. Returns a warning that names any that did not.
+pub(super) async fn propagate(metadata: &Metadata, index: u64) -> Option<String> {
+    let missed = metadata.wait_applied_everywhere(index, PROPAGATION_TIMEOUT).await;
+    let names: Vec<String> = missed.into_iter().map(|id| member_name(metadata, id)).collect();
+    (!names.is_empty())
+        .then(|| format!("{} did not confirm this change: see `trow cluster status`", names.join(", ")))
+}
+
 /// Converts a rejected command into an error.
 pub(super) fn accepted(applied: Applied) -> Result<Applied, AdminError> {
     match applied.outcome {

@@ -18,7 +18,7 @@ use trow_api_policy::image_policy::{self, Invalid, LENGTH_MAX, Policy};
 use trow_kubernetes::Origin;
 use trow_raft_consensus::{Metadata, ProposeError};
 use trow_raft_state::PolicyKind;
-use trow_raft_types::command::SCAN_LEVEL;
+use trow_raft_types::command::{SCAN_LEVEL, TRUST_LEVEL};
 use trow_raft_types::{Applied, Command, Outcome, Rejection, clock};
 
 use super::error::AdminError;
@@ -180,10 +180,10 @@ fn check_settable(
 pub fn check_level(metadata: &Metadata, document: &str, policy: &Policy) -> Result<(), AdminError> {
     super::syntax::check(metadata, "policy", |syntax| Policy::parse_as(document, syntax))?;
     metadata.check_level(policy.level()).map_err(|error| {
-        let what = if policy.level() == SCAN_LEVEL {
-            "it has `vulnerabilities` or exceptions"
-        } else {
-            "`match` uses a selector"
+        let what = match policy.level() {
+            TRUST_LEVEL => "it has `minimumReleaseAge`, `identities` or `attestations`",
+            SCAN_LEVEL => "it has `vulnerabilities` or exceptions",
+            _ => "`match` uses a selector",
         };
         AdminError::Conflict(format!("the policy was not set, because {what}: {error}"))
     })

@@ -8,6 +8,7 @@ use trow_api_oci::Auth;
 use trow_api_spec::Prefixes;
 use trow_blobs::ClusterBlobs;
 use trow_blobs::scrub::peers::ClusterScrub;
+use trow_cache::cooldown::Cooldowns;
 use trow_replication::Replication;
 
 use super::error::AdminError;
@@ -16,8 +17,8 @@ use super::request::Request;
 use super::router::Routes;
 use super::survey::Members;
 use super::{
-    access, audit, backup, blob, browse, cache, health, lost, members, partitions, policy, recovery,
-    replication, robots, scan, scrub, sso, status, tokens, upgrade, usage, warm, webhook,
+    access, audit, backup, blob, browse, cache, cooldown, health, lost, members, partitions, policy,
+    recovery, replication, robots, scan, scrub, sso, status, tokens, upgrade, usage, warm, webhook,
 };
 
 /// The state of each area. A handler receives only its own area's state.
@@ -33,6 +34,7 @@ pub struct Admin {
     pub audit: Arc<audit::AuditQueries>,
     pub repositories: Arc<browse::Repositories>,
     pub cache: Arc<cache::Cache>,
+    pub cooldowns: Arc<Cooldowns>,
     pub scanning: Arc<scan::Scanning>,
     pub warming: Arc<warm::Warming>,
     pub usage: Arc<usage::Usage>,
@@ -69,6 +71,7 @@ fn all(admin: Option<&Admin>) -> Routes {
 
     routes.tag("Image and retention policies");
     routes.scope(admin.map(|admin| admin.image_policy.clone()), policy::routes);
+    routes.scope(admin.map(|admin| admin.cooldowns.clone()), cooldown::routes);
     routes.scope(admin.map(|admin| admin.retention.clone()), retention::routes);
 
     routes.tag("Access control and audit log");

@@ -43,6 +43,7 @@ use trow_blobs::store::Store;
 use trow_blobs::{ClusterBlobs, ClusterState};
 use trow_raft_types::{Digest, Evidence, NodeId, Reference};
 
+use crate::cooldown::Cooldowns;
 use crate::upstream::Registries;
 use blobs::UpstreamBlobs;
 use credential_sync::CredentialSync;
@@ -86,12 +87,15 @@ pub struct CacheParts {
     pub registries: Registries,
     /// The access rules in effect.
     pub rules: CurrentRules,
+    /// Holds tags back for the minimum release age.
+    pub cooldowns: Cooldowns,
 }
 
 impl Cache {
     /// Creates the cache. Must be called within a Tokio runtime.
     pub fn new(parts: CacheParts) -> Cache {
-        let CacheParts { me, store, state: cluster_state, peers, blobs, registries, rules } = parts;
+        let CacheParts { me, store, state: cluster_state, peers, blobs, registries, rules, cooldowns } =
+            parts;
         let ring = FetcherRing::new(me, cluster_state.clone(), peers.since_contact_unless_slow());
         let local_blobs = LocalBlobs::new(store, registries.clone(), Some(rules));
         let local_manifests = Arc::new(LocalManifests::new(cluster_state.clone()));
@@ -101,6 +105,7 @@ impl Cache {
             peers: peers.clone(),
             cluster_state: cluster_state.clone(),
             local: local_manifests.clone(),
+            cooldowns,
             clock: Arc::new(Instant::now),
         }));
         let lists = Lists::new(

@@ -4,6 +4,7 @@
 //! deletes blobs when the disk is full, `expiry` removes unused manifests, and `warm` prefetches images.
 
 pub mod cache;
+pub mod cooldown;
 pub mod eviction;
 pub mod expiry;
 #[cfg(any(test, feature = "fuzzing"))]

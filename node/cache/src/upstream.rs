@@ -29,6 +29,7 @@ mod metrics;
 mod pages;
 mod rate_limit;
 mod registry;
+mod release_date;
 mod reload;
 pub mod remote;
 mod settings;

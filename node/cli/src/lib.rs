@@ -17,6 +17,7 @@ pub mod client;
 mod cluster;
 mod common;
 mod connect_error;
+mod cooldown;
 mod credential_provider;
 mod delete;
 mod escape;
@@ -160,6 +161,9 @@ pub enum Command {
     /// Manage and test the image policy that the admission webhook enforces
     #[command(subcommand)]
     Policy(policy::Policy),
+    /// List upstream images that are younger than the minimum release age, and approve them
+    #[command(subcommand)]
+    Cooldown(cooldown::Cooldown),
     /// Manage the CA of the admission webhook
     #[command(subcommand)]
     Webhook(webhook::Webhook),
@@ -188,6 +192,7 @@ impl Command {
             Command::Scrub(scrub) => scrub.run(),
             Command::Warm(warm) => warm.run(),
             Command::Cache(cache) => cache.run(),
+            Command::Cooldown(cooldown) => cooldown.run(),
             Command::Delete(delete) => delete.run(),
             Command::Undelete(undelete) => undelete.run(),
             Command::Tag(tag) => tag.run(),

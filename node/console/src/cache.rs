@@ -1,12 +1,14 @@
 //! The cache page: cached images, upstream traffic and the read cache.
 
 mod actions;
+mod cooldowns;
 mod images;
 mod read_cache;
 mod registries;
 
 use maud::html;
 use trow_api_admin::endpoints::cache::{CacheOrder, ListCachedImages, ListUpstreams};
+use trow_api_admin::endpoints::cooldown::ListCooldowns;
 
 use super::{Failure, Page, PageRequest, Reply, markup};
 
@@ -14,6 +16,7 @@ const TITLE: &str = "Cache";
 
 pub(crate) async fn handle(visit: &PageRequest, rest: &str) -> Result<Reply, Failure> {
     match (rest, visit.field("do")) {
+        ("", Some(action @ ("approve" | "revoke"))) => Box::pin(cooldowns::handle(visit, action)).await,
         ("", Some(action)) => Box::pin(actions::handle(visit, action)).await,
         ("", None) if visit.is_poll() => Ok(Page::unchanged(TITLE, visit).into()),
         ("", None) => Ok(page(visit).await?.into()),
@@ -29,7 +32,8 @@ async fn page(visit: &PageRequest) -> Result<Page, Failure> {
         host: host.map(str::to_owned),
         after,
     };
-    let (all, cached) = tokio::try_join!(visit.call(ListUpstreams {}), visit.call(list))?;
+    let (all, cached, waiting) =
+        tokio::try_join!(visit.call(ListUpstreams {}), visit.call(list), visit.call(ListCooldowns {}))?;
     let shown = all.registries.iter().filter(|registry| host.is_none_or(|host| registry.host == host));
     let total = shown.map(|registry| registry.images).sum();
     let main = html! {
@@ -43,6 +47,7 @@ async fn page(visit: &PageRequest) -> Result<Page, Failure> {
         (markup::unreported_warning(&all.silent, "cache traffic"))
         (registries::recommended_actions(&all))
         (registries::table(visit, &all))
+        (cooldowns::tables(visit, &waiting))
         (images::table(visit, &cached, total))
         (actions::fetch_form(visit))
         (read_cache::table(&all.read_caches))

@@ -4,6 +4,8 @@ use std::str::FromStr;
 
 use trow_api_admin::types::platform::Platform;
 use trow_api_spec::pattern::Pattern;
+use trow_api_spec::repository_resolver::{Namespace, RepositoryResolver};
+use trow_api_spec::{Prefixes, Repository};
 use trow_raft_types::{Reference, RepoName};
 
 use crate::names;
@@ -25,6 +27,20 @@ pub struct Settings {
     pub java_database: DatabaseName,
     /// The maximum number of stored results. Only tests change it.
     pub results_max: u64,
+}
+
+impl Settings {
+    /// Returns the databases under the names that the cache stores them by.
+    pub fn databases(&self, prefixes: &Prefixes) -> Vec<(RepoName, Reference)> {
+        let resolver = RepositoryResolver::new(&[], prefixes);
+        let cached = |name: &DatabaseName| match resolver.resolve(&name.repo, &Namespace::Own) {
+            Ok(Repository::Upstream(upstream)) => {
+                Some((upstream.as_stored().clone(), name.reference.clone()))
+            }
+            _ => None,
+        };
+        [&self.database, &self.java_database].into_iter().filter_map(cached).collect()
+    }
 }
 
 impl Default for Settings {

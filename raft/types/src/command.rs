@@ -20,9 +20,9 @@ use crate::replication::{RuleSpec, RuleStep};
 use crate::request::ClientRequest;
 use crate::robot::Robot;
 
-/// The highest feature level that this version supports. Levels 5, 9, 11 and 17 add no commands. Level 5 introduced
-/// policies that match namespace labels.
-pub const LEVEL: u32 = 17;
+/// The highest feature level that this version supports. Levels 5, 9, 11, 17 and 18 add no commands. Level 5
+/// introduced policies that match namespace labels.
+pub const LEVEL: u32 = 18;
 
 /// The feature level that introduced garbage collection, undo and retention.
 pub const RECLAIM_LEVEL: u32 = 6;
@@ -61,6 +61,9 @@ pub const RECORDS_LEVEL: u32 = 16;
 /// The feature level that introduced the repository of scan results, the permission `scan`, and `vulnerabilities` in
 /// the image policy.
 pub const SCAN_LEVEL: u32 = 17;
+
+/// The feature level that introduced `minimumReleaseAge`, `identities` and `attestations` in the image policy.
+pub const TRUST_LEVEL: u32 = 18;
 
 /// Returns the highest feature level that this process supports.
 ///

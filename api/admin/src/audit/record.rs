@@ -39,6 +39,8 @@ pub mod kind {
     pub const MEMBER: &str = "io.trow.member.changed";
     /// A cached image was pinned, unpinned or purged.
     pub const CACHE: &str = "io.trow.cache.changed";
+    /// An image was exempted from its cooldown, or that approval was revoked.
+    pub const COOLDOWN: &str = "io.trow.cooldown.changed";
     /// An administrator performed an action that no other type covers.
     pub const ADMIN: &str = "io.trow.admin.action";
     /// A node loaded an htpasswd file in which a user was added, removed or given another password.
@@ -70,6 +72,7 @@ pub mod kind {
         TOKEN,
         MEMBER,
         CACHE,
+        COOLDOWN,
         ADMIN,
     ];
     /// The types that only the node that served the request records. [`ADMIN`] is recorded this way if it

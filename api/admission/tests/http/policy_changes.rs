@@ -36,6 +36,7 @@ impl Upstreams for Slow {
             self.let_go.acquire().await.expect("it is never closed").forget();
             let digest = Digest::sha256(b"any");
             Ok(PulledManifest {
+                cooldown: None,
                 digest,
                 media_type: IMAGE.into(),
                 size: 3,

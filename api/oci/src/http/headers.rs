@@ -83,6 +83,11 @@ pub(crate) fn warning(response: &mut Response, warning: Option<HeaderValue>) {
 
 /// Adds a `Warning` that the response may be stale. `why` may contain text from upstream registries.
 pub(crate) fn stale(response: &mut Response, why: Option<&str>) {
+    add_warning(response, "stale", why);
+}
+
+/// Adds a `Warning` header about `topic`, if there is a reason.
+pub(crate) fn add_warning(response: &mut Response, topic: &str, why: Option<&str>) {
     let Some(why) = why else { return };
     // The text goes into a quoted string, so quotes and backslashes are replaced.
     let plain = |c: char| match c {
@@ -91,7 +96,7 @@ pub(crate) fn stale(response: &mut Response, why: Option<&str>) {
         _ => '?',
     };
     let text: String = why.chars().map(plain).take(WARNING_MAX).collect();
-    put(response, WARNING, &format!("299 - \"stale: {text}\""));
+    warning(response, HeaderValue::try_from(format!("299 - \"{topic}: {text}\"")).ok());
 }
 
 /// Maximum length of a warning, in characters.

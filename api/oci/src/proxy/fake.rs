@@ -104,7 +104,15 @@ impl Upstreams for FakeUpstreams {
             let (media_type, bytes) = repo.manifests.get(&digest).cloned().ok_or(PullError::NotFound)?;
             let size = bytes.len() as u64;
             let bytes = (!head).then_some(bytes);
-            Ok(PulledManifest { digest, media_type, size, bytes, index: 1, stale: repo.stale })
+            Ok(PulledManifest {
+                digest,
+                media_type,
+                size,
+                bytes,
+                index: 1,
+                stale: repo.stale,
+                cooldown: None,
+            })
         })
     }
 

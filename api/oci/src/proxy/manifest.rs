@@ -22,7 +22,8 @@ pub(super) async fn get(
 ) -> Result<Response, Error> {
     let pulled = request.upstreams.manifest(request.name, reference, head).await;
     let refused = |error| request.error_with_log_id(error, Problem::ManifestUnknown, &reference.to_string());
-    let PulledManifest { digest, media_type, size, bytes, index, stale } = pulled.map_err(refused)?;
+    let PulledManifest { digest, media_type, size, bytes, index, stale, cooldown } =
+        pulled.map_err(refused)?;
     let is_known = etag::is_not_modified(request.headers, &digest);
     request.upstreams.record_served(request.name, if head || is_known { 0 } else { size }, stale.as_deref());
     let mut response = if is_known {
@@ -41,6 +42,7 @@ pub(super) async fn get(
     };
     headers::log_id(&mut response, index);
     headers::stale(&mut response, stale.as_deref());
+    headers::add_warning(&mut response, "cooldown", cooldown.as_deref());
     Ok(response)
 }
 

@@ -38,7 +38,9 @@ impl UpstreamRequest<'_> {
         let why = error.to_string();
         match error {
             PullError::NotFound | PullError::Offline => Error::new(unknown, why).detail(named),
-            PullError::Denied(_) => Error::new(Problem::Denied, why).detail(named),
+            PullError::Denied(_) | PullError::InCooldown { .. } => {
+                Error::new(Problem::Denied, why).detail(named)
+            }
             PullError::LoginNeeded => auth::unauthorized(why).detail(named),
             PullError::Range { size } => range_not_satisfiable(size),
             PullError::Unavailable { retry, .. } => {

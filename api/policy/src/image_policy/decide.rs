@@ -2,12 +2,15 @@
 //!
 //! Checks run in a fixed order, so an image that fails several of them is always denied for the same reason.
 
+use std::time::Duration;
+
 use trow_api_spec::ImageName;
 
 use super::decision::{DecidedBy, Decision, Mode, Verdict};
 use super::denial::Denial;
 use super::facts::{Facts, ReplicationStatus, RequiredFacts};
 use super::namespace::NamespacePolicy;
+use super::release_age;
 use super::rules::{Requirements, Rule};
 use super::scope::EffectivePolicy;
 use super::vulnerabilities::{Check, Condition};
@@ -74,7 +77,7 @@ fn required_facts(rule: &Rule, image: &ImageName) -> RequiredFacts {
         replicated: *replicated,
         digest,
         signed_by: signed_by.clone(),
-        scan: None,
+        ..RequiredFacts::default()
     }
 }
 
@@ -139,6 +142,11 @@ fn condition(policy: &EffectivePolicy<'_>, rule: Option<&Rule>) -> Option<(Condi
     }
 }
 
+/// Returns the minimum release age of an image that `rule` or the default allows, if it has one.
+fn minimum_age(policy: &EffectivePolicy<'_>, rule: Option<&Rule>) -> Option<Duration> {
+    Some(policy.settings.release_age_for(rule)).filter(|age| !age.is_zero() && !policy.is_for_pushed)
+}
+
 /// Evaluates the image with the given facts.
 pub(super) fn decide(policy: &EffectivePolicy<'_>, image: &ImageName, facts: &Facts) -> Decision {
     let rule = match evaluate_name(policy.settings, image) {
@@ -149,6 +157,13 @@ pub(super) fn decide(policy: &EffectivePolicy<'_>, image: &ImageName, facts: &Fa
         && let Some((denial, why)) = first_unmet_requirement(rule, image, facts)
     {
         return decision(policy, image, Some(denial), rule.decided_by(), why);
+    }
+    if let Some(minimum) = minimum_age(policy, rule)
+        && let Some((denial, why)) = release_age::check(image, minimum, &facts.release_age)
+    {
+        let own = rule.filter(|rule| rule.requirements.release_age.is_some());
+        let by = DecidedBy::ReleaseAge(minimum, own.map(|rule| rule.rule_ref.clone()));
+        return decision(policy, image, Some(denial), by, why);
     }
     let Some((condition, by)) = condition(policy, rule) else { return allowed(policy, image, rule) };
     let Check { denial, warnings } = condition.check(image, &facts.scan, &policy.policy.exceptions);
@@ -172,7 +187,10 @@ pub(super) fn decide_by_name(policy: &EffectivePolicy<'_>, image: &ImageName) ->
         NameDecision::Allowed(rule) => {
             let scan = condition(policy, rule).map(|(condition, _)| condition.needs);
             let of_rule = rule.map(|rule| required_facts(rule, image)).unwrap_or_default();
-            (allowed(policy, image, rule), RequiredFacts { scan, ..of_rule })
+            (
+                allowed(policy, image, rule),
+                RequiredFacts { release_age: minimum_age(policy, rule), scan, ..of_rule },
+            )
         }
     }
 }

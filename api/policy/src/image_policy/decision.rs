@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -76,6 +77,8 @@ pub enum DecidedBy {
     ForbidTags(Arc<str>),
     /// `requireDigest`, set either by an `allow` rule or for the whole policy.
     RequireDigest(Option<RuleRef>),
+    /// This `minimumReleaseAge`, set either by an `allow` rule or for the policy or namespace.
+    ReleaseAge(Duration, Option<RuleRef>),
     /// `vulnerabilities`, set for the whole policy or for the namespace.
     Vulnerabilities,
     /// No policy has been set yet.
@@ -93,6 +96,7 @@ impl DecidedBy {
             DecidedBy::Default => "default",
             DecidedBy::ForbidTags(_) => "forbidTags",
             DecidedBy::RequireDigest(_) => "requireDigest",
+            DecidedBy::ReleaseAge(..) => "minimumReleaseAge",
             DecidedBy::Vulnerabilities => "vulnerabilities",
             DecidedBy::NotSet => "notSet",
             DecidedBy::Unreadable => "unreadable",
@@ -102,9 +106,10 @@ impl DecidedBy {
     /// Returns the `allow` or `deny` rule that determined the decision, if any.
     pub fn rule_ref(&self) -> Option<&RuleRef> {
         match self {
-            DecidedBy::Allow(listed) | DecidedBy::Deny(listed) | DecidedBy::RequireDigest(Some(listed)) => {
-                Some(listed)
-            }
+            DecidedBy::Allow(listed)
+            | DecidedBy::Deny(listed)
+            | DecidedBy::RequireDigest(Some(listed))
+            | DecidedBy::ReleaseAge(_, Some(listed)) => Some(listed),
             _ => None,
         }
     }
@@ -122,6 +127,9 @@ impl fmt::Display for DecidedBy {
         match self {
             DecidedBy::Allow(listed) | DecidedBy::Deny(listed) => listed.fmt(f),
             DecidedBy::ForbidTags(tag) => write!(f, "forbidTags {tag:?}"),
+            DecidedBy::ReleaseAge(minimum, _) => {
+                write!(f, "minimumReleaseAge {:?}", crate::duration::brief(*minimum))
+            }
             DecidedBy::NotSet => f.write_str("no policy"),
             DecidedBy::Unreadable => f.write_str("unreadable name"),
             DecidedBy::Default | DecidedBy::RequireDigest(_) | DecidedBy::Vulnerabilities => {

@@ -15,7 +15,7 @@ pub enum Denial {
     ForbiddenTag,
     /// `requireDigest` applies, and the reference has no digest.
     DigestRequired,
-    /// The rule requires `exists`, and the image does not.
+    /// The policy requires `exists` or a minimum release age, and the image does not exist.
     ImageNotFound,
     /// The rule requires `resolves`, and the tag does not exist.
     TagNotFound,
@@ -25,6 +25,8 @@ pub enum Denial {
     NotReplicated,
     /// None of the keys in `signedBy` has signed the image.
     NotSigned,
+    /// The image is younger than `minimumReleaseAge`, and has not been approved.
+    InCooldown,
     /// The image has a vulnerability that `vulnerabilities` does not allow.
     Vulnerable,
     /// `vulnerabilities` applies, and the image has no recent scan result.
@@ -53,6 +55,7 @@ impl Denial {
             Denial::DigestMismatch => "the tag points to a different digest",
             Denial::NotReplicated => "the image is not fully replicated",
             Denial::NotSigned => "the image is not signed by a required key",
+            Denial::InCooldown => "the image is younger than the minimum release age",
             Denial::Vulnerable => "the image has a known vulnerability",
             Denial::NotScanned => "the image has no recent vulnerability scan",
             Denial::LookupFailed => "a requirement could not be checked",

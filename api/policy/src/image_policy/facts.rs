@@ -1,7 +1,10 @@
 //! Facts about an image that a decision may need in addition to its name.
 
+use std::time::Duration;
+
 use trow_raft_types::Digest;
 
+use super::release_age::ReleaseAge;
 use super::vulnerabilities::{ScanFacts, ScanRequirement};
 
 /// The facts that must be looked up for a decision. Most decisions need none.
@@ -15,6 +18,8 @@ pub struct RequiredFacts {
     pub digest: bool,
     /// The names of the keys whose signatures to check. One valid signature is enough.
     pub signed_by: Vec<String>,
+    /// Its age, which must be at least this.
+    pub release_age: Option<Duration>,
     /// Its scan result.
     pub scan: Option<ScanRequirement>,
 }
@@ -31,7 +36,8 @@ impl RequiredFacts {
         let required = required.into_iter().filter(|(needed, _)| *needed).map(|(_, word)| word.to_owned());
         let signed =
             (!self.signed_by.is_empty()).then(|| format!("signed by {}", self.signed_by.join(" or ")));
-        required.chain(signed).chain(self.scan.map(|_| "vulnerabilities".to_owned())).collect()
+        let age = self.release_age.map(|minimum| format!("at least {} old", crate::duration::brief(minimum)));
+        required.chain(signed).chain(age).chain(self.scan.map(|_| "vulnerabilities".to_owned())).collect()
     }
 }
 
@@ -78,6 +84,8 @@ pub struct Facts {
     pub digest: Fact<Option<Digest>>,
     /// The names of the requested keys that signed the image.
     pub signed_by: Fact<Vec<String>>,
+    /// Its age, or `None` if it does not exist.
+    pub release_age: Fact<Option<ReleaseAge>>,
     /// Its scan result, and the context in which that is evaluated.
     pub scan: ScanFacts,
 }

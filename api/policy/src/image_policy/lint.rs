@@ -79,9 +79,13 @@ impl Linter {
             names += over.selector.names.len();
         }
         self.check_vulnerabilities(document);
-        let stated = std::iter::once(top).chain(document.overrides.iter().map(|over| &over.settings));
+        if !document.mutate.tag_to_digest && document.release_ages().any(|age| !age.is_zero()) {
+            let why = "without mutate.tagToDigest, minimumReleaseAge does not stop a container runtime from pulling a \
+                       newer image directly from the upstream: set it";
+            self.warnings.push(why.to_owned());
+        }
         let used: HashSet<&String> =
-            stated.flat_map(rules).flat_map(|rule| &rule.requirements.signed_by).collect();
+            document.sections().flat_map(rules).flat_map(|rule| &rule.requirements.signed_by).collect();
         let unused = document.keys.iter().filter(|(name, _)| !used.contains(name));
         self.warnings
             .extend(unused.map(|(name, _)| format!("keys.{name} is not used: no rule lists it in signedBy")));
@@ -93,8 +97,7 @@ impl Linter {
             let why = "vulnerabilityExceptions has no effect: the policy has no `vulnerabilities` condition";
             return self.warnings.extend((!document.exceptions.is_empty()).then(|| why.to_owned()));
         }
-        let mut sections = std::iter::once(top).chain(document.overrides.iter().map(|over| &over.settings));
-        let allows_tags = sections.any(|section| {
+        let allows_tags = document.sections().any(|section| {
             let is_checked = section.vulnerabilities.or(top.vulnerabilities).flatten().is_some();
             let needs_digest = section.require_digest.or(top.require_digest).unwrap_or(false);
             let mut own = rules(section).map(|rule| &rule.requirements);

@@ -1,6 +1,7 @@
 //! The effective policy for one namespace: its override merged with the top-level settings.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use trow_api_spec::ImageName;
 
@@ -16,6 +17,7 @@ pub(super) struct PolicySettings {
     pub(super) default: Option<Verdict>,
     pub(super) forbid_tags: Option<Vec<Glob>>,
     pub(super) require_digest: Option<bool>,
+    pub(super) release_age: Option<Duration>,
     pub(super) vulnerabilities: Option<Vulnerabilities>,
     pub(super) allow: Option<Vec<Rule>>,
     pub(super) deny: Option<Vec<Rule>>,
@@ -30,6 +32,7 @@ impl PolicySettings {
                 default: None,
                 forbid_tags: None,
                 require_digest: None,
+                release_age: None,
                 vulnerabilities: None,
                 allow: None,
                 deny: None,
@@ -52,6 +55,7 @@ pub(super) struct NamespacePolicy {
     pub(super) default: Verdict,
     pub(super) forbid_tags: Setting<Arc<[Glob]>>,
     pub(super) require_digest: Setting<bool>,
+    pub(super) release_age: Duration,
     pub(super) vulnerabilities: Vulnerabilities,
     /// Rule lists are shared between the namespaces that have them in common.
     pub(super) allow: Arc<Rules>,
@@ -67,6 +71,7 @@ impl NamespacePolicy {
             default: Verdict::Deny,
             forbid_tags: Setting { value: Arc::default(), override_index: None },
             require_digest: Setting { value: false, override_index: None },
+            release_age: Duration::ZERO,
             vulnerabilities: None,
             allow: none(),
             deny: none(),
@@ -89,6 +94,7 @@ impl NamespacePolicy {
             default: settings.default.unwrap_or(self.default),
             forbid_tags: forbid_tags.unwrap_or_else(|| self.forbid_tags.clone()),
             require_digest: require_digest.unwrap_or_else(|| self.require_digest.clone()),
+            release_age: settings.release_age.unwrap_or(self.release_age),
             vulnerabilities: settings.vulnerabilities.unwrap_or(self.vulnerabilities),
             allow: rules(&settings.allow, &self.allow),
             deny: rules(&settings.deny, &self.deny),

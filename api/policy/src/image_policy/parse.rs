@@ -4,12 +4,14 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use trow_api_spec::Host;
 
 use super::decision::{Mode, RuleRef, Verdict};
 use super::namespace::PolicySettings;
 use super::pattern::{Glob, ImagePattern, is_tag_byte};
+use super::release_age;
 use super::rules::{Requirements, Rule};
 use super::selector::Selector;
 use super::vulnerabilities::{self, Exception, Vulnerabilities};
@@ -24,6 +26,7 @@ pub(super) const TOP: &[&str] = &[
     "default",
     "forbidTags",
     "requireDigest",
+    "minimumReleaseAge",
     "vulnerabilities",
     "vulnerabilityExceptions",
     "allow",
@@ -32,9 +35,19 @@ pub(super) const TOP: &[&str] = &[
     "namespaces",
     "mutate",
 ];
-pub(super) const OVERRIDE: &[&str] =
-    &["match", "mode", "default", "forbidTags", "requireDigest", "vulnerabilities", "allow", "deny"];
-pub(super) const ALLOW: &[&str] = &["image", "requireDigest", "require", "signedBy", "vulnerabilities"];
+pub(super) const OVERRIDE: &[&str] = &[
+    "match",
+    "mode",
+    "default",
+    "forbidTags",
+    "requireDigest",
+    "minimumReleaseAge",
+    "vulnerabilities",
+    "allow",
+    "deny",
+];
+pub(super) const ALLOW: &[&str] =
+    &["image", "requireDigest", "require", "signedBy", "minimumReleaseAge", "vulnerabilities"];
 pub(super) const DENY: &[&str] = &["image"];
 pub(super) const MUTATE: &[&str] = &["tagToDigest", "mirror"];
 pub(super) const REQUIRE: &[&str] = &["exists", "replicated", "resolves"];
@@ -60,10 +73,22 @@ pub(super) struct Document {
 }
 
 impl Document {
+    /// Returns the top-level settings and those of each override.
+    pub(super) fn sections(&self) -> impl Iterator<Item = &PolicySettings> {
+        std::iter::once(&self.top).chain(self.overrides.iter().map(|over| &over.settings))
+    }
+
+    /// Returns every value of `minimumReleaseAge`.
+    pub(super) fn release_ages(&self) -> impl Iterator<Item = Duration> {
+        self.sections().flat_map(|section| {
+            let of_rules = section.allow.iter().flatten().filter_map(|rule| rule.requirements.release_age);
+            section.release_age.into_iter().chain(of_rules)
+        })
+    }
+
     /// Returns every value of `vulnerabilities`.
     pub(super) fn vulnerabilities(&self) -> impl Iterator<Item = &Vulnerabilities> {
-        let sections = std::iter::once(&self.top).chain(self.overrides.iter().map(|over| &over.settings));
-        sections.flat_map(|section| {
+        self.sections().flat_map(|section| {
             let of_rules = section.allow.iter().flatten().flat_map(|rule| &rule.requirements.vulnerabilities);
             section.vulnerabilities.iter().chain(of_rules)
         })
@@ -140,6 +165,7 @@ fn settings(reader: &mut Reader, fields: &Fields<'_>, signers: &mut Vec<Signer>)
         default: reader.one_of(fields.get("default"), &verdicts),
         forbid_tags: fields.get("forbidTags").map(|tags| reader.items(Some(tags), tag)),
         require_digest: reader.flag(fields.get("requireDigest")),
+        release_age: release_age::parse(reader, fields),
         vulnerabilities: vulnerabilities::condition(reader, fields),
         allow: rules(reader, fields, "allow", Verdict::Allow, signers),
         deny: rules(reader, fields, "deny", Verdict::Deny, signers),
@@ -186,6 +212,7 @@ fn rule(
     let signed_by = reader.not_empty(&fields, "signedBy", "is empty: list a key or omit the field");
     let required = Requirements {
         digest: reader.flag(fields.get("requireDigest")),
+        release_age: release_age::parse(reader, &fields),
         vulnerabilities: vulnerabilities::condition(reader, &fields),
         signed_by: reader.items(signed_by, |reader, place| {
             let name = reader.text(&place)?.to_owned();

@@ -3,6 +3,7 @@
 //! The most specific matching rule applies. In a tie, `deny` wins over `allow`, and then the earlier rule wins.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use super::decision::{DecidedBy, RuleRef, Verdict};
 use super::index::Index;
@@ -17,12 +18,15 @@ pub(super) struct Requirements {
     pub(super) replicated: bool,
     pub(super) resolves: bool,
     pub(super) signed_by: Vec<String>,
+    pub(super) release_age: Option<Duration>,
     pub(super) vulnerabilities: Option<Vulnerabilities>,
 }
 
 impl Requirements {
+    /// Returns whether a pushed image has to meet any requirement.
     pub(super) fn any(&self) -> bool {
-        let Requirements { digest, exists, replicated, resolves, signed_by, vulnerabilities } = self;
+        let Requirements { digest, exists, replicated, resolves, signed_by, release_age: _, vulnerabilities } =
+            self;
         *digest == Some(true)
             || *exists
             || *replicated

@@ -32,6 +32,7 @@ struct Policy {
     forbid_tags: Option<Vec<TagPattern>>,
     /// Require every image reference to include a digest. Default: false.
     require_digest: Option<bool>,
+    minimum_release_age: Option<ReleaseAge>,
     vulnerabilities: Option<Vulnerabilities>,
     /// Vulnerabilities that some images may have for a limited time.
     vulnerability_exceptions: Option<Vec<VulnerabilityException>>,
@@ -61,6 +62,7 @@ struct Namespaces {
     forbid_tags: Option<Vec<TagPattern>>,
     /// Require every image reference to include a digest.
     require_digest: Option<bool>,
+    minimum_release_age: Option<ReleaseAge>,
     vulnerabilities: Option<Vulnerabilities>,
     /// Allowed images. Replaces the top-level list.
     allow: Option<Vec<Allow>>,
@@ -118,8 +120,14 @@ struct Allow {
     /// Names of keys, one of which must have signed the image.
     #[schemars(length(min = 1))]
     signed_by: Option<Vec<String>>,
+    minimum_release_age: Option<ReleaseAge>,
     vulnerabilities: Option<Vulnerabilities>,
 }
+
+/// How old an upstream image must be, such as 3d. The most specific value applies. Default: 0s. Maximum: 21d.
+#[derive(JsonSchema)]
+#[expect(dead_code, reason = "only its schema is used")]
+struct ReleaseAge(String);
 
 /// Limits on known vulnerabilities, or none to disable them. The most specific value applies.
 #[derive(JsonSchema)]

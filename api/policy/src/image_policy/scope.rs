@@ -17,6 +17,7 @@ pub struct EffectivePolicy<'p> {
     /// The index of the applicable override in `namespaces`, if any.
     entry: Option<usize>,
     pub(super) is_for_alias: bool,
+    pub(super) is_for_pushed: bool,
 }
 
 /// The policies that may apply in a namespace.
@@ -60,7 +61,13 @@ impl Policy {
 
     fn for_override(&self, over: Option<usize>) -> EffectivePolicy<'_> {
         let there = over.and_then(|at| self.overrides.get(at)).unwrap_or(&self.top);
-        EffectivePolicy { policy: self, settings: there, entry: over, is_for_alias: false }
+        EffectivePolicy {
+            policy: self,
+            settings: there,
+            entry: over,
+            is_for_alias: false,
+            is_for_pushed: false,
+        }
     }
 }
 
@@ -105,6 +112,12 @@ impl EffectivePolicy<'_> {
     #[must_use]
     pub fn for_alias(self) -> Self {
         EffectivePolicy { is_for_alias: true, ..self }
+    }
+
+    /// Returns the policy for an image in this registry's own repositories, which has no minimum release age.
+    #[must_use]
+    pub fn for_pushed(self) -> Self {
+        EffectivePolicy { is_for_pushed: true, ..self }
     }
 
     /// Evaluates the image with the given facts.

@@ -201,7 +201,7 @@ mutate:
     assert_eq!(
         invalid[3].to_string(),
         "line 4, column 1: forbidTag: unknown field; expected one of version, mode, default, forbidTags, \
-         requireDigest, vulnerabilities, vulnerabilityExceptions, allow, deny, keys, namespaces, mutate"
+         requireDigest, minimumReleaseAge, vulnerabilities, vulnerabilityExceptions, allow, deny, keys, namespaces, mutate"
     );
     assert!(invalid[8].why.contains("exists, replicated, resolves"), "{}", invalid[8]);
     for (text, why) in [

@@ -153,7 +153,7 @@ impl Delivery<'_> {
         let settings = &self.receiver.settings;
         line.data.repository.is_empty()
             || (settings.repos.iter().any(|repos| repos.matches(line))
-                && ([kind::ADMIN, kind::VULNERABLE].contains(&&*line.kind)
+                && ([kind::ADMIN, kind::VULNERABLE, kind::COOLDOWN].contains(&&*line.kind)
                     || settings.images.matches(&line.data)))
     }
 

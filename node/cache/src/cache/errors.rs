@@ -37,6 +37,7 @@ pub fn to_peer(error: PullError) -> Fault {
         PullError::NotFound => UpstreamFailure::NotFound,
         PullError::Offline => UpstreamFailure::Offline,
         PullError::Denied(_) => UpstreamFailure::Denied,
+        PullError::InCooldown { digest, .. } => UpstreamFailure::InCooldown(*digest),
         PullError::Unavailable { .. } => UpstreamFailure::Unavailable,
         PullError::Bad(_) => UpstreamFailure::Bad,
         PullError::LoginNeeded => UpstreamFailure::LoginNeeded,
@@ -58,6 +59,7 @@ pub fn from_peer(error: PeerError) -> PullError {
             UpstreamFailure::NotFound => PullError::NotFound,
             UpstreamFailure::Offline => PullError::Offline,
             UpstreamFailure::Denied => PullError::Denied(why),
+            UpstreamFailure::InCooldown(digest) => PullError::InCooldown { digest, why },
             UpstreamFailure::Unavailable => {
                 PullError::Unavailable { why, retry: Duration::from_millis(retry) }
             }
@@ -90,6 +92,7 @@ mod tests {
             PullError::Bad("upstream quay.io: wrong bytes".into()),
             PullError::LoginNeeded,
             PullError::Range { size: 7 },
+            PullError::InCooldown { digest: trow_raft_types::Digest::sha256(b""), why: "wait 3d".into() },
         ] {
             let text = serde_json::to_vec(&to_peer(error.clone())).unwrap();
             let heard = from_peer(PeerError::Fault(serde_json::from_slice(&text).unwrap()));

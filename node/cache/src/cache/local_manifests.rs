@@ -55,6 +55,7 @@ impl LocalManifest {
             bytes: (!head).then_some(self.bytes),
             index: self.recorded.unwrap_or(self.applied),
             stale: None,
+            cooldown: None,
         }
     }
 }

@@ -36,6 +36,7 @@ use super::refresh::record::Recorder;
 use super::refresh::response_cache::{self, Clock, ResponseCache};
 use super::refresh::tag::TagRefresh;
 use super::refresh::{CLIENT_TIMEOUT, RETRY};
+use crate::cooldown::Cooldowns;
 use crate::expiry::UsageRecorder;
 use crate::upstream::Registries;
 use fetcher::ManifestFetcher;
@@ -65,6 +66,8 @@ pub struct Parts {
     pub cluster_state: ClusterState,
     /// This node's cached manifests.
     pub local: Arc<LocalManifests>,
+    /// Holds tags back for the minimum release age.
+    pub cooldowns: Cooldowns,
     /// The time source.
     pub clock: Clock,
 }
@@ -72,7 +75,7 @@ pub struct Parts {
 impl Manifests {
     /// Creates the service. Must be called within a Tokio runtime.
     pub fn new(parts: Parts) -> Manifests {
-        let Parts { registries, ring, peers, cluster_state, local, clock } = parts;
+        let Parts { registries, ring, peers, cluster_state, local, cooldowns, clock } = parts;
         let meter = ManifestMetrics::default();
         let answers = Arc::new(ResponseCache::new(response_cache::LIMIT, clock));
         let recorder = Recorder::new(cluster_state.clone(), local.clone(), answers.clone(), meter.clone());
@@ -87,6 +90,7 @@ impl Manifests {
             recorder.clone(),
             downloads.clone(),
             meter.clone(),
+            cooldowns.clone(),
         ));
         let (registry, here) = (registries.clone(), local.clone());
         let fetcher = ManifestFetcher {
@@ -96,6 +100,7 @@ impl Manifests {
             recorder,
             downloads,
             tags,
+            cooldowns,
         };
         Manifests { registries, ring, peers, local, fetcher, usage: UsageRecorder::new(cluster_state), meter }
     }
@@ -191,7 +196,7 @@ impl Manifests {
         bytes: Bytes,
         head: bool,
     ) -> Result<Option<PulledManifest>, PullError> {
-        let ManifestResponse { digest, mut media_type, size, index, stale, follows } = told;
+        let ManifestResponse { digest, mut media_type, size, index, stale, cooldown, follows } = told;
         let bytes = match (head, follows) {
             (true, _) => None,
             (false, true) => {
@@ -206,7 +211,7 @@ impl Manifests {
                 None => return Ok(None),
             },
         };
-        Ok(Some(PulledManifest { digest, media_type, size, bytes, index, stale }))
+        Ok(Some(PulledManifest { digest, media_type, size, bytes, index, stale, cooldown }))
     }
 
     /// Serves a peer that considers this node the fetcher. The request is never forwarded.
@@ -215,9 +220,10 @@ impl Manifests {
         let name = UpstreamName::from_stored(&repo).ok_or(Fault::Unknown)?;
         check_peer_access(&self.registries, &name, for_user)?;
         let pulled = self.fetcher.manifest(&name, &reference.into(), head).await.map_err(errors::to_peer)?;
-        let PulledManifest { digest, media_type, size, bytes, index, stale } = pulled;
+        let PulledManifest { digest, media_type, size, bytes, index, stale, cooldown } = pulled;
         let bytes = bytes.filter(|_| have != Some(digest));
-        let told = ManifestResponse { digest, media_type, size, index, stale, follows: bytes.is_some() };
+        let told =
+            ManifestResponse { digest, media_type, size, index, stale, cooldown, follows: bytes.is_some() };
         Ok(told.write(&bytes.unwrap_or_default()))
     }
 }

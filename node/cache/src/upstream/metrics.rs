@@ -33,6 +33,8 @@ pub(super) enum RequestKind {
     Referrers,
     /// The list of repositories. The request's repository selects only the credentials.
     Catalog,
+    /// The date of a tag, from Docker Hub's own API.
+    ReleaseDate,
 }
 
 impl RequestKind {
@@ -44,6 +46,7 @@ impl RequestKind {
             RequestKind::Tags => "tags",
             RequestKind::Referrers => "referrers",
             RequestKind::Catalog => "catalog",
+            RequestKind::ReleaseDate => "release_date",
         }
     }
 }

@@ -88,6 +88,11 @@ impl Registry {
         }
     }
 
+    /// Returns the transport, for requests outside the registry API.
+    pub(super) fn transport(&self) -> &Transport {
+        &self.transport
+    }
+
     /// Fails while the upstream's rate limit for manifests is reached.
     pub(super) fn check_rate_limit(&self) -> Result<(), UpstreamError> {
         self.limiter.check_backoff(RequestClass::Manifest).map_err(|limit| self.rate_limited(limit))

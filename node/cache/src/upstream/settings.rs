@@ -10,6 +10,8 @@ use trow_api_spec::{Host, UpstreamName};
 
 /// The registry of `docker.io`.
 const DOCKER_ENDPOINT: &str = "https://registry-1.docker.io";
+/// The API that has the dates of its tags.
+const DOCKER_HUB_API: &str = "https://hub.docker.com";
 
 /// The settings of all upstreams.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -40,6 +42,8 @@ pub struct RepositoryFilter {
 pub struct HostSettings {
     /// The registry's URL. Defaults to `https://<host>`, except for `docker.io`.
     pub endpoint: Option<Url>,
+    /// The URL of Docker Hub's API, if the default is overridden. `Some(None)` disables its use.
+    pub hub_api: Option<Option<Url>>,
     /// Whether plain HTTP is allowed.
     pub insecure: bool,
     /// Whether the registry may have a private address, or redirect to one.
@@ -119,6 +123,7 @@ impl Default for HostSettings {
     fn default() -> Self {
         HostSettings {
             endpoint: None,
+            hub_api: None,
             insecure: false,
             allow_private: false,
             allow_unresolved: false,
@@ -192,6 +197,12 @@ impl HostSettings {
         };
         self.endpoint.clone().or_else(usual)
     }
+
+    /// Returns the URL of the API that has the dates of the tags on `host`, if there is one.
+    pub fn hub_api_of(&self, host: &Host) -> Option<Url> {
+        let usual = || DOCKER_HUB_API.parse().ok().filter(|_| host.is_docker() && self.endpoint.is_none());
+        self.hub_api.clone().unwrap_or_else(usual)
+    }
 }
 
 #[cfg(test)]
@@ -236,6 +247,24 @@ mod tests {
             let why = settings.allows(&name(denied)).unwrap_err();
             assert!(why.contains(rule), "{denied}: {why}");
         }
+    }
+
+    #[test]
+    fn docker_hubs_api_is_used_only_for_docker_hub_itself() {
+        let api = |settings: &HostSettings, host: &str| {
+            settings.hub_api_of(&host.parse().unwrap()).map(String::from)
+        };
+        let default = HostSettings::default();
+        assert_eq!(api(&default, "docker.io").as_deref(), Some("https://hub.docker.com/"));
+        assert_eq!(api(&default, "quay.io"), None);
+        assert_eq!(
+            api(
+                &HostSettings { endpoint: "https://mirror.test".parse().ok(), ..default.clone() },
+                "docker.io"
+            ),
+            None
+        );
+        assert_eq!(api(&HostSettings { hub_api: Some(None), ..default }, "docker.io"), None);
     }
 
     #[test]

@@ -65,6 +65,7 @@ fn read_manifest(
     let Some(row) = view.manifest(repo, &digest)? else { return Ok(None) };
     let bytes = view.body(&digest)?;
     Ok(Some(PulledManifest {
+        cooldown: None,
         digest,
         media_type: row.media_type,
         size: row.size,

@@ -78,6 +78,7 @@ impl Upstreams for FakeUpstreams {
         Box::pin(async move {
             let (media, bytes) = self.manifests.get(&reference.to_string()).ok_or(PullError::NotFound)?;
             Ok(PulledManifest {
+                cooldown: None,
                 digest: Digest::sha256(bytes),
                 media_type: (*media).to_owned(),
                 size: bytes.len() as u64,

@@ -23,7 +23,7 @@ pub struct OfflineFlags {
     #[arg(long = "hostname", value_name = "NAME", requires = "file")]
     hostnames: Vec<Host>,
     /// With --file: requirements to treat as met, comma-separated or repeated: exists, resolves, replicated,
-    /// vulnerabilities, signedBy=KEY or none
+    /// minimumReleaseAge, vulnerabilities, signedBy=KEY or none
     #[arg(long, value_name = "FACT", requires = "file", value_delimiter = ',')]
     assume: Vec<Assumption>,
 }
@@ -35,6 +35,7 @@ enum Assumption {
     Exists,
     Resolves,
     Replicated,
+    ReleaseAge,
     Vulnerabilities,
     SignedBy(String),
 }
@@ -48,10 +49,11 @@ impl FromStr for Assumption {
             None if text == "exists" => Ok(Assumption::Exists),
             None if text == "resolves" => Ok(Assumption::Resolves),
             None if text == "replicated" => Ok(Assumption::Replicated),
+            None if text == "minimumReleaseAge" => Ok(Assumption::ReleaseAge),
             None if text == "vulnerabilities" => Ok(Assumption::Vulnerabilities),
             Some(("signedBy", key)) if !key.is_empty() => Ok(Assumption::SignedBy(key.to_owned())),
             _ => {
-                Err("expected exists, resolves, replicated, vulnerabilities, signedBy=KEY or none".to_owned())
+                Err("expected exists, resolves, replicated, minimumReleaseAge, vulnerabilities, signedBy=KEY or none".to_owned())
             }
         }
     }
@@ -99,6 +101,7 @@ impl OfflineFlags {
                 Assumption::Exists => assumed.exists = true,
                 Assumption::Resolves => assumed.resolves = true,
                 Assumption::Replicated => assumed.replicated = true,
+                Assumption::ReleaseAge => assumed.release_age = true,
                 Assumption::Vulnerabilities => assumed.vulnerabilities = true,
                 Assumption::SignedBy(key) if policy.keys().any(|(name, _)| name == key) => {
                     assumed.signed_by.push(key.clone());

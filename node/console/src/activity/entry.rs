@@ -66,6 +66,7 @@ fn action_cell(line: &AuditRecord<'_>) -> Markup {
         (kind::DELETED, "" | "retention", _) => "deleted",
         (kind::DELETED, "untagged", _) => "deleted tag",
         (kind::CACHE, "purged", _) => "purged",
+        (kind::COOLDOWN, "revoked", _) => "revoked the approval of",
         (kind::ACCESS, "log-out", _) => "revoked all",
         (kind::MEMBER, "joined", _) => "added node",
         (kind::MEMBER, "draining", _) => "started draining",

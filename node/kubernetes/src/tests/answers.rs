@@ -10,7 +10,10 @@ async fn an_api_that_is_silent_is_noted_until_it_answers_again() {
     assert!(node.get_scale().await.unwrap_err().is_not_found());
     assert_eq!(silent(), 0, "a refusal is an answer");
     api.scale(0, 3);
-    assert_eq!(node.get_scale().await.unwrap(), Scale { start: 0, replicas: 3, is_deleted: false, keeps_pods: false });
+    assert_eq!(
+        node.get_scale().await.unwrap(),
+        Scale { start: 0, replicas: 3, is_deleted: false, keeps_pods: false }
+    );
     api.refuse_all(Some(503));
     assert!(node.get_scale().await.unwrap_err().is_transient());
     assert_eq!(silent(), 0);

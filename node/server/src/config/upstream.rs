@@ -64,6 +64,10 @@ fn host(r: &mut Reader, host: &str, everybody: &HostSettings) -> HostSettings {
     let path = |key: &str| ["upstream".to_owned(), host.to_owned(), key.to_owned()];
     HostSettings {
         endpoint: r.at(&path("endpoint")),
+        // Only Docker Hub has a default to disable.
+        hub_api: r
+            .at(&path("hub_api"))
+            .filter(|api: &Option<_>| api.is_some() || host.parse().is_ok_and(|host: Host| host.is_docker())),
         insecure: r.at(&path("insecure")).unwrap_or(false),
         allow_private: r.at(&path("allow_private")).unwrap_or(false),
         ca: file(r, &path("ca")).unwrap_or(None),
@@ -106,6 +110,9 @@ pub(super) fn check_host(r: &mut Reader, at: &[&str], own: &HostSettings, inheri
         |key: &str| format_key(&at.iter().chain(&[key]).map(|part| (*part).to_owned()).collect::<Vec<_>>());
     if own.endpoint.as_ref().is_some_and(|url| url.scheme() == "http") && !own.insecure {
         r.problem(key("endpoint"), "uses plain HTTP: set insecure = true to allow this");
+    }
+    if own.hub_api.iter().flatten().any(|url| url.scheme() == "http") && !own.insecure {
+        r.problem(key("hub_api"), "uses plain HTTP: set insecure = true to allow this");
     }
     limits(r, at, own, inherited);
     if let Some(Err(why)) = own.ca.as_deref().map(trusted_certificates::read) {

@@ -204,6 +204,13 @@ impl Setting for Host {
     }
 }
 
+/// An empty string means no URL.
+impl Setting for Option<Url> {
+    fn read(value: &Value) -> Result<Self, String> {
+        if value.as_str() == Some("") { Ok(None) } else { Url::read(value).map(Some) }
+    }
+}
+
 impl Setting for Url {
     fn read(value: &Value) -> Result<Self, String> {
         let text = text(value, "an address such as \"https://registry.example.com\"")?;

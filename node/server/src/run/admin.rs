@@ -69,6 +69,7 @@ pub(super) fn state(
             hostnames: settings.hostnames.clone(),
         }),
         cache: Arc::new(Cache { members, stats: content.stats.clone() }),
+        cooldowns: Arc::new(content.cooldowns.clone()),
         scanning: Arc::new(Scanning { scans: content.scans.clone(), gc: content.gc }),
         warming: Arc::new(Warming {
             warmer: Warmer::new(with_imports(metadata, &content.blobs, content.cache.without_read_cache())),

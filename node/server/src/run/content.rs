@@ -22,6 +22,7 @@ use trow_blobs::slow_disks::{DiskWatch, SlowDisks};
 use trow_blobs::store::Store;
 use trow_blobs::{ClusterBlobs, ClusterState, gc, store_health};
 use trow_cache::cache::{self, Cache};
+use trow_cache::cooldown::Cooldowns;
 use trow_cache::eviction::Evictor;
 use trow_cache::upstream::Registries;
 use trow_cluster::call::PeerCalls;
@@ -43,6 +44,8 @@ pub(super) struct Content {
     pub store: Store,
     pub blobs: ClusterBlobs,
     pub cache: Cache,
+    /// Applies the minimum release age to upstream tags.
+    pub cooldowns: Cooldowns,
     /// Sends JSON calls to the members.
     pub calls: PeerCalls,
     /// The upstream registries.
@@ -138,6 +141,11 @@ pub(super) fn build(
         seen: SeenImages::default(),
         started: clock::now(),
     };
+    let cooldowns = Cooldowns::new(
+        cluster_state.clone(),
+        registries.clone(),
+        config.scan.databases(&registries.prefixes()),
+    );
     let cache = Cache::new(cache::CacheParts {
         me: me.id,
         store: store.clone(),
@@ -146,6 +154,7 @@ pub(super) fn build(
         blobs: blobs.clone(),
         registries: registries.clone(),
         rules: cluster.rules.clone(),
+        cooldowns: cooldowns.clone(),
     });
     let replication = Replication::new(ReplicationParts {
         metadata: metadata.clone(),
@@ -196,6 +205,7 @@ pub(super) fn build(
             store,
             blobs,
             cache,
+            cooldowns,
             calls,
             registries,
             replication,

@@ -191,11 +191,11 @@ fn facts(known: &Known, asked: bool) -> Facts {
         }
     };
     Facts {
-        scan: Default::default(),
         exists: fact(&known.exists, asked, |exists| *exists),
         replicated: fact(&known.copies, asked, copies),
         digest: fact(&known.tag, asked, |tag| tag.map(digest)),
         signed_by: fact(&known.signers, asked, |names| names.iter().map(|name| (*name).to_owned()).collect()),
+        ..Facts::default()
     }
 }
 

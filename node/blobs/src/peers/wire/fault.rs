@@ -1,6 +1,7 @@
 //! The error that nodes return to each other, and its HTTP status codes.
 
 use serde::{Deserialize, Serialize};
+use trow_raft_types::Digest;
 
 /// The reason why a node failed a request. It is the body of every non-2xx response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
@@ -70,6 +71,8 @@ pub enum UpstreamFailure {
     Offline,
     /// The configuration does not allow this upstream.
     Denied,
+    /// The tag points to this digest, which is in cooldown.
+    InCooldown(Digest),
     /// The upstream is unavailable.
     Unavailable,
     /// The upstream returned something other than the requested content.

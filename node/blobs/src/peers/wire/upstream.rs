@@ -81,6 +81,9 @@ pub struct ManifestResponse {
     pub index: u64,
     /// The reason why the manifest may be stale, if any.
     pub stale: Option<String>,
+    /// The notice of a tag that is held back. Earlier versions omit this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cooldown: Option<String>,
     /// Whether the content follows.
     pub follows: bool,
 }
@@ -227,8 +230,15 @@ mod tests {
         let bytes = Bytes::from_static(b"{\n}\n");
         let digest = Digest::sha256(&bytes);
         let stale = Some("upstream x: \"down\"\nsince ä".to_owned());
-        let told =
-            ManifestResponse { digest, media_type: "m".into(), size: 4, index: 9, stale, follows: true };
+        let told = ManifestResponse {
+            cooldown: None,
+            digest,
+            media_type: "m".into(),
+            size: 4,
+            index: 9,
+            stale,
+            follows: true,
+        };
         let body = Bytes::from(told.write(&bytes));
         assert_eq!(ManifestResponse::read(&body), Some((told.clone(), bytes)));
         assert_eq!(ManifestResponse::read(&body.slice(..body.len() - 1)), None, "a byte is missing");

@@ -138,7 +138,10 @@ impl ListFailure {
             PullError::Offline => format!("upstream {host}: requests are disabled, upstream.offline = true"),
             PullError::NotFound => format!("upstream {host}: it is not there any more"),
             PullError::Unavailable { why, .. } | PullError::Bad(why) | PullError::Denied(why) => why.clone(),
-            PullError::LoginNeeded | PullError::Range { .. } | PullError::Failed => {
+            PullError::LoginNeeded
+            | PullError::InCooldown { .. }
+            | PullError::Range { .. }
+            | PullError::Failed => {
                 format!("upstream {host}: not queried")
             }
         };

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trow_api_oci::upstreams::{PullError, PulledManifest};
+use trow_api_policy::duration::brief;
 use trow_api_spec::UpstreamName;
-use trow_raft_types::{Digest, Reference};
+use trow_raft_types::{Digest, Reference, clock};
 
 use crate::cache::errors;
 use crate::cache::local_manifests::LocalManifests;
@@ -15,6 +16,7 @@ use crate::cache::refresh::record::{NewRecord, Recorder};
 use crate::cache::refresh::response_cache::ResponseCache;
 use crate::cache::refresh::tag::TagRefresh;
 use crate::cache::refresh::{CLIENT_TIMEOUT, RETRY};
+use crate::cooldown::Cooldowns;
 use crate::upstream::Registries;
 
 /// How long to wait for the upstream when there is a cached manifest to fall back on.
@@ -28,6 +30,7 @@ pub struct ManifestFetcher {
     pub recorder: Arc<Recorder>,
     pub downloads: Arc<ManifestDownloads>,
     pub tags: Arc<TagRefresh>,
+    pub cooldowns: Cooldowns,
 }
 
 #[derive(Clone, Copy)]
@@ -51,7 +54,51 @@ impl ManifestFetcher {
         let request = Request { name, reference, head, rules };
         match reference {
             Reference::Digest(digest) => self.by_digest(request, digest).await,
-            Reference::Tag(_) => self.by_tag(request).await,
+            Reference::Tag(_) => self.apply_cooldown(request, self.by_tag(request).await?),
+        }
+    }
+
+    /// Denies a tag whose cached digest is in cooldown, and adds the notice to one that is held back.
+    fn apply_cooldown(
+        &self,
+        request: Request<'_>,
+        pulled: PulledManifest,
+    ) -> Result<PulledManifest, PullError> {
+        let Request { name, reference, .. } = request;
+        let Some(minimum) = self.cooldowns.minimum(name, reference).map_err(errors::from_state)? else {
+            return Ok(pulled);
+        };
+        let remaining = |digest| {
+            self.cooldowns
+                .age(name, digest, clock::now())
+                .map(|age| age.remaining(minimum))
+                .map_err(errors::from_state)
+        };
+        let (recorded, memory) = self.tags.lookup(name, reference)?;
+        let held = memory.held(recorded);
+        if remaining(pulled.digest)?.is_some() {
+            return Err(self.cooldown_error(request, held.unwrap_or(pulled.digest)));
+        }
+        let Some(newer) = held else { return Ok(pulled) };
+        let cooldown = remaining(newer)?.map(|left| format!("{newer} is available in {}", brief(left)));
+        Ok(PulledManifest { cooldown, ..pulled })
+    }
+
+    /// Returns the error for a tag that points to `digest`, which is in cooldown.
+    fn cooldown_error(&self, request: Request<'_>, digest: Digest) -> PullError {
+        let Request { name, reference, .. } = request;
+        let explain = || {
+            let minimum = self.cooldowns.minimum(name, reference)?.unwrap_or_default();
+            let why = self.cooldowns.age(name, digest, clock::now())?.explain(&name.to_string(), minimum);
+            Ok(why.map(|why| {
+                format!("{name}:{reference} is denied by minimumReleaseAge {:?}: {why}", brief(minimum))
+            }))
+        };
+        match explain() {
+            Ok(Some(why)) => PullError::InCooldown { digest, why },
+            // The cooldown has just ended.
+            Ok(None) => timeout_error(name),
+            Err(error) => errors::from_state(error),
         }
     }
 
@@ -83,7 +130,9 @@ impl ManifestFetcher {
         }
         let memory = self.responses.get(name.as_stored(), reference);
         match decide(None, &memory, rules, self.responses.now()) {
-            TagAction::Serve { .. } | TagAction::Refresh { .. } => self.refresh_and_serve(request).await,
+            TagAction::Serve { .. } | TagAction::Refresh { .. } | TagAction::InCooldown(_) => {
+                self.refresh_and_serve(request).await
+            }
             TagAction::Missing => Err(PullError::NotFound),
             TagAction::Offline => Err(PullError::Offline),
             TagAction::Backoff { kind, why, retry } => Err(kind.error(why, retry)),
@@ -110,6 +159,7 @@ impl ManifestFetcher {
             TagAction::Refresh { fallback: Some(digest) } => {
                 self.refresh_or_serve_stale(request, &digest).await
             }
+            TagAction::InCooldown(digest) => Err(self.cooldown_error(request, digest)),
             TagAction::Missing => Err(PullError::NotFound),
             TagAction::Offline => Err(PullError::Offline),
             TagAction::Backoff { kind, why, retry } => Err(kind.error(why, retry)),
@@ -163,14 +213,25 @@ impl ManifestFetcher {
                 self.registries.check_rate_limit(name).map_err(errors::from_upstream)?;
                 let (digest, media_type, size) = (*digest, media_type.clone(), *size);
                 let index = self.local.applied()?;
-                Ok(PulledManifest { digest, media_type, size, bytes: None, index, stale: None })
+                Ok(PulledManifest {
+                    digest,
+                    media_type,
+                    size,
+                    bytes: None,
+                    index,
+                    stale: None,
+                    cooldown: None,
+                })
             }
             (Some(Resolution::Found { digest, .. }), _) => self.serve(request, digest, None).await,
             (Some(Resolution::NotFound), Some(recorded)) if !rules.follow_deletes => {
                 self.serve(request, &recorded.digest, Some(Stale::Deleted)).await
             }
             (Some(Resolution::NotFound), _) => Err(PullError::NotFound),
-            (None, Some(recorded)) => self.serve(request, &recorded.digest, None).await,
+            (Some(Resolution::Held(digest)), None) => Err(self.cooldown_error(request, *digest)),
+            (Some(Resolution::Held(_)) | None, Some(recorded)) => {
+                self.serve(request, &recorded.digest, None).await
+            }
             (None, None) => Err(timeout_error(name)),
         }
     }
@@ -208,7 +269,15 @@ impl ManifestFetcher {
         let index = self.local.applied()?;
         let size = manifest.bytes.len() as u64;
         let (digest, media_type) = (manifest.digest, manifest.media_type);
-        Ok(PulledManifest { digest, media_type, size, bytes: Some(manifest.bytes), index, stale: None })
+        Ok(PulledManifest {
+            digest,
+            media_type,
+            size,
+            bytes: Some(manifest.bytes),
+            index,
+            stale: None,
+            cooldown: None,
+        })
     }
 }
 

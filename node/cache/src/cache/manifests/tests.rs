@@ -2,6 +2,7 @@
 //! real state. See `world`.
 
 mod answers;
+mod cooldown;
 mod deletes;
 mod fake;
 mod freshness;

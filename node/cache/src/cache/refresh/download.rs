@@ -77,7 +77,7 @@ impl ManifestDownloads {
             TagAction::Missing => return Err(PullError::NotFound),
             TagAction::Offline => return Err(PullError::Offline),
             TagAction::Backoff { kind, why, retry } => return Err(kind.error(why, retry)),
-            TagAction::Serve { .. } | TagAction::Refresh { .. } => {}
+            TagAction::Serve { .. } | TagAction::Refresh { .. } | TagAction::InCooldown(_) => {}
         }
         let fetched = self.registries.manifest(name, &reference).await;
         match fetched.and_then(|fetched| validate(name, digest, fetched)) {

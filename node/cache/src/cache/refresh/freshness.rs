@@ -61,6 +61,8 @@ pub enum Resolution {
         /// The manifest's size in bytes.
         size: u64,
     },
+    /// The tag points to this digest, which was in cooldown at the time of the request.
+    Held(Digest),
     /// The reference does not exist.
     NotFound,
 }
@@ -152,6 +154,8 @@ pub enum TagAction {
     },
     /// The upstream recently reported that the tag does not exist.
     Missing,
+    /// The tag is not cached, and points to this digest, which is in cooldown.
+    InCooldown(Digest),
     /// The tag is not cached, and upstream requests are disabled.
     Offline,
     /// The tag is not cached, and the upstream is in its backoff period.
@@ -173,8 +177,8 @@ impl LastResponse {
                 tag.digest == *digest || tag.revision <= self.revision
             }
             (Resolution::Found { .. }, None) => self.revision == 0,
-            (Resolution::NotFound, Some(tag)) => tag.revision <= self.revision,
-            (Resolution::NotFound, None) => true,
+            (Resolution::NotFound | Resolution::Held(_), Some(tag)) => tag.revision <= self.revision,
+            (Resolution::NotFound | Resolution::Held(_), None) => true,
         }
     }
 
@@ -193,6 +197,14 @@ impl ReferenceStatus {
         self.last_response.as_ref().filter(|last| last.is_valid(tag))
     }
 
+    /// Returns the digest in cooldown that the upstream last returned for the tag.
+    pub fn held(&self, tag: Option<RecordedTag>) -> Option<Digest> {
+        match self.valid(tag)?.resolution {
+            Resolution::Held(digest) => Some(digest),
+            Resolution::Found { .. } | Resolution::NotFound => None,
+        }
+    }
+
     fn failed(&self, now: Instant) -> Option<&Failure> {
         self.failure.as_ref().filter(|failure| now < failure.until)
     }
@@ -209,7 +221,7 @@ pub fn decide(
     let cached = match last.map(|last| &last.resolution) {
         Some(Resolution::Found { digest, .. }) => Some(*digest),
         Some(Resolution::NotFound) if rules.follow_deletes => None,
-        Some(Resolution::NotFound) | None => tag.map(|tag| tag.digest),
+        Some(Resolution::NotFound | Resolution::Held(_)) | None => tag.map(|tag| tag.digest),
     };
     if rules.offline {
         let serve = |digest| TagAction::Serve { digest, stale: Some(Stale::Offline), refresh: false };
@@ -220,8 +232,11 @@ pub fn decide(
             decide_not_found(last, cached, memory, rules, now)
         }
         Some(last) => {
-            let Some(digest) = cached else { return TagAction::Refresh { fallback: None } };
             let fresh = last.is_fresh(rules, now);
+            let Some(digest) = cached else {
+                let held = memory.held(tag).filter(|_| fresh || memory.failed(now).is_some());
+                return held.map_or(TagAction::Refresh { fallback: None }, TagAction::InCooldown);
+            };
             match memory.failed(now) {
                 _ if fresh => TagAction::Serve { digest, stale: None, refresh: false },
                 Some(failure) => serve_stale(digest, failure),

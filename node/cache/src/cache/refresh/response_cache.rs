@@ -35,6 +35,8 @@ pub struct ResponseCache {
 struct Entries {
     repos: HashMap<RepoName, HashMap<Reference, ReferenceStatus>>,
     count: usize,
+    /// The last revision of the image policy that had a minimum release age.
+    policy: u64,
 }
 
 impl ResponseCache {
@@ -63,6 +65,14 @@ impl ResponseCache {
         self.update(repo, reference, |memory| {
             *memory = ReferenceStatus { last_response: Some(answer), failure: None };
         });
+    }
+
+    /// Forgets all responses if they were evaluated under an earlier revision of the image policy.
+    pub fn expire_before(&self, policy: u64) {
+        let mut all = self.lock();
+        if all.policy < policy {
+            *all = Entries { policy, ..Entries::default() };
+        }
     }
 
     /// Stores an upstream failure and starts the backoff period. Returns the error for the caller.
@@ -103,7 +113,7 @@ impl ResponseCache {
     /// Updates the cached status of a reference.
     fn update(&self, repo: &RepoName, reference: &Reference, change: impl FnOnce(&mut ReferenceStatus)) {
         let mut all = self.lock();
-        let Entries { repos, count } = &mut *all;
+        let Entries { repos, count, .. } = &mut *all;
         let one = repos.entry(repo.clone()).or_default();
         let before = one.len();
         change(one.entry(reference.clone()).or_default());

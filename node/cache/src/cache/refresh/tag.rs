@@ -12,16 +12,18 @@ use tracing::info;
 use trow_api_oci::upstreams::PullError;
 use trow_api_spec::UpstreamName;
 use trow_api_spec::manifest::kind;
-use trow_raft_types::{Digest, Reference, RepoName};
+use trow_raft_types::{Digest, Reference, RepoName, clock};
 
 use super::download::{ManifestDownloads, check_supported};
 use super::freshness::{LastResponse, ReferenceStatus, RepoRules, Resolution, TagAction, decide};
 use super::record::{NewRecord, Recorder};
 use super::response_cache::ResponseCache;
+use crate::cache::errors;
 use crate::cache::local_manifests::recent::UpstreamManifest;
 use crate::cache::local_manifests::{LocalManifests, RecordedTag};
 use crate::cache::metrics::{ManifestMetrics, RefreshResult};
 use crate::cache::single_flight::{Flight, SingleFlight};
+use crate::cooldown::Cooldowns;
 use crate::upstream::{ManifestInfo, Registries, UpstreamError};
 
 /// The retry delay after an upstream failed to serve a manifest that its tag points to.
@@ -41,6 +43,7 @@ pub struct TagRefresh {
     recorder: Arc<Recorder>,
     downloads: Arc<ManifestDownloads>,
     meter: ManifestMetrics,
+    cooldowns: Cooldowns,
     in_flight: SingleFlight<(RepoName, Reference), Result<(), PullError>>,
 }
 
@@ -50,6 +53,10 @@ struct PriorState {
     tag: Option<RecordedTag>,
     memory: ReferenceStatus,
     requested_at: Instant,
+    /// The same time on the clock that measures release ages.
+    wall_time: u64,
+    /// The longest minimum release age that applies to the tag anywhere.
+    minimum: Option<Duration>,
 }
 
 impl PriorState {
@@ -78,9 +85,19 @@ impl TagRefresh {
         recorder: Arc<Recorder>,
         downloads: Arc<ManifestDownloads>,
         meter: ManifestMetrics,
+        cooldowns: Cooldowns,
     ) -> TagRefresh {
         let under_way = SingleFlight::default();
-        TagRefresh { registries, local, responses: answers, recorder, downloads, meter, in_flight: under_way }
+        TagRefresh {
+            registries,
+            local,
+            responses: answers,
+            recorder,
+            downloads,
+            meter,
+            cooldowns,
+            in_flight: under_way,
+        }
     }
 
     /// Joins the running refresh, or starts one. The result is stored in the response cache.
@@ -109,18 +126,29 @@ impl TagRefresh {
         name: &UpstreamName,
         reference: &Reference,
     ) -> Result<(Option<RecordedTag>, ReferenceStatus), PullError> {
-        let memory = self.responses.get(name.as_stored(), reference);
+        if let Some((revision, _)) = self.cooldowns.policy().map_err(errors::from_state)? {
+            self.responses.expire_before(revision);
+        }
+        let mut memory = self.responses.get(name.as_stored(), reference);
         let tag = match reference {
             Reference::Tag(tag) => self.local.tag(name.as_stored(), tag)?,
             Reference::Digest(_) => None,
         };
+        // The release may have been withdrawn since, so the end of its cooldown requires a new response.
+        if let Some(digest) = memory.held(tag)
+            && !self.cooldowns.is_held(name, reference, digest, clock::now()).map_err(errors::from_state)?
+        {
+            memory.last_response = None;
+        }
         Ok((tag, memory))
     }
 
     async fn refresh_now(&self, name: &UpstreamName, reference: &Reference) -> Result<(), PullError> {
         let rules = RepoRules::of(&self.registries, name)?;
         let (tag, memory) = self.lookup(name, reference)?;
-        let before = PriorState { tag, memory, requested_at: self.responses.now() };
+        let minimum = self.cooldowns.longest_minimum(name, reference).map_err(errors::from_state)?;
+        let before =
+            PriorState { tag, memory, requested_at: self.responses.now(), wall_time: clock::now(), minimum };
         if !is_needed(&before, &rules)? && !self.must_confirm(name, &before)? {
             return Ok(());
         }
@@ -128,7 +156,7 @@ impl TagRefresh {
             Ok(described) => self.handle_found(name, reference, described, &before).await,
             Err(UpstreamError::NotFound) => {
                 self.handle_not_found(name, reference, &before, rules.follow_deletes);
-                Ok(())
+                self.observe(name, reference, None, &before).await.map(drop)
             }
             Err(error) => Err(error),
         };
@@ -170,9 +198,14 @@ impl TagRefresh {
         // If the tag's old manifest is cached, download the new one before the response is used.
         let cached = was.filter(|was| self.local.has(name.as_stored(), was));
         let moved = cached.is_some_and(|cached| cached != digest);
-        if moved && !self.local.has(name.as_stored(), &digest) && self.fetch(name, &digest).await?.is_none() {
+        let is_needed = moved || before.minimum.is_some();
+        if is_needed
+            && !self.local.has(name.as_stored(), &digest)
+            && self.fetch(name, &digest).await?.is_none()
+        {
             return Ok(());
         }
+        let is_held = self.observe(name, reference, Some(digest), before).await?;
         if !kind::is_manifest_type(&media_type) {
             // The upstream did not send a manifest media type, but clients rely on it in a HEAD response.
             // Read it from the manifest.
@@ -185,20 +218,42 @@ impl TagRefresh {
             };
         }
         let percent = rand::rng().random_range(FRESHNESS_PERCENT);
-        let (answer, revision) = (Resolution::Found { digest, media_type, size }, before.revision());
+        let answer =
+            if is_held { Resolution::Held(digest) } else { Resolution::Found { digest, media_type, size } };
+        let revision = before.revision();
         let answer =
             LastResponse { resolution: answer, requested_at: before.requested_at, revision, percent };
         self.responses.record_response(name.as_stored(), reference, answer);
         let Reference::Tag(tag) = reference else { return Ok(()) };
-        self.meter.count_refresh(if was == Some(digest) {
+        self.meter.count_refresh(if before.memory.held(before.tag).or(was) == Some(digest) {
             RefreshResult::Same
         } else {
             RefreshResult::Moved
         });
         if before.tag.is_none_or(|tag| tag.digest != digest) && self.local.has(name.as_stored(), &digest) {
-            self.recorder.record(name, NewRecord { digest, tag: Some((tag.clone(), revision)) });
+            // Recording the manifest starts its cooldown.
+            self.recorder
+                .record(name, NewRecord { digest, tag: (!is_held).then(|| (tag.clone(), revision)) });
         }
         Ok(())
+    }
+
+    /// Records the response for a tag with a minimum release age. Returns whether the tag must not advance to it.
+    async fn observe(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+        digest: Option<Digest>,
+        before: &PriorState,
+    ) -> Result<bool, UpstreamError> {
+        let failed = |cause| UpstreamError::Bad(errors::from_state(cause).to_string());
+        if let (Reference::Tag(tag), Some(minimum)) = (reference, before.minimum) {
+            self.cooldowns.observe(name, tag, digest, minimum).await.map_err(failed)?;
+        }
+        match digest.filter(|digest| before.tag.is_none_or(|tag| tag.digest != *digest)) {
+            Some(digest) => self.cooldowns.is_held(name, reference, digest, before.wall_time).map_err(failed),
+            None => Ok(false),
+        }
     }
 
     /// Downloads the manifest that the upstream resolved to. Returns `None` if this node is shutting down.
@@ -241,7 +296,7 @@ impl TagRefresh {
 fn is_needed(before: &PriorState, rules: &RepoRules) -> Result<bool, PullError> {
     match decide(before.tag, &before.memory, rules, before.requested_at) {
         TagAction::Serve { refresh: true, .. } | TagAction::Refresh { .. } => Ok(true),
-        TagAction::Serve { stale: None, .. } | TagAction::Missing => Ok(false),
+        TagAction::Serve { stale: None, .. } | TagAction::Missing | TagAction::InCooldown(_) => Ok(false),
         // Only a stale response is available. Do not query an upstream that is in its backoff period.
         TagAction::Serve { .. } => before.check_backoff().map(|()| false),
         TagAction::Offline => Err(PullError::Offline),

@@ -39,6 +39,7 @@ use crate::cache::lists::Lists;
 use crate::cache::local_blobs::LocalBlobs;
 use crate::cache::local_manifests::LocalManifests;
 use crate::cache::serve_peers::manifests::{HandlerState, routes};
+use crate::cooldown::Cooldowns;
 use crate::upstream::{HostSettings, Registries, UpstreamSettings};
 
 /// The most that any single step of a test may take.
@@ -61,6 +62,8 @@ struct Ledger {
     index: Mutex<u64>,
     quorum: AtomicBool,
     full: AtomicBool,
+    /// The time of proposals.
+    now: AtomicU64,
     proposed: Mutex<Vec<Command>>,
     /// How many reads to skip, and where to announce the paused read. See [`World::pause_read`].
     pause: Mutex<Option<(usize, oneshot::Sender<PausedRead>)>>,
@@ -95,7 +98,7 @@ impl Ledger {
             node,
             boot: 1,
             seq,
-            now: 0,
+            now: self.now.load(Ordering::SeqCst),
             actor: "test".into(),
             level,
             command,
@@ -231,6 +234,7 @@ impl World {
             index: Mutex::new(0),
             quorum: AtomicBool::new(true),
             full: AtomicBool::new(false),
+            now: AtomicU64::default(),
             proposed: Mutex::default(),
             pause: Mutex::default(),
         });
@@ -289,6 +293,11 @@ impl World {
             registries: registries.clone(),
             ring: ring.clone(),
             peers: peers.clone(),
+            cooldowns: Cooldowns::new(
+                cluster_state.clone(),
+                registries.clone(),
+                vec![(name("db").as_stored().clone(), named("2"))],
+            ),
             cluster_state,
             local: local.clone(),
             clock,
@@ -333,6 +342,11 @@ impl World {
     /// Time passes.
     pub fn passes(&self, seconds: u64) {
         self.later.fetch_add(seconds * 1000, Ordering::SeqCst);
+    }
+
+    /// Sets the time that later proposals carry.
+    pub fn propose_at(&self, now: u64) {
+        self.ledger.now.store(now, Ordering::SeqCst);
     }
 
     pub fn quorum(&self, there_is: bool) {

@@ -73,6 +73,7 @@ fn short(verdict: &TagAction) -> String {
         }
         TagAction::Refresh { fallback: Some(digest) } => format!("ask, else {}", name(digest)),
         TagAction::Refresh { fallback: None } => "ask".into(),
+        TagAction::InCooldown(digest) => format!("cooldown {}", name(digest)),
         TagAction::Missing => "missing".into(),
         TagAction::Offline => "not cached".into(),
         TagAction::Backoff { retry, .. } => format!("down {}", retry.as_secs()),
@@ -319,6 +320,7 @@ proptest! {
                             prop_assert!(stale != Stale::Deleted || !follow_deletes);
                             if refresh { world.ask(percent); }
                         }
+                        TagAction::InCooldown(_) => prop_assert!(false, "no response is held back"),
                         TagAction::Refresh { fallback } => {
                             prop_assert!(!offline, "somebody is asked");
                             prop_assert!(world.row.is_none() || fallback.is_some() || follow_deletes);

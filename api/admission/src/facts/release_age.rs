@@ -1,0 +1,82 @@
+//! Looks up the age of an upstream image, and starts its cooldown if the image is new.
+
+use std::time::Duration;
+
+use trow_api_oci::cooldown::{Cooldown, key, release_age};
+use trow_api_oci::records::Record as _;
+use trow_api_oci::upstreams::PullError;
+use trow_api_policy::image_policy::ReleaseAge;
+use trow_api_spec::image::imported;
+use trow_api_spec::{Repository, UpstreamName};
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Command, Digest, Reference, clock};
+
+use super::{FactSources, name_too_long, reference};
+use crate::image_names::ResolvedImage;
+use crate::replication::state_failure;
+use crate::signature::Purpose;
+
+/// How long a review waits for this node to apply a release date that another node has just recorded.
+const CATCH_UP_WAIT: Duration = Duration::from_millis(500);
+
+impl FactSources {
+    /// Returns the age of the manifest that a pull would return, or `None` if there is none.
+    pub(super) async fn release_age(
+        &self,
+        purpose: Purpose,
+        image: &ResolvedImage,
+        minimum: Option<Duration>,
+    ) -> Result<Option<ReleaseAge>, String> {
+        let Some(Repository::Upstream(name)) = &image.repository else { return Err(name_too_long()) };
+        let digest = match reference(&image.name) {
+            Some(Reference::Digest(digest)) => Some(digest),
+            Some(tag) => self.resolve(image, &tag).await?,
+            None => None,
+        };
+        let Some(digest) = digest else { return Ok(None) };
+        let age = self.recorded_age(name, digest)?;
+        if age.remaining(minimum.unwrap_or_default()).is_none() {
+            return Ok(Some(age));
+        }
+        // Resolving the tag looks up its release date, and fetching the manifest starts its cooldown.
+        let is_tagged = match &image.name.tag {
+            Some(tag) => self.resolve(image, &Reference::Tag(tag.clone())).await == Ok(Some(digest)),
+            None => false,
+        };
+        match self.upstreams.manifest(name, &Reference::Digest(digest), false).await {
+            Ok(_) => {}
+            Err(PullError::NotFound) => return Ok(None),
+            Err(error) => return Err(error.to_string()),
+        }
+        // Without a quorum, the local metadata applies.
+        let _ = self.metadata.confirm(CATCH_UP_WAIT).await;
+        if purpose == Purpose::Run && !is_tagged {
+            self.list_cooldown(name, digest)?;
+        }
+        self.recorded_age(name, digest).map(Some)
+    }
+
+    fn recorded_age(&self, name: &UpstreamName, digest: Digest) -> Result<ReleaseAge, String> {
+        let view = self.metadata.local();
+        // An administrator chose the imported images.
+        if imported::find(&view, name, &Reference::Digest(digest)).map_err(state_failure)?.is_some() {
+            return Ok(ReleaseAge { digest, age: None, is_approved: true });
+        }
+        release_age(&view, name.as_stored(), digest, clock::now()).map_err(state_failure)
+    }
+
+    /// Adds a digest to `trow cooldown list` in the background. The cache adds only those of tags.
+    fn list_cooldown(&self, name: &UpstreamName, digest: Digest) -> Result<(), String> {
+        let (key, view) = (key(name.as_stored(), &Reference::Digest(digest)), self.metadata.local());
+        let has_space =
+            view.record_summary(Cooldown::KIND).map_err(state_failure)?.count < Cooldown::KIND.limit;
+        if has_space && view.record(Cooldown::KIND, &key).map_err(state_failure)?.is_none() {
+            let changes = vec![Cooldown { digest, at: clock::now(), needs_date: false }.put(&key, 0)];
+            let metadata = self.metadata.clone();
+            tokio::spawn(async move {
+                metadata.propose(SYSTEM, Command::ChangeRecords { changes, audit: None }).await
+            });
+        }
+        Ok(())
+    }
+}

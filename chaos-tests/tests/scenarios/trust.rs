@@ -1,0 +1,4 @@
+//! Minimum release ages, keyless signatures and attestations, on clusters with webhooks.
+
+mod cooldown;
+mod site;

@@ -1,0 +1,134 @@
+//! `minimumReleaseAge` in pulls and admission, and `trow cooldown`.
+
+use std::future::IntoFuture as _;
+
+use anyhow::{Result, ensure};
+use axum::extract::Path;
+use axum::routing::get;
+use chaos_tests::kubernetes::until;
+use chaos_tests::report::scenario;
+use chaos_tests::scan::Artifact;
+use chaos_tests::upstream::Upstream;
+use serde_json::json;
+use trow_raft_types::Digest;
+
+use super::site::Registry;
+use crate::reclaim::site::{LIMIT, SOON};
+
+const REPO: &str = "docker.io/acme/app";
+
+fn policy(minimum: &str) -> String {
+    format!(
+        "version: 1\ndefault: allow\nminimumReleaseAge: {minimum}\nmutate: {{tagToDigest: true}}\n\
+         namespaces: [{{match: [dev], minimumReleaseAge: 0s}}, {{match: [bank], minimumReleaseAge: 21d}}]\n"
+    )
+}
+
+fn release(name: &str) -> Result<Artifact> {
+    Artifact::image(&[("release", name.as_bytes())])
+}
+
+/// Starts a stand-in for Docker Hub's API, which says that every tag has pointed to `digest` since 2020.
+async fn hub_api(digest: Digest) -> Result<String> {
+    let tag = async move |Path((_, _, _)): Path<(String, String, String)>| {
+        axum::Json(json!({ "digest": digest, "tag_last_pushed": "2020-01-01T00:00:00.123456Z" }))
+    };
+    let router = axum::Router::new().route("/v2/repositories/{namespace}/{name}/tags/{tag}", get(tag));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    let setting = format!("hub_api = 'http://{}'\n", listener.local_addr()?);
+    tokio::spawn(axum::serve(listener, router).into_future());
+    Ok(setting)
+}
+
+/// Checks that all running nodes serve `image` for the tag, and whether they warn of a cooldown.
+async fn serves(registry: &Registry, reference: &str, image: &Artifact, is_held: bool) -> Result<()> {
+    for node in registry.running() {
+        let answer = registry.site.nodes[node].manifest(&format!("f/{REPO}"), reference).await?;
+        ensure!(answer.header("docker-content-digest") == Some(&image.digest.to_string()), "{answer:?}");
+        let warning = answer.header("warning").unwrap_or_default();
+        ensure!(warning.starts_with("299 - \"cooldown: sha256:") == is_held, "{answer:?}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_release_waits_for_its_cooldown_or_an_approval_and_a_withdrawn_one_is_skipped() {
+    scenario("cooldown", LIMIT, async {
+        let (hub, old) = (Upstream::start().await?, release("old")?);
+        let config = format!("{}tag_ttl = '1s'\n{}", hub.settings("docker.io"), hub_api(old.digest).await?);
+        let mut registry = Registry::start(3, &config).await?;
+        registry.set_policy(&policy("3d")).await?;
+        old.publish(&hub, "acme/app", "1")?;
+        registry.expect("bank", &format!("{REPO}:1@{}", old.digest), None).await?;
+        serves(&registry, "1", &old, false).await?;
+        approvals(&registry, &hub).await?;
+        withdrawal(&mut registry, &hub, &old).await?;
+        registry.site.done()
+    })
+    .await;
+}
+
+async fn approvals(registry: &Registry, hub: &Upstream) -> Result<()> {
+    let (site, new) = (&registry.site, release("new")?);
+    let (by_tag, by_digest) = (format!("{REPO}:2"), format!("{REPO}@{}", new.digest));
+    // Docker Hub's date is for another digest.
+    new.publish(hub, "acme/app", "2")?;
+    for node in &site.nodes {
+        let answer = node.manifest(&format!("f/{REPO}"), "2").await?;
+        ensure!(answer.status == 403 && answer.code().as_deref() == Some("DENIED"), "{answer:?}");
+    }
+    serves(registry, &new.digest.to_string(), &new, false).await?;
+    for image in [&by_tag, &by_digest] {
+        registry.expect("shop", image, Some(&format!("trow cooldown approve {by_digest}"))).await?;
+        registry.expect("dev", image, None).await?;
+    }
+    site.says(0, "audit --type admission.denied --output json", r#""denial":"in_cooldown""#).await?;
+    let listed = site.json("cooldown list").await?;
+    ensure!(
+        listed["images"][0]["tag"] == "2" && listed["images"][0]["digest"] == json!(new.digest),
+        "{listed}"
+    );
+
+    site.says(1, &format!("cooldown approve {by_tag} --reason fix"), "has no digest").await?;
+    site.ends(0, &format!("cooldown approve {by_digest} --reason SEC-7")).await?;
+    serves(registry, "2", &new, false).await?;
+    registry.expect("bank", &by_tag, None).await?;
+    site.says(0, "cooldown list", "SEC-7").await?;
+    site.says(0, "audit --type cooldown.changed --output json", "SEC-7").await?;
+    site.ends(0, &format!("cooldown revoke {by_digest}")).await?;
+    registry.expect("shop", &by_tag, Some("minimumReleaseAge \"3d\"")).await?;
+    site.says(1, &format!("cooldown revoke {by_digest}"), "is not approved").await?;
+
+    // Pushed and imported images have no cooldown.
+    new.push(&site.nodes[0], "own", "1").await?;
+    registry.expect("bank", &format!("{}/own:1", site.cluster.nodes[0].client), None).await?;
+    let dir = tempfile::tempdir()?;
+    new.write_layout(dir.path(), "docker.io/acme/imported:1")?;
+    site.ends(0, &format!("import {} --upstream", dir.path().display())).await?;
+    registry.expect("bank", "acme/imported:1", None).await
+}
+
+async fn withdrawal(registry: &mut Registry, hub: &Upstream, old: &Artifact) -> Result<()> {
+    let (bad, fixed) = (release("bad")?, release("fixed")?);
+    bad.publish(hub, "acme/app", "1")?;
+    until("the tag is held back", SOON, async || Ok(serves(registry, "1", old, true).await.is_ok())).await?;
+    registry.site.says(0, "cooldown list", &format!("{:.19}, ", old.digest.to_string())).await?;
+    registry.expect("shop", &format!("{REPO}:1"), None).await?;
+    registry.expect("shop", &format!("{REPO}:1@{}", bad.digest), Some("minimumReleaseAge")).await?;
+
+    old.publish(hub, "acme/app", "1")?;
+    registry.set_policy(&policy("2s")).await?;
+    let has_ended =
+        async || Ok(registry.denial(0, "shop", &format!("{REPO}@{}", bad.digest)).await?.is_none());
+    until("the withdrawn release's cooldown ends", SOON, has_ended).await?;
+    registry.site.cluster.nodes[2].kill();
+    serves(registry, "1", old, false).await?;
+    registry.site.cluster.nodes.iter_mut().for_each(|node| node.kill());
+    registry.site.cluster.start_all().await?;
+    serves(registry, "1", old, false).await?;
+
+    fixed.publish(hub, "acme/app", "1")?;
+    until("the tag advances", SOON, async || Ok(serves(registry, "1", &fixed, false).await.is_ok())).await?;
+    registry.expect("shop", &format!("{REPO}:1"), None).await?;
+    registry.expect("bank", &format!("{REPO}:1"), Some("minimumReleaseAge \"21d\"")).await
+}

@@ -1,0 +1,64 @@
+//! A cluster with webhooks in front of a stand-in for an upstream registry.
+
+use anyhow::{Result, ensure};
+use chaos_tests::cluster::{Cluster, Plan};
+use chaos_tests::webhook::Verdict;
+use serde_json::json;
+
+use crate::reclaim::site::Site;
+use crate::released::review::{self, Hooks};
+
+pub struct Registry {
+    pub site: Site,
+    pub hooks: Hooks,
+}
+
+impl Registry {
+    pub async fn start(nodes: usize, config: &str) -> Result<Registry> {
+        let config = format!("cache.high = '100%'\ncache.low = '99%'\n{config}");
+        let mut cluster = Cluster::prepare(Plan::of(nodes).config(&config)).await?;
+        review::listen(&mut cluster)?;
+        cluster.start_all().await?;
+        let hooks = Hooks::of(&mut cluster).await?;
+        Ok(Registry { site: Site { nodes: cluster.clients(), cluster }, hooks })
+    }
+
+    /// Sets the image policy, and returns the output.
+    pub async fn set_policy(&self, policy: &str) -> Result<String> {
+        let file = self.site.cluster.root().join("policy.yaml");
+        std::fs::write(&file, policy)?;
+        self.site.ends(0, &format!("policy set {}", file.display())).await
+    }
+
+    /// Returns why a node denies a Pod with this image, if it does.
+    pub async fn denial(&self, node: usize, namespace: &str, image: &str) -> Result<Option<String>> {
+        let request = json!({
+            "uid": "1", "kind": { "group": "", "kind": "Pod" }, "operation": "CREATE", "namespace": namespace,
+            "userInfo": { "username": "dev" }, "object": { "spec": { "containers": [{ "name": "app", "image": image }] } },
+        });
+        let review =
+            json!({ "apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": request });
+        Ok(match self.hooks.nodes[node].validate(&review).await? {
+            Verdict::Allowed => None,
+            Verdict::Denied(why) => Some(why),
+        })
+    }
+
+    /// Checks that all running nodes admit the image, or deny it with a message that contains `denied_with`.
+    pub async fn expect(&self, namespace: &str, image: &str, denied_with: Option<&str>) -> Result<()> {
+        for node in self.running() {
+            let denial = self.denial(node, namespace, image).await?;
+            let is_expected = match (&denial, denied_with) {
+                (Some(why), Some(text)) => why.contains(text),
+                (denial, text) => denial.is_none() && text.is_none(),
+            };
+            ensure!(is_expected, "node {node}, {image}: expected {denied_with:?}, found {denial:?}");
+        }
+        Ok(())
+    }
+
+    /// Returns the indexes of the running nodes.
+    pub fn running(&self) -> Vec<usize> {
+        (0..self.site.nodes.len()).filter(|node| self.site.cluster.nodes[*node].pid().is_some()).collect()
+    }
+}

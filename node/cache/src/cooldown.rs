@@ -1,0 +1,178 @@
+//! The cache's side of `minimumReleaseAge`: which digests are in cooldown, and since when.
+//!
+//! **Invariant:** a tag advances only to a digest that the upstream returned for it after that digest's cooldown. A
+//! release that is withdrawn in the meantime is therefore skipped. `cache::refresh` enforces this.
+
+pub mod cleanup;
+mod list;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tracing::{debug, error};
+use trow_api_oci::cooldown::{Cooldown, ReleaseDate, image_name, key, release_age};
+use trow_api_oci::records::{Record as _, Stored};
+use trow_api_policy::image_policy::{Policy, ReleaseAge};
+use trow_api_spec::UpstreamName;
+use trow_api_spec::image::attachment::Subject;
+use trow_blobs::ClusterState;
+use trow_raft_state::StateError;
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Command, Digest, RecordChange, Reference, RepoName, Tag, clock};
+
+use crate::upstream::Registries;
+
+/// How long a refresh waits for its records to be committed.
+const COMMIT_WAIT: Duration = Duration::from_secs(1);
+
+/// Applies the image policy's minimum release ages to upstream tags. Cheap to clone.
+#[derive(Clone)]
+pub struct Cooldowns {
+    state: ClusterState,
+    registries: Registries,
+    /// The tags that are never held back.
+    exempt: Arc<[(RepoName, Reference)]>,
+    parsed: Arc<Mutex<ParsedPolicy>>,
+}
+
+/// The image policy at a revision. It is kept only if it has a minimum.
+#[derive(Clone, Default)]
+struct ParsedPolicy {
+    revision: Option<u64>,
+    policy: Option<Arc<Policy>>,
+}
+
+impl Cooldowns {
+    /// Creates an instance that never holds back the tags in `exempt`.
+    pub fn new(state: ClusterState, registries: Registries, exempt: Vec<(RepoName, Reference)>) -> Cooldowns {
+        Cooldowns { state, registries, exempt: exempt.into(), parsed: Arc::default() }
+    }
+
+    /// Returns the current policy and its revision, if it has a minimum.
+    pub(crate) fn policy(&self) -> Result<Option<(u64, Arc<Policy>)>, StateError> {
+        let view = self.state.view()?;
+        let revision = view.policy_revision()?;
+        let mut parsed = self.parsed.lock();
+        if parsed.revision < revision
+            && let Some(row) = view.policy()?
+        {
+            let policy = Policy::parse(&String::from_utf8_lossy(&row.document)).inspect_err(|mistakes| {
+                error!(?mistakes, "failed to parse image policy, no tag is held back")
+            });
+            let policy = policy.ok().filter(|policy| !policy.longest_release_age().is_zero());
+            *parsed = ParsedPolicy { revision, policy: policy.map(Arc::new) };
+        }
+        Ok(parsed.revision.zip(parsed.policy.clone()))
+    }
+
+    /// Returns the policy, unless the reference is one that it cannot hold back.
+    fn policy_for(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+    ) -> Result<Option<Arc<Policy>>, StateError> {
+        let is_image_tag = matches!(reference, Reference::Tag(tag) if Subject::from_tag_name(tag).is_none());
+        let is_exempt = self.exempt.iter().any(|(repo, tag)| repo == name.as_stored() && tag == reference);
+        Ok(if is_image_tag && !is_exempt { self.policy()?.map(|(_, policy)| policy) } else { None })
+    }
+
+    /// Returns the minimum for which a tag is held back, if it is.
+    pub(crate) fn minimum(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+    ) -> Result<Option<Duration>, StateError> {
+        let policy = self.policy_for(name, reference)?;
+        Ok(policy
+            .map(|policy| policy.release_age_for_pulls(&image_name(name, reference)))
+            .filter(|age| !age.is_zero()))
+    }
+
+    /// Returns the longest minimum that applies to a tag in any namespace and mode, if there is one.
+    pub(crate) fn longest_minimum(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+    ) -> Result<Option<Duration>, StateError> {
+        let policy = self.policy_for(name, reference)?;
+        Ok(policy
+            .map(|policy| policy.release_age_anywhere(&image_name(name, reference)))
+            .filter(|age| !age.is_zero()))
+    }
+
+    /// Returns the age that a digest had at the time `at`.
+    pub(crate) fn age(&self, name: &UpstreamName, digest: Digest, at: u64) -> Result<ReleaseAge, StateError> {
+        release_age(&self.state.view()?, name.as_stored(), digest, at)
+    }
+
+    /// Returns whether a tag could not advance to `digest` at the time `at`.
+    pub(crate) fn is_held(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+        digest: Digest,
+        at: u64,
+    ) -> Result<bool, StateError> {
+        match self.minimum(name, reference)? {
+            Some(minimum) => Ok(self.age(name, digest, at)?.remaining(minimum).is_some()),
+            None => Ok(false),
+        }
+    }
+
+    /// Records what the upstream returned for a tag with this `minimum`, and looks up the digest's release date.
+    ///
+    /// If this fails, the digest's age starts when its manifest is cached, and the next refresh tries again.
+    pub(crate) async fn observe(
+        &self,
+        name: &UpstreamName,
+        tag: &Tag,
+        upstream: Option<Digest>,
+        minimum: Duration,
+    ) -> Result<(), StateError> {
+        let (key, now) = (key(name.as_stored(), &Reference::Tag(tag.clone())), clock::now());
+        let known = Cooldown::get(&self.state.view()?, &key)?;
+        let base = known.as_ref().map_or(0, |known| known.revision);
+        let age = upstream.map(|digest| self.age(name, digest, now)).transpose()?;
+        let mut changes = Vec::new();
+        match age.filter(|age| age.remaining(minimum).is_some()).map(|age| age.digest) {
+            None => changes.extend(known.map(|_| Cooldown::KIND.change(&key, base, None))),
+            Some(digest) => {
+                let known = known.map(|known| known.value).filter(|known| known.digest == digest);
+                if known.as_ref().is_some_and(|known| !known.needs_date) {
+                    return Ok(());
+                }
+                let date = self.registries.release_date(name, tag, &digest).await;
+                let date = date
+                    .inspect_err(|cause| debug!(repo = %name, %tag, %cause, "release date lookup failed"));
+                if known.is_none() || date.is_ok() {
+                    let at = known.map_or(now, |known| known.at);
+                    changes.push(Cooldown { digest, at, needs_date: date.is_err() }.put(&key, base));
+                }
+                if let Ok(Some(published)) = date {
+                    changes.extend(self.earlier_date(name, digest, ReleaseDate { published, at: now })?);
+                }
+            }
+        }
+        // Each kind has its own limit, so one change must not fail the other.
+        let commits = changes.into_iter().map(|change| {
+            self.state.propose(SYSTEM, Command::ChangeRecords { changes: vec![change], audit: None })
+        });
+        drop(tokio::time::timeout(COMMIT_WAIT, futures::future::join_all(commits)).await);
+        Ok(())
+    }
+
+    /// Returns the change that stores `date`, unless another tag of the digest has an earlier one.
+    fn earlier_date(
+        &self,
+        name: &UpstreamName,
+        digest: Digest,
+        date: ReleaseDate,
+    ) -> Result<Option<RecordChange>, StateError> {
+        let key = key(name.as_stored(), &Reference::Digest(digest));
+        Ok(match ReleaseDate::get(&self.state.view()?, &key)? {
+            Some(Stored { value, .. }) if value.published <= date.published => None,
+            known => Some(date.put(&key, known.map_or(0, |known| known.revision))),
+        })
+    }
+}

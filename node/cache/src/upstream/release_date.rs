@@ -1,0 +1,99 @@
+//! Queries Docker Hub's own API for the time when a tag was last pushed. Registries have no such API in general.
+
+use http::{HeaderMap, Method, StatusCode};
+use serde::Deserialize;
+use trow_api_spec::UpstreamName;
+use trow_raft_types::{Digest, Tag, clock};
+
+use super::error::{RETRY, UpstreamError};
+use super::metrics::RequestKind;
+use super::transport::{Request, Transport};
+use super::{Registries, body};
+
+/// The size limit of a response in bytes. A tag with 20 platforms takes about 8,000.
+const RESPONSE_MAX: usize = 256 << 10;
+/// The start of 2013, before which no image was published. Docker Hub reports an unknown date as the year 1.
+const EARLIEST: u64 = 1_356_998_400_000;
+
+#[derive(Deserialize)]
+struct HubTag {
+    digest: Option<String>,
+    tag_last_pushed: Option<String>,
+}
+
+impl Registries {
+    /// Returns when `digest` was pushed under `tag`, in milliseconds since the Unix epoch. Returns `None` if the
+    /// upstream has no such API, or has no date for this digest. No credentials are sent.
+    ///
+    /// # Errors
+    /// Fails if a later attempt may succeed.
+    pub(crate) async fn release_date(
+        &self,
+        name: &UpstreamName,
+        tag: &Tag,
+        digest: &Digest,
+    ) -> Result<Option<u64>, UpstreamError> {
+        let registry = self.registry(name)?;
+        let transport = registry.transport();
+        let query = tokio::time::timeout(transport.settings.timeout / 4, query(transport, name, tag));
+        let body = query
+            .await
+            .unwrap_or_else(|_| Err(UpstreamError::unavailable(name.host(), "timed out", RETRY)))?;
+        body.map_or(Ok(None), |body| {
+            date_of(&body, digest).map_err(|why| UpstreamError::bad(name.host(), why))
+        })
+    }
+}
+
+async fn query(
+    transport: &Transport,
+    name: &UpstreamName,
+    tag: &Tag,
+) -> Result<Option<bytes::Bytes>, UpstreamError> {
+    let Some(mut url) = transport.settings.hub_api_of(name.host()) else { return Ok(None) };
+    url.set_path(&format!("{}/v2/repositories/{}/tags/{tag}", url.path().trim_end_matches('/'), name.repo()));
+    let request =
+        Request { method: Method::GET, url, headers: HeaderMap::new(), authorization: None, form: None };
+    let response = transport.follow(RequestKind::ReleaseDate, request).await?;
+    match response.status() {
+        StatusCode::OK => match body::read_all(response, RESPONSE_MAX, transport.settings.timeout).await {
+            Ok(body) => Ok(Some(body)),
+            Err(_) => Err(UpstreamError::bad(name.host(), "the response is incomplete or too large")),
+        },
+        // These are the responses for a private repository.
+        StatusCode::NOT_FOUND | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Ok(None),
+        status => Err(UpstreamError::unavailable(name.host(), status, RETRY)),
+    }
+}
+
+/// Returns the date in a response. A response about another digest is an error, because Docker Hub's API lags behind
+/// its registry.
+fn date_of(body: &[u8], digest: &Digest) -> Result<Option<u64>, &'static str> {
+    let tag: HubTag = serde_json::from_slice(body).map_err(|_| "the response does not describe a tag")?;
+    let Some(named) = tag.digest else { return Ok(None) };
+    if named.parse() != Ok(*digest) {
+        return Err("the response is about another digest");
+    }
+    let date = tag.tag_last_pushed.and_then(|text| humantime::parse_rfc3339(&text).ok());
+    Ok(date.map(clock::millis).filter(|date| *date >= EARLIEST))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_plausible_date_for_the_same_digest_counts() {
+        let (digest, other) = (Digest::sha256(b"a"), Digest::sha256(b"b"));
+        let date = |body: serde_json::Value| date_of(body.to_string().as_bytes(), &digest);
+        let pushed = "2026-01-01T00:00:00.250000Z";
+        assert_eq!(date(json!({ "digest": digest, "tag_last_pushed": pushed })), Ok(Some(1_767_225_600_250)));
+        assert!(date(json!({ "digest": other, "tag_last_pushed": pushed })).is_err());
+        assert_eq!(date(json!({ "tag_last_pushed": pushed })), Ok(None));
+        for unknown in [json!(null), json!("0001-01-01T00:00:00Z"), json!("1970-01-01T00:00:00Z")] {
+            assert_eq!(date(json!({ "digest": digest, "tag_last_pushed": unknown })), Ok(None));
+        }
+    }
+}
