@@ -65,6 +65,7 @@ pub mod fault;
 pub mod lagging_follower;
 pub mod link;
 pub mod powered;
+pub mod sigstore;
 pub mod steps;
 pub mod strace;
 

@@ -26,6 +26,8 @@ pub enum Values {
     ReplicationRule,
     /// The name of an issuer in the access document.
     Issuer,
+    /// The name of a trust root, which only administrators choose.
+    TrustRoot,
     /// The zone of a member.
     Zone,
 }
@@ -37,8 +39,8 @@ pub enum Changes {
     Here,
     /// It says what this process is, and is constant by nature.
     Never,
-    /// It changes only where a disk fills up, which the scenario does not wait for, or in the first moments
-    /// of a process: a test beside what counts it sees it change.
+    /// It changes only in a situation that the scenario does not create, such as a full disk. Another test sees it
+    /// change.
     Elsewhere,
 }
 
@@ -56,7 +58,7 @@ pub struct Metric {
 }
 
 use Changes::{Elsewhere, Here, Never};
-use Values::{Build, Host, Issuer, Number, OneOf, Receiver, ReplicationRule, Robot, Rule, Zone};
+use Values::{Build, Host, Issuer, Number, OneOf, Receiver, ReplicationRule, Robot, Rule, TrustRoot, Zone};
 
 const fn metric(
     kind: &'static str,
@@ -203,7 +205,10 @@ pub const METRICS: &[Metric] = &[
         &[
             ("host", Host),
             ("method", OneOf(&["GET", "HEAD"])),
-            ("kind", OneOf(&["manifest", "blob", "token", "tags", "referrers", "release_date"])),
+            (
+                "kind",
+                OneOf(&["manifest", "blob", "token", "tags", "referrers", "release_date", "trust_root"]),
+            ),
             ("code", Number),
         ],
         Here,
@@ -244,7 +249,14 @@ pub const METRICS: &[Metric] = &[
     ),
     metric("gauge", "trow_sso_rechecks_failing", &[], Here),
     metric("gauge", "trow_scoped_robots", &[("state", OneOf(&["valid", "expiring", "expired"]))], Here),
-    metric("gauge", "trow_cooldown_digests", &[], Here),
+    metric("gauge", "trow_cooldown_digests", &[], Elsewhere),
+    metric("gauge", "trow_trust_root_age_seconds", &[("root", TrustRoot)], Elsewhere),
+    metric(
+        "counter",
+        "trow_signature_verifications",
+        &[("result", OneOf(&["signed", "unsigned", "unknown"]))],
+        Elsewhere,
+    ),
     metric("counter", "trow_scan_results", &[("result", OneOf(&["scanned", "failed", "rejected"]))], Here),
     metric("gauge", "trow_scan_queue", &[], Here),
     metric("gauge", "trow_scan_worker_timestamp_seconds", &[], Here),
@@ -323,7 +335,7 @@ impl Metric {
         let strange = labels.iter().find(|(key, value)| match allowed.get(key.as_str()) {
             Some(OneOf(values)) => !values.contains(&value.as_str()),
             Some(Number) => value.parse::<f64>().is_err(),
-            Some(Build | Host | Issuer | Receiver) => value.is_empty(),
+            Some(Build | Host | Issuer | Receiver | TrustRoot) => value.is_empty(),
             Some(Zone) => false,
             Some(Rule) => !is_rule(value),
             Some(ReplicationRule) => value.is_empty(),

@@ -125,6 +125,11 @@ impl Upstream {
         digest
     }
 
+    /// Adds a blob with these bytes.
+    pub fn add_bytes(&self, repo: &str, bytes: Bytes) {
+        lock(&self.shared.shelf).blob(repo, &Digest::sha256(&bytes), Object::Plain(bytes));
+    }
+
     /// Adds a manifest, whose media type is the one it names; under a tag or without.
     pub fn add_manifest(&self, repo: &str, tag: Option<&str>, bytes: Bytes) -> Digest {
         lock(&self.shared.shelf).manifest(repo, tag, bytes)

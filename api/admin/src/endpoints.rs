@@ -16,3 +16,4 @@ pub mod repository;
 pub mod scan;
 pub mod sso;
 pub mod storage;
+pub mod trust_root;

@@ -27,5 +27,6 @@ pub mod scrub;
 pub mod sso;
 pub mod status;
 pub mod target;
+pub mod trust_root;
 pub mod usage;
 pub mod warm;

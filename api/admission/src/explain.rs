@@ -5,10 +5,11 @@
 
 use std::sync::Arc;
 
-use futures::{StreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::time::Instant;
 use trow_api_oci::Blobs;
 use trow_api_oci::migration::Migrations;
+use trow_api_oci::trust_roots;
 use trow_api_oci::upstreams::Upstreams;
 use trow_api_policy::access::{Permissions, Verb};
 use trow_api_policy::image_policy::{DecidedBy, Decision, Denial, Fact, Labels, Policy, Scope, Verdict};
@@ -22,7 +23,7 @@ use crate::evaluator::{
     IMAGE_CONCURRENCY, ImageEvaluator, ReviewContext, decide_by_names, describe_requirements,
     with_written_name,
 };
-use crate::facts::FactSources;
+use crate::facts::{FactSources, ImageFacts};
 use crate::image_names::{ImageNameResolver, ResolvedImage};
 use crate::namespaces::Namespaces;
 use crate::policy_warnings;
@@ -45,6 +46,8 @@ pub struct ExplainQuery<'a> {
     pub reader: &'a Permissions,
     /// Whether to query upstream registries for the digest of an image that is denied because it has no digest.
     pub resolve: bool,
+    /// Whether to look up the age and the signers of the images that the caller may pull.
+    pub details: bool,
     /// The deadline for lookups. Facts that are not determined by then are unknown.
     pub deadline: Instant,
 }
@@ -69,6 +72,8 @@ pub struct ExplainedImage {
     pub unchecked: Vec<String>,
     /// The digest that the image's tag resolves to, if it was determined.
     pub resolved: Option<Digest>,
+    /// Its age and signers, if they were requested.
+    pub details: ImageFacts,
 }
 
 /// Evaluates images outside of an admission review. Cheap to clone.
@@ -110,6 +115,15 @@ impl Explainer {
             &hosts,
             &self.0.sources.metadata.local(),
         )?);
+        for (name, identity) in policy.identities() {
+            let root = &identity.trust_root;
+            if trust_roots::find(&self.0.sources.metadata.local(), root)?.is_none() {
+                about_names.push(format!(
+                    "identities.{name} matches no signature, because trust root {root} does not exist: add it with \
+                     `trow trust-root import`"
+                ));
+            }
+        }
         let unavailable = self.0.sources.namespaces.unavailable_reason().filter(|_| policy.uses_labels());
         let about_labels = unavailable.map(|why| {
             format!(
@@ -174,6 +188,15 @@ impl Explainer {
                     format!("{}: the details require pull permission", Denial::Vulnerable.summary());
             }
         }
+        let mut details = ImageFacts::default();
+        if let Some((_, image)) =
+            parsed.as_ref().filter(|(_, image)| question.details && may_pull(reader, image))
+        {
+            let (_, required) = decide_by_names(context.scope.primary, image);
+            let needs: Vec<_> = required.iter().map(|(_, needs)| needs).collect();
+            details =
+                self.0.sources.details(image, &context.active.policy, &needs, context.deadline).boxed().await;
+        }
         let asks_others = question.resolve && matches!(decision.rule, DecidedBy::RequireDigest(_));
         let to_resolve = parsed.filter(|(_, image)| {
             image.name.digest.is_none()
@@ -184,7 +207,7 @@ impl Explainer {
             None => Fact::NotChecked,
         };
         let resolved = if let Fact::Known(digest) = resolved { digest } else { None };
-        ExplainedImage { decision, unchecked: Vec::new(), resolved }
+        ExplainedImage { decision, unchecked: Vec::new(), resolved, details }
     }
 }
 
@@ -205,5 +228,10 @@ fn explain_by_name(scope: &Scope<'_>, written: &ImageName, image: &ResolvedImage
     }
     let unchecked =
         if decision.verdict == Verdict::Allow { describe_requirements(&required) } else { Vec::new() };
-    ExplainedImage { decision: with_written_name(decision, written), unchecked, resolved: None }
+    ExplainedImage {
+        decision: with_written_name(decision, written),
+        unchecked,
+        resolved: None,
+        details: ImageFacts::default(),
+    }
 }

@@ -3,6 +3,7 @@
 //! A fact that is not determined before the deadline is unknown, and the image is denied. Only required facts
 //! are looked up, and the image's blobs are not fetched.
 
+mod details;
 mod release_age;
 
 use std::sync::Arc;
@@ -15,10 +16,13 @@ use trow_api_oci::upstreams::{PullError, Upstreams};
 use trow_api_policy::image_policy::{
     Fact, Facts, Labels, Policy, ReplicationStatus, RequiredFacts, ScanFacts, ScanOutcome, ScanRequirement,
 };
+use trow_api_policy::signature::AttestationType;
 use trow_api_spec::image::imported;
 use trow_api_spec::{ImageName, Repository, UpstreamName};
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{Digest, Reference, RepoName, clock};
+
+pub use details::ImageFacts;
 
 use crate::current_policy::ActivePolicy;
 use crate::image_names::ResolvedImage;
@@ -52,12 +56,18 @@ impl FactSources {
         needs: &RequiredFacts,
         deadline: Instant,
     ) -> Facts {
-        let signed_by = self.signed_by(purpose, image, in_force, &needs.signed_by);
-        let (exists, digest, replicated, signed_by, release_age, outcome) = tokio::join!(
+        let signed_by = self.signed_by(purpose, image, in_force, &needs.signed_by, None);
+        let attestations = needs.attestations.iter().map(|required| async move {
+            let signers = self.signed_by(purpose, image, in_force, &required.signed_by, Some(&required.kind));
+            (required.clone(), look_up(true, deadline, async { Ok(!signers.await?.is_empty()) }).await)
+        });
+        let attestations = futures::future::join_all(attestations);
+        let (exists, digest, replicated, signed_by, attestations, release_age, outcome) = tokio::join!(
             look_up(needs.exists, deadline, self.exists(image)),
             look_up(needs.digest, deadline, self.resolve_tag(image)),
             look_up(needs.replicated, deadline, self.replicated(image)),
             look_up(!needs.signed_by.is_empty(), deadline, signed_by),
+            attestations,
             look_up(
                 needs.release_age.is_some(),
                 deadline,
@@ -66,7 +76,7 @@ impl FactSources {
             look_up(needs.scan.is_some(), deadline, self.scan_outcome(purpose, image, needs.scan)),
         );
         let scan = ScanFacts { outcome, now: clock::now_seconds(), ..ScanFacts::default() };
-        Facts { exists, digest, replicated, signed_by, release_age, scan }
+        Facts { exists, digest, replicated, signed_by, attestations, release_age, scan }
     }
 
     /// Looks up a namespace's labels, if the policy depends on them.
@@ -86,6 +96,15 @@ impl FactSources {
         .await
     }
 
+    /// Returns the digest in the reference, or else the one that its tag resolves to.
+    async fn digest(&self, image: &ResolvedImage) -> Result<Option<Digest>, String> {
+        match reference(&image.name) {
+            Some(Reference::Digest(digest)) => Ok(Some(digest)),
+            Some(tag) => self.resolve(image, &tag).await,
+            None => Ok(None),
+        }
+    }
+
     async fn exists(&self, image: &ResolvedImage) -> Result<bool, String> {
         match reference(&image.name) {
             Some(reference) => Ok(self.resolve(image, &reference).await?.is_some()),
@@ -93,25 +112,21 @@ impl FactSources {
         }
     }
 
-    /// Returns the policy keys among `names` that signed the manifest that a pull would return.
+    /// Returns the signers among `names` that signed the manifest that a pull would return, or an attestation about it.
     async fn signed_by(
         &self,
         purpose: Purpose,
         image: &ResolvedImage,
         in_force: &ActivePolicy,
         names: &[String],
+        attestation: Option<&AttestationType>,
     ) -> Result<Vec<String>, String> {
         let repository = image.repository.as_ref().ok_or_else(name_too_long)?;
-        let digest = match reference(&image.name) {
-            Some(Reference::Digest(digest)) => Some(digest),
-            Some(tag) => self.resolve(image, &tag).await?,
-            None => None,
-        };
-        let digest = digest.ok_or("image not found")?;
-        let keys: Vec<_> =
-            in_force.policy.keys().filter(|(key, _)| names.iter().any(|name| name == key)).collect();
+        let digest = self.digest(image).await?.ok_or("image not found")?;
+        let signers: Vec<_> =
+            in_force.policy.signers().filter(|(signer, _)| names.iter().any(|name| name == signer)).collect();
         let revision = in_force.revision.unwrap_or_default();
-        match self.signatures.signed_by(purpose, repository, &digest, revision, &keys).await {
+        match self.signatures.verify(purpose, repository, &digest, revision, &signers, attestation).await {
             Fact::Known(names) => Ok(names),
             Fact::Unknown(why) => Err(why),
             Fact::NotChecked => Err("not checked".to_owned()),

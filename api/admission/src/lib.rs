@@ -35,6 +35,7 @@ pub mod signature;
 mod webhook;
 
 pub use explain::{ExplainQuery, ExplainedImage, Explainer, PolicyExplanation};
+pub use facts::ImageFacts;
 pub use metrics::AdmissionMetrics;
 pub use mutate::ORIGINAL_IMAGES;
 pub use namespaces::{Namespaces, NoNamespaces};

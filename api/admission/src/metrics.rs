@@ -9,12 +9,13 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
-use trow_api_policy::image_policy::DecidedBy;
+use trow_api_policy::image_policy::{DecidedBy, Fact};
 
 /// A node's admission metrics. Cheap to clone; clones share the same series.
 #[derive(Clone)]
 pub struct AdmissionMetrics {
     decisions: Family<DecisionLabels, Counter>,
+    searches: Family<[(&'static str, &'static str); 1], Counter>,
     seconds: Family<ReviewLabels, Histogram, fn() -> Histogram>,
 }
 
@@ -35,10 +36,11 @@ pub(super) const VERDICTS: [&str; 4] = ["allow", "deny", "warn", "audit"];
 pub(super) const WEBHOOKS: [&str; 2] = ["validate", "mutate"];
 
 impl AdmissionMetrics {
-    /// Registers `trow_admission_decisions_total` and `trow_admission_review_seconds`. `registry` must have no prefix.
+    /// Registers the metrics of reviews and signature verifications. `registry` must have no prefix.
     pub fn register(registry: &mut Registry) -> Self {
         let metrics = AdmissionMetrics {
             decisions: Family::default(),
+            searches: Family::default(),
             // Buckets double from 250 µs to about 8 s, because API servers time out after 10 s.
             seconds: Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.00025, 2.0, 16))),
         };
@@ -53,6 +55,11 @@ impl AdmissionMetrics {
         for webhook in WEBHOOKS {
             drop(metrics.seconds.get_or_create(&ReviewLabels { webhook }));
         }
+        for result in ["signed", "unsigned", "unknown"] {
+            drop(metrics.searches.get_or_create(&[("result", result)]));
+        }
+        let help = "Searches for an image's signature or attestation, by result";
+        registry.register("trow_signature_verifications", help, metrics.searches.clone());
         let help = "Admission decisions, by result and type of policy rule";
         registry.register("trow_admission_decisions", help, metrics.decisions.clone());
         let help = "Admission review latency";
@@ -62,6 +69,15 @@ impl AdmissionMetrics {
 
     pub(super) fn record_decision(&self, verdict: &'static str, rule: String) {
         self.decisions.get_or_create(&DecisionLabels { verdict, rule }).inc();
+    }
+
+    pub(super) fn record_search(&self, signers: &Fact<Vec<String>>) {
+        let result = match signers {
+            Fact::Known(names) if names.is_empty() => "unsigned",
+            Fact::Known(_) => "signed",
+            Fact::Unknown(_) | Fact::NotChecked => "unknown",
+        };
+        self.searches.get_or_create(&[("result", result)]).inc();
     }
 
     pub(super) fn record_review(&self, webhook: &'static str, took: Duration) {

@@ -4,8 +4,10 @@
 //! facts that would need to be checked.
 
 use trow_api_policy::image_policy::{
-    Decision, Fact, Facts, Labels, Policy, ReleaseAge, ReplicationStatus, ScanFacts, ScanOutcome, Verdict,
+    Decision, Fact, Facts, Labels, Policy, ReleaseAge, ReplicationStatus, RequiredFacts, ScanFacts,
+    ScanOutcome, Verdict,
 };
+use trow_api_policy::signature::AttestationType;
 use trow_api_spec::{ImageName, Prefixes};
 use trow_raft_types::Digest;
 
@@ -21,8 +23,10 @@ pub struct AssumedFacts {
     pub resolves: bool,
     /// All the image's blobs are replicated to their owners.
     pub replicated: bool,
-    /// The names of the keys that signed the image.
+    /// The names of the keys and identities that signed the image.
     pub signed_by: Vec<String>,
+    /// The types of the attestations that the image has from a required signer.
+    pub attestations: Vec<AttestationType>,
     /// The image is older than its `minimumReleaseAge`.
     pub release_age: bool,
     /// The image has a recent scan result without findings.
@@ -30,7 +34,7 @@ pub struct AssumedFacts {
 }
 
 impl AssumedFacts {
-    fn facts(&self, image: &ImageName) -> Facts {
+    fn facts(&self, image: &ImageName, needs: &RequiredFacts) -> Facts {
         let missing = || {
             ReplicationStatus::UnderReplicated(
                 "the image is not replicated: wait for replication to finish".to_owned(),
@@ -51,6 +55,11 @@ impl AssumedFacts {
             replicated: Fact::Known(if self.replicated { ReplicationStatus::Complete } else { missing() }),
             digest: Fact::Known(digest),
             signed_by: Fact::Known(self.signed_by.clone()),
+            attestations: needs
+                .attestations
+                .iter()
+                .map(|it| (it.clone(), Fact::Known(self.attestations.contains(&it.kind))))
+                .collect(),
             release_age: Fact::Known(Some(age)),
             scan: ScanFacts { outcome: Fact::Known(outcome), ..ScanFacts::default() },
         }
@@ -98,7 +107,7 @@ impl OfflineEvaluator {
         };
         let mut judged = required
             .iter()
-            .map(|(name, _)| decide_with_facts(policy, &image, name, &mut assumed.facts(name)));
+            .map(|(name, needs)| decide_with_facts(policy, &image, name, &mut assumed.facts(name, needs)));
         let denied = judged.find(|judged| judged.verdict == Verdict::Deny);
         (with_written_name(denied.unwrap_or(decision), &written), Vec::new())
     }

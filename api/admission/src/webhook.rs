@@ -91,7 +91,8 @@ pub struct Admission {
 pub fn router(admission: Admission) -> Router {
     let Admission { metadata, blobs, upstreams, migrations, namespaces, scans, .. } = admission;
     let Admission { node, hostnames, prefixes, max_staleness, .. } = admission;
-    let signatures = Verifier::new(metadata.clone(), blobs.clone(), upstreams.clone(), migrations.clone());
+    let signatures = Verifier::new(metadata.clone(), blobs.clone(), upstreams.clone(), migrations.clone())
+        .with_metrics(admission.metrics.clone());
     let sources = FactSources {
         metadata: metadata.clone(),
         blobs,

@@ -19,6 +19,7 @@ pub mod proxy;
 pub mod records;
 pub mod registry;
 pub mod router;
+pub mod trust_roots;
 pub mod upstreams;
 
 pub use auth::{AdminToken, Auth, AuthSettings};

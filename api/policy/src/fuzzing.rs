@@ -7,7 +7,8 @@ use trow_api_spec::ImageName;
 use trow_raft_types::Digest;
 
 use crate::image_policy::{self, Facts, Labels, Policy, Verdict};
-use crate::signature::signed::Descriptor;
+use crate::signature::signed::{Descriptor, UnverifiedSignature};
+use crate::signature::sigstore::{BUILT_IN, Keyless, TrustRoot};
 use crate::signature::{PublicKey, bundle, simple_signing};
 
 /// A line that may name an image, and a policy. If the policy can be read it must decide about every image.
@@ -44,7 +45,8 @@ pub fn policies(bytes: &[u8]) -> bool {
 }
 
 /// A file that is read to find signatures, after a byte that says which: a public key, a manifest of
-/// either form, a payload or a bundle. A signature that counts must name the image and come from these bytes.
+/// either form, a payload, a bundle, a keyless signature of either form, or a trust root. A signature that counts
+/// must name the image and come from these bytes.
 pub fn signatures(bytes: &[u8]) -> bool {
     let Some((kind, bytes)) = bytes.split_first() else { return false };
     let image: Digest = SIGNED.parse().expect("a digest");
@@ -75,8 +77,28 @@ pub fn signatures(bytes: &[u8]) -> bool {
             assert!(signed.signature.len() <= bytes.len() && signed.message.len() <= bytes.len() + 64);
             says(&signed.message, &SIGNED["sha256:".len()..])
         }),
+        b'c' => {
+            let _ = bundle::extract(bytes, &named, &image);
+            Keyless::from_bundle(bytes, &image).is_ok_and(|keyless| is_forged(&keyless))
+        }
+        b'a' => simple_signing::signatures(bytes).is_ok_and(|listed| {
+            listed.signatures.into_iter().zip(&listed.annotations).any(|((_, signature), annotations)| {
+                let signed = UnverifiedSignature { message: Vec::new(), signature };
+                Keyless::from_annotations(&signed, annotations).is_ok_and(|keyless| is_forged(&keyless))
+            })
+        }),
+        b'R' => std::str::from_utf8(bytes).is_ok_and(|json| TrustRoot::parse(json).is_ok()),
         _ => false,
     }
+}
+
+/// Checks that no built-in root accepts a signature, since nobody has signed [`SIGNED`] with a real certificate.
+fn is_forged(keyless: &Keyless) -> bool {
+    static ROOTS: std::sync::LazyLock<[TrustRoot; 2]> = std::sync::LazyLock::new(|| {
+        BUILT_IN.map(|root| TrustRoot::parse(root.json).expect("a built-in root is valid"))
+    });
+    assert!(ROOTS.iter().all(|root| keyless.verify(root).is_err()), "a forged signature is valid");
+    true
 }
 
 /// The image that signatures are looked for.

@@ -25,6 +25,7 @@ mod schema;
 mod scope;
 mod selector;
 mod selectors;
+mod signers;
 mod source_map;
 mod vulnerabilities;
 
@@ -44,10 +45,11 @@ pub use parse::Mutate;
 pub use release_age::{RELEASE_AGE_MAX, ReleaseAge};
 pub use schema::schema;
 pub use scope::{EffectivePolicy, Scope};
+pub use signers::{Attestation, check_name};
 pub use source_map::SourceMap;
 pub use vulnerabilities::{ScanFacts, ScanOutcome, ScanRequirement};
 
-use crate::signature::PublicKey;
+use crate::signature::Signer;
 use crate::yaml::{Syntax, parse_document};
 use namespace::{NamespacePolicy, PolicySettings};
 use parse::Document;
@@ -68,7 +70,7 @@ pub struct Policy {
     selectors: Selectors,
     /// The minimum feature level at which every node can parse this policy.
     level: u32,
-    keys: Vec<(String, PublicKey)>,
+    signers: Vec<(String, Signer)>,
     mutate: Mutate,
     exceptions: Vec<Exception>,
     /// Whether any section has a `vulnerabilities` condition.
@@ -120,7 +122,12 @@ impl Policy {
         let has_scan_fields = document.has_exceptions || document.vulnerabilities().next().is_some();
         let level = if has_scan_fields { level.max(SCAN_LEVEL) } else { level };
         let longest_release_age = document.release_ages().max();
-        let level = if longest_release_age.is_some() { TRUST_LEVEL } else { level };
+        let has_attestations = document.allow_rules().any(|rule| !rule.requirements.attestations.is_empty());
+        let level = if longest_release_age.is_some() || document.has_identities || has_attestations {
+            TRUST_LEVEL
+        } else {
+            level
+        };
         let needs_scans = document.vulnerabilities().any(Option::is_some);
         let overrides = document.overrides.iter().enumerate();
         let overrides = overrides.map(|(at, over)| top.with(&over.settings, Some(at))).collect();
@@ -131,7 +138,7 @@ impl Policy {
             overrides,
             selectors,
             level,
-            keys: document.keys,
+            signers: document.signers,
             mutate: document.mutate,
             exceptions: document.exceptions,
             needs_scans,
@@ -166,11 +173,6 @@ impl Policy {
     /// Returns the settings for rewriting image references.
     pub fn mutate(&self) -> &Mutate {
         &self.mutate
-    }
-
-    /// Returns the public keys with their names.
-    pub fn keys(&self) -> impl Iterator<Item = (&str, &PublicKey)> {
-        self.keys.iter().map(|(name, key)| (name.as_str(), key))
     }
 
     /// Returns whether the policy enforces denials in at least one namespace.

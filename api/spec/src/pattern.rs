@@ -58,26 +58,30 @@ impl Pattern {
 
     /// Returns whether the pattern matches `name`.
     pub fn matches(&self, name: &str) -> bool {
-        if !self.0.contains('*') {
-            return *self.0 == *name;
-        }
-        let pattern: Vec<&str> = self.0.split('/').collect();
-        let name: Vec<&str> = name.split('/').collect();
-        // `rest[i]` is whether the remaining pattern matches the name from segment `i`. It is computed back to front.
-        let mut rest: Vec<bool> = (0..=name.len()).map(|at| at == name.len()).collect();
-        for (segment, is_last) in
-            pattern.iter().rev().zip(std::iter::once(true).chain(std::iter::repeat(false)))
-        {
-            rest = (0..=name.len())
-                .map(|at| match *segment {
-                    "**" if is_last => at < name.len(),
-                    "**" => rest[at..].contains(&true),
-                    one => name.get(at).is_some_and(|name| rest[at + 1] && wildcard_match(one, name)),
-                })
-                .collect();
-        }
-        rest[0]
+        glob_match(&self.0, name)
     }
+}
+
+/// Returns whether `pattern`, which may contain any characters, matches `name`.
+pub fn glob_match(pattern: &str, name: &str) -> bool {
+    if !pattern.contains('*') {
+        return pattern == name;
+    }
+    let pattern: Vec<&str> = pattern.split('/').collect();
+    let name: Vec<&str> = name.split('/').collect();
+    // `rest[i]` is whether the remaining pattern matches the name from segment `i`. It is computed back to front.
+    let mut rest: Vec<bool> = (0..=name.len()).map(|at| at == name.len()).collect();
+    for (segment, is_last) in pattern.iter().rev().zip(std::iter::once(true).chain(std::iter::repeat(false)))
+    {
+        rest = (0..=name.len())
+            .map(|at| match *segment {
+                "**" if is_last => at < name.len(),
+                "**" => rest[at..].contains(&true),
+                one => name.get(at).is_some_and(|name| rest[at + 1] && wildcard_match(one, name)),
+            })
+            .collect();
+    }
+    rest[0]
 }
 
 #[cfg(test)]

@@ -36,6 +36,11 @@ pub struct Artifact {
 }
 
 impl Artifact {
+    /// Returns the size of the manifest in bytes.
+    pub fn size(&self) -> u64 {
+        self.manifest.len() as u64
+    }
+
     /// Returns a new image with these files.
     ///
     /// # Errors

@@ -3,6 +3,7 @@
 mod access;
 mod cache;
 mod cluster;
+mod cooldown;
 mod every_page;
 mod failover;
 mod images;

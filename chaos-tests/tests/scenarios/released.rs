@@ -10,6 +10,7 @@ pub mod review;
 mod scan;
 mod signed;
 mod sso;
+mod trust;
 mod upgraded;
 mod write;
 mod writer;

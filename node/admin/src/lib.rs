@@ -44,6 +44,7 @@ mod syntax;
 #[cfg(test)]
 mod tests;
 mod tokens;
+pub mod trust_roots;
 mod upgrade;
 pub mod usage;
 pub mod warm;

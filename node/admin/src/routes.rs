@@ -18,7 +18,8 @@ use super::router::Routes;
 use super::survey::Members;
 use super::{
     access, audit, backup, blob, browse, cache, cooldown, health, lost, members, partitions, policy,
-    recovery, replication, robots, scan, scrub, sso, status, tokens, upgrade, usage, warm, webhook,
+    recovery, replication, robots, scan, scrub, sso, status, tokens, trust_roots, upgrade, usage, warm,
+    webhook,
 };
 
 /// The state of each area. A handler receives only its own area's state.
@@ -35,6 +36,7 @@ pub struct Admin {
     pub repositories: Arc<browse::Repositories>,
     pub cache: Arc<cache::Cache>,
     pub cooldowns: Arc<Cooldowns>,
+    pub trust_roots: Arc<trust_roots::TrustRoots>,
     pub scanning: Arc<scan::Scanning>,
     pub warming: Arc<warm::Warming>,
     pub usage: Arc<usage::Usage>,
@@ -72,6 +74,7 @@ fn all(admin: Option<&Admin>) -> Routes {
     routes.tag("Image and retention policies");
     routes.scope(admin.map(|admin| admin.image_policy.clone()), policy::routes);
     routes.scope(admin.map(|admin| admin.cooldowns.clone()), cooldown::routes);
+    routes.scope(admin.map(|admin| admin.trust_roots.clone()), trust_roots::routes);
     routes.scope(admin.map(|admin| admin.retention.clone()), retention::routes);
 
     routes.tag("Access control and audit log");

@@ -8,6 +8,10 @@ mod cache;
 mod delete;
 mod labels;
 mod policy;
+#[allow(dead_code, reason = "shared with the tests of other crates")]
+#[path = "../../../chaos-tests/src/sigstore.rs"]
+mod sigstore;
+mod trust_roots;
 mod usage;
 mod warnings;
 

@@ -17,6 +17,7 @@ mod credential_helper;
 mod credential_history;
 pub mod credentials;
 mod dns;
+mod download;
 mod error;
 mod error_body;
 mod files;

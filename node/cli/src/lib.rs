@@ -50,6 +50,7 @@ pub mod table;
 mod tag;
 mod token;
 mod transfer;
+mod trust_root;
 mod vulns;
 mod warm;
 mod webhook;
@@ -164,6 +165,9 @@ pub enum Command {
     /// List upstream images that are younger than the minimum release age, and approve them
     #[command(subcommand)]
     Cooldown(cooldown::Cooldown),
+    /// Manage the trust roots for keyless signatures
+    #[command(subcommand)]
+    TrustRoot(trust_root::TrustRoot),
     /// Manage the CA of the admission webhook
     #[command(subcommand)]
     Webhook(webhook::Webhook),
@@ -193,6 +197,7 @@ impl Command {
             Command::Warm(warm) => warm.run(),
             Command::Cache(cache) => cache.run(),
             Command::Cooldown(cooldown) => cooldown.run(),
+            Command::TrustRoot(root) => root.run(),
             Command::Delete(delete) => delete.run(),
             Command::Undelete(undelete) => undelete.run(),
             Command::Tag(tag) => tag.run(),

@@ -17,6 +17,7 @@ use trow_api_policy::image_policy::{self as language, Invalid, Label, Labels, Po
 
 use super::client::{Client, block_on};
 use super::common::Common;
+use super::escape::escape;
 use super::failure::Failure;
 use super::output::{Output, note, print, print_json, print_line};
 use super::policy_commands::{DiffArguments, GetArguments, PolicyCommands, SetArguments, errors, file};
@@ -69,7 +70,7 @@ To test a policy in CI without a server, run `trow policy test --file policy.yam
 the registry's host names and node addresses with --config or --hostname, so that cached images are evaluated as \
 they are in the cluster.
 
-An offline test cannot check the requirements exists, resolves, replicated, signedBy and vulnerabilities. It lists them and treats \
+An offline test cannot check the requirements exists, resolves, replicated, signedBy, attestations, minimumReleaseAge and vulnerabilities. It lists them and treats \
 the image as allowed. With --assume, the listed requirements are met and all others fail.
 
 Exit codes: 0 all images allowed; 1 at least one denied; 2 invalid policy or arguments; 3 server unreachable or no \
@@ -167,12 +168,15 @@ fn request_decisions(
     client: &Client,
     images: Vec<String>,
     namespace: Namespace,
+    details: bool,
 ) -> Result<ExplainResponse, Failure> {
     let labels = namespace.labels();
     let request =
         ExplainRequest { images, namespace: Some(namespace.namespace), labels, ..Default::default() };
 
-    block_on(async { Ok(client.call(Call::json(ExplainImages {}, &request)).await?) })
+    block_on(async {
+        Ok(client.call(Call::json(ExplainImages { details: details.then_some(true) }, &request)).await?)
+    })
 }
 
 fn test(
@@ -201,7 +205,7 @@ fn test(
             }
             decided
         }
-        None => request_decisions(&common.server.client()?, images, namespace)?,
+        None => request_decisions(&common.server.client()?, images, namespace, false)?,
     };
     match common.output {
         Output::Json => print_json(&decided)?,
@@ -251,7 +255,7 @@ fn reason(decision: &ImageDecision) -> String {
 }
 
 fn explain(image: String, namespace: Namespace, common: &Common) -> Result<(), Failure> {
-    let decided = request_decisions(&common.server.client()?, vec![image], namespace)?;
+    let decided = request_decisions(&common.server.client()?, vec![image], namespace, true)?;
     let printed = match (common.output, decided.decisions.as_slice()) {
         (Output::Table, [decision]) => print_line(&explanation(&decided, decision)),
         _ => print_json(&decided),
@@ -265,13 +269,17 @@ fn explanation(decided: &ExplainResponse, decision: &ImageDecision) -> String {
     let label = |(key, value): (&String, &String)| format!(" {key}={value}");
     let labels: String = decided.labels.iter().flatten().map(label).collect();
     format!(
-        "image      {}\nnamespace  {}{labels}\ndecision   {}\nmode       {}\nrule       {}\nreason     {}\nrevision   {revision}{stale}",
+        "image      {}\nnamespace  {}{labels}\ndecision   {}\nmode       {}\nrule       {}\nreason     {}\n{}revision   {revision}{stale}",
         decision.name,
         decided.namespace,
         decision.verdict,
         decision.mode,
         decision.rule,
         reason(decision),
+        decision
+            .details()
+            .map(|(label, text)| format!("{label:10} {}\n", escape(&text).replace('\n', " ")))
+            .collect::<String>(),
     )
 }
 

@@ -76,13 +76,13 @@ async fn page(visit: &PageRequest) -> Result<Page, Failure> {
     let page = Page::new(TITLE, main).stale(stale);
     Ok(match explained.and_then(|explained| explained.decisions.first()) {
         None if may_view => page.command("trow policy get").json(&GetImagePolicy::default()),
-        None => page.command("trow policy explain IMAGE").json(&ExplainImages {}),
+        None => page.command("trow policy explain IMAGE").json(&ExplainImages::default()),
         Some(decision) => {
             let (image, namespace) =
                 (markup::shell_word(&decision.image), namespace.unwrap_or(DEFAULT_NAMESPACE));
             let command =
                 format!("trow policy explain {image} --namespace {}", markup::shell_word(namespace));
-            page.command(command).json(&ExplainImages {})
+            page.command(command).json(&ExplainImages::default())
         }
     })
 }
@@ -92,7 +92,8 @@ async fn only_if<T>(is_wanted: bool, read: impl Future<Output = T>) -> Option<T>
 }
 
 async fn explain(visit: &PageRequest, request: &ExplainRequest) -> Result<ExplainResponse, ApiError> {
-    visit.call(Call::json(ExplainImages {}, request)).await
+    let details = (request.images.len() == 1).then_some(true);
+    visit.call(Call::json(ExplainImages { details }, request)).await
 }
 
 fn headline(denials: Option<&Denials>, policy: Option<&PolicyResponse>) -> String {

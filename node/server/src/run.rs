@@ -186,6 +186,8 @@ async fn run_once(
     upkeep.start(&cluster, &content, &mut tasks);
     tasks.spawn(content.scans.register(&mut health.registry()));
     tasks.spawn(content.cooldowns.register(&mut health.registry()));
+    tasks.spawn(content.trust_roots.register(&mut health.registry()));
+    tasks.spawn(content.trust_roots.clone().run());
     tasks.spawn(content.replication.clone().run(closing.clone()));
     let workloads = kubernetes::workloads(config, kubernetes, &cluster.metadata, &mut tasks);
     tasks.spawn(leader_jobs::run(

@@ -19,7 +19,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ),
     ("Vulnerabilities", &["scan", "vulns"]),
     ("Access", &["login", "logout", "whoami", "token", "robot", "sso", "audit"]),
-    ("Policies", &["access", "policy", "cooldown", "retention", "replication"]),
+    ("Policies", &["access", "policy", "cooldown", "trust-root", "retention", "replication"]),
     ("Cluster", &["serve", "dev", "cluster", "gc", "scrub", "blob", "webhook", "node-config"]),
     ("Disaster recovery", &["backup", "restore", "recover", "lost", "salvage", "discard"]),
     ("Other", &["completions", "credential-provider", "bench"]),

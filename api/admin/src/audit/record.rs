@@ -41,6 +41,8 @@ pub mod kind {
     pub const CACHE: &str = "io.trow.cache.changed";
     /// An image was exempted from its cooldown, or that approval was revoked.
     pub const COOLDOWN: &str = "io.trow.cooldown.changed";
+    /// A trust root was imported or deleted, or a refresh changed it.
+    pub const TRUST_ROOT: &str = "io.trow.trust-root.changed";
     /// An administrator performed an action that no other type covers.
     pub const ADMIN: &str = "io.trow.admin.action";
     /// A node loaded an htpasswd file in which a user was added, removed or given another password.
@@ -73,6 +75,7 @@ pub mod kind {
         MEMBER,
         CACHE,
         COOLDOWN,
+        TRUST_ROOT,
         ADMIN,
     ];
     /// The types that only the node that served the request records. [`ADMIN`] is recorded this way if it

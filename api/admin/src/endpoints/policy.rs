@@ -47,8 +47,11 @@ endpoint!(CheckImagePolicy: POST "policy/check", Access::VIEW, Yaml => Json<Poli
 /// A request can have up to 1,000 images, or 64 without the `view` permission.
 /// The fields `document` and `seen` require `view`.
 /// All lookups share a 10-second timeout.
-#[derive(Clone, Debug, Serialize, JsonSchema)]
-pub struct ExplainImages {}
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ExplainImages {
+    /// Also return the age and the keyless signers of each image that the caller may pull, if its rule concerns them.
+    pub details: Option<bool>,
+}
 endpoint!(ExplainImages: POST "policy/explain", Access::Authenticated, Json<ExplainRequest> => Json<ExplainResponse>);
 
 /// Returns the retention policy.

@@ -4,6 +4,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trow_api_policy::access::changes::AccessChanges;
 use trow_api_policy::image_policy::{Decision, Denial, Labels};
+use trow_api_policy::signature::identity::Claims;
+
+use super::cooldown::period;
+use crate::text::truncate;
 
 /// The response to `GET policy`, `GET access` and `GET retention`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -183,6 +187,54 @@ pub struct ImageDecision {
     /// The decision of the current policy, if the request has a draft in `document`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<CurrentDecision>,
+    /// The age of an upstream image in milliseconds, if the request sets `details`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub age_ms: Option<u64>,
+    /// The image's keyless signatures and attestations, if the request sets `details`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub signatures: Vec<ImageSignature>,
+    /// The reason why `signatures` may be incomplete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signatures_incomplete: Option<String>,
+}
+
+/// A keyless signature or attestation, whether or not the policy accepts it.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ImageSignature {
+    /// The predicate type of an attestation. Null for a signature.
+    pub attestation: Option<String>,
+    /// What the certificate says about the signer. Without `trust_root`, this may be forged.
+    pub claims: Claims,
+    /// The trust root that verifies it.
+    pub trust_root: Option<String>,
+    /// The reason why no trust root verifies it.
+    pub error: Option<String>,
+    /// The policy's identities that made it.
+    pub identities: Vec<String>,
+}
+
+impl ImageSignature {
+    /// Describes the signer with the field names of an identity.
+    fn describe(&self) -> String {
+        let Claims { issuer, subject, source_repository, source_repository_owner_id, .. } = &self.claims;
+        let fields = [
+            ("type", &self.attestation),
+            ("issuer", issuer),
+            ("subject", subject),
+            ("sourceRepository", source_repository),
+            ("sourceRepositoryOwnerId", source_repository_owner_id),
+            ("trustRoot", &self.trust_root),
+        ];
+        let fields = fields
+            .into_iter()
+            .filter_map(|(name, value)| Some(format!("{name}={:?}", truncate(value.as_ref()?, 300))));
+        let state = match &self.error {
+            Some(why) => format!("NOT VERIFIED ({why})"),
+            None if self.identities.is_empty() => "valid, but matches no identity".to_owned(),
+            None => format!("valid, by {}", self.identities.join(" and ")),
+        };
+        format!("{state}: {}", fields.collect::<Vec<_>>().join(" "))
+    }
 }
 
 /// The decision of the current policy, for comparison with that of a draft.
@@ -242,7 +294,21 @@ impl ImageDecision {
             resolved: None,
             namespace: None,
             before: None,
+            age_ms: None,
+            signatures: Vec::new(),
+            signatures_incomplete: None,
         }
+    }
+
+    /// Returns the image's age and signatures as labelled lines. Their text comes from the image's publisher.
+    pub fn details(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let label = |it: &ImageSignature| if it.attestation.is_some() { "attested" } else { "signed" };
+        let age = self.age_ms.map(|_| ("age", period(self.age_ms)));
+        let incomplete =
+            self.signatures_incomplete.as_ref().map(|why| ("signed", format!("possibly by others: {why}")));
+        age.into_iter()
+            .chain(self.signatures.iter().map(move |it| (label(it), it.describe())))
+            .chain(incomplete)
     }
 }
 

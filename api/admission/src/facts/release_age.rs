@@ -11,7 +11,7 @@ use trow_api_spec::{Repository, UpstreamName};
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Command, Digest, Reference, clock};
 
-use super::{FactSources, name_too_long, reference};
+use super::{FactSources, name_too_long};
 use crate::image_names::ResolvedImage;
 use crate::replication::state_failure;
 use crate::signature::Purpose;
@@ -28,12 +28,7 @@ impl FactSources {
         minimum: Option<Duration>,
     ) -> Result<Option<ReleaseAge>, String> {
         let Some(Repository::Upstream(name)) = &image.repository else { return Err(name_too_long()) };
-        let digest = match reference(&image.name) {
-            Some(Reference::Digest(digest)) => Some(digest),
-            Some(tag) => self.resolve(image, &tag).await?,
-            None => None,
-        };
-        let Some(digest) = digest else { return Ok(None) };
+        let Some(digest) = self.digest(image).await? else { return Ok(None) };
         let age = self.recorded_age(name, digest)?;
         if age.remaining(minimum.unwrap_or_default()).is_none() {
             return Ok(Some(age));

@@ -14,13 +14,15 @@ use trow_api_oci::migration::{Source, tolerate};
 use trow_api_oci::registry::referrers::{self, ReferrersPage};
 use trow_api_oci::upstreams::{PullError, Upstreams};
 use trow_api_oci::{Blobs, ByteStream};
-use trow_api_policy::signature::bundle::{BUNDLE, is_annotated_as_signature};
+use trow_api_policy::signature::bundle::BUNDLE;
 use trow_api_policy::signature::signed::{Descriptor, SIGNATURE_MANIFEST_MAX, SIGNATURES_MAX};
 use trow_api_policy::signature::simple_signing::ARTIFACT;
 use trow_api_spec::UpstreamName;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
+
+use super::candidates::Wanted;
 
 /// Maximum number of entries examined in a referrers list.
 const REFERRERS_MAX: usize = 1000;
@@ -35,6 +37,8 @@ pub(super) enum SignatureReader {
     Migrating { own: Box<SignatureReader>, source: Arc<dyn Source> },
     /// An upstream repository, read through the cache.
     Upstream { upstreams: Arc<dyn Upstreams>, name: UpstreamName },
+    /// The manifests of an upstream repository that are cached. Only a blob that was evicted needs the upstream.
+    Cached { stored: Box<SignatureReader>, upstream: Box<SignatureReader> },
 }
 
 /// A user-facing message that describes a read failure.
@@ -89,6 +93,13 @@ impl SignatureReader {
             SignatureReader::Upstream { upstreams, name } => {
                 upstream_manifest(upstreams.as_ref(), name, Reference::Tag(tag.clone())).await
             }
+            SignatureReader::Cached { stored, upstream } => {
+                match Box::pin(stored.manifest_by_tag(tag)).await? {
+                    // Reading it through the cache applies the upstream's allow list, and delays its expiry.
+                    Some(manifest) => upstream.manifest(&Digest::sha256(&manifest)).await,
+                    None => Ok(None),
+                }
+            }
         }
     }
 
@@ -103,11 +114,12 @@ impl SignatureReader {
             SignatureReader::Upstream { upstreams, name } => {
                 upstream_manifest(upstreams.as_ref(), name, Reference::Digest(*digest)).await
             }
+            SignatureReader::Cached { upstream, .. } => Box::pin(upstream.manifest(digest)).await,
         }
     }
 
-    /// Returns the image's referrers that may be signatures.
-    pub(super) async fn referrers(&self, image: &Digest) -> Result<Referrers, ReadFailure> {
+    /// Returns the image's referrers that may be `wanted`.
+    pub(super) async fn referrers(&self, image: &Digest, wanted: &Wanted) -> Result<Referrers, ReadFailure> {
         let ReferrerList { mut manifests, truncated: more, stale } = self.list(image, None).await?;
         let mut incomplete = stale.or_else(|| more.then(too_many_signatures));
         if more {
@@ -119,7 +131,7 @@ impl SignatureReader {
                 }
             }
         }
-        Ok(Referrers { digests: signature_candidates(&manifests), incomplete })
+        Ok(Referrers { digests: candidates(&manifests, wanted), incomplete })
     }
 
     /// Returns the first page of referrers, optionally filtered by artifact type.
@@ -141,6 +153,7 @@ impl SignatureReader {
                 list.manifests.extend(uncopied.take(REFERRERS_MAX));
                 Ok(list)
             }
+            SignatureReader::Cached { stored, .. } => Box::pin(stored.list(image, kind)).await,
             SignatureReader::Upstream { upstreams, name } => {
                 let relayed = match upstreams.referrers(name, image, kind).await {
                     Ok(relayed) => relayed,
@@ -182,6 +195,7 @@ impl SignatureReader {
                     None => return Box::pin(own.blob(descriptor)).await,
                 }
             }
+            SignatureReader::Cached { upstream, .. } => return Box::pin(upstream.blob(descriptor)).await,
             SignatureReader::Upstream { upstreams, name } => {
                 // On a size mismatch no range is requested, which results in `PullError::Range`.
                 let all = |is: u64| (is == size).then_some(0..size);
@@ -234,11 +248,12 @@ async fn upstream_manifest(
     }
 }
 
-/// Returns the digests of all referrers except attestations, with the most likely signatures first. The artifact
+/// Returns the digests of the referrers that may be `wanted`, with the most likely ones first. The artifact
 /// type is unreliable: it depends on the tool that wrote the list, and cosign 3.0 uses the empty config's
 /// media type. Referrers of other types are therefore sorted last instead of being excluded.
-fn signature_candidates(list: &[Referrer]) -> Vec<Digest> {
-    let says = |one: &Referrer| one.annotations.as_ref().and_then(is_annotated_as_signature);
+fn candidates(list: &[Referrer], wanted: &Wanted) -> Vec<Digest> {
+    let says =
+        |one: &Referrer| one.annotations.as_ref().and_then(|annotations| wanted.is_annotated(annotations));
     let unlikely = |one: &Referrer| match one.artifact_type.as_deref() {
         _ if says(one) == Some(true) => 0,
         Some(kind) if ARTIFACT_TYPES.contains(&kind) => 0,

@@ -1,160 +1,182 @@
-//! Searches for an image's signatures, concurrently under its signature tag and among its referrers.
+//! Checks an image's signatures or attestations against the trusted signers.
 //!
-//! One valid signature is sufficient, even if other reads fail. The result is "not signed" only if every
-//! candidate in both locations was read. Size and count limits bound the work, however many signatures exist.
+//! One valid signature is sufficient, even if other reads fail. The result is "not signed" only if every candidate was
+//! read, and none of them might be valid under a newer trust root.
 
-use std::collections::BTreeSet;
+use std::borrow::Cow;
+use std::collections::{BTreeSet, HashMap};
+use std::ops::ControlFlow;
+use std::sync::Arc;
 
-use trow_api_policy::signature::key::PublicKey;
-use trow_api_policy::signature::signed::{
-    Descriptor, NotASignature, SIGNATURE_BYTES_MAX, SIGNATURES_MAX, UnverifiedSignature,
-};
-use trow_api_policy::signature::{bundle, simple_signing};
+use parking_lot::Mutex;
+use trow_api_policy::signature::identity::Claims;
+use trow_api_policy::signature::sigstore::{Keyless, KeylessError, TrustRoot};
+use trow_api_policy::signature::{Identity, Signer};
 use trow_raft_types::Digest;
 
-use super::reader::{ReadFailure, SignatureReader, too_many_signatures};
+use super::candidates::{Candidate, Visitor, Wanted, visit_all};
+use super::reader::{ReadFailure, SignatureReader};
+use super::signers::TrustedSigner;
 
-/// The named keys to verify against.
-pub(super) type Keys = [(String, PublicKey)];
-
-/// Returns the names of the keys that signed the image, in ascending order.
+/// Returns the positions of the `signers` that signed what is `wanted`.
 ///
 /// # Errors
-/// Fails if no signature was found and some candidates could not be read.
+/// Fails if no signature was found, and some candidates could not be read or verified.
 pub(super) async fn signed_by(
     reader: &SignatureReader,
-    image: &Digest,
-    keys: &Keys,
-) -> Result<Vec<String>, ReadFailure> {
-    let (mut by_tag, mut by_referrers) = (Search::new(image, keys), Search::new(image, keys));
-    let both = futures::future::join(by_tag.check_tag(reader), by_referrers.check_referrers(reader)).await;
-    let names: BTreeSet<_> = by_tag.names.into_iter().chain(by_referrers.names).collect();
-    if names.is_empty() {
-        both.0.and(both.1)?;
+    image: Digest,
+    wanted: &Wanted,
+    signers: &Arc<[TrustedSigner]>,
+) -> Result<BTreeSet<usize>, ReadFailure> {
+    let search = Arc::new(Mutex::new(Search { signers: signers.clone(), ..Search::default() }));
+    let read = visit_all(reader, image, wanted, search.clone()).await;
+    let Search { found, doubt, .. } = std::mem::take(&mut *search.lock());
+    if found.is_empty() {
+        doubt.map_or(read, Err)?;
     }
-    Ok(names.into_iter().map(str::to_owned).collect())
+    Ok(found)
 }
 
-/// The state of a search in one location.
-struct Search<'a> {
-    image: &'a Digest,
-    keys: &'a Keys,
-    names: BTreeSet<&'a str>,
-    /// The remaining read budget, in bytes.
-    bytes_left: u64,
-    /// The remaining number of signatures that may be verified.
-    checks_left: usize,
+#[derive(Default)]
+struct Search {
+    signers: Arc<[TrustedSigner]>,
+    roots: ParsedRoots,
+    found: BTreeSet<usize>,
+    /// Why a signature that claims to be from a trusted identity could not be verified.
+    doubt: Option<String>,
 }
 
-impl<'a> Search<'a> {
-    fn new(image: &'a Digest, keys: &'a Keys) -> Self {
-        Search {
-            image,
-            keys,
-            names: BTreeSet::new(),
-            bytes_left: SIGNATURE_BYTES_MAX,
-            checks_left: SIGNATURES_MAX,
-        }
-    }
-
-    fn is_complete(&self) -> bool {
-        self.names.len() == self.keys.len()
-    }
-
-    /// Checks the manifest under the image's signature tag.
-    async fn check_tag(&mut self, reader: &SignatureReader) -> Result<(), ReadFailure> {
-        let Some(tag) = simple_signing::tag(self.image) else { return Ok(()) };
-        match reader.manifest_by_tag(&tag).await? {
-            Some(manifest) => self.check_manifest(reader, &manifest).await,
-            None => Ok(()),
-        }
-    }
-
-    /// Checks the referrers of the image.
-    async fn check_referrers(&mut self, reader: &SignatureReader) -> Result<(), ReadFailure> {
-        let listed = reader.referrers(self.image).await?;
-        let mut failure = listed.incomplete;
-        if listed.digests.len() > SIGNATURES_MAX {
-            failure.get_or_insert_with(too_many_signatures);
-        }
-        for digest in listed.digests.iter().take(SIGNATURES_MAX) {
-            if self.is_complete() {
-                break;
-            }
-            let read = match reader.manifest(digest).await {
-                Ok(Some(manifest)) => self.check_manifest(reader, &manifest).await,
-                Ok(None) => Ok(()),
-                Err(why) => Err(why),
-            };
-            if let Err(why) = read {
-                failure = Some(why);
-            }
-            tokio::task::yield_now().await;
-        }
-        failure.map_or(Ok(()), Err)
-    }
-
-    /// Checks the signatures in a manifest. The format is detected from the content, regardless of the location.
-    async fn check_manifest(&mut self, reader: &SignatureReader, manifest: &[u8]) -> Result<(), ReadFailure> {
-        if let Ok(descriptor) = bundle::bundle_descriptor(manifest) {
-            if let Some(bundle) = self.read(reader, &descriptor).await? {
-                self.check(bundle::extract_signature(&bundle, &descriptor, self.image))?;
-            }
-            return Ok(());
-        }
-        let Ok(listed) = simple_signing::signatures(manifest) else { return Ok(()) };
-        let mut failure = listed.truncated.then(too_many_signatures);
-        // Signatures of the same image by different keys usually share a payload.
-        let mut last: Option<(Digest, bytes::Bytes)> = None;
-        for (descriptor, signature) in &listed.signatures {
-            if self.is_complete() {
-                break;
-            }
-            let payload = match &last {
-                Some((digest, payload)) if *digest == descriptor.digest => Ok(Some(payload.clone())),
-                _ => self.read(reader, descriptor).await,
-            };
-            match payload {
-                Ok(Some(payload)) => {
-                    self.check(simple_signing::extract_signature(
-                        &payload, descriptor, signature, self.image,
-                    ))?;
-                    last = Some((descriptor.digest, payload));
+impl Visitor for Search {
+    fn visit(&mut self, candidate: &Candidate) -> ControlFlow<()> {
+        let keyless = std::cell::LazyCell::new(|| candidate.keyless());
+        for (at, trusted) in self.signers.iter().enumerate() {
+            let is_signer = match &trusted.signer {
+                _ if self.found.contains(&at) => continue,
+                Signer::Key(key) => key.verifies(&candidate.signed.message, &candidate.signed.signature),
+                Signer::Identity(identity) => {
+                    let Some(keyless) = keyless.as_ref().ok().filter(|it| identity.matches(it.claims()))
+                    else {
+                        continue;
+                    };
+                    let result = self.roots.verify(keyless, &identity.trust_root, trusted.root.as_deref());
+                    if let Err(Problem { why, is_unknown: true }) = &result {
+                        self.doubt = Some(why.clone());
+                    }
+                    result.is_ok()
                 }
-                Ok(None) => {}
-                Err(why) => failure = Some(why),
-            }
-            // Signature verification is CPU-intensive, so yield to other tasks.
-            tokio::task::yield_now().await;
+            };
+            self.found.extend(is_signer.then_some(at));
         }
-        failure.map_or(Ok(()), Err)
+        if self.found.len() == self.signers.len() {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
     }
+}
 
-    async fn read(
-        &mut self,
-        reader: &SignatureReader,
-        descriptor: &Descriptor,
-    ) -> Result<Option<bytes::Bytes>, ReadFailure> {
-        let left = self.bytes_left.checked_sub(descriptor.size);
-        self.bytes_left = left.ok_or_else(|| "the signatures are too large to verify".to_owned())?;
-        reader.blob(descriptor).await
-    }
+/// The reason why a keyless signature does not count.
+struct Problem {
+    why: String,
+    /// Whether the signature may be valid nevertheless.
+    is_unknown: bool,
+}
 
-    /// Verifies a signature against all keys.
-    fn check(&mut self, signed: Result<UnverifiedSignature, NotASignature>) -> Result<(), ReadFailure> {
-        let signed = match signed {
-            Ok(signed) => signed,
-            Err(why) => {
-                tracing::debug!(image = %self.image, %why, "skipped signature candidate");
-                return Ok(());
+/// The trust roots that a search has needed so far, by name.
+#[derive(Default)]
+struct ParsedRoots(HashMap<String, Result<TrustRoot, String>>);
+
+impl ParsedRoots {
+    /// Verifies a signature against the trust root with this name and content.
+    fn verify(&mut self, keyless: &Keyless, name: &str, json: Option<&str>) -> Result<(), Problem> {
+        let parse = || match json {
+            Some(json) => {
+                TrustRoot::parse(json).map_err(|why| format!("trust root {name} is unusable: {why}"))
             }
+            None => Err(format!("trust root {name} does not exist: add it with `trow trust-root import`")),
         };
-        self.checks_left = self.checks_left.checked_sub(1).ok_or_else(too_many_signatures)?;
-        for (name, key) in self.keys {
-            if !self.names.contains(name.as_str()) && key.verifies(&signed.message, &signed.signature) {
-                self.names.insert(name);
+        let root = self.0.entry(name.to_owned()).or_insert_with(parse);
+        let root = root.as_ref().map_err(|why| Problem { why: why.clone(), is_unknown: true })?;
+        keyless.verify(root).map_err(|error| match error {
+            KeylessError::Invalid(why) => Problem { why, is_unknown: false },
+            KeylessError::UnknownAuthority(what) => Problem {
+                why: format!(
+                    "trust root {name} does not know the signature's {what}: check the identity's trustRoot, or update \
+                     the root with `trow trust-root refresh` or `import`"
+                ),
+                is_unknown: true,
+            },
+            KeylessError::Clock(_) => Problem { why: format!("{error}: check the clock"), is_unknown: true },
+        })
+    }
+}
+
+/// A keyless signature or attestation of an image, whether or not the policy accepts it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeylessSignature {
+    /// The predicate type of an attestation.
+    pub attestation: Option<String>,
+    /// What its certificate says about the signer. This is proven only if `trust_root` is `Ok`.
+    pub claims: Claims,
+    /// The name of the trust root that verifies it, or the reason why none does.
+    pub trust_root: Result<String, String>,
+    /// The policy's identities that made it.
+    pub identities: Vec<String>,
+}
+
+/// Lists the keyless signatures and attestations of an image. Also returns why the list may be incomplete.
+pub(super) async fn survey(
+    reader: &SignatureReader,
+    image: Digest,
+    identities: Vec<(String, Identity)>,
+    roots: Vec<(String, Option<Cow<'static, str>>)>,
+) -> (Vec<KeylessSignature>, Option<ReadFailure>) {
+    let survey = Arc::new(Mutex::new(Survey { identities, roots, ..Survey::default() }));
+    let signatures = visit_all(reader, image, &Wanted::Signatures, survey.clone()).await;
+    let attestations = visit_all(reader, image, &Wanted::AllAttestations, survey.clone()).await;
+    let found = std::mem::take(&mut survey.lock().found);
+    (found, signatures.and(attestations).err())
+}
+
+#[derive(Default)]
+struct Survey {
+    identities: Vec<(String, Identity)>,
+    /// The trust roots to try, starting with those of the policy.
+    roots: Vec<(String, Option<Cow<'static, str>>)>,
+    parsed: ParsedRoots,
+    found: Vec<KeylessSignature>,
+}
+
+impl Visitor for Survey {
+    fn visit(&mut self, candidate: &Candidate) -> ControlFlow<()> {
+        let Ok(keyless) = candidate.keyless() else { return ControlFlow::Continue(()) };
+        let (mut valid_under, mut first_problem) = (Vec::new(), None);
+        for (name, json) in &self.roots {
+            match self.parsed.verify(&keyless, name, json.as_deref()) {
+                Ok(()) => valid_under.push(name),
+                Err(problem) => drop(first_problem.get_or_insert(problem.why)),
             }
         }
-        Ok(())
+        let made_it = |identity: &Identity| {
+            valid_under.contains(&&identity.trust_root) && identity.matches(keyless.claims())
+        };
+        let signature = KeylessSignature {
+            attestation: candidate.attestation.clone(),
+            claims: keyless.claims().clone(),
+            trust_root: valid_under
+                .first()
+                .map(|name| (*name).clone())
+                .ok_or(first_problem.unwrap_or_default()),
+            identities: self
+                .identities
+                .iter()
+                .filter(|(_, it)| made_it(it))
+                .map(|(name, _)| name.clone())
+                .collect(),
+        };
+        if !self.found.contains(&signature) {
+            self.found.push(signature);
+        }
+        ControlFlow::Continue(())
     }
 }

@@ -1,11 +1,12 @@
-//! Determines which keys signed an image, and caches the results.
+//! Determines which keys and identities signed an image, and caches the results.
 //!
 //! - Concurrent queries for the same image share one search, which takes at most [`SEARCH_TIMEOUT`].
 //! - A positive result is saved in the metadata store by digest and policy revision, so it remains available if
 //!   the signature becomes unreadable. Queries do not wait for this write, and a dry run stores nothing.
+//! - The signatures that are imported or cached are tried first, so an upstream outage rarely matters.
 //! - A negative result is cached only for [`UNSIGNED_TTL`], because the image may be signed at any moment.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,17 +16,24 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use trow_api_oci::Blobs;
 use trow_api_oci::migration::Migrations;
+use trow_api_oci::records::Record as _;
+use trow_api_oci::trust_roots::{self, StoredRoot};
 use trow_api_oci::upstreams::Upstreams;
-use trow_api_policy::image_policy::Fact;
-use trow_api_policy::signature::key::PublicKey;
+use trow_api_policy::image_policy::{Fact, Policy};
+use trow_api_policy::signature::sigstore::BUILT_IN;
+use trow_api_policy::signature::{AttestationType, Signer};
 use trow_api_spec::Repository;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 use trow_raft_types::command::SYSTEM;
-use trow_raft_types::{Command, Digest, Outcome};
+use trow_raft_types::{Command, Digest, Outcome, RepoName};
 
-use super::reader::SignatureReader;
-use super::search;
+use super::candidates::Wanted;
+use super::reader::{ReadFailure, SignatureReader};
+use super::search::{self, KeylessSignature};
+use super::signers::TrustedSigner;
+use crate::metrics::AdmissionMetrics;
+use crate::replication::state_failure;
 
 /// Timeout for the signature search of one image. API servers time out webhook calls after 10 s by default.
 pub const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,13 +43,18 @@ pub const UNSIGNED_TTL: Duration = Duration::from_secs(3);
 const SIGNED_TTL: Duration = Duration::from_secs(60);
 /// Maximum number of concurrent searches per node.
 const SEARCH_CONCURRENCY: usize = 32;
+/// How many of them may be for attestations, which are much larger than signatures.
+const ATTESTATION_CONCURRENCY: usize = 4;
+/// How long a search waits for the stored signatures before it also queries the upstream.
+const STORED_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of cache entries, including searches in progress.
 const CACHE_ENTRIES_MAX: usize = 4096;
 
-/// Determines which keys signed an image. Cheap to clone; clones share the cache.
+/// Determines which keys and identities signed an image. Cheap to clone; clones share the cache.
 #[derive(Clone)]
 pub struct Verifier {
     inner: Arc<Inner>,
+    metrics: Option<AdmissionMetrics>,
 }
 
 struct Inner {
@@ -50,6 +63,7 @@ struct Inner {
     upstreams: Arc<dyn Upstreams>,
     migrations: Migrations,
     permits: Semaphore,
+    attestation_permits: Semaphore,
     cache: Mutex<HashMap<SearchKey, SharedSearch>>,
 }
 
@@ -73,7 +87,8 @@ struct SearchKey {
     repository: Repository,
     image: Digest,
     revision: u64,
-    keys: Vec<(String, PublicKey)>,
+    wanted: Wanted,
+    signers: Arc<[TrustedSigner]>,
 }
 
 #[derive(Clone)]
@@ -109,13 +124,21 @@ impl Verifier {
                 upstreams,
                 migrations,
                 permits: at_once,
+                attestation_permits: Semaphore::new(ATTESTATION_CONCURRENCY),
                 cache: answers,
             }),
+            metrics: None,
         }
     }
 
-    /// Returns the names of the `keys` that signed the manifest `image`, in ascending order. If several keys signed
-    /// it, some may be omitted. `keys` must belong to policy revision `revision`.
+    /// Counts the searches in `metrics`.
+    #[must_use]
+    pub fn with_metrics(self, metrics: AdmissionMetrics) -> Verifier {
+        Verifier { metrics: Some(metrics), ..self }
+    }
+
+    /// Returns the names of the `signers` that signed the manifest `image`, in ascending order. If several signed it,
+    /// some may be omitted. `signers` must belong to policy revision `revision`.
     ///
     /// This reads the node's local metadata. To be sure of seeing a recently pushed signature, the caller must first
     /// confirm that the metadata is current.
@@ -125,43 +148,86 @@ impl Verifier {
         repository: &Repository,
         image: &Digest,
         revision: u64,
-        keys: &[(&str, &PublicKey)],
+        signers: &[(&str, &Signer)],
     ) -> Fact<Vec<String>> {
-        match self.inner.stored_signers(image, revision, keys) {
-            Ok(Some(names)) => return Fact::Known(names),
-            Ok(None) => {}
+        self.verify(purpose, repository, image, revision, signers, None).await
+    }
+
+    /// Like [`Self::signed_by`], but for an `attestation` about the image, if one is given.
+    pub async fn verify(
+        &self,
+        purpose: Purpose,
+        repository: &Repository,
+        image: &Digest,
+        revision: u64,
+        signers: &[(&str, &Signer)],
+        attestation: Option<&AttestationType>,
+    ) -> Fact<Vec<String>> {
+        let signers = match self.inner.stored_signers(image, revision, signers, attestation) {
+            Ok((_, names)) if !names.is_empty() => return Fact::Known(names),
+            Ok((signers, _)) => signers,
             Err(error) => {
                 tracing::error!(cause = %error, "failed to read stored signature verification results");
                 return Fact::Unknown("internal error; see the node's log".to_owned());
             }
+        };
+        let wanted = attestation.cloned().map_or(Wanted::Signatures, Wanted::Attestations);
+        let question =
+            SearchKey { purpose, repository: repository.clone(), image: *image, revision, wanted, signers };
+        self.inner.search_once(question, self.metrics.clone()).await.names
+    }
+
+    /// Lists an image's keyless signatures and attestations under any trust root, and why the list may be incomplete.
+    /// Nothing is cached or stored.
+    pub(crate) async fn survey(
+        &self,
+        repository: &Repository,
+        image: Digest,
+        policy: &Policy,
+    ) -> Result<(Vec<KeylessSignature>, Option<String>), String> {
+        let _permit = self.inner.attestation_permits.acquire().await;
+        let identities: Vec<_> =
+            policy.identities().map(|(name, identity)| (name.to_owned(), identity.clone())).collect();
+        let mut roots = Vec::new();
+        {
+            let view = self.inner.metadata.local();
+            let mut names: Vec<String> =
+                identities.iter().map(|(_, identity)| identity.trust_root.clone()).collect();
+            names.extend(BUILT_IN.iter().map(|root| root.name.to_owned()));
+            StoredRoot::scan(&view, |name, _| names.push(name.to_owned())).map_err(state_failure)?;
+            let mut seen = BTreeSet::new();
+            for name in names.iter().filter(|name| seen.insert(*name)) {
+                roots.push((name.clone(), trust_roots::find(&view, name).map_err(state_failure)?));
+            }
         }
-        let keys = keys.iter().map(|(name, key)| ((*name).to_owned(), (*key).clone())).collect();
-        let question = SearchKey { purpose, repository: repository.clone(), image: *image, revision, keys };
-        let search = self.inner.search_once(question);
-        search.await.names
+        Ok(search::survey(&self.inner.reader(repository), image, identities, roots).await)
     }
 }
 
 impl Inner {
-    /// Returns the `keys` that the metadata store records as signers of the image, or `None` if there are none.
+    /// Resolves the `signers`, and returns the names of those that the metadata store has a result for.
     fn stored_signers(
         &self,
         image: &Digest,
         revision: u64,
-        keys: &[(&str, &PublicKey)],
-    ) -> Result<Option<Vec<String>>, StateError> {
+        signers: &[(&str, &Signer)],
+        attestation: Option<&AttestationType>,
+    ) -> Result<(Arc<[TrustedSigner]>, Vec<String>), StateError> {
         let view = self.metadata.local();
-        // In a different revision, the same name may refer to a different key.
-        if view.policy_revision()? != Some(revision) {
-            return Ok(None);
-        }
-        let mut names = view.verdict(image)?.unwrap_or_default();
-        names.retain(|name| keys.iter().any(|(key, _)| key == name));
-        Ok((!names.is_empty()).then_some(names))
+        let signers =
+            signers.iter().map(|(name, signer)| TrustedSigner::new(&view, name, signer, attestation));
+        let mut signers = signers.collect::<Result<Vec<_>, _>>()?;
+        signers.sort_by(|one, other| one.name.cmp(&other.name));
+        // In a different revision, the same name may refer to a different signer.
+        let stored = if view.policy_revision()? == Some(revision) { view.verdict(image)? } else { None };
+        let stored = stored.unwrap_or_default();
+        let names =
+            signers.iter().filter(|it| stored.contains(&it.stored_name)).map(|it| it.name.clone()).collect();
+        Ok((signers.into(), names))
     }
 
     /// Returns the search in progress or a fresh cached result, and otherwise starts a new search.
-    fn search_once(self: &Arc<Self>, question: SearchKey) -> SharedSearch {
+    fn search_once(self: &Arc<Self>, question: SearchKey, metrics: Option<AdmissionMetrics>) -> SharedSearch {
         let mut answers = self.cache.lock();
         if let Some(search) = answers.get(&question)
             && search.peek().is_none_or(SearchResult::is_fresh)
@@ -180,7 +246,10 @@ impl Inner {
             return future::ready(SearchResult::now(Fact::Unknown(why))).boxed().shared();
         }
         // Run the search in its own task, because the first caller may be cancelled while others are still waiting.
-        let task = tokio::spawn(self.clone().search(question.clone()));
+        let search = self.clone().search(question.clone());
+        let task = tokio::spawn(
+            search.inspect(move |result| metrics.iter().for_each(|it| it.record_search(&result.names))),
+        );
         let search = async move {
             task.await.unwrap_or_else(|error| {
                 tracing::warn!(cause = %error, "signature lookup aborted");
@@ -192,38 +261,67 @@ impl Inner {
         search
     }
 
-    async fn search(self: Arc<Self>, question: SearchKey) -> SearchResult {
-        let SearchKey { purpose, repository, image, revision, keys } = question;
-        let reader = match repository {
-            Repository::Local(repo) => {
-                let source = self.migrations.source(&repo);
-                let own =
-                    SignatureReader::Own { metadata: self.metadata.clone(), blobs: self.blobs.clone(), repo };
-                match source {
-                    Ok(Some(source)) => SignatureReader::Migrating { own: Box::new(own), source },
-                    _ => own,
+    fn own(&self, repo: &RepoName) -> SignatureReader {
+        SignatureReader::Own {
+            metadata: self.metadata.clone(),
+            blobs: self.blobs.clone(),
+            repo: repo.clone(),
+        }
+    }
+
+    /// Returns the reader for all signatures in a repository.
+    fn reader(&self, repository: &Repository) -> SignatureReader {
+        match repository {
+            Repository::Local(repo) => match self.migrations.source(repo) {
+                Ok(Some(source)) => SignatureReader::Migrating { own: Box::new(self.own(repo)), source },
+                _ => self.own(repo),
+            },
+            Repository::Upstream(name) => {
+                SignatureReader::Upstream { upstreams: self.upstreams.clone(), name: name.clone() }
+            }
+        }
+    }
+
+    /// Searches the imported and the cached signatures of an upstream image, and then all of them.
+    async fn find(&self, question: &SearchKey) -> Result<BTreeSet<usize>, ReadFailure> {
+        let SearchKey { repository, image, wanted, signers, .. } = question;
+        // The semaphores are never closed.
+        let _large = match wanted {
+            Wanted::Signatures => None,
+            _ => Some(self.attestation_permits.acquire().await),
+        };
+        let _permit = self.permits.acquire().await;
+        if let Repository::Upstream(name) = repository {
+            let (stored, upstream) =
+                (Box::new(self.own(name.as_stored())), Box::new(self.reader(repository)));
+            let imported = name.imported().map(|repo| self.own(&repo));
+            for reader in imported.into_iter().chain([SignatureReader::Cached { stored, upstream }]) {
+                let search = search::signed_by(&reader, *image, wanted, signers).boxed();
+                if let Ok(Ok(found)) = tokio::time::timeout(STORED_TIMEOUT, search).await
+                    && !found.is_empty()
+                {
+                    return Ok(found);
                 }
             }
-            Repository::Upstream(name) => {
-                SignatureReader::Upstream { upstreams: self.upstreams.clone(), name }
-            }
-        };
-        let search = async {
-            // The semaphore is never closed.
-            let _permit = self.permits.acquire().await;
-            search::signed_by(&reader, &image, &keys).await
-        };
-        let names = match tokio::time::timeout(SEARCH_TIMEOUT, search).await {
-            Ok(Ok(names)) => names,
+        }
+        search::signed_by(&self.reader(repository), *image, wanted, signers).await
+    }
+
+    async fn search(self: Arc<Self>, question: SearchKey) -> SearchResult {
+        let found = match tokio::time::timeout(SEARCH_TIMEOUT, self.find(&question)).await {
+            Ok(Ok(found)) => found,
             Ok(Err(why)) => return SearchResult::now(Fact::Unknown(why)),
             Err(_) => {
                 let why = format!("signature lookup timed out after {SEARCH_TIMEOUT:?}");
                 return SearchResult::now(Fact::Unknown(why));
             }
         };
+        let SearchKey { purpose, image, revision, signers, .. } = question;
+        let (names, stored): (Vec<_>, Vec<_>) =
+            found.into_iter().map(|at| (signers[at].name.clone(), signers[at].stored_name.clone())).unzip();
         tracing::debug!(%image, revision, ?names, "signature lookup finished");
         if purpose == Purpose::Run && !names.is_empty() {
-            tokio::spawn(store(self.metadata.clone(), image, revision, names.clone()));
+            tokio::spawn(store(self.metadata.clone(), image, revision, stored));
         }
         SearchResult::now(Fact::Known(names))
     }

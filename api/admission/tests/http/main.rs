@@ -4,6 +4,9 @@
 #[path = "../../../oci/tests/http/peers.rs"]
 mod peers;
 mod reviews;
+#[allow(dead_code, reason = "shared with the tests of other crates")]
+#[path = "../../../../chaos-tests/src/sigstore.rs"]
+mod sigstore;
 #[allow(dead_code, reason = "shared with the tests of the OCI API")]
 #[path = "../../../oci/tests/http/support.rs"]
 mod support;
@@ -12,6 +15,7 @@ mod webhook;
 mod admission;
 mod bad_reviews;
 mod facts;
+mod keyless;
 mod labels;
 mod policy_changes;
 mod review_log;

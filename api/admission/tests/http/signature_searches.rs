@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use trow_api_admission::signature::{Purpose, Verifier};
 use trow_api_oci::upstreams::{PullError, PulledBlob, PulledManifest, UpstreamList, Upstreams};
 use trow_api_policy::image_policy::Fact;
-use trow_api_policy::signature::PublicKey;
+use trow_api_policy::signature::{PublicKey, Signer};
 use trow_api_spec::{Repository, UpstreamName};
 use trow_raft_types::{Digest, Evidence, Reference};
 
@@ -102,8 +102,9 @@ async fn a_registry_that_does_not_answer_takes_only_so_many_looks() {
     let silent = Arc::new(Silent::default());
     let verifier =
         Verifier::new(registry.metadata.clone(), registry.blobs.clone(), silent.clone(), Default::default());
-    let key =
-        PublicKey::from_pem(include_str!("../../../policy/src/signature/fixtures/keys/ed25519.pem")).unwrap();
+    let key = Signer::Key(
+        PublicKey::from_pem(include_str!("../../../policy/src/signature/fixtures/keys/ed25519.pem")).unwrap(),
+    );
     let name = UpstreamName::new("slow.test".parse().unwrap(), &"app".parse().unwrap()).unwrap();
     let at = Repository::Upstream(name);
     let keys = [("release", &key)];

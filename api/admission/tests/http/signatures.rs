@@ -9,7 +9,7 @@ use trow_api_oci::Settings;
 use trow_api_oci::proxy::fake::Repo;
 use trow_api_oci::upstreams::{PullError, UpstreamList};
 use trow_api_policy::image_policy::Fact;
-use trow_api_policy::signature::PublicKey;
+use trow_api_policy::signature::{PublicKey, Signer};
 use trow_api_spec::{Repository, UpstreamName};
 use trow_raft_types::{Command, Digest, Outcome, command};
 
@@ -35,8 +35,8 @@ fn app() -> Digest {
     APP.parse().unwrap()
 }
 
-fn key(pem: &str) -> PublicKey {
-    PublicKey::from_pem(pem).unwrap()
+fn key(pem: &str) -> Signer {
+    Signer::Key(PublicKey::from_pem(pem).unwrap())
 }
 
 async fn started() -> (Registry, Verifier) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use trow_api_spec::ImageName;
 
+use super::Policy;
 use super::decision::{DecidedBy, Decision, Mode, Verdict};
 use super::denial::Denial;
 use super::facts::{Facts, ReplicationStatus, RequiredFacts};
@@ -70,20 +71,26 @@ fn evaluate_name<'s>(policy: &'s NamespacePolicy, image: &ImageName) -> NameDeci
 
 /// Returns the facts needed to check the requirements of `rule`.
 fn required_facts(rule: &Rule, image: &ImageName) -> RequiredFacts {
-    let Requirements { exists, replicated, resolves, signed_by, .. } = &rule.requirements;
+    let Requirements { exists, replicated, resolves, signed_by, attestations, .. } = &rule.requirements;
     let digest = *resolves && image.tag.is_some();
     RequiredFacts {
         exists: *exists,
         replicated: *replicated,
         digest,
         signed_by: signed_by.clone(),
+        attestations: attestations.clone(),
         ..RequiredFacts::default()
     }
 }
 
 /// Returns the denial for the first unmet requirement of `rule`, with advice on how to fix it.
-fn first_unmet_requirement(rule: &Rule, image: &ImageName, facts: &Facts) -> Option<(Denial, String)> {
-    let Requirements { exists, replicated, resolves, signed_by, .. } = &rule.requirements;
+fn first_unmet_requirement(
+    policy: &Policy,
+    rule: &Rule,
+    image: &ImageName,
+    facts: &Facts,
+) -> Option<(Denial, String)> {
+    let Requirements { exists, replicated, resolves, .. } = &rule.requirements;
     let unknown =
         |what: &str, why: &str| Some((Denial::LookupFailed, format!("failed to check {what}: {why}")));
     if *exists {
@@ -117,20 +124,7 @@ fn first_unmet_requirement(rule: &Rule, image: &ImageName, facts: &Facts) -> Opt
             Err(why) => return unknown("whether the image is replicated", why),
         }
     }
-    if !signed_by.is_empty() {
-        match facts.signed_by.known() {
-            Ok(signed) if signed.iter().any(|name| signed_by.contains(name)) => {}
-            Ok(_) => {
-                let keys = signed_by.join(" or ");
-                let why = format!(
-                    "the image is not signed by {keys}: sign it with that key and push the signature"
-                );
-                return Some((Denial::NotSigned, why));
-            }
-            Err(why) => return unknown("whether the image is signed", why),
-        }
-    }
-    None
+    policy.check_signatures(&rule.requirements, facts)
 }
 
 /// Returns the `vulnerabilities` condition for an image that `rule` or the default allows, and its origin.
@@ -154,7 +148,7 @@ pub(super) fn decide(policy: &EffectivePolicy<'_>, image: &ImageName, facts: &Fa
         NameDecision::Allowed(rule) => rule,
     };
     if let Some(rule) = rule
-        && let Some((denial, why)) = first_unmet_requirement(rule, image, facts)
+        && let Some((denial, why)) = first_unmet_requirement(policy.policy, rule, image, facts)
     {
         return decision(policy, image, Some(denial), rule.decided_by(), why);
     }

@@ -23,8 +23,10 @@ pub enum Denial {
     DigestMismatch,
     /// The rule requires `replicated`, and replicas are missing.
     NotReplicated,
-    /// None of the keys in `signedBy` has signed the image.
+    /// No key or identity in `signedBy` has signed the image.
     NotSigned,
+    /// The image lacks one of the rule's `attestations`.
+    AttestationMissing,
     /// The image is younger than `minimumReleaseAge`, and has not been approved.
     InCooldown,
     /// The image has a vulnerability that `vulnerabilities` does not allow.
@@ -54,7 +56,8 @@ impl Denial {
             Denial::TagNotFound => "the tag was not found",
             Denial::DigestMismatch => "the tag points to a different digest",
             Denial::NotReplicated => "the image is not fully replicated",
-            Denial::NotSigned => "the image is not signed by a required key",
+            Denial::NotSigned => "the image is not signed by a required key or identity",
+            Denial::AttestationMissing => "the image lacks a required attestation",
             Denial::InCooldown => "the image is younger than the minimum release age",
             Denial::Vulnerable => "the image has a known vulnerability",
             Denial::NotScanned => "the image has no recent vulnerability scan",

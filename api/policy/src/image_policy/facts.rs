@@ -5,6 +5,7 @@ use std::time::Duration;
 use trow_raft_types::Digest;
 
 use super::release_age::ReleaseAge;
+use super::signers::Attestation;
 use super::vulnerabilities::{ScanFacts, ScanRequirement};
 
 /// The facts that must be looked up for a decision. Most decisions need none.
@@ -16,8 +17,10 @@ pub struct RequiredFacts {
     pub replicated: bool,
     /// The digest that its tag points to.
     pub digest: bool,
-    /// The names of the keys whose signatures to check. One valid signature is enough.
+    /// The names of the keys and identities whose signatures to check. One valid signature is enough.
     pub signed_by: Vec<String>,
+    /// The attestations to check.
+    pub attestations: Vec<Attestation>,
     /// Its age, which must be at least this.
     pub release_age: Option<Duration>,
     /// Its scan result.
@@ -36,8 +39,17 @@ impl RequiredFacts {
         let required = required.into_iter().filter(|(needed, _)| *needed).map(|(_, word)| word.to_owned());
         let signed =
             (!self.signed_by.is_empty()).then(|| format!("signed by {}", self.signed_by.join(" or ")));
+        let attested = self
+            .attestations
+            .iter()
+            .map(|it| format!("{} attested by {}", it.kind, it.signed_by.join(" or ")));
         let age = self.release_age.map(|minimum| format!("at least {} old", crate::duration::brief(minimum)));
-        required.chain(signed).chain(age).chain(self.scan.map(|_| "vulnerabilities".to_owned())).collect()
+        required
+            .chain(signed)
+            .chain(attested)
+            .chain(age)
+            .chain(self.scan.map(|_| "vulnerabilities".to_owned()))
+            .collect()
     }
 }
 
@@ -82,8 +94,10 @@ pub struct Facts {
     pub replicated: Fact<ReplicationStatus>,
     /// The digest that its tag points to, or `None` if the tag does not exist.
     pub digest: Fact<Option<Digest>>,
-    /// The names of the requested keys that signed the image.
+    /// The names of the requested keys and identities that signed the image.
     pub signed_by: Fact<Vec<String>>,
+    /// Whether it has each of the requested attestations.
+    pub attestations: Vec<(Attestation, Fact<bool>)>,
     /// Its age, or `None` if it does not exist.
     pub release_age: Fact<Option<ReleaseAge>>,
     /// Its scan result, and the context in which that is evaluated.

@@ -14,9 +14,10 @@ use super::labels::{NAME, has_all};
 use super::namespace::PolicySettings;
 use super::parse::{Document, Override};
 use super::pattern::{Glob, ImagePattern, Segment};
-use super::rules::Rule;
+use super::rules::{Requirements, Rule};
 use super::selector::Selector;
 use crate::protection::is_regex;
+use crate::signature::Signer;
 
 /// The maximum number of comparisons of rules, tags and names across all namespaces, and the maximum number of
 /// warnings. They limit the work that a crafted policy can cause.
@@ -84,11 +85,18 @@ impl Linter {
                        newer image directly from the upstream: set it";
             self.warnings.push(why.to_owned());
         }
-        let used: HashSet<&String> =
-            document.sections().flat_map(rules).flat_map(|rule| &rule.requirements.signed_by).collect();
-        let unused = document.keys.iter().filter(|(name, _)| !used.contains(name));
-        self.warnings
-            .extend(unused.map(|(name, _)| format!("keys.{name} is not used: no rule lists it in signedBy")));
+        let mut used: HashSet<&String> = HashSet::new();
+        for Requirements { signed_by, attestations, .. } in
+            document.allow_rules().map(|rule| &rule.requirements)
+        {
+            used.extend(
+                signed_by.iter().chain(attestations.iter().flat_map(|attestation| &attestation.signed_by)),
+            );
+        }
+        for (name, signer) in document.signers.iter().filter(|(name, _)| !used.contains(name)) {
+            let list = if matches!(signer, Signer::Key(_)) { "keys" } else { "identities" };
+            self.warnings.push(format!("{list}.{name} is not used: no rule lists it in signedBy"));
+        }
     }
 
     fn check_vulnerabilities(&mut self, document: &Document) {

@@ -14,10 +14,11 @@ use super::pattern::{Glob, ImagePattern, is_tag_byte};
 use super::release_age;
 use super::rules::{Requirements, Rule};
 use super::selector::Selector;
+use super::signers::{self, SignerRef};
 use super::vulnerabilities::{self, Exception, Vulnerabilities};
-use crate::signature::PublicKey;
+use crate::signature::Signer;
 use crate::yaml::reader::{FieldValue, Fields, Invalid, Reader};
-use crate::yaml::{Node, Position, Syntax, Value};
+use crate::yaml::{Node, Syntax};
 
 /// The valid fields of each section. A test compares them with the published schema.
 pub(super) const TOP: &[&str] = &[
@@ -32,6 +33,7 @@ pub(super) const TOP: &[&str] = &[
     "allow",
     "deny",
     "keys",
+    "identities",
     "namespaces",
     "mutate",
 ];
@@ -46,15 +48,18 @@ pub(super) const OVERRIDE: &[&str] = &[
     "allow",
     "deny",
 ];
-pub(super) const ALLOW: &[&str] =
-    &["image", "requireDigest", "require", "signedBy", "minimumReleaseAge", "vulnerabilities"];
+pub(super) const ALLOW: &[&str] = &[
+    "image",
+    "requireDigest",
+    "require",
+    "signedBy",
+    "attestations",
+    "minimumReleaseAge",
+    "vulnerabilities",
+];
 pub(super) const DENY: &[&str] = &["image"];
 pub(super) const MUTATE: &[&str] = &["tagToDigest", "mirror"];
 pub(super) const REQUIRE: &[&str] = &["exists", "replicated", "resolves"];
-
-/// The maximum number of keys, and the maximum length of a key name.
-const KEYS_MAX: usize = 100;
-const KEY_NAME_MAX: usize = 64;
 
 /// The maximum number of overrides that select by label. All of them are evaluated while a namespace's labels
 /// are unknown.
@@ -65,7 +70,9 @@ const LABELLED_MAX: usize = 100;
 pub(super) struct Document {
     pub(super) top: PolicySettings,
     pub(super) overrides: Vec<Override>,
-    pub(super) keys: Vec<(String, PublicKey)>,
+    pub(super) signers: Vec<(String, Signer)>,
+    /// Whether the field `identities` is present, even if it is empty.
+    pub(super) has_identities: bool,
     pub(super) mutate: Mutate,
     pub(super) exceptions: Vec<Exception>,
     /// Whether the field `vulnerabilityExceptions` is present, even if it is empty.
@@ -78,12 +85,15 @@ impl Document {
         std::iter::once(&self.top).chain(self.overrides.iter().map(|over| &over.settings))
     }
 
+    /// Returns the rules of all `allow` lists.
+    pub(super) fn allow_rules(&self) -> impl Iterator<Item = &Rule> {
+        self.sections().flat_map(|section| section.allow.iter().flatten())
+    }
+
     /// Returns every value of `minimumReleaseAge`.
     pub(super) fn release_ages(&self) -> impl Iterator<Item = Duration> {
-        self.sections().flat_map(|section| {
-            let of_rules = section.allow.iter().flatten().filter_map(|rule| rule.requirements.release_age);
-            section.release_age.into_iter().chain(of_rules)
-        })
+        let of_rules = self.allow_rules().filter_map(|rule| rule.requirements.release_age);
+        self.sections().filter_map(|section| section.release_age).chain(of_rules)
     }
 
     /// Returns every value of `vulnerabilities`.
@@ -111,9 +121,6 @@ pub struct Mutate {
     pub mirror: Option<Host>,
 }
 
-/// A reference to a key in `signedBy`: its field path, position and key name.
-type Signer = (String, Position, String);
-
 /// Parses a policy.
 ///
 /// # Errors
@@ -127,7 +134,7 @@ pub(super) fn document(root: &Node, syntax: Syntax) -> Result<Document, Vec<Inva
 fn sections(reader: &mut Reader, root: &Node) -> Option<Document> {
     let fields = reader.fields(&FieldValue::new("", root), TOP)?;
     reader.version(&fields);
-    let keys = keys(reader, &fields);
+    let defined = signers::signers(reader, &fields);
     let mut signers = Vec::new();
     let top = settings(reader, &fields, &mut signers);
     let overrides =
@@ -139,25 +146,25 @@ fn sections(reader: &mut Reader, root: &Node) -> Option<Document> {
         reader.error(&place.field, place.node.at, why);
     }
     let mutate = mutate(reader, &fields);
-    let known: HashSet<&str> = keys.iter().map(|(name, _)| name.as_str()).collect();
+    let known: HashSet<&str> = defined.iter().map(|(name, _)| name.as_str()).collect();
     for (field, at, name) in signers {
         if !known.contains(name.as_str()) {
-            reader.error(&field, at, format!("key {name:?} is not defined in `keys`"));
+            reader.error(&field, at, format!("{name:?} is not defined in `keys` or `identities`"));
         }
     }
-    let keys = keys.into_iter().filter_map(|(name, key)| Some((name, key?))).collect();
     let exceptions = vulnerabilities::exceptions(reader, &fields);
     Some(Document {
         top,
         overrides,
-        keys,
+        signers: defined.into_iter().filter_map(|(name, signer)| Some((name, signer?))).collect(),
+        has_identities: fields.has("identities"),
         mutate,
         exceptions,
         has_exceptions: fields.has("vulnerabilityExceptions"),
     })
 }
 
-fn settings(reader: &mut Reader, fields: &Fields<'_>, signers: &mut Vec<Signer>) -> PolicySettings {
+fn settings(reader: &mut Reader, fields: &Fields<'_>, signers: &mut Vec<SignerRef>) -> PolicySettings {
     let modes = [Mode::Enforce, Mode::Warn, Mode::Audit].map(|mode| (mode.as_str(), mode));
     let verdicts = [Verdict::Allow, Verdict::Deny].map(|verdict| (verdict.as_str(), verdict));
     PolicySettings {
@@ -186,7 +193,7 @@ fn rules(
     fields: &Fields<'_>,
     list: &str,
     verdict: Verdict,
-    signers: &mut Vec<Signer>,
+    signers: &mut Vec<SignerRef>,
 ) -> Option<Vec<Rule>> {
     let place = fields.get(list)?;
     let name: Arc<str> = place.field.as_str().into();
@@ -205,20 +212,16 @@ fn rule(
     reader: &mut Reader,
     place: &FieldValue<'_>,
     verdict: Verdict,
-    signers: &mut Vec<Signer>,
+    signers: &mut Vec<SignerRef>,
 ) -> Option<Rule> {
     let known = if verdict == Verdict::Allow { ALLOW } else { DENY };
     let fields = reader.fields(place, known)?;
-    let signed_by = reader.not_empty(&fields, "signedBy", "is empty: list a key or omit the field");
     let required = Requirements {
         digest: reader.flag(fields.get("requireDigest")),
         release_age: release_age::parse(reader, &fields),
         vulnerabilities: vulnerabilities::condition(reader, &fields),
-        signed_by: reader.items(signed_by, |reader, place| {
-            let name = reader.text(&place)?.to_owned();
-            signers.push((place.field, place.node.at, name.clone()));
-            Some(name)
-        }),
+        signed_by: signers::signed_by(reader, &fields, signers),
+        attestations: signers::attestations(reader, &fields, signers),
         ..required(reader, &fields)
     };
     let Some(image) = fields.get("image") else {
@@ -245,34 +248,7 @@ fn required(reader: &mut Reader, fields: &Fields<'_>) -> Requirements {
     Requirements { exists, replicated, resolves, ..Requirements::default() }
 }
 
-/// Parses the named keys. An invalid key keeps its name, so that `signedBy` can still refer to it.
-fn keys(reader: &mut Reader, top: &Fields<'_>) -> Vec<(String, Option<PublicKey>)> {
-    let Some(place) = top.get("keys") else { return Vec::new() };
-    if let Value::Mapping(all) = &place.node.value
-        && all.len() > KEYS_MAX
-    {
-        reader.error(&place.field, place.node.at, format!("at most {KEYS_MAX} keys are supported"));
-        return all.iter().map(|field| (field.key.clone(), None)).collect();
-    }
-    let Some(fields) = reader.fields(&place, &[]) else { return Vec::new() };
-    let keys = fields.entries.iter().map(|field| {
-        let is_name =
-            field.key.bytes().all(is_tag_byte) && !field.key.is_empty() && field.key.len() <= KEY_NAME_MAX;
-        let place = FieldValue { field: fields.path_of(&field.key), node: &field.node };
-        if !is_name {
-            let why = format!("a key name must have 1 to {KEY_NAME_MAX} letters, digits, '.', '_' or '-'");
-            reader.error(&place.field, field.at, why);
-        }
-        let key = reader
-            .text(&place)
-            .map(PublicKey::from_pem)
-            .and_then(|key| key.map_err(|why| reader.error(&place.field, field.node.at, why)).ok());
-        (field.key.clone(), key)
-    });
-    keys.collect()
-}
-
-fn namespaces(reader: &mut Reader, place: &FieldValue<'_>, signers: &mut Vec<Signer>) -> Option<Override> {
+fn namespaces(reader: &mut Reader, place: &FieldValue<'_>, signers: &mut Vec<SignerRef>) -> Option<Override> {
     let fields = reader.fields(place, OVERRIDE)?;
     let settings = settings(reader, &fields, signers);
     let Some(place) = fields.get("match") else {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::decision::{DecidedBy, RuleRef, Verdict};
 use super::index::Index;
 use super::pattern::{ImagePattern, Segment, Weight};
+use super::signers::Attestation;
 use super::vulnerabilities::Vulnerabilities;
 
 /// The requirements of an `allow` rule.
@@ -18,6 +19,7 @@ pub(super) struct Requirements {
     pub(super) replicated: bool,
     pub(super) resolves: bool,
     pub(super) signed_by: Vec<String>,
+    pub(super) attestations: Vec<Attestation>,
     pub(super) release_age: Option<Duration>,
     pub(super) vulnerabilities: Option<Vulnerabilities>,
 }
@@ -25,13 +27,22 @@ pub(super) struct Requirements {
 impl Requirements {
     /// Returns whether a pushed image has to meet any requirement.
     pub(super) fn any(&self) -> bool {
-        let Requirements { digest, exists, replicated, resolves, signed_by, release_age: _, vulnerabilities } =
-            self;
+        let Requirements {
+            digest,
+            exists,
+            replicated,
+            resolves,
+            signed_by,
+            attestations,
+            release_age: _,
+            vulnerabilities,
+        } = self;
         *digest == Some(true)
             || *exists
             || *replicated
             || *resolves
             || !signed_by.is_empty()
+            || !attestations.is_empty()
             || vulnerabilities.flatten().is_some()
     }
 }

@@ -42,6 +42,8 @@ struct Policy {
     deny: Option<Vec<Deny>>,
     /// PEM public keys, indexed by the names used in signedBy.
     keys: Option<BTreeMap<String, String>>,
+    /// Keyless signers, indexed by the names used in signedBy.
+    identities: Option<BTreeMap<String, Identity>>,
     /// Per-namespace overrides. The first matching entry applies.
     namespaces: Option<Vec<Namespaces>>,
     /// How the mutating webhook rewrites image references.
@@ -117,11 +119,43 @@ struct Allow {
     /// Conditions that the image must meet in its registry.
     #[schemars(length(min = 1))]
     require: Option<Vec<Require>>,
-    /// Names of keys, one of which must have signed the image.
+    /// Names of keys and identities, one of which must have signed the image.
     #[schemars(length(min = 1))]
     signed_by: Option<Vec<String>>,
+    /// Signed attestations, all of which the image must have.
+    #[schemars(length(min = 1, max = 8))]
+    attestations: Option<Vec<Attestation>>,
     minimum_release_age: Option<ReleaseAge>,
     vulnerabilities: Option<Vulnerabilities>,
+}
+
+/// A signer with Sigstore certificates. Requires subject, sourceRepository or both.
+#[derive(JsonSchema)]
+#[schemars(rename_all = "camelCase", deny_unknown_fields)]
+#[expect(dead_code, reason = "only its schema is used")]
+struct Identity {
+    /// OIDC issuer, such as `https://token.actions.githubusercontent.com`.
+    issuer: String,
+    /// Pattern for the signing workflow's URL or the signer's email address, with * and ** as wildcards.
+    subject: Option<String>,
+    /// Pattern for the URL of the repository that the workflow ran for.
+    source_repository: Option<String>,
+    /// Permanent ID of that repository's owner.
+    source_repository_owner_id: Option<String>,
+    /// Name of the trust root: sigstore, github or an imported one. Default: sigstore.
+    trust_root: Option<String>,
+}
+
+/// A signed statement about the image.
+#[derive(JsonSchema)]
+#[schemars(rename_all = "camelCase", deny_unknown_fields)]
+#[expect(dead_code, reason = "only its schema is used")]
+struct Attestation {
+    /// provenance, sbom, or the URI of a predicate type.
+    r#type: String,
+    /// Names of keys and identities, one of which must have signed the attestation.
+    #[schemars(length(min = 1))]
+    signed_by: Vec<String>,
 }
 
 /// How old an upstream image must be, such as 3d. The most specific value applies. Default: 0s. Maximum: 21d.
@@ -218,7 +252,7 @@ struct TagPattern(#[schemars(regex(pattern = r"^[A-Za-z0-9._*-]+$"))] String);
 
 #[cfg(test)]
 mod tests {
-    use super::super::{parse, selector, vulnerabilities};
+    use super::super::{parse, selector, signers, vulnerabilities};
     use super::*;
 
     /// `trow policy schema` writes the file in docs.
@@ -251,6 +285,8 @@ mod tests {
             ("Allow", parse::ALLOW),
             ("Deny", parse::DENY),
             ("Mutate", parse::MUTATE),
+            ("Identity", signers::IDENTITY),
+            ("Attestation", signers::ATTESTATION),
             ("VulnerabilityLimits", vulnerabilities::CONDITION),
             ("VulnerabilityException", vulnerabilities::EXCEPTION),
         ] {

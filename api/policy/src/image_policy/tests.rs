@@ -201,7 +201,7 @@ mutate:
     assert_eq!(
         invalid[3].to_string(),
         "line 4, column 1: forbidTag: unknown field; expected one of version, mode, default, forbidTags, \
-         requireDigest, minimumReleaseAge, vulnerabilities, vulnerabilityExceptions, allow, deny, keys, namespaces, mutate"
+         requireDigest, minimumReleaseAge, vulnerabilities, vulnerabilityExceptions, allow, deny, keys, identities, namespaces, mutate"
     );
     assert!(invalid[8].why.contains("exists, replicated, resolves"), "{}", invalid[8]);
     for (text, why) in [
@@ -277,7 +277,7 @@ fn a_signature_by_any_of_the_keys_is_enough_and_a_tag_must_stand_for_the_digest_
          keys:\n  a: |\n    {key}\n  b: |\n    {key}\n"
     ))
     .unwrap();
-    assert_eq!(policy.keys().map(|(name, _)| name).collect::<Vec<_>>(), ["a", "b"]);
+    assert_eq!(policy.signers().map(|(name, _)| name).collect::<Vec<_>>(), ["a", "b"]);
     let signed = |by: &[&str]| Fact::Known(by.iter().map(|name| (*name).to_owned()).collect());
     for (by, allowed) in
         [(signed(&["b"]), true), (signed(&["c"]), false), (signed(&[]), false), (Fact::NotChecked, false)]

@@ -3,7 +3,7 @@
 //! of the image (`cosign sign --registry-referrers-mode=oci-1-1`).
 //!
 //! The payload's `docker-reference` is not checked. It is the name under which the image was signed, and images
-//! may be signed in one registry and run from another. Other annotations are ignored too.
+//! may be signed in one registry and run from another. Other annotations matter only to keyless signatures.
 
 use std::collections::BTreeMap;
 
@@ -36,6 +36,8 @@ pub fn tag(image: &Digest) -> Option<Tag> {
 pub struct SignatureList {
     /// The payload descriptors and their signatures, newest first.
     pub signatures: Vec<(Descriptor, Vec<u8>)>,
+    /// The layer annotations of each entry in `signatures`.
+    pub annotations: Vec<BTreeMap<String, String>>,
     /// Whether the manifest has more signatures than the limit.
     pub truncated: bool,
 }
@@ -91,7 +93,7 @@ pub fn signatures(manifest: &[u8]) -> Result<SignatureList, NotASignature> {
     let manifest: Manifest =
         serde_json::from_slice(manifest).map_err(|_| NotASignature("the manifest does not list layers"))?;
     let mut listed = SignatureList::default();
-    for layer in manifest.layers.iter().rev().filter(|layer| layer.media_type == LAYER) {
+    for layer in manifest.layers.into_iter().rev().filter(|layer| layer.media_type == LAYER) {
         let signature = layer.annotations.get(SIGNATURE).and_then(|text| decode_base64(text, SIGNATURE_MAX));
         let (Some(signature), Ok(digest)) = (signature, layer.digest.parse()) else { continue };
         if layer.size > PAYLOAD_MAX {
@@ -102,6 +104,7 @@ pub fn signatures(manifest: &[u8]) -> Result<SignatureList, NotASignature> {
             break;
         }
         listed.signatures.push((Descriptor { digest, size: layer.size }, signature));
+        listed.annotations.push(layer.annotations);
     }
     Ok(listed)
 }

@@ -19,7 +19,7 @@ use super::review::Hooks;
 /// How long a certificate authority of the webhook is published.
 const AUTHORITY: Duration = Duration::from_secs(365 * 24 * 3600);
 /// What of an administrator's documents stays as it is until somebody changes it.
-const LASTING: [&str; 6] = ["revisions", "revision", "document", "pins", "summary", "findings"];
+const LASTING: [&str; 7] = ["approvals", "revisions", "revision", "document", "pins", "summary", "findings"];
 
 /// All of it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

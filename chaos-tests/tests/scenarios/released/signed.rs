@@ -36,6 +36,14 @@ impl Writer {
             policy["vulnerabilityExceptions"] =
                 json!([{ "id": "CVE-1", "image": "a.io/b", "until": "2027-01-01", "reason": "accepted" }]);
         }
+        if level >= Some(trow_raft_types::command::TRUST_LEVEL.into()) {
+            let attestations = json!([{ "type": "provenance", "signedBy": ["ci"] }]);
+            policy["identities"] = json!({ "ci": { "issuer": "https://i.test", "subject": "ci@example.com", "trustRoot": "own" } });
+            policy["allow"].as_array_mut().context("rules")?.push(
+                json!({ "image": "attested.test/**", "minimumReleaseAge": "3d", "attestations": attestations }),
+            );
+            self.trust(cluster).await?;
+        }
         let file = file.to_str().context("a path of text")?;
         // The first one becomes an earlier revision.
         for text in ["version: 1\n".to_owned(), format!("{policy}{end}")] {

@@ -88,6 +88,7 @@ async fn approvals(registry: &Registry, hub: &Upstream) -> Result<()> {
         listed["images"][0]["tag"] == "2" && listed["images"][0]["digest"] == json!(new.digest),
         "{listed}"
     );
+    registry.until_metric("trow_cooldown_digests").await?;
 
     site.says(1, &format!("cooldown approve {by_tag} --reason fix"), "has no digest").await?;
     site.ends(0, &format!("cooldown approve {by_digest} --reason SEC-7")).await?;

@@ -2,10 +2,11 @@
 
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
+use chaos_tests::kubernetes::until;
 use chaos_tests::webhook::Verdict;
 use serde_json::json;
 
-use crate::reclaim::site::Site;
+use crate::reclaim::site::{SOON, Site};
 use crate::released::review::{self, Hooks};
 
 pub struct Registry {
@@ -15,7 +16,8 @@ pub struct Registry {
 
 impl Registry {
     pub async fn start(nodes: usize, config: &str) -> Result<Registry> {
-        let config = format!("cache.high = '100%'\ncache.low = '99%'\n{config}");
+        let config =
+            format!("cache.high = '100%'\ncache.low = '99%'\nsigstore.refresh_interval = '0s'\n{config}");
         let mut cluster = Cluster::prepare(Plan::of(nodes).config(&config)).await?;
         review::listen(&mut cluster)?;
         cluster.start_all().await?;
@@ -55,6 +57,17 @@ impl Registry {
             ensure!(is_expected, "node {node}, {image}: expected {denied_with:?}, found {denial:?}");
         }
         Ok(())
+    }
+
+    /// Waits until a series is above zero on the first node.
+    pub async fn until_metric(&self, series: &str) -> Result<()> {
+        let (http, url) =
+            (chaos_tests::client::http(SOON), format!("http://{}/metrics", self.site.cluster.nodes[0].ops));
+        let is_positive = async || {
+            let page = http.get(&url).send().await?.text().await?;
+            Ok(page.lines().any(|line| line.strip_prefix(series).is_some_and(|value| value != " 0")))
+        };
+        until(series, SOON, is_positive).await.map(drop)
     }
 
     /// Returns the indexes of the running nodes.

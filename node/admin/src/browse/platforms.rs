@@ -138,7 +138,7 @@ fn describe(
         kind: manifest.kind(),
         platforms: Vec::new(),
         platform_count,
-        signed_by: manifests.view.verdict(&digest)?,
+        signed_by: trow_api_admission::signature::verified_signers(manifests.view, &digest)?,
         pushed_at: crate::blob::rfc3339(manifest.row.pushed_at),
         by: manifest.row.by.clone(),
         restored_by: None,

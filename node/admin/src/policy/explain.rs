@@ -12,8 +12,9 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::Instant;
 use trow_api_admin::endpoints::policy::ExplainImages;
 use trow_api_admin::types::policy::{
-    DEFAULT_NAMESPACE, ExplainRequest, ExplainResponse, ImageDecision, SeenImagesCoverage,
+    DEFAULT_NAMESPACE, ExplainRequest, ExplainResponse, ImageDecision, ImageSignature, SeenImagesCoverage,
 };
+use trow_api_admission::signature::KeylessSignature;
 use trow_api_admission::{ExplainQuery, ExplainedImage, Explainer, SEEN_MAX, SeenImage, SeenList};
 use trow_api_policy::access::ClusterPermission;
 use trow_api_policy::image_policy::{LENGTH_MAX, Labels, Policy, SourceMap};
@@ -97,6 +98,7 @@ pub(super) async fn explain(r: Request<ExplainImages, ImagePolicy>) -> Result<Ex
         permissions: Some(permissions).filter(|_| !may_view),
         reader: permissions,
         resolve: request.resolve,
+        details: r.parameters()?.details == Some(true) && !request.seen,
         deadline: Instant::now() + LOOKUP_TIMEOUT,
     };
     if request.seen {
@@ -148,6 +150,18 @@ async fn seen_images(
     ))
 }
 
+fn signature(
+    KeylessSignature { attestation, claims, trust_root, identities }: KeylessSignature,
+) -> ImageSignature {
+    ImageSignature {
+        attestation,
+        claims,
+        error: trust_root.clone().err(),
+        trust_root: trust_root.ok(),
+        identities,
+    }
+}
+
 impl PolicyEvaluation<'_> {
     /// Returns the decisions and the namespace labels used.
     async fn decide(
@@ -156,7 +170,7 @@ impl PolicyEvaluation<'_> {
     ) -> Result<(Vec<ImageDecision>, Option<Labels>), AdminError> {
         let before = async {
             let Some(set) = &self.before else { return Ok(Vec::new()) };
-            let question = ExplainQuery { resolve: false, ..question };
+            let question = ExplainQuery { resolve: false, details: false, ..question };
             self.explainer.decide(&set.policy, set.revision, question).await.map(|explained| explained.images)
         };
         // Evaluate concurrently, so that both policies have the same time for lookups.
@@ -164,13 +178,16 @@ impl PolicyEvaluation<'_> {
             tokio::try_join!(self.explainer.decide(&self.by.policy, self.by.revision, question), before)?;
         let mut before = before.into_iter();
         let document = |(image, explained_image): (&String, ExplainedImage)| {
-            let ExplainedImage { decision, unchecked, resolved } = explained_image;
+            let ExplainedImage { decision, unchecked, resolved, details } = explained_image;
             let lines = self.by.lines.find(&decision.rule, &explained.entry);
             ImageDecision {
                 line: lines.as_ref().map(|lines| *lines.start()),
                 last_line: lines.map(|lines| *lines.end()),
                 resolved: resolved.map(|digest| digest.to_string()),
                 before: before.next().map(|before| before.decision.into()),
+                age_ms: details.age.and_then(|age| age.age).map(|age| age.as_millis() as u64),
+                signatures: details.signatures.into_iter().map(signature).collect(),
+                signatures_incomplete: details.incomplete,
                 ..ImageDecision::new(image, &decision, unchecked)
             }
         };

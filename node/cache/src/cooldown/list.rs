@@ -15,7 +15,7 @@ use trow_raft_types::{Reference, clock};
 use super::Cooldowns;
 
 /// The interval at which the metric is updated.
-const METRIC_INTERVAL: Duration = Duration::from_secs(30);
+const METRIC_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Cooldowns {
     /// Returns the requested tags and digests that are in cooldown in any namespace, ordered by name. Blocks.

@@ -95,7 +95,11 @@ impl ActiveConfig {
     /// Returns the registry for a repository, if the settings allow requests to it.
     pub(super) fn registry(&self, name: &UpstreamName) -> Result<Arc<Registry>, UpstreamError> {
         self.settings.allows(name).map_err(UpstreamError::Denied)?;
-        let host = name.host();
+        self.registry_at(name.host())
+    }
+
+    /// Returns the client for a host, unless upstream requests are disabled.
+    pub(super) fn registry_at(&self, host: &Host) -> Result<Arc<Registry>, UpstreamError> {
         if self.settings.offline {
             return Err(UpstreamError::Denied(format!(
                 "upstream {host}: requests are disabled, upstream.offline = true"

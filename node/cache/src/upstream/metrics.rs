@@ -35,6 +35,8 @@ pub(super) enum RequestKind {
     Catalog,
     /// The date of a tag, from Docker Hub's own API.
     ReleaseDate,
+    /// A file of the TUF repository that publishes a trust root.
+    TrustRoot,
 }
 
 impl RequestKind {
@@ -47,6 +49,7 @@ impl RequestKind {
             RequestKind::Referrers => "referrers",
             RequestKind::Catalog => "catalog",
             RequestKind::ReleaseDate => "release_date",
+            RequestKind::TrustRoot => "trust_root",
         }
     }
 }

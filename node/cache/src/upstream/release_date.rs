@@ -1,14 +1,12 @@
 //! Queries Docker Hub's own API for the time when a tag was last pushed. Registries have no such API in general.
 
-use http::{HeaderMap, Method, StatusCode};
 use serde::Deserialize;
 use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, Tag, clock};
 
+use super::Registries;
 use super::error::{RETRY, UpstreamError};
 use super::metrics::RequestKind;
-use super::transport::{Request, Transport};
-use super::{Registries, body};
 
 /// The size limit of a response in bytes. A tag with 20 platforms takes about 8,000.
 const RESPONSE_MAX: usize = 256 << 10;
@@ -35,34 +33,19 @@ impl Registries {
     ) -> Result<Option<u64>, UpstreamError> {
         let registry = self.registry(name)?;
         let transport = registry.transport();
-        let query = tokio::time::timeout(transport.settings.timeout / 4, query(transport, name, tag));
+        let Some(api) = transport.settings.hub_api_of(name.host()) else { return Ok(None) };
+        let path = format!("v2/repositories/{}/tags/{tag}", name.repo());
+        // A pull may be waiting, and can do without the date.
+        let query = tokio::time::timeout(
+            transport.settings.timeout / 4,
+            transport.download(RequestKind::ReleaseDate, api, &path, RESPONSE_MAX),
+        );
         let body = query
             .await
             .unwrap_or_else(|_| Err(UpstreamError::unavailable(name.host(), "timed out", RETRY)))?;
         body.map_or(Ok(None), |body| {
             date_of(&body, digest).map_err(|why| UpstreamError::bad(name.host(), why))
         })
-    }
-}
-
-async fn query(
-    transport: &Transport,
-    name: &UpstreamName,
-    tag: &Tag,
-) -> Result<Option<bytes::Bytes>, UpstreamError> {
-    let Some(mut url) = transport.settings.hub_api_of(name.host()) else { return Ok(None) };
-    url.set_path(&format!("{}/v2/repositories/{}/tags/{tag}", url.path().trim_end_matches('/'), name.repo()));
-    let request =
-        Request { method: Method::GET, url, headers: HeaderMap::new(), authorization: None, form: None };
-    let response = transport.follow(RequestKind::ReleaseDate, request).await?;
-    match response.status() {
-        StatusCode::OK => match body::read_all(response, RESPONSE_MAX, transport.settings.timeout).await {
-            Ok(body) => Ok(Some(body)),
-            Err(_) => Err(UpstreamError::bad(name.host(), "the response is incomplete or too large")),
-        },
-        // These are the responses for a private repository.
-        StatusCode::NOT_FOUND | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Ok(None),
-        status => Err(UpstreamError::unavailable(name.host(), status, RETRY)),
     }
 }
 

@@ -7,6 +7,7 @@ use clap::Args;
 use trow_api_admin::types::policy::{ExplainResponse, ImageDecision};
 use trow_api_admission::{AssumedFacts, OfflineEvaluator};
 use trow_api_policy::image_policy::{Labels, Policy as Rules};
+use trow_api_policy::signature::AttestationType;
 use trow_api_spec::{Host, Prefixes};
 
 use crate::LocalNode;
@@ -23,7 +24,7 @@ pub struct OfflineFlags {
     #[arg(long = "hostname", value_name = "NAME", requires = "file")]
     hostnames: Vec<Host>,
     /// With --file: requirements to treat as met, comma-separated or repeated: exists, resolves, replicated,
-    /// minimumReleaseAge, vulnerabilities, signedBy=KEY or none
+    /// minimumReleaseAge, vulnerabilities, signedBy=NAME, attestation=TYPE or none
     #[arg(long, value_name = "FACT", requires = "file", value_delimiter = ',')]
     assume: Vec<Assumption>,
 }
@@ -38,6 +39,7 @@ enum Assumption {
     ReleaseAge,
     Vulnerabilities,
     SignedBy(String),
+    Attestation(AttestationType),
 }
 
 impl FromStr for Assumption {
@@ -51,9 +53,10 @@ impl FromStr for Assumption {
             None if text == "replicated" => Ok(Assumption::Replicated),
             None if text == "minimumReleaseAge" => Ok(Assumption::ReleaseAge),
             None if text == "vulnerabilities" => Ok(Assumption::Vulnerabilities),
+            Some(("attestation", kind)) => Ok(Assumption::Attestation(kind.parse()?)),
             Some(("signedBy", key)) if !key.is_empty() => Ok(Assumption::SignedBy(key.to_owned())),
             _ => {
-                Err("expected exists, resolves, replicated, minimumReleaseAge, vulnerabilities, signedBy=KEY or none".to_owned())
+                Err("expected exists, resolves, replicated, minimumReleaseAge, vulnerabilities, signedBy=NAME, attestation=TYPE or none".to_owned())
             }
         }
     }
@@ -103,13 +106,16 @@ impl OfflineFlags {
                 Assumption::Replicated => assumed.replicated = true,
                 Assumption::ReleaseAge => assumed.release_age = true,
                 Assumption::Vulnerabilities => assumed.vulnerabilities = true,
-                Assumption::SignedBy(key) if policy.keys().any(|(name, _)| name == key) => {
+                Assumption::Attestation(kind) => assumed.attestations.push(kind.clone()),
+                Assumption::SignedBy(key) if policy.signers().any(|(name, _)| name == key) => {
                     assumed.signed_by.push(key.clone());
                 }
                 Assumption::SignedBy(key) => {
-                    let keys: Vec<&str> = policy.keys().map(|(name, _)| name).collect();
+                    let keys: Vec<&str> = policy.signers().map(|(name, _)| name).collect();
                     let has = if keys.is_empty() { "no keys".to_owned() } else { keys.join(", ") };
-                    let why = format!("--assume signedBy={key}: the policy has no such key; it has {has}");
+                    let why = format!(
+                        "--assume signedBy={key}: the policy has no such key or identity; it has {has}"
+                    );
                     return Err(Failure::Usage(why));
                 }
             }

@@ -67,6 +67,7 @@ fn action_cell(line: &AuditRecord<'_>) -> Markup {
         (kind::DELETED, "untagged", _) => "deleted tag",
         (kind::CACHE, "purged", _) => "purged",
         (kind::COOLDOWN, "revoked", _) => "revoked the approval of",
+        (kind::TRUST_ROOT, action, _) => return html! { (action) " trust root" },
         (kind::ACCESS, "log-out", _) => "revoked all",
         (kind::MEMBER, "joined", _) => "added node",
         (kind::MEMBER, "draining", _) => "started draining",

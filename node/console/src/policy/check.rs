@@ -53,6 +53,7 @@ pub(super) fn sections(answered: &CheckResult, shows_policy: bool) -> Markup {
                     code { (decision.name) } " in the namespace " (explained.namespace) ". "
                     (reason(counts, shows_policy))
                 }
+                @for (label, text) in counts.details() { p.wrap.soft { b { (label) } " " bdi { (text) } } }
                 @match by_digest {
                     Some(by_digest) if explained.adds_digests => {
                         p { "The webhook resolves the tag to a digest, so the Pod uses:" }

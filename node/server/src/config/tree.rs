@@ -53,6 +53,8 @@ pub struct Config {
     pub scrub: ScrubSettings,
     /// Vulnerability scanning.
     pub scan: trow_scan::Settings,
+    /// How often the built-in trust roots are refreshed. Zero disables that.
+    pub trust_root_refresh: Duration,
     /// The behavior of reads by name when there is no quorum.
     pub without_quorum: WithoutQuorum,
     /// The operations that the registry permits.
@@ -310,6 +312,7 @@ impl Config {
                 rate: r.or("scrub.rate", ByteRate(20 << 20)).0,
             },
             scan: scan(r),
+            trust_root_refresh: r.or("sigstore.refresh_interval", 24 * HOUR),
             without_quorum: r.or("reads.without_quorum", WithoutQuorum::Stale),
             registry: Registry {
                 sparse: r.or("registry.sparse", false),

@@ -64,10 +64,7 @@ fn host(r: &mut Reader, host: &str, everybody: &HostSettings) -> HostSettings {
     let path = |key: &str| ["upstream".to_owned(), host.to_owned(), key.to_owned()];
     HostSettings {
         endpoint: r.at(&path("endpoint")),
-        // Only Docker Hub has a default to disable.
-        hub_api: r
-            .at(&path("hub_api"))
-            .filter(|api: &Option<_>| api.is_some() || host.parse().is_ok_and(|host: Host| host.is_docker())),
+        hub_api: r.at(&path("hub_api")),
         insecure: r.at(&path("insecure")).unwrap_or(false),
         allow_private: r.at(&path("allow_private")).unwrap_or(false),
         ca: file(r, &path("ca")).unwrap_or(None),

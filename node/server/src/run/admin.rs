@@ -43,8 +43,12 @@ pub(super) fn state(
     let members: Arc<dyn Members> = Arc::new(ClusterMembers::new(cluster, content));
     let images = Images::new(metadata.clone(), content.gc, content.gc_metrics.clone());
     let browse = Browse::new(metadata.clone(), content.gc.deletion_enabled);
-    let warning_sources: Vec<Arc<dyn WarningSource>> =
-        vec![Arc::new(MemberWarnings), Arc::new(RecheckWarnings), Arc::new(content.scans.clone())];
+    let warning_sources: Vec<Arc<dyn WarningSource>> = vec![
+        Arc::new(MemberWarnings),
+        Arc::new(RecheckWarnings),
+        Arc::new(content.scans.clone()),
+        Arc::new(content.trust_roots.clone()),
+    ];
     Admin {
         status: Arc::new(Status::new(members.clone(), kubernetes::stateful_set(kubernetes), warning_sources)),
         members: members.clone(),
@@ -70,6 +74,7 @@ pub(super) fn state(
         }),
         cache: Arc::new(Cache { members, stats: content.stats.clone() }),
         cooldowns: Arc::new(content.cooldowns.clone()),
+        trust_roots: Arc::new(content.trust_roots.clone()),
         scanning: Arc::new(Scanning { scans: content.scans.clone(), gc: content.gc }),
         warming: Arc::new(Warming {
             warmer: Warmer::new(with_imports(metadata, &content.blobs, content.cache.without_read_cache())),

@@ -7,6 +7,7 @@ use tokio::task::JoinSet;
 use trow_admin::StatsCollector;
 use trow_admin::recovery::survivors::QuorumRecovery;
 use trow_admin::recovery::{ClusterReplacer, RecoveryTransport};
+use trow_admin::trust_roots::TrustRoots;
 use trow_api_admission::{Explainer, Namespaces, SeenImages};
 use trow_api_oci::ManifestCache;
 use trow_api_oci::imports::WithImports;
@@ -46,6 +47,8 @@ pub(super) struct Content {
     pub cache: Cache,
     /// Applies the minimum release age to upstream tags.
     pub cooldowns: Cooldowns,
+    /// The trust roots for keyless signatures.
+    pub trust_roots: TrustRoots,
     /// Sends JSON calls to the members.
     pub calls: PeerCalls,
     /// The upstream registries.
@@ -206,6 +209,7 @@ pub(super) fn build(
             blobs,
             cache,
             cooldowns,
+            trust_roots: TrustRoots::new(metadata.clone(), registries.clone(), config.trust_root_refresh),
             calls,
             registries,
             replication,

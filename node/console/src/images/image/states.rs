@@ -29,7 +29,7 @@ pub(super) async fn policy_decision(visit: &PageRequest, name: &ImageName) -> Op
     let full = format!("{}/{}", visit.host(), name.full());
     let link = visit.link("admission/", &[("image", &full)]);
     let request = ExplainRequest { images: vec![full], ..ExplainRequest::default() };
-    let answer = visit.call(Call::json(ExplainImages {}, &request));
+    let answer = visit.call(Call::json(ExplainImages::default(), &request));
     let Ok(Ok(answer)) = tokio::time::timeout(POLICY_TIMEOUT, answer).await else {
         return Some(html! { a href=(link) { "Check against the policy" } });
     };

@@ -1,0 +1,64 @@
+//! The signers of a search with their trust roots, and the names under which their results are stored.
+//!
+//! A stored name is `SIGNER`, followed by `@ROOT#HASH` for an identity and by ` HASH` of an attestation's type. A
+//! changed trust root therefore invalidates its results on all nodes.
+
+use std::borrow::Cow;
+
+use trow_api_oci::trust_roots;
+use trow_api_policy::signature::{AttestationType, Signer};
+use trow_raft_state::{StateError, View};
+use trow_raft_types::Digest;
+
+/// A key or an identity that a search accepts.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) struct TrustedSigner {
+    pub(super) name: String,
+    pub(super) signer: Signer,
+    /// An identity's `trusted_root.json`, if its trust root exists.
+    pub(super) root: Option<Cow<'static, str>>,
+    pub(super) stored_name: String,
+}
+
+impl TrustedSigner {
+    /// Resolves a signer of the image, or of an `attestation` about it.
+    pub(super) fn new(
+        view: &View,
+        name: &str,
+        signer: &Signer,
+        attestation: Option<&AttestationType>,
+    ) -> Result<TrustedSigner, StateError> {
+        let (mut root, mut stored_name) = (None, name.to_owned());
+        if let Signer::Identity(identity) = signer {
+            root = trust_roots::find(view, &identity.trust_root)?;
+            stored_name += &format!("@{}#{}", identity.trust_root, hash(root.as_deref().unwrap_or_default()));
+        }
+        if let Some(kind) = attestation {
+            stored_name += &format!(" {}", hash(&kind.to_string()));
+        }
+        Ok(TrustedSigner { name: name.to_owned(), signer: signer.clone(), root, stored_name })
+    }
+}
+
+fn hash(text: &str) -> String {
+    Digest::sha256(text.as_bytes()).hex()[..32].to_owned()
+}
+
+/// Returns the keys and identities that are known to have signed an image, or `None` if there are none.
+///
+/// # Errors
+/// Fails if the metadata store cannot be read.
+pub fn verified_signers(view: &View, image: &Digest) -> Result<Option<Vec<String>>, StateError> {
+    let mut names = Vec::new();
+    for stored in view.verdict(image)?.iter().flatten().filter(|stored| !stored.contains(' ')) {
+        match stored.split_once('@').and_then(|(name, root)| Some((name, root.split_once('#')?))) {
+            Some((name, (root, stored_hash))) => {
+                let is_current =
+                    trust_roots::find(view, root)?.is_some_and(|json| hash(&json) == stored_hash);
+                names.extend(is_current.then(|| name.to_owned()));
+            }
+            None => names.push(stored.clone()),
+        }
+    }
+    Ok((!names.is_empty()).then_some(names))
+}

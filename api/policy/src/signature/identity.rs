@@ -1,0 +1,194 @@
+//! Keyless identities, and how they match the claims of a signing certificate.
+
+use std::str::FromStr;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use trow_api_spec::pattern::glob_match;
+
+/// The issuer of GitHub Actions' identity tokens.
+pub const GITHUB_ISSUER: &str = "https://token.actions.githubusercontent.com";
+/// Maximum length of a pattern, and of a claim that it can match.
+const LENGTH_MAX: usize = 1024;
+
+/// What a signing certificate says about its owner.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Claims {
+    /// The OIDC issuer that authenticated the signer.
+    pub issuer: Option<String>,
+    /// The signer's email address, or the URL of the workflow that signed.
+    pub subject: Option<String>,
+    /// The URL of the repository that the workflow ran for.
+    pub source_repository: Option<String>,
+    /// The permanent ID of that repository's owner.
+    pub source_repository_owner_id: Option<String>,
+    /// The repository as `owner/name`, which is all that older certificates for GitHub Actions have.
+    #[serde(skip)]
+    pub(super) github_repository: Option<String>,
+}
+
+/// The conditions on a certificate's claims.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Identity {
+    /// The exact issuer.
+    pub issuer: String,
+    /// The pattern for the subject.
+    pub subject: Option<ClaimPattern>,
+    /// The pattern for the source repository.
+    pub source_repository: Option<ClaimPattern>,
+    /// The exact ID of the source repository's owner.
+    pub source_repository_owner_id: Option<String>,
+    /// The name of the trust root that the certificate must chain to.
+    pub trust_root: String,
+}
+
+impl Identity {
+    /// Returns whether a certificate with these claims belongs to the identity.
+    pub fn matches(&self, claims: &Claims) -> bool {
+        let matches = |pattern: &Option<ClaimPattern>, claim: &Option<String>| {
+            pattern.as_ref().is_none_or(|pattern| claim.as_ref().is_some_and(|claim| pattern.matches(claim)))
+        };
+        claims.issuer.as_ref() == Some(&self.issuer)
+            && matches(&self.subject, &claims.subject)
+            && matches(&self.source_repository, &claims.source_repository)
+            && (self.source_repository_owner_id.is_none()
+                || self.source_repository_owner_id == claims.source_repository_owner_id)
+            && (self.source_repository.is_some() || claims.is_subject_in_source_repository())
+    }
+}
+
+impl Claims {
+    /// Any repository can call a public reusable workflow, and the subject then names that workflow.
+    fn is_subject_in_source_repository(&self) -> bool {
+        let subject = self.subject.as_deref().unwrap_or_default();
+        let is_inside = |path: &str, repository: &str| {
+            path.strip_prefix(repository).is_some_and(|rest| rest.starts_with('/'))
+        };
+        match (&self.source_repository, &self.github_repository) {
+            (Some(repository), _) => is_inside(subject, repository),
+            (None, Some(name)) => subject.splitn(4, '/').nth(3).is_some_and(|path| is_inside(path, name)),
+            (None, None) => true,
+        }
+    }
+}
+
+/// A case-sensitive glob for a whole claim. No wildcard can match another organization's identity.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct ClaimPattern(String);
+
+impl ClaimPattern {
+    fn matches(&self, claim: &str) -> bool {
+        claim.len() <= LENGTH_MAX && glob_match(&self.0, claim)
+    }
+}
+
+impl FromStr for ClaimPattern {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if text.len() > LENGTH_MAX || text.contains(char::is_whitespace) {
+            return Err("must have at most 1,024 characters and no spaces");
+        }
+        if text.starts_with('^') || text.ends_with('$') || text.contains('\\') {
+            return Err(
+                "is not a regular expression: it matches the whole value, with * and ** as wildcards",
+            );
+        }
+        if text.split('/').any(|segment| segment.contains("**") && segment != "**") {
+            return Err("** must be a whole segment, as in release.yml@refs/**");
+        }
+        if text.contains("://") {
+            // These are the scheme, an empty segment, the host and the owner.
+            if text.split('/').take(4).any(|segment| segment.contains('*')) {
+                return Err(
+                    "must not have a wildcard in the host or the first path segment, because anyone could obtain such an identity",
+                );
+            }
+        } else {
+            let (_, domain) = text
+                .split_once('@')
+                .ok_or("expected a URL such as https://github.com/acme/app, or an email address")?;
+            if domain.contains('*') || text.contains("**") {
+                return Err(
+                    "must not have a wildcard in the domain, because anyone could obtain such an identity",
+                );
+            }
+        }
+        Ok(ClaimPattern(text.to_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    #[test]
+    fn a_pattern_that_anyone_could_match_is_rejected() {
+        for text in [
+            "*",
+            "**",
+            "https://github.com/*/app",
+            "https://github.com/**",
+            "https://github.com/acme*/app",
+            "https://*.github.com/acme/app",
+            "*://github.com/acme/app",
+            "dev@*",
+            "*@*.example.com",
+            "**/a@example.com",
+            "^https://github.com/acme/.+$",
+            "acme/app",
+        ] {
+            assert!(text.parse::<ClaimPattern>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_pattern_matches_the_whole_claim_and_its_case() {
+        for (pattern, claim, matches) in [
+            ("https://github.com/acme/app", "https://github.com/acme/app-fork", false),
+            ("https://github.com/acme/app", "https://github.com/Acme/app", false),
+            ("https://github.com/acme/*", "https://github.com/acme/app", true),
+            (
+                "https://github.com/acme/a.yml@refs/tags/*",
+                "https://github.com/acme/a.yml@refs/tags/cli/v1",
+                false,
+            ),
+            (
+                "https://github.com/acme/a.yml@refs/tags/**",
+                "https://github.com/acme/a.yml@refs/tags/cli/v1",
+                true,
+            ),
+            ("*@example.com", "dev@example.com", true),
+            ("*@example.com", "dev@example.com.test", false),
+            ("*@example.com", "https://github.com/other/a.yml@refs/heads/x@example.com", false),
+        ] {
+            assert_eq!(pattern.parse::<ClaimPattern>().unwrap().matches(claim), matches, "{pattern} {claim}");
+        }
+    }
+
+    #[test]
+    fn an_older_certificate_must_also_have_its_subject_in_its_repository() {
+        let claims = |name: &str| Claims {
+            subject: Some("https://github.com/acme/app/.github/workflows/a.yml@refs/heads/main".to_owned()),
+            github_repository: Some(name.to_owned()),
+            ..Claims::default()
+        };
+        assert!(claims("acme/app").is_subject_in_source_repository());
+        assert!(["other/app", "acme/a"].iter().all(|name| !claims(name).is_subject_in_source_repository()));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(83), ..ProptestConfig::default() })]
+
+        #[test]
+        fn no_valid_pattern_matches_two_owners(pattern in "(https|\\*)://(h|\\*|\\*\\*)(/(a|b|\\*|\\*\\*|a\\*)){0,3}", path in "(/[ab]){0,3}") {
+            if let Ok(pattern) = pattern.parse::<ClaimPattern>() {
+                let owners = ["a", "b", "ab"].iter().filter(|owner| pattern.matches(&format!("https://h/{owner}{path}")));
+                prop_assert!(owners.count() <= 1);
+            }
+        }
+    }
+}
