@@ -241,10 +241,43 @@ spec:
                     "items": {
                       "description": "A rule that allows images.",
                       "properties": {
+                        "attestations": {
+                          "description": "Signed attestations, all of which the image must have.",
+                          "items": {
+                            "description": "A signed statement about the image.",
+                            "properties": {
+                              "signedBy": {
+                                "description": "Names of keys and identities, one of which must have signed the attestation.",
+                                "items": {
+                                  "type": "string"
+                                },
+                                "minItems": 1,
+                                "type": "array"
+                              },
+                              "type": {
+                                "description": "provenance, sbom, or the URI of a predicate type.",
+                                "type": "string"
+                              }
+                            },
+                            "required": [
+                              "type",
+                              "signedBy"
+                            ],
+                            "type": "object",
+                            "x-kubernetes-preserve-unknown-fields": true
+                          },
+                          "minItems": 1,
+                          "nullable": true,
+                          "type": "array"
+                        },
                         "image": {
                           "description": "host/path[:tag], where * matches within a segment and ** matches any number of segments.",
                           "maxLength": 512,
                           "pattern": "^[a-z0-9._:*/-]+(:[A-Za-z0-9._*-]+)?$",
+                          "type": "string"
+                        },
+                        "minimumReleaseAge": {
+                          "description": "How old an upstream image must be, such as 3d. The most specific value applies. Default: 0s. Maximum: 21d.",
                           "type": "string"
                         },
                         "require": {
@@ -268,7 +301,7 @@ spec:
                           "type": "boolean"
                         },
                         "signedBy": {
-                          "description": "Names of keys, one of which must have signed the image.",
+                          "description": "Names of keys and identities, one of which must have signed the image.",
                           "items": {
                             "type": "string"
                           },
@@ -329,6 +362,45 @@ spec:
                     "nullable": true,
                     "type": "array"
                   },
+                  "identities": {
+                    "additionalProperties": {
+                      "description": "A signer with Sigstore certificates. Requires subject, sourceRepository or both.",
+                      "properties": {
+                        "issuer": {
+                          "description": "OIDC issuer, such as `https://token.actions.githubusercontent.com`.",
+                          "type": "string"
+                        },
+                        "sourceRepository": {
+                          "description": "Pattern for the URL of the repository that the workflow ran for.",
+                          "nullable": true,
+                          "type": "string"
+                        },
+                        "sourceRepositoryOwnerId": {
+                          "description": "Permanent ID of that repository's owner.",
+                          "nullable": true,
+                          "type": "string"
+                        },
+                        "subject": {
+                          "description": "Pattern for the signing workflow's URL or the signer's email address, with * and ** as wildcards.",
+                          "nullable": true,
+                          "type": "string"
+                        },
+                        "trustRoot": {
+                          "description": "Name of the trust root: sigstore, github or an imported one. Default: sigstore.",
+                          "nullable": true,
+                          "type": "string"
+                        }
+                      },
+                      "required": [
+                        "issuer"
+                      ],
+                      "type": "object",
+                      "x-kubernetes-preserve-unknown-fields": true
+                    },
+                    "description": "Keyless signers, indexed by the names used in signedBy.",
+                    "nullable": true,
+                    "type": "object"
+                  },
                   "keys": {
                     "additionalProperties": {
                       "type": "string"
@@ -336,6 +408,10 @@ spec:
                     "description": "PEM public keys, indexed by the names used in signedBy.",
                     "nullable": true,
                     "type": "object"
+                  },
+                  "minimumReleaseAge": {
+                    "description": "How old an upstream image must be, such as 3d. The most specific value applies. Default: 0s. Maximum: 21d.",
+                    "type": "string"
                   },
                   "mode": {
                     "description": "How a denial is enforced: reject the workload (enforce), admit it with a warning (warn), or admit it and record the denial (audit). Default: enforce.",
@@ -373,10 +449,43 @@ spec:
                           "items": {
                             "description": "A rule that allows images.",
                             "properties": {
+                              "attestations": {
+                                "description": "Signed attestations, all of which the image must have.",
+                                "items": {
+                                  "description": "A signed statement about the image.",
+                                  "properties": {
+                                    "signedBy": {
+                                      "description": "Names of keys and identities, one of which must have signed the attestation.",
+                                      "items": {
+                                        "type": "string"
+                                      },
+                                      "minItems": 1,
+                                      "type": "array"
+                                    },
+                                    "type": {
+                                      "description": "provenance, sbom, or the URI of a predicate type.",
+                                      "type": "string"
+                                    }
+                                  },
+                                  "required": [
+                                    "type",
+                                    "signedBy"
+                                  ],
+                                  "type": "object",
+                                  "x-kubernetes-preserve-unknown-fields": true
+                                },
+                                "minItems": 1,
+                                "nullable": true,
+                                "type": "array"
+                              },
                               "image": {
                                 "description": "host/path[:tag], where * matches within a segment and ** matches any number of segments.",
                                 "maxLength": 512,
                                 "pattern": "^[a-z0-9._:*/-]+(:[A-Za-z0-9._*-]+)?$",
+                                "type": "string"
+                              },
+                              "minimumReleaseAge": {
+                                "description": "How old an upstream image must be, such as 3d. The most specific value applies. Default: 0s. Maximum: 21d.",
                                 "type": "string"
                               },
                               "require": {
@@ -400,7 +509,7 @@ spec:
                                 "type": "boolean"
                               },
                               "signedBy": {
-                                "description": "Names of keys, one of which must have signed the image.",
+                                "description": "Names of keys and identities, one of which must have signed the image.",
                                 "items": {
                                   "type": "string"
                                 },
@@ -464,6 +573,10 @@ spec:
                         "match": {
                           "description": "The namespaces to match: a list of names, or a selector with names and labels.",
                           "x-kubernetes-preserve-unknown-fields": true
+                        },
+                        "minimumReleaseAge": {
+                          "description": "How old an upstream image must be, such as 3d. The most specific value applies. Default: 0s. Maximum: 21d.",
+                          "type": "string"
                         },
                         "mode": {
                           "description": "How a denial is enforced.",

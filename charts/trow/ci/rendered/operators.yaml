@@ -2764,6 +2764,18 @@ spec:
               Scans miss recently published vulnerabilities. Run `trow scan status` for the worker's last error.
               Check that Trow can pull `scan.database` from its upstream registry. In an air gap, import a newer database.
             runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowscandatabasestale
+
+        - alert: TrowTrustRootStale
+          expr: max by (namespace, root) (trow_trust_root_age_seconds) > 90 * 86400
+          for: 1h
+          labels:
+            severity: warning
+          annotations:
+            summary: "The trust root {{ $labels.root }} is more than 90 days old"
+            description: >-
+              It stays valid, but may not verify new keyless signatures. Run `trow trust-root refresh` to see why it is not
+              updated. In an air gap, import a current one.
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowtrustrootstale
 ---
 # Source: trow/templates/metrics.yaml
 apiVersion: monitoring.coreos.com/v1
