@@ -26,9 +26,6 @@ use super::limits::Limits;
 use super::rejection::HeadRejector;
 use super::stream::ClientStream;
 
-/// During shutdown, an idle connection is closed only after this long, since another request may already be
-/// in transit. A busy client is notified in its next response instead.
-const DRAIN_IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The HTTP/1.1 read and write buffer size.
 const BUFFER: usize = 256 << 10;
 /// HTTP/2 limits: concurrent streams, receive windows and the send buffer.
@@ -73,7 +70,7 @@ impl Connection {
         // Reuse one future across iterations, so that no notification is missed.
         let mut flooded = pin!(activity.flooded());
         loop {
-            let tick = if draining.is_some() { DRAIN_IDLE_TIMEOUT.min(short) / 5 } else { short };
+            let tick = if draining.is_some() { limits.drain_idle_timeout.min(short) / 5 } else { short };
             tokio::select! {
                 // A request that has arrived must be read before the connection counts as idle.
                 biased;
@@ -88,7 +85,7 @@ impl Connection {
                     return;
                 }
                 () = closing.cancelled(), if draining.is_none() => {
-                    draining = Some((Instant::now(), DRAIN_IDLE_TIMEOUT));
+                    draining = Some((Instant::now(), limits.drain_idle_timeout));
                 }
                 () = sleep(tick) => {}
             }

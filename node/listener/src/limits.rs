@@ -19,6 +19,9 @@ pub struct Limits {
     pub shutdown_delay: Duration,
     /// How long in-flight requests may continue after the listener has closed.
     pub drain_timeout: Duration,
+    /// During shutdown, an idle connection is closed only after this long, since another request may already be in
+    /// transit. A client that sends one is notified in the response instead.
+    pub drain_idle_timeout: Duration,
 }
 
 impl Default for Limits {
@@ -31,6 +34,7 @@ impl Default for Limits {
             connections: 10_000,
             shutdown_delay: Duration::from_millis(500),
             drain_timeout: Duration::from_secs(20),
+            drain_idle_timeout: Duration::from_millis(500),
         }
     }
 }

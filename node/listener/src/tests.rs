@@ -388,6 +388,19 @@ async fn a_transfer_that_moves_is_finished_when_the_listener_closes() {
 }
 
 #[tokio::test]
+async fn an_idle_connection_is_served_once_more_within_the_drain_idle_timeout() {
+    let server = start(Limits { drain_idle_timeout: BOUND, ..Limits::default() }).await;
+    let (mut kept, request) = (server.connect().await, b"GET / HTTP/1.1\r\nhost: x\r\n\r\n");
+    kept.write_all(request).await.unwrap();
+    reply(&mut kept, "here").await;
+    server.closing.cancel();
+    let default = Limits::default();
+    tokio::time::sleep(default.shutdown_delay + default.drain_idle_timeout * 2).await;
+    kept.write_all(request).await.unwrap();
+    assert!(reply(&mut kept, "here").await.contains("connection: close"));
+}
+
+#[tokio::test]
 async fn a_transfer_that_stands_still_does_not_hold_the_shutdown() {
     let server = start(Limits { drain_timeout: BOUND * 2, ..quick() }).await;
     let mut still = server.connect().await;

@@ -29,6 +29,9 @@ use crate::webhook_tls::{self, ServerNames, Settings, Trust, WebhookTls};
 
 /// The interval at which to check for a certificate.
 const POLL: Duration = Duration::from_millis(20);
+/// How long an idle connection stays open at shutdown. API servers keep using their connections to a Pod that is no
+/// longer an endpoint, and fail a review that meets the close. This lets a busy one end them in a response instead.
+const DRAIN_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The webhook before it listens.
 pub(super) struct Webhook {
@@ -115,7 +118,11 @@ impl Webhook {
             let accepts = tls.listener_tls.clone();
             // A review takes only seconds, however long blob transfers may drain at shutdown.
             let limits = listener::Limits::default();
-            let limits = listener::Limits { drain_timeout: limits.drain_timeout.min(drain), ..limits };
+            let limits = listener::Limits {
+                drain_timeout: limits.drain_timeout.min(drain),
+                drain_idle_timeout: DRAIN_IDLE_TIMEOUT.min(drain / 2),
+                ..limits
+            };
             let set_open = async {
                 while !tls.is_initialized() {
                     tokio::time::sleep(POLL).await;
