@@ -161,7 +161,7 @@ async fn cosign_accepts_the_generated_signatures_and_trow_accepts_cosigns_attest
         }
 
         cosign.run(&["generate-key-pair"]).await?;
-        std::fs::write(dir.path().join("sbom.json"), r#"{"bomFormat":"CycloneDX","specVersion":"1.6"}"#)?;
+        std::fs::write(cosign.home().join("sbom.json"), r#"{"bomFormat":"CycloneDX","specVersion":"1.6"}"#)?;
         let offline = ["--yes", "--allow-http-registry", "--use-signing-config=false", "--tlog-upload=false"];
         cosign
             .run(
@@ -181,7 +181,7 @@ async fn cosign_accepts_the_generated_signatures_and_trow_accepts_cosigns_attest
                 .concat(),
             )
             .await?;
-        let key = std::fs::read_to_string(dir.path().join("cosign.pub"))?;
+        let key = std::fs::read_to_string(cosign.home().join("cosign.pub"))?;
         let requires_sbom = policy("", ", attestations: [{type: sbom, signedBy: [key]}]");
         registry.set_policy(&format!("{requires_sbom}keys: {{key: {key:?}}}")).await?;
         registry.expect("shop", &new, None).await?;

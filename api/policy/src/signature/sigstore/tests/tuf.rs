@@ -29,7 +29,7 @@ fn only_a_current_and_correctly_signed_update_is_accepted() {
         (tuf.publish(&new, 6, -1), "expired"),
         (tuf.publish(&new, 4, 1), "rollback"),
         (TufRepository::default().publish(&new, 6, 1), "signature"),
-        (swapped, "mismatch"),
+        (swapped, "integrity check failed"),
         (tuf.publish("{}", 6, 1), "trusted_root.json"),
     ] {
         let why = update(&trusted, files).unwrap_err();
