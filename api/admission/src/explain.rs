@@ -115,6 +115,7 @@ impl Explainer {
             &hosts,
             &self.0.sources.metadata.local(),
         )?);
+        about_names.extend(policy_warnings::advanced_tags(policy, &self.0.sources.metadata.local())?);
         for (name, identity) in policy.identities() {
             let root = &identity.trust_root;
             if trust_roots::find(&self.0.sources.metadata.local(), root)?.is_none() {

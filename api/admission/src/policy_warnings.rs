@@ -1,14 +1,17 @@
-//! Warns about rules that name this registry and have no effect.
+//! Warns about a policy's effect on this registry, mainly about rules that name it and have no effect.
 //!
 //! An image pulled through this registry is evaluated under its upstream name, so a rule that allows its local
 //! name never applies. The policy alone cannot detect this, because it knows neither this registry's names nor
 //! its repositories. Rules with a wildcard
 //! in the registry host are not checked.
 
+use trow_api_oci::cooldown::{Cooldown, image_name, parse_key, release_age};
+use trow_api_oci::records::Record as _;
 use trow_api_policy::image_policy::Policy;
 use trow_api_policy::protection::ProtectionCheck;
 use trow_api_spec::{ImageName, Repository};
 use trow_raft_state::{StateError, View};
+use trow_raft_types::{Reference, clock};
 
 use crate::image_names::ImageNameResolver;
 
@@ -60,6 +63,32 @@ pub(super) fn unmatched(
         check.repos(&rule.to_string(), path.as_slice());
     }
     Ok(check.finish())
+}
+
+/// Returns a warning if tags have advanced to digests that `policy` denies in pulls, as they do in `warn` mode.
+pub(super) fn advanced_tags(policy: &Policy, view: &View) -> Result<Option<String>, StateError> {
+    let (mut requested, mut denied) = (Vec::new(), Vec::new());
+    if !policy.longest_release_age().is_zero() {
+        Cooldown::scan(view, |key, _| requested.extend(parse_key(key)))?;
+    }
+    for (name, reference) in requested {
+        let (image, repo) = (image_name(&name, &reference), name.as_stored());
+        if let Reference::Tag(tag) = &reference
+            && let Some(cached) = view.tag(repo, tag)?
+            && release_age(view, repo, cached.digest, clock::now())?
+                .remaining(policy.release_age_for_pulls(&image))
+                .is_some()
+        {
+            denied.push(image);
+        }
+    }
+    Ok(denied.first().map(|first| {
+        format!(
+            "minimumReleaseAge denies pulls of {} cached tag(s), such as {first}, that have already advanced to a digest \
+             in cooldown: wait, or approve them in `trow cooldown list`",
+            denied.len()
+        )
+    }))
 }
 
 /// Returns an example image that matches `pattern`, ignoring the pattern's tag. Returns `None` if the registry

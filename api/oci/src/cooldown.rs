@@ -13,8 +13,12 @@ use trow_raft_types::{Digest, RecordClass, RecordKind, Reference, RepoName};
 
 use crate::records::{Record, UnknownFields};
 
+/// The size limit in bytes for a manifest that the cache records, about a hundred times the usual size. Larger ones
+/// could be used to fill the log and metadata store of every node.
+pub const RECORDED_MAX: usize = 1 << 20;
+
 /// A digest that was requested while it was in cooldown. The key is the requested tag or digest.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Cooldown {
     /// The digest that the upstream last returned.
     pub digest: Digest,
@@ -23,6 +27,10 @@ pub struct Cooldown {
     /// Whether the upstream has yet to respond to a query for its release date.
     #[serde(default)]
     pub needs_date: bool,
+    /// Whether the upstream has also returned it after it reached the top-level minimum. A namespace may have a longer
+    /// one.
+    #[serde(default)]
+    pub is_confirmed: bool,
 }
 
 impl Record for Cooldown {
@@ -82,6 +90,14 @@ pub fn image_name(name: &UpstreamName, reference: &Reference) -> ImageName {
         Reference::Digest(digest) => (None, Some(*digest)),
     };
     ImageName { host: name.host().clone(), path: name.repo().clone(), tag, digest }
+}
+
+/// Returns why waiting does not end the cooldown of a manifest with this size, if it does not.
+pub fn never_ages(name: &UpstreamName, age: &ReleaseAge, size: u64) -> Option<String> {
+    let digest = age.digest;
+    (age.age.is_none() && !age.is_approved && size > RECORDED_MAX as u64).then(|| {
+        format!("a manifest above 1 MiB has no recorded age: run `trow cooldown approve {name}@{digest} --reason TEXT`")
+    })
 }
 
 /// Returns the age of a digest in a cached repository. A manifest inherits the age and the approval of each index that

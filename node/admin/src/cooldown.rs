@@ -74,6 +74,12 @@ async fn change(
             image.name
         )));
     };
+    if image.name.repo().is_cached() {
+        let why = format!(
+            "{image} is a name in this registry: use the upstream's name, as `trow cooldown list` shows it"
+        );
+        return Err(AdminError::BadRequest(why));
+    }
     metadata.check_level(TRUST_LEVEL)?;
     let (repo, key) = (image.name.as_stored(), key(image.name.as_stored(), &image.reference));
     let (is_cached, log_id) = records::update(metadata, actor, |view| {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tracing::{debug, error};
+use tracing::{debug, error, info};
 use trow_api_oci::cooldown::{Cooldown, ReleaseDate, image_name, key, release_age};
 use trow_api_oci::records::{Record as _, Stored};
 use trow_api_policy::image_policy::{Policy, ReleaseAge};
@@ -18,13 +18,16 @@ use trow_api_spec::UpstreamName;
 use trow_api_spec::image::attachment::Subject;
 use trow_blobs::ClusterState;
 use trow_raft_state::StateError;
-use trow_raft_types::command::SYSTEM;
+use trow_raft_types::command::{SYSTEM, TagCondition};
 use trow_raft_types::{Command, Digest, RecordChange, Reference, RepoName, Tag, clock};
 
-use crate::upstream::Registries;
+use crate::upstream::{Registries, UpstreamError};
 
 /// How long a refresh waits for its records to be committed.
 const COMMIT_WAIT: Duration = Duration::from_secs(1);
+/// For how many milliseconds a release date is queried again although Docker Hub reports none. It does so for private
+/// repositories, but also by mistake.
+const MISSING_DATE_RETRIES_MS: u64 = 3_600_000;
 
 /// Applies the image policy's minimum release ages to upstream tags. Cheap to clone.
 #[derive(Clone)]
@@ -120,7 +123,7 @@ impl Cooldowns {
         }
     }
 
-    /// Records what the upstream returned for a tag with this `minimum`, and looks up the digest's release date.
+    /// Records what the upstream returned for a tag, and looks up the digest's release date.
     ///
     /// If this fails, the digest's age starts when its manifest is cached, and the next refresh tries again.
     pub(crate) async fn observe(
@@ -128,38 +131,87 @@ impl Cooldowns {
         name: &UpstreamName,
         tag: &Tag,
         upstream: Option<Digest>,
-        minimum: Duration,
     ) -> Result<(), StateError> {
-        let (key, now) = (key(name.as_stored(), &Reference::Tag(tag.clone())), clock::now());
-        let known = Cooldown::get(&self.state.view()?, &key)?;
-        let base = known.as_ref().map_or(0, |known| known.revision);
+        let (reference, now) = (Reference::Tag(tag.clone()), clock::now());
+        let Some(policy) = self.policy_for(name, &reference)? else { return Ok(()) };
+        let (image, key) = (image_name(name, &reference), key(name.as_stored(), &reference));
+        let (longest, top_level) =
+            (policy.release_age_anywhere(&image), policy.top_level_release_age(&image));
+        let (base, known) =
+            Cooldown::get(&self.state.view()?, &key)?.map_or((0, None), |it| (it.revision, Some(it.value)));
         let age = upstream.map(|digest| self.age(name, digest, now)).transpose()?;
-        let mut changes = Vec::new();
-        match age.filter(|age| age.remaining(minimum).is_some()).map(|age| age.digest) {
-            None => changes.extend(known.map(|_| Cooldown::KIND.change(&key, base, None))),
-            Some(digest) => {
-                let known = known.map(|known| known.value).filter(|known| known.digest == digest);
-                if known.as_ref().is_some_and(|known| !known.needs_date) {
-                    return Ok(());
-                }
+        let (mut changes, mut next) = (Vec::new(), None);
+        if let Some(age) = age.filter(|age| age.remaining(longest).is_some()) {
+            let (digest, is_confirmed) = (age.digest, age.remaining(top_level).is_none());
+            let first = Cooldown { digest, at: now, needs_date: true, is_confirmed };
+            let mut record = known
+                .clone()
+                .filter(|it| it.digest == digest)
+                .map_or(first, |it| Cooldown { is_confirmed, ..it });
+            let mut published_age = Duration::ZERO;
+            if record.needs_date {
                 let date = self.registries.release_date(name, tag, &digest).await;
-                let date = date
-                    .inspect_err(|cause| debug!(repo = %name, %tag, %cause, "release date lookup failed"));
-                if known.is_none() || date.is_ok() {
-                    let at = known.map_or(now, |known| known.at);
-                    changes.push(Cooldown { digest, at, needs_date: date.is_err() }.put(&key, base));
-                }
+                debug!(repo = %name, %tag, ?date, "looked up release date");
+                record.needs_date = match date {
+                    Err(UpstreamError::NotFound) => now.saturating_sub(record.at) < MISSING_DATE_RETRIES_MS,
+                    _ => date.is_err(),
+                };
                 if let Ok(Some(published)) = date {
+                    published_age = Duration::from_millis(now.saturating_sub(published));
                     changes.extend(self.earlier_date(name, digest, ReleaseDate { published, at: now })?);
                 }
             }
+            record.is_confirmed |= published_age >= top_level;
+            next = (published_age < longest).then_some(record);
+        }
+        if next != known {
+            changes
+                .push(next.map_or_else(|| Cooldown::KIND.change(&key, base, None), |it| it.put(&key, base)));
         }
         // Each kind has its own limit, so one change must not fail the other.
-        let commits = changes.into_iter().map(|change| {
-            self.state.propose(SYSTEM, Command::ChangeRecords { changes: vec![change], audit: None })
-        });
-        drop(tokio::time::timeout(COMMIT_WAIT, futures::future::join_all(commits)).await);
+        self.commit(
+            changes.into_iter().map(|change| Command::ChangeRecords { changes: vec![change], audit: None }),
+        )
+        .await;
+        self.untag_if_withdrawn(name, tag, upstream, known, longest).await
+    }
+
+    /// Deletes a cached tag that advanced to a digest early, if the upstream has since withdrawn that digest. The tag
+    /// would otherwise serve it once it is old enough. Tags advance early in `warn` mode, under a minimum that only a
+    /// namespace has, and with an approval that is revoked later.
+    async fn untag_if_withdrawn(
+        &self,
+        name: &UpstreamName,
+        tag: &Tag,
+        upstream: Option<Digest>,
+        known: Option<Cooldown>,
+        longest: Duration,
+    ) -> Result<(), StateError> {
+        let (reference, now) = (Reference::Tag(tag.clone()), clock::now());
+        let cached = self.state.view()?.tag(name.as_stored(), tag)?.map(|row| row.digest);
+        let Some(cached) = cached.filter(|cached| Some(*cached) != upstream) else { return Ok(()) };
+        let (age, known) = (self.age(name, cached, now)?, known.filter(|known| known.digest == cached));
+        let is_withdrawn = match upstream {
+            None => known.is_some() || age.remaining(longest).is_some(),
+            // Unless the replacement is held back, the tag advances to it.
+            Some(newer) => {
+                self.is_held(name, &reference, newer, now)?
+                    && (known.is_some_and(|known| !known.is_confirmed)
+                        || self.is_held(name, &reference, cached, now)?)
+            }
+        };
+        if is_withdrawn && !age.is_approved {
+            info!(repo = %name, %tag, digest = %cached, "deleting cached tag whose release was withdrawn");
+            let (repo, condition) = (name.as_stored().clone(), Some(TagCondition::Is(cached)));
+            self.commit([Command::DeleteTag { repo, tag: tag.clone(), condition }].into_iter()).await;
+        }
         Ok(())
+    }
+
+    /// Proposes the commands, and waits briefly for them to be applied.
+    async fn commit(&self, commands: impl Iterator<Item = Command>) {
+        let commits = commands.map(|command| self.state.propose(SYSTEM, command));
+        drop(tokio::time::timeout(COMMIT_WAIT, futures::future::join_all(commits)).await);
     }
 
     /// Returns the change that stores `date`, unless another tag of the digest has an earlier one.

@@ -190,6 +190,9 @@ pub struct ImageDecision {
     /// The age of an upstream image in milliseconds, if the request sets `details`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub age_ms: Option<u64>,
+    /// If the tag is held back, the newer digest and the rest of its cooldown. Requires `details`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_back: Option<String>,
     /// The image's keyless signatures and attestations, if the request sets `details`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub signatures: Vec<ImageSignature>,
@@ -295,6 +298,7 @@ impl ImageDecision {
             namespace: None,
             before: None,
             age_ms: None,
+            held_back: None,
             signatures: Vec::new(),
             signatures_incomplete: None,
         }
@@ -307,6 +311,7 @@ impl ImageDecision {
         let incomplete =
             self.signatures_incomplete.as_ref().map(|why| ("signed", format!("possibly by others: {why}")));
         age.into_iter()
+            .chain(self.held_back.clone().map(|newer| ("held back", newer)))
             .chain(self.signatures.iter().map(move |it| (label(it), it.describe())))
             .chain(incomplete)
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trow_api_oci::cooldown::{Cooldown, key, release_age};
+use trow_api_oci::cooldown::{Cooldown, key, never_ages, release_age};
 use trow_api_oci::records::Record as _;
 use trow_api_oci::upstreams::PullError;
 use trow_api_policy::image_policy::ReleaseAge;
@@ -38,17 +38,18 @@ impl FactSources {
             Some(tag) => self.resolve(image, &Reference::Tag(tag.clone())).await == Ok(Some(digest)),
             None => false,
         };
-        match self.upstreams.manifest(name, &Reference::Digest(digest), false).await {
-            Ok(_) => {}
+        let size = match self.upstreams.manifest(name, &Reference::Digest(digest), false).await {
+            Ok(pulled) => pulled.size,
             Err(PullError::NotFound) => return Ok(None),
             Err(error) => return Err(error.to_string()),
-        }
+        };
         // Without a quorum, the local metadata applies.
         let _ = self.metadata.confirm(CATCH_UP_WAIT).await;
         if purpose == Purpose::Run && !is_tagged {
             self.list_cooldown(name, digest)?;
         }
-        self.recorded_age(name, digest).map(Some)
+        let age = self.recorded_age(name, digest)?;
+        never_ages(name, &age, size).map_or(Ok(Some(age)), Err)
     }
 
     fn recorded_age(&self, name: &UpstreamName, digest: Digest) -> Result<ReleaseAge, String> {
@@ -66,7 +67,9 @@ impl FactSources {
         let has_space =
             view.record_summary(Cooldown::KIND).map_err(state_failure)?.count < Cooldown::KIND.limit;
         if has_space && view.record(Cooldown::KIND, &key).map_err(state_failure)?.is_none() {
-            let changes = vec![Cooldown { digest, at: clock::now(), needs_date: false }.put(&key, 0)];
+            let changes = vec![
+                Cooldown { digest, at: clock::now(), needs_date: false, is_confirmed: false }.put(&key, 0),
+            ];
             let metadata = self.metadata.clone();
             tokio::spawn(async move {
                 metadata.propose(SYSTEM, Command::ChangeRecords { changes, audit: None }).await

@@ -96,10 +96,15 @@ impl Policy {
         sections.map(|section| section.release_age_for(section.rule_for(image))).max().unwrap_or_default()
     }
 
+    /// Returns the minimum for an upstream image outside all namespace overrides, in any mode.
+    pub fn top_level_release_age(&self, image: &ImageName) -> Duration {
+        self.top.release_age_for(self.top.rule_for(image))
+    }
+
     /// Returns the minimum for which pulls of an upstream tag are held back. Pulls have no namespace.
     pub fn release_age_for_pulls(&self, image: &ImageName) -> Duration {
         match self.top.mode {
-            Mode::Enforce => self.top.release_age_for(self.top.rule_for(image)),
+            Mode::Enforce => self.top_level_release_age(image),
             Mode::Warn | Mode::Audit => Duration::ZERO,
         }
     }

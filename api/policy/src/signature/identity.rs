@@ -105,9 +105,12 @@ impl FromStr for ClaimPattern {
                 );
             }
         } else {
-            let (_, domain) = text
+            let (user, domain) = text
                 .split_once('@')
                 .ok_or("expected a URL such as https://github.com/acme/app, or an email address")?;
+            if user.contains('/') {
+                return Err("a URL must start with its scheme, such as https://");
+            }
             if domain.contains('*') || text.contains("**") {
                 return Err(
                     "must not have a wildcard in the domain, because anyone could obtain such an identity",
@@ -140,6 +143,8 @@ mod tests {
             "**/a@example.com",
             "^https://github.com/acme/.+$",
             "acme/app",
+            "*//github.com/*/*/a.yml@refs/tags/v1",
+            "github.com/acme/app/a.yml@refs/heads/main",
         ] {
             assert!(text.parse::<ClaimPattern>().is_err(), "{text}");
         }

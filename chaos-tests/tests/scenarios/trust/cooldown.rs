@@ -98,6 +98,11 @@ async fn approvals(registry: &Registry, hub: &Upstream) -> Result<()> {
     site.says(0, "audit --type cooldown.changed --output json", "SEC-7").await?;
     site.ends(0, &format!("cooldown revoke {by_digest}")).await?;
     registry.expect("shop", &by_tag, Some("minimumReleaseAge \"3d\"")).await?;
+    registry.set_policy(&policy("5d")).await?;
+    registry.expect("shop", &by_tag, Some("minimumReleaseAge \"5d\"")).await?;
+    ensure!(registry.set_policy(&policy("4d")).await?.contains(&format!("such as {by_tag}")));
+    site.says(1, &format!("cooldown approve trow.test/f/{by_digest} --reason fix"), "upstream's name")
+        .await?;
     site.says(1, &format!("cooldown revoke {by_digest}"), "is not approved").await?;
 
     // Pushed and imported images have no cooldown.
@@ -115,6 +120,7 @@ async fn withdrawal(registry: &mut Registry, hub: &Upstream, old: &Artifact) -> 
     until("the tag is held back", SOON, async || Ok(serves(registry, "1", old, true).await.is_ok())).await?;
     registry.site.says(0, "cooldown list", &format!("{:.19}, ", old.digest.to_string())).await?;
     registry.expect("shop", &format!("{REPO}:1"), None).await?;
+    registry.site.says(0, &format!("policy explain {REPO}:1"), &format!("held back  {}", bad.digest)).await?;
     registry.expect("shop", &format!("{REPO}:1@{}", bad.digest), Some("minimumReleaseAge")).await?;
 
     old.publish(hub, "acme/app", "1")?;

@@ -186,6 +186,7 @@ impl PolicyEvaluation<'_> {
                 resolved: resolved.map(|digest| digest.to_string()),
                 before: before.next().map(|before| before.decision.into()),
                 age_ms: details.age.and_then(|age| age.age).map(|age| age.as_millis() as u64),
+                held_back: details.held_back,
                 signatures: details.signatures.into_iter().map(signature).collect(),
                 signatures_incomplete: details.incomplete,
                 ..ImageDecision::new(image, &decision, unchecked)

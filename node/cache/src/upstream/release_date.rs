@@ -24,7 +24,7 @@ impl Registries {
     /// upstream has no such API, or has no date for this digest. No credentials are sent.
     ///
     /// # Errors
-    /// Fails if a later attempt may succeed.
+    /// Fails if a later attempt may succeed, and with `NotFound` if the API does not show the tag.
     pub(crate) async fn release_date(
         &self,
         name: &UpstreamName,
@@ -43,9 +43,8 @@ impl Registries {
         let body = query
             .await
             .unwrap_or_else(|_| Err(UpstreamError::unavailable(name.host(), "timed out", RETRY)))?;
-        body.map_or(Ok(None), |body| {
-            date_of(&body, digest).map_err(|why| UpstreamError::bad(name.host(), why))
-        })
+        date_of(&body.ok_or(UpstreamError::NotFound)?, digest)
+            .map_err(|why| UpstreamError::bad(name.host(), why))
     }
 }
 

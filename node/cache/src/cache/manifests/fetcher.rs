@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use trow_api_oci::cooldown::never_ages;
 use trow_api_oci::upstreams::{PullError, PulledManifest};
 use trow_api_policy::duration::brief;
 use trow_api_spec::UpstreamName;
@@ -89,7 +90,10 @@ impl ManifestFetcher {
         let Request { name, reference, .. } = request;
         let explain = || {
             let minimum = self.cooldowns.minimum(name, reference)?.unwrap_or_default();
-            let why = self.cooldowns.age(name, digest, clock::now())?.explain(&name.to_string(), minimum);
+            let age = self.cooldowns.age(name, digest, clock::now())?;
+            let size =
+                self.local.get(name.as_stored(), &digest).ok().flatten().map_or(0, |it| it.bytes.len());
+            let why = never_ages(name, &age, size as u64).or_else(|| age.explain(&name.to_string(), minimum));
             Ok(why.map(|why| {
                 format!("{name}:{reference} is denied by minimumReleaseAge {:?}: {why}", brief(minimum))
             }))

@@ -13,6 +13,7 @@ use backon::Retryable as _;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tracing::debug;
+use trow_api_oci::cooldown::RECORDED_MAX;
 use trow_api_spec::UpstreamName;
 use trow_blobs::ClusterState;
 use trow_raft_types::command::NewManifest;
@@ -25,9 +26,6 @@ use attempt::{AttemptOutcome, Proposer};
 
 /// The maximum number of concurrent proposals, which share the Raft log with pushes.
 const CONCURRENCY: usize = 32;
-/// The size limit for a recorded manifest in bytes, about a hundred times the usual size. Larger manifests
-/// could be used to fill the log and metadata store of every node.
-const RECORDED_MAX: usize = 1 << 20;
 /// The maximum total size of manifests waiting to be recorded, in bytes.
 const PENDING_BYTES_MAX: usize = 32 << 20;
 /// The delays between attempts.

@@ -155,8 +155,8 @@ impl TagRefresh {
         let answered = match self.registries.manifest_info(name, reference).await {
             Ok(described) => self.handle_found(name, reference, described, &before).await,
             Err(UpstreamError::NotFound) => {
-                self.handle_not_found(name, reference, &before, rules.follow_deletes);
-                self.observe(name, reference, None, &before).await.map(drop)
+                let observed = self.observe(name, reference, None, &before).await;
+                observed.map(|_| self.handle_not_found(name, reference, &before, rules.follow_deletes))
             }
             Err(error) => Err(error),
         };
@@ -247,8 +247,8 @@ impl TagRefresh {
         before: &PriorState,
     ) -> Result<bool, UpstreamError> {
         let failed = |cause| UpstreamError::Bad(errors::from_state(cause).to_string());
-        if let (Reference::Tag(tag), Some(minimum)) = (reference, before.minimum) {
-            self.cooldowns.observe(name, tag, digest, minimum).await.map_err(failed)?;
+        if let (Reference::Tag(tag), Some(_)) = (reference, before.minimum) {
+            self.cooldowns.observe(name, tag, digest).await.map_err(failed)?;
         }
         match digest.filter(|digest| before.tag.is_none_or(|tag| tag.digest != *digest)) {
             Some(digest) => self.cooldowns.is_held(name, reference, digest, before.wall_time).map_err(failed),

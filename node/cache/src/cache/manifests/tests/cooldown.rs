@@ -154,6 +154,47 @@ async fn only_an_enforced_top_level_minimum_holds_tags_back() {
 }
 
 #[tokio::test]
+async fn a_withdrawn_release_that_a_tag_advanced_to_early_is_not_served_after_its_cooldown() {
+    let (old, bad, fixed) = (image(&["old"]), image(&["bad"]), image(&["fixed"]));
+    for (is_replaced, is_seen_in_time) in [(true, true), (true, false), (false, true), (false, false)] {
+        let world = cluster(&format!("{POLICY}mode: warn"), &old).await;
+        world.upstream.has("app", "1", &bad);
+        assert_eq!(served(&world).await, (bad.digest, false));
+        world.recorded("app", "1", &bad).await;
+        set_policy(&world, POLICY);
+        match is_replaced {
+            true => world.upstream.has("app", "1", &fixed),
+            false => world.upstream.deletes("app", "1"),
+        }
+        if is_seen_in_time {
+            world.get(1, "app", "1").await.unwrap_err();
+        }
+        age(&world, &bad);
+        world.get(2, "app", "1").await.unwrap_err();
+        assert_eq!(world.tag("app", "1"), None);
+    }
+}
+
+#[tokio::test]
+async fn a_longer_minimum_in_a_namespace_does_not_untag_a_release_that_pulls_may_use() {
+    let (old, current, new) = (image(&["old"]), image(&["current"]), image(&["new"]));
+    let world =
+        cluster(&format!("{POLICY}namespaces: [{{match: [prod], minimumReleaseAge: 21d}}]"), &old).await;
+    world.upstream.has("app", "1", &current);
+    assert_eq!(served(&world).await, (old.digest, true));
+    age(&world, &current);
+    assert_eq!(served(&world).await, (current.digest, false));
+    world.recorded("app", "1", &current).await;
+    world.upstream.has("app", "1", &new);
+    world.passes(1000);
+    assert_eq!(served(&world).await, (current.digest, true));
+    // A deleted tag is another matter, because the namespace would admit the release later.
+    world.upstream.deletes("app", "1");
+    world.passes(1000);
+    assert!(matches!(world.get(1, "app", "1").await, Err(PullError::NotFound)));
+}
+
+#[tokio::test]
 async fn attachments_and_the_scanners_databases_are_never_held_back() {
     let (old, new) = (image(&["old"]), image(&["new"]));
     let world = cluster(POLICY, &old).await;
