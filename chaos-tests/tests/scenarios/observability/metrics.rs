@@ -104,6 +104,7 @@ async fn run() -> Result<()> {
     all_is_lost(&mut cluster, &pushed[2].blobs[1].0, &watch).await?;
     issuer_comes_back(&mut watch).await?;
     an_image_is_scanned(&mut watch).await?;
+    a_policy_uses_a_trust_root(&mut watch).await?;
     a_registry_is_migrated(&mut watch).await?;
     the_only_log_is_rebuilt(&mut watch).await?;
     let speaks_tls = certificate_changes(&mut watch).await?;
@@ -329,6 +330,19 @@ async fn an_image_is_scanned(watch: &mut Watch) -> Result<()> {
     watch.until("trow_scan_results_total", "scanned", |results| results > 0.0).await?;
     watch.until("trow_scan_database_timestamp_seconds", "", |time| time > 0.0).await?;
     registry.site.done()
+}
+
+async fn a_policy_uses_a_trust_root(watch: &mut Watch) -> Result<()> {
+    let cluster = Cluster::start(Plan::of(1).config("sigstore.refresh_interval = '0s'")).await?;
+    watch.nodes_of(&cluster);
+    let file = cluster.root().join("policy.yaml");
+    std::fs::write(&file, "version: 1\nidentities: {ci: {issuer: https://i.test, subject: ci@example.com}}")?;
+    let set = ["policy", "set", &file.display().to_string()];
+    let (code, _, error) = cluster.admin.run(&cluster.nodes[0].client, &set).await?;
+    ensure!(code == 0, "{error}");
+    watch.until("trow_trust_root_age_seconds", "", |age| age > 0.0).await?;
+    cluster.done();
+    Ok(())
 }
 
 /// A node is told of an issuer that is down at first. Then a person logs in with it, and it fails again.
