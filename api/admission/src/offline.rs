@@ -49,6 +49,7 @@ impl AssumedFacts {
             digest: image.digest.unwrap_or_else(|| Digest::sha256(b"")),
             age: None,
             is_approved: self.release_age,
+            withdrawn_after: None,
         };
         Facts {
             exists: Fact::Known(self.exists),

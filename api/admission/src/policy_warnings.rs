@@ -5,7 +5,9 @@
 //! its repositories. Rules with a wildcard
 //! in the registry host are not checked.
 
-use trow_api_oci::cooldown::{Cooldown, image_name, parse_key, release_age};
+use std::collections::BTreeSet;
+
+use trow_api_oci::cooldown::{Cooldown, Withdrawal, image_name, parse_key, tagged_release_age};
 use trow_api_oci::records::Record as _;
 use trow_api_policy::image_policy::Policy;
 use trow_api_policy::protection::ProtectionCheck;
@@ -67,17 +69,17 @@ pub(super) fn unmatched(
 
 /// Returns a warning if tags have advanced to digests that `policy` denies in pulls, as they do in `warn` mode.
 pub(super) fn advanced_tags(policy: &Policy, view: &View) -> Result<Option<String>, StateError> {
-    let (mut requested, mut denied) = (Vec::new(), Vec::new());
+    let (mut keys, mut denied) = (BTreeSet::new(), Vec::new());
     if !policy.longest_release_age().is_zero() {
-        Cooldown::scan(view, |key, _| requested.extend(parse_key(key)))?;
+        Cooldown::scan(view, |key, _| keys.extend([key.to_owned()]))?;
+        Withdrawal::scan(view, |key, _| keys.extend([key.to_owned()]))?;
     }
-    for (name, reference) in requested {
+    for (name, reference) in keys.iter().filter_map(|key| parse_key(key)) {
         let (image, repo) = (image_name(&name, &reference), name.as_stored());
         if let Reference::Tag(tag) = &reference
             && let Some(cached) = view.tag(repo, tag)?
-            && release_age(view, repo, cached.digest, clock::now())?
-                .remaining(policy.release_age_for_pulls(&image))
-                .is_some()
+            && !tagged_release_age(view, repo, Some(tag), cached.digest, clock::now())?
+                .satisfies(policy.release_age_for_pulls(&image))
         {
             denied.push(image);
         }
@@ -85,7 +87,7 @@ pub(super) fn advanced_tags(policy: &Policy, view: &View) -> Result<Option<Strin
     Ok(denied.first().map(|first| {
         format!(
             "minimumReleaseAge denies pulls of {} cached tag(s), such as {first}, that have already advanced to a digest \
-             in cooldown: wait, or approve them in `trow cooldown list`",
+             that is in cooldown or withdrawn: run `trow policy explain IMAGE` to see how to approve them",
             denied.len()
         )
     }))

@@ -9,7 +9,7 @@ use trow_api_policy::image_policy::ReleaseAge;
 use trow_api_spec::image::with_parents;
 use trow_api_spec::{ImageName, UpstreamName};
 use trow_raft_state::{StateError, View};
-use trow_raft_types::{Digest, RecordClass, RecordKind, Reference, RepoName};
+use trow_raft_types::{Digest, RecordClass, RecordKind, Reference, RepoName, Tag};
 
 use crate::records::{Record, UnknownFields};
 
@@ -27,14 +27,28 @@ pub struct Cooldown {
     /// Whether the upstream has yet to respond to a query for its release date.
     #[serde(default)]
     pub needs_date: bool,
-    /// Whether the upstream has also returned it after it reached the top-level minimum. A namespace may have a longer
-    /// one.
+    /// The age at which the upstream is known to have still returned it. It is updated only when it passes a minimum.
     #[serde(default)]
-    pub is_confirmed: bool,
+    pub confirmed_ms: u64,
 }
 
 impl Record for Cooldown {
     const KIND: RecordKind = RecordKind { name: "cooldown", class: RecordClass::BackedUp, limit: 10_000 };
+}
+
+/// A digest that a tag advanced to early, and that the upstream then stopped returning for it. The key is the tag.
+///
+/// A 404 is not proof, so the tag stays cached, and this record is removed if the upstream returns the digest again.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Withdrawal {
+    /// The digest.
+    pub digest: Digest,
+    /// The longest cooldown that it is known to have completed.
+    pub after_ms: u64,
+}
+
+impl Record for Withdrawal {
+    const KIND: RecordKind = RecordKind { name: "withdrawal", class: RecordClass::BackedUp, limit: 10_000 };
 }
 
 /// The time when a digest was pushed to its upstream registry, according to that registry.
@@ -114,5 +128,25 @@ pub fn release_age(view: &View, repo: &RepoName, digest: Digest, now: u64) -> Re
         is_approved |= view.record(Approval::KIND, &key)?.is_some();
     }
     let age = times.into_iter().min().map(|since| Duration::from_millis(now.saturating_sub(since)));
-    Ok(ReleaseAge { digest, age, is_approved })
+    Ok(ReleaseAge { digest, age, is_approved, withdrawn_after: None })
+}
+
+/// Like [`release_age`], and also reports whether the digest was withdrawn from `tag`.
+///
+/// # Errors
+/// Fails if the metadata store cannot be read.
+pub fn tagged_release_age(
+    view: &View,
+    repo: &RepoName,
+    tag: Option<&Tag>,
+    digest: Digest,
+    now: u64,
+) -> Result<ReleaseAge, StateError> {
+    let withdrawal = match tag {
+        Some(tag) => Withdrawal::get(view, &key(repo, &Reference::Tag(tag.clone())))?,
+        None => None,
+    };
+    let withdrawn_after =
+        withdrawal.filter(|it| it.value.digest == digest).map(|it| Duration::from_millis(it.value.after_ms));
+    Ok(ReleaseAge { withdrawn_after, ..release_age(view, repo, digest, now)? })
 }

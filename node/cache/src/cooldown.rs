@@ -5,21 +5,22 @@
 
 pub mod cleanup;
 mod list;
+mod withdrawal;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tracing::{debug, error, info};
-use trow_api_oci::cooldown::{Cooldown, ReleaseDate, image_name, key, release_age};
+use tracing::{debug, error};
+use trow_api_oci::cooldown::{Cooldown, ReleaseDate, image_name, key, release_age, tagged_release_age};
 use trow_api_oci::records::{Record as _, Stored};
 use trow_api_policy::image_policy::{Policy, ReleaseAge};
 use trow_api_spec::UpstreamName;
 use trow_api_spec::image::attachment::Subject;
 use trow_blobs::ClusterState;
 use trow_raft_state::StateError;
-use trow_raft_types::command::{SYSTEM, TagCondition};
-use trow_raft_types::{Command, Digest, RecordChange, Reference, RepoName, Tag, clock};
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Command, Digest, Outcome, RecordChange, Reference, RepoName, Tag, clock};
 
 use crate::upstream::{Registries, UpstreamError};
 
@@ -109,6 +110,17 @@ impl Cooldowns {
         release_age(&self.state.view()?, name.as_stored(), digest, at)
     }
 
+    /// Returns the current age of a digest that is requested by `reference`, which the upstream may have withdrawn.
+    pub(crate) fn age_under(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+        digest: Digest,
+    ) -> Result<ReleaseAge, StateError> {
+        let tag = if let Reference::Tag(tag) = reference { Some(tag) } else { None };
+        tagged_release_age(&self.state.view()?, name.as_stored(), tag, digest, clock::now())
+    }
+
     /// Returns whether a tag could not advance to `digest` at the time `at`.
     pub(crate) fn is_held(
         &self,
@@ -135,20 +147,16 @@ impl Cooldowns {
         let (reference, now) = (Reference::Tag(tag.clone()), clock::now());
         let Some(policy) = self.policy_for(name, &reference)? else { return Ok(()) };
         let (image, key) = (image_name(name, &reference), key(name.as_stored(), &reference));
-        let (longest, top_level) =
-            (policy.release_age_anywhere(&image), policy.top_level_release_age(&image));
+        let longest = policy.release_age_anywhere(&image);
         let (base, known) =
             Cooldown::get(&self.state.view()?, &key)?.map_or((0, None), |it| (it.revision, Some(it.value)));
         let age = upstream.map(|digest| self.age(name, digest, now)).transpose()?;
         let (mut changes, mut next) = (Vec::new(), None);
-        if let Some(age) = age.filter(|age| age.remaining(longest).is_some()) {
-            let (digest, is_confirmed) = (age.digest, age.remaining(top_level).is_none());
-            let first = Cooldown { digest, at: now, needs_date: true, is_confirmed };
-            let mut record = known
-                .clone()
-                .filter(|it| it.digest == digest)
-                .map_or(first, |it| Cooldown { is_confirmed, ..it });
-            let mut published_age = Duration::ZERO;
+        // Approvals are ignored, because they can be revoked.
+        if let Some(ReleaseAge { digest, age, .. }) = age.filter(|it| it.age < Some(longest)) {
+            let mut age = age.unwrap_or_default();
+            let first = Cooldown { digest, at: now, needs_date: true, confirmed_ms: age.as_millis() as u64 };
+            let mut record = known.clone().filter(|it| it.digest == digest).unwrap_or(first);
             if record.needs_date {
                 let date = self.registries.release_date(name, tag, &digest).await;
                 debug!(repo = %name, %tag, ?date, "looked up release date");
@@ -157,61 +165,36 @@ impl Cooldowns {
                     _ => date.is_err(),
                 };
                 if let Ok(Some(published)) = date {
-                    published_age = Duration::from_millis(now.saturating_sub(published));
+                    age = age.max(Duration::from_millis(now.saturating_sub(published)));
                     changes.extend(self.earlier_date(name, digest, ReleaseDate { published, at: now })?);
                 }
             }
-            record.is_confirmed |= published_age >= top_level;
-            next = (published_age < longest).then_some(record);
+            let confirmed = Duration::from_millis(record.confirmed_ms);
+            if policy.release_ages(&image).any(|minimum| confirmed < minimum && minimum <= age) {
+                record.confirmed_ms = age.as_millis() as u64;
+            }
+            next = (age < longest).then_some(record);
         }
         if next != known {
             changes
                 .push(next.map_or_else(|| Cooldown::KIND.change(&key, base, None), |it| it.put(&key, base)));
         }
-        // Each kind has its own limit, so one change must not fail the other.
-        self.commit(
-            changes.into_iter().map(|change| Command::ChangeRecords { changes: vec![change], audit: None }),
-        )
-        .await;
-        self.untag_if_withdrawn(name, tag, upstream, known, longest).await
-    }
-
-    /// Deletes a cached tag that advanced to a digest early, if the upstream has since withdrawn that digest. The tag
-    /// would otherwise serve it once it is old enough. Tags advance early in `warn` mode, under a minimum that only a
-    /// namespace has, and with an approval that is revoked later.
-    async fn untag_if_withdrawn(
-        &self,
-        name: &UpstreamName,
-        tag: &Tag,
-        upstream: Option<Digest>,
-        known: Option<Cooldown>,
-        longest: Duration,
-    ) -> Result<(), StateError> {
-        let (reference, now) = (Reference::Tag(tag.clone()), clock::now());
-        let cached = self.state.view()?.tag(name.as_stored(), tag)?.map(|row| row.digest);
-        let Some(cached) = cached.filter(|cached| Some(*cached) != upstream) else { return Ok(()) };
-        let (age, known) = (self.age(name, cached, now)?, known.filter(|known| known.digest == cached));
-        let is_withdrawn = match upstream {
-            None => known.is_some() || age.remaining(longest).is_some(),
-            // Unless the replacement is held back, the tag advances to it.
-            Some(newer) => {
-                self.is_held(name, &reference, newer, now)?
-                    && (known.is_some_and(|known| !known.is_confirmed)
-                        || self.is_held(name, &reference, cached, now)?)
+        let withdrawal = self.track_withdrawal(&policy, name, tag, upstream, known)?;
+        let state = self.state.clone();
+        let commits = tokio::spawn(async move {
+            let commit =
+                |change| state.propose(SYSTEM, Command::ChangeRecords { changes: vec![change], audit: None });
+            // Without the withdrawal, the next refresh needs the old cooldown to detect it again.
+            if let Some(change) = withdrawal
+                && !commit(change).await.is_ok_and(|applied| applied.outcome == Outcome::Done)
+            {
+                return;
             }
-        };
-        if is_withdrawn && !age.is_approved {
-            info!(repo = %name, %tag, digest = %cached, "deleting cached tag whose release was withdrawn");
-            let (repo, condition) = (name.as_stored().clone(), Some(TagCondition::Is(cached)));
-            self.commit([Command::DeleteTag { repo, tag: tag.clone(), condition }].into_iter()).await;
-        }
+            // Each kind has its own limit, so one change must not fail the other.
+            futures::future::join_all(changes.into_iter().map(commit)).await;
+        });
+        drop(tokio::time::timeout(COMMIT_WAIT, commits).await);
         Ok(())
-    }
-
-    /// Proposes the commands, and waits briefly for them to be applied.
-    async fn commit(&self, commands: impl Iterator<Item = Command>) {
-        let commits = commands.map(|command| self.state.propose(SYSTEM, command));
-        drop(tokio::time::timeout(COMMIT_WAIT, futures::future::join_all(commits)).await);
     }
 
     /// Returns the change that stores `date`, unless another tag of the digest has an earlier one.

@@ -26,6 +26,8 @@ pub struct ReleaseAge {
     pub age: Option<Duration>,
     /// Whether an administrator has exempted it from the cooldown.
     pub is_approved: bool,
+    /// If the upstream has withdrawn it from the requested tag, the longest cooldown that it is known to have completed.
+    pub withdrawn_after: Option<Duration>,
 }
 
 impl ReleaseAge {
@@ -35,14 +37,29 @@ impl ReleaseAge {
         (!self.is_approved && !left.is_zero()).then_some(left)
     }
 
-    /// Returns why the digest in `repository` cannot be used yet and what to do, or `None` if it can be used.
+    /// Returns whether the digest has completed its cooldown without being withdrawn, or is approved.
+    pub fn satisfies(&self, minimum: Duration) -> bool {
+        self.remaining(minimum).is_none() && !self.is_withdrawn(minimum)
+    }
+
+    fn is_withdrawn(&self, minimum: Duration) -> bool {
+        !self.is_approved && self.withdrawn_after.is_some_and(|completed| completed < minimum)
+    }
+
+    /// Returns why the digest in `repository` cannot be used and what to do, or `None` if it can be used.
     pub fn explain(&self, repository: &str, minimum: Duration) -> Option<String> {
-        let (digest, left) = (self.digest, brief(self.remaining(minimum)?));
+        let digest = self.digest;
+        let approve = format!("run `trow cooldown approve {repository}@{digest} --reason TEXT`");
+        if self.is_withdrawn(minimum) {
+            return Some(format!(
+                "the upstream removed {digest} from this tag, possibly during its cooldown; use another release, or \
+                 {approve}"
+            ));
+        }
+        let left = brief(self.remaining(minimum)?);
         let age =
             self.age.map_or_else(|| "new to this registry".to_owned(), |age| format!("{} old", brief(age)));
-        Some(format!(
-            "{digest} is {age}; wait {left}, or run `trow cooldown approve {repository}@{digest} --reason TEXT`"
-        ))
+        Some(format!("{digest} is {age}; wait {left}, or {approve}"))
     }
 }
 
@@ -90,21 +107,21 @@ impl Policy {
         self.longest_release_age
     }
 
-    /// Returns the longest minimum that applies to an upstream image in any namespace and mode.
-    pub fn release_age_anywhere(&self, image: &ImageName) -> Duration {
+    /// Returns each minimum that applies to an upstream image in some namespace, in any mode.
+    pub fn release_ages(&self, image: &ImageName) -> impl Iterator<Item = Duration> {
         let sections = std::iter::once(&self.top).chain(&self.overrides);
-        sections.map(|section| section.release_age_for(section.rule_for(image))).max().unwrap_or_default()
+        sections.map(|section| section.release_age_for(section.rule_for(image)))
     }
 
-    /// Returns the minimum for an upstream image outside all namespace overrides, in any mode.
-    pub fn top_level_release_age(&self, image: &ImageName) -> Duration {
-        self.top.release_age_for(self.top.rule_for(image))
+    /// Returns the longest of [`Self::release_ages`].
+    pub fn release_age_anywhere(&self, image: &ImageName) -> Duration {
+        self.release_ages(image).max().unwrap_or_default()
     }
 
     /// Returns the minimum for which pulls of an upstream tag are held back. Pulls have no namespace.
     pub fn release_age_for_pulls(&self, image: &ImageName) -> Duration {
         match self.top.mode {
-            Mode::Enforce => self.top_level_release_age(image),
+            Mode::Enforce => self.top.release_age_for(self.top.rule_for(image)),
             Mode::Warn | Mode::Audit => Duration::ZERO,
         }
     }
@@ -139,7 +156,12 @@ mutate: {tagToDigest: true}
     }
 
     fn aged(hours: u32) -> ReleaseAge {
-        ReleaseAge { digest: Digest::sha256(b""), age: Some(HOUR * hours), is_approved: false }
+        ReleaseAge {
+            digest: Digest::sha256(b""),
+            age: Some(HOUR * hours),
+            is_approved: false,
+            withdrawn_after: None,
+        }
     }
 
     #[test]
@@ -180,6 +202,15 @@ mutate: {tagToDigest: true}
         ] {
             assert_eq!(decide("dev", "nginx", age).denial, denial);
         }
+    }
+
+    #[test]
+    fn a_withdrawn_release_satisfies_only_the_minimums_that_it_completed() {
+        let withdrawn = ReleaseAge { withdrawn_after: Some(HOUR * 72), ..aged(500) };
+        let decision = |namespace, age| decide(namespace, "nginx:1", Fact::Known(Some(age)));
+        assert_eq!(decision("dev", withdrawn).denial, None);
+        assert!(decision("prod", withdrawn).message(None).contains("the upstream removed sha256:"));
+        assert_eq!(decision("prod", ReleaseAge { is_approved: true, ..withdrawn }).denial, None);
     }
 
     #[test]

@@ -62,6 +62,8 @@ async fn a_new_release_waits_for_its_cooldown_or_an_approval_and_a_withdrawn_one
         registry.expect("bank", &format!("{REPO}:1@{}", old.digest), None).await?;
         serves(&registry, "1", &old, false).await?;
         approvals(&registry, &hub).await?;
+        withdrawal_after_advancing(&registry, &hub).await?;
+        registry.set_policy(&policy("3d")).await?;
         withdrawal(&mut registry, &hub, &old).await?;
         registry.site.done()
     })
@@ -112,6 +114,30 @@ async fn approvals(registry: &Registry, hub: &Upstream) -> Result<()> {
     new.write_layout(dir.path(), "docker.io/acme/imported:1")?;
     site.ends(0, &format!("import {} --upstream", dir.path().display())).await?;
     registry.expect("bank", "acme/imported:1", None).await
+}
+
+/// Only a namespace has a minimum, so pulls are not held back.
+async fn withdrawal_after_advancing(registry: &Registry, hub: &Upstream) -> Result<()> {
+    let policy = |minimum| {
+        format!("version: 1\ndefault: allow\nnamespaces: [{{match: [bank], minimumReleaseAge: {minimum}}}]")
+    };
+    let (early, by_tag) = (release("early")?, format!("{REPO}:3"));
+    let is_admitted = async |image: &str| registry.expect("bank", image, None).await.is_ok();
+    let removed = Some("the upstream removed");
+    registry.set_policy(&policy("3d")).await?;
+    early.publish(hub, "acme/app", "3")?;
+    serves(registry, "3", &early, false).await?;
+    hub.remove_tag("acme/app", "3");
+    until("it is marked", SOON, async || Ok(registry.expect("bank", &by_tag, removed).await.is_ok())).await?;
+    registry.set_policy(&policy("1s")).await?;
+    until("it is old enough", SOON, async || Ok(is_admitted(&format!("{REPO}@{}", early.digest)).await))
+        .await?;
+    registry.expect("bank", &format!("{by_tag}@{}", early.digest), removed).await?;
+    registry.expect("shop", &by_tag, None).await?;
+    serves(registry, "3", &early, false).await?;
+    early.publish(hub, "acme/app", "3")?;
+    let pinned = format!("{by_tag}@{}", early.digest);
+    until("the mark is removed", SOON, async || Ok(is_admitted(&pinned).await)).await.map(drop)
 }
 
 async fn withdrawal(registry: &mut Registry, hub: &Upstream, old: &Artifact) -> Result<()> {

@@ -1,8 +1,8 @@
-//! Removes the records of cooldowns and approvals once no minimum can depend on them.
+//! Removes the records of cooldowns, withdrawals and approvals once no minimum can depend on them.
 
 use std::time::Duration;
 
-use trow_api_oci::cooldown::{Approval, Cooldown, ReleaseDate, parse_key};
+use trow_api_oci::cooldown::{Approval, Cooldown, ReleaseDate, Withdrawal, parse_key, release_age};
 use trow_api_oci::records::Record as _;
 use trow_api_policy::image_policy::RELEASE_AGE_MAX;
 use trow_blobs::store::blocking;
@@ -32,13 +32,25 @@ pub async fn run(metadata: &Metadata) -> Result<(), ExpiryError> {
 
 pub(crate) fn expired(view: &View, now: u64) -> Result<Vec<RecordChange>, StateError> {
     let is_old = |at: u64| u128::from(now.saturating_sub(at)) > RELEASE_AGE_MAX.as_millis();
-    let (mut changes, mut approvals) = (Vec::new(), Vec::new());
+    let (mut changes, mut withdrawals, mut approvals) = (Vec::new(), Vec::new(), Vec::new());
     Cooldown::scan(view, |key, stored| {
         changes.extend(is_old(stored.value.at).then(|| Cooldown::KIND.change(key, stored.revision, None)));
     })?;
     ReleaseDate::scan(view, |key, stored| {
         changes.extend(is_old(stored.value.at).then(|| ReleaseDate::KIND.change(key, stored.revision, None)));
     })?;
+    Withdrawal::scan(view, |key, stored| withdrawals.push((key.to_owned(), stored)))?;
+    for (key, stored) in withdrawals {
+        let Some((name, Reference::Tag(tag))) = parse_key(&key) else { continue };
+        let (repo, digest) = (name.as_stored(), stored.value.digest);
+        let age = release_age(view, repo, digest, now)?;
+        // The release must not be denied again when its approval expires.
+        if view.tag(repo, &tag)?.is_none_or(|row| row.digest != digest)
+            || (age.is_approved && age.age > Some(RELEASE_AGE_MAX))
+        {
+            changes.push(Withdrawal::KIND.change(&key, stored.revision, None));
+        }
+    }
     Approval::scan(view, |key, stored| approvals.push((key.to_owned(), stored.revision)))?;
     for (key, revision) in approvals {
         // A manifest that the cache does not record has no age, and depends on its approval for good.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use trow_api_admin::types::cooldown::{CooldownImage, ServedDigest};
-use trow_api_oci::cooldown::{Cooldown, image_name, parse_key, release_age};
+use trow_api_oci::cooldown::{Cooldown, image_name, parse_key, release_age, tagged_release_age};
 use trow_api_oci::records::Record as _;
 use trow_blobs::store::blocking;
 use trow_raft_state::{StateError, View};
@@ -39,9 +39,9 @@ impl Cooldowns {
             if let Some((tag, minimum)) = tag.as_ref().zip(held_for)
                 && let Some(cached) = view.tag(name.as_stored(), tag)?
             {
-                let cached = release_age(view, name.as_stored(), cached.digest, now)?;
+                let cached = tagged_release_age(view, name.as_stored(), Some(tag), cached.digest, now)?;
                 let served = ServedDigest { digest: cached.digest, age_ms: cached.age.map(millis) };
-                serves = cached.remaining(minimum).is_none().then_some(served);
+                serves = cached.satisfies(minimum).then_some(served);
             }
             images.push(CooldownImage {
                 repository: name.to_string(),

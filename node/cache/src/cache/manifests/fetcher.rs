@@ -7,7 +7,7 @@ use trow_api_oci::cooldown::never_ages;
 use trow_api_oci::upstreams::{PullError, PulledManifest};
 use trow_api_policy::duration::brief;
 use trow_api_spec::UpstreamName;
-use trow_raft_types::{Digest, Reference, clock};
+use trow_raft_types::{Digest, Reference};
 
 use crate::cache::errors;
 use crate::cache::local_manifests::LocalManifests;
@@ -59,7 +59,7 @@ impl ManifestFetcher {
         }
     }
 
-    /// Denies a tag whose cached digest is in cooldown, and adds the notice to one that is held back.
+    /// Denies a tag whose cached digest is in cooldown or withdrawn, and adds the notice to one that is held back.
     fn apply_cooldown(
         &self,
         request: Request<'_>,
@@ -69,19 +69,15 @@ impl ManifestFetcher {
         let Some(minimum) = self.cooldowns.minimum(name, reference).map_err(errors::from_state)? else {
             return Ok(pulled);
         };
-        let remaining = |digest| {
-            self.cooldowns
-                .age(name, digest, clock::now())
-                .map(|age| age.remaining(minimum))
-                .map_err(errors::from_state)
-        };
+        let age = |digest| self.cooldowns.age_under(name, reference, digest).map_err(errors::from_state);
         let (recorded, memory) = self.tags.lookup(name, reference)?;
         let held = memory.held(recorded);
-        if remaining(pulled.digest)?.is_some() {
+        if !age(pulled.digest)?.satisfies(minimum) {
             return Err(self.cooldown_error(request, held.unwrap_or(pulled.digest)));
         }
         let Some(newer) = held else { return Ok(pulled) };
-        let cooldown = remaining(newer)?.map(|left| format!("{newer} is available in {}", brief(left)));
+        let cooldown =
+            age(newer)?.remaining(minimum).map(|left| format!("{newer} is available in {}", brief(left)));
         Ok(PulledManifest { cooldown, ..pulled })
     }
 
@@ -90,7 +86,7 @@ impl ManifestFetcher {
         let Request { name, reference, .. } = request;
         let explain = || {
             let minimum = self.cooldowns.minimum(name, reference)?.unwrap_or_default();
-            let age = self.cooldowns.age(name, digest, clock::now())?;
+            let age = self.cooldowns.age_under(name, reference, digest)?;
             let size =
                 self.local.get(name.as_stored(), &digest).ok().flatten().map_or(0, |it| it.bytes.len());
             let why = never_ages(name, &age, size as u64).or_else(|| age.explain(&name.to_string(), minimum));

@@ -1,8 +1,13 @@
 //! Tags under a minimum release age.
 
-use trow_api_oci::cooldown::{Approval, Cooldown, ReleaseDate, key, release_age};
+use std::time::Duration;
+
+use trow_api_oci::cooldown::{
+    Approval, Cooldown, ReleaseDate, Withdrawal, key, release_age, tagged_release_age,
+};
 use trow_api_oci::records::Record;
 use trow_api_oci::upstreams::PullError;
+use trow_api_policy::image_policy::RELEASE_AGE_MAX;
 use trow_raft_types::{Command, Digest, Outcome, Reference, clock};
 
 use super::fake::{Made, Mood, image, index};
@@ -157,7 +162,7 @@ async fn only_an_enforced_top_level_minimum_holds_tags_back() {
 async fn a_withdrawn_release_that_a_tag_advanced_to_early_is_not_served_after_its_cooldown() {
     let (old, bad, fixed) = (image(&["old"]), image(&["bad"]), image(&["fixed"]));
     for (is_replaced, is_seen_in_time) in [(true, true), (true, false), (false, true), (false, false)] {
-        let world = cluster(&format!("{POLICY}mode: warn"), &old).await;
+        let mut world = cluster(&format!("{POLICY}mode: warn"), &old).await;
         world.upstream.has("app", "1", &bad);
         assert_eq!(served(&world).await, (bad.digest, false));
         world.recorded("app", "1", &bad).await;
@@ -170,13 +175,106 @@ async fn a_withdrawn_release_that_a_tag_advanced_to_early_is_not_served_after_it
             world.get(1, "app", "1").await.unwrap_err();
         }
         age(&world, &bad);
-        world.get(2, "app", "1").await.unwrap_err();
-        assert_eq!(world.tag("app", "1"), None);
+        denied(&world, "1", if is_replaced { &fixed } else { &bad }).await;
+        world.upstream.mood(Mood::Fails(503));
+        world.restart(|_| ());
+        denied(&world, "1", &bad).await;
+        put(&world, &bad, &Approval::default());
+        assert_eq!(served(&world).await, (bad.digest, false));
     }
 }
 
+/// Returns a cluster in `warn` mode whose tag advanced to `new`, and for which the upstream then returned 404.
+async fn cluster_after_404(new: &Made) -> World {
+    let world = cluster(&format!("{POLICY}mode: warn"), &image(&["old"])).await;
+    world.upstream.has("app", "1", new);
+    assert_eq!(served(&world).await, (new.digest, false));
+    world.recorded("app", "1", new).await;
+    world.upstream.deletes("app", "1");
+    world.passes(1000);
+    assert_eq!(served(&world).await, (new.digest, false));
+    assert_eq!(world.view().record_summary(Withdrawal::KIND).unwrap().count, 1);
+    world
+}
+
+/// Restores the upstream's tag after a 404, and starts its refresh, which runs in the background.
+async fn republish(world: &World, made: &Made) {
+    world.upstream.has("app", "1", made);
+    world.passes(1000);
+    drop(world.head(1, "app", "1").await);
+}
+
 #[tokio::test]
-async fn a_longer_minimum_in_a_namespace_does_not_untag_a_release_that_pulls_may_use() {
+async fn a_mistaken_404_deletes_no_tag_and_is_undone_by_the_next_response() {
+    let new = image(&["new"]);
+    let world = cluster_after_404(&new).await;
+    assert_eq!(world.tag("app", "1"), Some(new.digest));
+    age(&world, &new);
+    set_policy(&world, POLICY);
+    denied(&world, "1", &new).await;
+    republish(&world, &new).await;
+    until(|| world.view().record_summary(Withdrawal::KIND).unwrap().count == 0).await;
+    assert_eq!(served(&world).await, (new.digest, false));
+}
+
+#[tokio::test]
+async fn a_withdrawal_counts_again_when_an_approval_is_revoked() {
+    let (old, bad) = (image(&["old"]), image(&["bad"]));
+    let world = cluster(POLICY, &old).await;
+    put(&world, &bad, &Approval::default());
+    world.upstream.has("app", "1", &bad);
+    assert_eq!(served(&world).await, (bad.digest, false));
+    world.recorded("app", "1", &bad).await;
+    age(&world, &bad);
+    world.upstream.deletes("app", "1");
+    world.passes(1000);
+    assert_eq!(served(&world).await, (bad.digest, false));
+    let key = key(name("app").as_stored(), &Reference::Digest(bad.digest));
+    let revision = Approval::get(&world.view(), &key).unwrap().unwrap().revision;
+    let changes = vec![Approval::KIND.change(&key, revision, None)];
+    assert_eq!(world.propose(Command::ChangeRecords { changes, audit: None }), Outcome::Done);
+    denied(&world, "1", &bad).await;
+}
+
+#[tokio::test]
+async fn a_withdrawn_release_keeps_the_namespace_minimums_that_it_completed() {
+    let policy = "version: 1\ndefault: allow\nnamespaces: [{match: [dev], minimumReleaseAge: 3d}, \
+                  {match: [prod], minimumReleaseAge: 21d}]";
+    let (new, tag) = (image(&["new"]), "1".parse().unwrap());
+    let world = cluster(policy, &image(&["old"])).await;
+    world.upstream.has("app", "1", &new);
+    assert_eq!(served(&world).await, (new.digest, false));
+    world.recorded("app", "1", &new).await;
+    age(&world, &new);
+    world.passes(1000);
+    served(&world).await;
+    world.upstream.deletes("app", "1");
+    world.passes(1000);
+    served(&world).await;
+    let later = clock::now() + 30 * DAY;
+    let age =
+        tagged_release_age(&world.view(), name("app").as_stored(), Some(&tag), new.digest, later).unwrap();
+    assert!(age.satisfies(Duration::from_millis(3 * DAY)) && !age.satisfies(RELEASE_AGE_MAX), "{age:?}");
+}
+
+#[tokio::test]
+async fn a_withdrawal_is_kept_until_its_tag_moves_or_its_approval_expires() {
+    let (new, fixed) = (image(&["new"]), image(&["fixed"]));
+    let expires = |world: &World, days| {
+        let changes = expired(&world.view(), clock::now() + days * DAY).unwrap();
+        changes.iter().any(|change| change.kind == Withdrawal::KIND.name)
+    };
+    let world = cluster_after_404(&new).await;
+    assert!(!expires(&world, 100));
+    put(&world, &new, &Approval::default());
+    assert_eq!((expires(&world, 20), expires(&world, 22)), (false, true));
+    republish(&world, &fixed).await;
+    world.recorded("app", "1", &fixed).await;
+    assert!(expires(&world, 0));
+}
+
+#[tokio::test]
+async fn a_longer_minimum_in_a_namespace_does_not_deny_a_release_that_pulls_may_use() {
     let (old, current, new) = (image(&["old"]), image(&["current"]), image(&["new"]));
     let world =
         cluster(&format!("{POLICY}namespaces: [{{match: [prod], minimumReleaseAge: 21d}}]"), &old).await;
@@ -191,7 +289,10 @@ async fn a_longer_minimum_in_a_namespace_does_not_untag_a_release_that_pulls_may
     // A deleted tag is another matter, because the namespace would admit the release later.
     world.upstream.deletes("app", "1");
     world.passes(1000);
-    assert!(matches!(world.get(1, "app", "1").await, Err(PullError::NotFound)));
+    assert_eq!(served(&world).await, (current.digest, false));
+    let (tag, later) = ("1".parse().unwrap(), clock::now() + 30 * DAY);
+    let age = tagged_release_age(&world.view(), name("app").as_stored(), Some(&tag), current.digest, later);
+    assert!(!age.unwrap().satisfies(RELEASE_AGE_MAX));
 }
 
 #[tokio::test]
