@@ -22,7 +22,7 @@ use trow_api_policy::access::oidc::ProviderProblem;
 use trow_api_policy::access::{AccessPolicy, AccessRules, Caller, Permissions};
 use trow_api_policy::image_policy::{Invalid, LENGTH_MAX};
 use trow_api_spec::Prefixes;
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_raft_state::PolicyKind;
 use trow_raft_types::command::{ACCESS_LEVEL, RECORDS_LEVEL, SCAN_LEVEL};
 use trow_raft_types::{Command, Outcome, Rejection};

@@ -178,7 +178,7 @@ async fn stream_metadata(r: Request<DownloadMetadata, Backups>) -> Result<Body, 
             let mut to = BufWriter::with_capacity(CHUNK_SIZE, sender);
             backup::write(&view, &mut to).map_err(io::Error::other).and_then(|()| to.flush())
         };
-        if let Err(error) = trow_blobs::store::blocking(write).await {
+        if let Err(error) = trow_raft_consensus::blocking(write).await {
             tracing::info!(backup = %id, cause = %error, "metadata transfer interrupted");
             let _ = pieces.send(Err(error)).await;
         }

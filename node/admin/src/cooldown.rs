@@ -6,9 +6,8 @@ use trow_api_admin::types::cooldown::{ApprovalResponse, CooldownApproval, Cooldo
 use trow_api_oci::cooldown::{Approval, key, parse_key};
 use trow_api_oci::records::{self, Record as _, Update};
 use trow_api_spec::{InvalidImage, UpstreamImage};
-use trow_blobs::store::blocking;
 use trow_cache::cooldown::Cooldowns;
-use trow_raft_consensus::Metadata;
+use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_types::command::TRUST_LEVEL;
 use trow_raft_types::{RecordAudit, Reference, clock};
 

@@ -2,7 +2,7 @@
 
 use trow_api_admin::endpoints::storage::ListLostBlobs;
 use trow_api_admin::types::recovery::{LostBlob, LostBlobList};
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::PartitionId;
 

@@ -4,7 +4,7 @@ use trow_api_admin::endpoints::cluster::GetPartitions;
 use trow_api_admin::types::cluster::{
     COPYING, MISSING, NOT_ASSIGNED, NodePartitions, PartitionPlacement, STORED,
 };
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_raft_types::{Member, Partition};
 
 use super::error::AdminError;

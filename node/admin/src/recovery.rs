@@ -21,11 +21,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 pub use transport::RecoveryTransport;
 pub use trow_api_admin::types::recovery::MissingContent;
-use trow_blobs::store::blocking;
 use trow_cluster::origin::{Replacement, Role};
 use trow_cluster::replacement;
 use trow_raft_consensus::metadata::SuccessorError;
-use trow_raft_consensus::{Metadata, ProposeError, Unconfirmed};
+use trow_raft_consensus::{Metadata, ProposeError, Unconfirmed, blocking};
 use trow_raft_state::StateError;
 use trow_raft_types::ClusterId;
 

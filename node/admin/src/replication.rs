@@ -13,8 +13,7 @@ use trow_api_admin::types::replication::{ReplicationStatus, RunResponse};
 use trow_api_admin::types::target::Target;
 use trow_api_policy::image_policy::LENGTH_MAX;
 use trow_api_policy::replication::ReplicationPolicy;
-use trow_blobs::store::blocking;
-use trow_raft_consensus::Metadata;
+use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::PolicyKind;
 use trow_replication::{Replication, RequestError};
 

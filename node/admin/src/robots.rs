@@ -17,7 +17,7 @@ use trow_api_oci::Auth;
 use trow_api_oci::auth::robot::new_secret;
 use trow_api_policy::access::teams::is_scoped_name;
 use trow_api_policy::access::{Caller, ROBOT_PREFIX, RobotCaller, is_valid_name};
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_raft_state::StateError;
 use trow_raft_types::clock::now;
 use trow_raft_types::{Command, Outcome, Rejection, Robot, RobotSecret};

@@ -14,7 +14,7 @@ use trow_api_admin::endpoints::scan::{
 use trow_api_admin::types::scan::worker::{Accepted, DOCUMENT_MAX, ScanQueue};
 use trow_api_admin::types::scan::{ImageScan, ScanStatus};
 use trow_blobs::gc;
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_scan::{ScanError, Scans};
 
 use super::error::AdminError;

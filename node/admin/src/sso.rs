@@ -11,7 +11,7 @@ use trow_api_admin::types::sso::{LoginOptions, SsoUserChange, SsoUserDetails, Ss
 use trow_api_oci::auth::sso_user::{RefreshToken, SsoUser, UserState, user_id};
 use trow_api_oci::records::{self, Record as _, Stored, Update};
 use trow_api_policy::access::AccessRules;
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::RecordAudit;
 use trow_raft_types::clock::now;

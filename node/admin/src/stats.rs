@@ -13,10 +13,10 @@ use trow_api_admin::types::cache::ReadCacheSummary;
 use trow_api_admission::{SeenImages, SeenList};
 use trow_api_spec::UpstreamName;
 use trow_blobs::ClusterBlobs;
-use trow_blobs::store::{Store, blocking};
+use trow_blobs::store::Store;
 use trow_cache::upstream::stats::{HostReport, UpstreamStats, WEEK};
 use trow_cluster::call::{PeerCall, PeerCalls, route};
-use trow_raft_consensus::Metadata;
+use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::StateError;
 use trow_raft_types::clock::now;
 

@@ -17,9 +17,8 @@ use trow_api_oci::records::{self, Record as _, Update};
 use trow_api_oci::trust_roots::{self, StoredRoot};
 use trow_api_policy::image_policy::check_name;
 use trow_api_policy::signature::sigstore::{BUILT_IN, ROOT_MAX, TrustRoot, built_in};
-use trow_blobs::store::blocking;
 use trow_cache::upstream::Registries;
-use trow_raft_consensus::Metadata;
+use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_types::command::TRUST_LEVEL;
 use trow_raft_types::{Digest, RecordAudit, clock};
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use trow_api_admin::endpoints::storage::{GetUsage, RecountUsage};
 use trow_api_admin::types::usage::{NodeUsage, RepositoryUsage, StorageUsage};
 use trow_api_oci::registry::cached_count::CachedCount;
-use trow_blobs::store::{blocking, headroom};
-use trow_raft_consensus::Metadata;
+use trow_blobs::store::headroom;
+use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::{Page, StateError, View};
 use trow_raft_types::{Digest, RepoName};
 

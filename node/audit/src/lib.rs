@@ -34,7 +34,7 @@ use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::registry::Registry;
 use tokio::sync::Notify;
 use trow_api_oci::audit::{AuditSink, RequestEvent, RequestKind};
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_raft_state::journal::{Batch, Journal};
 use trow_raft_types::ClusterId;
 use trow_raft_types::clock;

@@ -9,11 +9,10 @@ use futures::future::BoxFuture;
 use http::Method;
 use serde::{Deserialize, Serialize};
 use trow_api_admin::audit::filter::Filter;
-use trow_blobs::store::blocking;
 use trow_cluster::call::{CallError, PeerCall, PeerCalls, route};
 use trow_cluster::client::PeerClient;
 use trow_cluster::peers::Peers;
-use trow_raft_consensus::Metadata;
+use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::StateError;
 use trow_raft_types::{ClusterId, NodeId};
 

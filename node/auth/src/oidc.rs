@@ -35,7 +35,7 @@ use trow_api_oci::current_rules::CurrentRules;
 use trow_api_policy::access::oidc::{
     OidcProvider, ProviderProblem, TokenRejection, TokenVerifier, VerifiedToken,
 };
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_raft_types::clock;
 
 const NO_KUBERNETES: &str = "this node does not use the Kubernetes API (kubernetes.statefulset is empty), so it \

@@ -61,7 +61,7 @@ use trow_raft_consensus::Changes;
 use trow_raft_disk::write_times::WriteTimes;
 use trow_raft_types::{Algorithm, Digest, Generation, Planted, clock};
 
-pub use blocking::blocking;
+pub(crate) use blocking::blocking;
 pub use cached::CachedTotals;
 pub use cached::{CachedBlob, CachedBlobs};
 pub use copies::{Copies, CopyStats, Demand};

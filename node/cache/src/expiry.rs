@@ -16,8 +16,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use trow_blobs::ClusterState;
-use trow_blobs::store::blocking;
-use trow_raft_consensus::{Job, Metadata, ProposeError, Unconfirmed};
+use trow_raft_consensus::{Job, Metadata, ProposeError, Unconfirmed, blocking};
 use trow_raft_state::limits::CACHED_MAX;
 use trow_raft_state::{Cached, StateError, View};
 use trow_raft_types::command::SYSTEM;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use trow_api_policy::replication::{ReplicationPolicy, Rule};
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_raft_state::View;
 use trow_raft_types::command::{REPLICATION_LEVEL, SHARED_RECORD_LEVEL};
 use trow_raft_types::replication::RuleStep;

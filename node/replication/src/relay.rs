@@ -206,7 +206,7 @@ impl Relay {
             false => return Ok(None),
         };
         let repo = self.repo.clone();
-        trow_blobs::store::blocking(move || {
+        trow_raft_consensus::blocking(move || {
             let queued = || {
                 let references = repo.view().queued_in(repo.rule.id, &repo.local, usize::MAX)?;
                 let tag = |reference| if let Reference::Tag(tag) = reference { Some(tag) } else { None };

@@ -16,13 +16,14 @@ use trow_api_oci::ByteStream;
 use trow_api_oci::records::UpdateError;
 use trow_api_policy::vulnerability::Report;
 use trow_api_spec::manifest::parse::parse;
+use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::name::SCAN_RESULTS_REPO;
 use trow_raft_types::{Applied, Command, Digest, Outcome, RepoName};
 
 use crate::records::Scan;
-use crate::{ScanError, Scans, blocking};
+use crate::{ScanError, Scans};
 
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 /// Not the usual `{}`, because purging any artifact with that config would then also affect these.

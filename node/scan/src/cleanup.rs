@@ -4,15 +4,15 @@ use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
 use trow_api_oci::records::Record as _;
-use trow_raft_consensus::{Job, Metadata};
+use trow_raft_consensus::{Job, Metadata, blocking};
 use trow_raft_state::{Page, StateError, View};
 use trow_raft_types::command::{SCAN_LEVEL, SYSTEM};
 use trow_raft_types::limits::{RECORD_CHANGES_MAX, STEP};
 use trow_raft_types::{Command, Digest, RecordChange, clock};
 
+use crate::ScanError;
 use crate::artifact::{CONFIG, REPO, accepted};
 use crate::records::{DAY, MINUTE, ScanRequest, ScanResult};
-use crate::{ScanError, blocking};
 
 /// The schedule. The job also runs while scanning is disabled, so that no result outlives its image.
 pub const JOB: Job =

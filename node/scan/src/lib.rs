@@ -36,7 +36,7 @@ use trow_api_oci::Blobs;
 use trow_api_oci::registry::cached_count::CachedCount;
 use trow_api_oci::upstreams::Upstreams;
 use trow_api_spec::repository_resolver::RepositoryResolver;
-use trow_raft_consensus::Metadata;
+use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::View;
 use trow_raft_types::Digest;
 
@@ -124,14 +124,5 @@ impl Scans {
     async fn inventory(&self) -> Result<Arc<Inventory>, ScanError> {
         let slow = || ScanError::Unavailable("the images are still being listed: try again".to_owned());
         self.inventory.get(&self.parts.metadata, INVENTORY_TIMEOUT).await.ok_or_else(slow)
-    }
-}
-
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(result) => result,
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        // The runtime is shutting down, and will drop this task.
-        Err(_) => std::future::pending().await,
     }
 }

@@ -12,13 +12,14 @@ use trow_api_admin::types::scan::worker::{DOCUMENT_MAX, Submission};
 use trow_api_oci::records::{self, Record as _, Update};
 use trow_api_policy::retention::running;
 use trow_api_policy::vulnerability::{Counts, Finding, Report, Severity};
+use trow_raft_consensus::blocking;
 use trow_raft_state::View;
 use trow_raft_types::command::SCAN_LEVEL;
 use trow_raft_types::{Digest, RecordAudit, RecordChange, RepoName, clock};
 
 use crate::artifact::{compress, decompress};
 use crate::records::{DAY, Failure, Scan, ScanRequest, ScanResult};
-use crate::{ScanError, Scans, blocking};
+use crate::{ScanError, Scans};
 
 /// The length in bytes at which the worker's error messages are truncated.
 pub(crate) const ERROR_MAX: usize = 1024;

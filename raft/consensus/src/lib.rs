@@ -8,6 +8,7 @@
 //! `docs/development/protocol.md` explains rules such as C1 and H3.
 
 mod background;
+mod blocking;
 pub mod changes;
 pub mod collected;
 mod export;
@@ -37,6 +38,7 @@ mod version_check;
 mod wire;
 
 pub use background::CHECKING_THREAD;
+pub use blocking::{blocking, join_blocking};
 pub use changes::{ChangeSet, Changes, PushCounters, Touched};
 pub use metadata::{
     Connect, ConnectError, InitializeError, Job, JoinError, Leadership, Metadata, Metrics, OpenError, PeerId,

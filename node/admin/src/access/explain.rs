@@ -11,7 +11,7 @@ use trow_api_policy::access::explain::{self, Explanation};
 use trow_api_policy::access::oidc::TokenRejection;
 use trow_api_policy::access::{AccessRules, Caller, Restriction};
 use trow_api_spec::Prefixes;
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_raft_state::View;
 use trow_raft_types::{RepoName, clock};
 

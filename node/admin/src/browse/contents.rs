@@ -19,7 +19,7 @@ use trow_api_admin::types::contents::ArtifactContents;
 use trow_api_policy::access::Verb;
 use trow_api_spec::image::resolve;
 use trow_blobs::ClusterBlobs;
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, Reference, RepoName};
 

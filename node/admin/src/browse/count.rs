@@ -10,8 +10,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
 use trow_api_admin::types::browse::NewestTag;
-use trow_blobs::store::blocking;
-use trow_raft_consensus::Metadata;
+use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::{Stamp, StateError, View};
 use trow_raft_types::RepoName;
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use trow_api_admin::endpoints::cache::{CacheOrder, ListCachedImages};
 use trow_api_admin::types::cache::{CachedImage, CachedImageList, NodeCachedBytes};
 use trow_api_spec::manifest::parse::parse;
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_raft_state::{Cached, ManifestRow, StateError, View};
 use trow_raft_types::{Digest, Member, NodeId, Reference, RepoName, Tag};
 

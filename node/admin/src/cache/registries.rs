@@ -7,8 +7,8 @@ use trow_api_admin::types::cache::{
     ReadCacheSummary, UpstreamFailureStatus, UpstreamList, UpstreamOutage, UpstreamRateLimit, UpstreamSummary,
 };
 use trow_api_spec::UpstreamName;
-use trow_blobs::store::blocking;
 use trow_cache::upstream::stats::{HostHealth, Outage};
+use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::clock::{now, timestamp};
 use trow_raft_types::name::CACHED_PREFIX;

@@ -18,7 +18,7 @@ use trow_api_admission::signature::KeylessSignature;
 use trow_api_admission::{ExplainQuery, ExplainedImage, Explainer, SEEN_MAX, SeenImage, SeenList};
 use trow_api_policy::access::ClusterPermission;
 use trow_api_policy::image_policy::{LENGTH_MAX, Labels, Policy, SourceMap};
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_raft_types::clock::timestamp;
 
 use super::ImagePolicy;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use trow_api_admin::types::recovery::MissingContent;
 use trow_blobs::peers::PeerBlobs;
-use trow_blobs::store::{Store, blocking};
+use trow_blobs::store::Store;
+use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, NodeId, PartitionId};
 

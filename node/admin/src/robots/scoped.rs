@@ -14,7 +14,7 @@ use trow_api_oci::auth::sso_user::{SsoUser, user_id};
 use trow_api_oci::records::{self, Record, Stored, UnknownFields, Update};
 use trow_api_policy::access::teams::{account_name, is_scoped_name};
 use trow_api_policy::access::{Caller, Permissions, ROBOT_PREFIX, Restriction};
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::clock::now;
 use trow_raft_types::{RecordAudit, RecordChange, RecordClass, RecordKind};

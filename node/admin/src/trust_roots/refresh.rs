@@ -11,8 +11,7 @@ use trow_api_oci::records::{self, Record, Update};
 use trow_api_oci::trust_roots::StoredRoot;
 use trow_api_policy::signature::sigstore::tuf::{Download, TufMetadata};
 use trow_api_policy::signature::sigstore::{BUILT_IN, BuiltInRoot};
-use trow_blobs::store::blocking;
-use trow_raft_consensus::Job;
+use trow_raft_consensus::{Job, blocking};
 use trow_raft_types::command::{SYSTEM, TRUST_LEVEL};
 use trow_raft_types::{Digest, RecordAudit, RecordClass, RecordKind, clock};
 

@@ -14,7 +14,7 @@ use trow_api_oci::records::Record as _;
 use trow_api_oci::trust_roots::StoredRoot;
 use trow_api_policy::image_policy::Policy;
 use trow_api_policy::signature::sigstore::{BUILT_IN, BUILT_IN_AT};
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, clock};
 

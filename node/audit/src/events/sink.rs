@@ -18,7 +18,7 @@ use time::format_description::well_known::Rfc2822;
 use tokio::sync::Mutex;
 use trow_api_admin::audit::filter::RepoFilter;
 use trow_api_admin::text::with_causes;
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_tls::outbound::{self, ClientError, Proxy, Roots};
 use trow_tls::{trusted_certificates, watch};
 

@@ -13,7 +13,7 @@ use http::header::ACCEPT;
 use reqwest::{Client, Response, Url, redirect};
 use serde::Deserialize;
 use trow_api_admin::text::with_causes;
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_raft_types::clock;
 use trow_tls::handshake_error;
 use trow_tls::outbound::{self, Proxy, Roots};

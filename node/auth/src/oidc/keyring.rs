@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
 use trow_api_admin::text::human_duration;
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_raft_types::clock;
 
 use super::fetch::Fetcher;

@@ -10,7 +10,7 @@ use trow_api_oci::auth::sso_user::{Claims, RefreshToken, SsoUser, provider_id, u
 use trow_api_oci::auth::{Client, LoginAttempt, pkce_challenge};
 use trow_api_oci::records::{self, Record as _, Stored, Update, UpdateError};
 use trow_api_policy::access::{AccessRules, LoginSettings, OidcProvider};
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{RecordAudit, Rejection, clock};
 

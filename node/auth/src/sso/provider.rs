@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use trow_api_policy::access::OidcProvider;
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use url::form_urlencoded;
 
 use super::client_secret;

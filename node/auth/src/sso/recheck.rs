@@ -15,7 +15,7 @@ use trow_api_oci::auth::scoped_robot::ScopedRobot;
 use trow_api_oci::auth::sso_user::{Claims, RefreshToken, SsoUser};
 use trow_api_oci::records::{self, Record as _, Stored, Update, UpdateError};
 use trow_api_policy::access::{AccessRules, LoginSettings, OidcProvider};
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{RecordAudit, clock};

@@ -9,7 +9,7 @@ use trow_api_admin::types::status::ClusterStatus;
 use trow_api_admin::warnings::WarningSource;
 use trow_api_oci::auth::sso_user::SsoUser;
 use trow_api_oci::records::{self, Record, UnknownFields, Update, UpdateError};
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{RecordClass, RecordKind, clock};

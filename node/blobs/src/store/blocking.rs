@@ -1,6 +1,4 @@
-//! Helpers for running blocking work.
-
-use std::any::Any;
+//! Runs blocking work. In the simulation, its scheduler decides when that work completes.
 
 use tokio::task::JoinHandle;
 
@@ -8,31 +6,20 @@ use tokio::task::JoinHandle;
 use crate::simulation::scheduler;
 
 /// Runs `work` on a blocking thread.
-pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     #[cfg(test)]
     if scheduler::is_running() {
         scheduler::wait_for_disk().await;
         return work();
     }
-    let result = join_blocking(&mut spawn_boxed(Box::new(move || Box::new(work())))).await;
-    *result.downcast().expect("the task returns the result of `work`")
+    trow_raft_consensus::blocking(work).await
 }
 
-/// Not generic, so that Tokio's task code is compiled once and not for each of the many callers.
-fn spawn_boxed(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> JoinHandle<Box<dyn Any + Send>> {
-    tokio::task::spawn_blocking(work)
-}
-
-/// Awaits a blocking task and propagates its panic. If the runtime shuts down without running the task, this
-/// future never completes.
+/// Awaits a blocking task and propagates its panic.
 pub(super) async fn join_blocking<T>(task: &mut JoinHandle<T>) -> T {
     #[cfg(test)]
     if scheduler::is_running() {
         return scheduler::block_on(task).expect("a blocking task failed");
     }
-    match task.await {
-        Ok(value) => value,
-        Err(err) if err.is_panic() => std::panic::resume_unwind(err.into_panic()),
-        Err(_) => std::future::pending().await,
-    }
+    trow_raft_consensus::join_blocking(task).await
 }

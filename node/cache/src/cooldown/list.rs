@@ -8,7 +8,7 @@ use prometheus_client::registry::Registry;
 use trow_api_admin::types::cooldown::{CooldownImage, ServedDigest};
 use trow_api_oci::cooldown::{Cooldown, image_name, parse_key, release_age, tagged_release_age};
 use trow_api_oci::records::Record as _;
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Reference, clock};
 

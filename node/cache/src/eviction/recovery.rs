@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use trow_blobs::ClusterState;
-use trow_blobs::store::{Store, blocking};
-use trow_raft_consensus::Touched;
+use trow_blobs::store::Store;
+use trow_raft_consensus::{Touched, blocking};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::Digest;
 use trow_raft_types::name::CACHED_PREFIX;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use trow_blobs::ClusterState;
 use trow_blobs::removal::Fence;
-use trow_blobs::store::{CachedBlob, Store, blocking};
+use trow_blobs::store::{CachedBlob, Store};
+use trow_raft_consensus::blocking;
 use trow_raft_types::Digest;
 
 use super::rule::{self, Decision};

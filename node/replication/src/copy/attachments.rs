@@ -2,7 +2,7 @@
 
 use futures::future::{try_join, try_join_all};
 use trow_api_spec::image::attachment::{Subject, cosign_tags};
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 use trow_raft_types::replication::QueueCause;
 use trow_raft_types::{Digest, Reference};
 

@@ -6,11 +6,11 @@ use std::path::Path;
 
 use flate2::read::GzDecoder;
 use serde::Deserialize;
+use trow_raft_consensus::blocking;
 use trow_raft_types::{Digest, clock};
 
 use super::directory::remove_dir;
 use super::{ScannerError, Trivy, parse_time};
-use crate::blocking;
 use crate::records::DAY;
 
 /// The maximum size of an unpacked archive in bytes.

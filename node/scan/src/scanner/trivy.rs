@@ -11,9 +11,9 @@ use tokio::process::Command;
 use tokio::time::timeout;
 use trow_api_admin::types::scan::worker::DOCUMENT_MAX;
 use trow_api_policy::vulnerability::Report;
+use trow_raft_consensus::blocking;
 
 use super::{ScannerError, WorkDir, report, unknown_os};
-use crate::blocking;
 
 /// The flags of every scan. Without them, Trivy would download databases and report usage.
 const OFFLINE: &str = "--cache-backend memory --offline-scan --skip-db-update --skip-java-db-update \

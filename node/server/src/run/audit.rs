@@ -9,7 +9,7 @@ use trow_admin::audit::AuditQueries;
 use trow_audit::Audit;
 use trow_audit::events::EventDispatcher;
 use trow_audit::peers::AuditClient;
-use trow_blobs::store::blocking;
+use trow_raft_consensus::blocking;
 
 use super::cluster::Cluster;
 use super::disk::OnDisk;

@@ -4,15 +4,14 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
-use trow_blobs::store::blocking;
 use trow_cluster::former_members;
 use trow_cluster::origin::Replacement;
 use trow_cluster::peers::Peers;
 use trow_cluster::previous::{self, Comparison, Summary};
 use trow_cluster::problems::Problems;
 use trow_cluster::replacement::next_dir;
-use trow_raft_consensus::Metadata;
 use trow_raft_consensus::metadata::Fork;
+use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::lineage::{Ancestor, Divergence};
 
 const UNRECOVERED_CHANGES: &str = "unrecovered_changes";

@@ -15,14 +15,14 @@ use trow_blobs::removal::PurgeHook;
 use trow_blobs::replica_counts::{ReplicaCounter, ReplicaCounts};
 use trow_blobs::scrub::Scrub;
 use trow_blobs::slow_disks::SlowDisks;
-use trow_blobs::store::{Store, blocking};
+use trow_blobs::store::Store;
 use trow_blobs::{ClusterBlobs, UploadStats};
 use trow_cache::cache::Cache;
 use trow_cluster::peers::{
     PeerAudit, PeerCounts, PeerDisk, PeerHealth, PeerStatus, PeerUploads, Peers, StatusFn,
 };
 use trow_cluster::previous;
-use trow_raft_consensus::Metadata;
+use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_types::command::max_level;
 use trow_raft_types::{Member, MemberState};
 use trow_replication::DiskSpace;
