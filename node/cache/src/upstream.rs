@@ -57,7 +57,7 @@ use trow_tls::proxies::Proxies;
 pub use blobs::BlobStream;
 pub use credential_history::CredentialHistory;
 pub use dns::{Lookup, SystemResolver};
-pub use error::UpstreamError;
+pub use error::{UnavailableCause, UpstreamError};
 pub use lists::ListPage;
 pub use manifests::{Manifest, ManifestInfo};
 pub use pages::last_entry;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use tokio::time::sleep;
 use trow_api_oci::{ByteStream, UploadError};
-use trow_cache::upstream::{BlobStream, UpstreamError};
+use trow_cache::upstream::{BlobStream, UnavailableCause, UpstreamError};
 use trow_raft_types::{Command, Digest, Outcome, Reference, RepoName};
 
 use crate::error::CopyError;
@@ -175,7 +175,7 @@ impl Download {
             }
         }
         let why = format!("remote {}: the download of {digest} was interrupted", self.repo.rule.rule.remote);
-        Err(UpstreamError::Unavailable { why, retry: Duration::ZERO }.into())
+        Err(UpstreamError::Unavailable { why, retry: Duration::ZERO, cause: UnavailableCause::Other }.into())
     }
 }
 

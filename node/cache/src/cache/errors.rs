@@ -20,7 +20,7 @@ pub fn from_upstream(error: UpstreamError) -> PullError {
     match error {
         UpstreamError::NotFound => PullError::NotFound,
         UpstreamError::Denied(why) => PullError::Denied(why),
-        UpstreamError::Unavailable { why, retry } => PullError::Unavailable { why, retry },
+        UpstreamError::Unavailable { why, retry, .. } => PullError::Unavailable { why, retry },
         UpstreamError::Bad(why) => PullError::Bad(why),
     }
 }

@@ -24,10 +24,23 @@ pub enum UpstreamError {
         why: String,
         /// The suggested retry delay.
         retry: Duration,
+        /// What failed.
+        cause: UnavailableCause,
     },
     /// The response is invalid, or redirects to a forbidden address.
     #[error("{0}")]
     Bad(String),
+}
+
+/// Why an upstream is unavailable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UnavailableCause {
+    /// The registry or its token service returned 429, or the backoff after that has not ended.
+    RateLimited,
+    /// The token service rejected the credentials.
+    CredentialsRejected,
+    /// Any other failure, such as a timeout or a server error.
+    Other,
 }
 
 impl UpstreamError {
@@ -45,7 +58,33 @@ impl UpstreamError {
     }
 
     pub(super) fn unavailable(host: &Host, why: impl Display, retry: Duration) -> UpstreamError {
-        UpstreamError::Unavailable { why: format!("upstream {host}: {why}"), retry }
+        UpstreamError::caused_by(UnavailableCause::Other, host, why, retry)
+    }
+
+    pub(super) fn caused_by(
+        cause: UnavailableCause,
+        host: &Host,
+        why: impl Display,
+        retry: Duration,
+    ) -> UpstreamError {
+        UpstreamError::Unavailable { why: format!("upstream {host}: {why}"), retry, cause }
+    }
+
+    /// Returns the requested delay if this is a rate limit.
+    pub(super) fn rate_limit_delay(&self) -> Option<Duration> {
+        match self {
+            UpstreamError::Unavailable { cause: UnavailableCause::RateLimited, retry, .. } => Some(*retry),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the request or its credentials were rejected.
+    pub(super) fn is_rejection(&self) -> bool {
+        matches!(
+            self,
+            UpstreamError::Denied(_)
+                | UpstreamError::Unavailable { cause: UnavailableCause::CredentialsRejected, .. }
+        )
     }
 
     /// Returns the error for a denied pull. Many registries also deny pulls from nonexistent repositories.

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::error::UnavailableCause;
 use super::limit_headers::{is_reserve_reached, remaining, retry_after};
 
 /// The maximum time that a request queues.
@@ -76,6 +77,8 @@ pub(super) struct RateLimited {
     pub(super) why: &'static str,
     /// The suggested retry delay.
     pub(super) retry: Duration,
+    /// Distinguishes the upstream's limit from the configured ones.
+    pub(super) cause: UnavailableCause,
 }
 
 impl RateLimiter {
@@ -103,6 +106,7 @@ impl RateLimiter {
         let busy = RateLimited {
             why: "too many concurrent requests (upstream.concurrency)",
             retry: Duration::from_secs(1),
+            cause: UnavailableCause::Other,
         };
         let permits = async {
             let mut permits = Vec::with_capacity(2);
@@ -168,7 +172,11 @@ impl RateLimiter {
         let turn = (*free_at).max(now.checked_sub(burst).unwrap_or(now));
         let wait = turn.saturating_duration_since(now);
         if wait > QUEUE_TIMEOUT {
-            return Err(RateLimited { why: "too many queued requests (upstream.rate)", retry: wait });
+            return Err(RateLimited {
+                why: "too many queued requests (upstream.rate)",
+                retry: wait,
+                cause: UnavailableCause::Other,
+            });
         }
         *free_at = turn + Duration::from_secs_f64(1.0 / self.rate as f64);
         Ok(turn)
@@ -185,7 +193,11 @@ impl RateLimiter {
         };
         let left = until.map(|until| until.saturating_duration_since(Instant::now()));
         match left.filter(|left| !left.is_zero()) {
-            Some(left) => Err(RateLimited { why: "rate limit exceeded", retry: left }),
+            Some(left) => Err(RateLimited {
+                why: "rate limit exceeded",
+                retry: left,
+                cause: UnavailableCause::RateLimited,
+            }),
             None => Ok(()),
         }
     }

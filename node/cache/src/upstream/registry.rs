@@ -27,7 +27,7 @@ use super::metrics::{InFlight, RequestKind};
 use super::rate_limit::{Permit, RateLimited, RateLimiter, RequestClass};
 use super::settings::Purpose;
 use super::throttle::{self, Throttle};
-use super::token_service::{self, CATALOG, NO_SCOPE};
+use super::token_service::{CATALOG, NO_SCOPE};
 use super::tokens::Tokens;
 use super::transport::{Request, Transport};
 use super::via::ViaName;
@@ -170,7 +170,7 @@ impl Registry {
         let response = match sent {
             Ok(sent) => &sent.response,
             Err(error) => {
-                let delay = token_service::rate_limit_delay(error);
+                let delay = error.rate_limit_delay();
                 return delay.is_some() && may_repeat && self.throttle.rejected(delay);
             }
         };
@@ -193,8 +193,8 @@ impl Registry {
         false
     }
 
-    fn rate_limited(&self, RateLimited { why, retry }: RateLimited) -> UpstreamError {
-        self.unavailable(why, retry)
+    fn rate_limited(&self, RateLimited { why, retry, cause }: RateLimited) -> UpstreamError {
+        UpstreamError::caused_by(cause, &self.transport.host, why, retry)
     }
 
     /// Records the outcome in the statistics. A missing or restricted repository is not a registry failure.
@@ -227,7 +227,7 @@ impl Registry {
         let is_rejected = match &sent {
             // Amazon ECR responds with 403 to an expired token.
             Ok(response) => matches!(response.status().as_u16(), 401 | 403),
-            Err(error) => token_service::is_rejection(error),
+            Err(error) => error.is_rejection(),
         };
         if !is_rejected || login.is_none() {
             return sent;

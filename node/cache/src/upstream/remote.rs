@@ -192,8 +192,8 @@ impl Remote {
             Ok(value) => return Ok(Some(value)),
             Err(error) => error,
         };
+        let is_limited = error.rate_limit_delay().is_some();
         let (Some(why), name) = (error.message_mut(), &self.name) else { return Ok(None) };
-        let is_limited = why.contains("rate limit exceeded") || why.contains("returned 429");
         let advice = match self.purpose == Purpose::Background && is_limited {
             true => format!("; to stay below the limit, set remote.{name}.rate"),
             false => String::new(),

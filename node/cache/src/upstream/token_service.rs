@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::body;
 use super::credentials::Credential;
-use super::error::{RETRY, UpstreamError};
+use super::error::{RETRY, UnavailableCause, UpstreamError};
 use super::limit_headers::retry_after;
 use super::metrics::RequestKind;
 use super::settings::Purpose;
@@ -29,8 +29,6 @@ pub(super) const NO_SCOPE: &str = "_none";
 
 /// The usual scope for the catalog.
 const CATALOG_SCOPE: &str = "registry:catalog:*";
-const RATE_LIMITED: &str = "returned 429";
-const REJECTED: &str = "rejected the request: check the credentials";
 /// Registries whose token service is known to be on another host: the registry's host, and the service's.
 const KNOWN_SERVICES: [(&str, &str); 3] = [
     ("registry-1.docker.io", "auth.docker.io"),
@@ -98,14 +96,15 @@ pub(super) async fn get(
                 ))
             }
             401 | 403 => {
-                let why = format!("token service {at} {REJECTED}");
-                UpstreamError::unavailable(host, why, RETRY)
+                let why = format!("token service {at} rejected the request: check the credentials");
+                UpstreamError::caused_by(UnavailableCause::CredentialsRejected, host, why, RETRY)
             }
             429 => {
                 let delay = retry_after(response.headers());
                 let is_background = transport.settings.purpose == Purpose::Background;
                 let delay = delay.unwrap_or(if is_background { Duration::ZERO } else { RETRY });
-                UpstreamError::unavailable(host, format_args!("token service {at} {RATE_LIMITED}"), delay)
+                let why = format!("token service {at} returned 429");
+                UpstreamError::caused_by(UnavailableCause::RateLimited, host, why, delay)
             }
             300..=399 => UpstreamError::bad(host, format_args!("token service {at} returned a redirect")),
             code => {
@@ -196,18 +195,4 @@ pub(super) fn basic(login: &Credential) -> Option<HeaderValue> {
     let mut header = HeaderValue::try_from(text).ok()?;
     header.set_sensitive(true);
     Some(header)
-}
-
-/// Returns whether `error` is a token service's rejection of the credentials.
-pub(super) fn is_rejection(error: &UpstreamError) -> bool {
-    matches!(error, UpstreamError::Denied(_))
-        || matches!(error, UpstreamError::Unavailable { why, .. } if why.ends_with(REJECTED))
-}
-
-/// Returns the requested delay if `error` is a token service's 429.
-pub(super) fn rate_limit_delay(error: &UpstreamError) -> Option<Duration> {
-    match error {
-        UpstreamError::Unavailable { why, retry } if why.ends_with(RATE_LIMITED) => Some(*retry),
-        _ => None,
-    }
 }

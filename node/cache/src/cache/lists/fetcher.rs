@@ -21,7 +21,7 @@ use crate::cache::local_manifests::LocalManifests;
 use crate::cache::manifests::Manifests;
 use crate::cache::refresh::RETRY;
 use crate::cache::refresh::freshness::RepoRules;
-use crate::upstream::{ListPage, Registries, UpstreamError, last_entry};
+use crate::upstream::{ListPage, Registries, UnavailableCause, UpstreamError, last_entry};
 
 /// How long to wait for the upstream before the cache is listed instead.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(10);
@@ -114,7 +114,7 @@ impl ListFetcher {
         let answer = timeout(UPSTREAM_TIMEOUT, asked).await.unwrap_or_else(|_| {
             let why =
                 format!("upstream {}: listing timed out after {} s", name.host(), UPSTREAM_TIMEOUT.as_secs());
-            Err(UpstreamError::Unavailable { why, retry: RETRY })
+            Err(UpstreamError::Unavailable { why, retry: RETRY, cause: UnavailableCause::Other })
         });
         Ok(match answer {
             Ok(ListPage { json, next, filtered }) => Ok(UpstreamList { json, next, filtered, stale: None }),

@@ -84,7 +84,7 @@ impl ResponseCache {
     ) -> PullError {
         let (kind, why, pause) = match error {
             UpstreamError::NotFound => return PullError::NotFound,
-            UpstreamError::Unavailable { why, retry } => {
+            UpstreamError::Unavailable { why, retry, .. } => {
                 (FailureKind::Unavailable, why.clone(), (*retry).clamp(BACKOFF.0, BACKOFF.1))
             }
             UpstreamError::Denied(why) => (FailureKind::Denied, why.clone(), NEGATIVE_TTL),

@@ -24,7 +24,7 @@ use crate::cache::local_manifests::{LocalManifests, RecordedTag};
 use crate::cache::metrics::{ManifestMetrics, RefreshResult};
 use crate::cache::single_flight::{Flight, SingleFlight};
 use crate::cooldown::Cooldowns;
-use crate::upstream::{ManifestInfo, Registries, UpstreamError};
+use crate::upstream::{ManifestInfo, Registries, UnavailableCause, UpstreamError};
 
 /// The retry delay after an upstream failed to serve a manifest that its tag points to.
 const INCONSISTENT_RETRY: Duration = Duration::from_secs(2);
@@ -307,13 +307,15 @@ fn is_needed(before: &PriorState, rules: &RepoRules) -> Result<bool, PullError> 
 /// Converts the error from an upstream that resolved a tag but then failed to serve its manifest.
 fn inconsistent_upstream(name: &UpstreamName, error: PullError) -> UpstreamError {
     match error {
-        PullError::Unavailable { why, retry } => UpstreamError::Unavailable { why, retry },
+        PullError::Unavailable { why, retry } => {
+            UpstreamError::Unavailable { why, retry, cause: UnavailableCause::Other }
+        }
         PullError::Bad(why) => UpstreamError::Bad(why),
         PullError::Denied(why) => UpstreamError::Denied(why),
         _ => {
             let why =
                 format!("upstream {}: the tag points to a manifest that it does not serve", name.host());
-            UpstreamError::Unavailable { why, retry: INCONSISTENT_RETRY }
+            UpstreamError::Unavailable { why, retry: INCONSISTENT_RETRY, cause: UnavailableCause::Other }
         }
     }
 }

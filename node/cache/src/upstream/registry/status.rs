@@ -4,7 +4,7 @@ use http::header::WARNING;
 use reqwest::Response;
 
 use super::{Registry, RegistryResponse};
-use crate::upstream::error::{RETRY, UpstreamError};
+use crate::upstream::error::{RETRY, UnavailableCause, UpstreamError};
 use crate::upstream::error_body::{self, ErrorBody};
 use crate::upstream::limit_headers::retry_after;
 use crate::upstream::settings::Purpose;
@@ -52,7 +52,10 @@ impl Registry {
             200 | 206 => return None,
             404 => UpstreamError::NotFound,
             401 | 403 => UpstreamError::denied(&self.transport.host),
-            429 => self.unavailable("rate limit exceeded (429)", retry()),
+            429 => {
+                let why = "rate limit exceeded (429)";
+                UpstreamError::caused_by(UnavailableCause::RateLimited, &self.transport.host, why, retry())
+            }
             508 => self.bad("request loop detected (508): the upstream points back to this cluster"),
             code @ (408 | 500..) => self.unavailable(format_args!("returned {code}"), retry()),
             code => self.bad(format_args!("returned {code}")),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use trow_raft_types::Digest;
 
 use super::fake::{BOUND, Fake, manifest, name, registries, tag, with};
-use crate::upstream::{HostSettings, UpstreamError};
+use crate::upstream::{HostSettings, UnavailableCause, UpstreamError};
 
 const BODY: &str = "{\"schemaVersion\":2}";
 
@@ -15,7 +15,9 @@ async fn a_registry_that_says_429_is_left_alone() {
     let registries = fake.registries();
     for _ in 0..3 {
         let error = registries.manifest(&name("app"), &tag("1")).await.unwrap_err();
-        let UpstreamError::Unavailable { why, retry } = error else { panic!("{error:?}") };
+        let UpstreamError::Unavailable { why, retry, cause: UnavailableCause::RateLimited } = error else {
+            panic!("{error:?}")
+        };
         assert!(
             why.contains("rate limit") && retry > Duration::from_secs(5) && retry <= Duration::from_secs(40)
         );

@@ -137,3 +137,11 @@ async fn an_endpoint_may_have_a_path() {
     remote(HostSettings { endpoint, ..fake.settings() }).catalog().await.unwrap();
     assert_eq!(fake.asked(), ["GET /artifactory/api/docker/key/v2/_catalog"]);
 }
+
+#[tokio::test]
+async fn a_server_error_that_mentions_a_rate_limit_does_not_name_the_setting() {
+    let body = r#"{"errors":[{"code":"UNKNOWN","message":"storage rate limit exceeded"}]}"#;
+    let fake = Fake::start(move |_| with(500, &[], body)).await;
+    let error = remote(fake.settings()).tags(&app()).await.unwrap_err().to_string();
+    assert!(error.contains("storage rate limit exceeded") && !error.contains("remote.old.rate"), "{error}");
+}
