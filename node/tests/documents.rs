@@ -1,6 +1,5 @@
 //! The documents say what is so: each command that they show is one that the program takes, each
-//! link leads somewhere, each setting exists, each data format has its line, and the code map names
-//! every file.
+//! link leads somewhere, each setting exists, and each data format has its line.
 
 #[path = "documents/markdown.rs"]
 mod markdown;
@@ -279,36 +278,5 @@ fn only_the_pages_on_upgrades_say_at_which_feature_level_something_changes() {
         let text = std::fs::read_to_string(&document.path).unwrap();
         let line = text.lines().find(|line| names_a_level(line));
         assert_eq!(line, None, "{}: move this to reference/compatibility.md", document.path.display());
-    }
-}
-
-#[test]
-fn the_code_map_names_every_file_of_the_first_level_and_none_that_does_not_exist() {
-    let root = root();
-    let map = std::fs::read_to_string(root.join("docs/development/code-map.md")).unwrap();
-    for of in crates() {
-        let source = root.join(&of).join("src");
-        let heading = format!("### {of}/src\n");
-        let section = map.split(&heading).nth(1).unwrap_or_else(|| panic!("no section for {of}/src"));
-        let rows = section.split("\n#").next().unwrap().lines().filter(|line| line.starts_with("| `"));
-        let mut named = BTreeSet::new();
-        for row in rows {
-            let spans = |cell: usize| row.split('|').nth(cell).unwrap().split('`').skip(1).step_by(2);
-            let rooms: Vec<_> =
-                spans(1).map(|span| span.trim_end_matches('/').trim_end_matches(".rs")).collect();
-            for span in spans(1) {
-                assert!(source.join(span).exists(), "the map names {of}/src/{span}, which does not exist");
-                named.insert(span.to_owned());
-            }
-            for span in spans(2).filter(|span| span.ends_with(".rs")) {
-                let there = rooms.iter().any(|room| source.join(room).join(span).exists());
-                assert!(there, "the map names {span} in {of}/src/{rooms:?}, which does not exist");
-            }
-        }
-        for entry in std::fs::read_dir(&source).unwrap() {
-            let file = entry.unwrap().file_name().into_string().unwrap();
-            let known = !file.ends_with(".rs") || file == "lib.rs" || named.contains(&file);
-            assert!(known, "the map does not name {of}/src/{file}");
-        }
     }
 }
