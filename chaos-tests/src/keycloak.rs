@@ -10,8 +10,8 @@ use reqwest::header::CONTENT_TYPE;
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 
-use crate::kubernetes::until;
 use crate::ports::Ports;
+use crate::wait::until;
 use crate::{client, report, require};
 
 /// The password of every user, including the administrator.

@@ -17,7 +17,7 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use tokio::process::Command;
 
 pub use api::{Api, Pod};
@@ -29,6 +29,7 @@ pub use story::story;
 pub use users::Users;
 
 use crate::tool::Tool;
+use crate::wait::until;
 
 /// The control plane's address, and that of a server which a story starts, as machines and Pods see it.
 pub const OUTSIDE: &str = "172.30.0.10";
@@ -200,27 +201,4 @@ impl Kubernetes {
 fn tool(name: &str, scratch: &Path) -> Result<Tool> {
     // Five minutes are Helm's own patience; an upgrade with slow transfers may take longer.
     Ok(Tool::new(name, scratch)?.env("NO_PROXY", "*").within(Duration::from_secs(2400)))
-}
-
-/// Looks again and again until something is so; how long it took.
-///
-/// # Errors
-/// It is not so after `limit`, or cannot be told.
-pub async fn until(
-    what: &str,
-    limit: Duration,
-    mut is_so: impl AsyncFnMut() -> Result<bool>,
-) -> Result<Duration> {
-    let began = Instant::now();
-    loop {
-        let found = is_so().await;
-        if matches!(found, Ok(true)) {
-            return Ok(began.elapsed());
-        }
-        if began.elapsed() > limit {
-            let why = found.err().unwrap_or_else(|| anyhow!("it is not so"));
-            return Err(why.context(format!("waited {limit:?} for this: {what}")));
-        }
-        tokio::time::sleep(Duration::from_millis(250)).await;
-    }
 }

@@ -13,7 +13,7 @@
 //! - [`history`], [`check`], [`load`], [`keep_alive_client`], [`mixed`], [`audit`]: workloads, and checks of their results
 //! - [`fault`], [`failpoint`], [`disk`], [`powered`], [`strace`], [`steps`], [`link`], [`lagging_follower`]: fault injection
 //! - [`kubernetes`]: a real Kubernetes cluster with the chart installed
-//! - [`report`], [`timing`]: results and timing assertions
+//! - [`report`], [`timing`], [`wait`]: results, timing assertions and waiting for conditions
 //! - [`release`]: the release run, which combines all classes of faults
 //!
 //! - **Invariant:** a scenario's processes and mounts are removed when its handle is dropped or its test is killed.
@@ -75,5 +75,6 @@ pub mod kubernetes;
 pub mod release;
 pub mod report;
 pub mod timing;
+pub mod wait;
 
 mod shutdown;

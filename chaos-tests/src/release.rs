@@ -26,7 +26,7 @@ mod verdict;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use trow_raft_types::Digest;
@@ -124,21 +124,4 @@ pub async fn run(dir: &Path, seed: Option<u64>, goal: Goal) -> Result<Progress> 
         site.done();
     }
     Ok(progress)
-}
-
-/// Asks until there is an answer.
-///
-/// # Errors
-/// The last reason why there was none, after `limit`.
-async fn until<T>(what: &str, limit: Duration, mut ask: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let end = Instant::now() + limit;
-    loop {
-        match ask().await {
-            Ok(answer) => return Ok(answer),
-            Err(why) if Instant::now() > end => {
-                return Err(anyhow!("waited {limit:?} until {what}: {why:#}"));
-            }
-            Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
-        }
-    }
 }

@@ -10,10 +10,10 @@ use object_store::aws::{AmazonS3, AmazonS3Builder, AwsAuthorizer, AwsCredential}
 use object_store::client::{HttpConnector as _, HttpRequestBody, ReqwestConnector};
 use object_store::{ClientOptions, ObjectStoreExt as _};
 
-use crate::kubernetes::until;
 use crate::ports::Ports;
 use crate::require;
 use crate::tool::Tool;
+use crate::wait::until;
 
 /// The name of the bucket.
 pub const BUCKET: &str = "backups";

@@ -6,7 +6,8 @@ use anyhow::{Context, Result};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 
-use super::{Release, until};
+use super::Release;
+use crate::wait::until;
 
 const SOON: Duration = Duration::from_secs(120);
 

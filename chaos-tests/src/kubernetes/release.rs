@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::Value;
 
-use super::{Kubernetes, Pod, tool, until};
+use super::{Kubernetes, Pod, tool};
 use crate::admin::Admin;
 use crate::binary;
 use crate::client::Client;
@@ -17,6 +17,7 @@ use crate::keep_alive_client::Target;
 use crate::load::Acked;
 use crate::require;
 use crate::tool::Tool;
+use crate::wait::until;
 
 const HELM_4: &str = "helm.sh/helm/v4/cmd/helm@v4.3.1";
 /// By these labels the Pods of nodes are found.

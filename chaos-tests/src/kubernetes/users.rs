@@ -10,6 +10,7 @@ use crate::check::Expect;
 use crate::load::Acked;
 use crate::mixed::{Mixed, PushLimit};
 use crate::report::judge;
+use crate::wait::until;
 
 /// Clients that push and pull at once.
 const CLIENTS: usize = 4;
@@ -60,7 +61,7 @@ impl Users {
         self.trow.set_policy(POLICY).await?;
         let kubernetes = self.trow.kubernetes();
         let denied = async || Ok(!kubernetes.may_run(DENIED).await?);
-        super::until("Kubernetes asks Trow about images", Duration::from_secs(30), denied).await?;
+        until("Kubernetes asks Trow about images", Duration::from_secs(30), denied).await?;
         self.people = Some(Reviews::start(kubernetes, PEOPLE, ALLOWED, DENIED));
         Ok(self)
     }

@@ -19,9 +19,10 @@ use super::fault::Fault;
 use super::last_copy::LastCopies;
 use super::site::{MACHINES, Site};
 use super::verdict::{self, Finding};
-use super::{Class, PATIENCE, Progress, heal, until};
+use super::{Class, PATIENCE, Progress, heal};
 use crate::history::{Kind, Op};
 use crate::load::{Acked, Shared};
+use crate::wait::until_ok;
 
 /// The rule of [`LastCopies`].
 const LAST_COPY: &str = "no procedure destroys the last copy";
@@ -90,7 +91,7 @@ impl<'a> Round<'a> {
 
     async fn steps(&mut self, classes: &[Class], restores: bool, file: &Path) -> Result<()> {
         let (began, asked) = (Instant::now(), *self.site.members.keys().next_back().context("a member")?);
-        let before = until("there is a status", PATIENCE, async || self.site.status(asked).await).await?;
+        let before = until_ok("there is a status", PATIENCE, async || self.site.status(asked).await).await?;
         match classes {
             [Class::Recovery, others @ ..] => self.recovery(others).await?,
             [Class::MistakenRecovery, others @ ..] => self.mistaken_recovery(others).await?,

@@ -16,13 +16,14 @@ use rustix::process::{Pid, Signal};
 use serde_json::Value;
 
 use super::shelf::Shelf;
-use super::{Class, PATIENCE, clock, until};
+use super::{Class, PATIENCE, clock};
 use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::disk::{Disk, Room};
 use crate::image::Image;
 use crate::link::Link;
 use crate::process::Node;
+use crate::wait::until_ok;
 pub(super) use corrupt_log::{CorruptLog, Reaction, Remedy};
 pub(super) use found::Setup;
 
@@ -209,7 +210,7 @@ impl Site {
 
     /// Runs `trow` through `node` until it exits with one of `codes`.
     pub(super) async fn command(&self, node: usize, arguments: &[&str], codes: &[i32]) -> Result<()> {
-        until(&format!("trow {} succeeds", arguments.join(" ")), PATIENCE, async || {
+        until_ok(&format!("trow {} succeeds", arguments.join(" ")), PATIENCE, async || {
             let (code, output) = self.try_command(node, arguments).await?;
             ensure!(codes.contains(&code), "it exited with {code}: {output}");
             Ok(())
@@ -235,7 +236,7 @@ impl Site {
         let path = format!("/-/trow/v1/members/{}{suffix}", self.members[&node]);
         let nodes = self.clients();
         let mut nodes = nodes.iter().cycle().skip(first);
-        until("the change is accepted", PATIENCE, async || {
+        until_ok("the change is accepted", PATIENCE, async || {
             let node = nodes.next().context("a member")?.clone().within(PATIENCE / 3);
             let node = node.authorized(&self.authorization);
             let answer = node.send("change a member", node.request(method.clone(), &path)).await?;

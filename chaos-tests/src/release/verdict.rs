@@ -8,12 +8,13 @@ use super::backup::Contents;
 use super::fault::differs;
 use super::shelf::State;
 use super::site::Site;
-use super::{PATIENCE, last_copy, until};
+use super::{PATIENCE, last_copy};
 use crate::audit;
 use crate::check::{Expect, check};
 use crate::client::Unknown;
 use crate::history::{Kind, Op};
 use crate::load::{Acked, Shared};
+use crate::wait::until_ok;
 
 /// The rule that was broken, and how.
 pub(super) type Finding = (&'static str, String);
@@ -48,7 +49,7 @@ pub(super) async fn of_cluster(site: &Site, load: &Shared) -> Vec<Finding> {
             "all nodes have one state",
             read(async || audit::same_state(&site.cluster.admin, &nodes).await).await,
         ),
-        ("each blob has three sound copies", until("it is so", PATIENCE, async || copies(site)).await),
+        ("each blob has three sound copies", until_ok("it is so", PATIENCE, async || copies(site)).await),
     ];
     checks.into_iter().filter_map(|(rule, result)| Some((rule, format!("{:#}", result.err()?)))).collect()
 }
@@ -56,7 +57,7 @@ pub(super) async fn of_cluster(site: &Site, load: &Shared) -> Vec<Finding> {
 /// Does a check again while it ends in a timeout or a 503, which say nothing. Any other answer stands.
 pub(super) async fn read(check: impl AsyncFn() -> Result<()>) -> Result<()> {
     let says_nothing = |error: &anyhow::Error| error.is::<Unknown>() || error.to_string().ends_with(": 503");
-    until("there is a verdict", PATIENCE, async || match check().await {
+    until_ok("there is a verdict", PATIENCE, async || match check().await {
         Err(error) if says_nothing(&error) => Err(error),
         verdict => Ok(verdict),
     })
@@ -66,7 +67,7 @@ pub(super) async fn read(check: impl AsyncFn() -> Result<()>) -> Result<()> {
 /// A pass that began before the damage was done may be still under way, so only files tell whether all is found.
 async fn scrub(site: &Site) -> Result<()> {
     let asked = &site.cluster.nodes[*site.members.keys().next().context("a member")?].client;
-    until("a scrub finds all whole", PATIENCE, async || {
+    until_ok("a scrub finds all whole", PATIENCE, async || {
         let scrub = site.cluster.admin.run(asked, &["scrub", "--output", "json"]);
         let (code, out, err) = tokio::time::timeout(PATIENCE, scrub).await??;
         ensure!(code == 0, "it ends with {code}: {err}{out}");

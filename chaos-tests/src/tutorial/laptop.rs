@@ -6,10 +6,11 @@ use anyhow::Result;
 
 use crate::binary;
 use crate::docker::Docker;
-use crate::kubernetes::{App, OUTSIDE, until};
+use crate::kubernetes::{App, OUTSIDE};
 use crate::ports::Ports;
 use crate::tool::Tool;
 use crate::upstream::Upstream;
+use crate::wait::until;
 
 /// The programs that [`follow`] needs.
 pub const TOOLS: &[&str] = &["docker", "dockerd", "unshare", "busybox", "htpasswd"];

@@ -3,9 +3,9 @@
 use anyhow::{Result, ensure};
 use chaos_tests::browser::Browser;
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
 use chaos_tests::upstream::{Rule, Twist, Upstream};
+use chaos_tests::wait::until;
 use reqwest::Method;
 use serde_json::Value;
 

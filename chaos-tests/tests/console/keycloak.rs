@@ -8,9 +8,9 @@ use chaos_tests::browser::proxy::Proxy;
 use chaos_tests::client::Client;
 use chaos_tests::image::Image;
 use chaos_tests::keycloak::{CLIENT_SECRET, Keycloak, PASSWORD};
-use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
 use chaos_tests::tool::Tool;
+use chaos_tests::wait::until;
 use chaos_tests::{binary, timing};
 
 use crate::site::{STEP, Site};

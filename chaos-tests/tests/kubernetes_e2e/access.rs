@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::{App, Kubernetes, OUTSIDE, Release, story, until};
+use chaos_tests::kubernetes::{App, Kubernetes, OUTSIDE, Release, story};
 use chaos_tests::upstream::Upstream;
+use chaos_tests::wait::until;
 
 use crate::backup::run_job;
 use crate::mirror::{is_set_up, mirrored};

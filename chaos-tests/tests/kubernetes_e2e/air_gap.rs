@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use chaos_tests::kubernetes::{App, Kubernetes, Release, story, until};
+use chaos_tests::kubernetes::{App, Kubernetes, Release, story};
+use chaos_tests::wait::until;
 
 const SOON: Duration = Duration::from_secs(60);
 const VALUES: &str = "mirror: { enabled: true }\nconfig: 'upstream.offline = true'\n";

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use chaos_tests::audit;
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::{Kubernetes, Pod, Release, Users, story, until};
+use chaos_tests::kubernetes::{Kubernetes, Pod, Release, Users, story};
 use chaos_tests::load::Acked;
+use chaos_tests::wait::until;
 use serde_json::Value;
 
 const SOON: Duration = Duration::from_secs(120);

@@ -5,7 +5,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use chaos_tests::audit;
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::{App, Kubernetes, Release, story, until};
+use chaos_tests::kubernetes::{App, Kubernetes, Release, story};
+use chaos_tests::wait::until;
 
 use crate::ingress::certificates;
 

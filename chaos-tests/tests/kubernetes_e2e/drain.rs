@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::{Kubernetes, Release, Users, story, until};
+use chaos_tests::kubernetes::{Kubernetes, Release, Users, story};
+use chaos_tests::wait::until;
 
 const SOON: Duration = Duration::from_secs(120);
 const SETTLES: Duration = Duration::from_secs(300);

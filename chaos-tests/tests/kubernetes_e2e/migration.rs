@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use chaos_tests::audit;
-use chaos_tests::kubernetes::{App, Kubernetes, OUTSIDE, Release, story, until};
+use chaos_tests::kubernetes::{App, Kubernetes, OUTSIDE, Release, story};
 use chaos_tests::s3::{self, BUCKET, S3, Server};
 use chaos_tests::upstream::{Guard, Upstream};
+use chaos_tests::wait::until;
 
 use crate::backup::{SOON, run_job};
 

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::kubernetes::{App, Kubernetes, OUTSIDE, Release, story, until};
+use chaos_tests::kubernetes::{App, Kubernetes, OUTSIDE, Release, story};
 use chaos_tests::upstream::{Kind, Upstream};
+use chaos_tests::wait::until;
 
 const SOON: Duration = Duration::from_secs(60);
 

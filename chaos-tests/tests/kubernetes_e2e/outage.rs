@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::{Kubernetes, Release, story, until};
+use chaos_tests::kubernetes::{Kubernetes, Release, story};
+use chaos_tests::wait::until;
 use serde_json::Value;
 
 const SOON: Duration = Duration::from_secs(120);

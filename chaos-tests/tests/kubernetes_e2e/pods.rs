@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::kubernetes::{Kubernetes, Release, Users, story, until};
+use chaos_tests::kubernetes::{Kubernetes, Release, Users, story};
+use chaos_tests::wait::until;
 
 const SETTLES: Duration = Duration::from_secs(240);
 

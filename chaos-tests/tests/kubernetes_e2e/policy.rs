@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::kubernetes::{Kubernetes, Release, story, until};
+use chaos_tests::kubernetes::{Kubernetes, Release, story};
+use chaos_tests::wait::until;
 
 const SOON: Duration = Duration::from_secs(60);
 const OBJECT: &str = "/apis/trow.io/v1/namespaces/trow/imagepolicies/trow";

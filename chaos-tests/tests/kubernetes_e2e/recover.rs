@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use chaos_tests::audit;
-use chaos_tests::kubernetes::{Kubernetes, Release, story, until};
+use chaos_tests::kubernetes::{Kubernetes, Release, story};
+use chaos_tests::wait::until;
 
 use crate::backup::{DENIES, SOON};
 

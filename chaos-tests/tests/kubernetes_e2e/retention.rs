@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::image::{Image, MANIFEST};
-use chaos_tests::kubernetes::{App, Kubernetes, Release, story, until};
+use chaos_tests::kubernetes::{App, Kubernetes, Release, story};
+use chaos_tests::wait::until;
 use serde_json::{Value, json};
 use trow_raft_types::Digest;
 

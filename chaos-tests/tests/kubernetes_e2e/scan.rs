@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::client::Client;
-use chaos_tests::kubernetes::{App, Kubernetes, Release, story, until};
+use chaos_tests::kubernetes::{App, Kubernetes, Release, story};
 use chaos_tests::scan::{Artifact, LOG4SHELL, OPENSSL, Scanner, finding, submit};
+use chaos_tests::wait::until;
 use chaos_tests::{require, timing};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::{Value, json};

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::kubernetes::{Kubernetes, Release, story, until};
+use chaos_tests::kubernetes::{Kubernetes, Release, story};
+use chaos_tests::wait::until;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_release_and_one_under_another_name_use_the_definition_of_the_first() {

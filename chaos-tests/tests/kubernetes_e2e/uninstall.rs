@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::kubernetes::{App, Kubernetes, Release, Users, story, until};
+use chaos_tests::kubernetes::{App, Kubernetes, Release, Users, story};
+use chaos_tests::wait::until;
 
 const LIMIT: Duration = Duration::from_secs(600);
 const PAGE: &str = include_str!("../../../docs/kubernetes/uninstall.md");

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use chaos_tests::kubernetes::{Kubernetes, Release, story, until};
+use chaos_tests::kubernetes::{Kubernetes, Release, story};
+use chaos_tests::wait::until;
 
 const SOON: Duration = Duration::from_secs(60);
 const WATCHED: Duration = Duration::from_secs(40);

@@ -4,11 +4,12 @@ use std::fs;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::cleanup::{self, Cleanup};
 use chaos_tests::tool::Tool;
+use chaos_tests::wait::until_ok;
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/package/machine.sh");
 /// A cgroup can only be removed after its processes have exited.
@@ -28,18 +29,6 @@ pub struct Machine {
     _cgroup: Cleanup,
 }
 
-/// Asks until there is an answer, for half a minute at most.
-async fn until_it_works<T>(what: &str, mut ask: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let until = Instant::now() + Duration::from_secs(30);
-    loop {
-        match ask().await {
-            Err(error) if Instant::now() > until => return Err(error.context(format!("{what} after 30 s"))),
-            Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
-            answer => return answer,
-        }
-    }
-}
-
 impl Machine {
     /// Starts one that keeps everything in `dir`, and sees `dir/given` as `/mnt`.
     ///
@@ -53,7 +42,7 @@ impl Machine {
         let process = command.process_group(cleanup::group()).spawn().context("start machine.sh")?;
         let enter = Tool::new("nsenter", dir)?;
         let mut machine = Machine { dir: dir.to_owned(), process, inside: enter.clone(), _cgroup: cgroup };
-        let first = until_it_works("the machine has no process", async || {
+        let first = until_ok("the machine has no process", Duration::from_secs(30), async || {
             let pid = fs::read_to_string(dir.join("pid"))?;
             ensure!(pid.ends_with('\n'), "not written yet");
             Ok(pid.trim().to_owned())
@@ -83,7 +72,7 @@ impl Machine {
     /// # Errors
     /// It still fails after half a minute.
     pub async fn works(&self, line: &str) -> Result<String> {
-        until_it_works(line, async || self.run(line).await).await
+        until_ok(line, Duration::from_secs(30), async || self.run(line).await).await
     }
 }
 

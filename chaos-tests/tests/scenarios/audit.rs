@@ -5,8 +5,8 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
-use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
+use chaos_tests::wait::until;
 use chaos_tests::webhook::Webhook;
 use reqwest::Method;
 use serde_json::Value;

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
-use chaos_tests::kubernetes::until;
 use chaos_tests::link::Link;
+use chaos_tests::wait::until;
 use tokio::process::{Child, Command};
 use trow_raft_types::Digest;
 

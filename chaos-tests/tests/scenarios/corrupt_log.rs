@@ -7,9 +7,9 @@ use std::path::Path;
 use anyhow::{Context as _, Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::{Image, MANIFEST};
-use chaos_tests::kubernetes::until;
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
+use chaos_tests::wait::until;
 use rustix::process::Signal;
 
 use crate::reclaim::site::{LIMIT, SOON, Site};

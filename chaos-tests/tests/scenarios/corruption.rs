@@ -9,10 +9,10 @@ use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::content::Content;
 use chaos_tests::fault::{Damage, damage};
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::until;
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
 use chaos_tests::strace::Strace;
+use chaos_tests::wait::until;
 use chaos_tests::{metrics, require};
 use trow_raft_types::Digest;
 

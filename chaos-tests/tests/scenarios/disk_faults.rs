@@ -14,12 +14,12 @@ use chaos_tests::cluster::Cluster;
 use chaos_tests::content::Content;
 use chaos_tests::fault::{Damage, damage};
 use chaos_tests::image::{Image, MANIFEST};
-use chaos_tests::kubernetes::until;
 use chaos_tests::load::Acked;
 use chaos_tests::metrics;
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
 use chaos_tests::require;
+use chaos_tests::wait::until;
 
 use crate::disk_full::on_small_disks;
 

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::Plan;
-use chaos_tests::kubernetes::until;
 use chaos_tests::metrics;
 use chaos_tests::report::scenario;
+use chaos_tests::wait::until;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};

@@ -10,8 +10,8 @@ mod volume_snapshots;
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::{Image, MANIFEST};
-use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
+use chaos_tests::wait::until;
 use serde_json::Value;
 
 use crate::reclaim::site::{LIMIT, SOON, Site};

@@ -1,12 +1,13 @@
 //! The read cache on real nodes: rollouts, warming, purges and rollback.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
 use chaos_tests::upstream::Upstream;
+use chaos_tests::wait::until_strict;
 use chaos_tests::{binary, metrics};
 use futures::future::try_join_all;
 
@@ -64,7 +65,7 @@ async fn rollout() -> Result<()> {
     ensure!(copies() == 1, "{} copies", copies());
     let (code, out, err) = cluster.admin.run(&server, &["delete", "team/pulled", "--purge"]).await?;
     ensure!(code == 0, "{out}{err}");
-    until("the purge deletes the copy", || copies() == 0).await?;
+    until_strict("the purge deletes the copy", LIMIT, async || Ok(copies() == 0)).await?;
 
     cluster.nodes[3].kill();
     let (code, out, err) = cluster.admin.run(&server, &["warm", "--all-nodes", "team/warmed:v1"]).await?;
@@ -92,7 +93,10 @@ async fn rollback(oldest: std::path::PathBuf) -> Result<()> {
         cluster.healthy(LIMIT).await?;
         pull(&cluster, "team/app", &image).await?;
         let node = &cluster.nodes[index];
-        until(&format!("the node has {copies} copies"), || node.copies().len() == copies).await?;
+        until_strict(&format!("the node has {copies} copies"), LIMIT, async || {
+            Ok(node.copies().len() == copies)
+        })
+        .await?;
         ensure!(!node.held().contains(&hex), "the copy became a replica");
     }
     cluster.done();
@@ -135,13 +139,4 @@ async fn total(cluster: &Cluster, name: &str, labels: &[&str]) -> Result<f64> {
 fn layer_hex(image: &Image) -> Result<String> {
     let layer = image.blobs.iter().find(|(_, content)| content.len() == LAYER).context("no layer")?;
     Ok(layer.0.hex())
-}
-
-async fn until(what: &str, condition: impl Fn() -> bool) -> Result<()> {
-    let deadline = Instant::now() + LIMIT;
-    while !condition() {
-        ensure!(Instant::now() < deadline, "not within {LIMIT:?}: {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    Ok(())
 }

@@ -3,10 +3,11 @@
 mod blobs;
 pub(crate) mod state;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::Cluster;
+use chaos_tests::wait::until_strict;
 use serde_json::Value;
 
 const REPO: &str = "rots/image";
@@ -24,17 +25,8 @@ async fn scrub(cluster: &Cluster, code: i32) -> Result<Value> {
 
 /// Waits until `trow cluster status` through a node has these words.
 async fn status_says(cluster: &Cluster, node: usize, words: &str) -> Result<()> {
-    until(&format!("the status says {words:?}"), async || {
+    until_strict(&format!("the status says {words:?}"), LIMIT, async || {
         Ok(cluster.admin.run(&cluster.nodes[node].client, &["cluster", "status"]).await?.1.contains(words))
     })
     .await
-}
-
-async fn until(what: &str, mut holds: impl AsyncFnMut() -> Result<bool>) -> Result<()> {
-    let end = Instant::now() + LIMIT;
-    while !holds().await? {
-        ensure!(Instant::now() < end, "not within {LIMIT:?}: {what}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    Ok(())
 }

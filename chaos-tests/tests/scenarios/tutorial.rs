@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::docker::Docker;
-use chaos_tests::kubernetes::until;
 use chaos_tests::ports::Ports;
 use chaos_tests::report::scenario;
 use chaos_tests::tool::Tool;
 use chaos_tests::tutorial::laptop;
+use chaos_tests::wait::until;
 use chaos_tests::{binary, require, tutorial};
 
 const LAPTOP_PAGE: &str = include_str!("../../../docs/get-started/laptop.md");

@@ -11,8 +11,9 @@ use super::{EFFECT, Hold, Strike, Struck, member};
 use crate::content::Content;
 use crate::fault::{Damage, damage};
 use crate::process::Node;
+use crate::release::PATIENCE;
 use crate::release::site::{KEPT, Site};
-use crate::release::{PATIENCE, until};
+use crate::wait::until_ok;
 
 impl Strike<'_> {
     /// Two blobs of which a node that stays has a copy too. One is read at once; the other waits for whoever comes.
@@ -24,7 +25,7 @@ impl Strike<'_> {
             ensure!(blobs.len() >= 2, "it has {}", blobs.len());
             Ok(blobs)
         };
-        let mut blobs = until("the node has two such blobs", PATIENCE, are_fit).await?;
+        let mut blobs = until_ok("the node has two such blobs", PATIENCE, are_fit).await?;
         blobs.shuffle(self.rng);
         let [(read, _), (unread, content)] = [blobs[0], blobs[1]];
         let at = self.rng.random_range(0..content.len() - 4096);
@@ -42,7 +43,7 @@ impl Strike<'_> {
         let before = put_aside();
         [read, unread].iter().try_for_each(|digest| damage(&node.file_of(digest), how))?;
         let mut wrong = None;
-        let found = until("the file is in quarantine", EFFECT, async || {
+        let found = until_ok("the file is in quarantine", EFFECT, async || {
             let pulled = site.machines[self.node].client.pull_blob(KEPT, &read).await;
             if let Some(pulled) =
                 pulled.as_ref().ok().filter(|pulled| pulled.status == 200 && pulled.digest != read)
@@ -72,7 +73,7 @@ impl Strike<'_> {
             std::fs::remove_file(&fetched)?;
         }
         site.start(node)?;
-        let evidence = until("the damage shows", PATIENCE, async || {
+        let evidence = until_ok("the damage shows", PATIENCE, async || {
             if fetched.exists() {
                 return Ok("the node fetched its state anew");
             }

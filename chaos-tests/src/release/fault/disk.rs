@@ -14,9 +14,10 @@ use crate::client::{Answer, Client, Unknown};
 use crate::content::Content;
 use crate::image::Image;
 use crate::process::Node;
+use crate::release::Class;
 use crate::release::site::{FILLER, KEPT, Site};
-use crate::release::{Class, until};
 use crate::strace::Strace;
+use crate::wait::until_ok;
 
 impl Strike<'_> {
     /// Half of the time nothing at all is left, otherwise less than the node keeps free.
@@ -26,7 +27,7 @@ impl Strike<'_> {
         let machine = &mut self.site.machines[self.node];
         machine.filler = Some(class);
         // The node may free some meanwhile.
-        let refused = until("a push is answered 507", EFFECT, async || {
+        let refused = until_ok("a push is answered 507", EFFECT, async || {
             match class {
                 Class::DiskFull => use_bytes(&dir, if leaves_some { 4 << 20 } else { 0 })?,
                 _ => use_inodes(&dir, if leaves_some { 50 } else { 0 })?,
@@ -53,7 +54,7 @@ impl Strike<'_> {
             garbage.blobs.iter().map(|(digest, _)| site.node(node).file_of(digest)).collect();
         let stored = || files.iter().filter(|file| file.exists()).count();
         // Replicas that are still being written would not fit on the full disk.
-        let owned = until("the node stores its replicas of the image", EFFECT, async || {
+        let owned = until_ok("the node stores its replicas of the image", EFFECT, async || {
             let health = site.health(node, "settled").await?;
             let is_placed = health["met"] == true || crate::release::heal::reports_surplus(&health);
             ensure!(is_placed && stored() > 0, "it has {} files: {health}", stored());
@@ -69,7 +70,7 @@ impl Strike<'_> {
             site.try_command(node, &["delete", &format!("{KEPT}@{}", garbage.digest)]).await?;
         ensure!(code == 0, "trow delete exited with {code} on a full disk: {output}");
         site.command(node, &["gc", "run", "--now"], &[0]).await?;
-        until("garbage collection frees space on the full disk", EFFECT, async || {
+        until_ok("garbage collection frees space on the full disk", EFFECT, async || {
             ensure!(stored() == 0, "{} of {owned} files are left", stored());
             Ok(())
         })
@@ -78,7 +79,7 @@ impl Strike<'_> {
         member::stop(site, node)?;
         use_all_bytes(&dir).await?;
         site.start(node)?;
-        until("the node is ready or has exited", EFFECT, async || {
+        until_ok("the node is ready or has exited", EFFECT, async || {
             ensure!(!site.runs(node) || site.is_ready(node).await, "it is neither");
             Ok(())
         })
@@ -113,7 +114,7 @@ impl Strike<'_> {
         let pid = self.site.node(self.node).pid().context("the node does not run")?;
         let delay = Duration::from_millis(self.rng.random_range(50..400));
         let strace = Strace::delay(pid, &self.trace("slow"), delay)?;
-        until("a sync is late", EFFECT, async || {
+        until_ok("a sync is late", EFFECT, async || {
             ensure!(strace.delayed() > 0, "there is none");
             Ok(())
         })
@@ -128,7 +129,7 @@ impl Strike<'_> {
     /// Gives the node something to write until it ends.
     async fn ends_with_1(&mut self) -> Result<()> {
         let (site, node) = (&mut *self.site, self.node);
-        until("the node ends", EFFECT, async || {
+        until_ok("the node ends", EFFECT, async || {
             let answer = poke(&site.machines[node].client).await.map(|answer| answer.status);
             ensure!(!site.runs(node), "it goes on, and a push gets {answer:?}");
             Ok(())
@@ -158,7 +159,7 @@ fn use_bytes(dir: &Path, leave: u64) -> Result<()> {
 
 /// Leaves no block free. The last few may need a file of their own, because a large file also needs extent blocks.
 async fn use_all_bytes(dir: &Path) -> Result<()> {
-    until("no byte is free", EFFECT, async || {
+    until_ok("no byte is free", EFFECT, async || {
         // ext4 releases the blocks of deleted files when it commits its journal.
         rustix::fs::syncfs(File::open(dir)?)?;
         let file = File::create(dir.join(fs::read_dir(dir)?.count().to_string()))?;

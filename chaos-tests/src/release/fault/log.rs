@@ -14,8 +14,9 @@ use rand::seq::{IndexedRandom, IteratorRandom};
 
 use super::{Hold, Strike, Struck, member};
 use crate::image::MANIFEST;
+use crate::release::PATIENCE;
 use crate::release::site::{CorruptLog, KEPT, Reaction, Remedy};
-use crate::release::{PATIENCE, until};
+use crate::wait::until_ok;
 
 /// The format of `log.wal`: after the first page, each record starts a page with its turn (8 bytes) and length (4 bytes),
 /// and ends with a CRC.
@@ -100,7 +101,7 @@ impl Strike<'_> {
     /// Pushes a new tag until the newest records of `wal` have it, and returns it.
     async fn push_tag_into(&self, wal: &Path) -> Result<String> {
         let (client, manifest) = (&self.site.machines[self.node].client, &self.site.layers.manifest);
-        until("log.wal has an acknowledged entry", PATIENCE, async || {
+        until_ok("log.wal has an acknowledged entry", PATIENCE, async || {
             let tag = format!("flip-{:016x}", rand::random::<u64>());
             let answer = client.put_manifest(KEPT, &tag, MANIFEST, manifest.clone()).await?;
             ensure!(answer.status == 201, "{answer}");

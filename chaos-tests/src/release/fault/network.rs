@@ -9,8 +9,9 @@ use rand::Rng;
 use rand::seq::SliceRandom;
 
 use super::{EFFECT, Hold, Strike, Struck};
+use crate::release::Class;
 use crate::release::site::Site;
-use crate::release::{Class, until};
+use crate::wait::until_ok;
 
 impl Strike<'_> {
     pub(super) async fn hinder(&mut self, class: Class) -> Result<Struck> {
@@ -39,7 +40,7 @@ impl Strike<'_> {
         for link in &links {
             if class == Class::SlowLink { all[link].delay(delay) } else { all[link].hold_at(0) }
         }
-        let waiting = until("bytes wait on the links", EFFECT, async || {
+        let waiting = until_ok("bytes wait on the links", EFFECT, async || {
             ensure!(hindered() > before, "none came to {links:?}");
             Ok(hindered() - before)
         });

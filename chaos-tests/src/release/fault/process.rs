@@ -7,7 +7,8 @@ use anyhow::{Result, ensure};
 use rand::seq::IndexedRandom;
 
 use super::{EFFECT, Hold, Strike, Struck};
-use crate::release::{clock, until};
+use crate::release::clock;
+use crate::wait::until_ok;
 
 impl Strike<'_> {
     pub(super) fn kill(&mut self) -> Result<Struck> {
@@ -26,7 +27,7 @@ impl Strike<'_> {
             ensure!(node.stands_still(), "some thread goes on");
             Ok(())
         };
-        until("it stands still", Duration::from_secs(5), stands).await?;
+        until_ok("it stands still", Duration::from_secs(5), stands).await?;
         Ok((Hold::Paused, Some("every thread is stopped".to_owned())))
     }
 
@@ -62,7 +63,7 @@ impl Strike<'_> {
         let hours = *[-11, -1, 1, 11].choose(self.rng).expect("there are some");
         clock::set(&self.site.machines[self.node].clock, hours)?;
         // The `Date` of its replies would not tell: that never goes back.
-        until("the node logs another time", EFFECT, async || {
+        until_ok("the node logs another time", EFFECT, async || {
             let off = clock::read(self.site.node(self.node))?;
             ensure!(off == hours, "it is off by {off} h");
             Ok(())

@@ -8,9 +8,10 @@ use rand::seq::SliceRandom;
 use trow_raft_types::Digest;
 
 use super::{EFFECT, Hold, Strike, Struck};
+use crate::release::PATIENCE;
 use crate::release::site::KEPT;
-use crate::release::{PATIENCE, until};
 use crate::strace::Strace;
+use crate::wait::until_ok;
 
 impl Strike<'_> {
     /// Only layers that no client reads are affected, so a failed read of one that was not pulled here is the scrub's.
@@ -19,7 +20,7 @@ impl Strike<'_> {
         self.site.machines[self.node].had_read_errors = true;
         let (site, node) = (&*self.site, &self.site.cluster.nodes[self.node]);
         let machine = &site.machines[self.node];
-        let mut layers = until("the node has three layers", PATIENCE, async || {
+        let mut layers = until_ok("the node has three layers", PATIENCE, async || {
             let mut layers: Vec<Digest> = site.layers.blobs[1..].iter().map(|(digest, _)| *digest).collect();
             layers.retain(|digest| node.file_of(digest).exists());
             ensure!(layers.len() >= 3, "it has {}", layers.len());
@@ -43,7 +44,7 @@ impl Strike<'_> {
         let (pulled, others) = layers.split_at(layers.len() / 2);
         let has_failed = |layers: &[Digest]| layers.iter().any(|digest| strace.mentions(&digest.hex()));
         let (mut wrong, mut next) = (Vec::new(), pulled.iter().cycle());
-        let pulls = until("a read fails during a pull", EFFECT, async || {
+        let pulls = until_ok("a read fails during a pull", EFFECT, async || {
             let digest = next.next().context("a layer")?;
             let pull = machine.client.pull_blob(KEPT, digest).await;
             if pull.as_ref().is_ok_and(|pull| pull.status < 500 && pull.digest != *digest) {
@@ -62,7 +63,7 @@ impl Strike<'_> {
         // The command joins a pass that is running. On a full disk, that pass first waits a minute for repairs.
         let scrubbed = tokio::select! {
             never = scrubs => never,
-            scrubbed = until("a read fails during a scrub", PATIENCE, async || {
+            scrubbed = until_ok("a read fails during a scrub", PATIENCE, async || {
                 ensure!(has_failed(others), "it has read none of {} files", others.len());
                 Ok(())
             }) => scrubbed,

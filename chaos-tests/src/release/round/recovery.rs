@@ -19,7 +19,8 @@ use crate::release::fault::Fault;
 use crate::release::last_copy::LastCopies;
 use crate::release::shelf::{self, Item, State};
 use crate::release::site::{KEPT, MACHINES};
-use crate::release::{Class, PATIENCE, until};
+use crate::release::{Class, PATIENCE};
+use crate::wait::until_ok;
 
 /// The exit code of an incomplete backup.
 const INCOMPLETE: i32 = 4;
@@ -51,7 +52,7 @@ impl Round<'_> {
         load.stop().await;
         drop(churn);
         let last = self.push_to_shelf(majority[0]).await?;
-        until("the new member has every change", PATIENCE, async || {
+        until_ok("the new member has every change", PATIENCE, async || {
             let answer = self.site.machines[newcomer].client.manifest(shelf::REPO, &last.tag).await?;
             ensure!(answer.ok(), "{answer}");
             Ok(())
@@ -66,7 +67,7 @@ impl Round<'_> {
             self.site.node(stale).command.extend(["--join".to_owned(), address]);
         }
         self.site.start(stale)?;
-        until("the stale member responds", PATIENCE, async || self.cluster_id(stale).await).await?;
+        until_ok("the stale member responds", PATIENCE, async || self.cluster_id(stale).await).await?;
         let (node, role) = if through_stale { (stale, "stale") } else { (newcomer, "new") };
         self.recover(Class::Recovery, node, majority, &format!("through the {role} member")).await?;
         self.lift_all()?;
@@ -101,7 +102,7 @@ impl Round<'_> {
         let node = minority[0];
         let how = format!("while {} running members were cut off", majority.len());
         let cluster = self.recover(Class::MistakenRecovery, node, majority, &how).await?;
-        until("the recovered cluster lacks the majority's last push", PATIENCE, async || {
+        until_ok("the recovered cluster lacks the majority's last push", PATIENCE, async || {
             let answer = self.site.machines[node].client.manifest(shelf::REPO, &late.tag).await?;
             ensure!(answer.status == 404, "{answer}");
             Ok(())
@@ -110,7 +111,7 @@ impl Round<'_> {
         cut.iter().for_each(|link| self.site.links[link].release());
         self.lift_all()?;
 
-        let rejoined = until("the majority has joined the recovered cluster", PATIENCE, async || {
+        let rejoined = until_ok("the majority has joined the recovered cluster", PATIENCE, async || {
             for member in &members {
                 let has_joined =
                     self.cluster_id(*member).await? == cluster && self.site.is_ready(*member).await;
@@ -130,7 +131,7 @@ impl Round<'_> {
         let blobs = self.site.layers.blobs.iter().map(|(digest, _)| Acked::Blob(KEPT.to_owned(), *digest));
         let (blobs, nodes) = (blobs.collect::<Vec<_>>(), self.site.clients());
         let served =
-            until("earlier images are served", PATIENCE, async || audit::everything(&nodes, &blobs).await);
+            until_ok("earlier images are served", PATIENCE, async || audit::everything(&nodes, &blobs).await);
         self.found
             .extend(served.await.err().map(|error| ("nothing acknowledged is lost", format!("{error:#}"))));
 
@@ -139,7 +140,7 @@ impl Round<'_> {
         let (end, mut was_healthy) = (Instant::now() + WATCH, false);
         while Instant::now() < end {
             let health =
-                until("there is a status", PATIENCE, async || self.site.health(node, "healthy").await);
+                until_ok("there is a status", PATIENCE, async || self.site.health(node, "healthy").await);
             was_healthy |= health.await?["met"] == true;
             tokio::time::sleep(Duration::from_millis(250)).await;
         }
@@ -156,14 +157,14 @@ impl Round<'_> {
         let site = &mut *self.site;
         site.wipe(newcomer)?;
         site.start(newcomer)?;
-        until("the new member is ready", PATIENCE, async || {
+        until_ok("the new member is ready", PATIENCE, async || {
             ensure!(site.is_ready(newcomer).await, "it is not");
             Ok(())
         })
         .await?;
         site.wipe(removed)?;
         site.change_member(removed, Method::DELETE, "", 0).await?;
-        site.members = until("the membership has changed", PATIENCE, async || {
+        site.members = until_ok("the membership has changed", PATIENCE, async || {
             let members = site.members_of(&site.status(asked).await?)?;
             ensure!(members.contains_key(&newcomer) && !members.contains_key(&removed), "it is {members:?}");
             Ok(members)
@@ -176,10 +177,10 @@ impl Round<'_> {
     async fn recover(&mut self, class: Class, node: usize, lost: &[usize], how: &str) -> Result<Value> {
         self.before_procedure("trow recover");
         let (began, met) = (Instant::now(), self.in_force().await);
-        let old = until("the node responds", PATIENCE, async || self.cluster_id(node).await).await?;
+        let old = until_ok("the node responds", PATIENCE, async || self.cluster_id(node).await).await?;
         let mut lost: BTreeSet<String> = lost.iter().map(|node| self.site.name(*node)).collect();
         let dead: Vec<usize> = (0..MACHINES).filter(|node| !self.site.runs(*node)).collect();
-        until("trow recover succeeds", PATIENCE, async || {
+        until_ok("trow recover succeeds", PATIENCE, async || {
             let flags = lost.iter().flat_map(|name| ["--lost", name]);
             let arguments: Vec<&str> = ["recover"].into_iter().chain(flags).collect();
             let (code, output) = self.site.try_command(node, &arguments).await?;
@@ -190,7 +191,7 @@ impl Round<'_> {
             Ok(())
         })
         .await?;
-        let new = until("the node responds", PATIENCE, async || self.cluster_id(node).await).await?;
+        let new = until_ok("the node responds", PATIENCE, async || self.cluster_id(node).await).await?;
         ensure!(new != old, "the cluster is still {old} after trow recover");
         let fault = Fault::completed(class, node, format!("a new cluster id, {how}"));
         self.add(Struck { fault, met, writes: self.load.acked().len(), lifted: None }, began);

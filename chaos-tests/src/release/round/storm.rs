@@ -13,7 +13,8 @@ use crate::client::Client;
 use crate::load::{Load, Shared};
 use crate::release::cast::{Cast, Nodes};
 use crate::release::fault::Strike;
-use crate::release::{Class, PATIENCE, until};
+use crate::release::{Class, PATIENCE};
+use crate::wait::until_ok;
 
 /// Many, since at times most of them wait for a node that does not answer.
 const CLIENTS: usize = 12;
@@ -74,7 +75,7 @@ impl Round<'_> {
         let load = Load::paced(CLIENTS, &self.clients(nodes), PAUSE);
         self.load = Arc::clone(&load.shared);
         self.struck.iter().for_each(|early| self.record(early, ""));
-        until("clients have done one of everything", PATIENCE, async || {
+        until_ok("clients have done one of everything", PATIENCE, async || {
             ensure!(load.shared.history.has_each_kind(), "they have not");
             Ok(())
         })

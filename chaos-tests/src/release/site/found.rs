@@ -14,7 +14,8 @@ use crate::disk::{Disk, Room};
 use crate::image::{Image, MANIFEST};
 use crate::link::Link;
 use crate::release::shelf::Shelf;
-use crate::release::{Class, PATIENCE, clock, until};
+use crate::release::{Class, PATIENCE, clock};
+use crate::wait::until_ok;
 
 const DISK: u64 = 256 << 20;
 /// A client gives up after so long, or all of them would soon wait for a node that is paused.
@@ -123,7 +124,7 @@ impl Site {
         )?;
         site.cluster.settled(PATIENCE).await?;
         site.members =
-            site.members_of(&until("it has a status", PATIENCE, async || site.status(1).await).await?)?;
+            site.members_of(&until_ok("it has a status", PATIENCE, async || site.status(1).await).await?)?;
         ensure!(site.members.len() == FOUNDERS, "it is settled with the members {:?}", site.members);
         Ok(site)
     }
@@ -137,7 +138,7 @@ impl Site {
         image: &Image,
     ) -> Result<()> {
         let client = &self.cluster.nodes[node].client().within(PATIENCE / 4);
-        until("a push is accepted", PATIENCE, async || {
+        until_ok("a push is accepted", PATIENCE, async || {
             let blobs = image.blobs.iter().map(|(digest, content)| client.push_blob(repo, *content, digest));
             // If one of them was not taken, the manifest is not either.
             join_all(blobs).await;

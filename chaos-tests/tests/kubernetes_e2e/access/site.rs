@@ -6,7 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use chaos_tests::binary;
 use chaos_tests::client::Client;
-use chaos_tests::kubernetes::{Kubernetes, Release, until};
+use chaos_tests::kubernetes::{Kubernetes, Release};
+use chaos_tests::wait::until;
 
 use super::PRIVATE;
 

@@ -1,8 +1,8 @@
 //! What an auditor can learn about permissions and administrative actions.
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
+use chaos_tests::wait::until;
 use reqwest::Method;
 use serde_json::{Value, json};
 

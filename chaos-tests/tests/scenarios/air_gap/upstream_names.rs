@@ -7,9 +7,9 @@ use anyhow::{Result, ensure};
 use chaos_tests::client::Client;
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
 use chaos_tests::upstream::{Guard, Upstream};
+use chaos_tests::wait::until;
 use rustix::process::Signal;
 use serde_json::json;
 

@@ -3,8 +3,8 @@
 use anyhow::ensure;
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
+use chaos_tests::wait::until;
 
 use super::{file, held_up};
 use crate::reclaim::site::{LIMIT, SOON, Site};

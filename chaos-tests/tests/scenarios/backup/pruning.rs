@@ -4,8 +4,8 @@ use std::fs;
 
 use anyhow::ensure;
 use chaos_tests::cluster::Plan;
-use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
+use chaos_tests::wait::until;
 use serde_json::json;
 use trow_raft_types::Digest;
 

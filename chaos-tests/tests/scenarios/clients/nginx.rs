@@ -7,11 +7,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::content::Content;
-use chaos_tests::kubernetes::until;
 use chaos_tests::layout::{Layout, blobs};
 use chaos_tests::ports::Ports;
 use chaos_tests::report::scenario;
 use chaos_tests::tool::Tool;
+use chaos_tests::wait::until;
 use chaos_tests::{binary, cleanup, client, require};
 use tokio::process::{Child, Command};
 

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::content::Content;
-use chaos_tests::kubernetes::until;
 use chaos_tests::load::Acked;
 use chaos_tests::report::scenario;
 use chaos_tests::strace::Strace;
+use chaos_tests::wait::until;
 use chaos_tests::{audit, metrics, require};
 
 use super::{LIMIT, REPO, WAIT, push_until_taken, status_says};

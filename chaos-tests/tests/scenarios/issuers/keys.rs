@@ -3,8 +3,8 @@
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::issuer::{Algorithm, Behaviour, Issuer, Key, now};
-use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
+use chaos_tests::wait::until;
 use chaos_tests::{metrics, require};
 use futures::future::try_join_all;
 use serde_json::{Value, json};

@@ -10,8 +10,8 @@ use chaos_tests::client::{Answer, Client};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::image::Image;
 use chaos_tests::issuer::Issuer;
-use chaos_tests::kubernetes::until;
 use chaos_tests::metrics;
+use chaos_tests::wait::until;
 use serde_json::json;
 
 pub const LIMIT: Duration = Duration::from_secs(120);

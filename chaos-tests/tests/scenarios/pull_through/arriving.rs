@@ -7,11 +7,12 @@ use chaos_tests::client::Client;
 use chaos_tests::content::Content;
 use chaos_tests::image::Image;
 use chaos_tests::upstream::{Hold, Kind, Rule, Twist};
+use chaos_tests::wait::until_strict;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use trow_raft_types::Digest;
 
-use super::site::{HERE, LIMIT, REPO, Site, through_three_nodes, until};
+use super::site::{HERE, LIMIT, REPO, Site, through_three_nodes};
 
 const MIB: u64 = 1 << 20;
 const LEN: u64 = 8 * MIB;
@@ -168,7 +169,7 @@ async fn killed(site: &mut Site) -> Result<()> {
     let gets = site.upstream.asked("GET", &format!("/v2/{REPO}/blobs/{digest}"));
     ensure!(gets == 2, "upstream was asked {gets} times:\n{}", site.asked());
     let served = site.clients();
-    until("the two that are left have it", async || {
+    until_strict("the two that are left have it", LIMIT, async || {
         let seen = site.upstream.count("GET", Kind::Blob);
         for client in &served {
             let pulled = client.clone().within(Duration::from_secs(30)).pull_blob(HERE, &digest).await?;

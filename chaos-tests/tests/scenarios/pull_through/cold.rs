@@ -6,9 +6,10 @@ use anyhow::{Result, ensure};
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario_alone;
 use chaos_tests::upstream::{Kind, Rule, Twist};
+use chaos_tests::wait::until_strict;
 use tokio::task::JoinSet;
 
-use super::site::{HERE, REPO, SCENARIO_LIMIT, Site, holders, index, pull, until, with_site};
+use super::site::{HERE, LIMIT, REPO, SCENARIO_LIMIT, Site, holders, index, pull, with_site};
 
 const PULLS: usize = 200;
 
@@ -51,7 +52,7 @@ async fn run(site: &mut Site) -> Result<()> {
     ensure!(heads <= 1, "{heads} HEADs of one tag:\n{}", site.asked());
 
     // One node more than the one that fetched has each blob, so that the loss of one loses nothing.
-    until("each blob is on two nodes", async || {
+    until_strict("each blob is on two nodes", LIMIT, async || {
         Ok(image.blobs.iter().all(|(digest, _)| holders(&site.cluster.nodes, digest).len() >= 2))
     })
     .await?;

@@ -6,8 +6,9 @@ use anyhow::{Context, Result, ensure};
 use chaos_tests::client::{Answer, Client};
 use chaos_tests::image::Image;
 use chaos_tests::upstream::{Kind, Rule, Twist};
+use chaos_tests::wait::until_strict;
 
-use super::site::{HERE, REPO, Site, head, pull, through_three_nodes, until};
+use super::site::{HERE, LIMIT, REPO, Site, head, pull, through_three_nodes};
 
 /// As the settings say. A machine that asks all its questions within it must have asked for nothing.
 const FRESH: Duration = Duration::from_secs(3);
@@ -37,8 +38,10 @@ async fn run(site: &mut Site) -> Result<()> {
     // It moves; every node follows, and fetches what it names once for all.
     site.upstream.add(REPO, "v1", &second);
     for client in &clients {
-        until("the tag is followed", async || Ok(client.manifest(HERE, "v1").await?.body == second.manifest))
-            .await?;
+        until_strict("the tag is followed", LIMIT, async || {
+            Ok(client.manifest(HERE, "v1").await?.body == second.manifest)
+        })
+        .await?;
     }
     let moved = format!("/v2/{REPO}/manifests/{}", second.digest);
     ensure!(site.upstream.asked("GET", &moved) == 1, "{}", site.asked());
@@ -69,7 +72,8 @@ async fn unwell(site: &Site, clients: &[Client], image: &Image) -> Result<()> {
         site.upstream.rule(Rule::new(Twist::Answer(status)));
         stale(&clients[1], "v1", image, |warning| warning.contains("upstream docker.io")).await?;
         site.upstream.behave();
-        until("it is well again", async || Ok(!clients[1].manifest(HERE, "v1").await?.stale())).await?;
+        until_strict("it is well again", LIMIT, async || Ok(!clients[1].manifest(HERE, "v1").await?.stale()))
+            .await?;
     }
     Ok(())
 }
@@ -77,7 +81,7 @@ async fn unwell(site: &Site, clients: &[Client], image: &Image) -> Result<()> {
 /// Waits until an answer is marked.
 async fn stale(client: &Client, tag: &str, image: &Image, says: impl Fn(&str) -> bool) -> Result<Answer> {
     let mut last = None;
-    until("an answer says that it is stale", async || {
+    until_strict("an answer says that it is stale", LIMIT, async || {
         let answer = client.manifest(HERE, tag).await?;
         ensure!(answer.status == 200 && answer.body == image.manifest, "{answer}");
         let marked = answer.stale();
@@ -101,7 +105,7 @@ async fn gone(site: &mut Site, clients: &[Client], image: &Image) -> Result<()> 
         }
         // A machine may have the layers that are not here.
         for tag in ["v1", "partial"] {
-            until("HEAD of what is here is answered, and marked", async || {
+            until_strict("HEAD of what is here is answered, and marked", LIMIT, async || {
                 let answer = head(client, HERE, tag).await?;
                 ensure!(answer.status == 200, "HEAD of {tag}: {answer}");
                 Ok(answer.stale())
@@ -120,7 +124,7 @@ async fn gone(site: &mut Site, clients: &[Client], image: &Image) -> Result<()> 
 
 /// A tag that upstream deleted is kept, and marked.
 async fn deleted(site: &Site, client: &Client, image: &Image) -> Result<()> {
-    until("it is back", async || Ok(!client.manifest(HERE, "v1").await?.stale())).await?;
+    until_strict("it is back", LIMIT, async || Ok(!client.manifest(HERE, "v1").await?.stale())).await?;
     site.upstream.remove_tag(REPO, "v1");
     stale(client, "v1", image, |_| true).await.map(drop)
 }

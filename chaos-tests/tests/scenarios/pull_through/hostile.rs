@@ -10,9 +10,10 @@ use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
 use chaos_tests::upstream::{Guard, Kind, Rule, Twist, Upstream};
+use chaos_tests::wait::until_strict;
 use trow_raft_types::Digest;
 
-use super::site::{HERE, KEEPS, LIMIT, REPO, Site, holders, through_three_nodes, until};
+use super::site::{HERE, KEEPS, LIMIT, REPO, Site, holders, through_three_nodes};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_kept_whose_digest_differs() {
@@ -37,7 +38,7 @@ async fn lies(site: &mut Site) -> Result<()> {
         let kept = holders(&site.cluster.nodes, digest);
         ensure!(kept.is_empty() || content.len() <= 1000, "{kept:?} kept {digest}");
     }
-    until("nothing is left of what was wrong", async || {
+    until_strict("nothing is left of what was wrong", LIMIT, async || {
         let staged = site.cluster.nodes.iter().map(|node| node.staged().len()).sum::<usize>();
         Ok(staged == 0)
     })
@@ -63,7 +64,7 @@ async fn lies(site: &mut Site) -> Result<()> {
     // Once it is honest everything comes.
     site.upstream.behave();
     // A registry that lied is left alone for a moment.
-    until("the image is pulled", async || {
+    until_strict("the image is pulled", LIMIT, async || {
         for client in &clients {
             if super::site::pull(client, HERE, "v1", &image).await.is_err() {
                 return Ok(false);

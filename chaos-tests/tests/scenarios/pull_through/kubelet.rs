@@ -11,11 +11,12 @@ use chaos_tests::layout::Layout;
 use chaos_tests::report::scenario;
 use chaos_tests::tool::Tool;
 use chaos_tests::upstream::{Guard, Kind, Seen, Upstream};
+use chaos_tests::wait::until_strict;
 use chaos_tests::{binary, require};
 use trow_raft_types::Digest;
 
 use super::cri::{Auth, Cri};
-use super::site::{KEEPS, LIMIT, REPO, until};
+use super::site::{KEEPS, LIMIT, REPO};
 
 /// Nobody listens there.
 const DEAD: &str = "http://127.0.0.1:1";
@@ -112,7 +113,8 @@ impl Scene {
     /// Removes an image, and waits until its bytes are gone too.
     async fn forget(&mut self, image: &str) -> Result<()> {
         self.cri.remove(image).await?;
-        until("containerd forgets the bytes", async || Ok(self.containerd.blobs()?.is_empty())).await
+        until_strict("containerd forgets the bytes", LIMIT, async || Ok(self.containerd.blobs()?.is_empty()))
+            .await
     }
 
     /// The third that is asked has it; nothing else is fetched than what the machine runs.
@@ -200,7 +202,7 @@ impl Scene {
         let nodes: Vec<_> = self.cluster.clients();
         for node in &nodes {
             let path = format!("/v2/{PRIVATE}/manifests/v1?ns={}", self.registry.address);
-            until("the credentials are read", async || {
+            until_strict("the credentials are read", LIMIT, async || {
                 let request =
                     node.request(reqwest::Method::HEAD, &path).basic_auth("alice", Some("wonderland"));
                 Ok(node.send("HEAD", request).await?.status == 200)

@@ -9,10 +9,11 @@ use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::report::scenario;
 use chaos_tests::upstream::{Guard, Kind, Rule, Twist, Upstream};
+use chaos_tests::wait::until_strict;
 use reqwest::Method;
 
 use super::private::WONDERLAND;
-use super::site::{KEEPS, LIMIT, REPO, until};
+use super::site::{KEEPS, LIMIT, REPO};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_credential_helper_is_asked_and_a_token_service_may_fail_for_a_while() {
@@ -109,7 +110,7 @@ async fn failing(
     }));
     open.rule(Rule::new(Twist::Answer(401)).kind(Kind::Token));
     for client in clients {
-        until("the tag is older than is believed", async || {
+        until_strict("the tag is older than is believed", LIMIT, async || {
             let answer = client.send("GET", client.request(Method::GET, cached)).await?;
             ensure!(answer.status == 200 && answer.body == image.manifest, "{answer}");
             Ok(answer.stale())
@@ -123,13 +124,13 @@ async fn failing(
     open.behave();
     open.guard(Some(Guard::Bearer { realm, user: None }));
     for client in clients {
-        until("it works again", async || {
+        until_strict("it works again", LIMIT, async || {
             let answer = client.send("GET", client.request(Method::GET, cold)).await?;
             ensure!(answer.status == 503 || answer.body == later.manifest, "{answer}");
             Ok(answer.status == 200)
         })
         .await?;
-        until("nothing is stale any more", async || {
+        until_strict("nothing is stale any more", LIMIT, async || {
             Ok(!client.send("GET", client.request(Method::GET, cached)).await?.stale())
         })
         .await?;

@@ -7,10 +7,11 @@ use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
 use chaos_tests::upstream::{Guard, Upstream};
+use chaos_tests::wait::until_strict;
 use reqwest::Method;
 use trow_raft_types::Digest;
 
-use super::site::{KEEPS, LIMIT, REPO, until};
+use super::site::{KEEPS, LIMIT, REPO};
 
 /// alice with the password wonderland, made by Apache's `htpasswd -nbB -C 4`.
 pub const WONDERLAND: &str = "alice:$2y$04$VvDsMnW0.oBqz.3G9rj.cuKX4PVTlKJJUH3EaYgHislgv61kOEmU.";
@@ -137,7 +138,7 @@ async fn attack() -> Result<()> {
                     let get = || client.request(Method::GET, &path);
                     // The upstream's last 404 is cached briefly. It must not expire between the compared requests.
                     if !is_up {
-                        until("the cached 404 expires", async || {
+                        until_strict("the cached 404 expires", LIMIT, async || {
                             let answer = client.send("a hostile blob", get()).await?;
                             ensure!([404, 503].contains(&answer.status), "{path}: {answer}");
                             Ok(answer.status == 503)
@@ -175,7 +176,7 @@ async fn attack() -> Result<()> {
     for (digest, content) in &image.blobs {
         for client in clients.iter().chain(&clients) {
             let path = blob("open.example", digest);
-            until("it is asked again after it failed", async || {
+            until_strict("it is asked again after it failed", LIMIT, async || {
                 let answer = client.send("proven", client.request(Method::GET, &path)).await?;
                 ensure!([200, 404, 503].contains(&answer.status), "{path}: {answer}");
                 Ok(answer.status == 200 && answer.body.len() as u64 == content.len())

@@ -10,9 +10,10 @@ use chaos_tests::image::Image;
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
 use chaos_tests::upstream::{Hold, Kind, Rule, Twist, Upstream};
+use chaos_tests::wait::until_strict;
 use tokio::task::JoinSet;
 
-use super::site::{KEEPS, LIMIT, REPO, until};
+use super::site::{KEEPS, LIMIT, REPO};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn settings_of_upstreams_count_when_they_change() {
@@ -40,7 +41,10 @@ async fn changes() -> Result<()> {
     // On every node.
     let becomes = async |what: &str, path: &str, tag: &str, statuses: &[u16]| {
         for client in &clients {
-            until(what, async || Ok(statuses.contains(&client.manifest(path, tag).await?.status))).await?;
+            until_strict(what, LIMIT, async || {
+                Ok(statuses.contains(&client.manifest(path, tag).await?.status))
+            })
+            .await?;
         }
         anyhow::Ok(())
     };
@@ -58,7 +62,7 @@ async fn changes() -> Result<()> {
     becomes("permission denied", &app, "v1", &[403]).await?;
     set("upstream.alow = [\"**\"]\n", "", "")?;
     for node in &cluster.nodes {
-        until("the log says that the file is wrong", async || {
+        until_strict("the log says that the file is wrong", LIMIT, async || {
             Ok(node.log_tail(200).contains("upstream.alow"))
         })
         .await?;
@@ -73,7 +77,10 @@ async fn changes() -> Result<()> {
     // What the registry deletes stays, until it is set that it goes too.
     hub.remove_tag(REPO, "v1");
     for client in &clients {
-        until("the deleted tag is stale", async || Ok(client.manifest(&app, "v1").await?.stale())).await?;
+        until_strict("the deleted tag is stale", LIMIT, async || {
+            Ok(client.manifest(&app, "v1").await?.stale())
+        })
+        .await?;
     }
     set("", "follow_deletes = true\n", "")?;
     becomes("the tag goes", &app, "v1", &[404]).await?;
@@ -87,7 +94,7 @@ async fn changes() -> Result<()> {
     set("upstream.offline = true\n", "", "")?;
     // Answers are those of a name's fetcher, so that they say of one node alone what it has read.
     for (node, before) in cluster.nodes.iter().zip(before) {
-        until("every node has read it", async || Ok(read_again(node) > before)).await?;
+        until_strict("every node has read it", LIMIT, async || Ok(read_again(node) > before)).await?;
     }
     hub.add(REPO, "v2", &fresh);
     becomes("a miss", &app, "v2", &[404]).await?;

@@ -1,6 +1,6 @@
 //! Three nodes and the registry behind them.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -108,16 +108,6 @@ pub async fn pull(client: &Client, repo: &str, tag: &str, image: &Image) -> Resu
             "the blob {digest} through {}: {pulled:?}",
             client.node
         );
-    }
-    Ok(())
-}
-
-/// Waits until it holds.
-pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> Result<bool>) -> Result<()> {
-    let until = Instant::now() + LIMIT;
-    while !holds().await? {
-        ensure!(Instant::now() < until, "not within {LIMIT:?}: {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
     }
     Ok(())
 }

@@ -11,8 +11,9 @@ use chaos_tests::metrics;
 use chaos_tests::report::scenario;
 use chaos_tests::require;
 use chaos_tests::upstream::Upstream;
+use chaos_tests::wait::until_strict;
 
-use super::site::{pull, until};
+use super::site::{LIMIT, pull};
 
 const DISK: u64 = 400 << 20;
 const LAYER: u64 = 20 << 20;
@@ -54,17 +55,18 @@ async fn run() -> Result<()> {
         pull(&client, &here(number), "v1", image).await?;
         if number == 0 {
             // A pin is of what is recorded, which follows the pull.
-            until("the first image can be pinned", async || {
+            until_strict("the first image can be pinned", LIMIT, async || {
                 let node = &cluster.nodes[0].client;
                 Ok(cluster.admin.run(node, &["cache", "pin", "app0:v1"]).await?.0 == 0)
             })
             .await?;
         }
         // Room is made as the disk is looked at, once a second: images do not come faster than that.
-        until("the disk is below the mark", async || Ok(used(&room, &disk)? <= 72)).await?;
+        until_strict("the disk is below the mark", LIMIT, async || Ok(used(&room, &disk)? <= 72)).await?;
     }
     // The last byte leaves when the digest is known; then the file gets its name.
-    until("the last image is kept", async || Ok(cluster.nodes[0].held().contains(&layer(15)))).await?;
+    until_strict("the last image is kept", LIMIT, async || Ok(cluster.nodes[0].held().contains(&layer(15))))
+        .await?;
     let evicted = metrics::read(&cluster.nodes[0], "trow_cache_evicted_blobs_total", &[]).await?;
     let held = cluster.nodes[0].held();
     let left: Vec<usize> = (0..images.len()).filter(|number| held.contains(&layer(*number))).collect();
@@ -80,7 +82,7 @@ async fn run() -> Result<()> {
     // Somebody else fills the disk beyond the mark, as fast as room is made.
     let filler = room.seen(&disk.mounted).join("filler");
     let mut file = std::fs::File::create(&filler)?;
-    until("the disk is full beyond the mark, and nothing that may go is left", async || {
+    until_strict("the disk is full beyond the mark, and nothing that may go is left", LIMIT, async || {
         if used(&room, &disk)? < 80 {
             file.write_all(&vec![b'x'; 20 << 20])?;
         }
@@ -93,7 +95,7 @@ async fn run() -> Result<()> {
     let held = cluster.nodes[0].held();
     ensure!(held.contains(&layer(0)) && !held.contains(&layer(3)), "it was kept without room");
     std::fs::remove_file(filler)?;
-    until("it is kept when there is room", async || {
+    until_strict("it is kept when there is room", LIMIT, async || {
         pull(&client, &here(3), "v1", &images[3]).await?;
         Ok(cluster.nodes[0].held().contains(&layer(3)))
     })

@@ -8,8 +8,9 @@ use chaos_tests::proxies::{Proxy, Tls};
 use chaos_tests::report::scenario;
 use chaos_tests::require;
 use chaos_tests::upstream::Upstream;
+use chaos_tests::wait::until_strict;
 
-use super::site::{KEEPS, LIMIT, REPO, pull, until};
+use super::site::{KEEPS, LIMIT, REPO, pull};
 
 /// A name that means nothing to this machine, but something to the proxy.
 const FAR: &str = "registry.far.invalid";
@@ -102,7 +103,7 @@ async fn run() -> Result<()> {
     // The file of authorities changes while the nodes run.
     std::fs::copy(&ca, &trusted)?;
     for client in &clients {
-        until("the new authority is trusted", async || {
+        until_strict("the new authority is trusted", LIMIT, async || {
             Ok(client.manifest(&here("changing"), "v1").await?.body == image.manifest)
         })
         .await?;

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::content::Content;
-use chaos_tests::kubernetes::until;
 use chaos_tests::metrics;
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
+use chaos_tests::wait::until;
 
 use super::site::{LIMIT, SOON, Site};
 

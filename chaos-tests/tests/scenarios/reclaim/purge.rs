@@ -5,12 +5,12 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::until;
 use chaos_tests::lagging_follower::{self, INDEX, SHORT_LOG};
 use chaos_tests::link::Link;
 use chaos_tests::metrics;
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
+use chaos_tests::wait::until;
 use tokio::time::{Instant, sleep_until};
 
 use super::site::{LIMIT, SOON, Site};

@@ -7,8 +7,8 @@ use chaos_tests::audit;
 use chaos_tests::client::Client;
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::until;
 use chaos_tests::load::Acked;
+use chaos_tests::wait::until;
 use serde_json::Value;
 
 pub const LIMIT: Duration = Duration::from_secs(240);

@@ -6,8 +6,8 @@ use anyhow::{Result, ensure};
 use chaos_tests::binary;
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::{Image, MANIFEST};
-use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
+use chaos_tests::wait::until;
 
 use super::site::{LIMIT, SOON, Site};
 

@@ -2,8 +2,8 @@
 
 use anyhow::ensure;
 use chaos_tests::cluster::Plan;
-use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
+use chaos_tests::wait::until;
 
 use crate::reclaim::site::{LIMIT, SOON, Site};
 

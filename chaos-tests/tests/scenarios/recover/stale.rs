@@ -3,8 +3,8 @@
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
+use chaos_tests::wait::until;
 use serde_json::json;
 
 use super::{cluster_id, push_through, salvage, start_alone, status_says, through};

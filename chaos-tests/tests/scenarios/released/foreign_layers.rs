@@ -10,8 +10,8 @@ use bytes::Bytes;
 use chaos_tests::audit;
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::image::MANIFEST;
-use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
+use chaos_tests::wait::until;
 use serde_json::{Value, json};
 use trow_raft_types::{Algorithm, Digest};
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::Cluster;
 use chaos_tests::image::{Image, MANIFEST};
-use chaos_tests::kubernetes::until;
 use chaos_tests::upstream::Upstream;
+use chaos_tests::wait::until;
 use serde_json::Value;
 use trow_raft_types::command::{REPLICATION_LEVEL, SHARED_RECORD_LEVEL};
 

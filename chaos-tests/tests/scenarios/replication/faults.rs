@@ -3,10 +3,10 @@
 use anyhow::{Context as _, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::until;
 use chaos_tests::metrics;
 use chaos_tests::report::scenario;
 use chaos_tests::upstream::{Guard, Hold, Kind, Rule, Twist, Upstream};
+use chaos_tests::wait::until;
 use serde_json::Value;
 
 use super::rules::{HOST, ROBOT, add, add_referrer, is_idle, remote_with_login, signature_tag, with_mock};

@@ -4,10 +4,10 @@ mod promises;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
 use chaos_tests::require::size;
 use chaos_tests::upstream::{Kind, Rule, Twist, Upstream};
+use chaos_tests::wait::until;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 use rand::{Rng as _, SeedableRng as _};

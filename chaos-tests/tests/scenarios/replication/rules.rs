@@ -7,9 +7,9 @@ use anyhow::{Result, ensure};
 use bytes::Bytes;
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::{Image, MANIFEST};
-use chaos_tests::kubernetes::until;
 use chaos_tests::layout::INDEX;
 use chaos_tests::upstream::Upstream;
+use chaos_tests::wait::until;
 use serde_json::{Value, json};
 use trow_raft_types::Digest;
 

@@ -2,10 +2,10 @@
 
 use anyhow::{Result, ensure};
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
 use chaos_tests::require;
 use chaos_tests::scan::{Artifact, LOG4SHELL, Scanner};
+use chaos_tests::wait::until;
 use futures::future::try_join_all;
 use rustix::process::Signal;
 

@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::Plan;
-use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
 use chaos_tests::scan::{Artifact, LOG4SHELL, Scanner, finding, submit};
+use chaos_tests::wait::until;
 use chaos_tests::webhook::Verdict;
 use chaos_tests::{require, timing};
 use serde_json::{Value, json};

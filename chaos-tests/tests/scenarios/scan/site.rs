@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use chaos_tests::client::Client;
 use chaos_tests::cluster::{Cluster, Plan};
-use chaos_tests::kubernetes::until;
 use chaos_tests::process::Node;
 use chaos_tests::scan::{Advisory, DATABASE, JAVA_DATABASE, Scanner};
 use chaos_tests::upstream::Upstream;
+use chaos_tests::wait::until;
 use serde_json::Value;
 
 use crate::reclaim::site::{SOON, Site};

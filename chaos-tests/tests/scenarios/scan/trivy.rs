@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
 use chaos_tests::scan::{Artifact, DATABASE, LOG4SHELL, OPENSSL, Scanner};
+use chaos_tests::wait::until;
 use chaos_tests::{metrics, require, timing};
 use serde_json::Value;
 

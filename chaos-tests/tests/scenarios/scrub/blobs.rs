@@ -8,10 +8,11 @@ use chaos_tests::content::Content;
 use chaos_tests::fault::{Damage, damage};
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
+use chaos_tests::wait::until_strict;
 use chaos_tests::{binary, metrics};
 use serde_json::{Value, json};
 
-use super::{LIMIT, REPO, WHOLE, scrub, status_says, until};
+use super::{LIMIT, REPO, WHOLE, scrub, status_says};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damaged_blobs_of_all_members_are_healed_and_reported() {
@@ -57,11 +58,11 @@ async fn a_pass_begins_by_itself_goes_on_after_a_kill_and_the_status_says_that_t
         let path = cluster.nodes[0].data_dir.join("scrub.json");
         let noted =
             || serde_json::from_slice::<Value>(&std::fs::read(&path).unwrap_or_default()).unwrap_or_default();
-        until("the damage is noted", async || Ok(noted()["running"]["damaged"] == 1)).await?;
+        until_strict("the damage is noted", LIMIT, async || Ok(noted()["running"]["damaged"] == 1)).await?;
         status_says(&cluster, 0, "n1 needs 16 min 40 s to read its blobs at scrub.rate").await?;
 
         restart(&mut cluster, "30d", "0").await?;
-        until("the pass ends", async || Ok(noted()["last"]["blobs"] == 4)).await?;
+        until_strict("the pass ends", LIMIT, async || Ok(noted()["last"]["blobs"] == 4)).await?;
         let read = metrics::read(&cluster.nodes[0], "trow_scrub_bytes_total", &[]).await?;
         ensure!(read == 10_000_000.0, "{read} bytes were read after the kill");
         ensure!(noted()["last"]["damage"][0]["outcome"] == "lost", "{}", noted());
@@ -116,7 +117,7 @@ async fn push(cluster: &Cluster, count: usize, len: u64) -> Result<Vec<Content>>
 
 async fn push_one(cluster: &Cluster, blob: Content) -> Result<()> {
     let (client, digest) = (cluster.nodes[0].client(), blob.digest());
-    until("a push", async || {
+    until_strict("a push", LIMIT, async || {
         Ok(client.push_blob(REPO, blob, &digest).await.is_ok_and(|answer| answer.status == 201))
     })
     .await

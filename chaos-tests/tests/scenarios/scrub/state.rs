@@ -10,10 +10,11 @@ use chaos_tests::lagging_follower;
 use chaos_tests::metrics;
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
+use chaos_tests::wait::until_strict;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::{LIMIT, REPO, WHOLE, scrub, status_says, until};
+use super::{LIMIT, REPO, WHOLE, scrub, status_says};
 
 /// With another last letter it is still a tag, so that only the hash can tell.
 const TAG: &str = "a-tag-that-rots";
@@ -65,7 +66,7 @@ async fn a_damaged_state_is_fetched_anew_once_and_the_second_time_its_node_gives
         ensure!(refused.status == 503 && says_why && refused.header("retry-after").is_some(), "{refused}");
         ensure!(cluster.nodes[0].ready(std::time::Duration::from_millis(200)).await.is_err(), "it is ready");
         ensure!(metrics::read(&cluster.nodes[0], "trow_scrub_state_wrong", &[]).await? == 1.0, "the metric");
-        until("its blob is pulled through another node", async || {
+        until_strict("its blob is pulled through another node", LIMIT, async || {
             Ok(nodes[1].pull_blob(REPO, &layer).await.is_ok_and(|pulled| pulled.digest == layer))
         })
         .await?;
@@ -127,7 +128,7 @@ async fn a_leader_whose_state_a_newcomer_refuses_checks_it_without_a_scrub() {
 async fn with_image() -> Result<(Cluster, Image)> {
     let (cluster, image) = (Cluster::start(Plan::of(3)).await?, Image::random(&[300_000]));
     let client = cluster.nodes[0].client();
-    until("the push", async || {
+    until_strict("the push", LIMIT, async || {
         Ok(image.push(&client, REPO, TAG).await.is_ok_and(|answer| answer.status == 201))
     })
     .await?;
@@ -170,7 +171,7 @@ async fn tag_until(client: &Client, image: &Image, is_over: &Cell<bool>) -> Vec<
 }
 
 async fn serves(client: &Client, reference: &str, image: &Image) -> Result<()> {
-    until(&format!("{reference} is served"), async || {
+    until_strict(&format!("{reference} is served"), LIMIT, async || {
         Ok(client.manifest(REPO, reference).await.is_ok_and(|answer| answer.body == image.manifest))
     })
     .await

@@ -4,6 +4,7 @@ use anyhow::{Result, ensure};
 use chaos_tests::client::Answer;
 use chaos_tests::issuer::{AUDIENCE, Behaviour, UserAgent};
 use chaos_tests::report::scenario;
+use chaos_tests::wait::until;
 use serde_json::json;
 
 use super::site::{Registry, policy, run, text};
@@ -152,7 +153,7 @@ async fn a_provider_may_need_userinfo_and_the_secret_in_the_form() {
             let response = UserAgent::new(&registry.console)?.get("sso").await?;
             Ok(response.header("location").is_some_and(|url| url.ends_with("&prompt=consent")))
         };
-        chaos_tests::kubernetes::until("a login starts", LIMIT, starts).await?;
+        until("a login starts", LIMIT, starts).await?;
         let (_, token) = registry.cli("ann").await?;
         registry.pull(("x", &token), "team-a/app", 200).await?;
         registry.issuer.people(|people| people.put("ann", &["b"]));

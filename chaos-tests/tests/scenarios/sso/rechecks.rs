@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use chaos_tests::issuer::{Behaviour, UserAgent};
-use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
+use chaos_tests::wait::until;
 use chaos_tests::{require, timing};
 use serde_json::json;
 

@@ -12,8 +12,8 @@ use chaos_tests::client::{Answer, Client};
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::issuer::{AUDIENCE, Algorithm, CLIENT_SECRET, Issuer, UserAgent};
-use chaos_tests::kubernetes::until;
 use chaos_tests::tool::Tool;
+use chaos_tests::wait::until;
 use reqwest::Method;
 
 use crate::pull_through::private::WONDERLAND;

@@ -2,9 +2,9 @@
 
 use anyhow::{Result, ensure};
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
 use chaos_tests::upstream::Upstream;
+use chaos_tests::wait::until;
 use futures::future::join_all;
 use reqwest::Method;
 

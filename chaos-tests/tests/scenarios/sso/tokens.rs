@@ -6,8 +6,8 @@ use anyhow::{Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::issuer::{CLIENT_SECRET, UserAgent};
-use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
+use chaos_tests::wait::until;
 use reqwest::Method;
 
 use super::site::{Registry, fails, request, run, text, with_bearer_token};

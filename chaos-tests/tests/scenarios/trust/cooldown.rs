@@ -5,10 +5,10 @@ use std::future::IntoFuture as _;
 use anyhow::{Result, ensure};
 use axum::extract::Path;
 use axum::routing::get;
-use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
 use chaos_tests::scan::Artifact;
 use chaos_tests::upstream::Upstream;
+use chaos_tests::wait::until;
 use serde_json::json;
 use trow_raft_types::Digest;
 

@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
 use chaos_tests::scan::Artifact;
 use chaos_tests::sigstore::{self, Attachment, ISSUER, PROVENANCE, SIGNATURE, Signing, Sigstore, WORKFLOW};
 use chaos_tests::tool::Tool;
 use chaos_tests::upstream::{Hold, Rule, Twist, Upstream};
+use chaos_tests::wait::until;
 use chaos_tests::{require, timing};
 use trow_raft_types::Digest;
 

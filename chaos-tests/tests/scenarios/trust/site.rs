@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
-use chaos_tests::kubernetes::until;
+use chaos_tests::wait::until;
 use chaos_tests::webhook::Verdict;
 use serde_json::json;
 
