@@ -5,6 +5,7 @@
 //!
 //! - [`require`], [`cleanup`]: test prerequisites, and cleanup when a test is killed
 //! - [`binary`], [`ports`], [`process`], [`cluster`]: running nodes and clusters
+//! - [`test_cluster`]: the fixture that most scenarios start with
 //! - [`content`], [`client`], [`upload`], [`image`], [`admin`], [`metrics`], [`webhook`]: test data and clients
 //! - [`load_balancer`], [`conformance`]: one address for all nodes, and the OCI conformance tests
 //! - [`tool`], [`layout`], [`registry`], [`containerd`], [`docker`], [`browser`]: third-party programs
@@ -26,6 +27,7 @@ pub mod binary;
 pub mod cluster;
 pub mod ports;
 pub mod process;
+pub mod test_cluster;
 
 pub mod admin;
 pub mod client;

@@ -13,10 +13,10 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use chaos_tests::client::{Answer, Client};
 use chaos_tests::cluster::Plan;
+use chaos_tests::test_cluster::TestCluster;
 use reqwest::Method;
 
 use crate::pull_through::private::WONDERLAND;
-use crate::reclaim::site::Site;
 
 /// Of alice and of bob.
 const PASSWORD: &str = "wonderland";
@@ -32,7 +32,7 @@ fn logged_in(node: &Client, name: &str, password: &str) -> Client {
     node.clone().authorized(&format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{password}"))))
 }
 
-fn admin(site: &Site, node: usize) -> Result<Client> {
+fn admin(site: &TestCluster, node: usize) -> Result<Client> {
     Ok(logged_in(&site.nodes[node], "admin", std::fs::read_to_string(&site.cluster.admin.token_file)?.trim()))
 }
 
@@ -53,17 +53,17 @@ async fn with_token(client: &Client, scope: &str, node: &Client) -> Result<Clien
 }
 
 /// Writes a file beside the cluster, and returns its path.
-fn file(site: &Site, name: &str, text: &str) -> Result<String> {
+fn file(site: &TestCluster, name: &str, text: &str) -> Result<String> {
     let path = site.cluster.root().join(name);
     std::fs::write(&path, text)?;
     Ok(path.display().to_string())
 }
 
-async fn set(site: &Site, document: &str) -> Result<()> {
+async fn set(site: &TestCluster, document: &str) -> Result<()> {
     site.ends(0, &format!("access set {}", file(site, "access.yaml", document)?)).await.map(drop)
 }
 
 /// Runs `trow robot WORDS`, and returns the secret.
-async fn secret(site: &Site, words: &str) -> Result<String> {
+async fn secret(site: &TestCluster, words: &str) -> Result<String> {
     Ok(site.json(&format!("robot {words}")).await?["secret"].as_str().context("a secret")?.to_owned())
 }

@@ -6,19 +6,18 @@ use std::process::Stdio;
 use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
 use chaos_tests::webhook::Webhook;
 use reqwest::Method;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use crate::reclaim::site::{LIMIT, SOON, Site};
-
 /// A Pod, as an API server sends it.
 const REVIEW: &str = include_str!("../../../api/admission/tests/http/reviews/pod-create.json");
 
 /// What `trow audit` prints with these flags.
-async fn trail(site: &Site, flags: &str) -> Result<Vec<Value>> {
+async fn trail(site: &TestCluster, flags: &str) -> Result<Vec<Value>> {
     let said = site.ends(0, format!("audit --output json {flags}").trim_end()).await?;
     let lines: Vec<Value> = said.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
     let ids: BTreeSet<_> = lines.iter().map(|line| format!("{}{}", line["source"], line["id"])).collect();
@@ -43,7 +42,7 @@ fn has_gap(lines: &[Value], why: &str) -> bool {
 }
 
 /// What the node's files of changes have.
-fn written(site: &Site, node: usize) -> Result<String> {
+fn written(site: &TestCluster, node: usize) -> Result<String> {
     let files = std::fs::read_dir(site.cluster.nodes[node].data_dir.join("audit/changes"))?.flatten();
     let files: BTreeSet<_> = files
         .map(|file| file.path())
@@ -52,7 +51,7 @@ fn written(site: &Site, node: usize) -> Result<String> {
     Ok(files.iter().map(std::fs::read_to_string).collect::<Result<_, _>>()?)
 }
 
-async fn until_all_have_the_same(site: &Site) -> Result<()> {
+async fn until_all_have_the_same(site: &TestCluster) -> Result<()> {
     let same = async || Ok(written(site, 0)? == written(site, 1)? && written(site, 0)? == written(site, 2)?);
     until("all nodes have the same changes", SOON, same).await.map(drop)
 }
@@ -65,7 +64,7 @@ async fn any_node_tells_who_did_what_through_every_node() {
         let webhook = format!("{}:{}", ops.ip(), ops.port() + 1);
         cluster.nodes[1].command.extend(["--webhook-listen".to_owned(), webhook.clone()]);
         cluster.start_all().await?;
-        let site = Site { nodes: cluster.clients(), cluster };
+        let site = TestCluster { nodes: cluster.clients(), cluster };
         images(&site).await?;
         refusals(&site, &webhook).await?;
         follow(&site).await?;
@@ -80,7 +79,7 @@ async fn any_node_tells_who_did_what_through_every_node() {
     .await;
 }
 
-async fn images(site: &Site) -> Result<()> {
+async fn images(site: &TestCluster) -> Result<()> {
     let image = site.push("team/app", "v1").await?;
     image.push(&site.nodes[1], "team/app", "v1").await?;
     image.push(&site.nodes[2], "team/app", "v2").await?;
@@ -107,7 +106,7 @@ async fn images(site: &Site) -> Result<()> {
     Ok(())
 }
 
-async fn refusals(site: &Site, webhook: &str) -> Result<()> {
+async fn refusals(site: &TestCluster, webhook: &str) -> Result<()> {
     let secret =
         site.json("robot create ci --expires 1d").await?["secret"].as_str().context("a secret")?.to_owned();
     let node = &site.nodes[0];
@@ -148,7 +147,7 @@ async fn refusals(site: &Site, webhook: &str) -> Result<()> {
     site.says(0, "audit", "access.denied      robot+ci").await
 }
 
-async fn follow(site: &Site) -> Result<()> {
+async fn follow(site: &TestCluster) -> Result<()> {
     let mut follower = tokio::process::Command::new(&site.cluster.admin.program)
         .args([
             "audit",
@@ -175,8 +174,8 @@ async fn follow(site: &Site) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changes_outlast_kills_a_wiped_node_and_a_recovery_and_what_is_missing_is_said() {
     scenario("audit of lost nodes", LIMIT, async {
-        let mut site = Site::start(Plan::of(3)).await?;
-        let pushes = async |site: &Site, count: usize| {
+        let mut site = TestCluster::start(Plan::of(3)).await?;
+        let pushes = async |site: &TestCluster, count: usize| {
             let lines = trail(site, "--type image.pushed").await?;
             let found: Vec<_> = told(&lines).into_iter().filter(|line| line.starts_with("image")).collect();
             ensure!(

@@ -15,28 +15,27 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::link::Link;
+use chaos_tests::test_cluster::{SOON, TestCluster};
 use chaos_tests::wait::until;
 use tokio::process::{Child, Command};
 use trow_raft_types::Digest;
-
-use crate::reclaim::site::{SOON, Site};
 
 fn file(dir: &Path, digest: &Digest) -> PathBuf {
     dir.join("blobs/sha256").join(digest.hex())
 }
 
 /// A cluster that has a sealed secret, the CA of its webhook.
-pub async fn with_webhooks(nodes: usize) -> Result<Site> {
+pub async fn with_webhooks(nodes: usize) -> Result<TestCluster> {
     let mut cluster = Cluster::prepare(Plan::of(nodes)).await?;
     crate::released::review::listen(&mut cluster)?;
     cluster.start_all().await?;
-    let site = Site { nodes: cluster.clients(), cluster };
+    let site = TestCluster { nodes: cluster.clients(), cluster };
     until("there is a CA", SOON, async || Ok(site.ends(0, "webhook ca").await.is_ok())).await?;
     Ok(site)
 }
 
 /// Starts a command, and returns when it has sent `bytes` and the link holds it up.
-async fn held_up(site: &Site, line: &str, bytes: u64) -> Result<(Child, Link)> {
+async fn held_up(site: &TestCluster, line: &str, bytes: u64) -> Result<(Child, Link)> {
     let link = Link::to(&site.cluster.nodes[0].client).await?;
     link.hold_at(bytes);
     let mut command = Command::new(&site.cluster.admin.program);

@@ -9,10 +9,9 @@ use chaos_tests::cluster::Plan;
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
 use rustix::process::Signal;
-
-use crate::reclaim::site::{LIMIT, SOON, Site};
 
 /// A tag that occurs in no file until it is pushed.
 const TAG: &str = "acknowledged-last";
@@ -45,8 +44,8 @@ fn wal_has(dir: &Path, text: &str) -> bool {
 }
 
 /// A cluster whose nodes all use their write-ahead files, and an image in it.
-async fn start(nodes: usize) -> Result<(Site, Image)> {
-    let site = Site::start(Plan::of(nodes)).await?;
+async fn start(nodes: usize) -> Result<(TestCluster, Image)> {
+    let site = TestCluster::start(Plan::of(nodes)).await?;
     let image = site.push("shop", "first").await?;
     until("the write-ahead files are in use", SOON, async || {
         site.nodes[0].put_manifest("shop", "warm-up", MANIFEST, image.manifest.clone()).await?;
@@ -57,13 +56,13 @@ async fn start(nodes: usize) -> Result<(Site, Image)> {
     Ok((site, image))
 }
 
-async fn push_tag(site: &Site, through: usize, tag: &str, image: &Image) -> Result<()> {
+async fn push_tag(site: &TestCluster, through: usize, tag: &str, image: &Image) -> Result<()> {
     let answer = site.nodes[through].put_manifest("shop", tag, MANIFEST, image.manifest.clone()).await?;
     ensure!(answer.status == 201, "{answer}");
     Ok(())
 }
 
-async fn status_says(site: &Site, through: usize, text: &str) -> Result<()> {
+async fn status_says(site: &TestCluster, through: usize, text: &str) -> Result<()> {
     let says = async || {
         let (_, out, _) =
             site.cluster.admin.run(&site.cluster.nodes[through].client, &["cluster", "status"]).await?;
@@ -178,7 +177,7 @@ async fn the_only_node_keeps_its_images_when_its_log_is_deleted() {
 async fn the_scrub_reports_a_log_that_became_corrupt_and_a_repair_keeps_the_member() {
     scenario("log-running", LIMIT, async {
         let (mut site, image) = start(3).await?;
-        let ids = async |site: &Site| {
+        let ids = async |site: &TestCluster| {
             let status = site.json("cluster status").await?;
             anyhow::Ok([0, 1, 2].map(|member| status["members"][member]["id"].clone()))
         };

@@ -12,11 +12,10 @@ use chaos_tests::image::Image;
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
 use chaos_tests::strace::Strace;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
 use chaos_tests::{metrics, require};
 use trow_raft_types::Digest;
-
-use crate::reclaim::site::{LIMIT, SOON, Site};
 
 const REPO: &str = "bad/disk";
 const LEN: u64 = 3 << 20;
@@ -90,7 +89,7 @@ async fn transient_read_errors_abort_the_scrub_and_lose_nothing() {
 }
 
 async fn transient_errors() -> Result<()> {
-    let site = Site::start(Plan::of(1)).await?;
+    let site = TestCluster::start(Plan::of(1)).await?;
     let image = Image::random(&[2000, 2000, 2000, 2000, 2000, 600_000, 600_000]);
     ensure!(image.push(&site.nodes[0], REPO, "1").await?.status == 201);
     let node = &site.cluster.nodes[0];
@@ -117,7 +116,7 @@ async fn a_replica_that_stays_unreadable_is_replaced_from_another_node() {
 }
 
 async fn permanent_error() -> Result<()> {
-    let site = Site::start(Plan::of(2)).await?;
+    let site = TestCluster::start(Plan::of(2)).await?;
     let image = Image::random(&[600_000]);
     ensure!(image.push(&site.nodes[0], REPO, "1").await?.status == 201);
     let node = &site.cluster.nodes[0];

@@ -13,9 +13,9 @@ use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::load::Acked;
 use chaos_tests::report::scenario;
 use chaos_tests::require;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 
 use crate::disk_faults::use_inodes;
-use crate::reclaim::site::{LIMIT, SOON, Site};
 
 const REPO: &str = "full/image";
 const DISK: u64 = 400 << 20;
@@ -116,7 +116,7 @@ async fn nothing_free() -> Result<()> {
     node.command = [room.enter(), std::mem::take(&mut node.command)].concat();
     node.data_dir = room.seen(&disk.mounted);
     cluster.start_all().await?;
-    let mut site = Site { nodes: cluster.clients(), cluster };
+    let mut site = TestCluster { nodes: cluster.clients(), cluster };
     let kept = site.push("kept", "1").await?;
     let garbage = [site.push("old0", "1").await?, site.push("old1", "1").await?];
     for (round, image) in garbage.iter().enumerate() {

@@ -7,12 +7,11 @@ use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::metrics;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
-
-use crate::reclaim::site::{LIMIT, SOON, Site};
 
 const SECRET: &str = "the-secret";
 const PATH: &str = "/hook/the-path";
@@ -89,7 +88,7 @@ async fn run() -> Result<()> {
     let (flaky, first) = Receiver::start("flaky", secret.path()).await?;
     let (steady, second) = Receiver::start("steady", secret.path()).await?;
     let (late, third) = Receiver::start("late", secret.path()).await?;
-    let mut site = Site::start(Plan::of(3).config(&format!("{first}{second}"))).await?;
+    let mut site = TestCluster::start(Plan::of(3).config(&format!("{first}{second}"))).await?;
     site.push("app", "1").await?;
     flaky.until_it_has("1").await?;
     flaky.is_failing.store(true, Relaxed);
@@ -148,7 +147,7 @@ async fn set_aside() -> Result<()> {
     let (sink, settings) = Receiver::start("picky", secret.path()).await?;
     let settings = format!("{settings}tags = ['rc*', '1']\ntoken_file = {:?}\n", secret.path());
     let mut site =
-        Site::start(Plan::of(3).config(&settings).env("TROW_LOG", "info,trow_audit=debug")).await?;
+        TestCluster::start(Plan::of(3).config(&settings).env("TROW_LOG", "info,trow_audit=debug")).await?;
     sink.rejects_candidates.store(true, Relaxed);
     for tag in ["rc1", "filtered", "rc2", "1"] {
         site.push("app", tag).await?;

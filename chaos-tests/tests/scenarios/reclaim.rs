@@ -3,6 +3,5 @@
 mod files;
 mod purge;
 mod retention;
-pub mod site;
 mod space;
 mod undo;

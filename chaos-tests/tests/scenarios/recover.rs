@@ -11,10 +11,9 @@ use anyhow::{Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
 use serde_json::Value;
-
-use crate::reclaim::site::{LIMIT, SOON, Site};
 
 /// The names and ids of the members.
 fn members(status: &Value) -> Vec<(&Value, &Value)> {
@@ -27,38 +26,43 @@ fn members(status: &Value) -> Vec<(&Value, &Value)> {
 }
 
 /// Starts a node that has no quorum, and waits until it serves clients.
-async fn start_alone(site: &mut Site, node: usize) -> Result<()> {
+async fn start_alone(site: &mut TestCluster, node: usize) -> Result<()> {
     site.cluster.nodes[node].start()?;
     site.cluster.nodes[node].ready(SOON).await
 }
 
 /// Runs `trow` through `node`, and returns the exit code and all that it prints.
-async fn through(site: &Site, node: usize, words: &str) -> Result<(i32, String)> {
+async fn through(site: &TestCluster, node: usize, words: &str) -> Result<(i32, String)> {
     let arguments: Vec<&str> = words.split(' ').collect();
     let (code, out, err) = site.cluster.admin.run(&site.cluster.nodes[node].client, &arguments).await?;
     Ok((code, err + &out))
 }
 
 /// Waits until the status through `node` has `text`, and returns it.
-async fn status_says(site: &Site, node: usize, text: &str) -> Result<String> {
+async fn status_says(site: &TestCluster, node: usize, text: &str) -> Result<String> {
     until(text, SOON, async || Ok(through(site, node, "cluster status").await?.1.contains(text))).await?;
     Ok(through(site, node, "cluster status").await?.1)
 }
 
-async fn cluster_id(site: &Site, node: usize) -> Result<String> {
+async fn cluster_id(site: &TestCluster, node: usize) -> Result<String> {
     let status = site.cluster.admin.status(&site.cluster.nodes[node].client()).await?;
     Ok(status["cluster_id"].as_str().unwrap_or_default().to_owned())
 }
 
 /// Pushes a new image through `node`, as soon as its cluster has a leader.
-async fn push_through(site: &Site, node: usize, tag: &str) -> Result<Image> {
+async fn push_through(site: &TestCluster, node: usize, tag: &str) -> Result<Image> {
     let (image, client) = (Image::random(&[10_000]), site.cluster.nodes[node].client());
     until("the push", SOON, async || Ok(image.push(&client, "shop", tag).await?.status == 201)).await?;
     Ok(image)
 }
 
 /// Runs `trow salvage` on `metadata` in the data directory of `node`. Returns the exit code, the result and the layout.
-async fn salvage(site: &Site, node: usize, metadata: &str, flags: &[&str]) -> Result<(i32, Value, String)> {
+async fn salvage(
+    site: &TestCluster,
+    node: usize,
+    metadata: &str,
+    flags: &[&str],
+) -> Result<(i32, Value, String)> {
     let layout = site.cluster.root().join("salvaged").display().to_string();
     let mut command = tokio::process::Command::new(&site.cluster.admin.program);
     command.arg("salvage").arg(site.cluster.nodes[node].data_dir.join(metadata)).arg(&layout);
@@ -67,7 +71,7 @@ async fn salvage(site: &Site, node: usize, metadata: &str, flags: &[&str]) -> Re
     Ok((output.status.code().unwrap_or(-1), serde_json::from_slice(&output.stdout)?, layout))
 }
 
-fn lose_files(site: &Site, node: usize, image: &Image) -> Result<()> {
+fn lose_files(site: &TestCluster, node: usize, image: &Image) -> Result<()> {
     let hex = image.blobs[1].0.hex();
     Ok(std::fs::remove_file(
         site.cluster.nodes[node].data_dir.join("blobs/sha256").join(&hex[..2]).join(&hex),
@@ -148,7 +152,7 @@ async fn two_of_five_go_on_with_the_state_of_the_one_that_is_ahead() {
 }
 
 async fn two_of_five() -> Result<()> {
-    let mut site = Site::start(Plan::of(5).config("[replication]\nfactor = 5\n")).await?;
+    let mut site = TestCluster::start(Plan::of(5).config("[replication]\nfactor = 5\n")).await?;
     let early = site.push("shop", "early").await?;
     site.cluster.settled(SOON).await?;
     // Only n2, n3 and n4 have the next push. n2 is killed before it can write its state, so it has it in its log alone.

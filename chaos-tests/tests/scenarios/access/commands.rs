@@ -4,11 +4,11 @@ use anyhow::{Result, ensure};
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::lagging_follower::INDEX;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, TestCluster};
 use reqwest::Method;
 
 use super::{PASSWORD, admin, ask, file, logged_in, set, with_users};
 use crate::pull_through::site::index;
-use crate::reclaim::site::{LIMIT, Site};
 
 const RULES: &str = "version: 1
 rules:
@@ -26,7 +26,7 @@ async fn immutable_tags_hold_against_races_and_older_commands_and_a_bad_document
 
 async fn run() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let site = Site::start(with_users(3, dir.path(), "")?).await?;
+    let site = TestCluster::start(with_users(3, dir.path(), "")?).await?;
     site.says(0, "access get", "{ who: [users], can: [push]").await?;
     // It has moved before it became immutable.
     let alice = logged_in(&site.nodes[0], "alice", PASSWORD);
@@ -44,7 +44,7 @@ async fn run() -> Result<()> {
     site.done()
 }
 
-async fn races(site: &Site) -> Result<()> {
+async fn races(site: &TestCluster) -> Result<()> {
     let clients: Vec<_> = site.nodes.iter().map(|node| logged_in(node, "alice", PASSWORD)).collect();
     let images: Vec<Image> = clients.iter().map(|_| Image::random(&[100])).collect();
     for image in &images {
@@ -69,7 +69,7 @@ async fn races(site: &Site) -> Result<()> {
     Ok(())
 }
 
-async fn older_commands(site: &Site, exported: &str, image: &Image) -> Result<()> {
+async fn older_commands(site: &TestCluster, exported: &str, image: &Image) -> Result<()> {
     let (alice, bob) = (file(site, "alice", "alice:wonderland\n")?, file(site, "bob", "bob:wonderland\r\n")?);
     let client = logged_in(&site.nodes[1], "alice", PASSWORD);
     for reference in ["v1".to_owned(), image.digest.to_string()] {
@@ -122,7 +122,7 @@ async fn older_commands(site: &Site, exported: &str, image: &Image) -> Result<()
     Ok(())
 }
 
-async fn questions(site: &Site) -> Result<()> {
+async fn questions(site: &TestCluster) -> Result<()> {
     site.says(0, "access test alice push shop/app", "by rules[0], line 3").await?;
     site.says(1, "access test alice pull other", "denied").await?;
     site.says(1, "access test anyone pull shop/app", "denied").await?;
@@ -147,7 +147,7 @@ async fn questions(site: &Site) -> Result<()> {
         .map(drop)
 }
 
-async fn bad_documents(site: &Site) -> Result<()> {
+async fn bad_documents(site: &TestCluster) -> Result<()> {
     let (before, bob) = (site.json("access get").await?, file(site, "bob", "bob:wonderland")?);
     let locks_out = RULES.replace("[bob]", "[bbo]");
     for (document, flags, said) in [
@@ -181,7 +181,7 @@ async fn bad_documents(site: &Site) -> Result<()> {
 async fn a_revocation_names_the_node_that_it_did_not_reach() {
     scenario("access-missed-node", LIMIT, async {
         let dir = tempfile::tempdir()?;
-        let mut site = Site::start(with_users(3, dir.path(), "")?).await?;
+        let mut site = TestCluster::start(with_users(3, dir.path(), "")?).await?;
         let rules = dir.path().join("rules.yaml");
         std::fs::write(&rules, RULES)?;
         ensure!(!site.ends(0, "robot create ci --expires 1d").await?.contains("did not confirm"));

@@ -2,13 +2,13 @@
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::{PASSWORD, ask, file, get, logged_in, secret, set, with_users};
 use crate::pull_through::private::WONDERLAND;
-use crate::reclaim::site::{LIMIT, SOON, Site};
 
 const POLICY: &str = "version: 1\ngroups:\n  operators:\n    - alice\nrules:\n  - { who: [group:operators], cluster: [admin] }\n";
 
@@ -24,7 +24,7 @@ async fn administrative_actions_users_and_denials_are_in_the_audit_log() {
 
 async fn history() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let site = Site::start(with_users(3, dir.path(), "")?).await?;
+    let site = TestCluster::start(with_users(3, dir.path(), "")?).await?;
     set(&site, POLICY).await?;
     let saved = file(&site, "saved.yaml", &site.ends(0, "access get").await?)?;
     set(&site, &POLICY.replace("- alice\n", "- alice\n    - bob\n")).await?;
@@ -64,7 +64,7 @@ async fn history() -> Result<()> {
 }
 
 /// Waits for a record that matches `filter` and has these values in its details.
-async fn recorded(site: &Site, filter: &str, subject: &str, details: Value) -> Result<()> {
+async fn recorded(site: &TestCluster, filter: &str, subject: &str, details: Value) -> Result<()> {
     let matches = |line: &str| {
         let record: Value = serde_json::from_str(line).unwrap_or_default();
         record["subject"].as_str().unwrap_or_default() == subject
@@ -80,7 +80,7 @@ async fn recorded(site: &Site, filter: &str, subject: &str, details: Value) -> R
 
 async fn actions() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let mut site = Site::start(with_users(3, dir.path(), "")?).await?;
+    let mut site = TestCluster::start(with_users(3, dir.path(), "")?).await?;
     set(&site, POLICY).await?;
 
     secret(&site, "create ci --expires 1d").await?;

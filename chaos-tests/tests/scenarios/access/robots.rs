@@ -4,11 +4,11 @@ use anyhow::{Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
 use reqwest::Method;
 
 use super::{ask, get, logged_in, secret, set, with_token};
-use crate::reclaim::site::{LIMIT, SOON, Site};
 
 const TAG: &str = "/v2/ci/app/manifests/v1";
 
@@ -18,7 +18,7 @@ async fn a_robot_has_two_secrets_during_a_rotation_and_none_after_its_end() {
 }
 
 async fn run() -> Result<()> {
-    let mut site = Site::start(Plan::of(3)).await?;
+    let mut site = TestCluster::start(Plan::of(3)).await?;
     let nodes = site.nodes.clone();
     let ci = |node: usize, secret: &str| logged_in(&nodes[node], "robot+ci", secret);
     let token = async |secret: &str| with_token(&ci(0, secret), "repository:ci/app:pull", &nodes[2]).await;

@@ -5,12 +5,12 @@ use chaos_tests::client::{Answer, Client};
 use chaos_tests::image::Image;
 use chaos_tests::issuer::{Algorithm, Issuer};
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::upstream::Upstream;
 use reqwest::Method;
 use serde_json::json;
 
 use super::{PASSWORD, admin, ask, get, logged_in, secret, set, with_token, with_users};
-use crate::reclaim::site::{LIMIT, SOON, Site};
 
 /// What the table needs beside a node.
 struct Stage {
@@ -30,7 +30,7 @@ async fn run() -> Result<()> {
     let (dir, quay, image) = (tempfile::tempdir()?, Upstream::start().await?, Image::random(&[100]));
     quay.add("a/b", "v1", &image);
     let plan = with_users(3, dir.path(), &quay.settings("quay.io"))?;
-    let (old, mut new) = tokio::try_join!(Site::start(plan.clone()), Site::start(plan))?;
+    let (old, mut new) = tokio::try_join!(TestCluster::start(plan.clone()), TestCluster::start(plan))?;
     let (github, kubernetes) = (Issuer::with(Algorithm::Es256).await?, Issuer::with(Algorithm::Es256).await?);
     let page = include_str!("../../../../docs/guides/access-control.md");
     let sample =
@@ -168,7 +168,7 @@ async fn without_anonymous_pull_nobody_without_a_name_pulls_whatever_the_documen
     scenario("access-no-anonymous", LIMIT, async {
         let dir = tempfile::tempdir()?;
         let plan = with_users(1, dir.path(), "")?.env("TROW_AUTH_ANONYMOUS_PULL", "false");
-        let site = Site::start(plan).await?;
+        let site = TestCluster::start(plan).await?;
         set(&site, "version: 1\nrules: [{ who: [anyone], can: [pull], repos: [public/**] }]").await?;
         Image::random(&[100]).push(&admin(&site, 0)?, "public/x", "v1").await?;
         pull(&site.nodes[0], "public/x", 401).await?;

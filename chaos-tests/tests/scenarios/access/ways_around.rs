@@ -4,13 +4,13 @@ use anyhow::{Result, ensure};
 use chaos_tests::client::Client;
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, TestCluster};
 use chaos_tests::upstream::{Guard, Upstream};
 use reqwest::Method;
 use serde_json::Value;
 
 use super::{PASSWORD, admin, ask, get, logged_in, set, with_token};
 use crate::pull_through::private::with_a_login;
-use crate::reclaim::site::{LIMIT, Site};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mounts_lists_and_the_cache_give_nothing_that_no_rule_gives() {
@@ -20,8 +20,9 @@ async fn mounts_lists_and_the_cache_give_nothing_that_no_rule_gives() {
 async fn run() -> Result<()> {
     let (dir, hub, open) = (tempfile::tempdir()?, Upstream::start().await?, Upstream::start().await?);
     hub.guard(Some(Guard::Basic { user: "robot".to_owned(), password: "secret".to_owned() }));
-    let site = Site::start(chaos_tests::cluster::Plan::of(3).config(&with_a_login(dir.path(), &open, &hub)?))
-        .await?;
+    let site =
+        TestCluster::start(chaos_tests::cluster::Plan::of(3).config(&with_a_login(dir.path(), &open, &hub)?))
+            .await?;
     let rules = "[{ who: [alice], can: [push], repos: [a/**, c/*1, e], except: [a/secret/**] }, \
                   { who: [alice], can: [pull], repos: [f/docker.io/**, f/open.example/own/*] }, { who: [anyone], can: [pull], repos: [f/open.example/pub/*] }]";
     set(&site, &format!("version: 1\nrules: {rules}")).await?;

@@ -8,13 +8,13 @@ use chaos_tests::client::Client;
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::upstream::{Guard, Upstream};
 use chaos_tests::wait::until;
 use rustix::process::Signal;
 use serde_json::json;
 
 use crate::pull_through::private::WONDERLAND;
-use crate::reclaim::site::{LIMIT, SOON, Site};
 
 const PUBLIC: &str = "f/docker.io/library/nginx";
 const PRIVATE: &str = "f/registry.example.com/team/app";
@@ -38,7 +38,7 @@ async fn export(dir: &Path) -> Result<(Image, Image)> {
         hub.settings("docker.io"),
         company.settings("registry.example.com"),
     );
-    let outside = Site::start(Plan::of(1).config(&config)).await?;
+    let outside = TestCluster::start(Plan::of(1).config(&config)).await?;
     outside.push("shop", "1").await?;
     fs::write(
         &list,
@@ -49,13 +49,13 @@ async fn export(dir: &Path) -> Result<(Image, Image)> {
     Ok((public, private))
 }
 
-fn as_admin(site: &Site) -> Result<Client> {
+fn as_admin(site: &TestCluster) -> Result<Client> {
     let token = fs::read_to_string(&site.cluster.admin.token_file)?;
     Ok(site.nodes[0].clone().authorized(&format!("Bearer {}", token.trim())))
 }
 
 /// Checks that anyone can pull the public image, and only `user` the private one.
-async fn serves(site: &Site, user: Client, (public, private): &(Image, Image)) -> Result<()> {
+async fn serves(site: &TestCluster, user: Client, (public, private): &(Image, Image)) -> Result<()> {
     site.pulls(PUBLIC, "1", public).await?;
     let layer = private.blobs[1].0;
     for node in &site.nodes {
@@ -74,8 +74,8 @@ async fn imported_upstream_images_survive_purge_loss_backup_and_salvage_and_stay
         let (images, dir) = (export(temp.path()).await?, temp.path().display());
         fs::write(temp.path().join("users"), WONDERLAND)?;
         let config = format!("{OFFLINE}auth.htpasswd = '{dir}/users'\nrepair.grace = '1s'\n");
-        let mut inside = Site::start(Plan::of(3).config(&config)).await?;
-        let alice = |site: &Site| site.nodes[1].clone().authorized(ALICE);
+        let mut inside = TestCluster::start(Plan::of(3).config(&config)).await?;
+        let alice = |site: &TestCluster| site.nodes[1].clone().authorized(ALICE);
 
         let report = inside.json(&format!("import {dir}/stick --public")).await?;
         let expected = json!([
@@ -113,7 +113,7 @@ async fn imported_upstream_images_survive_purge_loss_backup_and_salvage_and_stay
         ensure!(salvage.status().await?.success());
         for (command, source) in [("restore", "backups"), ("import", "backups"), ("import", "salvaged")] {
             // Without users, only a recorded visibility keeps an image private.
-            let rebuilt = Site::start(Plan::of(1).config(OFFLINE)).await?;
+            let rebuilt = TestCluster::start(Plan::of(1).config(OFFLINE)).await?;
             rebuilt.ends(0, &format!("{command} {dir}/{source}")).await?;
             serves(&rebuilt, as_admin(&rebuilt)?, &images).await?;
             rebuilt.done()?;

@@ -8,12 +8,11 @@ use chaos_tests::disk::{Disk, Room};
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
 use chaos_tests::require;
-
-use crate::reclaim::site::{LIMIT, Site};
+use chaos_tests::test_cluster::{LIMIT, TestCluster};
 
 const MIB: u64 = 1 << 20;
 
-async fn push(site: &Site, repo: &str, size: u64) -> Result<()> {
+async fn push(site: &TestCluster, repo: &str, size: u64) -> Result<()> {
     let answer = Image::random(&[size]).push(&site.nodes[0], repo, "1").await?;
     ensure!(answer.status == 201, "{answer}");
     Ok(())
@@ -25,7 +24,7 @@ async fn older_backups_are_deleted_for_space_only_if_the_new_one_then_fits() {
         return;
     }
     scenario("backup-full-disk", LIMIT, async {
-        let (site, room) = (Site::start(Plan::of(1)).await?, Room::new()?);
+        let (site, room) = (TestCluster::start(Plan::of(1)).await?, Room::new()?);
         let at = site.cluster.root().join("backups");
         let _disk = Disk::new(&room, &site.cluster.root().join("backups.img"), 32 * MIB, &at)?;
         let dir = room.seen(&at).join("trow");

@@ -6,9 +6,9 @@ use anyhow::{Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, TestCluster};
 
 use super::{file, held_up};
-use crate::reclaim::site::{LIMIT, Site};
 
 /// Many more than are sent at once, so that halfway some are done and some are not begun.
 const LAYERS: usize = 32;
@@ -23,7 +23,7 @@ async fn interrupted() -> Result<()> {
     let temp = tempfile::tempdir()?;
     let (backup, restore) =
         (format!("backup {}", temp.path().display()), format!("restore {}", temp.path().display()));
-    let (old, new) = tokio::try_join!(Site::start(Plan::of(1)), Site::start(Plan::of(1)))?;
+    let (old, new) = tokio::try_join!(TestCluster::start(Plan::of(1)), TestCluster::start(Plan::of(1)))?;
     new.says(1, &restore, "no backup found in").await?;
     old.push("shop", "small").await?;
     let policy = old.cluster.root().join("policy.yaml");
@@ -73,7 +73,7 @@ async fn damaged() -> Result<()> {
     let temp = tempfile::tempdir()?;
     let (backup, restore) =
         (format!("backup {}", temp.path().display()), format!("restore {}", temp.path().display()));
-    let (old, new) = tokio::try_join!(Site::start(Plan::of(1)), Site::start(Plan::of(1)))?;
+    let (old, new) = tokio::try_join!(TestCluster::start(Plan::of(1)), TestCluster::start(Plan::of(1)))?;
     let (whole, rotten) = (old.push("shop", "whole").await?, old.push("shop", "rotten").await?);
     let (layer, rot) = (rotten.blobs[1].0, vec![0; 10_000]);
     let first = old.json(&backup).await?;

@@ -6,28 +6,28 @@ use anyhow::{Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
 use serde_json::json;
 
 use super::file;
-use crate::reclaim::site::{LIMIT, SOON, Site};
 
 /// A new node also verifies its replicas by itself. If that finds the corruption first, the scrub exits with 0.
-async fn scrub(site: &Site) -> Result<()> {
+async fn scrub(site: &TestCluster) -> Result<()> {
     let (code, out, err) = site.cluster.admin.run(&site.cluster.nodes[0].client, &["scrub"]).await?;
     ensure!(matches!(code, 0 | 1), "trow scrub exits with {code}: {out}{err}");
     Ok(())
 }
 
 /// Corrupts the only replica of the image's layer, and waits until the cluster has recorded it as lost.
-async fn lose_layer(site: &Site, image: &Image) -> Result<()> {
+async fn lose_layer(site: &TestCluster, image: &Image) -> Result<()> {
     fs::write(site.cluster.nodes[0].file_of(&image.blobs[1].0), vec![0; 10_000])?;
     scrub(site).await?;
     let is_lost = async || Ok(site.json("cluster status").await?["blobs"]["lost"] == 1);
     until("the layer is lost", SOON, is_lost).await.map(drop)
 }
 
-async fn last_success(site: &Site) -> Result<u64> {
+async fn last_success(site: &TestCluster) -> Result<u64> {
     let metrics = reqwest::get(format!("http://{}/metrics", site.cluster.nodes[0].ops)).await?.text().await?;
     let value =
         metrics.lines().find_map(|line| line.strip_prefix("trow_backup_last_success_timestamp_seconds "));
@@ -39,7 +39,7 @@ async fn the_last_copy_of_a_lost_blob_is_kept_restored_and_uploaded_again() {
     scenario("backup-last-copy", LIMIT, async {
         let temp = tempfile::tempdir()?;
         let dir = temp.path().display();
-        let (old, new) = tokio::try_join!(Site::start(Plan::of(1)), Site::start(Plan::of(1)))?;
+        let (old, new) = tokio::try_join!(TestCluster::start(Plan::of(1)), TestCluster::start(Plan::of(1)))?;
         let image = old.push("shop", "1").await?;
         old.ends(0, &format!("backup {dir}")).await?;
         lose_layer(&old, &image).await?;
@@ -68,7 +68,7 @@ async fn an_incomplete_backup_exits_with_4_prunes_nothing_and_is_no_success() {
     scenario("backup-incomplete", LIMIT, async {
         let temp = tempfile::tempdir()?;
         let dir = temp.path().display();
-        let (old, new) = tokio::try_join!(Site::start(Plan::of(1)), Site::start(Plan::of(1)))?;
+        let (old, new) = tokio::try_join!(TestCluster::start(Plan::of(1)), TestCluster::start(Plan::of(1)))?;
         let (intact, deleted) = (old.push("shop", "intact").await?, old.push("old", "1").await?);
         ensure!(last_success(&old).await? == 0);
         for _ in 0..2 {
@@ -105,7 +105,7 @@ async fn an_incomplete_backup_exits_with_4_prunes_nothing_and_is_no_success() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repair_ignores_a_full_quota_and_includes_a_deleted_repository() {
     scenario("backup-repair", LIMIT, async {
-        let (temp, site) = (tempfile::tempdir()?, Site::start(Plan::of(1)).await?);
+        let (temp, site) = (tempfile::tempdir()?, TestCluster::start(Plan::of(1)).await?);
         let (dir, rules) = (temp.path().join("backups"), temp.path().join("rules.yaml"));
         let (image, deleted) = (site.push("shop", "1").await?, site.push("old", "1").await?);
         site.ends(0, &format!("backup {}", dir.display())).await?;

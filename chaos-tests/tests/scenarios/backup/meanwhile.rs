@@ -4,10 +4,10 @@ use anyhow::ensure;
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
 
 use super::{file, held_up};
-use crate::reclaim::site::{LIMIT, SOON, Site};
 
 /// What a backup sends before it has the metadata is less, and what it sends for the layers is more.
 const HELD_AT: u64 = 2000;
@@ -16,7 +16,7 @@ const LAYERS: [u64; 32] = [1000; 32];
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_backup_needs_is_not_reclaimed_before_it_has_ended() {
     scenario("backup-reclaim", LIMIT, async {
-        let (dir, mut site) = (tempfile::tempdir()?, Site::start(Plan::of(1)).await?);
+        let (dir, mut site) = (tempfile::tempdir()?, TestCluster::start(Plan::of(1)).await?);
         let image = Image::random(&LAYERS);
         ensure!(image.push(&site.nodes[0], "shop", "1").await?.status == 201);
         // Only now, since the push may take longer than this grace.
@@ -44,7 +44,7 @@ async fn what_a_backup_needs_is_not_reclaimed_before_it_has_ended() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_purged_while_a_backup_runs_is_not_in_it() {
     scenario("backup-purge", LIMIT, async {
-        let (dir, site) = (tempfile::tempdir()?, Site::start(Plan::of(1)).await?);
+        let (dir, site) = (tempfile::tempdir()?, TestCluster::start(Plan::of(1)).await?);
         let (dir, secret, kept) = (dir.path(), Image::random(&LAYERS), site.push("shop", "kept").await?);
         ensure!(secret.push(&site.nodes[0], "shop", "leak").await?.status == 201);
         let (mut backup, link) = held_up(&site, &format!("backup {}", dir.display()), HELD_AT).await?;

@@ -5,19 +5,20 @@ use std::fs;
 use anyhow::ensure;
 use chaos_tests::cluster::Plan;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
 use serde_json::json;
 use trow_raft_types::Digest;
 
 use super::file;
-use crate::reclaim::site::{LIMIT, SOON, Site};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_that_the_cluster_does_not_continue_and_an_unknown_file_outlast_the_grace() {
     scenario("backup-pruning", LIMIT, async {
         let temp = tempfile::tempdir()?;
         let dir = temp.path().display();
-        let (old, mut new) = tokio::try_join!(Site::start(Plan::of(1)), Site::start(Plan::of(1)))?;
+        let (old, mut new) =
+            tokio::try_join!(TestCluster::start(Plan::of(1)), TestCluster::start(Plan::of(1)))?;
         let kept = old.push("shop", "1").await?;
         let first = old.json(&format!("backup {dir}")).await?;
         let only_in_second = old.push("shop", "2").await?;
@@ -54,7 +55,7 @@ async fn an_unreadable_backup_is_no_evidence_against_the_one_before() {
     scenario("backup-unreadable", LIMIT, async {
         let temp = tempfile::tempdir()?;
         let dir = temp.path().display();
-        let (old, new) = tokio::try_join!(Site::start(Plan::of(1)), Site::start(Plan::of(1)))?;
+        let (old, new) = tokio::try_join!(TestCluster::start(Plan::of(1)), TestCluster::start(Plan::of(1)))?;
         let mut backups = Vec::new();
         for tag in ["1", "2", "3"] {
             old.push("shop", tag).await?;
@@ -81,7 +82,7 @@ async fn an_unreadable_backup_is_no_evidence_against_the_one_before() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_that_is_newer_than_a_restored_volume_is_reported_and_retained() {
     scenario("backup-rollback", LIMIT, async {
-        let mut site = Site::start(Plan::of(1)).await?;
+        let mut site = TestCluster::start(Plan::of(1)).await?;
         let backup = format!("backup {} --keep 1", site.cluster.root().join("backups").display());
         site.ends(0, &backup).await?;
         site.cluster.nodes[0].snapshot_volume()?;

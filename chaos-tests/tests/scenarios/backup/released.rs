@@ -5,10 +5,9 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, TestCluster};
 use serde_json::Value;
 use trow_raft_types::Digest;
-
-use crate::reclaim::site::{LIMIT, Site};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_of_format_1_is_restored_whole() {
@@ -16,7 +15,7 @@ async fn a_backup_of_format_1_is_restored_whole() {
 }
 
 async fn restored(archive: &str) -> Result<()> {
-    let (dir, site) = (tempfile::tempdir()?, Site::start(Plan::of(1)).await?);
+    let (dir, site) = (tempfile::tempdir()?, TestCluster::start(Plan::of(1)).await?);
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(archive);
     let mut tar = tokio::process::Command::new("tar");
     ensure!(tar.arg("-xzf").arg(archive).arg("--no-same-owner").current_dir(&dir).status().await?.success());

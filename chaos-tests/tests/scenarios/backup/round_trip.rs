@@ -7,11 +7,11 @@ use chaos_tests::binary;
 use chaos_tests::cluster::Plan;
 use chaos_tests::report::scenario;
 use chaos_tests::require;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
 use serde_json::json;
 
 use super::{file, with_webhooks};
-use crate::reclaim::site::{LIMIT, SOON, Site};
 
 const POLICY: &str = "version: 1\nmode: enforce\ndefault: deny\nallow:\n  - image: docker.io/library/*\n";
 
@@ -79,7 +79,7 @@ async fn a_backup_is_read_without_trow() {
         return;
     }
     scenario("backup-skopeo", LIMIT, async {
-        let (temp, site) = (tempfile::tempdir()?, Site::start(Plan::of(1)).await?);
+        let (temp, site) = (tempfile::tempdir()?, TestCluster::start(Plan::of(1)).await?);
         let (dir, out) = (temp.path().join("backups"), temp.path().join("out"));
         let image = site.push("team/app", "1").await?;
         site.push("team/app", "2").await?;
@@ -97,7 +97,7 @@ async fn a_backup_is_read_without_trow() {
 
 /// Whether a backup has a push that was acknowledged just before it began.
 async fn has_the_last_push(plan: Plan) -> Result<bool> {
-    let (temp, mut site) = (tempfile::tempdir()?, Site::start(plan).await?);
+    let (temp, mut site) = (tempfile::tempdir()?, TestCluster::start(plan).await?);
     // A stop writes the state to the disk, so that there is an older one to take by mistake.
     site.push("shop", "first").await?;
     site.cluster.nodes[0].signal(rustix::process::Signal::TERM);

@@ -10,6 +10,7 @@ use chaos_tests::link::Link;
 use chaos_tests::report::scenario;
 use chaos_tests::require::size;
 use chaos_tests::s3::{self, S3, Server};
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::ObjectStoreExt as _;
@@ -18,13 +19,11 @@ use serde_json::Value;
 use tokio::process::{Child, Command};
 use trow_raft_types::Digest;
 
-use crate::reclaim::site::{LIMIT, SOON, Site};
-
 const BACKUP: &str = "backup s3://backups/trow";
 const RESTORE: &str = "restore s3://backups/trow";
 
 /// Returns the command for `line`, with the bucket at `address` and no other variables.
-fn trow(site: &Site, address: &str, line: &str) -> Command {
+fn trow(site: &TestCluster, address: &str, line: &str) -> Command {
     let mut command = Command::new(&site.cluster.admin.program);
     command.args(line.split(' ')).env_clear().envs(s3::variables(address));
     command.env("TROW_SERVER", format!("http://{}", site.cluster.nodes[0].client));
@@ -55,13 +54,13 @@ async fn says(command: &mut Command, code: i32, expected: &str) -> Result<()> {
     Ok(())
 }
 
-async fn report(site: &Site, address: &str, line: &str) -> Result<(Value, u64)> {
+async fn report(site: &TestCluster, address: &str, line: &str) -> Result<(Value, u64)> {
     let (text, peak) = finish(trow(site, address, &format!("{line} --output json")).spawn()?, 0).await?;
     Ok((serde_json::from_str(text.lines().last().unwrap_or_default())?, peak))
 }
 
 /// Starts a backup, and returns once it has uploaded `bytes` and is blocked.
-async fn blocked_backup(site: &Site, s3: &S3, bytes: u64) -> Result<(Child, Link)> {
+async fn blocked_backup(site: &TestCluster, s3: &S3, bytes: u64) -> Result<(Child, Link)> {
     let link = Link::to(&s3.address).await?;
     link.hold_at(bytes);
     let mut process = trow(site, &link.address, BACKUP).spawn()?;
@@ -90,7 +89,7 @@ async fn a_backup_to_garage_survives_two_kills_and_restores_every_blob() {
 async fn round_trip(server: Server) -> Result<()> {
     let temp = tempfile::tempdir()?;
     let Some(s3) = S3::start(server, temp.path()).await? else { return Ok(()) };
-    let old = Site::start(Plan::of(3)).await?;
+    let old = TestCluster::start(Plan::of(3)).await?;
     let large = size(40 << 20, 1 << 30);
     let mut images: Vec<Image> = (0..size(5, 333)).map(|_| Image::random(&[50_000; 5])).collect();
     images.push(Image::random(&[large]));
@@ -118,7 +117,7 @@ async fn round_trip(server: Server) -> Result<()> {
     ensure!(second["copied"]["blobs"] == 0 && link.passed() < overhead, "sent {}: {second}", link.passed());
     old.done()?;
 
-    let new = Site::start(Plan::of(3)).await?;
+    let new = TestCluster::start(Plan::of(3)).await?;
     let (restored, restore_peak) = report(&new, &s3.address, RESTORE).await?;
     ensure!(restored["complete"] == true, "{restored}");
     for (number, image) in images.iter().enumerate() {
@@ -142,7 +141,7 @@ async fn a_second_backup_waits_for_the_first_and_then_prunes_it() {
 async fn locked() -> Result<()> {
     let temp = tempfile::tempdir()?;
     let Some(s3) = S3::start(Server::Garage, temp.path()).await? else { return Ok(()) };
-    let site = Site::start(Plan::of(1)).await?;
+    let site = TestCluster::start(Plan::of(1)).await?;
     let (kept, purged) = (site.push("kept", "1").await?, site.push("purged", "1").await?);
     let (first, link) = blocked_backup(&site, &s3, 12_000).await?;
     let mut second = trow(&site, &s3.address, "backup s3://backups/trow/").spawn()?;
@@ -171,7 +170,7 @@ async fn a_corrupt_object_stops_a_restore_and_can_be_repaired() {
 async fn corrupt() -> Result<()> {
     let temp = tempfile::tempdir()?;
     let Some(s3) = S3::start(Server::Minio, temp.path()).await? else { return Ok(()) };
-    let (old, new) = tokio::try_join!(Site::start(Plan::of(1)), Site::start(Plan::of(1)))?;
+    let (old, new) = tokio::try_join!(TestCluster::start(Plan::of(1)), TestCluster::start(Plan::of(1)))?;
     let (intact, hit) = (old.push("intact", "1").await?, old.push("hit", "1").await?);
     let on = |site, line: &str| trow(site, &s3.address, line);
     says(on(&old, BACKUP).env_remove("AWS_ACCESS_KEY_ID"), 2, "no S3 credentials").await?;

@@ -10,9 +10,8 @@ use chaos_tests::content::Content;
 use chaos_tests::metrics;
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
-
-use super::site::{LIMIT, SOON, Site};
 
 /// Adds a blob file of 1,000 bytes that the metadata does not list.
 fn add_unknown(node: &Node) -> Result<PathBuf> {
@@ -28,7 +27,7 @@ async fn unknown_files_are_kept_and_reported_and_collected_ones_are_deleted_afte
 }
 
 async fn unknown_and_collected() -> Result<()> {
-    let mut site = Site::start(Plan::of(3)).await?;
+    let mut site = TestCluster::start(Plan::of(3)).await?;
     let old = site.push("old", "1").await?;
     site.push("secret", "1").await?;
     site.cluster.settled(SOON).await?;
@@ -75,7 +74,7 @@ async fn a_node_that_restarts_often_deletes_an_unknown_file_after_the_grace_and_
 
 async fn restarts() -> Result<()> {
     const GRACE: Duration = Duration::from_secs(6);
-    let mut site = Site::start(Plan::of(1).config("[gc]\ngrace = \"6s\"\n")).await?;
+    let mut site = TestCluster::start(Plan::of(1).config("[gc]\ngrace = \"6s\"\n")).await?;
     let node = &mut site.cluster.nodes[0];
     let (began, file) = (Instant::now(), add_unknown(node)?);
     while file.exists() {
@@ -97,7 +96,7 @@ async fn a_freeze_of_all_processes_does_not_count_as_grace() {
 }
 
 async fn frozen() -> Result<()> {
-    let site = Site::start(Plan::of(1).config("[gc]\ngrace = \"12s\"\ninterval = \"1s\"\n")).await?;
+    let site = TestCluster::start(Plan::of(1).config("[gc]\ngrace = \"12s\"\ninterval = \"1s\"\n")).await?;
     let image = site.push("app", "1").await?;
     site.ends(0, "delete app").await?;
     site.cluster.nodes[0].pause();

@@ -10,10 +10,9 @@ use chaos_tests::link::Link;
 use chaos_tests::metrics;
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
 use tokio::time::{Instant, sleep_until};
-
-use super::site::{LIMIT, SOON, Site};
 
 const SECRET: &str = "the password is swordfish";
 
@@ -39,9 +38,9 @@ async fn a_purged_manifest_is_in_no_cache_no_log_and_no_export() {
 }
 
 async fn manifest() -> Result<()> {
-    let mut site = Site::start(Plan::of(3).config(SHORT_LOG)).await?;
+    let mut site = TestCluster::start(Plan::of(3).config(SHORT_LOG)).await?;
     // It has no blobs, and is in two repositories.
-    let put = async |site: &Site, repo| {
+    let put = async |site: &TestCluster, repo| {
         site.nodes[0].put_manifest(repo, "leak", INDEX, lagging_follower::index(SECRET, 0)).await
     };
     ensure!(put(&site, "shop").await?.status == 201);
@@ -76,7 +75,7 @@ async fn a_purged_layer_of_several_chunks_leaves_memory() {
 }
 
 async fn layer() -> Result<()> {
-    let site = Site::start(Plan::of(3)).await?;
+    let site = TestCluster::start(Plan::of(3)).await?;
     let image = Image::random(&[600_000]);
     ensure!(image.push(&site.nodes[0], "shop", "leak").await?.status == 201);
     site.pulls("shop", "leak", &image).await?;
@@ -94,7 +93,7 @@ async fn a_member_that_was_cut_off_drops_what_was_purged_before_it_serves_again(
 }
 
 /// Starts three nodes, with links on all ways to and from the third.
-async fn with_links() -> Result<(Site, Vec<Link>)> {
+async fn with_links() -> Result<(TestCluster, Vec<Link>)> {
     let (mut cluster, mut links) = (Cluster::prepare(Plan::of(3)).await?, Vec::new());
     for (from, to) in [(0, &[2][..]), (1, &[2]), (2, &[0, 1])] {
         let mut config = "[cluster.dial]\n".to_owned();
@@ -110,7 +109,7 @@ async fn with_links() -> Result<(Site, Vec<Link>)> {
         words[flag + 1] = file.display().to_string();
     }
     cluster.start_all().await?;
-    Ok((Site { nodes: cluster.clients(), cluster }, links))
+    Ok((TestCluster { nodes: cluster.clients(), cluster }, links))
 }
 
 async fn cut_off() -> Result<()> {

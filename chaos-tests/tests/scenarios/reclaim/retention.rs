@@ -3,12 +3,11 @@
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
 
-use super::site::{LIMIT, SOON, Site};
-
 /// Writes rules to a file; its name.
-fn file(site: &Site, rules: &str) -> Result<String> {
+fn file(site: &TestCluster, rules: &str) -> Result<String> {
     let file = site.cluster.root().join("retention.yaml");
     std::fs::write(&file, format!("version: 1\n{rules}\n"))?;
     Ok(file.display().to_string())
@@ -27,7 +26,7 @@ async fn rules_delete_only_when_that_is_written_and_make_room_in_a_quota() {
 }
 
 async fn run() -> Result<()> {
-    let site = Site::start(Plan::of(3).config("[gc]\ngrace = \"8s\"\ninterval = \"1s\"\n")).await?;
+    let site = TestCluster::start(Plan::of(3).config("[gc]\ngrace = \"8s\"\ninterval = \"1s\"\n")).await?;
     let everything = file(&site, "delete: [{repos: ['**'], tags: ['*']}]")?;
     site.says(1, &format!("retention set {everything}"), "line 2").await?;
     site.says(0, "retention get", "no retention policy is set").await?;
@@ -64,7 +63,7 @@ async fn an_export_counts_as_a_pull_but_a_list_does_not() {
 }
 
 async fn exports() -> Result<()> {
-    let site = Site::start(Plan::of(1)).await?;
+    let site = TestCluster::start(Plan::of(1)).await?;
     for repo in ["listed", "exported"] {
         site.push(repo, "1").await?;
     }

@@ -7,15 +7,14 @@ use chaos_tests::binary;
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
-
-use super::site::{LIMIT, SOON, Site};
 
 const GRACE: Duration = Duration::from_secs(6);
 const QUICK: &str = "[gc]\ngrace = \"6s\"\ninterval = \"1s\"\n";
 
 /// Pushes the blobs of a new image, and not its manifest.
-async fn blobs_only(site: &Site) -> Result<Image> {
+async fn blobs_only(site: &TestCluster) -> Result<Image> {
     let image = Image::random(&[10_000]);
     for (digest, content) in &image.blobs {
         ensure!(site.nodes[0].push_blob("app", *content, digest).await?.status == 201);
@@ -29,7 +28,7 @@ async fn what_nothing_refers_to_goes_from_every_disk_and_nothing_else() {
 }
 
 async fn by_itself() -> Result<()> {
-    let mut site = Site::start(Plan::of(3).config(QUICK)).await?;
+    let mut site = TestCluster::start(Plan::of(3).config(QUICK)).await?;
     let (deleted, shared) = (site.push("old", "1").await?, site.push("old", "2").await?);
     shared.push(&site.nodes[0], "app", "1").await?;
     site.cluster.settled(SOON).await?;
@@ -65,7 +64,7 @@ async fn garbage_of_the_released_version_gets_a_full_grace_after_the_upgrade() {
 
 async fn after_an_upgrade() -> Result<()> {
     let Some(released) = binary::released() else { return Ok(()) };
-    let mut site = Site::start(Plan::of(1).config(QUICK).program(released)).await?;
+    let mut site = TestCluster::start(Plan::of(1).config(QUICK).program(released)).await?;
     let (kept, garbage) = (site.push("app", "1").await?, blobs_only(&site).await?);
     // This is what makes it old.
     tokio::time::sleep(GRACE).await;

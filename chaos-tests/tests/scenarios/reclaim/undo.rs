@@ -4,9 +4,8 @@ use anyhow::{Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::MANIFEST;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use serde_json::json;
-
-use super::site::{LIMIT, SOON, Site};
 
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 
@@ -16,7 +15,7 @@ async fn what_was_moved_or_deleted_is_put_back_until_it_is_given_up() {
 }
 
 async fn undo() -> Result<()> {
-    let site = Site::start(Plan::of(3)).await?;
+    let site = TestCluster::start(Plan::of(3)).await?;
     let (good, bad) = (site.push("shop", "latest").await?, site.push("shop", "latest").await?);
     site.says(0, "gc status", "9.8 KiB are used by 1 untagged manifest").await?;
     site.ends(0, &format!("delete shop@{}", good.digest)).await?;
@@ -64,7 +63,7 @@ async fn a_purge_succeeds_only_when_no_member_has_the_files() {
 }
 
 async fn purge() -> Result<()> {
-    let mut site = Site::start(Plan::of(3)).await?;
+    let mut site = TestCluster::start(Plan::of(3)).await?;
     let (secret, other) = (site.push("shop", "leak").await?, site.push("shop", "other").await?);
     secret.push(&site.nodes[0], "copy", "1").await?;
     site.cluster.settled(SOON).await?;
@@ -90,7 +89,7 @@ async fn purge() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn signatures_in_another_repository_are_restored_unless_they_were_revoked_before() {
     scenario("undo-detached", LIMIT, async {
-        let site = Site::start(Plan::of(1)).await?;
+        let site = TestCluster::start(Plan::of(1)).await?;
         for undo in ["undelete shop", "undelete shop:1", "tag restore shop:1"] {
             let image = site.push("shop", "1").await?;
             let [signed, revoked] =
@@ -116,7 +115,7 @@ async fn signatures_in_another_repository_are_restored_unless_they_were_revoked_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleting_a_platform_warns_about_the_index_that_lists_it() {
     scenario("undo-platform", LIMIT, async {
-        let site = Site::start(Plan::of(1)).await?;
+        let site = TestCluster::start(Plan::of(1)).await?;
         let image = site.push("shop", "amd64").await?;
         let platform = json!({"mediaType": MANIFEST, "digest": image.digest, "size": image.manifest.len()});
         let index = json!({"schemaVersion": 2, "mediaType": INDEX, "manifests": [platform]}).to_string();
@@ -131,7 +130,7 @@ async fn deleting_a_platform_warns_about_the_index_that_lists_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn undeleting_one_copy_does_not_restore_the_signatures_of_another() {
     scenario("undo-other-copy", LIMIT, async {
-        let site = Site::start(Plan::of(1)).await?;
+        let site = TestCluster::start(Plan::of(1)).await?;
         for (stored_in, deletes) in [
             ("prod", &["prod:SIGNATURE"][..]),
             ("prod", &["prod@IMAGE", "prod:SIGNATURE"]),

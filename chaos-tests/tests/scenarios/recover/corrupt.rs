@@ -3,11 +3,11 @@
 use anyhow::ensure;
 use chaos_tests::cluster::Plan;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
 use serde_json::json;
 
 use super::start_alone;
-use crate::reclaim::site::{LIMIT, SOON, Site};
 use crate::scrub::state::rot;
 
 const TAG: &str = "a-tag-that-rots";
@@ -15,7 +15,7 @@ const TAG: &str = "a-tag-that-rots";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_corrupt_survivor_is_named_and_an_equal_intact_one_is_used_instead() {
     scenario("recover-corrupt", LIMIT, async {
-        let mut site = Site::start(Plan::of(4)).await?;
+        let mut site = TestCluster::start(Plan::of(4)).await?;
         let image = site.push("shop", TAG).await?;
         site.cluster.settled(SOON).await?;
         // The leader survives, so that both survivors get all of its entries.

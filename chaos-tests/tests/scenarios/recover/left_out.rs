@@ -4,17 +4,17 @@ use anyhow::ensure;
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use rustix::process::Signal;
 use serde_json::json;
 
 use super::{lose_files, push_through, salvage, start_alone, status_says};
-use crate::reclaim::site::{LIMIT, SOON, Site};
 use crate::replication::rules::with_mock;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn images_that_a_mistaken_recovery_left_out_are_reported_and_salvaged() {
     scenario("recover-mistaken", LIMIT, async {
-        let mut site = Site::start(Plan::of(3)).await?;
+        let mut site = TestCluster::start(Plan::of(3)).await?;
         site.push("shop", "moved").await?;
         site.cluster.settled(SOON).await?;
         // A killed node may lack entries that the other two have acknowledged.

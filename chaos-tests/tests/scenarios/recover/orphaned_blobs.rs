@@ -3,16 +3,15 @@
 use anyhow::ensure;
 use chaos_tests::cluster::Plan;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
-
-use crate::reclaim::site::{LIMIT, SOON, Site};
 
 const FLAG: &str = "--bootstrap-with-blobs";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_node_with_blobs_and_no_metadata_exits_and_starts_when_the_metadata_is_back() {
     scenario("orphaned-blobs-single", LIMIT, async {
-        let mut site = Site::start(Plan::of(1)).await?;
+        let mut site = TestCluster::start(Plan::of(1)).await?;
         let image = site.push("shop", "v1").await?;
         let node = &mut site.cluster.nodes[0];
         node.kill();
@@ -33,7 +32,7 @@ async fn a_single_node_with_blobs_and_no_metadata_exits_and_starts_when_the_meta
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_with_blobs_and_no_metadata_bootstrap_a_cluster_only_when_they_are_told_to() {
     scenario("orphaned-blobs", LIMIT, async {
-        let mut site = Site::start(Plan::of(2)).await?;
+        let mut site = TestCluster::start(Plan::of(2)).await?;
         site.push("shop", "v1").await?;
         site.cluster.settled(SOON).await?;
         site.cluster.nodes.iter_mut().for_each(|node| node.kill());

@@ -4,15 +4,15 @@ use anyhow::{Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
 use serde_json::json;
 
 use super::{cluster_id, push_through, salvage, start_alone, status_says, through};
-use crate::reclaim::site::{LIMIT, SOON, Site};
 
 /// Only n4 runs, and has an image. n1 knows neither of them, and n4 is not among its join addresses.
-async fn after_a_membership_change() -> Result<(Site, Image)> {
-    let mut site = Site::start(Plan::of(3).config("[replication]\nfactor = 4\n")).await?;
+async fn after_a_membership_change() -> Result<(TestCluster, Image)> {
+    let mut site = TestCluster::start(Plan::of(3).config("[replication]\nfactor = 4\n")).await?;
     site.cluster.settled(SOON).await?;
     site.cluster.nodes[0].kill();
     site.cluster.add()?.start()?;

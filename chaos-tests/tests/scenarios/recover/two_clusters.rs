@@ -4,15 +4,15 @@ use anyhow::ensure;
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::MANIFEST;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use serde_json::json;
 
 use super::{cluster_id, push_through, salvage, start_alone, status_says, through};
-use crate::reclaim::site::{LIMIT, SOON, Site};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_two_recovered_clusters_the_earlier_rejects_writes_and_is_merged_without_loss() {
     scenario("recover-twice", LIMIT, async {
-        let mut site = Site::start(Plan::of(3)).await?;
+        let mut site = TestCluster::start(Plan::of(3)).await?;
         site.push("shop", "common").await?;
         site.cluster.settled(SOON).await?;
         site.cluster.nodes[0].kill();

@@ -3,16 +3,16 @@
 use anyhow::ensure;
 use chaos_tests::cluster::Plan;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use rustix::process::Signal;
 
 use super::{push_through, salvage, status_says};
-use crate::reclaim::site::{LIMIT, SOON, Site};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_node_that_is_ahead_reports_it_and_its_images_are_salvaged() {
     scenario("volume-snapshots", LIMIT, async {
         // Pausing the leader for its snapshot must not cause an election.
-        let mut site = Site::start(Plan::of(3).env("TROW_RAFT_ELECTION", "3s..4s")).await?;
+        let mut site = TestCluster::start(Plan::of(3).env("TROW_RAFT_ELECTION", "3s..4s")).await?;
         site.push("shop", "early").await?;
         site.cluster.settled(SOON).await?;
         site.cluster.nodes[0].snapshot_volume()?;

@@ -5,13 +5,13 @@ use chaos_tests::client::Client;
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::upstream::{Guard, Rule, Twist, Upstream};
 use reqwest::Method;
 use serde_json::Value;
 
 use super::rules::{ROBOT, add, remote_with_login, with_mock};
 use crate::pull_through::private::WONDERLAND;
-use crate::reclaim::site::{LIMIT, SOON, Site};
 
 const ACCESS: &str = "rules:
   - {who: [alice], can: [pull], repos: ['private/**']}
@@ -33,7 +33,7 @@ async fn run() -> Result<()> {
     std::fs::write(&users, WONDERLAND)?;
     let remote = remote_with_login(&old.address, dir.path(), ROBOT)?;
     let settings = format!("auth.htpasswd = {users:?}\n{remote}{}", old.settings("registry.test"));
-    let site = Site::start(Plan::of(3).config(&settings)).await?;
+    let site = TestCluster::start(Plan::of(3).config(&settings)).await?;
 
     let rejected = site.set_policy(1, "replication", "rules: {move: {mode: migrate, from: old}}").await?;
     ensure!(rejected.contains("trow access set") && old.seen().is_empty(), "{rejected}");
@@ -92,7 +92,7 @@ async fn a_rejected_login_does_not_make_images_look_absent() {
         let (dir, old) = (tempfile::tempdir()?, Upstream::start().await?);
         add(&old, "public/app", "v1");
         old.guard(Some(Guard::Basic { user: ROBOT.0.to_owned(), password: "changed".to_owned() }));
-        let site = Site::start(Plan::of(1).config(&remote_with_login(&old.address, dir.path(), ROBOT)?)).await?;
+        let site = TestCluster::start(Plan::of(1).config(&remote_with_login(&old.address, dir.path(), ROBOT)?)).await?;
         let access = "rules: [{who: [anyone], can: [push], repos: ['**']}]\nimmutable: [{repos: ['**'], tags: ['v*']}]";
         site.set_policy(0, "access", access).await?;
         let is_unavailable = async || {

@@ -4,10 +4,10 @@ use anyhow::ensure;
 use chaos_tests::cluster::Plan;
 use chaos_tests::metrics;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use serde_json::{Value, json};
 
 use super::rules::{add, remote, signature_tag, with_mock};
-use crate::reclaim::site::{LIMIT, SOON, Site};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn filters_select_the_highest_matching_tags_with_their_signatures() {
@@ -86,7 +86,7 @@ async fn a_restored_rule_is_held_and_remembers_what_was_deleted() {
         site.done()?;
 
         let later = add(&old, "app", "later");
-        let site = Site::start(Plan::of(1).config(&remote(&old.address))).await?;
+        let site = TestCluster::start(Plan::of(1).config(&remote(&old.address))).await?;
         site.ends(0, &format!("restore {}", dir.path().display())).await?;
         site.says(0, "replication status", "trow replication approve move").await?;
         ensure!(metrics::read(&site.cluster.nodes[0], "trow_replication_rule_held", &[]).await? == 1.0);

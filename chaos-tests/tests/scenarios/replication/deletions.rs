@@ -3,11 +3,11 @@
 use anyhow::ensure;
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON};
 use chaos_tests::upstream::{Dialect, Kind, Rule, Twist};
 use reqwest::Method;
 
 use super::rules::{ANYONE_DELETES, add, add_referrer, index, signature_tag, with_mock};
-use crate::reclaim::site::{LIMIT, SOON};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_404_neither_drops_a_queued_image_nor_undoes_a_deletion() {

@@ -5,12 +5,13 @@ use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::metrics;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::replication::is_idle;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::upstream::{Guard, Hold, Kind, Rule, Twist, Upstream};
 use chaos_tests::wait::until;
 use serde_json::Value;
 
-use super::rules::{HOST, ROBOT, add, add_referrer, is_idle, remote_with_login, signature_tag, with_mock};
-use crate::reclaim::site::{LIMIT, SOON, Site};
+use super::rules::{HOST, ROBOT, add, add_referrer, remote_with_login, signature_tag, with_mock};
 
 fn has_trouble(rule: &Value) -> bool {
     rule["failed"] != 0 || rule["problem"].is_string()
@@ -206,7 +207,8 @@ async fn repositories_that_the_source_rejects_or_cannot_read_do_not_stall_the_ot
         let (image, user) = (add(&old, "works", "1"), Some((ROBOT.0.to_owned(), ROBOT.1.to_owned())));
         old.guard(Some(Guard::Bearer { realm: format!("http://{HOST}{}", Guard::REALM), user }));
         let site =
-            Site::start(Plan::of(1).config(&remote_with_login(&old.address, dir.path(), ROBOT)?)).await?;
+            TestCluster::start(Plan::of(1).config(&remote_with_login(&old.address, dir.path(), ROBOT)?))
+                .await?;
         site.set_policy(0, "access", "rules: [{who: [anyone], can: [pull], repos: ['**']}]").await?;
         site.set_rule("mode: copy").await?;
         let rule = site.until_idle().await?;

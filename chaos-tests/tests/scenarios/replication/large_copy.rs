@@ -8,14 +8,15 @@ use chaos_tests::layout::{INDEX, Layout};
 use chaos_tests::registry::{Registry, TokenProxy};
 use chaos_tests::report::scenario;
 use chaos_tests::require::{self, size};
+use chaos_tests::test_cluster::replication::is_idle;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::tool::Tool;
 use chaos_tests::upstream::Kind;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use reqwest::Method;
 use trow_raft_types::Digest;
 
-use super::rules::{HOST, ROBOT, index, is_idle, remote_with_login, signature_tag};
-use crate::reclaim::site::{LIMIT, SOON, Site};
+use super::rules::{HOST, ROBOT, index, remote_with_login, signature_tag};
 
 const SIGNATURE_FORMS: [&str; 2] = ["--new-bundle-format=false", "--new-bundle-format=true"];
 
@@ -96,7 +97,7 @@ async fn run() -> Result<()> {
     let proxy = TokenProxy::start(&old.address, HOST, ROBOT).await?;
     // The small copy is slowed down, so that it is still running at the third kill.
     let settings = remote_with_login(&proxy.address, dir.path(), ROBOT)? + size("rate = 150", "");
-    let mut site = Site::start(Plan::of(3).config(&settings)).await?;
+    let mut site = TestCluster::start(Plan::of(3).config(&settings)).await?;
     site.set_policy(0, "access", "rules: [{who: [anyone], can: [pull], repos: ['**']}]").await?;
 
     let (began, total) = (std::time::Instant::now(), (repos * tags) as u64);
@@ -145,7 +146,7 @@ async fn run() -> Result<()> {
 }
 
 /// A moved tag, a new signature and a blob without replicas are found, and are copied again.
-async fn planted_faults(site: &Site, old: &Client, seeded: &[Seeded]) -> Result<()> {
+async fn planted_faults(site: &TestCluster, old: &Client, seeded: &[Seeded]) -> Result<()> {
     let moved = push(old, "team/app1", Some("v1")).await?;
     let signature = signature_tag(&seeded[2].images[1].digest);
     push(old, "team/app2", Some(&signature)).await?;

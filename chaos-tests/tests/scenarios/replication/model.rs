@@ -6,6 +6,8 @@ use anyhow::{Context as _, Result, bail, ensure};
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
 use chaos_tests::require::size;
+use chaos_tests::test_cluster::replication::is_idle;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::upstream::{Kind, Rule, Twist, Upstream};
 use chaos_tests::wait::until;
 use rand::rngs::StdRng;
@@ -16,8 +18,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use trow_raft_types::Digest;
 
-use super::rules::{ANYONE_DELETES, is_idle, with_mock};
-use crate::reclaim::site::{LIMIT, SOON, Site};
+use super::rules::{ANYONE_DELETES, with_mock};
 use promises::{Name, Promises};
 
 const REPOS: [&str; 3] = ["shop/a", "shop/b", "bank/c"];
@@ -58,7 +59,7 @@ async fn no_sequence_undoes_a_deletion_overwrites_a_push_or_passes_verification_
 
 struct Run<'a> {
     old: &'a Upstream,
-    site: &'a mut Site,
+    site: &'a mut TestCluster,
     /// It also names the run's repositories and rules.
     seed: u64,
     rng: StdRng,

@@ -5,12 +5,12 @@ use chaos_tests::cluster::Plan;
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::layout::INDEX;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, TestCluster};
 use chaos_tests::upstream::{Kind, Rule, Twist, Upstream};
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::rules::{add, index, remote, with_mock};
-use crate::reclaim::site::{LIMIT, Site};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_node_serves_uncopied_images_and_stores_nothing() {
@@ -88,7 +88,7 @@ async fn admission_finds_uncopied_images() {
     scenario("replication-admission", LIMIT, async {
         let old = Upstream::start().await?;
         let settings = format!("server.hostnames = ['registry.test']\n{}", remote(&old.address));
-        let site = Site::start(Plan::of(1).config(&settings)).await?;
+        let site = TestCluster::start(Plan::of(1).config(&settings)).await?;
         add(&old, "app", "1");
         site.set_rule("mode: migrate, paused: true").await?;
         site.set_policy(0, "policy", "allow: [{image: 'registry.test/**', require: [exists]}]").await?;

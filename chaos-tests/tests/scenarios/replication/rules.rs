@@ -1,19 +1,16 @@
 //! Remotes, rules and source images for the scenarios. The remote is called `old`, and the rule `move`.
 
 use std::path::Path;
-use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use bytes::Bytes;
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::layout::INDEX;
+use chaos_tests::test_cluster::TestCluster;
 use chaos_tests::upstream::Upstream;
-use chaos_tests::wait::until;
 use serde_json::{Value, json};
 use trow_raft_types::Digest;
-
-use crate::reclaim::site::{SOON, Site};
 
 /// The host name that moves from the old registry to Trow. It does not resolve.
 pub const HOST: &str = "registry.test";
@@ -42,9 +39,9 @@ pub fn remote_with_login(address: &str, dir: &Path, (username, password): (&str,
 }
 
 /// Starts an empty mock registry, and a cluster that has it as its remote.
-pub async fn with_mock(nodes: usize) -> Result<(Upstream, Site)> {
+pub async fn with_mock(nodes: usize) -> Result<(Upstream, TestCluster)> {
     let old = Upstream::start().await?;
-    let site = Site::start(Plan::of(nodes).config(&remote(&old.address))).await?;
+    let site = TestCluster::start(Plan::of(nodes).config(&remote(&old.address))).await?;
     Ok((old, site))
 }
 
@@ -80,69 +77,4 @@ fn descriptor(image: &Image) -> Value {
 
 pub fn signature_tag(subject: &Digest) -> String {
     format!("sha256-{}.sig", subject.hex())
-}
-
-impl Site {
-    /// Runs `trow KIND set` on a policy with this body, expecting the exit `code`. Returns its output.
-    pub async fn set_policy(&self, code: i32, kind: &str, body: &str) -> Result<String> {
-        let file = self.cluster.root().join(format!("{kind}.yaml"));
-        std::fs::write(&file, format!("version: 1\n{body}\n"))?;
-        self.ends(code, &format!("{kind} set {}", file.display())).await
-    }
-
-    /// Sets the only rule, with these fields.
-    pub async fn set_rule(&self, fields: &str) -> Result<()> {
-        self.set_policy(0, "replication", &format!("rules:\n  move: {{ from: old, {fields} }}"))
-            .await
-            .map(drop)
-    }
-
-    pub async fn rule(&self) -> Result<Value> {
-        Ok(self.json("replication status move").await?["rules"][0].take())
-    }
-
-    /// Waits until the rule's status meets a condition, and returns it.
-    pub async fn until_rule(&self, limit: Duration, condition: impl Fn(&Value) -> bool) -> Result<Value> {
-        let mut rule = Value::Null;
-        let check = async || {
-            rule = self.rule().await?;
-            ensure!(condition(&rule), "the status is {rule}");
-            Ok(true)
-        };
-        until("the rule has the expected status", limit, check).await?;
-        Ok(rule)
-    }
-
-    /// Waits until everything that the rule has found was tried.
-    pub async fn until_idle(&self) -> Result<Value> {
-        self.until_rule(SOON, is_idle).await
-    }
-
-    /// Runs a pass to its end.
-    pub async fn pass(&self) -> Result<Value> {
-        self.ends(0, "replication run move").await?;
-        self.until_idle().await
-    }
-
-    /// Verifies the rule, expecting the exit `code`. Returns the sorted findings, each as `IMAGE RESULT`.
-    pub async fn findings(&self, code: i32) -> Result<Vec<String>> {
-        let output = self.ends(code, "replication verify move --output json").await?;
-        let report: Value = serde_json::from_str(output.lines().last().unwrap_or_default())?;
-        let line = |finding: &Value| format!("{} {}", finding["image"], finding["result"]).replace('"', "");
-        let mut findings: Vec<_> = report["findings"].as_array().into_iter().flatten().map(line).collect();
-        findings.sort();
-        Ok(findings)
-    }
-
-    pub async fn lacks(&self, repo: &str, reference: &str) -> Result<()> {
-        for node in &self.nodes {
-            let answer = node.manifest(repo, reference).await?;
-            ensure!(answer.status == 404, "{repo} {reference}: {answer}");
-        }
-        Ok(())
-    }
-}
-
-pub fn is_idle(rule: &Value) -> bool {
-    rule["listing"] == false && rule["waiting"] == 0
 }

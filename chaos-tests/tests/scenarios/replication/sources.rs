@@ -4,6 +4,7 @@ use anyhow::{Context as _, Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::upstream::{Dialect, Guard, Rule, Twist, Upstream};
 use reqwest::Method;
 use serde_json::Value;
@@ -11,7 +12,6 @@ use serde_json::Value;
 use super::rules::{
     HOST, ROBOT, add, add_referrer, index, remote, remote_with_login, signature_tag, with_mock,
 };
-use crate::reclaim::site::{LIMIT, SOON, Site};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn everything_is_migrated_despite_the_quirks_of_each_registry() {
@@ -52,7 +52,8 @@ async fn migrate(dialect: Dialect) -> Result<()> {
     if matches!(dialect, Dialect::Distribution | Dialect::GitLab | Dialect::Ecr) {
         old.rule(Rule::new(Twist::Redirect(format!("http://{}{{path}}", bucket.address))).path("/blobs/"));
     }
-    let site = Site::start(Plan::of(1).config(&remote_with_login(&old.address, dir.path(), ROBOT)?)).await?;
+    let site =
+        TestCluster::start(Plan::of(1).config(&remote_with_login(&old.address, dir.path(), ROBOT)?)).await?;
     site.set_policy(
         0,
         "access",
@@ -151,7 +152,7 @@ async fn one_odd_response_does_not_hide_attachments() {
     .await;
 }
 
-async fn has_referrer(site: &Site, subject: &Image, referrer: &Image) -> Result<()> {
+async fn has_referrer(site: &TestCluster, subject: &Image, referrer: &Image) -> Result<()> {
     let request = site.nodes[0].request(Method::GET, &format!("/v2/shop/a/referrers/{}", subject.digest));
     let list: Value = serde_json::from_slice(&site.nodes[0].send("referrers", request).await?.body)?;
     ensure!(
@@ -164,14 +165,14 @@ async fn has_referrer(site: &Site, subject: &Image, referrer: &Image) -> Result<
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_trow_is_copied_with_the_repositories_that_its_anonymous_catalog_omits() {
     scenario("replication-from-trow", LIMIT, async {
-        let (dir, old) = (tempfile::tempdir()?, Site::start(Plan::of(1)).await?);
+        let (dir, old) = (tempfile::tempdir()?, TestCluster::start(Plan::of(1)).await?);
         let image = old.push("shop/app", "1").await?;
         old.push("shop/public", "1").await?;
         let access = "rules: [{who: [anyone], can: [pull], repos: [shop/public, 'from/**']}]";
         old.set_policy(0, "access", access).await?;
         let token = std::fs::read_to_string(&old.cluster.admin.token_file)?;
         let remote = remote_with_login(&old.cluster.nodes[0].client, dir.path(), ("admin", token.trim()))?;
-        let site = Site::start(Plan::of(1).config(&remote)).await?;
+        let site = TestCluster::start(Plan::of(1).config(&remote)).await?;
         site.set_policy(0, "access", access).await?;
         site.set_rule("mode: copy, repos: ['shop/**'], prefix: {source: shop, target: from/paris}").await?;
         site.ends(0, "replication finish move").await?;
@@ -185,7 +186,7 @@ async fn another_trow_is_copied_with_the_repositories_that_its_anonymous_catalog
 async fn a_remote_that_leads_to_this_cluster_is_an_error_and_not_an_empty_source() {
     scenario("replication-loop", LIMIT, async {
         let old = Upstream::start().await?;
-        let site = Site::start(Plan::of(1).config(&remote(&old.address))).await?;
+        let site = TestCluster::start(Plan::of(1).config(&remote(&old.address))).await?;
         site.push("app", "1").await?;
         old.rule(Rule::new(Twist::Redirect(format!("http://{}{{path}}", site.cluster.nodes[0].client))));
         site.set_rule("mode: migrate").await?;

@@ -14,6 +14,7 @@ use chaos_tests::metrics;
 use chaos_tests::registry::{Registry, TokenProxy};
 use chaos_tests::report::scenario;
 use chaos_tests::require::{self, size};
+use chaos_tests::test_cluster::{LIMIT, TestCluster};
 use chaos_tests::tool::Tool;
 use chaos_tests::wait::until;
 use futures::future::{try_join, try_join_all};
@@ -23,7 +24,6 @@ use trow_raft_types::Digest;
 
 use super::rules::{HOST, remote_with_login};
 use crate::pull_through::private::WONDERLAND;
-use crate::reclaim::site::{LIMIT, Site};
 
 const USER: (&str, &str) = ("alice", "wonderland");
 const ACCESS: &str =
@@ -129,7 +129,7 @@ async fn run() -> Result<()> {
     std::fs::write(&users, WONDERLAND)?;
     let settings =
         format!("auth.htpasswd = {users:?}\n{}", remote_with_login(&proxy.address, dir.path(), USER)?);
-    let site = Site::start(Plan::of(3).config(&settings)).await?;
+    let site = TestCluster::start(Plan::of(3).config(&settings)).await?;
     site.set_policy(0, "access", ACCESS).await?;
     let operator = async {
         clients.until_more(size(10, 100), size(2, 10)).await?;

@@ -4,10 +4,10 @@ use anyhow::{Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::report::scenario;
 use chaos_tests::scan::{Artifact, finding, submit};
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use reqwest::Method;
 
 use super::site::{HOST, Registry};
-use crate::reclaim::site::{LIMIT, SOON, Site};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn results_need_a_login_and_pull_permission_stay_text_and_survive_a_restore() {
@@ -68,7 +68,7 @@ async fn run() -> Result<()> {
     let backup = site.cluster.root().join("backup").display().to_string();
     site.ends(0, &format!("backup {backup}")).await?;
     ensure!(!std::fs::read_to_string(format!("{backup}/index.json"))?.contains("scan_results"));
-    let mut restored = Site::start(Plan::of(1).config("scan.enabled = true")).await?;
+    let mut restored = TestCluster::start(Plan::of(1).config("scan.enabled = true")).await?;
     restored.ends(0, &format!("restore {backup}")).await?;
     restored.cluster.healthy(SOON).await?;
     restored.says(0, "vulns CVE-B", "team-b/app:1").await?;

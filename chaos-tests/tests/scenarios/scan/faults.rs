@@ -5,12 +5,12 @@ use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
 use chaos_tests::require;
 use chaos_tests::scan::{Artifact, LOG4SHELL, Scanner};
+use chaos_tests::test_cluster::{LIMIT, SOON};
 use chaos_tests::wait::until;
 use futures::future::try_join_all;
 use rustix::process::Signal;
 
 use super::site::Registry;
-use crate::reclaim::site::{LIMIT, SOON};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_ignore_a_hung_worker_and_all_scans_finish_after_it_and_the_leader_die() {

@@ -6,6 +6,7 @@ use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::report::scenario;
 use chaos_tests::scan::{Artifact, LOG4SHELL, Scanner, finding, submit};
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
 use chaos_tests::webhook::Verdict;
 use chaos_tests::{require, timing};
@@ -13,7 +14,6 @@ use serde_json::{Value, json};
 use trow_raft_types::clock;
 
 use super::site::{HOST, Registry};
-use crate::reclaim::site::{LIMIT, SOON, Site};
 use crate::released::review::Hooks;
 
 const POLICY: &str = "version: 1\ndefault: allow\nvulnerabilities: { severity: critical, grace: 0s }\n";
@@ -27,7 +27,7 @@ async fn a_vulnerability_denies_a_new_deployment_but_not_its_pods_or_an_exceptio
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_scanning_the_condition_and_the_commands_say_how_to_enable_it() {
     scenario("scan-disabled", LIMIT, async {
-        let site = Site::start(Plan::of(1)).await?;
+        let site = TestCluster::start(Plan::of(1)).await?;
         Artifact::image(&[])?.push(&site.nodes[0], "app", "1").await?;
         let file = site.cluster.root().join("policy.yaml");
         std::fs::write(&file, POLICY)?;

@@ -7,11 +7,11 @@ use chaos_tests::client::Client;
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::process::Node;
 use chaos_tests::scan::{Advisory, DATABASE, JAVA_DATABASE, Scanner};
+use chaos_tests::test_cluster::{SOON, TestCluster};
 use chaos_tests::upstream::Upstream;
 use chaos_tests::wait::until;
 use serde_json::Value;
 
-use crate::reclaim::site::{SOON, Site};
 use crate::released::review;
 
 /// The registry's own host name.
@@ -25,7 +25,7 @@ rules:
 ";
 
 pub struct Registry {
-    pub site: Site,
+    pub site: TestCluster,
     pub ghcr: Upstream,
     worker_secret: PathBuf,
 }
@@ -41,7 +41,7 @@ impl Registry {
         let mut cluster = Cluster::prepare(Plan::of(nodes).config(&config)).await?;
         review::listen(&mut cluster)?;
         cluster.start_all().await?;
-        let site = Site { nodes: cluster.clients(), cluster };
+        let site = TestCluster { nodes: cluster.clients(), cluster };
         let mut registry = Registry { site, ghcr, worker_secret: PathBuf::new() };
         registry.worker_secret = registry.robot("scan").await?;
         registry.set("access", ACCESS, 0).await?;

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use chaos_tests::report::scenario;
 use chaos_tests::scan::{Artifact, DATABASE, LOG4SHELL, OPENSSL, Scanner};
+use chaos_tests::test_cluster::{LIMIT, SOON};
 use chaos_tests::wait::until;
 use chaos_tests::{metrics, require, timing};
 use serde_json::Value;
 
 use super::site::{HOST, Registry};
-use crate::reclaim::site::{LIMIT, SOON};
 
 const DATABASE_NAME: &str = "ghcr.io/aquasecurity/trivy-db:2";
 

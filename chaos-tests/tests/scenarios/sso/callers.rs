@@ -5,11 +5,11 @@ use chaos_tests::client::Client;
 use chaos_tests::image::Image;
 use chaos_tests::issuer::{AUDIENCE, Algorithm, Issuer, UserAgent};
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::LIMIT;
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::site::{REPOS, Registry, request, run, text};
-use crate::reclaim::site::LIMIT;
 
 /// Each caller with its permissions on the admin API, and its actions on `public`, `team-a` and `team-b`.
 /// A `w` means pushing and deleting, and an `r` only pulling.

@@ -6,10 +6,10 @@ use chaos_tests::docker::Docker;
 use chaos_tests::layout::Layout;
 use chaos_tests::report::scenario;
 use chaos_tests::require;
+use chaos_tests::test_cluster::LIMIT;
 use chaos_tests::tool::Tool;
 
 use super::site::{Registry, fails, run};
-use crate::reclaim::site::LIMIT;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn docker_and_crane_push_after_trow_login() {

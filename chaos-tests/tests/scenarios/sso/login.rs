@@ -4,11 +4,11 @@ use anyhow::{Result, ensure};
 use chaos_tests::client::Answer;
 use chaos_tests::issuer::{AUDIENCE, Behaviour, UserAgent};
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::LIMIT;
 use chaos_tests::wait::until;
 use serde_json::json;
 
 use super::site::{Registry, policy, run, text};
-use crate::reclaim::site::LIMIT;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hundred_logins_succeed_behind_a_round_robin_proxy_also_with_200_groups() {

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use chaos_tests::issuer::{Behaviour, UserAgent};
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON};
 use chaos_tests::wait::until;
 use chaos_tests::{require, timing};
 use serde_json::json;
 
 use super::site::{Registry, run, text, with_bearer_token};
-use crate::reclaim::site::{LIMIT, SOON};
 
 const APP: &str = "team-a/app";
 

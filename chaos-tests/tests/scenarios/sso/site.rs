@@ -12,12 +12,12 @@ use chaos_tests::client::{Answer, Client};
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::issuer::{AUDIENCE, Algorithm, CLIENT_SECRET, Issuer, UserAgent};
+use chaos_tests::test_cluster::{SOON, TestCluster};
 use chaos_tests::tool::Tool;
 use chaos_tests::wait::until;
 use reqwest::Method;
 
 use crate::pull_through::private::WONDERLAND;
-use crate::reclaim::site::{SOON, Site};
 
 /// The repositories that have the tag `v1`.
 pub const REPOS: [&str; 3] = ["public/base", "team-a/app", "team-b/secret"];
@@ -52,7 +52,7 @@ rules:
 }
 
 pub struct Registry {
-    pub site: Site,
+    pub site: TestCluster,
     pub issuer: Issuer,
     /// The console's URL at the proxy.
     pub console: String,
@@ -69,7 +69,7 @@ impl Registry {
         let plan =
             Plan::of(nodes).config(&format!("{more}\n{}", settings(dir.path(), "recheck_interval = '2s'")?));
         let site =
-            Site::start(plan.env("TROW_AUTH_HTPASSWD", &users.display().to_string()).env(
+            TestCluster::start(plan.env("TROW_AUTH_HTPASSWD", &users.display().to_string()).env(
                 "TROW_LOG",
                 "info,trow_auth=trace,trow_api_oci=debug,trow_admin=debug,trow_console=debug",
             ))

@@ -3,13 +3,13 @@
 use anyhow::{Result, ensure};
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON};
 use chaos_tests::upstream::Upstream;
 use chaos_tests::wait::until;
 use futures::future::join_all;
 use reqwest::Method;
 
 use super::site::{Registry, fails, request, run, text, with_bearer_token};
-use crate::reclaim::site::{LIMIT, SOON};
 
 const CI: &str = "robot+team-a+ci";
 const APP: &str = "team-a/app";

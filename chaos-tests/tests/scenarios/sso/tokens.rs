@@ -7,11 +7,11 @@ use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::issuer::{CLIENT_SECRET, UserAgent};
 use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
 use reqwest::Method;
 
 use super::site::{Registry, fails, request, run, text, with_bearer_token};
-use crate::reclaim::site::{LIMIT, SOON, Site};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_has_a_part_of_its_owners_permissions_until_it_expires_or_is_revoked() {
@@ -94,7 +94,7 @@ async fn tokens_survive_a_restore_and_no_file_contains_a_secret() {
 }
 
 async fn secrets() -> Result<()> {
-    let (mut old, mut new) = tokio::try_join!(Registry::start(1, ""), Site::start(Plan::of(1)))?;
+    let (mut old, mut new) = tokio::try_join!(Registry::start(1, ""), TestCluster::start(Plan::of(1)))?;
     let (alice, login) = old.cli("alice").await?;
     let (pat, robot) = (
         run(&alice, "token create laptop").await?,

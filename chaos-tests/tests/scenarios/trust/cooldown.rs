@@ -7,13 +7,13 @@ use axum::extract::Path;
 use axum::routing::get;
 use chaos_tests::report::scenario;
 use chaos_tests::scan::Artifact;
+use chaos_tests::test_cluster::{LIMIT, SOON};
 use chaos_tests::upstream::Upstream;
 use chaos_tests::wait::until;
 use serde_json::json;
 use trow_raft_types::Digest;
 
 use super::site::Registry;
-use crate::reclaim::site::{LIMIT, SOON};
 
 const REPO: &str = "docker.io/acme/app";
 

@@ -6,6 +6,7 @@ use anyhow::{Result, ensure};
 use chaos_tests::report::scenario;
 use chaos_tests::scan::Artifact;
 use chaos_tests::sigstore::{self, Attachment, ISSUER, PROVENANCE, SIGNATURE, Signing, Sigstore, WORKFLOW};
+use chaos_tests::test_cluster::{LIMIT, SOON};
 use chaos_tests::tool::Tool;
 use chaos_tests::upstream::{Hold, Rule, Twist, Upstream};
 use chaos_tests::wait::until;
@@ -13,7 +14,6 @@ use chaos_tests::{require, timing};
 use trow_raft_types::Digest;
 
 use super::site::Registry;
-use crate::reclaim::site::{LIMIT, SOON};
 
 const REPO: &str = "ghcr.io/acme/app";
 const NOT_SIGNED: Option<&str> = Some("is not signed by release");

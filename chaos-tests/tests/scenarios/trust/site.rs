@@ -2,15 +2,15 @@
 
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
+use chaos_tests::test_cluster::{SOON, TestCluster};
 use chaos_tests::wait::until;
 use chaos_tests::webhook::Verdict;
 use serde_json::json;
 
-use crate::reclaim::site::{SOON, Site};
 use crate::released::review::{self, Hooks};
 
 pub struct Registry {
-    pub site: Site,
+    pub site: TestCluster,
     pub hooks: Hooks,
 }
 
@@ -22,7 +22,7 @@ impl Registry {
         review::listen(&mut cluster)?;
         cluster.start_all().await?;
         let hooks = Hooks::of(&mut cluster).await?;
-        Ok(Registry { site: Site { nodes: cluster.clients(), cluster }, hooks })
+        Ok(Registry { site: TestCluster { nodes: cluster.clients(), cluster }, hooks })
     }
 
     /// Sets the image policy, and returns the output.

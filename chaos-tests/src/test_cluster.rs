@@ -1,29 +1,37 @@
-//! A cluster, and what its administrator sees of an image.
+//! The common fixture of the scenarios: a running cluster, with a client for each node and the CLI.
+
+pub mod replication;
 
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use chaos_tests::audit;
-use chaos_tests::client::Client;
-use chaos_tests::cluster::{Cluster, Plan};
-use chaos_tests::image::Image;
-use chaos_tests::load::Acked;
-use chaos_tests::wait::until;
 use serde_json::Value;
 
+use crate::audit;
+use crate::client::Client;
+use crate::cluster::{Cluster, Plan};
+use crate::image::Image;
+use crate::load::Acked;
+use crate::wait::until;
+
+/// The time limit of a scenario.
 pub const LIMIT: Duration = Duration::from_secs(240);
+/// The time limit of one wait in a scenario.
 pub const SOON: Duration = Duration::from_secs(60);
 
-pub struct Site {
+/// A running cluster and its clients.
+pub struct TestCluster {
+    /// The nodes.
     pub cluster: Cluster,
     /// Commands and pushes go through the first.
     pub nodes: Vec<Client>,
 }
 
-impl Site {
-    pub async fn start(plan: Plan) -> Result<Site> {
+impl TestCluster {
+    /// Starts the cluster that `plan` describes.
+    pub async fn start(plan: Plan) -> Result<TestCluster> {
         let mut cluster = Cluster::start(plan).await?;
-        Ok(Site { nodes: cluster.clients(), cluster })
+        Ok(TestCluster { nodes: cluster.clients(), cluster })
     }
 
     /// Runs `trow`, which must end with `code`; all that it prints.
@@ -42,6 +50,7 @@ impl Site {
         Ok(())
     }
 
+    /// Runs `trow` with `--output json`, and parses the output.
     pub async fn json(&self, words: &str) -> Result<Value> {
         // It is one line, after whatever went to standard error.
         let said = self.ends(0, &format!("{words} --output json")).await?;
@@ -73,10 +82,12 @@ impl Site {
         held.filter(|file| image.blobs.iter().any(|(digest, _)| file.ends_with(&digest.hex()))).count()
     }
 
+    /// Waits until no node stores any of the image's blobs.
     pub async fn until_gone(&self, image: &Image) -> Result<()> {
         until("no node has its files", SOON, async || Ok(self.files(image) == 0)).await.map(drop)
     }
 
+    /// Stops the nodes and deletes their files. Call it when the scenario has passed.
     pub fn done(self) -> Result<()> {
         self.cluster.done();
         Ok(())
