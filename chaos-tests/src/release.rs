@@ -19,7 +19,7 @@ mod plan;
 mod progress;
 mod round;
 mod shelf;
-mod site;
+mod testbed;
 mod text;
 mod verdict;
 
@@ -37,7 +37,7 @@ pub use progress::{Goal, Progress};
 use crate::{binary, require};
 use progress::Failure;
 use round::Round;
-use site::{Setup, Site};
+use testbed::{Setup, Testbed};
 
 /// How long anything may take that must happen. The run judges no speed, so this is only for what never does.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -69,33 +69,33 @@ pub async fn run(dir: &Path, seed: Option<u64>, goal: Goal) -> Result<Progress> 
         format!("{}, {}", binary::trow().display(), Digest::sha256(&std::fs::read(binary::trow())?));
     progress.programs.insert(progress.rounds + 1, program);
     progress.save(dir)?;
-    let mut kept: Option<Site> = None;
+    let mut kept: Option<Testbed> = None;
     while !progress.is_complete() && progress.rounds < progress.goal.max_rounds {
         let (began, number) = (Instant::now(), progress.rounds + 1);
         let mut rng = StdRng::seed_from_u64(progress.seed.wrapping_mul(1_000_003).wrapping_add(number));
-        let classes = plan::choose(&progress, kept.as_ref().is_none_or(Site::has_spare), &mut rng);
+        let classes = plan::choose(&progress, kept.as_ref().is_none_or(Testbed::has_spare), &mut rng);
         let names: Vec<String> = classes.iter().map(Class::to_string).collect();
         eprintln!("round {number}: {}", names.join(", "));
         let setup = Setup::of(&classes);
-        if let Some(site) = kept.take_if(|_| setup != Setup::Ordinary) {
-            site.done();
+        if let Some(testbed) = kept.take_if(|_| setup != Setup::Ordinary) {
+            testbed.done();
         }
-        let site = match kept.take() {
-            Some(site) => Ok(site),
-            None => Site::found(setup).await,
+        let testbed = match kept.take() {
+            Some(testbed) => Ok(testbed),
+            None => Testbed::found(setup).await,
         };
-        let failures = match site {
-            Ok(mut site) => {
+        let failures = match testbed {
+            Ok(mut testbed) => {
                 let restores = progress.is_restore_due();
                 let history = dir.join(format!("histories/{number}.jsonl"));
-                let round = Round::new(&mut site, &mut progress, rng);
+                let round = Round::new(&mut testbed, &mut progress, rng);
                 let failures = round.run(&classes, restores, &history).await;
                 if !failures.is_empty() {
-                    site.keep_logs(&dir.join(format!("failed/{number}")))?;
+                    testbed.keep_logs(&dir.join(format!("failed/{number}")))?;
                 } else if setup == Setup::DefaultGrace {
-                    site.done();
+                    testbed.done();
                 } else {
-                    kept = Some(site);
+                    kept = Some(testbed);
                 }
                 failures
             }
@@ -115,13 +115,13 @@ pub async fn run(dir: &Path, seed: Option<u64>, goal: Goal) -> Result<Progress> 
         progress.save(dir)?;
         eprintln!("round {number} took {:.0?}; {}", began.elapsed(), progress.summary());
     }
-    if let Some(site) = kept {
-        if let Err(error) = site.cluster.settled(PATIENCE).await {
+    if let Some(testbed) = kept {
+        if let Err(error) = testbed.cluster.settled(PATIENCE).await {
             let (rule, what) = ("needless copies go".to_owned(), format!("{error:#}"));
             progress.violations.push(Failure { round: progress.rounds, faults: Vec::new(), rule, what });
             progress.save(dir)?;
         }
-        site.done();
+        testbed.done();
     }
     Ok(progress)
 }

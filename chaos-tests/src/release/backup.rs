@@ -7,7 +7,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use reqwest::Method;
 
 use super::shelf::{self, Item, State};
-use super::site::{KEPT, Site};
+use super::testbed::{KEPT, Testbed};
 use super::{PATIENCE, verdict};
 use crate::audit;
 use crate::client::Client;
@@ -27,13 +27,14 @@ pub(super) struct Contents {
 }
 
 impl Contents {
-    pub(super) fn now(site: &Site, load: &Shared) -> Contents {
-        let mut images = vec![(KEPT.to_owned(), site.layers.clone()), (KEPT.to_owned(), site.canary.clone())];
+    pub(super) fn now(testbed: &Testbed, load: &Shared) -> Contents {
+        let mut images =
+            vec![(KEPT.to_owned(), testbed.layers.clone()), (KEPT.to_owned(), testbed.canary.clone())];
         images.extend(load.acked().into_iter().filter_map(|acked| match acked {
             Acked::Manifest(repo, image) => Some((repo, image)),
             Acked::Blob(..) => None,
         }));
-        Contents { images, events: load.history.events(), shelf: site.shelf.lock().items.clone() }
+        Contents { images, events: load.history.events(), shelf: testbed.shelf.lock().items.clone() }
     }
 
     /// The blobs of the images that are not deleted.
@@ -105,21 +106,21 @@ impl Contents {
 }
 
 /// Where the backups of this cluster go.
-pub(super) fn dir(site: &Site) -> String {
-    site.cluster.root().join("backup").display().to_string()
+pub(super) fn dir(testbed: &Testbed) -> String {
+    testbed.cluster.root().join("backup").display().to_string()
 }
 
 /// Ends the holds of backups that were cut off, each of which would keep twenty rounds from reclaiming.
-pub(super) async fn end_holds(site: &Site) -> Result<()> {
+pub(super) async fn end_holds(testbed: &Testbed) -> Result<()> {
     let logs: String =
-        site.cluster.nodes.iter().filter_map(|node| std::fs::read_to_string(&node.log).ok()).collect();
+        testbed.cluster.nodes.iter().filter_map(|node| std::fs::read_to_string(&node.log).ok()).collect();
     // Nodes may have run the previous version, which words these lines differently.
     let logs =
         logs.replace("a backup begins", "backup started").replace("a backup has ended", "backup ended");
     let ids = |words: &str| {
         logs.lines().filter_map(|line| Some(line.split_once(words)?.1.trim())).collect::<BTreeSet<_>>()
     };
-    let node = site.clients().pop().context("a member")?.authorized(&site.authorization);
+    let node = testbed.clients().pop().context("a member")?.authorized(&testbed.authorization);
     for id in ids("backup started backup=").difference(&ids("backup ended backup=")) {
         node.send("end a hold", node.request(Method::DELETE, &format!("/-/trow/v1/backups/{id}"))).await?;
     }
@@ -128,16 +129,16 @@ pub(super) async fn end_holds(site: &Site) -> Result<()> {
 
 /// Restores the backup into a new cluster of `size` nodes, which must have `contents` but for what was deleted since.
 pub(super) async fn restore(
-    site: &Site,
+    testbed: &Testbed,
     mut contents: Contents,
     history: &[Event],
     size: usize,
 ) -> Result<()> {
-    let now = site.shelf.lock().items.clone();
+    let now = testbed.shelf.lock().items.clone();
     let stayed = |item: &Item| now.iter().any(|other| other.tag == item.tag && other.state == State::Present);
     contents.shelf.retain(|item| item.is_gone() || stayed(item));
     let mut cluster = Cluster::start(Plan::of(size)).await?;
-    let restore = ["restore", &dir(site)];
+    let restore = ["restore", &dir(testbed)];
     let restored =
         tokio::time::timeout(PATIENCE, cluster.admin.run(&cluster.nodes[0].client, &restore)).await;
     let (code, out, err) = restored.context("trow restore does not end")??;

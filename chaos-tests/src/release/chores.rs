@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 use super::backup::{self, Contents};
-use super::site::Site;
+use super::testbed::Testbed;
 use crate::history::Kind;
 use crate::load::Shared;
 
@@ -24,15 +24,15 @@ pub(super) struct Chores {
 
 impl Chores {
     /// Runs `trow ARGUMENTS` through `node`.
-    pub(super) fn begin(&mut self, site: &Site, node: usize, name: &'static str, arguments: &[&str]) {
-        let command = run(site, node, arguments);
+    pub(super) fn begin(&mut self, testbed: &Testbed, node: usize, name: &'static str, arguments: &[&str]) {
+        let command = run(testbed, node, arguments);
         self.others.spawn(async move { (name, command.await) });
     }
 
     /// Once in a round, since all backups of a cluster go to one directory.
-    pub(super) fn begin_backup(&mut self, site: &Site, node: usize, load: &Shared) {
-        let contents = Contents::now(site, load);
-        let command = run(site, node, &["backup", &backup::dir(site)]);
+    pub(super) fn begin_backup(&mut self, testbed: &Testbed, node: usize, load: &Shared) {
+        let contents = Contents::now(testbed, load);
+        let command = run(testbed, node, &["backup", &backup::dir(testbed)]);
         self.backup.spawn(async move { (command.await, contents) });
     }
 
@@ -44,8 +44,8 @@ impl Chores {
     }
 }
 
-fn run(site: &Site, node: usize, arguments: &[&str]) -> impl Future<Output = Kind> + use<> {
-    let (admin, server) = (site.cluster.admin.clone(), site.cluster.nodes[node].client.clone());
+fn run(testbed: &Testbed, node: usize, arguments: &[&str]) -> impl Future<Output = Kind> + use<> {
+    let (admin, server) = (testbed.cluster.admin.clone(), testbed.cluster.nodes[node].client.clone());
     let arguments: Vec<String> = arguments.iter().map(ToString::to_string).collect();
     async move {
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();

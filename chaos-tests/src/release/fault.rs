@@ -18,7 +18,7 @@ use rand::rngs::StdRng;
 use rustix::process::Pid;
 use serde_json::Value;
 
-use super::site::Site;
+use super::testbed::Testbed;
 use super::{Class, clock};
 use crate::content::Content;
 use crate::strace::Strace;
@@ -30,7 +30,7 @@ const EFFECT: Duration = Duration::from_secs(45);
 /// A fault that is about to strike.
 #[derive(Debug)]
 pub(super) struct Strike<'a> {
-    pub site: &'a mut Site,
+    pub testbed: &'a mut Testbed,
     pub rng: &'a mut StdRng,
     pub node: usize,
     /// The nodes that may not be members after the round.
@@ -100,7 +100,7 @@ impl Strike<'_> {
             Class::ZeroFreeSpace => self
                 .fill_completely()
                 .await
-                .or_else(|error| disk::make_room(self.site, self.node).and(Err(error))),
+                .or_else(|error| disk::make_room(self.testbed, self.node).and(Err(error))),
             Class::ReadErrors => self.fail_reads().await,
             Class::ReadOnly => self.turn_read_only().await,
             Class::SlowDisk => self.slow_syncs().await,
@@ -125,45 +125,45 @@ impl Fault {
     }
 
     /// Whether it lasts now; it has not been lifted yet.
-    pub(super) async fn is_in_force(&self, site: &mut Site) -> bool {
+    pub(super) async fn is_in_force(&self, testbed: &mut Testbed) -> bool {
         let node = self.node;
         match &self.hold {
             Hold::Dead(_) | Hold::Paused | Hold::Cut(_) | Hold::Slow(_) | Hold::Clock => true,
             Hold::CorruptLog { .. } => true,
-            Hold::Filled => disk::is_exhausted(site.node(node)),
-            Hold::Traced(pid, _) => site.runs(node) && site.node(node).pid() == Some(*pid),
+            Hold::Filled => disk::is_exhausted(testbed.node(node)),
+            Hold::Traced(pid, _) => testbed.runs(node) && testbed.node(node).pid() == Some(*pid),
             Hold::Rotten(file, right) => differs(file, *right),
-            Hold::WrongState => !damage::fetched(site.node(node)).exists(),
-            Hold::Starting => !site.is_ready(node).await,
-            Hold::Draining => site.runs(node),
-            Hold::Removed { .. } => member::partitions_move(site).await,
+            Hold::WrongState => !damage::fetched(testbed.node(node)).exists(),
+            Hold::Starting => !testbed.is_ready(node).await,
+            Hold::Draining => testbed.runs(node),
+            Hold::Removed { .. } => member::partitions_move(testbed).await,
         }
     }
 
     /// Ends it, as far as that is up to the harness; whether anything is.
-    pub(super) fn lift(&mut self, site: &mut Site) -> Result<bool> {
+    pub(super) fn lift(&mut self, testbed: &mut Testbed) -> Result<bool> {
         let node = self.node;
         match std::mem::replace(&mut self.hold, Hold::Dead(Vec::new())) {
-            Hold::Dead(nodes) => nodes.into_iter().try_for_each(|node| site.start(node))?,
-            Hold::Paused => site.node(node).resume(),
-            Hold::Cut(links) => network::mend(site, &links),
-            Hold::Slow(links) => network::speed_up(site, &links),
-            Hold::Filled => disk::make_room(site, node)?,
+            Hold::Dead(nodes) => nodes.into_iter().try_for_each(|node| testbed.start(node))?,
+            Hold::Paused => testbed.node(node).resume(),
+            Hold::Cut(links) => network::mend(testbed, &links),
+            Hold::Slow(links) => network::speed_up(testbed, &links),
+            Hold::Filled => disk::make_room(testbed, node)?,
             Hold::Traced(_, strace) => drop(strace),
-            Hold::Clock => clock::set(&site.machines[node].clock, 0)?,
+            Hold::Clock => clock::set(&testbed.machines[node].clock, 0)?,
             Hold::CorruptLog { crashes } => {
                 if crashes {
-                    site.kill(node);
-                } else if site.runs(node) {
-                    member::stop_soon(site, node);
+                    testbed.kill(node);
+                } else if testbed.runs(node) {
+                    member::stop_soon(testbed, node);
                 }
-                site.start(node)?;
+                testbed.start(node)?;
             }
             Hold::Removed { comes_back: true } => {
-                site.kill(node);
-                site.start(node)?;
+                testbed.kill(node);
+                testbed.start(node)?;
             }
-            Hold::Removed { comes_back: false } => site.wipe(node)?,
+            Hold::Removed { comes_back: false } => testbed.wipe(node)?,
             Hold::Rotten(..) | Hold::WrongState | Hold::Starting | Hold::Draining => return Ok(false),
         }
         Ok(true)
@@ -173,15 +173,17 @@ impl Fault {
     ///
     /// # Errors
     /// It had no effect.
-    pub(super) fn confirm(&mut self, site: &mut Site, before: &Value, after: &Value) -> Result<()> {
-        if let Some(log) = site.machines[self.node].corrupt_log.take_if(|_| self.class == Class::LogBitFlip) {
+    pub(super) fn confirm(&mut self, testbed: &mut Testbed, before: &Value, after: &Value) -> Result<()> {
+        if let Some(log) =
+            testbed.machines[self.node].corrupt_log.take_if(|_| self.class == Class::LogBitFlip)
+        {
             let flipped = self.evidence.take().unwrap_or_default();
-            let outcome = log.outcome(&std::fs::read_to_string(&site.node(self.node).log)?);
+            let outcome = log.outcome(&std::fs::read_to_string(&testbed.node(self.node).log)?);
             self.evidence =
                 Some(format!("{flipped}; {}", outcome.map_err(|error| error.context(flipped.clone()))?));
         }
         if self.evidence.is_none() {
-            self.evidence = Some(member::evidence(self.class, self.node, site, before, after)?);
+            self.evidence = Some(member::evidence(self.class, self.node, testbed, before, after)?);
         }
         Ok(())
     }

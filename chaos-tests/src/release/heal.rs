@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
 use super::PATIENCE;
-use super::site::{FOUNDERS, Site};
+use super::testbed::{FOUNDERS, Testbed};
 
 /// A node is started so often at most.
 const STARTS: usize = 3;
@@ -22,16 +22,16 @@ const PREVIOUS_METADATA: &str = "raft.before";
 ///
 /// # Errors
 /// It does not settle.
-pub(super) async fn settle(site: &mut Site) -> Result<Value> {
+pub(super) async fn settle(testbed: &mut Testbed) -> Result<Value> {
     let leaving: Vec<usize> =
-        (0..site.machines.len()).filter(|node| site.machines[*node].is_leaving).collect();
-    let (end, mut starts) = (Instant::now() + PATIENCE, vec![0; site.machines.len()]);
+        (0..testbed.machines.len()).filter(|node| testbed.machines[*node].is_leaving).collect();
+    let (end, mut starts) = (Instant::now() + PATIENCE, vec![0; testbed.machines.len()]);
     let mut scrubs = 0;
     for turn in 0.. {
-        let why = match step(site, &leaving, &mut starts, &mut scrubs, turn).await {
+        let why = match step(testbed, &leaving, &mut starts, &mut scrubs, turn).await {
             Ok(status) => {
-                site.members = site.members_of(&status)?;
-                for machine in &mut site.machines {
+                testbed.members = testbed.members_of(&status)?;
+                for machine in &mut testbed.machines {
                     (machine.may_end, machine.is_leaving, machine.had_read_errors) = (false, false, false);
                 }
                 return Ok(status);
@@ -39,8 +39,9 @@ pub(super) async fn settle(site: &mut Site) -> Result<Value> {
             Err(why) => why,
         };
         if Instant::now() > end {
-            let asked = site.awake().pop().context("no node runs")?;
-            let status = site.cluster.admin.status(&site.machines[asked].client).await.unwrap_or_default();
+            let asked = testbed.awake().pop().context("no node runs")?;
+            let status =
+                testbed.cluster.admin.status(&testbed.machines[asked].client).await.unwrap_or_default();
             bail!("not settled after {PATIENCE:?}: {why:#}\n{status}");
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
@@ -49,66 +50,68 @@ pub(super) async fn settle(site: &mut Site) -> Result<Value> {
 }
 
 async fn step(
-    site: &mut Site,
+    testbed: &mut Testbed,
     leaving: &[usize],
     starts: &mut [usize],
     scrubs: &mut usize,
     turn: usize,
 ) -> Result<Value> {
-    let mut start = |site: &mut Site, node: usize| {
-        if site.runs(node) || starts[node] == STARTS {
+    let mut start = |testbed: &mut Testbed, node: usize| {
+        if testbed.runs(node) || starts[node] == STARTS {
             return Ok(());
         }
         starts[node] += 1;
-        site.start(node)
+        testbed.start(node)
     };
-    let all = 0..site.machines.len();
-    let staying: Vec<usize> = site.members.keys().copied().filter(|node| !leaving.contains(node)).collect();
-    staying.iter().try_for_each(|node| start(site, *node))?;
+    let all = 0..testbed.machines.len();
+    let staying: Vec<usize> =
+        testbed.members.keys().copied().filter(|node| !leaving.contains(node)).collect();
+    staying.iter().try_for_each(|node| start(testbed, *node))?;
     // Looked at before the status is, so that a node which has ended cannot have joined since.
-    let ended: Vec<usize> = all.clone().filter(|node| !site.runs(*node)).collect();
+    let ended: Vec<usize> = all.clone().filter(|node| !testbed.runs(*node)).collect();
     let asked = staying[turn % staying.len()];
-    let members = site.members_of(&site.status(asked).await?)?;
+    let members = testbed.members_of(&testbed.status(asked).await?)?;
     for node in ended {
         if members.contains_key(&node) {
-            start(site, node)?;
-        } else if site.node(node).data_dir.join("VERSION").exists() {
-            site.wipe(node)?;
+            start(testbed, node)?;
+        } else if testbed.node(node).data_dir.join("VERSION").exists() {
+            testbed.wipe(node)?;
         }
     }
-    let is_leaving =
-        |site: &Site, node: &usize| leaving.contains(node) && members.get(node) == site.members.get(node);
-    let awake = site.awake();
-    let lasting = awake.iter().filter(|node| !is_leaving(site, node)).count();
+    let is_leaving = |testbed: &Testbed, node: &usize| {
+        leaving.contains(node) && members.get(node) == testbed.members.get(node)
+    };
+    let awake = testbed.awake();
+    let lasting = awake.iter().filter(|node| !is_leaving(testbed, node)).count();
     if let Some(spare) = all.filter(|_| lasting < FOUNDERS).find(|node| !awake.contains(node)) {
-        start(site, spare)?;
+        start(testbed, spare)?;
     }
-    ensure!(!leaving.iter().any(|node| is_leaving(site, node)), "a member has not left");
-    ensure!(members.keys().eq(&site.awake()), "the members are {members:?}, and {awake:?} run");
+    ensure!(!leaving.iter().any(|node| is_leaving(testbed, node)), "a member has not left");
+    ensure!(members.keys().eq(&testbed.awake()), "the members are {members:?}, and {awake:?} run");
 
-    let health = site.health(asked, "settled").await?;
-    let status = site.status(asked).await?;
+    let health = testbed.health(asked, "settled").await?;
+    let status = testbed.status(asked).await?;
     // A lost node may return from a recovery with later entries. None was acknowledged, so nothing needs to be salvaged.
     if format!("{health}{status}").contains(PREVIOUS_METADATA) {
         for node in members.keys() {
-            let _ = std::fs::remove_dir_all(site.node(*node).data_dir.join(PREVIOUS_METADATA));
+            let _ = std::fs::remove_dir_all(testbed.node(*node).data_dir.join(PREVIOUS_METADATA));
         }
     }
-    let faulty = members.keys().filter(|node| site.machines[**node].had_read_errors);
-    let faulty: Vec<String> = faulty.map(|node| site.name(*node)).collect();
+    let faulty = members.keys().filter(|node| testbed.machines[**node].had_read_errors);
+    let faulty: Vec<String> = faulty.map(|node| testbed.name(*node)).collect();
     if *scrubs < SCRUBS && needs_scrub(&status, &faulty) {
         eprintln!("  read errors aborted a scrub, so trow scrub runs again");
         *scrubs += 1;
-        site.try_command(asked, &["scrub"]).await?;
+        testbed.try_command(asked, &["scrub"]).await?;
     }
     // Copies that are too many may take a minute to go, and no promise rests on that. The end of a run waits for them.
     let only_surplus = reports_surplus(&health)
         && ["under_replicated", "away", "lost"].iter().all(|wrong| status["blobs"][wrong] == 0)
         && status["blobs"]["counted"] == true;
     ensure!(only_surplus || health["met"] == true, "{health}");
-    ensure!(site.members_of(&status)? == members && members.len() >= FOUNDERS, "the members change");
+    ensure!(testbed.members_of(&status)? == members && members.len() >= FOUNDERS, "the members change");
     for node in members.keys() {
-        ensure!(site.is_ready(*node).await, "{} is not ready", site.name(*node));
+        ensure!(testbed.is_ready(*node).await, "{} is not ready", testbed.name(*node));
     }
     let rows = status["members"].as_array().context("members")?;
     let may_rise = rows.iter().all(|member| member["max_level"].as_u64() > status["level"].as_u64());

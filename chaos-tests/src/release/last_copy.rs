@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use trow_raft_types::Digest;
 
-use super::site::FILLER;
+use super::testbed::FILLER;
 
 /// The length of a SHA-256 digest in hex.
 const HEX: usize = 64;

@@ -5,7 +5,7 @@
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::site::FOUNDERS;
+use super::testbed::FOUNDERS;
 use super::{Class, Progress};
 
 /// The most faults in a round.

@@ -17,7 +17,7 @@ use super::backup::{self, Contents};
 use super::chores::Chores;
 use super::fault::Fault;
 use super::last_copy::LastCopies;
-use super::site::{MACHINES, Site};
+use super::testbed::{MACHINES, Testbed};
 use super::verdict::{self, Finding};
 use super::{Class, PATIENCE, Progress, heal};
 use crate::history::{Kind, Op};
@@ -30,7 +30,7 @@ const LAST_COPY: &str = "no procedure destroys the last copy";
 /// A round that is under way.
 #[derive(Debug)]
 pub(super) struct Round<'a> {
-    site: &'a mut Site,
+    testbed: &'a mut Testbed,
     progress: &'a mut Progress,
     rng: StdRng,
     struck: Vec<Struck>,
@@ -54,9 +54,9 @@ struct Struck {
 }
 
 impl<'a> Round<'a> {
-    pub(super) fn new(site: &'a mut Site, progress: &'a mut Progress, rng: StdRng) -> Self {
+    pub(super) fn new(testbed: &'a mut Testbed, progress: &'a mut Progress, rng: StdRng) -> Self {
         Round {
-            site,
+            testbed,
             progress,
             rng,
             struck: Vec::new(),
@@ -76,12 +76,13 @@ impl<'a> Round<'a> {
             result = self.clean_up().await;
         }
         self.found.extend(result.err().map(|error| ("a round has a verdict", format!("{error:#}"))));
-        verdict::count_reclaimed(self.site);
-        let mut shelf = self.site.shelf.lock();
+        verdict::count_reclaimed(self.testbed);
+        let mut shelf = self.testbed.shelf.lock();
         shelf.done.drain(..).for_each(|(name, kind)| self.progress.operations.count(name, kind));
         self.found.extend(shelf.resurrected.drain(..).map(|what| ("nothing deleted comes back", what)));
-        self.found.extend(self.site.surprises.drain(..).map(|what| ("a node does only what it may", what)));
-        for node in &self.site.cluster.nodes {
+        self.found
+            .extend(self.testbed.surprises.drain(..).map(|what| ("a node does only what it may", what)));
+        for node in &self.testbed.cluster.nodes {
             let log = std::fs::read_to_string(&node.log).unwrap_or_default();
             let panic = log.lines().find(|line| line.contains("panicked"));
             self.found.extend(panic.map(|line| ("no node panics", format!("{}: {line}", node.name))));
@@ -90,8 +91,9 @@ impl<'a> Round<'a> {
     }
 
     async fn steps(&mut self, classes: &[Class], restores: bool, file: &Path) -> Result<()> {
-        let (began, asked) = (Instant::now(), *self.site.members.keys().next_back().context("a member")?);
-        let before = until_ok("there is a status", PATIENCE, async || self.site.status(asked).await).await?;
+        let (began, asked) = (Instant::now(), *self.testbed.members.keys().next_back().context("a member")?);
+        let before =
+            until_ok("there is a status", PATIENCE, async || self.testbed.status(asked).await).await?;
         match classes {
             [Class::Recovery, others @ ..] => self.recovery(others).await?,
             [Class::MistakenRecovery, others @ ..] => self.mistaken_recovery(others).await?,
@@ -112,7 +114,7 @@ impl<'a> Round<'a> {
         }
 
         self.before_procedure("restarting and replacing nodes");
-        let after = match heal::settle(self.site).await {
+        let after = match heal::settle(self.testbed).await {
             Ok(after) => after,
             Err(error) => {
                 self.found.push(("the cluster heals", format!("{error:#}")));
@@ -125,7 +127,7 @@ impl<'a> Round<'a> {
         let (outcomes, backed_up) = std::mem::take(&mut self.chores).finish().await;
         outcomes.into_iter().for_each(|(name, kind)| self.progress.operations.count(name, kind));
         self.before_procedure("trow scrub");
-        self.found.extend(verdict::of_cluster(self.site, &load).await);
+        self.found.extend(verdict::of_cluster(self.testbed, &load).await);
         eprintln!(
             "  lifted after {stormed:.0?}, settled after {settled:.0?}, judged after {:.0?}",
             began.elapsed()
@@ -140,30 +142,30 @@ impl<'a> Round<'a> {
 
     /// The data directories of `nodes`, and the backup directory.
     fn dirs(&self, nodes: impl IntoIterator<Item = usize>) -> Vec<PathBuf> {
-        let disks = nodes.into_iter().map(|node| self.site.cluster.nodes[node].data_dir.clone());
-        disks.chain([backup::dir(self.site).into()]).collect()
+        let disks = nodes.into_iter().map(|node| self.testbed.cluster.nodes[node].data_dir.clone());
+        disks.chain([backup::dir(self.testbed).into()]).collect()
     }
 
     /// Records which blobs have an intact copy as the operator begins `procedure`.
     fn before_procedure(&mut self, procedure: &'static str) {
-        let (needed, dirs) = (Contents::now(self.site, &self.load).needed_blobs(), self.dirs(0..MACHINES));
+        let (needed, dirs) = (Contents::now(self.testbed, &self.load).needed_blobs(), self.dirs(0..MACHINES));
         self.copies.before(procedure, &needed, &dirs);
     }
 
     /// Checks the invariants that concern only the files on the disks.
     fn check_files(&mut self) -> Result<()> {
-        (0..MACHINES).try_for_each(|node| self.site.mount(node))?;
-        let needed = Contents::now(self.site, &self.load).needed_blobs();
+        (0..MACHINES).try_for_each(|node| self.testbed.mount(node))?;
+        let needed = Contents::now(self.testbed, &self.load).needed_blobs();
         let violation = self.copies.violation(&needed, &self.dirs(0..MACHINES));
         self.found.extend(violation.map(|what| (LAST_COPY, what)));
-        self.found.extend(verdict::of_quarantine(self.site));
+        self.found.extend(verdict::of_quarantine(self.testbed));
         Ok(())
     }
 
     /// Counts the faults that have evidence, and their pairs.
     fn count(&mut self, before: &Value, after: &Value) {
         for Struck { fault, .. } in &mut self.struck {
-            if let Err(error) = fault.confirm(self.site, before, after) {
+            if let Err(error) = fault.confirm(self.testbed, before, after) {
                 self.found.push(("a fault takes effect", format!("{}: {error:#}", fault.class)));
             }
         }
@@ -171,8 +173,9 @@ impl<'a> Round<'a> {
             let Some(evidence) = &fault.evidence else { continue };
             let count = self.progress.faults.entry(fault.class).or_default();
             count.effective += 1;
-            count.on_leader +=
-                u64::from(fault.class == Class::PowerAll || before["leader"] == self.site.name(fault.node));
+            count.on_leader += u64::from(
+                fault.class == Class::PowerAll || before["leader"] == self.testbed.name(fault.node),
+            );
             count.acknowledged += lifted.map_or(0, |lifted| lifted - writes) as u64;
             count.evidence.clone_from(evidence);
             for other in met.iter().map(|at| &self.struck[*at].fault).filter(|other| other.evidence.is_some())
@@ -187,20 +190,20 @@ impl<'a> Round<'a> {
         let contents = match backed_up {
             Some(contents) => contents,
             None => {
-                let contents = Contents::now(self.site, load);
+                let contents = Contents::now(self.testbed, load);
                 self.before_procedure("trow backup");
-                self.command(&["backup", &backup::dir(self.site)]).await?;
+                self.command(&["backup", &backup::dir(self.testbed)]).await?;
                 self.progress.operations.count("backup", Kind::Ok);
                 contents
             }
         };
         self.before_procedure("trow restore");
-        backup::restore(self.site, contents, &load.history.events(), self.rng.random_range(1..=3)).await
+        backup::restore(self.testbed, contents, &load.history.events(), self.rng.random_range(1..=3)).await
     }
 
     /// Deletes the repositories of the round, so that their blobs are collected under the faults of the next one.
     async fn clean_up(&mut self) -> Result<()> {
-        verdict::read(async || backup::end_holds(self.site).await).await?;
+        verdict::read(async || backup::end_holds(self.testbed).await).await?;
         let repositories = self.load.acked().into_iter().filter_map(|acked| match acked {
             Acked::Manifest(repo, _) => Some(repo),
             Acked::Blob(..) => None,
@@ -214,6 +217,6 @@ impl<'a> Round<'a> {
 
     /// Runs `trow` on the settled cluster, until it succeeds.
     async fn command(&self, arguments: &[&str]) -> Result<()> {
-        self.site.command(*self.site.members.keys().next().context("a member")?, arguments, &[0]).await
+        self.testbed.command(*self.testbed.members.keys().next().context("a member")?, arguments, &[0]).await
     }
 }

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use super::backup::Contents;
 use super::fault::differs;
 use super::shelf::State;
-use super::site::Site;
+use super::testbed::Testbed;
 use super::{PATIENCE, last_copy};
 use crate::audit;
 use crate::check::{Expect, check};
@@ -35,11 +35,11 @@ pub(super) fn of_history(load: &Shared, faults: usize) -> Vec<Finding> {
 }
 
 /// What is wrong with the settled cluster.
-pub(super) async fn of_cluster(site: &Site, load: &Shared) -> Vec<Finding> {
-    let (nodes, contents, events) = (site.clients(), Contents::now(site, load), load.history.events());
+pub(super) async fn of_cluster(testbed: &Testbed, load: &Shared) -> Vec<Finding> {
+    let (nodes, contents, events) = (testbed.clients(), Contents::now(testbed, load), load.history.events());
     // First, since a damaged row may be served until the scrub has found it.
-    let scrubbed = scrub(site).await;
-    site.shelf.lock().done.extend(scrubbed.is_ok().then_some(("scrub", Kind::Ok)));
+    let scrubbed = scrub(testbed).await;
+    testbed.shelf.lock().done.extend(scrubbed.is_ok().then_some(("scrub", Kind::Ok)));
     let checks = [
         ("damage is healed", scrubbed),
         ("nothing acknowledged is lost", read(async || contents.are_found(&nodes).await).await),
@@ -47,9 +47,9 @@ pub(super) async fn of_cluster(site: &Site, load: &Shared) -> Vec<Finding> {
         ("all nodes have the last tags", read(async || audit::tags(&nodes, &events).await).await),
         (
             "all nodes have one state",
-            read(async || audit::same_state(&site.cluster.admin, &nodes).await).await,
+            read(async || audit::same_state(&testbed.cluster.admin, &nodes).await).await,
         ),
-        ("each blob has three sound copies", until_ok("it is so", PATIENCE, async || copies(site)).await),
+        ("each blob has three sound copies", until_ok("it is so", PATIENCE, async || copies(testbed)).await),
     ];
     checks.into_iter().filter_map(|(rule, result)| Some((rule, format!("{:#}", result.err()?)))).collect()
 }
@@ -65,16 +65,16 @@ pub(super) async fn read(check: impl AsyncFn() -> Result<()>) -> Result<()> {
 }
 
 /// A pass that began before the damage was done may be still under way, so only files tell whether all is found.
-async fn scrub(site: &Site) -> Result<()> {
-    let asked = &site.cluster.nodes[*site.members.keys().next().context("a member")?].client;
+async fn scrub(testbed: &Testbed) -> Result<()> {
+    let asked = &testbed.cluster.nodes[*testbed.members.keys().next().context("a member")?].client;
     until_ok("a scrub finds all whole", PATIENCE, async || {
-        let scrub = site.cluster.admin.run(asked, &["scrub", "--output", "json"]);
+        let scrub = testbed.cluster.admin.run(asked, &["scrub", "--output", "json"]);
         let (code, out, err) = tokio::time::timeout(PATIENCE, scrub).await??;
         ensure!(code == 0, "it ends with {code}: {err}{out}");
         ensure!(!out.contains("not_compared"), "a state was not compared: {out}");
-        for node in site.members.keys().map(|node| &site.cluster.nodes[*node]) {
+        for node in testbed.members.keys().map(|node| &testbed.cluster.nodes[*node]) {
             let rotten =
-                site.layers.blobs.iter().find(|(digest, right)| differs(&node.file_of(digest), *right));
+                testbed.layers.blobs.iter().find(|(digest, right)| differs(&node.file_of(digest), *right));
             ensure!(rotten.is_none(), "{} has a damaged file of {rotten:?}", node.name);
         }
         Ok(())
@@ -82,20 +82,23 @@ async fn scrub(site: &Site) -> Result<()> {
     .await
 }
 
-fn copies(site: &Site) -> Result<()> {
-    let items = site.shelf.lock().items.clone();
+fn copies(testbed: &Testbed) -> Result<()> {
+    let items = testbed.shelf.lock().items.clone();
     let present = items.iter().filter(|item| item.state == State::Present).map(|item| &item.image);
-    for (digest, _) in present.chain([&site.layers]).flat_map(|image| &image.blobs) {
-        let copies =
-            site.members.keys().filter(|node| site.cluster.nodes[**node].file_of(digest).exists()).count();
+    for (digest, _) in present.chain([&testbed.layers]).flat_map(|image| &image.blobs) {
+        let copies = testbed
+            .members
+            .keys()
+            .filter(|node| testbed.cluster.nodes[**node].file_of(digest).exists())
+            .count();
         ensure!(copies >= 3, "{digest} is on {copies} disks");
     }
     Ok(())
 }
 
 /// The intact files in any node's quarantine: a read error is not corruption.
-pub(super) fn of_quarantine(site: &Site) -> Option<Finding> {
-    let dirs = site.cluster.nodes.iter().map(|node| node.data_dir.join("quarantine"));
+pub(super) fn of_quarantine(testbed: &Testbed) -> Option<Finding> {
+    let dirs = testbed.cluster.nodes.iter().map(|node| node.data_dir.join("quarantine"));
     let intact: Vec<_> = dirs.flat_map(|dir| last_copy::intact_files(&dir)).collect();
     let what =
         format!("{} intact files are in quarantine, such as {}", intact.len(), intact.first()?.display());
@@ -103,12 +106,12 @@ pub(super) fn of_quarantine(site: &Site) -> Option<Finding> {
 }
 
 /// Counts the deleted images whose configuration has left every disk since the last look.
-pub(super) fn count_reclaimed(site: &Site) {
-    let items = site.shelf.lock().items.clone();
+pub(super) fn count_reclaimed(testbed: &Testbed) {
+    let items = testbed.shelf.lock().items.clone();
     for item in items.iter().filter(|item| item.state == State::Gone) {
-        if !site.cluster.nodes.iter().any(|node| node.file_of(&item.image.blobs[0].0).exists()) {
-            site.shelf.set(item, State::Reclaimed);
-            site.shelf.lock().done.push(("reclaimed", Kind::Ok));
+        if !testbed.cluster.nodes.iter().any(|node| node.file_of(&item.image.blobs[0].0).exists()) {
+            testbed.shelf.set(item, State::Reclaimed);
+            testbed.shelf.lock().done.push(("reclaimed", Kind::Ok));
         }
     }
 }

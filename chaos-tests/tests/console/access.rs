@@ -4,8 +4,8 @@ use anyhow::{Result, ensure};
 use chaos_tests::browser::Browser;
 use chaos_tests::report::scenario;
 
+use crate::fixture::{ConsoleFixture, PASSWORD, STORY};
 use crate::policy::shows;
-use crate::site::{PASSWORD, STORY, Site};
 
 const APPLY: &str = "main form button.main";
 
@@ -16,13 +16,13 @@ async fn an_administrator_reviews_access_and_previews_both_policies_before_apply
 
 async fn run() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
-    let site = Site::start(1, "").await?;
+    let fixture = ConsoleFixture::start(1, "").await?;
     for (repo, tag) in [("shop/api", "pr-17"), ("shop/api", "2.14.1"), ("shop/web", "pr-4")] {
-        site.push(repo, tag, &[300_000]).await?;
+        fixture.push(repo, tag, &[300_000]).await?;
     }
-    site.trow(&["robot", "create", "ci", "--expires", "3d", "--group", "release"]).await?;
-    site.trow(&["robot", "create", "production", "--expires", "365d"]).await?;
-    browser.log_in(&site.url(0), "alice", PASSWORD).await?;
+    fixture.trow(&["robot", "create", "ci", "--expires", "3d", "--group", "release"]).await?;
+    fixture.trow(&["robot", "create", "production", "--expires", "365d"]).await?;
+    browser.log_in(&fixture.url(0), "alice", PASSWORD).await?;
 
     browser.press("Access").await?;
     browser.fill("[name=repo]", "shop/api").await?;
@@ -46,9 +46,9 @@ async fn run() -> Result<()> {
     shows(&browser, "#removed", &["bob", "pull, push", "shop/api and shop/web"]).await?;
     shows(&browser, "#added", &["robot+ci"]).await?;
     browser.check_page("access-preview").await?;
-    site.trow(&["access", "test", "bob", "push", "shop/api"]).await?;
+    fixture.trow(&["access", "test", "bob", "push", "shop/api"]).await?;
     browser.click(APPLY).await?;
-    site.trow(&["access", "test", "robot+ci", "push", "shop/api"]).await?;
+    fixture.trow(&["access", "test", "robot+ci", "push", "shop/api"]).await?;
     browser.press("Access").await?;
     ensure!(browser.count("#history tbody tr").await? == 2);
     browser.click("#history a").await?;
@@ -64,11 +64,11 @@ async fn run() -> Result<()> {
     ensure!(browser.texts("#due tbody th").await? == ["shop/api:pr-17", "shop/web:pr-4"]);
     shows(&browser, "main", &["would delete 2", "of 2.0 MiB", "v.*"]).await?;
     browser.check_page("retention-preview").await?;
-    ensure!(site.trow(&["retention", "get"]).await?.contains("no retention policy"));
+    ensure!(fixture.trow(&["retention", "get"]).await?.contains("no retention policy"));
     browser.click(APPLY).await?;
     browser.press("View policy").await?;
     shows(&browser, "main", &["mode: delete", "alice"]).await?;
     browser.check_page("retention").await?;
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }

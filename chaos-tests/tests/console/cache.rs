@@ -9,8 +9,8 @@ use chaos_tests::wait::until;
 use reqwest::Method;
 use serde_json::Value;
 
+use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
 use crate::policy::{document, shows};
-use crate::site::{PASSWORD, STEP, STORY, Site};
 
 const APP: &str = "f/up.test/team/app";
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
@@ -23,18 +23,19 @@ async fn cache_disk_and_activity_tell_what_happened_on_all_nodes() {
 async fn run() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
     let upstream = Upstream::start().await?;
-    let site = Site::start(3, &format!("{}freshness = \"0s\"\n", upstream.settings("up.test"))).await?;
-    browser.log_in(&site.url(0), "alice", PASSWORD).await?;
+    let fixture =
+        ConsoleFixture::start(3, &format!("{}freshness = \"0s\"\n", upstream.settings("up.test"))).await?;
+    browser.log_in(&fixture.url(0), "alice", PASSWORD).await?;
     browser.press("Cache").await?;
     shows(&browser, "h1", &["The pull-through cache is empty"]).await?;
-    savings(&browser, &site, &upstream).await?;
-    actions(&browser, &site, &upstream).await?;
-    disk(&browser, &site).await?;
-    activity(&browser, &site).await?;
+    savings(&browser, &fixture, &upstream).await?;
+    actions(&browser, &fixture, &upstream).await?;
+    disk(&browser, &fixture).await?;
+    activity(&browser, &fixture).await?;
 
     browser.press("alice").await?;
     browser.press("Log out").await?;
-    browser.log_in(&site.url(0), "vera", PASSWORD).await?;
+    browser.log_in(&fixture.url(0), "vera", PASSWORD).await?;
     for (page, table) in [("Cache", "#cached"), ("Storage", "#repos")] {
         browser.press(page).await?;
         ensure!(
@@ -42,17 +43,17 @@ async fn run() -> Result<()> {
             "{page}"
         );
     }
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }
 
-async fn savings(browser: &Browser, site: &Site, upstream: &Upstream) -> Result<()> {
+async fn savings(browser: &Browser, fixture: &ConsoleFixture, upstream: &Upstream) -> Result<()> {
     let image = Image::random(&[1 << 20]);
     upstream.add("team/app", "1", &image);
     upstream.rule(Rule::new(Twist::Header("ratelimit-remaining", "78;w=21600".to_owned())));
-    let authorization = format!("Bearer {}", site.admin_token()?);
+    let authorization = format!("Bearer {}", fixture.admin_token()?);
     let clients: Vec<_> =
-        site.cluster.nodes.iter().map(|node| node.client().authorized(&authorization)).collect();
+        fixture.cluster.nodes.iter().map(|node| node.client().authorized(&authorization)).collect();
     for client in &clients {
         ensure!(client.manifest(APP, "1").await?.status == 200);
         for (digest, _) in &image.blobs {
@@ -61,7 +62,7 @@ async fn savings(browser: &Browser, site: &Site, upstream: &Upstream) -> Result<
     }
     let size =
         image.manifest.len() as u64 + image.blobs.iter().map(|(_, content)| content.len()).sum::<u64>();
-    let first = async || anyhow::Ok(document(site, "cache/registries").await?["registries"][0].take());
+    let first = async || anyhow::Ok(document(fixture, "cache/registries").await?["registries"][0].take());
     // The state may have the image only after the pulls have ended.
     until("the image is counted", STEP, async || Ok(first().await?["images"] == 1)).await?;
     let registry = first().await?;
@@ -85,9 +86,9 @@ async fn savings(browser: &Browser, site: &Site, upstream: &Upstream) -> Result<
     Ok(())
 }
 
-async fn actions(browser: &Browser, site: &Site, upstream: &Upstream) -> Result<()> {
+async fn actions(browser: &Browser, fixture: &ConsoleFixture, upstream: &Upstream) -> Result<()> {
     browser.press("Pin").await?;
-    ensure!(document(site, "cache").await?["pins"][0] == "up.test/team/app:1");
+    ensure!(document(fixture, "cache").await?["pins"][0] == "up.test/team/app:1");
     browser.press("Unpin").await?;
     browser.press("Purge").await?;
     browser.check_page("cache-forget").await?;
@@ -111,16 +112,16 @@ async fn actions(browser: &Browser, site: &Site, upstream: &Upstream) -> Result<
     Ok(())
 }
 
-async fn disk(browser: &Browser, site: &Site) -> Result<()> {
-    site.push("ci/preview", "pr-1", &[2 << 20]).await?;
-    site.push("ci/preview", "pr-1", &[4 << 20]).await?;
+async fn disk(browser: &Browser, fixture: &ConsoleFixture) -> Result<()> {
+    fixture.push("ci/preview", "pr-1", &[2 << 20]).await?;
+    fixture.push("ci/preview", "pr-1", &[4 << 20]).await?;
     browser.press("Storage").await?;
-    site.push("shop/web", "5", &[1 << 20]).await?;
-    site.cluster.settled(STEP).await?;
+    fixture.push("shop/web", "5", &[1 << 20]).await?;
+    fixture.cluster.settled(STEP).await?;
     browser.press("Recalculate").await?;
     shows(browser, "h1", &["ci/preview is the largest repository: 6.0 MiB of 7.0 MiB."]).await?;
     shows(browser, "#repos", &["shop/web"]).await?;
-    let usage = document(site, "usage").await?;
+    let usage = document(fixture, "usage").await?;
     for node in 0..3 {
         let part = |name: &str| usage["nodes"][node][name].as_u64().unwrap_or_default();
         ensure!(usage["bytes"] == part("pushed"), "{usage}");
@@ -133,17 +134,17 @@ async fn disk(browser: &Browser, site: &Site) -> Result<()> {
     browser.check_page("disk").await
 }
 
-async fn activity(browser: &Browser, site: &Site) -> Result<()> {
+async fn activity(browser: &Browser, fixture: &ConsoleFixture) -> Result<()> {
     // More than a page, and many in one millisecond.
     let image = Image::random(&[1000]);
-    image.push(&site.admin()?, "ci/many", "0").await?;
+    image.push(&fixture.admin()?, "ci/many", "0").await?;
     let tags: Vec<String> = (1..60).map(|tag| format!("tag={tag}")).collect();
     for tags in tags.chunks(10) {
         let reference = format!("{}?{}", image.digest, tags.join("&"));
-        ensure!(image.push(&site.admin()?, "ci/many", &reference).await?.status == 201);
+        ensure!(image.push(&fixture.admin()?, "ci/many", &reference).await?.status == 201);
     }
     let wrong = [("authorization", "Basic Ym9iOndyb25n"), ("user-agent", MARKUP)];
-    ensure!(site.ask(Method::GET, "/v2/", &wrong, "").await?.status == 401);
+    ensure!(fixture.ask(Method::GET, "/v2/", &wrong, "").await?.status == 401);
     browser.press("Audit").await?;
     shows(browser, "h1", &["63 pushes, 0 deletions and 1 failed login"]).await?;
     shows(browser, "#entries tbody tr", &["bob", "login failed"]).await?;
@@ -166,10 +167,10 @@ async fn activity(browser: &Browser, site: &Site) -> Result<()> {
     browser.press("Filter").await?;
     shows(browser, "main", &["repo: expected a pattern"]).await?;
 
-    browser.open(&format!("{}activity/?who=alice", site.url(1))).await?;
+    browser.open(&format!("{}activity/?who=alice", fixture.url(1))).await?;
     shows(browser, "#entries", &["pinned", "unpinned", "purged", "logged in"]).await?;
     browser.check_page("activity").await?;
-    let counted = document(site, "audit?type=image.pushed&count_by=repository").await?;
+    let counted = document(fixture, "audit?type=image.pushed&count_by=repository").await?;
     let most: &Value = &counted["counts"][0];
     ensure!(most["key"] == "ci/many" && most["count"] == 60 && counted["complete"] == true, "{counted}");
     Ok(())

@@ -8,7 +8,7 @@ use chaos_tests::report::scenario;
 use reqwest::Method;
 use serde_json::Value;
 
-use crate::site::{PASSWORD, STEP, STORY, Site};
+use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
 
 const WELL: &str = "The cluster is healthy: 3 nodes are up, and every image has 3 replicas.";
 const REPAIRING: &str = "n3 is rebuilding its replicas. No action is needed.";
@@ -22,34 +22,34 @@ async fn repair() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
     // Slowly enough for two polls to see it.
     let settings = "server.hostnames = [\"trow.example.com\"]\nrepair.rate = \"2MiB/s\"";
-    let mut site = Site::start(3, settings).await?;
+    let mut fixture = ConsoleFixture::start(3, settings).await?;
     for image in 0..20 {
-        site.push("shop/checkout", &format!("2.{image}"), &[200_000; 10]).await?;
+        fixture.push("shop/checkout", &format!("2.{image}"), &[200_000; 10]).await?;
     }
-    site.cluster.settled(STEP).await?;
-    browser.log_in(&site.url(0), "alice", PASSWORD).await?;
+    fixture.cluster.settled(STEP).await?;
+    browser.log_in(&fixture.url(0), "alice", PASSWORD).await?;
     headline(&browser, WELL).await?;
-    same_as_the_command(&site, WELL).await?;
+    same_as_the_command(&fixture, WELL).await?;
     browser.wait_for("#figures", "Fault tolerance\n1 node", STEP).await?;
     ensure!(!browser.text("#figures").await?.contains("Feature level"));
     browser.run("window.isTheSamePage = true").await?;
 
-    site.cluster.nodes[2].kill();
+    fixture.cluster.nodes[2].kill();
     let silent = headline(&browser, "n3 is unreachable: restart it.").await?;
-    same_as_the_command(&site, &silent).await?;
+    same_as_the_command(&fixture, &silent).await?;
     ensure!(browser.title().await? == "Degraded · trow.example.com");
     ensure!(browser.text("#todo").await?.contains("Restart n3"));
     ensure!(browser.text("#figures").await?.contains("Fault tolerance\nnone"));
     ensure!(browser.attributes("#copies rect", "width").await? == ["1024", "1024", "0"]);
-    ensure!(letters(&site).await? == ["h", "h", "m"].map(|letter| letter.repeat(1024)));
+    ensure!(letters(&fixture).await? == ["h", "h", "m"].map(|letter| letter.repeat(1024)));
     browser.screenshot("cluster-silent").await?;
 
-    std::fs::remove_dir_all(&site.cluster.nodes[2].data_dir)?;
-    site.cluster.nodes[2].start()?;
+    std::fs::remove_dir_all(&fixture.cluster.nodes[2].data_dir)?;
+    fixture.cluster.nodes[2].start()?;
     headline(&browser, REPAIRING).await?;
     browser.wait_for("#nodes", "replicating", STEP).await?;
     browser.screenshot("cluster-repairing").await?;
-    site.cluster.settled(STEP * 2).await?;
+    fixture.cluster.settled(STEP * 2).await?;
     headline(&browser, WELL).await?;
     ensure!(browser.run("return window.isTheSamePage").await? == true, "the page was loaded again");
 
@@ -57,15 +57,15 @@ async fn repair() -> Result<()> {
     ensure!(browser.text("table.log").await?.contains("n3 joined"));
     browser.check_page("cluster").await?;
 
-    site.cluster.nodes[1].kill();
-    site.cluster.nodes[2].kill();
+    fixture.cluster.nodes[1].kill();
+    fixture.cluster.nodes[2].kill();
     headline(&browser, "No quorum, pushes are rejected: n2 and n3 are unreachable.").await?;
     ensure!(browser.text("#stale").await?.starts_with("There has been no quorum since"));
     // A login needs no quorum.
-    browser.log_in(&site.url(0), "vera", PASSWORD).await?;
+    browser.log_in(&fixture.url(0), "vera", PASSWORD).await?;
     ensure!(browser.text("#answered").await?.ends_with("possibly stale"));
     browser.check_page("no-quorum").await?;
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }
 
@@ -76,16 +76,17 @@ async fn headline(browser: &Browser, words: &str) -> Result<String> {
     Ok(said)
 }
 
-async fn same_as_the_command(site: &Site, headline: &str) -> Result<()> {
-    let said = site.trow(&["cluster", "status"]).await?;
+async fn same_as_the_command(fixture: &ConsoleFixture, headline: &str) -> Result<()> {
+    let said = fixture.trow(&["cluster", "status"]).await?;
     ensure!(said.lines().next() == Some(headline), "the page says {headline:?}, and the command\n{said}");
-    let status: Value = serde_json::from_str(&site.trow(&["cluster", "status", "--output", "json"]).await?)?;
+    let status: Value =
+        serde_json::from_str(&fixture.trow(&["cluster", "status", "--output", "json"]).await?)?;
     ensure!(status["verdict"]["headline"] == headline, "{status}");
     Ok(())
 }
 
-async fn letters(site: &Site) -> Result<Vec<String>> {
-    let admin = site.admin()?;
+async fn letters(fixture: &ConsoleFixture) -> Result<Vec<String>> {
+    let admin = fixture.admin()?;
     let answer = admin.send("partitions", admin.request(Method::GET, "/-/trow/v1/partitions")).await?;
     let partitions: Value = serde_json::from_slice(&answer.body)?;
     let nodes = partitions["nodes"].as_array().into_iter().flatten();
@@ -99,20 +100,20 @@ async fn a_node_says_that_it_waits_for_its_cluster_and_later_one_leaves_by_a_but
 
 async fn members() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
-    let mut site = Site::prepare(3, "").await?;
-    site.cluster.nodes[0].start()?;
+    let mut fixture = ConsoleFixture::prepare(3, "").await?;
+    fixture.cluster.nodes[0].start()?;
     let began = Instant::now();
-    while site.ask(Method::GET, "/ui/", &[], "").await.is_err() {
+    while fixture.ask(Method::GET, "/ui/", &[], "").await.is_err() {
         ensure!(began.elapsed() < STEP, "n1 does not listen");
         tokio::time::sleep(STEP / 600).await;
     }
-    browser.open(&site.url(0)).await?;
+    browser.open(&fixture.url(0)).await?;
     ensure!(browser.text("h1").await?.starts_with("This node has not joined a cluster yet"));
     browser.check_page("not-born").await?;
 
-    site.cluster.start_all().await?;
+    fixture.cluster.start_all().await?;
     browser.wait_for("header", "Log in", STEP).await?;
-    browser.log_in(&site.url(0), "admin", &site.admin_token()?).await?;
+    browser.log_in(&fixture.url(0), "admin", &fixture.admin_token()?).await?;
     browser.press("Drain or remove a node").await?;
     browser.check_page("nodes").await?;
     browser.press("Remove n3").await?;
@@ -133,11 +134,11 @@ async fn members() -> Result<()> {
         "{lately}"
     );
     let trail =
-        site.trow(&["audit", "--type", "member.changed", "--who", "admin", "--output", "json"]).await?;
+        fixture.trow(&["audit", "--type", "member.changed", "--who", "admin", "--output", "json"]).await?;
     ensure!(
         trail.contains("Chrome") && trail.contains(r#""from":"127.0.0.1""#),
         "the browser is not named: {trail}"
     );
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }

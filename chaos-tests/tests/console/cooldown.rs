@@ -6,7 +6,7 @@ use chaos_tests::report::scenario;
 use chaos_tests::scan::Artifact;
 use chaos_tests::upstream::Upstream;
 
-use crate::site::{PASSWORD, STEP, STORY, Site};
+use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
 
 const REASON: &str = "<b>fixes</b> CVE-1";
 
@@ -19,19 +19,19 @@ async fn run() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
     let upstream = Upstream::start().await?;
     Artifact::image(&[])?.publish(&upstream, "acme/app", "1")?;
-    let site = Site::start(1, &upstream.settings("ghcr.io")).await?;
-    let (policy, cache) = (site.cluster.root().join("policy.yaml"), format!("{}cache/", site.url(0)));
+    let fixture = ConsoleFixture::start(1, &upstream.settings("ghcr.io")).await?;
+    let (policy, cache) = (fixture.cluster.root().join("policy.yaml"), format!("{}cache/", fixture.url(0)));
     std::fs::write(&policy, "version: 1\ndefault: allow\nminimumReleaseAge: 3d\n")?;
-    site.trow(&["policy", "set", &policy.display().to_string()]).await?;
-    let is_served = async || anyhow::Ok(site.admin()?.manifest("f/ghcr.io/acme/app", "1").await?.ok());
+    fixture.trow(&["policy", "set", &policy.display().to_string()]).await?;
+    let is_served = async || anyhow::Ok(fixture.admin()?.manifest("f/ghcr.io/acme/app", "1").await?.ok());
     ensure!(!is_served().await?);
 
-    browser.log_in(&site.url(0), "vera", PASSWORD).await?;
+    browser.log_in(&fixture.url(0), "vera", PASSWORD).await?;
     browser.open(&cache).await?;
     ensure!(
         browser.text("#cooldowns").await?.contains("acme/app:1") && browser.count("#cooldowns a").await? == 0
     );
-    browser.log_in(&site.url(0), "alice", PASSWORD).await?;
+    browser.log_in(&fixture.url(0), "alice", PASSWORD).await?;
     browser.open(&cache).await?;
     browser.check_page("cooldowns").await?;
     browser.press("Approve").await?;
@@ -42,6 +42,6 @@ async fn run() -> Result<()> {
     browser.press("Revoke").await?;
     browser.wait_for("main", "Images", STEP).await?;
     ensure!(browser.count("#approvals").await? == 0 && !is_served().await?);
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }

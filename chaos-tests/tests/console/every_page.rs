@@ -9,7 +9,7 @@ use chaos_tests::report::scenario;
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
-use crate::site::{PASSWORD, STEP, STORY, Site};
+use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
 
 /// More kinds of pages than the console has.
 const PAGES_MAX: usize = 100;
@@ -33,11 +33,11 @@ async fn all_links_and_forms_work_behind_a_prefix_and_no_form_from_another_origi
 
 async fn run() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
-    let site = Site::start(3, "").await?;
+    let fixture = ConsoleFixture::start(3, "").await?;
     for tag in ["0.9", "1.0", "1.0"] {
-        site.push("shop/team/checkout", tag, &[1000, 2000]).await?;
+        fixture.push("shop/team/checkout", tag, &[1000, 2000]).await?;
     }
-    let proxy = Proxy::start("/registry", &site.addresses()).await?;
+    let proxy = Proxy::start("/registry", &fixture.addresses()).await?;
     let console = format!("http://registry.test:{}/registry/ui/", proxy.port);
     browser.open(&format!("http://registry.test:{}/registry/", proxy.port)).await?;
     browser.press("Log in").await?;
@@ -47,20 +47,21 @@ async fn run() -> Result<()> {
     ensure!(forms.len() >= 6, "only {forms:#?}");
 
     let changes = async || {
-        site.trow(&[
-            "audit",
-            "--type",
-            "image.deleted",
-            "--type",
-            "image.pushed",
-            "--type",
-            "*.changed",
-            "--output",
-            "json",
-        ])
-        .await
+        fixture
+            .trow(&[
+                "audit",
+                "--type",
+                "image.deleted",
+                "--type",
+                "image.pushed",
+                "--type",
+                "*.changed",
+                "--output",
+                "json",
+            ])
+            .await
     };
-    let (before, elsewhere) = (changes().await?, Proxy::start("/nothing", &site.addresses()).await?);
+    let (before, elsewhere) = (changes().await?, Proxy::start("/nothing", &fixture.addresses()).await?);
     for form in &forms {
         // Another port of the host, so the cookie is sent. Over plain HTTP the browser does not say where the form is from.
         browser.open(&format!("http://registry.test:{}/", elsewhere.port)).await?;
@@ -96,7 +97,7 @@ async fn run() -> Result<()> {
         );
     }
     ensure!(browser.cookies().await?.is_empty() && has_changed);
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }
 

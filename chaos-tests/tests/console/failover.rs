@@ -9,7 +9,7 @@ use chaos_tests::browser::proxy::Proxy;
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::report::scenario;
 
-use crate::site::{PASSWORD, STEP, STORY, Site};
+use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_same_page_comes_from_another_node_and_typed_text_stays() {
@@ -18,12 +18,12 @@ async fn the_same_page_comes_from_another_node_and_typed_text_stays() {
 
 async fn failover() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
-    let mut site = Site::start(3, "").await?;
-    browser.log_in(&site.url(0), "bob", PASSWORD).await?;
-    browser.open(&format!("{}you?from=here", site.url(0))).await?;
+    let mut fixture = ConsoleFixture::start(3, "").await?;
+    browser.log_in(&fixture.url(0), "bob", PASSWORD).await?;
+    browser.open(&format!("{}you?from=here", fixture.url(0))).await?;
     let began = Instant::now();
-    site.cluster.nodes[0].kill();
-    while browser.url().await?.starts_with(&site.url(0)) {
+    fixture.cluster.nodes[0].kill();
+    while browser.url().await?.starts_with(&fixture.url(0)) {
         ensure!(began.elapsed() < STEP, "the page stays with the dead node");
         tokio::time::sleep(STEP / 600).await;
     }
@@ -31,31 +31,31 @@ async fn failover() -> Result<()> {
     eprintln!("by its own address, another node has the page after {:.1?}", began.elapsed());
     ensure!(browser.url().await?.ends_with("/ui/you?from=here"));
 
-    site.cluster.start_all().await?;
+    fixture.cluster.start_all().await?;
     browser.fill("[name=q]", "half a na").await?;
     let serving = serving(&browser).await?;
-    site.cluster.named(&serving)?.kill();
+    fixture.cluster.named(&serving)?.kill();
     browser.wait_for("#said", &format!("{serving} is unreachable. Last updated at "), STEP).await?;
     ensure!(browser.value("[name=q]").await? == "half a na");
     browser.screenshot("node-gone").await?;
     browser.click("#said a").await?;
     ensure!(browser.text("h1").await?.starts_with("Logged in as bob"));
 
-    site.cluster.start_all().await?;
-    behind_a_proxy(&browser, &mut site).await?;
+    fixture.cluster.start_all().await?;
+    behind_a_proxy(&browser, &mut fixture).await?;
     let complaints = browser.complaints().await?;
     ensure!(complaints.is_empty(), "{complaints:#?}");
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }
 
-async fn behind_a_proxy(browser: &Browser, site: &mut Site) -> Result<()> {
-    let proxy = Proxy::start("", &site.addresses()).await?;
+async fn behind_a_proxy(browser: &Browser, fixture: &mut ConsoleFixture) -> Result<()> {
+    let proxy = Proxy::start("", &fixture.addresses()).await?;
     browser.log_in(&format!("http://registry.test:{}/ui/", proxy.port), "vera", PASSWORD).await?;
     ensure!(browser.attributes("#facts", "data-others").await? == ["[]"], "the nodes' addresses are named");
     browser.fill("[name=q]", "half a na").await?;
     let (serving, began) = (serving(browser).await?, Instant::now());
-    site.cluster.named(&serving)?.kill();
+    fixture.cluster.named(&serving)?.kill();
     browser.wait_for("h1", &format!("{serving} is unreachable"), STEP).await?;
     eprintln!("behind a proxy, another node says so after {:.1?}", began.elapsed());
     ensure!(browser.text("#said").await?.is_empty() && browser.value("[name=q]").await? == "half a na");

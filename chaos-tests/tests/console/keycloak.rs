@@ -13,7 +13,7 @@ use chaos_tests::tool::Tool;
 use chaos_tests::wait::until;
 use chaos_tests::{binary, timing};
 
-use crate::site::{STEP, Site};
+use crate::fixture::{ConsoleFixture, STEP};
 
 const GUIDE: &str = include_str!("../../../docs/guides/single-sign-on.md");
 const USERS: [(&str, &str); 3] = [("alice", "team-a"), ("bob", "team-b"), ("pat", "platform")];
@@ -30,14 +30,16 @@ async fn run() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let secret = dir.path().join("client.secret");
     std::fs::write(&secret, CLIENT_SECRET)?;
-    let mut site =
-        Site::prepare(3, &format!("[auth.sso]\nclient_secret_file = {secret:?}\nrecheck_interval = '2s'\n"))
-            .await?;
-    let proxy = Proxy::start("/registry", &site.addresses()).await?;
+    let mut fixture = ConsoleFixture::prepare(
+        3,
+        &format!("[auth.sso]\nclient_secret_file = {secret:?}\nrecheck_interval = '2s'\n"),
+    )
+    .await?;
+    let proxy = Proxy::start("/registry", &fixture.addresses()).await?;
     let console = format!("http://registry.test:{}/registry/ui/", proxy.port);
     let keycloak = Keycloak::start(dir.path(), &format!("{console}callback"), &USERS).await?;
     let Some(browser) = Browser::start().await? else { return Ok(()) };
-    site.cluster.start_all().await?;
+    fixture.cluster.start_all().await?;
     let policy = GUIDE
         .split("```yaml\n")
         .nth(1)
@@ -49,20 +51,20 @@ async fn run() -> Result<()> {
     for (command, text) in [("access", &*policy), ("retention", RETENTION)] {
         let file = dir.path().join("policy.yaml");
         std::fs::write(&file, text)?;
-        site.trow(&[command, "set", &file.display().to_string()]).await?;
+        fixture.trow(&[command, "set", &file.display().to_string()]).await?;
     }
-    site.push("team-b/app", "v1", &[100]).await?;
+    fixture.push("team-b/app", "v1", &[100]).await?;
 
     let client =
-        |secret: &str| site.cluster.nodes[1].client().authorized(&format!("Bearer {}", secret.trim()));
-    let login = client(&command_line(&browser, &site, dir.path()).await?);
+        |secret: &str| fixture.cluster.nodes[1].client().authorized(&format!("Bearer {}", secret.trim()));
+    let login = client(&command_line(&browser, &fixture, dir.path()).await?);
     for (repo, tag, status) in
         [("team-a/app", "v1", 201), ("team-a/app", "old", 201), ("team-b/app", "v2", 403)]
     {
         ensure!(Image::random(&[100]).push(&login, repo, tag).await?.status == status, "{repo}");
     }
     let token = client(&personal_token(&browser, &console).await?);
-    team_page(&browser, &site, &console).await?;
+    team_page(&browser, &fixture, &console).await?;
 
     keycloak.set_member("alice", "team-a", false).await?;
     timing::within("leaving a group", until_status(&token, 403).await?, Duration::from_secs(5))?;
@@ -73,7 +75,7 @@ async fn run() -> Result<()> {
     ensure!(login.manifest("team-a/app", "v1").await?.status == 401);
 
     administrator(&browser, &console).await?;
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }
 
@@ -94,7 +96,7 @@ async fn sign_in(browser: &Browser, user: &str) -> Result<()> {
 }
 
 /// Runs `trow login` as alice, and returns the login token.
-async fn command_line(browser: &Browser, site: &Site, dir: &std::path::Path) -> Result<String> {
+async fn command_line(browser: &Browser, fixture: &ConsoleFixture, dir: &std::path::Path) -> Result<String> {
     let in_browser = async |address: String| {
         browser.open(&address).await?;
         browser.check_page("login-sso").await?;
@@ -106,7 +108,7 @@ async fn command_line(browser: &Browser, site: &Site, dir: &std::path::Path) -> 
     };
     let trow = Tool::new("trow", dir)?.program(&binary::trow()).within(STEP * 4);
     let output = trow
-        .converse(&["login", &site.cluster.nodes[0].client, "--print", "--no-docker"], in_browser)
+        .converse(&["login", &fixture.cluster.nodes[0].client, "--print", "--no-docker"], in_browser)
         .await?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?)
@@ -124,7 +126,7 @@ async fn personal_token(browser: &Browser, console: &str) -> Result<String> {
     Ok(token)
 }
 
-async fn team_page(browser: &Browser, site: &Site, console: &str) -> Result<()> {
+async fn team_page(browser: &Browser, fixture: &ConsoleFixture, console: &str) -> Result<()> {
     browser.press("Teams").await?;
     ensure!(browser.url().await? == format!("{console}teams/team-a"));
     browser.fill("input[name=name]", "ci").await?;
@@ -132,7 +134,7 @@ async fn team_page(browser: &Browser, site: &Site, console: &str) -> Result<()> 
     browser.press("Create account").await?;
     ensure!(browser.text("h1").await? == "Created robot+team-a+ci.");
     let pair = format!("robot+team-a+ci:{}", browser.text("#secret code").await?);
-    let robot = site.cluster.nodes[2]
+    let robot = fixture.cluster.nodes[2]
         .client()
         .authorized(&format!("Basic {}", base64::Engine::encode(&base64::prelude::BASE64_STANDARD, pair)));
     ensure!(Image::random(&[100]).push(&robot, "team-a/built", "v1").await?.status == 201);

@@ -5,7 +5,7 @@ use chaos_tests::browser::Browser;
 use chaos_tests::report::scenario;
 use serde_json::json;
 
-use crate::site::{PASSWORD, STEP, STORY, Site};
+use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_visitor_gets_the_pages_of_their_rights_also_over_plain_http() {
@@ -14,8 +14,8 @@ async fn each_visitor_gets_the_pages_of_their_rights_also_over_plain_http() {
 
 async fn run() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
-    let site = Site::start(1, "").await?;
-    let host = site.cluster.nodes[0].client.replace("127.0.0.1", "registry.test");
+    let fixture = ConsoleFixture::start(1, "").await?;
+    let host = fixture.cluster.nodes[0].client.replace("127.0.0.1", "registry.test");
     let console = format!("http://{host}/ui/");
     browser.open(&format!("http://{host}/")).await?;
     ensure!(
@@ -41,16 +41,16 @@ async fn run() -> Result<()> {
     browser.open(&format!("{console}nodes")).await?;
     ensure!(browser.text("h1").await? == "vera does not have permission to administer the cluster.");
     ensure!(
-        !site.trow(&["audit", "--type", "access.denied"]).await?.contains("vera"),
+        !fixture.trow(&["audit", "--type", "access.denied"]).await?.contains("vera"),
         "a page asked for too much"
     );
 
-    the_login_ends(&browser, &site, &console).await?;
+    the_login_ends(&browser, &fixture, &console).await?;
     browser.press("vera").await?;
     browser.press("Log out").await?;
     ensure!(browser.cookies().await?.is_empty() && browser.text("h1").await?.starts_with("Log in"));
     without_a_script(&browser, &console).await?;
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }
 
@@ -72,11 +72,11 @@ async fn you(browser: &Browser, host: &str) -> Result<()> {
     Ok(())
 }
 
-async fn the_login_ends(browser: &Browser, site: &Site, console: &str) -> Result<()> {
+async fn the_login_ends(browser: &Browser, fixture: &ConsoleFixture, console: &str) -> Result<()> {
     let draft = "version: 1\ndefault: deny\n";
     browser.open(&format!("{console}policy/try")).await?;
     browser.fill("textarea", draft).await?;
-    site.trow(&["access", "log-out"]).await?;
+    fixture.trow(&["access", "log-out"]).await?;
     browser.wait_for("#said", "Your session has ended", STEP).await?;
     ensure!(browser.value("textarea").await? == draft);
     // Whoever does not see the notice sends the form.

@@ -10,7 +10,7 @@ use chaos_tests::webhook::{Verdict, Webhook};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::site::{STORY, Site};
+use crate::fixture::{ConsoleFixture, STORY};
 
 const POLICY: &str = "version: 1
 default: deny
@@ -32,23 +32,23 @@ async fn a_denial_is_explained_and_a_change_is_tried_before_it_is_set() {
 
 async fn run() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
-    let mut site = Site::prepare(3, "[server]\nhostnames = [\"trow.test\"]\n").await?;
-    for node in &mut site.cluster.nodes {
+    let mut fixture = ConsoleFixture::prepare(3, "[server]\nhostnames = [\"trow.test\"]\n").await?;
+    for node in &mut fixture.cluster.nodes {
         node.env.push(("TROW_WEBHOOK_LISTEN".to_owned(), webhook_address(&node.client)?));
     }
-    let mut site = site.started().await?;
-    let file = site.cluster.root().join("policy.yaml");
+    let mut fixture = fixture.started().await?;
+    let file = fixture.cluster.root().join("policy.yaml");
     std::fs::write(&file, POLICY)?;
-    site.trow(&["policy", "set", &file.display().to_string()]).await?;
-    let bundle = site.trow(&["webhook", "ca"]).await?;
+    fixture.trow(&["policy", "set", &file.display().to_string()]).await?;
+    let bundle = fixture.trow(&["webhook", "ca"]).await?;
     let webhook = |client| Webhook::new(&webhook_address(client)?, &bundle);
-    let webhooks: Vec<Webhook> = site.addresses().into_iter().map(webhook).collect::<Result<_>>()?;
+    let webhooks: Vec<Webhook> = fixture.addresses().into_iter().map(webhook).collect::<Result<_>>()?;
 
-    denial::is_explained(&browser, &site, &webhooks).await?;
-    denial::tells_users_no_more_than_they_may_pull(&browser, &site).await?;
-    draft::names_what_changes(&browser, &site, &webhooks).await?;
-    draft::is_kept_without_a_quorum(&browser, &mut site).await?;
-    site.cluster.done();
+    denial::is_explained(&browser, &fixture, &webhooks).await?;
+    denial::tells_users_no_more_than_they_may_pull(&browser, &fixture).await?;
+    draft::names_what_changes(&browser, &fixture, &webhooks).await?;
+    draft::is_kept_without_a_quorum(&browser, &mut fixture).await?;
+    fixture.cluster.done();
     Ok(())
 }
 
@@ -78,8 +78,8 @@ pub async fn review(webhook: &Webhook, namespace: &str, pod: &str, image: &str) 
 }
 
 /// The administrator's document at a route.
-pub async fn document(site: &Site, route: &str) -> Result<Value> {
-    let admin = site.admin()?;
+pub async fn document(fixture: &ConsoleFixture, route: &str) -> Result<Value> {
+    let admin = fixture.admin()?;
     let answer = admin.send(route, admin.request(Method::GET, &format!("/-/trow/v1/{route}"))).await?;
     ensure!(answer.status == 200, "{route}: {answer}");
     Ok(serde_json::from_slice(&answer.body)?)

@@ -6,7 +6,7 @@ use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
 use chaos_tests::upstream::Upstream;
 
-use crate::site::{PASSWORD, STEP, STORY, Site};
+use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_page_follows_a_rule_from_stalled_to_finished_and_requires_permission() {
@@ -23,23 +23,23 @@ async fn run() -> Result<()> {
         "{{endpoint = 'http://{}', insecure = true, allow_private = true, min_free = '0%'}}",
         old.address
     );
-    let site = Site::start(1, &format!("remote.old = {remote}\n")).await?;
-    let (file, page) = (site.cluster.root().join("rules.yaml"), format!("{}replication/", site.url(0)));
+    let fixture = ConsoleFixture::start(1, &format!("remote.old = {remote}\n")).await?;
+    let (file, page) = (fixture.cluster.root().join("rules.yaml"), format!("{}replication/", fixture.url(0)));
     std::fs::write(&file, "version: 1\nrules: {move: {mode: migrate, from: old}}")?;
-    site.trow(&["replication", "set", &file.display().to_string()]).await?;
+    fixture.trow(&["replication", "set", &file.display().to_string()]).await?;
 
-    browser.log_in(&site.url(0), "vera", PASSWORD).await?;
+    browser.log_in(&fixture.url(0), "vera", PASSWORD).await?;
     browser.press("Replication").await?;
     browser.wait_for("#rules", "stalled: ", STEP).await?;
     old.up().await?;
     browser.wait_for("#rules", "the source lacks the blob", STEP).await?;
     browser.check_page("replication").await?;
-    site.trow(&["replication", "finish", "move", "--force"]).await?;
+    fixture.trow(&["replication", "finish", "move", "--force"]).await?;
     browser.wait_for("#rules", "finished", STEP).await?;
 
-    browser.log_in(&site.url(0), "bob", PASSWORD).await?;
+    browser.log_in(&fixture.url(0), "bob", PASSWORD).await?;
     browser.open(&page).await?;
     ensure!(browser.count("#rules").await? == 0 && !browser.text("main").await?.contains("shop/checkout"));
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }

@@ -12,7 +12,7 @@ use futures::future::try_join_all;
 use reqwest::Method;
 use serde_json::Value;
 
-use crate::site::{PASSWORD, STEP, STORY, Site};
+use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
 
 const LOGIN: &str = "name=alice&password=wonderland";
 
@@ -33,9 +33,9 @@ async fn the_cookie_counts_for_pages_alone_and_bad_requests_are_refused() {
 }
 
 async fn serving() -> Result<()> {
-    let mut site = Site::start(1, "prefixes.ui = \"other.test\"").await?;
-    site.push("shop/app", "1", &[100]).await?;
-    let get = async |path: &str, headers: &[(&str, &str)]| site.ask(Method::GET, path, headers, "").await;
+    let mut fixture = ConsoleFixture::start(1, "prefixes.ui = \"other.test\"").await?;
+    fixture.push("shop/app", "1", &[100]).await?;
+    let get = async |path: &str, headers: &[(&str, &str)]| fixture.ask(Method::GET, path, headers, "").await;
     ensure!(get("/", &[("accept", "text/html")]).await?.header("location") == Some("./ui/"));
     ensure!(get("/", &[]).await?.status == 200, "a health check is not redirected");
     ensure!(get("/ui/disk?a=1", &[]).await?.header("location") == Some("./disk/?a=1"));
@@ -43,10 +43,10 @@ async fn serving() -> Result<()> {
         get("/ui/v2/", &[]).await?.header("docker-distribution-api-version").is_some(),
         "the prefix ui is hidden"
     );
-    let refused = get("/ui/you", &[("authorization", &format!("Bearer {}", site.admin_token()?))]).await?;
+    let refused = get("/ui/you", &[("authorization", &format!("Bearer {}", fixture.admin_token()?))]).await?;
     ensure!(refused.status == 403 && refused.header("www-authenticate").is_none(), "{refused}");
 
-    let cookie = site.cookie("alice").await?;
+    let cookie = fixture.cookie("alice").await?;
     let page = get("/ui/you", &[("cookie", &format!("a=b; {cookie}"))]).await?;
     ensure!(page.status == 200 && page.header("cache-control") == Some("no-store"), "{page}");
     let policy = page.header("content-security-policy").unwrap_or_default();
@@ -65,37 +65,37 @@ async fn serving() -> Result<()> {
     for path in ["/ui/nothing", "/ui/%ff%00", "/ui/nodes?node=%3Cb%3E&do=leave"] {
         ensure!(get(path, &[("cookie", &cookie)]).await?.status == 404, "{path}");
     }
-    forms(&site, &cookie, after(&text(&page), "name=\"form_key\" value=\"")?).await?;
-    a_login_ends_with_its_credentials(&site).await?;
+    forms(&fixture, &cookie, after(&text(&page), "name=\"form_key\" value=\"")?).await?;
+    a_login_ends_with_its_credentials(&fixture).await?;
 
-    site.cluster.nodes[0].kill();
-    site.cluster.nodes[0].env.push(("TROW_SERVER_CONSOLE".to_owned(), "false".to_owned()));
-    site.cluster.start_all().await?;
+    fixture.cluster.nodes[0].kill();
+    fixture.cluster.nodes[0].env.push(("TROW_SERVER_CONSOLE".to_owned(), "false".to_owned()));
+    fixture.cluster.start_all().await?;
     for (path, status) in [("/", 200), ("/ui/", 404), ("/ui/login", 404)] {
         ensure!(
-            site.ask(Method::GET, path, &[("accept", "text/html")], "").await?.status == status,
+            fixture.ask(Method::GET, path, &[("accept", "text/html")], "").await?.status == status,
             "{path}"
         );
     }
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }
 
-async fn a_login_ends_with_its_credentials(site: &Site) -> Result<()> {
+async fn a_login_ends_with_its_credentials(fixture: &ConsoleFixture) -> Result<()> {
     let robot: Value = serde_json::from_str(
-        &site.trow(&["robot", "create", "ci", "--expires", "1d", "--output", "json"]).await?,
+        &fixture.trow(&["robot", "create", "ci", "--expires", "1d", "--output", "json"]).await?,
     )?;
-    let cookie = site.cookie_for("robot%2Bci", robot["secret"].as_str().context("a secret")?).await?;
-    let you = async || site.ask(Method::GET, "/ui/you", &[("cookie", &cookie)], "").await;
+    let cookie = fixture.cookie_for("robot%2Bci", robot["secret"].as_str().context("a secret")?).await?;
+    let you = async || fixture.ask(Method::GET, "/ui/you", &[("cookie", &cookie)], "").await;
     ensure!(text(&you().await?).contains("Logged in as robot+ci"));
-    site.trow(&["robot", "delete", "ci"]).await?;
+    fixture.trow(&["robot", "delete", "ci"]).await?;
     ensure!(you().await?.status == 403);
     Ok(())
 }
 
-async fn forms(site: &Site, cookie: &str, key: &str) -> Result<()> {
+async fn forms(fixture: &ConsoleFixture, cookie: &str, key: &str) -> Result<()> {
     let post = async |path: &str, headers: &[(&str, &str)], body: &str| {
-        site.ask(Method::POST, path, headers, body).await
+        fixture.ask(Method::POST, path, headers, body).await
     };
     let with_key = format!("form_key={key}");
     for from in ["cross-site", "same-site"] {
@@ -104,7 +104,7 @@ async fn forms(site: &Site, cookie: &str, key: &str) -> Result<()> {
             ensure!(answer.status == 403 && answer.header("set-cookie").is_none(), "{path} from {from}");
         }
     }
-    ensure!(post("/ui/logout", &[("cookie", &site.cookie("bob").await?)], &with_key).await?.status == 403);
+    ensure!(post("/ui/logout", &[("cookie", &fixture.cookie("bob").await?)], &with_key).await?.status == 403);
     ensure!(post("/ui/logout", &[("cookie", cookie)], &with_key).await?.status == 303);
     for (origin, is_secure) in [("https://registry.test", true), ("http://registry.test", false)] {
         let answer = post("/ui/login", &[("origin", origin)], LOGIN).await?;
@@ -122,14 +122,15 @@ async fn forms(site: &Site, cookie: &str, key: &str) -> Result<()> {
     }
     ensure!(post("/ui/login", &[], &"a".repeat(70_000)).await?.status == 413);
     ensure!(post("/ui/logout", &[("cookie", cookie)], &"a".repeat(3_300_000)).await?.status == 413);
-    ensure!(site.ask(Method::PUT, "/ui/", &[], "").await?.status == 405);
+    ensure!(fixture.ask(Method::PUT, "/ui/", &[], "").await?.status == 405);
     let marked = post("/ui/login", &[], "name=%22%3E%3Cb%3E&password=x").await?;
     ensure!(marked.status == 403 && text(&marked).contains("&quot;&gt;&lt;b&gt;"), "{marked}");
-    let denied = site.trow(&["audit", "--type", "access.denied", "--who", "bob", "--output", "json"]).await?;
+    let denied =
+        fixture.trow(&["audit", "--type", "access.denied", "--who", "bob", "--output", "json"]).await?;
     ensure!(denied.contains("POST /ui/logout"), "a refused form is not in the trail: {denied}");
-    let poll = site.ask(Method::GET, "/ui/disk/", &[("cookie", cookie), ("trow-poll", "1")], "").await?;
+    let poll = fixture.ask(Method::GET, "/ui/disk/", &[("cookie", cookie), ("trow-poll", "1")], "").await?;
     ensure!(poll.status == 200 && !text(&poll).contains("served by"), "an old page would pass for a new one");
-    let logins = site.trow(&["audit", "--type", "login.*", "--output", "json"]).await?;
+    let logins = fixture.trow(&["audit", "--type", "login.*", "--output", "json"]).await?;
     ensure!(logins.contains("io.trow.login.done") && logins.contains("io.trow.login.failed"), "{logins}");
     Ok(())
 }
@@ -141,12 +142,13 @@ async fn twenty_tabs_share_one_survey_and_a_hidden_tab_asks_nothing() {
 
 async fn tabs() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
-    let site = Site::start(1, "").await?;
-    let (cookie, began) = (site.cookie("vera").await?, Instant::now());
+    let fixture = ConsoleFixture::start(1, "").await?;
+    let (cookie, began) = (fixture.cookie("vera").await?, Instant::now());
     let tab = async || {
         let mut surveys = Vec::new();
         for _ in 0..5 {
-            let page = site.ask(Method::GET, "/ui/", &[("cookie", &cookie), ("trow-poll", "1")], "").await?;
+            let page =
+                fixture.ask(Method::GET, "/ui/", &[("cookie", &cookie), ("trow-poll", "1")], "").await?;
             surveys.push(after(&text(&page), "data-asked=\"")?.to_owned());
         }
         anyhow::Ok(surveys)
@@ -160,9 +162,9 @@ async fn tabs() -> Result<()> {
     );
 
     let asked = async || {
-        metrics::read(&site.cluster.nodes[0], "trow_http_requests_total", &["route=\"console\""]).await
+        metrics::read(&fixture.cluster.nodes[0], "trow_http_requests_total", &["route=\"console\""]).await
     };
-    browser.log_in(&site.url(0), "vera", PASSWORD).await?;
+    browser.log_in(&fixture.url(0), "vera", PASSWORD).await?;
     let (shown, console) = (browser.text("#answered").await?, browser.tab().await?);
     browser.new_tab().await?;
     // That nothing happens can only be seen by waiting: for longer than two polls.
@@ -176,6 +178,6 @@ async fn tabs() -> Result<()> {
         ensure!(began.elapsed() < STEP, "the tab is seen again, and does not ask");
         tokio::time::sleep(STEP / 600).await;
     }
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }

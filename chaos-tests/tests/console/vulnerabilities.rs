@@ -5,7 +5,7 @@ use chaos_tests::browser::Browser;
 use chaos_tests::report::scenario;
 use chaos_tests::scan::{Artifact, finding, submit};
 
-use crate::site::{PASSWORD, STEP, STORY, Site};
+use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
 
 const MARKUP: &str = "<img src=x onerror=alert(1)><script>document.title='run'</script>";
 
@@ -16,8 +16,8 @@ async fn findings_are_counted_sorted_and_searched_and_their_markup_stays_text() 
 
 async fn run() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
-    let site = Site::start(1, "scan.enabled = true\n").await?;
-    let (console, admin, image) = (site.url(0), site.admin()?, Artifact::image(&[])?);
+    let fixture = ConsoleFixture::start(1, "scan.enabled = true\n").await?;
+    let (console, admin, image) = (fixture.url(0), fixture.admin()?, Artifact::image(&[])?);
     Artifact::image(&[])?.push(&admin, "shop/checkout", "new").await?;
     image.push(&admin, "shop/checkout", "1.0").await?;
     let findings = [finding("CVE-2021-44228", "critical", MARKUP), finding("CVE-2019-1", "low", "Minor")];
@@ -50,6 +50,6 @@ async fn run() -> Result<()> {
     browser.press("Vulnerabilities").await?;
     browser.wait_for("#affected", "1 critical, 1 low", STEP).await?;
     browser.check_page("vulnerabilities").await?;
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Pods that pull private images with their service accounts, and Roles that grant permissions.
 
-mod site;
+mod fixture;
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use chaos_tests::wait::until;
 
 use crate::backup::run_job;
 use crate::mirror::{is_set_up, mirrored};
-use site::{PLAIN, SOON, Site, WITH_PLUGIN};
+use fixture::{AccessFixture, PLAIN, SOON, WITH_PLUGIN};
 
 const DOCUMENT: &str = "version: 1
 issuers:
@@ -37,8 +37,8 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     kubernetes.kubectl(&format!("cordon {WITH_PLUGIN}")).await?;
     trow.install(&format!("{}backup: {{ enabled: true, schedule: '@yearly' }}", mirrored(&registry))).await?;
     is_set_up(&kubernetes, &registry).await?;
-    let site = Site { kubernetes: kubernetes.clone(), trow: trow.clone() };
-    site.install_plugin().await?;
+    let fixture = AccessFixture { kubernetes: kubernetes.clone(), trow: trow.clone() };
+    fixture.install_plugin().await?;
     for repo in ["team-a/app", "public/app"] {
         App::new(&kubernetes, 1 << 16).await?.push(&trow, repo).await?;
     }
@@ -53,12 +53,12 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
 
     // No part needs what another did, so one run tells of all that fail.
     let parts = [
-        ("bindings", bindings(&site).await),
-        ("the plugin", plugin(&site).await),
-        ("a pull secret", pull_secret(&site, secret.trim()).await),
-        ("the rest of the chart", rest_of_the_chart(&site, &registry).await),
-        ("without rights", without_rights(&site).await),
-        ("without the API", without_api(&site).await),
+        ("bindings", bindings(&fixture).await),
+        ("the plugin", plugin(&fixture).await),
+        ("a pull secret", pull_secret(&fixture, secret.trim()).await),
+        ("the rest of the chart", rest_of_the_chart(&fixture, &registry).await),
+        ("without rights", without_rights(&fixture).await),
+        ("without the API", without_api(&fixture).await),
     ];
     let failed = parts.into_iter().filter_map(|(part, told)| Some(format!("{part}: {:#}\n", told.err()?)));
     let failed: String = failed.collect();
@@ -67,15 +67,15 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
 }
 
 /// Rights come and go with bindings. `team-a/pullers` is there afterwards.
-async fn bindings(site: &Site) -> Result<()> {
-    let (kubernetes, trow) = (&site.kubernetes, &site.trow);
-    let (own, other) = (site.token("team-a", "trow").await?, site.token("team-b", "trow").await?);
-    site.all_answer("an account without a binding", &own, 403).await?;
+async fn bindings(fixture: &AccessFixture) -> Result<()> {
+    let (kubernetes, trow) = (&fixture.kubernetes, &fixture.trow);
+    let (own, other) = (fixture.token("team-a", "trow").await?, fixture.token("team-b", "trow").await?);
+    fixture.all_answer("an account without a binding", &own, 403).await?;
     kubernetes.kubectl(BIND).await?;
-    site.all_answer("with a binding", &own, 200).await?;
-    site.all_answer("an account of another namespace", &other, 403).await?;
-    let for_api = site.token("team-a", "https://kubernetes.default.svc").await?;
-    site.all_answer("a token for the API server", &for_api, 401).await?;
+    fixture.all_answer("with a binding", &own, 200).await?;
+    fixture.all_answer("an account of another namespace", &other, 403).await?;
+    let for_api = fixture.token("team-a", "https://kubernetes.default.svc").await?;
+    fixture.all_answer("a token for the API server", &for_api, 401).await?;
     let explained = trow.trow("access explain k8s:team-a/web team-a/app").await?;
     kubernetes.saw(format_args!("trow access explain\n{explained}"));
     ensure!(explained.contains("RoleBinding team-a/pullers"), "explain does not name the binding");
@@ -96,32 +96,32 @@ async fn bindings(site: &Site) -> Result<()> {
     kubernetes.kubectl("-n team-a delete rolebinding build").await?;
 
     kubernetes.kubectl(UNBIND).await?;
-    site.all_answer("after the binding is deleted", &own, 403).await?;
-    site.is_refused("team-a/unbound", WITH_PLUGIN, "403").await?;
+    fixture.all_answer("after the binding is deleted", &own, 403).await?;
+    fixture.is_refused("team-a/unbound", WITH_PLUGIN, "403").await?;
     kubernetes.kubectl(BIND).await?;
-    site.all_answer("with the binding again", &own, 200).await
+    fixture.all_answer("with the binding again", &own, 200).await
 }
 
-async fn plugin(site: &Site) -> Result<()> {
-    site.runs("team-a/private", WITH_PLUGIN, PRIVATE, "").await?;
-    site.is_refused("team-b/private", WITH_PLUGIN, "403").await?;
-    site.runs("team-b/public", WITH_PLUGIN, "trow.internal/public/app:1", "").await
+async fn plugin(fixture: &AccessFixture) -> Result<()> {
+    fixture.runs("team-a/private", WITH_PLUGIN, PRIVATE, "").await?;
+    fixture.is_refused("team-b/private", WITH_PLUGIN, "403").await?;
+    fixture.runs("team-b/public", WITH_PLUGIN, "trow.internal/public/app:1", "").await
 }
 
-async fn pull_secret(site: &Site, secret: &str) -> Result<()> {
-    site.is_refused("team-a/no-secret", PLAIN, "authorization failed").await?;
+async fn pull_secret(fixture: &AccessFixture, secret: &str) -> Result<()> {
+    fixture.is_refused("team-a/no-secret", PLAIN, "authorization failed").await?;
     let login =
         format!("--docker-server=trow.internal --docker-username=robot+machines --docker-password={secret}");
-    site.kubernetes.kubectl(&format!("-n team-a create secret docker-registry machines {login}")).await?;
-    site.runs("team-a/with-secret", PLAIN, PRIVATE, "imagePullSecrets: [{name: machines}]").await
+    fixture.kubernetes.kubectl(&format!("-n team-a create secret docker-registry machines {login}")).await?;
+    fixture.runs("team-a/with-secret", PLAIN, PRIVATE, "imagePullSecrets: [{name: machines}]").await
 }
 
-async fn rest_of_the_chart(site: &Site, registry: &Upstream) -> Result<()> {
-    let trow = &site.trow;
+async fn rest_of_the_chart(fixture: &AccessFixture, registry: &Upstream) -> Result<()> {
+    let trow = &fixture.trow;
     let asked =
         chaos_tests::client::http(SOON).get(format!("http://{}/v2/", trow.address().await?)).send().await?;
     ensure!(asked.status() == 401, "/v2/ is answered {}", asked.status());
-    site.runs("team-b/mirrored", WITH_PLUGIN, &format!("{}/library/web:1", registry.address), "").await?;
+    fixture.runs("team-b/mirrored", WITH_PLUGIN, &format!("{}/library/web:1", registry.address), "").await?;
     let cached = trow.trow("cache list").await?;
     ensure!(cached.contains("library/web"), "it did not come through Trow: {cached}");
     trow.helm("test trow").await?;
@@ -129,19 +129,19 @@ async fn rest_of_the_chart(site: &Site, registry: &Upstream) -> Result<()> {
 }
 
 /// The chart's ClusterRoles are what it takes.
-async fn without_rights(site: &Site) -> Result<()> {
-    site.kubernetes.kubectl("delete clusterrolebinding trow.trow.audience").await?;
+async fn without_rights(fixture: &AccessFixture) -> Result<()> {
+    fixture.kubernetes.kubectl("delete clusterrolebinding trow.trow.audience").await?;
     // The API server learns of it a moment later.
     let ask = "auth can-i request-serviceaccounts-token-audience trow --as=kubelet --as-group=system:nodes";
-    until("kubelets have lost the right", SOON, async || Ok(site.kubernetes.kubectl(ask).await.is_err()))
+    until("kubelets have lost the right", SOON, async || Ok(fixture.kubernetes.kubectl(ask).await.is_err()))
         .await?;
-    site.is_refused("team-a/no-token", WITH_PLUGIN, "authorization failed").await
+    fixture.is_refused("team-a/no-token", WITH_PLUGIN, "authorization failed").await
 }
 
 /// The API server stands still, and the leader is killed: its successor has never read the Roles.
-async fn without_api(site: &Site) -> Result<()> {
-    let (kubernetes, trow) = (&site.kubernetes, &site.trow);
-    let (own, other) = (site.token("team-a", "trow").await?, site.token("team-b", "trow").await?);
+async fn without_api(fixture: &AccessFixture) -> Result<()> {
+    let (kubernetes, trow) = (&fixture.kubernetes, &fixture.trow);
+    let (own, other) = (fixture.token("team-a", "trow").await?, fixture.token("team-b", "trow").await?);
     let (nodes, pods) = (trow.nodes().await?, trow.pods().await?);
     let status = trow.status().await?;
     let leader = status["leader"].as_str().with_context(|| format!("nobody leads: {status}"))?;
@@ -156,13 +156,13 @@ async fn without_api(site: &Site) -> Result<()> {
         kubernetes.on(PLAIN, &["ctr", "-n", "k8s.io", "tasks", "kill", "-s", "KILL", id]).await?;
         kubernetes.saw(format_args!("the API server stands still, and {leader} is killed"));
         let others: Vec<_> = nodes.iter().filter(|node| node.node != leader).cloned().collect();
-        site.answer(&others, "the other nodes", &own, 200).await?;
+        fixture.answer(&others, "the other nodes", &own, 200).await?;
         let logs = "grep -rh 'failed to read Kubernetes Roles' /var/log/pods/trow_trow-[0-9]*";
         let said = async || kubernetes.on(PLAIN, &["sh", "-c", logs]).await;
         until("the new leader says that it cannot read the Roles", SOON, async || Ok(said().await.is_ok()))
             .await?;
-        site.answer(&nodes, "all nodes, the one that was killed too", &own, 200).await?;
-        site.answer(&nodes, "an account of another namespace", &other, 403).await?;
+        fixture.answer(&nodes, "all nodes, the one that was killed too", &own, 200).await?;
+        fixture.answer(&nodes, "an account of another namespace", &other, 403).await?;
         kubernetes.saw(said().await?);
         Ok::<_, anyhow::Error>(())
     };
@@ -174,5 +174,5 @@ async fn without_api(site: &Site) -> Result<()> {
         async || Ok(trow.pods().await?.iter().zip(&pods).any(|(now, was)| now.restarts > was.restarts));
     until("Kubernetes tells of the kill", SOON, restarted).await?;
     kubernetes.kubectl(UNBIND).await?;
-    site.all_answer("the API server is back, and the binding deleted", &own, 403).await
+    fixture.all_answer("the API server is back, and the binding deleted", &own, 403).await
 }

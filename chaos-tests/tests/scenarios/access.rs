@@ -32,8 +32,12 @@ fn logged_in(node: &Client, name: &str, password: &str) -> Client {
     node.clone().authorized(&format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{password}"))))
 }
 
-fn admin(site: &TestCluster, node: usize) -> Result<Client> {
-    Ok(logged_in(&site.nodes[node], "admin", std::fs::read_to_string(&site.cluster.admin.token_file)?.trim()))
+fn admin(fixture: &TestCluster, node: usize) -> Result<Client> {
+    Ok(logged_in(
+        &fixture.nodes[node],
+        "admin",
+        std::fs::read_to_string(&fixture.cluster.admin.token_file)?.trim(),
+    ))
 }
 
 async fn ask(client: &Client, method: Method, path: &str) -> Result<Answer> {
@@ -53,17 +57,17 @@ async fn with_token(client: &Client, scope: &str, node: &Client) -> Result<Clien
 }
 
 /// Writes a file beside the cluster, and returns its path.
-fn file(site: &TestCluster, name: &str, text: &str) -> Result<String> {
-    let path = site.cluster.root().join(name);
+fn file(fixture: &TestCluster, name: &str, text: &str) -> Result<String> {
+    let path = fixture.cluster.root().join(name);
     std::fs::write(&path, text)?;
     Ok(path.display().to_string())
 }
 
-async fn set(site: &TestCluster, document: &str) -> Result<()> {
-    site.ends(0, &format!("access set {}", file(site, "access.yaml", document)?)).await.map(drop)
+async fn set(fixture: &TestCluster, document: &str) -> Result<()> {
+    fixture.ends(0, &format!("access set {}", file(fixture, "access.yaml", document)?)).await.map(drop)
 }
 
 /// Runs `trow robot WORDS`, and returns the secret.
-async fn secret(site: &TestCluster, words: &str) -> Result<String> {
-    Ok(site.json(&format!("robot {words}")).await?["secret"].as_str().context("a secret")?.to_owned())
+async fn secret(fixture: &TestCluster, words: &str) -> Result<String> {
+    Ok(fixture.json(&format!("robot {words}")).await?["secret"].as_str().context("a secret")?.to_owned())
 }

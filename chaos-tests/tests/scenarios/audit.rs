@@ -17,8 +17,8 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 const REVIEW: &str = include_str!("../../../api/admission/tests/http/reviews/pod-create.json");
 
 /// What `trow audit` prints with these flags.
-async fn trail(site: &TestCluster, flags: &str) -> Result<Vec<Value>> {
-    let said = site.ends(0, format!("audit --output json {flags}").trim_end()).await?;
+async fn trail(fixture: &TestCluster, flags: &str) -> Result<Vec<Value>> {
+    let said = fixture.ends(0, format!("audit --output json {flags}").trim_end()).await?;
     let lines: Vec<Value> = said.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
     let ids: BTreeSet<_> = lines.iter().map(|line| format!("{}{}", line["source"], line["id"])).collect();
     ensure!(ids.len() == lines.len(), "an id is told twice:\n{said}");
@@ -42,8 +42,8 @@ fn has_gap(lines: &[Value], why: &str) -> bool {
 }
 
 /// What the node's files of changes have.
-fn written(site: &TestCluster, node: usize) -> Result<String> {
-    let files = std::fs::read_dir(site.cluster.nodes[node].data_dir.join("audit/changes"))?.flatten();
+fn written(fixture: &TestCluster, node: usize) -> Result<String> {
+    let files = std::fs::read_dir(fixture.cluster.nodes[node].data_dir.join("audit/changes"))?.flatten();
     let files: BTreeSet<_> = files
         .map(|file| file.path())
         .filter(|file| file.extension().is_some_and(|end| end == "jsonl"))
@@ -51,8 +51,10 @@ fn written(site: &TestCluster, node: usize) -> Result<String> {
     Ok(files.iter().map(std::fs::read_to_string).collect::<Result<_, _>>()?)
 }
 
-async fn until_all_have_the_same(site: &TestCluster) -> Result<()> {
-    let same = async || Ok(written(site, 0)? == written(site, 1)? && written(site, 0)? == written(site, 2)?);
+async fn until_all_have_the_same(fixture: &TestCluster) -> Result<()> {
+    let same = async || {
+        Ok(written(fixture, 0)? == written(fixture, 1)? && written(fixture, 0)? == written(fixture, 2)?)
+    };
     until("all nodes have the same changes", SOON, same).await.map(drop)
 }
 
@@ -64,29 +66,29 @@ async fn any_node_tells_who_did_what_through_every_node() {
         let webhook = format!("{}:{}", ops.ip(), ops.port() + 1);
         cluster.nodes[1].command.extend(["--webhook-listen".to_owned(), webhook.clone()]);
         cluster.start_all().await?;
-        let site = TestCluster { nodes: cluster.clients(), cluster };
-        images(&site).await?;
-        refusals(&site, &webhook).await?;
-        follow(&site).await?;
-        until_all_have_the_same(&site).await?;
-        let (changes, log) = (written(&site, 2)?, &site.cluster.nodes[2].log);
+        let fixture = TestCluster { nodes: cluster.clients(), cluster };
+        images(&fixture).await?;
+        refusals(&fixture, &webhook).await?;
+        follow(&fixture).await?;
+        until_all_have_the_same(&fixture).await?;
+        let (changes, log) = (written(&fixture, 2)?, &fixture.cluster.nodes[2].log);
         let printed = async || {
             Ok(std::fs::read_to_string(log).map(|log| changes.lines().all(|line| log.contains(line)))?)
         };
         until("the changes are on standard output", SOON, printed).await?;
-        site.done()
+        fixture.done()
     })
     .await;
 }
 
-async fn images(site: &TestCluster) -> Result<()> {
-    let image = site.push("team/app", "v1").await?;
-    image.push(&site.nodes[1], "team/app", "v1").await?;
-    image.push(&site.nodes[2], "team/app", "v2").await?;
-    site.pulls("team/app", "v1", &image).await?;
-    site.ends(0, &format!("delete team/app@{}", image.digest)).await?;
-    site.ends(0, &format!("undelete team/app@{}", image.digest)).await?;
-    let mut lines = trail(site, "--repo team/*").await?;
+async fn images(fixture: &TestCluster) -> Result<()> {
+    let image = fixture.push("team/app", "v1").await?;
+    image.push(&fixture.nodes[1], "team/app", "v1").await?;
+    image.push(&fixture.nodes[2], "team/app", "v2").await?;
+    fixture.pulls("team/app", "v1", &image).await?;
+    fixture.ends(0, &format!("delete team/app@{}", image.digest)).await?;
+    fixture.ends(0, &format!("undelete team/app@{}", image.digest)).await?;
+    let mut lines = trail(fixture, "--repo team/*").await?;
     let expected = [
         &["image.pushed team/app:v1", "image.pushed team/app:v2"][..],
         &["image.pulled team/app:v1"; 3],
@@ -102,14 +104,16 @@ async fn images(site: &TestCluster) -> Result<()> {
         ensure!(data["node"] == node && data["from"] == "127.0.0.1" && data["request"].is_string(), "{line}");
         ensure!(data["digest"] == image.digest.to_string(), "{line}");
     }
-    ensure!(trail(site, "--who admin --type image.*").await? == lines[5..], "the administrator's");
+    ensure!(trail(fixture, "--who admin --type image.*").await? == lines[5..], "the administrator's");
     Ok(())
 }
 
-async fn refusals(site: &TestCluster, webhook: &str) -> Result<()> {
-    let secret =
-        site.json("robot create ci --expires 1d").await?["secret"].as_str().context("a secret")?.to_owned();
-    let node = &site.nodes[0];
+async fn refusals(fixture: &TestCluster, webhook: &str) -> Result<()> {
+    let secret = fixture.json("robot create ci --expires 1d").await?["secret"]
+        .as_str()
+        .context("a secret")?
+        .to_owned();
+    let node = &fixture.nodes[0];
     for (name, password, path, status) in [
         ("robot+ci", secret.as_str(), "/v2/token", 200),
         ("a-password-in-the-wrong-field", "x", "/v2/token", 401),
@@ -119,16 +123,16 @@ async fn refusals(site: &TestCluster, webhook: &str) -> Result<()> {
             node.send("log in", node.request(Method::GET, path).basic_auth(name, Some(password))).await?;
         ensure!(answer.status == status, "{name} at {path}: {answer}");
     }
-    let policy = site.cluster.root().join("policy.yaml");
+    let policy = fixture.cluster.root().join("policy.yaml");
     std::fs::write(&policy, "version: 1\nmode: warn\ndefault: deny\n")?;
-    site.ends(0, &format!("policy set {}", policy.display())).await?;
-    let (hook, review) = (&site.cluster.nodes[1].client, serde_json::from_str(REVIEW)?);
+    fixture.ends(0, &format!("policy set {}", policy.display())).await?;
+    let (hook, review) = (&fixture.cluster.nodes[1].client, serde_json::from_str(REVIEW)?);
     until("a Pod is judged", SOON, async || {
-        let (_, bundle, _) = site.cluster.admin.run(hook, &["webhook", "ca"]).await?;
+        let (_, bundle, _) = fixture.cluster.admin.run(hook, &["webhook", "ca"]).await?;
         Webhook::new(webhook, &bundle)?.validate(&review).await.map(|_| true)
     })
     .await?;
-    let lines = trail(site, "--type login.* --type access.* --type robot.* --type policy.*").await?;
+    let lines = trail(fixture, "--type login.* --type access.* --type robot.* --type policy.*").await?;
     let expected = [
         "robot.changed robot+ci created",
         "login.done",
@@ -137,36 +141,36 @@ async fn refusals(site: &TestCluster, webhook: &str) -> Result<()> {
         "policy.changed policy set",
     ];
     ensure!(told(&lines) == expected, "{:#?}", told(&lines));
-    let denied = trail(site, "--type admission.denied").await?;
+    let denied = trail(fixture, "--type admission.denied").await?;
     let is_warned = |line: &Value| {
         line["data"]["outcome"] == "warned" && line["data"]["image"] == "docker.io/library/app:1"
     };
     ensure!(denied.iter().any(is_warned), "{denied:#?}");
-    let all = serde_json::to_string(&trail(site, "").await?)?;
+    let all = serde_json::to_string(&trail(fixture, "").await?)?;
     ensure!(!all.contains(&secret) && !all.contains("wrong-field") && !all.contains("audit.gap"), "{all}");
-    site.says(0, "audit", "access.denied      robot+ci").await
+    fixture.says(0, "audit", "access.denied      robot+ci").await
 }
 
-async fn follow(site: &TestCluster) -> Result<()> {
-    let mut follower = tokio::process::Command::new(&site.cluster.admin.program)
+async fn follow(fixture: &TestCluster) -> Result<()> {
+    let mut follower = tokio::process::Command::new(&fixture.cluster.admin.program)
         .args([
             "audit",
             "--follow",
             "--repo",
             "later",
             "--server",
-            &format!("http://{}", site.cluster.nodes[2].client),
+            &format!("http://{}", fixture.cluster.nodes[2].client),
         ])
-        .env("TROW_TOKEN_FILE", &site.cluster.admin.token_file)
+        .env("TROW_TOKEN_FILE", &fixture.cluster.admin.token_file)
         .stdout(Stdio::piped())
         .kill_on_drop(true)
         .process_group(chaos_tests::cleanup::group())
         .spawn()?;
     let mut rows = BufReader::new(follower.stdout.take().context("its output")?).lines();
-    site.push("later", "v1").await?;
+    fixture.push("later", "v1").await?;
     ensure!(rows.next_line().await?.is_some_and(|row| row.starts_with("TIME")), "the head");
     ensure!(rows.next_line().await?.is_some_and(|row| row.contains("image.pushed")), "the push");
-    site.nodes[1].manifest("later", "v1").await?;
+    fixture.nodes[1].manifest("later", "v1").await?;
     ensure!(rows.next_line().await?.is_some_and(|row| row.contains("image.pulled")), "the pull");
     Ok(())
 }
@@ -174,9 +178,9 @@ async fn follow(site: &TestCluster) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changes_outlast_kills_a_wiped_node_and_a_recovery_and_what_is_missing_is_said() {
     scenario("audit of lost nodes", LIMIT, async {
-        let mut site = TestCluster::start(Plan::of(3)).await?;
-        let pushes = async |site: &TestCluster, count: usize| {
-            let lines = trail(site, "--type image.pushed").await?;
+        let mut fixture = TestCluster::start(Plan::of(3)).await?;
+        let pushes = async |fixture: &TestCluster, count: usize| {
+            let lines = trail(fixture, "--type image.pushed").await?;
             let found: Vec<_> = told(&lines).into_iter().filter(|line| line.starts_with("image")).collect();
             ensure!(
                 found == (0..count).map(|tag| format!("image.pushed app:{tag}")).collect::<Vec<_>>(),
@@ -184,33 +188,36 @@ async fn changes_outlast_kills_a_wiped_node_and_a_recovery_and_what_is_missing_i
             );
             Ok(lines)
         };
-        site.push("app", "0").await?;
-        pushes(&site, 1).await?;
-        site.cluster.nodes[2].kill();
-        until("a push without n3", SOON, async || site.push("app", "1").await.map(|_| true)).await?;
-        ensure!(has_gap(&pushes(&site, 2).await?, "n3 is unreachable"), "a silent node is no gap");
-        site.cluster.start_all().await?;
-        until_all_have_the_same(&site).await?;
-        ensure!(has_gap(&trail(&site, "").await?, "did not shut down cleanly"), "a crash is no gap");
+        fixture.push("app", "0").await?;
+        pushes(&fixture, 1).await?;
+        fixture.cluster.nodes[2].kill();
+        until("a push without n3", SOON, async || fixture.push("app", "1").await.map(|_| true)).await?;
+        ensure!(has_gap(&pushes(&fixture, 2).await?, "n3 is unreachable"), "a silent node is no gap");
+        fixture.cluster.start_all().await?;
+        until_all_have_the_same(&fixture).await?;
+        ensure!(has_gap(&trail(&fixture, "").await?, "did not shut down cleanly"), "a crash is no gap");
 
-        site.cluster.nodes[0].kill();
-        std::fs::remove_dir_all(&site.cluster.nodes[0].data_dir)?;
-        site.cluster.start_all().await?;
-        site.push("app", "2").await?;
-        pushes(&site, 3).await?;
-        ensure!(has_gap(&trail(&site, "--who nobody").await?, "n1 was removed"), "a wiped node is no gap");
+        fixture.cluster.nodes[0].kill();
+        std::fs::remove_dir_all(&fixture.cluster.nodes[0].data_dir)?;
+        fixture.cluster.start_all().await?;
+        fixture.push("app", "2").await?;
+        pushes(&fixture, 3).await?;
+        ensure!(has_gap(&trail(&fixture, "--who nobody").await?, "n1 was removed"), "a wiped node is no gap");
 
-        site.cluster.nodes[1..].iter_mut().for_each(|node| node.kill());
-        ensure!(pushes(&site, 3).await?.len() == 5, "without a quorum there are three pushes and two gaps");
-        let recovered = async || site.ends(0, "recover --lost n2 --lost n3").await.map(|_| true);
+        fixture.cluster.nodes[1..].iter_mut().for_each(|node| node.kill());
+        ensure!(
+            pushes(&fixture, 3).await?.len() == 5,
+            "without a quorum there are three pushes and two gaps"
+        );
+        let recovered = async || fixture.ends(0, "recover --lost n2 --lost n3").await.map(|_| true);
         until("a recovery", SOON, recovered).await?;
-        site.push("app", "3").await?;
-        let lines = pushes(&site, 4).await?;
+        fixture.push("app", "3").await?;
+        let lines = pushes(&fixture, 4).await?;
         ensure!(
             has_gap(&lines, "created by a recovery") && lines[0]["source"] != lines[4]["source"],
             "{lines:#?}"
         );
-        site.done()
+        fixture.done()
     })
     .await;
 }

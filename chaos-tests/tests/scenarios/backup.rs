@@ -29,19 +29,19 @@ pub async fn with_webhooks(nodes: usize) -> Result<TestCluster> {
     let mut cluster = Cluster::prepare(Plan::of(nodes)).await?;
     crate::released::review::listen(&mut cluster)?;
     cluster.start_all().await?;
-    let site = TestCluster { nodes: cluster.clients(), cluster };
-    until("there is a CA", SOON, async || Ok(site.ends(0, "webhook ca").await.is_ok())).await?;
-    Ok(site)
+    let fixture = TestCluster { nodes: cluster.clients(), cluster };
+    until("there is a CA", SOON, async || Ok(fixture.ends(0, "webhook ca").await.is_ok())).await?;
+    Ok(fixture)
 }
 
 /// Starts a command, and returns when it has sent `bytes` and the link holds it up.
-async fn held_up(site: &TestCluster, line: &str, bytes: u64) -> Result<(Child, Link)> {
-    let link = Link::to(&site.cluster.nodes[0].client).await?;
+async fn held_up(fixture: &TestCluster, line: &str, bytes: u64) -> Result<(Child, Link)> {
+    let link = Link::to(&fixture.cluster.nodes[0].client).await?;
     link.hold_at(bytes);
-    let mut command = Command::new(&site.cluster.admin.program);
+    let mut command = Command::new(&fixture.cluster.admin.program);
     command.args(line.split(' ')).args(["--server", &format!("http://{}", link.address)]);
     let mut process = command
-        .env("TROW_TOKEN_FILE", &site.cluster.admin.token_file)
+        .env("TROW_TOKEN_FILE", &fixture.cluster.admin.token_file)
         .kill_on_drop(true)
         .process_group(chaos_tests::cleanup::group())
         .spawn()?;

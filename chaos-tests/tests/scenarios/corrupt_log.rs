@@ -45,27 +45,27 @@ fn wal_has(dir: &Path, text: &str) -> bool {
 
 /// A cluster whose nodes all use their write-ahead files, and an image in it.
 async fn start(nodes: usize) -> Result<(TestCluster, Image)> {
-    let site = TestCluster::start(Plan::of(nodes)).await?;
-    let image = site.push("shop", "first").await?;
+    let fixture = TestCluster::start(Plan::of(nodes)).await?;
+    let image = fixture.push("shop", "first").await?;
     until("the write-ahead files are in use", SOON, async || {
-        site.nodes[0].put_manifest("shop", "warm-up", MANIFEST, image.manifest.clone()).await?;
-        Ok(site.cluster.nodes.iter().all(|node| wal_has(&node.data_dir, "warm-up")))
+        fixture.nodes[0].put_manifest("shop", "warm-up", MANIFEST, image.manifest.clone()).await?;
+        Ok(fixture.cluster.nodes.iter().all(|node| wal_has(&node.data_dir, "warm-up")))
     })
     .await?;
-    site.cluster.settled(SOON).await?;
-    Ok((site, image))
+    fixture.cluster.settled(SOON).await?;
+    Ok((fixture, image))
 }
 
-async fn push_tag(site: &TestCluster, through: usize, tag: &str, image: &Image) -> Result<()> {
-    let answer = site.nodes[through].put_manifest("shop", tag, MANIFEST, image.manifest.clone()).await?;
+async fn push_tag(fixture: &TestCluster, through: usize, tag: &str, image: &Image) -> Result<()> {
+    let answer = fixture.nodes[through].put_manifest("shop", tag, MANIFEST, image.manifest.clone()).await?;
     ensure!(answer.status == 201, "{answer}");
     Ok(())
 }
 
-async fn status_says(site: &TestCluster, through: usize, text: &str) -> Result<()> {
+async fn status_says(fixture: &TestCluster, through: usize, text: &str) -> Result<()> {
     let says = async || {
         let (_, out, _) =
-            site.cluster.admin.run(&site.cluster.nodes[through].client, &["cluster", "status"]).await?;
+            fixture.cluster.admin.run(&fixture.cluster.nodes[through].client, &["cluster", "status"]).await?;
         Ok(out.contains(text))
     };
     until(&format!("the status says {text:?}"), SOON, says).await.map(drop)
@@ -84,26 +84,27 @@ fn repair(node: &mut Node) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_lost_its_last_entries_elects_no_leader_without_them() {
     scenario("log-tail-election", LIMIT, async {
-        let (mut site, image) = start(3).await?;
-        let leader = site.cluster.leader(SOON).await?;
+        let (mut fixture, image) = start(3).await?;
+        let leader = fixture.cluster.leader(SOON).await?;
         let (corrupted, absent) = ((leader + 1) % 3, (leader + 2) % 3);
-        site.cluster.nodes[absent].kill();
-        push_tag(&site, leader, TAG, &image).await?;
-        site.cluster.nodes[corrupted].kill();
-        site.cluster.nodes[leader].kill();
-        lose_tail(&site.cluster.nodes[corrupted])?;
+        fixture.cluster.nodes[absent].kill();
+        push_tag(&fixture, leader, TAG, &image).await?;
+        fixture.cluster.nodes[corrupted].kill();
+        fixture.cluster.nodes[leader].kill();
+        lose_tail(&fixture.cluster.nodes[corrupted])?;
 
-        site.cluster.nodes[corrupted].start()?;
-        site.cluster.nodes[absent].start()?;
-        status_says(&site, absent, "abstains from elections").await?;
+        fixture.cluster.nodes[corrupted].start()?;
+        fixture.cluster.nodes[absent].start()?;
+        status_says(&fixture, absent, "abstains from elections").await?;
         // This waits for a leader for longer than an election takes.
-        let answer = site.nodes[absent].put_manifest("shop", "x", MANIFEST, image.manifest.clone()).await?;
+        let answer =
+            fixture.nodes[absent].put_manifest("shop", "x", MANIFEST, image.manifest.clone()).await?;
         ensure!(answer.status == 503, "a leader was elected without the entry: {answer}");
 
-        site.cluster.nodes[leader].start()?;
-        site.cluster.healthy(SOON).await?;
-        site.pulls("shop", TAG, &image).await?;
-        site.done()
+        fixture.cluster.nodes[leader].start()?;
+        fixture.cluster.healthy(SOON).await?;
+        fixture.pulls("shop", TAG, &image).await?;
+        fixture.done()
     })
     .await;
 }
@@ -111,21 +112,21 @@ async fn a_follower_that_lost_its_last_entries_elects_no_leader_without_them() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_sends_lost_entries_again_and_the_follower_votes_again() {
     scenario("log-tail-follower", LIMIT, async {
-        let (mut site, image) = start(3).await?;
-        let leader = site.cluster.leader(SOON).await?;
+        let (mut fixture, image) = start(3).await?;
+        let leader = fixture.cluster.leader(SOON).await?;
         let corrupted = (leader + 1) % 3;
-        push_tag(&site, leader, TAG, &image).await?;
-        site.cluster.healthy(SOON).await?;
-        site.cluster.nodes[corrupted].kill();
-        lose_tail(&site.cluster.nodes[corrupted])?;
-        site.cluster.nodes[corrupted].start()?;
-        site.cluster.healthy(SOON).await?;
-        site.pulls("shop", TAG, &image).await?;
+        push_tag(&fixture, leader, TAG, &image).await?;
+        fixture.cluster.healthy(SOON).await?;
+        fixture.cluster.nodes[corrupted].kill();
+        lose_tail(&fixture.cluster.nodes[corrupted])?;
+        fixture.cluster.nodes[corrupted].start()?;
+        fixture.cluster.healthy(SOON).await?;
+        fixture.pulls("shop", TAG, &image).await?;
 
-        site.cluster.nodes[leader].kill();
-        let is_elected = async || Ok(push_tag(&site, corrupted, "after", &image).await.is_ok());
+        fixture.cluster.nodes[leader].kill();
+        let is_elected = async || Ok(push_tag(&fixture, corrupted, "after", &image).await.is_ok());
         until("the other two elect a leader", SOON, is_elected).await?;
-        site.done()
+        fixture.done()
     })
     .await;
 }
@@ -133,24 +134,24 @@ async fn a_leader_sends_lost_entries_again_and_the_follower_votes_again() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_only_node_corrects_a_flipped_bit_and_reports_a_lost_tail() {
     scenario("log-single", LIMIT, async {
-        let (mut site, image) = start(1).await?;
-        push_tag(&site, 0, "flipped", &image).await?;
-        site.cluster.nodes[0].kill();
-        corrupt(&site.cluster.nodes[0], "log.wal", "flipped", 1)?;
-        site.cluster.start_all().await?;
-        site.pulls("shop", "flipped", &image).await?;
+        let (mut fixture, image) = start(1).await?;
+        push_tag(&fixture, 0, "flipped", &image).await?;
+        fixture.cluster.nodes[0].kill();
+        corrupt(&fixture.cluster.nodes[0], "log.wal", "flipped", 1)?;
+        fixture.cluster.start_all().await?;
+        fixture.pulls("shop", "flipped", &image).await?;
 
         until("the write-ahead file is in use again", SOON, async || {
-            push_tag(&site, 0, TAG, &image).await?;
-            Ok(wal_has(&site.cluster.nodes[0].data_dir, TAG))
+            push_tag(&fixture, 0, TAG, &image).await?;
+            Ok(wal_has(&fixture.cluster.nodes[0].data_dir, TAG))
         })
         .await?;
-        site.cluster.nodes[0].kill();
-        lose_tail(&site.cluster.nodes[0])?;
-        site.cluster.nodes[0].start()?;
-        status_says(&site, 0, "may have lost the changes after log entry").await?;
-        site.says(1, "cluster wait --for healthy --timeout 1s", "may have lost").await?;
-        site.done()
+        fixture.cluster.nodes[0].kill();
+        lose_tail(&fixture.cluster.nodes[0])?;
+        fixture.cluster.nodes[0].start()?;
+        status_says(&fixture, 0, "may have lost the changes after log entry").await?;
+        fixture.says(1, "cluster wait --for healthy --timeout 1s", "may have lost").await?;
+        fixture.done()
     })
     .await;
 }
@@ -158,17 +159,17 @@ async fn the_only_node_corrects_a_flipped_bit_and_reports_a_lost_tail() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_only_node_keeps_its_images_when_its_log_is_deleted() {
     scenario("log-single-repair", LIMIT, async {
-        let (mut site, image) = start(1).await?;
-        push_tag(&site, 0, TAG, &image).await?;
-        let node = &mut site.cluster.nodes[0];
+        let (mut fixture, image) = start(1).await?;
+        push_tag(&fixture, 0, TAG, &image).await?;
+        let node = &mut fixture.cluster.nodes[0];
         node.signal(Signal::TERM);
         node.wait(SOON)?;
         fs::remove_file(node.data_dir.join("raft/log.redb"))?;
         repair(node)?;
         node.ready(SOON).await?;
-        site.pulls("shop", TAG, &image).await?;
-        site.push("shop", "after").await?;
-        site.done()
+        fixture.pulls("shop", TAG, &image).await?;
+        fixture.push("shop", "after").await?;
+        fixture.done()
     })
     .await;
 }
@@ -176,36 +177,36 @@ async fn the_only_node_keeps_its_images_when_its_log_is_deleted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_scrub_reports_a_log_that_became_corrupt_and_a_repair_keeps_the_member() {
     scenario("log-running", LIMIT, async {
-        let (mut site, image) = start(3).await?;
-        let ids = async |site: &TestCluster| {
-            let status = site.json("cluster status").await?;
+        let (mut fixture, image) = start(3).await?;
+        let ids = async |fixture: &TestCluster| {
+            let status = fixture.json("cluster status").await?;
             anyhow::Ok([0, 1, 2].map(|member| status["members"][member]["id"].clone()))
         };
-        push_tag(&site, 0, TAG, &image).await?;
+        push_tag(&fixture, 0, TAG, &image).await?;
         // The database rewrites its last page from memory, so more entries must follow. The restart moves them all there.
         for later in 0..30 {
-            push_tag(&site, 0, &format!("later-{later}"), &image).await?;
+            push_tag(&fixture, 0, &format!("later-{later}"), &image).await?;
         }
-        site.cluster.healthy(SOON).await?;
-        let before = ids(&site).await?;
-        site.cluster.nodes[2].kill();
-        site.cluster.nodes[2].start()?;
-        site.cluster.healthy(SOON).await?;
+        fixture.cluster.healthy(SOON).await?;
+        let before = ids(&fixture).await?;
+        fixture.cluster.nodes[2].kill();
+        fixture.cluster.nodes[2].start()?;
+        fixture.cluster.healthy(SOON).await?;
 
-        corrupt(&site.cluster.nodes[2], "log.redb", TAG, 1)?;
-        site.ends(1, "scrub").await?;
-        status_says(&site, 0, "has a corrupt Raft log").await.or_else(|error| {
+        corrupt(&fixture.cluster.nodes[2], "log.redb", TAG, 1)?;
+        fixture.ends(1, "scrub").await?;
+        status_says(&fixture, 0, "has a corrupt Raft log").await.or_else(|error| {
             // The node exits if it needs that page first.
-            if site.cluster.nodes[2].is_running() { Err(error) } else { Ok(()) }
+            if fixture.cluster.nodes[2].is_running() { Err(error) } else { Ok(()) }
         })?;
-        site.cluster.nodes[2].signal(Signal::TERM);
-        site.cluster.nodes[2].wait(SOON)?;
-        repair(&mut site.cluster.nodes[2])?;
-        site.cluster.healthy(SOON).await?;
-        site.pulls("shop", TAG, &image).await?;
-        ensure!(ids(&site).await? == before, "the node has another id");
-        ensure!(site.cluster.nodes[2].data_dir.join("raft/corrupt-logs/1/log.redb").exists());
-        site.done()
+        fixture.cluster.nodes[2].signal(Signal::TERM);
+        fixture.cluster.nodes[2].wait(SOON)?;
+        repair(&mut fixture.cluster.nodes[2])?;
+        fixture.cluster.healthy(SOON).await?;
+        fixture.pulls("shop", TAG, &image).await?;
+        ensure!(ids(&fixture).await? == before, "the node has another id");
+        ensure!(fixture.cluster.nodes[2].data_dir.join("raft/corrupt-logs/1/log.redb").exists());
+        fixture.done()
     })
     .await;
 }
@@ -213,20 +214,20 @@ async fn the_scrub_reports_a_log_that_became_corrupt_and_a_repair_keeps_the_memb
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recovery_warns_that_the_survivors_own_log_lost_entries() {
     scenario("log-recover", LIMIT, async {
-        let (mut site, _) = start(3).await?;
-        site.cluster.nodes[1..].iter_mut().for_each(Node::kill);
-        let node = &mut site.cluster.nodes[0];
+        let (mut fixture, _) = start(3).await?;
+        fixture.cluster.nodes[1..].iter_mut().for_each(Node::kill);
+        let node = &mut fixture.cluster.nodes[0];
         // It saves its state machine when it stops, and so knows all members without its log.
         node.signal(Signal::TERM);
         node.wait(SOON)?;
         OpenOptions::new().write(true).open(node.data_dir.join("raft/log.redb"))?.set_len(5000)?;
         repair(node)?;
         let warns = async || {
-            Ok(site.says(0, "recover --dry-run", "WARNING: the log of n1 was corrupt").await.is_ok())
+            Ok(fixture.says(0, "recover --dry-run", "WARNING: the log of n1 was corrupt").await.is_ok())
         };
         until("the dry run warns", SOON, warns).await?;
-        site.says(0, "recover --lost n2 --lost n3", "which the log of n1 may have lost").await?;
-        site.done()
+        fixture.says(0, "recover --lost n2 --lost n3", "which the log of n1 may have lost").await?;
+        fixture.done()
     })
     .await;
 }

@@ -89,23 +89,23 @@ async fn transient_read_errors_abort_the_scrub_and_lose_nothing() {
 }
 
 async fn transient_errors() -> Result<()> {
-    let site = TestCluster::start(Plan::of(1)).await?;
+    let fixture = TestCluster::start(Plan::of(1)).await?;
     let image = Image::random(&[2000, 2000, 2000, 2000, 2000, 600_000, 600_000]);
-    ensure!(image.push(&site.nodes[0], REPO, "1").await?.status == 201);
-    let node = &site.cluster.nodes[0];
+    ensure!(image.push(&fixture.nodes[0], REPO, "1").await?.status == 201);
+    let node = &fixture.cluster.nodes[0];
     let files: Vec<PathBuf> = image.blobs.iter().map(|(digest, _)| node.file_of(digest)).collect();
-    let log = site.cluster.root().join("strace.log");
+    let log = fixture.cluster.root().join("strace.log");
     let errors = Strace::fail_blob_reads(node.pid().context("a pid")?, &log, &files)?;
-    site.says(1, "scrub", "aborted the scrub").await?;
-    ensure!(site.files(&image) == files.len() && walk(&node.data_dir.join("quarantine")).is_empty());
+    fixture.says(1, "scrub", "aborted the scrub").await?;
+    ensure!(fixture.files(&image) == files.len() && walk(&node.data_dir.join("quarantine")).is_empty());
     for name in ["trow_blob_read_errors_total", "trow_unreadable_blobs"] {
         until(name, SOON, async || Ok(metrics::read(node, name, &[]).await? > 0.0)).await?;
     }
     drop(errors);
-    site.pulls(REPO, "1", &image).await?;
-    site.ends(0, "scrub").await?;
-    site.cluster.settled(SOON).await?;
-    site.done()
+    fixture.pulls(REPO, "1", &image).await?;
+    fixture.ends(0, "scrub").await?;
+    fixture.cluster.settled(SOON).await?;
+    fixture.done()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -116,18 +116,18 @@ async fn a_replica_that_stays_unreadable_is_replaced_from_another_node() {
 }
 
 async fn permanent_error() -> Result<()> {
-    let site = TestCluster::start(Plan::of(2)).await?;
+    let fixture = TestCluster::start(Plan::of(2)).await?;
     let image = Image::random(&[600_000]);
-    ensure!(image.push(&site.nodes[0], REPO, "1").await?.status == 201);
-    let node = &site.cluster.nodes[0];
+    ensure!(image.push(&fixture.nodes[0], REPO, "1").await?.status == 201);
+    let node = &fixture.cluster.nodes[0];
     let file = node.file_of(&image.blobs[1].0);
-    let (inode, log) = (file.metadata()?.ino(), site.cluster.root().join("strace.log"));
+    let (inode, log) = (file.metadata()?.ino(), fixture.cluster.root().join("strace.log"));
     let errors = Strace::fail_blob_reads(node.pid().context("a pid")?, &log, std::slice::from_ref(&file))?;
-    site.pulls(REPO, "1", &image).await?;
+    fixture.pulls(REPO, "1", &image).await?;
     until("the file is replaced", SOON, async || Ok(file.metadata()?.ino() != inode)).await?;
     drop(errors);
-    site.cluster.settled(SOON).await?;
-    site.done()
+    fixture.cluster.settled(SOON).await?;
+    fixture.done()
 }
 
 /// Waits until the file is whole again.

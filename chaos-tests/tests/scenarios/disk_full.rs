@@ -116,11 +116,11 @@ async fn nothing_free() -> Result<()> {
     node.command = [room.enter(), std::mem::take(&mut node.command)].concat();
     node.data_dir = room.seen(&disk.mounted);
     cluster.start_all().await?;
-    let mut site = TestCluster { nodes: cluster.clients(), cluster };
-    let kept = site.push("kept", "1").await?;
-    let garbage = [site.push("old0", "1").await?, site.push("old1", "1").await?];
+    let mut fixture = TestCluster { nodes: cluster.clients(), cluster };
+    let kept = fixture.push("kept", "1").await?;
+    let garbage = [fixture.push("old0", "1").await?, fixture.push("old1", "1").await?];
     for (round, image) in garbage.iter().enumerate() {
-        let node = &mut site.cluster.nodes[0];
+        let node = &mut fixture.cluster.nodes[0];
         node.kill();
         let (inodes, bytes) = (node.data_dir.join("inodes"), node.data_dir.join(format!("bytes{round}")));
         std::fs::File::create(&bytes)?;
@@ -135,12 +135,12 @@ async fn nothing_free() -> Result<()> {
         drop(rest);
         node.start()?;
         node.ready(SOON).await?;
-        site.ends(0, &format!("delete old{round}")).await?;
-        site.says(0, "gc run --now", "collected 2 blobs").await?;
-        site.until_gone(image).await?;
-        site.pulls("kept", "1", &kept).await?;
+        fixture.ends(0, &format!("delete old{round}")).await?;
+        fixture.says(0, "gc run --now", "collected 2 blobs").await?;
+        fixture.until_gone(image).await?;
+        fixture.pulls("kept", "1", &kept).await?;
     }
-    site.done()
+    fixture.done()
 }
 
 /// Writes a file that leaves about `leave` bytes of its disk free.

@@ -88,27 +88,28 @@ async fn run() -> Result<()> {
     let (flaky, first) = Receiver::start("flaky", secret.path()).await?;
     let (steady, second) = Receiver::start("steady", secret.path()).await?;
     let (late, third) = Receiver::start("late", secret.path()).await?;
-    let mut site = TestCluster::start(Plan::of(3).config(&format!("{first}{second}"))).await?;
-    site.push("app", "1").await?;
+    let mut fixture = TestCluster::start(Plan::of(3).config(&format!("{first}{second}"))).await?;
+    fixture.push("app", "1").await?;
     flaky.until_it_has("1").await?;
     flaky.is_failing.store(true, Relaxed);
-    site.push("app", "2").await?;
-    site.push("app", "3").await?;
+    fixture.push("app", "2").await?;
+    fixture.push("app", "3").await?;
     steady.until_it_has("3").await?;
-    let leader = site.cluster.leader(SOON).await?;
-    let read = async |name, labels: &[&str]| metrics::read(&site.cluster.nodes[leader], name, labels).await;
+    let leader = fixture.cluster.leader(SOON).await?;
+    let read =
+        async |name, labels: &[&str]| metrics::read(&fixture.cluster.nodes[leader], name, labels).await;
     until("a failure is counted", SOON, async || {
         Ok(read("trow_events_failures_total", &["flaky"]).await? > 0.0)
     })
     .await?;
     ensure!(read("trow_events_waiting_since_timestamp_seconds", &["flaky"]).await? > 0.0, "nothing waits");
     // Once the blobs have their copies, the next entry is the one with the positions.
-    site.cluster.settled(SOON).await?;
+    fixture.cluster.settled(SOON).await?;
     let applied = read("trow_raft_applied_index", &[]).await?;
     until("positions are agreed", SOON, async || Ok(read("trow_raft_applied_index", &[]).await? > applied))
         .await?;
 
-    site.cluster.nodes[leader].kill();
+    fixture.cluster.nodes[leader].kill();
     flaky.is_failing.store(false, Relaxed);
     flaky.until_it_has("3").await?;
     ensure!(
@@ -117,23 +118,23 @@ async fn run() -> Result<()> {
         flaky.tags()
     );
 
-    site.cluster.nodes.iter_mut().for_each(|node| node.kill());
-    std::fs::write(site.cluster.root().join("trow.toml"), format!("{first}{second}{third}"))?;
-    site.cluster.start_all().await?;
-    site.push("app", "4").await?;
+    fixture.cluster.nodes.iter_mut().for_each(|node| node.kill());
+    std::fs::write(fixture.cluster.root().join("trow.toml"), format!("{first}{second}{third}"))?;
+    fixture.cluster.start_all().await?;
+    fixture.push("app", "4").await?;
     for receiver in [&flaky, &steady, &late] {
         receiver.until_it_has("4").await?;
     }
     ensure!(late.tags() == ["4"], "a new receiver is sent what was before it: {:?}", late.tags());
-    let trail = site.ends(0, "audit --type image.pushed --output json").await?;
+    let trail = fixture.ends(0, "audit --type image.pushed --output json").await?;
     for event in [&flaky, &steady].iter().flat_map(|receiver| receiver.taken.lock().unwrap().clone()) {
         ensure!(trail.contains(&event.to_string()), "{event} is not as in the trail");
     }
-    for node in &site.cluster.nodes {
+    for node in &fixture.cluster.nodes {
         let log = std::fs::read_to_string(&node.log)?;
         ensure!(!log.contains(SECRET) && !log.contains(PATH), "{} logs a secret", node.name);
     }
-    site.done()
+    fixture.done()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -146,16 +147,17 @@ async fn set_aside() -> Result<()> {
     std::fs::write(&secret, SECRET)?;
     let (sink, settings) = Receiver::start("picky", secret.path()).await?;
     let settings = format!("{settings}tags = ['rc*', '1']\ntoken_file = {:?}\n", secret.path());
-    let mut site =
+    let mut fixture =
         TestCluster::start(Plan::of(3).config(&settings).env("TROW_LOG", "info,trow_audit=debug")).await?;
     sink.rejects_candidates.store(true, Relaxed);
     for tag in ["rc1", "filtered", "rc2", "1"] {
-        site.push("app", tag).await?;
+        fixture.push("app", tag).await?;
     }
     sink.until_it_has("1").await?;
-    site.cluster.settled(SOON).await?;
-    let leader = site.cluster.leader(SOON).await?;
-    let read = async |name, labels: &[&str]| metrics::read(&site.cluster.nodes[leader], name, labels).await;
+    fixture.cluster.settled(SOON).await?;
+    let leader = fixture.cluster.leader(SOON).await?;
+    let read =
+        async |name, labels: &[&str]| metrics::read(&fixture.cluster.nodes[leader], name, labels).await;
     ensure!(read("trow_events_set_aside", &["picky"]).await? == 2.0, "the events are not counted");
     let accepted = sink.taken.lock().unwrap()[0]["data"]["log_id"].as_u64();
     let position = |line: &str| {
@@ -163,17 +165,17 @@ async fn set_aside() -> Result<()> {
         last.split_whitespace().next()?.parse::<u64>().ok()
     };
     until("the position is committed", SOON, async || {
-        Ok(std::fs::read_to_string(&site.cluster.nodes[leader].log)?.lines().filter_map(position).max()
+        Ok(std::fs::read_to_string(&fixture.cluster.nodes[leader].log)?.lines().filter_map(position).max()
             >= accepted)
     })
     .await?;
 
-    site.cluster.nodes[leader].kill();
+    fixture.cluster.nodes[leader].kill();
     sink.rejects_candidates.store(false, Relaxed);
     sink.until_it_has("rc2").await?;
     ensure!(sink.tags() == ["1", "rc1", "rc2"], "{:?}", sink.tags());
     ensure!(sink.has_seen_token.load(Relaxed), "the bearer token was not sent");
     let event = sink.taken.lock().unwrap()[0].clone();
     ensure!(event["data"]["media_type"] == chaos_tests::image::MANIFEST, "{event}");
-    site.done()
+    fixture.done()
 }

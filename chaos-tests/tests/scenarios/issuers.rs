@@ -1,5 +1,5 @@
 //! OIDC tokens through three nodes: key rotation, outages, clock skew and logins.
 
+mod fixture;
 mod keys;
-mod site;
 mod tokens;

@@ -26,55 +26,55 @@ fn members(status: &Value) -> Vec<(&Value, &Value)> {
 }
 
 /// Starts a node that has no quorum, and waits until it serves clients.
-async fn start_alone(site: &mut TestCluster, node: usize) -> Result<()> {
-    site.cluster.nodes[node].start()?;
-    site.cluster.nodes[node].ready(SOON).await
+async fn start_alone(fixture: &mut TestCluster, node: usize) -> Result<()> {
+    fixture.cluster.nodes[node].start()?;
+    fixture.cluster.nodes[node].ready(SOON).await
 }
 
 /// Runs `trow` through `node`, and returns the exit code and all that it prints.
-async fn through(site: &TestCluster, node: usize, words: &str) -> Result<(i32, String)> {
+async fn through(fixture: &TestCluster, node: usize, words: &str) -> Result<(i32, String)> {
     let arguments: Vec<&str> = words.split(' ').collect();
-    let (code, out, err) = site.cluster.admin.run(&site.cluster.nodes[node].client, &arguments).await?;
+    let (code, out, err) = fixture.cluster.admin.run(&fixture.cluster.nodes[node].client, &arguments).await?;
     Ok((code, err + &out))
 }
 
 /// Waits until the status through `node` has `text`, and returns it.
-async fn status_says(site: &TestCluster, node: usize, text: &str) -> Result<String> {
-    until(text, SOON, async || Ok(through(site, node, "cluster status").await?.1.contains(text))).await?;
-    Ok(through(site, node, "cluster status").await?.1)
+async fn status_says(fixture: &TestCluster, node: usize, text: &str) -> Result<String> {
+    until(text, SOON, async || Ok(through(fixture, node, "cluster status").await?.1.contains(text))).await?;
+    Ok(through(fixture, node, "cluster status").await?.1)
 }
 
-async fn cluster_id(site: &TestCluster, node: usize) -> Result<String> {
-    let status = site.cluster.admin.status(&site.cluster.nodes[node].client()).await?;
+async fn cluster_id(fixture: &TestCluster, node: usize) -> Result<String> {
+    let status = fixture.cluster.admin.status(&fixture.cluster.nodes[node].client()).await?;
     Ok(status["cluster_id"].as_str().unwrap_or_default().to_owned())
 }
 
 /// Pushes a new image through `node`, as soon as its cluster has a leader.
-async fn push_through(site: &TestCluster, node: usize, tag: &str) -> Result<Image> {
-    let (image, client) = (Image::random(&[10_000]), site.cluster.nodes[node].client());
+async fn push_through(fixture: &TestCluster, node: usize, tag: &str) -> Result<Image> {
+    let (image, client) = (Image::random(&[10_000]), fixture.cluster.nodes[node].client());
     until("the push", SOON, async || Ok(image.push(&client, "shop", tag).await?.status == 201)).await?;
     Ok(image)
 }
 
 /// Runs `trow salvage` on `metadata` in the data directory of `node`. Returns the exit code, the result and the layout.
 async fn salvage(
-    site: &TestCluster,
+    fixture: &TestCluster,
     node: usize,
     metadata: &str,
     flags: &[&str],
 ) -> Result<(i32, Value, String)> {
-    let layout = site.cluster.root().join("salvaged").display().to_string();
-    let mut command = tokio::process::Command::new(&site.cluster.admin.program);
-    command.arg("salvage").arg(site.cluster.nodes[node].data_dir.join(metadata)).arg(&layout);
+    let layout = fixture.cluster.root().join("salvaged").display().to_string();
+    let mut command = tokio::process::Command::new(&fixture.cluster.admin.program);
+    command.arg("salvage").arg(fixture.cluster.nodes[node].data_dir.join(metadata)).arg(&layout);
     let output = command.args(flags).args(["--output", "json"]).output().await?;
     eprintln!("{}", String::from_utf8_lossy(&output.stderr));
     Ok((output.status.code().unwrap_or(-1), serde_json::from_slice(&output.stdout)?, layout))
 }
 
-fn lose_files(site: &TestCluster, node: usize, image: &Image) -> Result<()> {
+fn lose_files(fixture: &TestCluster, node: usize, image: &Image) -> Result<()> {
     let hex = image.blobs[1].0.hex();
     Ok(std::fs::remove_file(
-        site.cluster.nodes[node].data_dir.join("blobs/sha256").join(&hex[..2]).join(&hex),
+        fixture.cluster.nodes[node].data_dir.join("blobs/sha256").join(&hex[..2]).join(&hex),
     )?)
 }
 
@@ -84,66 +84,63 @@ async fn one_of_three_goes_on_alone_and_the_lost_join_anew_with_their_blobs() {
 }
 
 async fn one_of_three() -> Result<()> {
-    let mut site = crate::backup::with_webhooks(3).await?;
-    let (kept, elsewhere) = (site.push("shop", "kept").await?, site.push("shop", "elsewhere").await?);
+    let mut fixture = crate::backup::with_webhooks(3).await?;
+    let (kept, elsewhere) = (fixture.push("shop", "kept").await?, fixture.push("shop", "elsewhere").await?);
     for number in 0..60 {
         let (tag, manifest) = (format!("alias-{number}"), elsewhere.manifest.clone());
-        ensure!(site.nodes[0].put_manifest("shop", &tag, MANIFEST, manifest).await?.status == 201);
+        ensure!(fixture.nodes[0].put_manifest("shop", &tag, MANIFEST, manifest).await?.status == 201);
     }
-    let deleted = site.push("shop", "deleted").await?;
-    site.ends(0, "delete shop:deleted").await?;
-    site.cluster.settled(SOON).await?;
-    let (before, ca) = (site.json("cluster status").await?, site.ends(0, "webhook ca").await?);
+    let deleted = fixture.push("shop", "deleted").await?;
+    fixture.ends(0, "delete shop:deleted").await?;
+    fixture.cluster.settled(SOON).await?;
+    let (before, ca) = (fixture.json("cluster status").await?, fixture.ends(0, "webhook ca").await?);
 
-    site.cluster.nodes[2].kill();
-    site.says(1, "recover --lost n3", "2 of 3 voters are reachable, which is a majority").await?;
-    site.cluster.nodes[1].kill();
-    lose_files(&site, 0, &elsewhere)?;
-    site.says(
-        1,
-        "recover",
-        "Only if these nodes are permanently lost, run: trow recover --lost n2 --lost n3",
-    )
-    .await?;
-    site.says(1, "recover --lost n2", "no response from n3").await?;
-    site.says(1, "recover --lost n1 --lost n2 --lost n3", "n1 is reachable, so it is not lost").await?;
-    site.says(1, "recover --lost n2 --lost n4", "\"n4\" is not the name or ID").await?;
-    let plan = site.json("recover --dry-run").await?;
+    fixture.cluster.nodes[2].kill();
+    fixture.says(1, "recover --lost n3", "2 of 3 voters are reachable, which is a majority").await?;
+    fixture.cluster.nodes[1].kill();
+    lose_files(&fixture, 0, &elsewhere)?;
+    fixture
+        .says(1, "recover", "Only if these nodes are permanently lost, run: trow recover --lost n2 --lost n3")
+        .await?;
+    fixture.says(1, "recover --lost n2", "no response from n3").await?;
+    fixture.says(1, "recover --lost n1 --lost n2 --lost n3", "n1 is reachable, so it is not lost").await?;
+    fixture.says(1, "recover --lost n2 --lost n4", "\"n4\" is not the name or ID").await?;
+    let plan = fixture.json("recover --dry-run").await?;
     let images = &plan["missing"]["images"];
     ensure!(images.as_array().map(Vec::len) == Some(61) && images[60] == "shop:elsewhere", "{plan}");
 
-    site.says(0, "recover --lost n2 --lost n3", "No survivor has 1 blob").await?;
-    let lost = site.nodes[0].head_blob("shop", &elsewhere.blobs[1].0).await?;
+    fixture.says(0, "recover --lost n2 --lost n3", "No survivor has 1 blob").await?;
+    let lost = fixture.nodes[0].head_blob("shop", &elsewhere.blobs[1].0).await?;
     ensure!(lost.status == 404, "a blob that no survivor has is {lost}");
-    let all = std::mem::replace(&mut site.nodes, site.cluster.clients());
-    let after = site.json("cluster status").await?;
+    let all = std::mem::replace(&mut fixture.nodes, fixture.cluster.clients());
+    let after = fixture.json("cluster status").await?;
     ensure!(after["cluster_id"] != before["cluster_id"] && members(&after).len() == 1, "{after}");
-    site.pulls("shop", "kept", &kept).await?;
-    ensure!(site.ends(0, "webhook ca").await? == ca, "callers of the webhook do not trust it any more");
-    let later = site.push("shop", "later").await?;
-    site.says(1, "recover --lost n2 --lost n3", "no recovery is needed").await?;
+    fixture.pulls("shop", "kept", &kept).await?;
+    ensure!(fixture.ends(0, "webhook ca").await? == ca, "callers of the webhook do not trust it any more");
+    let later = fixture.push("shop", "later").await?;
+    fixture.says(1, "recover --lost n2 --lost n3", "no recovery is needed").await?;
 
     // Together they are a majority of the old cluster.
-    site.cluster.nodes[1].start()?;
-    site.cluster.nodes[2].start()?;
-    until("both have joined", SOON, async || Ok(members(&site.json("cluster status").await?).len() == 3))
+    fixture.cluster.nodes[1].start()?;
+    fixture.cluster.nodes[2].start()?;
+    until("both have joined", SOON, async || Ok(members(&fixture.json("cluster status").await?).len() == 3))
         .await?;
-    site.cluster.healthy(SOON).await?;
-    let joined = site.json("cluster status").await?;
+    fixture.cluster.healthy(SOON).await?;
+    let joined = fixture.json("cluster status").await?;
     ensure!(
         members(&joined).iter().filter(|member| members(&before).contains(member)).count() == 1,
         "{joined}"
     );
-    until("no blob is lost", SOON, async || Ok(site.json("cluster status").await?["blobs"]["lost"] == 0))
+    until("no blob is lost", SOON, async || Ok(fixture.json("cluster status").await?["blobs"]["lost"] == 0))
         .await?;
-    site.cluster.settled(SOON).await?;
-    site.nodes = all;
-    site.ends(0, "tag restore shop:deleted").await?;
+    fixture.cluster.settled(SOON).await?;
+    fixture.nodes = all;
+    fixture.ends(0, "tag restore shop:deleted").await?;
     for (tag, image) in [("kept", &kept), ("elsewhere", &elsewhere), ("later", &later), ("deleted", &deleted)]
     {
-        site.pulls("shop", tag, image).await?;
+        fixture.pulls("shop", tag, image).await?;
     }
-    site.done()
+    fixture.done()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -152,41 +149,41 @@ async fn two_of_five_go_on_with_the_state_of_the_one_that_is_ahead() {
 }
 
 async fn two_of_five() -> Result<()> {
-    let mut site = TestCluster::start(Plan::of(5).config("[replication]\nfactor = 5\n")).await?;
-    let early = site.push("shop", "early").await?;
-    site.cluster.settled(SOON).await?;
+    let mut fixture = TestCluster::start(Plan::of(5).config("[replication]\nfactor = 5\n")).await?;
+    let early = fixture.push("shop", "early").await?;
+    fixture.cluster.settled(SOON).await?;
     // Only n2, n3 and n4 have the next push. n2 is killed before it can write its state, so it has it in its log alone.
-    site.cluster.nodes[0].kill();
-    site.cluster.nodes[4].kill();
-    site.cluster.leader(SOON).await?;
+    fixture.cluster.nodes[0].kill();
+    fixture.cluster.nodes[4].kill();
+    fixture.cluster.leader(SOON).await?;
     let late = Image::random(&[10_000]);
-    until("the push", SOON, async || Ok(late.push(&site.nodes[2], "shop", "late").await?.status == 201))
+    until("the push", SOON, async || Ok(late.push(&fixture.nodes[2], "shop", "late").await?.status == 201))
         .await?;
     for node in 1..=3 {
-        site.cluster.nodes[node].kill();
+        fixture.cluster.nodes[node].kill();
     }
     for node in 0..=1 {
-        site.cluster.nodes[node].start()?;
+        fixture.cluster.nodes[node].start()?;
     }
     for node in 0..=1 {
-        site.cluster.nodes[node].ready(SOON).await?;
+        fixture.cluster.nodes[node].ready(SOON).await?;
     }
 
-    let done = site.json("recover --lost n3 --lost n4 --lost n5").await?;
+    let done = fixture.json("recover --lost n3 --lost n4 --lost n5").await?;
     ensure!(done["source"] == "n2" && done["survivors"] == serde_json::json!(["n1", "n2"]), "{done}");
-    site.nodes.truncate(2);
-    site.pulls("shop", "late", &late).await?;
-    let pushed = site.push("shop", "after").await?;
+    fixture.nodes.truncate(2);
+    fixture.pulls("shop", "late", &late).await?;
+    let pushed = fixture.push("shop", "after").await?;
     for node in 0..=1 {
-        site.cluster.nodes[node].kill();
+        fixture.cluster.nodes[node].kill();
     }
     for node in 0..=1 {
-        site.cluster.nodes[node].start()?;
+        fixture.cluster.nodes[node].start()?;
     }
-    site.cluster.healthy(SOON).await?;
+    fixture.cluster.healthy(SOON).await?;
     for (tag, image) in [("early", &early), ("late", &late), ("after", &pushed)] {
-        site.pulls("shop", tag, image).await?;
+        fixture.pulls("shop", tag, image).await?;
     }
-    ensure!(site.ends(0, "scrub").await?.matches("intact").count() == 2, "the new state is not sound");
-    site.done()
+    ensure!(fixture.ends(0, "scrub").await?.matches("intact").count() == 2, "the new state is not sound");
+    fixture.done()
 }

@@ -2,6 +2,6 @@
 
 mod access;
 mod faults;
+pub mod fixture;
 mod policy;
-pub mod site;
 mod trivy;

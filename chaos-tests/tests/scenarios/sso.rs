@@ -2,8 +2,8 @@
 
 mod callers;
 mod cli;
+pub mod fixture;
 mod login;
 mod rechecks;
-pub mod site;
 mod teams;
 mod tokens;

@@ -1,5 +1,5 @@
 //! Minimum release ages, keyless signatures and attestations, on clusters with webhooks.
 
 mod cooldown;
+mod fixture;
 mod keyless;
-mod site;

@@ -25,16 +25,16 @@ const NOT_SIGNED: Option<&str> = Some("is not signed by key or release");
 const NO_PROVENANCE: Option<&str> =
     Some("no provenance attestation signed by release: if the workflow creates one, set `push-to-registry");
 
-struct Site {
+struct KeylessFixture {
     registry: Registry,
     webhook: Webhook,
     sigstore: Sigstore,
     key: KeyPair,
 }
 
-impl Site {
+impl KeylessFixture {
     /// Starts with a policy whose rule has these `requirements`, and whose identity lacks the field `without`.
-    async fn start(requirements: &str, without: &str) -> Site {
+    async fn start(requirements: &str, without: &str) -> KeylessFixture {
         let registry = Registry::start().await;
         let (webhook, key) = (Webhook::start(&registry).await, sigstore::new_key());
         let mut identity = json!({
@@ -50,9 +50,9 @@ impl Site {
             key.public_key_pem()
         );
         webhook::set_policy(&registry, &policy).await;
-        let site = Site { registry, webhook, sigstore: Sigstore::default(), key };
-        site.import(&site.sigstore.root()).await;
-        site
+        let fixture = KeylessFixture { registry, webhook, sigstore: Sigstore::default(), key };
+        fixture.import(&fixture.sigstore.root()).await;
+        fixture
     }
 
     async fn import(&self, root: &Value) {
@@ -124,12 +124,12 @@ impl Site {
 
 /// Checks the decision for a signature in the formats of cosign 3 and cosign 2.
 async fn check(signing: Signing, without: &str, denied_with: Option<&str>) {
-    let site = Site::start(SIGNED, without).await;
-    let (new, old) = (site.image("new").await, site.image("old").await);
-    site.attach(&site.sigstore.cosign3(&signing, &new, SIGNATURE)).await;
-    site.attach(&site.sigstore.cosign2(&signing, &old)).await;
-    site.expect(&new, denied_with).await;
-    site.expect(&old, denied_with).await;
+    let fixture = KeylessFixture::start(SIGNED, without).await;
+    let (new, old) = (fixture.image("new").await, fixture.image("old").await);
+    fixture.attach(&fixture.sigstore.cosign3(&signing, &new, SIGNATURE)).await;
+    fixture.attach(&fixture.sigstore.cosign2(&signing, &old)).await;
+    fixture.expect(&new, denied_with).await;
+    fixture.expect(&old, denied_with).await;
 }
 
 #[tokio::test]
@@ -184,103 +184,103 @@ async fn our_workflow_is_rejected_when_a_third_partys_repository_calls_it() {
 
 #[tokio::test]
 async fn a_statement_about_an_index_does_not_count_for_its_platform_or_the_reverse() {
-    let site = Site::start(SIGNED, "").await;
+    let fixture = KeylessFixture::start(SIGNED, "").await;
     for (layer, signs_index) in [("one", true), ("other", false)] {
-        let (platform, index) = (site.image(layer).await, site.index(layer, &[]).await);
+        let (platform, index) = (fixture.image(layer).await, fixture.index(layer, &[]).await);
         let (signed, unsigned) = if signs_index { (index, platform) } else { (platform, index) };
-        let bundle = site.sigstore.bundle(&Signing::default(), &statement(&signed, SIGNATURE));
+        let bundle = fixture.sigstore.bundle(&Signing::default(), &statement(&signed, SIGNATURE));
         for (image, denied_with) in [(signed, None), (unsigned, NOT_SIGNED)] {
-            site.attach(&Attachment::referrer(&image, &bundle)).await;
-            site.expect(&image, denied_with).await;
+            fixture.attach(&Attachment::referrer(&image, &bundle)).await;
+            fixture.expect(&image, denied_with).await;
         }
     }
 }
 
 #[tokio::test]
 async fn a_root_that_retires_the_authority_before_the_signing_time_revokes_a_stored_result() {
-    let site = Site::start(SIGNED, "").await;
-    let image = site.image("app").await;
-    site.attest(&image, SIGNATURE).await;
-    site.expect(&image, None).await;
-    let signers = || verified_signers(&site.registry.metadata.local(), &image).unwrap();
-    let mut applied = site.registry.metadata.applied();
+    let fixture = KeylessFixture::start(SIGNED, "").await;
+    let image = fixture.image("app").await;
+    fixture.attest(&image, SIGNATURE).await;
+    fixture.expect(&image, None).await;
+    let signers = || verified_signers(&fixture.registry.metadata.local(), &image).unwrap();
+    let mut applied = fixture.registry.metadata.applied();
     tokio::time::timeout(BOUND, applied.wait_for(|_| signers().is_some())).await.unwrap().map(drop).unwrap();
     assert_eq!(signers().unwrap(), ["release"]);
 
-    let mut root = site.sigstore.root();
+    let mut root = fixture.sigstore.root();
     root["certificateAuthorities"][0]["validFor"]["end"] = "2023-01-01T00:00:00Z".into();
-    site.import(&root).await;
-    site.expect(&image, NOT_SIGNED).await;
+    fixture.import(&root).await;
+    fixture.expect(&image, NOT_SIGNED).await;
     assert_eq!(signers(), None);
 }
 
 #[tokio::test]
 async fn a_log_or_authority_that_the_root_lacks_is_unknown() {
-    let site = Site::start(SIGNED, "").await;
-    let image = site.image("app").await;
-    site.attest(&image, SIGNATURE).await;
+    let fixture = KeylessFixture::start(SIGNED, "").await;
+    let image = fixture.image("app").await;
+    fixture.attest(&image, SIGNATURE).await;
     for (field, missing) in
         [("tlogs", "transparency log"), ("certificateAuthorities", "certificate authority")]
     {
-        let mut root = site.sigstore.root();
+        let mut root = fixture.sigstore.root();
         root[field] = Sigstore::default().root()[field].clone();
-        site.import(&root).await;
+        fixture.import(&root).await;
         let why = format!(
             "failed to check whether the image is signed: trust root test does not know the signature's {missing}"
         );
-        site.expect(&image, Some(&why)).await;
+        fixture.expect(&image, Some(&why)).await;
     }
 }
 
 #[tokio::test]
 async fn provenance_by_the_identity_and_an_sbom_by_the_key_are_accepted() {
-    let site = Site::start(ATTESTED, "").await;
-    let (complete, without_sbom) = (site.image("complete").await, site.image("partial").await);
-    site.attest(&complete, PROVENANCE).await;
-    site.attest_by_key(&complete, SBOM).await;
-    site.expect(&complete, None).await;
-    site.attest(&without_sbom, PROVENANCE).await;
-    site.expect(&without_sbom, Some("no sbom attestation")).await;
+    let fixture = KeylessFixture::start(ATTESTED, "").await;
+    let (complete, without_sbom) = (fixture.image("complete").await, fixture.image("partial").await);
+    fixture.attest(&complete, PROVENANCE).await;
+    fixture.attest_by_key(&complete, SBOM).await;
+    fixture.expect(&complete, None).await;
+    fixture.attest(&without_sbom, PROVENANCE).await;
+    fixture.expect(&without_sbom, Some("no sbom attestation")).await;
 }
 
 #[tokio::test]
 async fn provenance_is_not_a_signature_and_a_signature_is_not_provenance() {
-    let site = Site::start(&format!("{SIGNED}, {ATTESTED}"), "").await;
+    let fixture = KeylessFixture::start(&format!("{SIGNED}, {ATTESTED}"), "").await;
     for (predicate_type, denied_with) in [(PROVENANCE, NOT_SIGNED), (SIGNATURE, NO_PROVENANCE)] {
-        let image = site.image(&predicate_type.len().to_string()).await;
-        site.attest(&image, predicate_type).await;
-        site.expect(&image, denied_with).await;
+        let image = fixture.image(&predicate_type.len().to_string()).await;
+        fixture.attest(&image, predicate_type).await;
+        fixture.expect(&image, denied_with).await;
         // The result that the first review stored must not count for the other requirement.
-        let mut applied = site.registry.metadata.applied();
-        let is_stored = |_: &u64| site.registry.metadata.local().verdict(&image).unwrap().is_some();
+        let mut applied = fixture.registry.metadata.applied();
+        let is_stored = |_: &u64| fixture.registry.metadata.local().verdict(&image).unwrap().is_some();
         tokio::time::timeout(BOUND, applied.wait_for(is_stored)).await.unwrap().map(drop).unwrap();
-        site.expect(&image, denied_with).await;
+        fixture.expect(&image, denied_with).await;
     }
 }
 
 #[tokio::test]
 async fn provenance_by_a_signer_that_is_not_listed_for_it_is_rejected() {
-    let site = Site::start(ATTESTED, "").await;
-    let image = site.image("app").await;
-    site.attest_by_key(&image, PROVENANCE).await;
-    site.expect(&image, NO_PROVENANCE).await;
+    let fixture = KeylessFixture::start(ATTESTED, "").await;
+    let image = fixture.image("app").await;
+    fixture.attest_by_key(&image, PROVENANCE).await;
+    fixture.expect(&image, NO_PROVENANCE).await;
 }
 
 #[tokio::test]
 async fn buildkits_unsigned_provenance_is_rejected() {
-    let site = Site::start(ATTESTED, "").await;
-    let platform = site.image("app").await;
-    let provenance = site.registry.push_image(REPO, "provenance", &statement(&platform, PROVENANCE)).await;
-    site.expect(&site.index("app", &[&provenance]).await, NO_PROVENANCE).await;
-    site.expect(&platform, NO_PROVENANCE).await;
+    let fixture = KeylessFixture::start(ATTESTED, "").await;
+    let platform = fixture.image("app").await;
+    let provenance = fixture.registry.push_image(REPO, "provenance", &statement(&platform, PROVENANCE)).await;
+    fixture.expect(&fixture.index("app", &[&provenance]).await, NO_PROVENANCE).await;
+    fixture.expect(&platform, NO_PROVENANCE).await;
 }
 
 #[tokio::test]
 async fn an_oversized_attestation_is_unknown() {
-    let site = Site::start(ATTESTED, "").await;
-    let image = site.image("app").await;
-    site.attach(&Attachment::referrer(&image, &" ".repeat(16 << 20).into())).await;
-    site.expect(
+    let fixture = KeylessFixture::start(ATTESTED, "").await;
+    let image = fixture.image("app").await;
+    fixture.attach(&Attachment::referrer(&image, &" ".repeat(16 << 20).into())).await;
+    fixture.expect(
         &image,
         Some(
             "failed to check the image's provenance attestation: an attestation exceeds the limit of 16 MiB",

@@ -12,16 +12,16 @@ use crate::content::Content;
 use crate::fault::{Damage, damage};
 use crate::process::Node;
 use crate::release::PATIENCE;
-use crate::release::site::{KEPT, Site};
+use crate::release::testbed::{KEPT, Testbed};
 use crate::wait::until_ok;
 
 impl Strike<'_> {
     /// Two blobs of which a node that stays has a copy too. One is read at once; the other waits for whoever comes.
     pub(super) async fn damage_blobs(&mut self) -> Result<Struck> {
-        let (site, node) = (&*self.site, &self.site.cluster.nodes[self.node]);
+        let (testbed, node) = (&*self.testbed, &self.testbed.cluster.nodes[self.node]);
         let are_fit = async || {
-            let mut blobs = site.layers.blobs[1..].to_vec();
-            blobs.retain(|(digest, _)| is_fit(site, self.node, self.doomed, digest));
+            let mut blobs = testbed.layers.blobs[1..].to_vec();
+            blobs.retain(|(digest, _)| is_fit(testbed, self.node, self.doomed, digest));
             ensure!(blobs.len() >= 2, "it has {}", blobs.len());
             Ok(blobs)
         };
@@ -44,7 +44,7 @@ impl Strike<'_> {
         [read, unread].iter().try_for_each(|digest| damage(&node.file_of(digest), how))?;
         let mut wrong = None;
         let found = until_ok("the file is in quarantine", EFFECT, async || {
-            let pulled = site.machines[self.node].client.pull_blob(KEPT, &read).await;
+            let pulled = testbed.machines[self.node].client.pull_blob(KEPT, &read).await;
             if let Some(pulled) =
                 pulled.as_ref().ok().filter(|pulled| pulled.status == 200 && pulled.digest != read)
             {
@@ -55,29 +55,29 @@ impl Strike<'_> {
         })
         .await;
         let hold = Hold::Rotten(node.file_of(&unread), content);
-        self.site.surprises.extend(wrong);
+        self.testbed.surprises.extend(wrong);
         found.map(|()| (hold, Some(format!("the file is in quarantine after {how:?}"))))
     }
 
     /// The node is stopped, so that its state is in the file, and a manifest has another bit when it starts again.
     pub(super) async fn damage_state(&mut self) -> Result<Struck> {
-        let (site, node) = (&mut *self.site, self.node);
-        member::stop(site, node)?;
-        let (manifest, digest) = (site.canary.manifest.clone(), site.canary.digest.to_string());
-        let dir = site.node(node).data_dir.join("raft/state");
+        let (testbed, node) = (&mut *self.testbed, self.node);
+        member::stop(testbed, node)?;
+        let (manifest, digest) = (testbed.canary.manifest.clone(), testbed.canary.digest.to_string());
+        let dir = testbed.node(node).data_dir.join("raft/state");
         let file = dir.join(std::fs::read_to_string(dir.join("CURRENT"))?.trim());
         flip_each(&file, &manifest, self.rng.random_range(0..manifest.len()))?;
         // As the manual has it, for a node that is to fetch its state once more.
-        let fetched = fetched(site.node(node));
+        let fetched = fetched(testbed.node(node));
         if fetched.exists() {
             std::fs::remove_file(&fetched)?;
         }
-        site.start(node)?;
+        testbed.start(node)?;
         let evidence = until_ok("the damage shows", PATIENCE, async || {
             if fetched.exists() {
                 return Ok("the node fetched its state anew");
             }
-            let answer = site.machines[node].client.manifest(KEPT, &digest).await?;
+            let answer = testbed.machines[node].client.manifest(KEPT, &digest).await?;
             match answer.status {
                 200 if answer.body != manifest => Ok("the node has other bytes for the manifest"),
                 503 if answer.to_string().contains("metadata differs") => {
@@ -91,11 +91,11 @@ impl Strike<'_> {
 }
 
 /// Whether `node` has the blob, and another that stays. With four copies, any of them may go at any moment.
-fn is_fit(site: &Site, node: usize, doomed: &[usize], digest: &Digest) -> bool {
+fn is_fit(testbed: &Testbed, node: usize, doomed: &[usize], digest: &Digest) -> bool {
     let has = |other: &usize| {
-        !site.machines[*other].is_leaving && site.cluster.nodes[*other].file_of(digest).exists()
+        !testbed.machines[*other].is_leaving && testbed.cluster.nodes[*other].file_of(digest).exists()
     };
-    let holders: Vec<usize> = site.members.keys().copied().filter(has).collect();
+    let holders: Vec<usize> = testbed.members.keys().copied().filter(has).collect();
     holders.len() <= 3
         && holders.contains(&node)
         && holders.iter().any(|other| *other != node && !doomed.contains(other))

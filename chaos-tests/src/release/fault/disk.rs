@@ -15,16 +15,17 @@ use crate::content::Content;
 use crate::image::Image;
 use crate::process::Node;
 use crate::release::Class;
-use crate::release::site::{FILLER, KEPT, Site};
+use crate::release::testbed::{FILLER, KEPT, Testbed};
 use crate::strace::Strace;
 use crate::wait::until_ok;
 
 impl Strike<'_> {
     /// Half of the time nothing at all is left, otherwise less than the node keeps free.
     pub(super) async fn fill(&mut self, class: Class) -> Result<Struck> {
-        let (dir, leaves_some) = (self.site.node(self.node).data_dir.join(FILLER), self.rng.random::<bool>());
+        let (dir, leaves_some) =
+            (self.testbed.node(self.node).data_dir.join(FILLER), self.rng.random::<bool>());
         fs::create_dir(&dir)?;
-        let machine = &mut self.site.machines[self.node];
+        let machine = &mut self.testbed.machines[self.node];
         machine.filler = Some(class);
         // The node may free some meanwhile.
         let refused = until_ok("a push is answered 507", EFFECT, async || {
@@ -47,44 +48,44 @@ impl Strike<'_> {
 
     /// Fills the disk to the last byte, frees space as the manual says, fills it again, and restarts the node.
     pub(super) async fn fill_completely(&mut self) -> Result<Struck> {
-        let (site, node) = (&mut *self.site, self.node);
+        let (testbed, node) = (&mut *self.testbed, self.node);
         let garbage = Image::random(&[100_000; 16]);
-        site.push(node, KEPT, "garbage", &garbage).await?;
+        testbed.push(node, KEPT, "garbage", &garbage).await?;
         let files: Vec<PathBuf> =
-            garbage.blobs.iter().map(|(digest, _)| site.node(node).file_of(digest)).collect();
+            garbage.blobs.iter().map(|(digest, _)| testbed.node(node).file_of(digest)).collect();
         let stored = || files.iter().filter(|file| file.exists()).count();
         // Replicas that are still being written would not fit on the full disk.
         let owned = until_ok("the node stores its replicas of the image", EFFECT, async || {
-            let health = site.health(node, "settled").await?;
+            let health = testbed.health(node, "settled").await?;
             let is_placed = health["met"] == true || crate::release::heal::reports_surplus(&health);
             ensure!(is_placed && stored() > 0, "it has {} files: {health}", stored());
             Ok(stored())
         })
         .await?;
 
-        let dir = site.node(node).data_dir.join(FILLER);
+        let dir = testbed.node(node).data_dir.join(FILLER);
         fs::create_dir(&dir)?;
-        site.machines[node].filler = Some(Class::ZeroFreeSpace);
+        testbed.machines[node].filler = Some(Class::ZeroFreeSpace);
         use_all_bytes(&dir).await?;
         let (code, output) =
-            site.try_command(node, &["delete", &format!("{KEPT}@{}", garbage.digest)]).await?;
+            testbed.try_command(node, &["delete", &format!("{KEPT}@{}", garbage.digest)]).await?;
         ensure!(code == 0, "trow delete exited with {code} on a full disk: {output}");
-        site.command(node, &["gc", "run", "--now"], &[0]).await?;
+        testbed.command(node, &["gc", "run", "--now"], &[0]).await?;
         until_ok("garbage collection frees space on the full disk", EFFECT, async || {
             ensure!(stored() == 0, "{} of {owned} files are left", stored());
             Ok(())
         })
         .await?;
 
-        member::stop(site, node)?;
+        member::stop(testbed, node)?;
         use_all_bytes(&dir).await?;
-        site.start(node)?;
+        testbed.start(node)?;
         until_ok("the node is ready or has exited", EFFECT, async || {
-            ensure!(!site.runs(node) || site.is_ready(node).await, "it is neither");
+            ensure!(!testbed.runs(node) || testbed.is_ready(node).await, "it is neither");
             Ok(())
         })
         .await?;
-        ensure!(site.runs(node), "it does not start on a full disk: {}", site.node(node).log_tail(1));
+        ensure!(testbed.runs(node), "it does not start on a full disk: {}", testbed.node(node).log_tail(1));
         Ok((
             Hold::Filled,
             Some(format!("with 0 bytes free, {owned} files were collected and the node restarted")),
@@ -92,17 +93,17 @@ impl Strike<'_> {
     }
 
     pub(super) async fn turn_read_only(&mut self) -> Result<Struck> {
-        ensure!(self.site.runs(self.node), "the node does not run");
-        let machine = &mut self.site.machines[self.node];
+        ensure!(self.testbed.runs(self.node), "the node does not run");
+        let machine = &mut self.testbed.machines[self.node];
         (machine.may_end, machine.is_off) = (true, true);
-        machine.disk.turn_read_only(&self.site.room)?;
+        machine.disk.turn_read_only(&self.testbed.room)?;
         self.ends_with_1().await?;
         Ok((Hold::Dead(vec![self.node]), Some("the node ended with 1".to_owned())))
     }
 
     pub(super) async fn fail_syncs(&mut self) -> Result<Struck> {
-        let pid = self.site.node(self.node).pid().context("the node does not run")?;
-        self.site.machines[self.node].may_end = true;
+        let pid = self.testbed.node(self.node).pid().context("the node does not run")?;
+        self.testbed.machines[self.node].may_end = true;
         let strace = Strace::fail(pid, &self.trace("failing"), &[])?;
         self.ends_with_1().await?;
         ensure!(strace.injected() > 0, "the node ended although no sync failed");
@@ -111,7 +112,7 @@ impl Strike<'_> {
     }
 
     pub(super) async fn slow_syncs(&mut self) -> Result<Struck> {
-        let pid = self.site.node(self.node).pid().context("the node does not run")?;
+        let pid = self.testbed.node(self.node).pid().context("the node does not run")?;
         let delay = Duration::from_millis(self.rng.random_range(50..400));
         let strace = Strace::delay(pid, &self.trace("slow"), delay)?;
         until_ok("a sync is late", EFFECT, async || {
@@ -123,19 +124,19 @@ impl Strike<'_> {
     }
 
     pub(super) fn trace(&self, name: &str) -> PathBuf {
-        self.site.cluster.root().join(format!("{name}.strace"))
+        self.testbed.cluster.root().join(format!("{name}.strace"))
     }
 
     /// Gives the node something to write until it ends.
     async fn ends_with_1(&mut self) -> Result<()> {
-        let (site, node) = (&mut *self.site, self.node);
+        let (testbed, node) = (&mut *self.testbed, self.node);
         until_ok("the node ends", EFFECT, async || {
-            let answer = poke(&site.machines[node].client).await.map(|answer| answer.status);
-            ensure!(!site.runs(node), "it goes on, and a push gets {answer:?}");
+            let answer = poke(&testbed.machines[node].client).await.map(|answer| answer.status);
+            ensure!(!testbed.runs(node), "it goes on, and a push gets {answer:?}");
             Ok(())
         })
         .await?;
-        let ended = site.machines[node].ended;
+        let ended = testbed.machines[node].ended;
         ensure!(ended.and_then(|status| status.code()) == Some(1), "it ended with {ended:?}");
         Ok(())
     }
@@ -191,10 +192,10 @@ pub(super) fn is_exhausted(node: &Node) -> bool {
     statvfs(&node.data_dir).is_ok_and(|stat| stat.f_favail < 128 || stat.f_bavail * stat.f_frsize < 8 << 20)
 }
 
-pub(super) fn make_room(site: &mut Site, node: usize) -> Result<()> {
-    site.mount(node)?;
+pub(super) fn make_room(testbed: &mut Testbed, node: usize) -> Result<()> {
+    testbed.mount(node)?;
     // A loss of power may have taken it.
-    let filler = Some(site.node(node).data_dir.join(FILLER)).filter(|dir| dir.exists());
-    site.machines[node].filler = None;
+    let filler = Some(testbed.node(node).data_dir.join(FILLER)).filter(|dir| dir.exists());
+    testbed.machines[node].filler = None;
     Ok(filler.into_iter().try_for_each(fs::remove_dir_all)?)
 }

@@ -15,7 +15,7 @@ use rand::seq::{IndexedRandom, IteratorRandom};
 use super::{Hold, Strike, Struck, member};
 use crate::image::MANIFEST;
 use crate::release::PATIENCE;
-use crate::release::site::{CorruptLog, KEPT, Reaction, Remedy};
+use crate::release::testbed::{CorruptLog, KEPT, Reaction, Remedy};
 use crate::wait::until_ok;
 
 /// The format of `log.wal`: after the first page, each record starts a page with its turn (8 bytes) and length (4 bytes),
@@ -47,15 +47,15 @@ const TARGETS: [Target; 5] =
 impl Strike<'_> {
     pub(super) async fn flip_log_bits(&mut self) -> Result<Struck> {
         let target = TARGETS[self.nth as usize % TARGETS.len()];
-        let raft = self.site.node(self.node).data_dir.join("raft");
+        let raft = self.testbed.node(self.node).data_dir.join("raft");
         let (database, wal) = (raft.join("log.redb"), raft.join("log.wal"));
         let tag = self.push_tag_into(&wal).await?;
-        let (site, node, rng) = (&mut *self.site, self.node, &mut *self.rng);
-        let output_len = fs::read(&site.node(node).log)?.len();
+        let (testbed, node, rng) = (&mut *self.testbed, self.node, &mut *self.rng);
+        let output_len = fs::read(&testbed.node(node).log)?.len();
         match target {
             Target::RunningNode => (),
-            Target::Database => member::stop(site, node)?,
-            _ => site.kill(node),
+            Target::Database => member::stop(testbed, node)?,
+            _ => testbed.kill(node),
         }
 
         let records = newest_records(&fs::read(&wal)?);
@@ -94,13 +94,13 @@ impl Strike<'_> {
             }
         };
         let remedy = if rng.random() { Remedy::Repair } else { Remedy::Replace };
-        site.machines[node].corrupt_log = Some(CorruptLog::new(expected, remedy, output_len));
+        testbed.machines[node].corrupt_log = Some(CorruptLog::new(expected, remedy, output_len));
         Ok((Hold::CorruptLog { crashes: rng.random() }, Some(evidence)))
     }
 
     /// Pushes a new tag until the newest records of `wal` have it, and returns it.
     async fn push_tag_into(&self, wal: &Path) -> Result<String> {
-        let (client, manifest) = (&self.site.machines[self.node].client, &self.site.layers.manifest);
+        let (client, manifest) = (&self.testbed.machines[self.node].client, &self.testbed.layers.manifest);
         until_ok("log.wal has an acknowledged entry", PATIENCE, async || {
             let tag = format!("flip-{:016x}", rand::random::<u64>());
             let answer = client.put_manifest(KEPT, &tag, MANIFEST, manifest.clone()).await?;

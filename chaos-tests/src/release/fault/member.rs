@@ -11,65 +11,65 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::{Hold, Strike, Struck};
-use crate::release::site::Site;
+use crate::release::testbed::Testbed;
 use crate::release::{Class, PATIENCE};
 use crate::{binary, metrics};
 
 impl Strike<'_> {
     pub(super) fn start_empty(&mut self) -> Result<Struck> {
-        self.site.wipe(self.node)?;
-        self.site.start(self.node)?;
+        self.testbed.wipe(self.node)?;
+        self.testbed.start(self.node)?;
         Ok((Hold::Starting, None))
     }
 
     pub(super) async fn drain(&mut self) -> Result<Struck> {
-        self.site.machines[self.node].is_leaving = true;
-        self.site.change_member(self.node, Method::POST, "/drain", self.rng.random_range(0..5)).await?;
+        self.testbed.machines[self.node].is_leaving = true;
+        self.testbed.change_member(self.node, Method::POST, "/drain", self.rng.random_range(0..5)).await?;
         Ok((Hold::Draining, None))
     }
 
     /// The member is dead by then, or learns of it while it runs.
     pub(super) async fn remove(&mut self) -> Result<Struck> {
-        self.site.machines[self.node].is_leaving = true;
+        self.testbed.machines[self.node].is_leaving = true;
         if self.rng.random() {
-            self.site.kill(self.node);
+            self.testbed.kill(self.node);
         }
-        self.site.change_member(self.node, Method::DELETE, "", self.rng.random_range(0..5)).await?;
+        self.testbed.change_member(self.node, Method::DELETE, "", self.rng.random_range(0..5)).await?;
         Ok((Hold::Removed { comes_back: self.rng.random() }, None))
     }
 
     pub(super) fn upgrade(&mut self) -> Result<Struck> {
-        ensure!(self.site.runs(self.node), "the node does not run");
-        stop_soon(self.site, self.node);
-        let command = &mut self.site.node(self.node).command;
+        ensure!(self.testbed.runs(self.node), "the node does not run");
+        stop_soon(self.testbed, self.node);
+        let command = &mut self.testbed.node(self.node).command;
         let serve = command.iter().position(|word| word == "serve").context("the node's command")?;
         command[serve - 1] = binary::trow().display().to_string();
-        self.site.old = None;
-        self.site.start(self.node)?;
+        self.testbed.old = None;
+        self.testbed.start(self.node)?;
         Ok((Hold::Starting, None))
     }
 }
 
 /// SIGTERM, and SIGKILL after two seconds: without a quorum a node tries for ten to hand over.
-pub(super) fn stop_soon(site: &mut Site, node: usize) {
-    site.node(node).signal(Signal::TERM);
-    if site.node(node).wait(Duration::from_secs(2)).is_err() {
-        site.kill(node);
+pub(super) fn stop_soon(testbed: &mut Testbed, node: usize) {
+    testbed.node(node).signal(Signal::TERM);
+    if testbed.node(node).wait(Duration::from_secs(2)).is_err() {
+        testbed.kill(node);
     }
 }
 
 /// SIGTERM, and waits for the end.
-pub(super) fn stop(site: &mut Site, node: usize) -> Result<()> {
-    ensure!(site.runs(node), "the node does not run");
-    site.node(node).signal(Signal::TERM);
-    let ended = site.node(node).wait(PATIENCE)?;
+pub(super) fn stop(testbed: &mut Testbed, node: usize) -> Result<()> {
+    ensure!(testbed.runs(node), "the node does not run");
+    testbed.node(node).signal(Signal::TERM);
+    let ended = testbed.node(node).wait(PATIENCE)?;
     ensure!(ended.is_some_and(|status| status.success()), "on SIGTERM the node ends with {ended:?}");
     Ok(())
 }
 
-pub(super) async fn partitions_move(site: &mut Site) -> bool {
-    for node in site.awake() {
-        let moving = metrics::read(site.node(node), "trow_partitions", &[r#"state="moving""#]).await;
+pub(super) async fn partitions_move(testbed: &mut Testbed) -> bool {
+    for node in testbed.awake() {
+        let moving = metrics::read(testbed.node(node), "trow_partitions", &[r#"state="moving""#]).await;
         if moving.is_ok_and(|moving| moving > 0.0) {
             return true;
         }
@@ -81,12 +81,12 @@ pub(super) async fn partitions_move(site: &mut Site) -> bool {
 pub(super) fn evidence(
     class: Class,
     node: usize,
-    site: &Site,
+    testbed: &Testbed,
     before: &Value,
     after: &Value,
 ) -> Result<String> {
-    let (was, is) = (site.members_of(before)?.remove(&node), site.members_of(after)?.remove(&node));
-    let blobs = site.cluster.nodes[node].held().len();
+    let (was, is) = (testbed.members_of(before)?.remove(&node), testbed.members_of(after)?.remove(&node));
+    let blobs = testbed.cluster.nodes[node].held().len();
     let (from, to) = (before["level"].as_u64(), after["level"].as_u64());
     Ok(match (class, was, is) {
         (Class::Join, None, Some(id)) if blobs > 0 => format!("{id} is a member, with {blobs} blobs"),

@@ -10,15 +10,15 @@ use rand::seq::SliceRandom;
 
 use super::{EFFECT, Hold, Strike, Struck};
 use crate::release::Class;
-use crate::release::site::Site;
+use crate::release::testbed::Testbed;
 use crate::wait::until_ok;
 
 impl Strike<'_> {
     pub(super) async fn hinder(&mut self, class: Class) -> Result<Struck> {
-        let awake = self.site.awake();
+        let awake = self.testbed.awake();
         // The node may have been struck by now, and a link to a dead node carries nothing.
-        let is_sound = |node: &usize| self.site.members.contains_key(node) && !self.doomed.contains(node);
-        let mut nodes: Vec<usize> = (0..self.site.machines.len()).collect();
+        let is_sound = |node: &usize| self.testbed.members.contains_key(node) && !self.doomed.contains(node);
+        let mut nodes: Vec<usize> = (0..self.testbed.machines.len()).collect();
         nodes.shuffle(self.rng);
         nodes.sort_by_key(|node| (!awake.contains(node), !is_sound(node), *node != self.node));
         self.node = nodes.remove(0);
@@ -34,7 +34,7 @@ impl Strike<'_> {
             _ => from.chain(to).collect(),
         };
         let delay = Duration::from_millis(self.rng.random_range(20..200));
-        let all = &self.site.links;
+        let all = &self.testbed.links;
         let hindered = || links.iter().map(|link| all[link].hindered()).sum::<u64>();
         let before = hindered();
         for link in &links {
@@ -46,8 +46,8 @@ impl Strike<'_> {
         });
         let how = if class == Class::SlowLink { format!("for {delay:?}") } else { "for good".to_owned() };
         let waiting = waiting.await.inspect_err(|_| {
-            mend(self.site, &links);
-            speed_up(self.site, &links);
+            mend(self.testbed, &links);
+            speed_up(self.testbed, &links);
         })?;
         let evidence = format!("{waiting} pieces wait {how} on {} links", links.len());
         Ok((if class == Class::SlowLink { Hold::Slow(links) } else { Hold::Cut(links) }, Some(evidence)))
@@ -55,10 +55,10 @@ impl Strike<'_> {
 }
 
 /// What was held arrives now.
-pub(super) fn mend(site: &Site, links: &[(usize, usize)]) {
-    links.iter().for_each(|link| site.links[link].release());
+pub(super) fn mend(testbed: &Testbed, links: &[(usize, usize)]) {
+    links.iter().for_each(|link| testbed.links[link].release());
 }
 
-pub(super) fn speed_up(site: &Site, links: &[(usize, usize)]) {
-    links.iter().for_each(|link| site.links[link].delay(Duration::ZERO));
+pub(super) fn speed_up(testbed: &Testbed, links: &[(usize, usize)]) {
+    links.iter().for_each(|link| testbed.links[link].delay(Duration::ZERO));
 }

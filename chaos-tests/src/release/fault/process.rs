@@ -12,16 +12,16 @@ use crate::wait::until_ok;
 
 impl Strike<'_> {
     pub(super) fn kill(&mut self) -> Result<Struck> {
-        ensure!(self.site.runs(self.node), "the node does not run");
-        self.site.kill(self.node);
-        let ended = self.site.machines[self.node].ended;
+        ensure!(self.testbed.runs(self.node), "the node does not run");
+        self.testbed.kill(self.node);
+        let ended = self.testbed.machines[self.node].ended;
         ensure!(ended.and_then(|status| status.signal()) == Some(9), "it ended with {ended:?}");
         Ok((Hold::Dead(vec![self.node]), Some("the process ended by signal 9".to_owned())))
     }
 
     pub(super) async fn pause(&mut self) -> Result<Struck> {
-        ensure!(self.site.runs(self.node), "the node does not run");
-        let node = self.site.node(self.node);
+        ensure!(self.testbed.runs(self.node), "the node does not run");
+        let node = self.testbed.node(self.node);
         node.pause();
         let stands = async || {
             ensure!(node.stands_still(), "some thread goes on");
@@ -32,22 +32,22 @@ impl Strike<'_> {
     }
 
     pub(super) fn cut_all_power(&mut self) -> Result<Struck> {
-        let running = (0..self.site.machines.len()).filter(|node| self.site.runs(*node)).collect();
+        let running = (0..self.testbed.machines.len()).filter(|node| self.testbed.runs(*node)).collect();
         self.cut_power(running)
     }
 
     /// All disks first and then the processes, so that nothing is written in between.
     pub(super) fn cut_power(&mut self, nodes: Vec<usize>) -> Result<Struck> {
-        let site = &mut *self.site;
+        let testbed = &mut *self.testbed;
         ensure!(!nodes.is_empty(), "no node runs");
         for node in &nodes {
-            let machine = &mut site.machines[*node];
+            let machine = &mut testbed.machines[*node];
             (machine.may_end, machine.is_off) = (true, true);
-            machine.disk.cut(&site.room)?;
+            machine.disk.cut(&testbed.room)?;
         }
         for node in &nodes {
-            site.kill(*node);
-            let made = std::fs::File::create(site.node(*node).data_dir.join("witness"));
+            testbed.kill(*node);
+            let made = std::fs::File::create(testbed.node(*node).data_dir.join("witness"));
             let error = made.err().and_then(|error| error.raw_os_error());
             ensure!(
                 error == Some(rustix::io::Errno::IO.raw_os_error()),
@@ -61,10 +61,10 @@ impl Strike<'_> {
     /// By less than the day for which the nodes' certificates are valid before they are made.
     pub(super) async fn move_clock(&mut self) -> Result<Struck> {
         let hours = *[-11, -1, 1, 11].choose(self.rng).expect("there are some");
-        clock::set(&self.site.machines[self.node].clock, hours)?;
+        clock::set(&self.testbed.machines[self.node].clock, hours)?;
         // The `Date` of its replies would not tell: that never goes back.
         until_ok("the node logs another time", EFFECT, async || {
-            let off = clock::read(self.site.node(self.node))?;
+            let off = clock::read(self.testbed.node(self.node))?;
             ensure!(off == hours, "it is off by {off} h");
             Ok(())
         })

@@ -9,7 +9,7 @@ use trow_raft_types::Digest;
 
 use super::{EFFECT, Hold, Strike, Struck};
 use crate::release::PATIENCE;
-use crate::release::site::KEPT;
+use crate::release::testbed::KEPT;
 use crate::strace::Strace;
 use crate::wait::until_ok;
 
@@ -17,11 +17,12 @@ impl Strike<'_> {
     /// Only layers that no client reads are affected, so a failed read of one that was not pulled here is the scrub's.
     pub(super) async fn fail_reads(&mut self) -> Result<Struck> {
         let trace = self.trace("unreadable");
-        self.site.machines[self.node].had_read_errors = true;
-        let (site, node) = (&*self.site, &self.site.cluster.nodes[self.node]);
-        let machine = &site.machines[self.node];
+        self.testbed.machines[self.node].had_read_errors = true;
+        let (testbed, node) = (&*self.testbed, &self.testbed.cluster.nodes[self.node]);
+        let machine = &testbed.machines[self.node];
         let mut layers = until_ok("the node has three layers", PATIENCE, async || {
-            let mut layers: Vec<Digest> = site.layers.blobs[1..].iter().map(|(digest, _)| *digest).collect();
+            let mut layers: Vec<Digest> =
+                testbed.layers.blobs[1..].iter().map(|(digest, _)| *digest).collect();
             layers.retain(|digest| node.file_of(digest).exists());
             ensure!(layers.len() >= 3, "it has {}", layers.len());
             Ok(layers)
@@ -57,7 +58,7 @@ impl Strike<'_> {
         // The pass continues on the node when the command is dropped.
         let scrubs = async {
             loop {
-                let _ = site.try_command(self.node, &["scrub"]).await;
+                let _ = testbed.try_command(self.node, &["scrub"]).await;
             }
         };
         // The command joins a pass that is running. On a full disk, that pass first waits a minute for repairs.
@@ -68,7 +69,7 @@ impl Strike<'_> {
                 Ok(())
             }) => scrubbed,
         };
-        self.site.surprises.extend(wrong);
+        self.testbed.surprises.extend(wrong);
         pulls.and(scrubbed)?;
         let evidence = format!("{} reads failed with EIO, during a pull and a scrub", strace.injected());
         Ok((Hold::Traced(pid, strace), Some(evidence)))

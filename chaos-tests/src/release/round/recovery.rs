@@ -18,7 +18,7 @@ use crate::release::backup::{self, Contents};
 use crate::release::fault::Fault;
 use crate::release::last_copy::LastCopies;
 use crate::release::shelf::{self, Item, State};
-use crate::release::site::{KEPT, MACHINES};
+use crate::release::testbed::{KEPT, MACHINES};
 use crate::release::{Class, PATIENCE};
 use crate::wait::until_ok;
 
@@ -33,16 +33,16 @@ impl Round<'_> {
     /// The new member has every acknowledged change, and the lost nodes come back with their disks when the cluster heals.
     /// So nothing acknowledged may be missing in the end.
     pub(super) async fn recovery(&mut self, others: &[Class]) -> Result<()> {
-        let mut members: Vec<usize> = self.site.members.keys().copied().collect();
+        let mut members: Vec<usize> = self.testbed.members.keys().copied().collect();
         let newcomer = (0..MACHINES).find(|node| !members.contains(node)).context("a spare node")?;
         members.shuffle(&mut self.rng);
         let [stale, removed, ref majority @ ..] = members[..] else { bail!("too few members") };
         let takes_backups = self.progress.goal.restores > 0;
         if takes_backups {
-            self.command(&["backup", &backup::dir(self.site)]).await?;
+            self.command(&["backup", &backup::dir(self.testbed)]).await?;
         }
 
-        self.site.kill(stale);
+        self.testbed.kill(stale);
         let asked = [majority, &[newcomer]].concat();
         let (churn, load) = (self.start_churn(&asked), self.start_load(&asked).await?);
         self.replace_member(removed, newcomer, majority[0]).await?;
@@ -53,20 +53,20 @@ impl Round<'_> {
         drop(churn);
         let last = self.push_to_shelf(majority[0]).await?;
         until_ok("the new member has every change", PATIENCE, async || {
-            let answer = self.site.machines[newcomer].client.manifest(shelf::REPO, &last.tag).await?;
+            let answer = self.testbed.machines[newcomer].client.manifest(shelf::REPO, &last.tag).await?;
             ensure!(answer.ok(), "{answer}");
             Ok(())
         })
         .await?;
 
-        majority.iter().for_each(|node| self.site.kill(*node));
+        majority.iter().for_each(|node| self.testbed.kill(*node));
         let through_stale = self.progress.effective(Class::Recovery).is_multiple_of(2);
         if through_stale {
             // As with a DNS name for all nodes. Otherwise the new member has to find the stale one.
-            let address = self.site.links[&(stale, newcomer)].address.clone();
-            self.site.node(stale).command.extend(["--join".to_owned(), address]);
+            let address = self.testbed.links[&(stale, newcomer)].address.clone();
+            self.testbed.node(stale).command.extend(["--join".to_owned(), address]);
         }
-        self.site.start(stale)?;
+        self.testbed.start(stale)?;
         until_ok("the stale member responds", PATIENCE, async || self.cluster_id(stale).await).await?;
         let (node, role) = if through_stale { (stale, "stale") } else { (newcomer, "new") };
         self.recover(Class::Recovery, node, majority, &format!("through the {role} member")).await?;
@@ -83,7 +83,7 @@ impl Round<'_> {
     ///
     /// The majority loses those images when it comes back, but not their blobs.
     pub(super) async fn mistaken_recovery(&mut self, others: &[Class]) -> Result<()> {
-        let mut members: Vec<usize> = self.site.members.keys().copied().collect();
+        let mut members: Vec<usize> = self.testbed.members.keys().copied().collect();
         members.shuffle(&mut self.rng);
         let (minority, majority) =
             members.split_at(1 + self.progress.effective(Class::MistakenRecovery) as usize % 2);
@@ -92,10 +92,10 @@ impl Round<'_> {
             let node = *members.choose(&mut self.rng).context("a member")?;
             self.strike(*class, node, &[]).await;
         }
-        let cut: Vec<(usize, usize)> = (self.site.links.keys().copied())
+        let cut: Vec<(usize, usize)> = (self.testbed.links.keys().copied())
             .filter(|(from, to)| minority.contains(from) != minority.contains(to))
             .collect();
-        cut.iter().for_each(|link| self.site.links[link].hold_at(0));
+        cut.iter().for_each(|link| self.testbed.links[link].hold_at(0));
         let late = self.push_to_shelf(majority[0]).await?;
         load.stop().await;
 
@@ -103,19 +103,19 @@ impl Round<'_> {
         let how = format!("while {} running members were cut off", majority.len());
         let cluster = self.recover(Class::MistakenRecovery, node, majority, &how).await?;
         until_ok("the recovered cluster lacks the majority's last push", PATIENCE, async || {
-            let answer = self.site.machines[node].client.manifest(shelf::REPO, &late.tag).await?;
+            let answer = self.testbed.machines[node].client.manifest(shelf::REPO, &late.tag).await?;
             ensure!(answer.status == 404, "{answer}");
             Ok(())
         })
         .await?;
-        cut.iter().for_each(|link| self.site.links[link].release());
+        cut.iter().for_each(|link| self.testbed.links[link].release());
         self.lift_all()?;
 
         let rejoined = until_ok("the majority has joined the recovered cluster", PATIENCE, async || {
             for member in &members {
                 let has_joined =
-                    self.cluster_id(*member).await? == cluster && self.site.is_ready(*member).await;
-                ensure!(has_joined, "{} has not", self.site.name(*member));
+                    self.cluster_id(*member).await? == cluster && self.testbed.is_ready(*member).await;
+                ensure!(has_joined, "{} has not", self.testbed.name(*member));
             }
             Ok(())
         });
@@ -128,19 +128,19 @@ impl Round<'_> {
 
     /// What was pushed before the cut is served, garbage collection runs, and the status never turns healthy.
     async fn check_after_mistake(&mut self, node: usize) -> Result<()> {
-        let blobs = self.site.layers.blobs.iter().map(|(digest, _)| Acked::Blob(KEPT.to_owned(), *digest));
-        let (blobs, nodes) = (blobs.collect::<Vec<_>>(), self.site.clients());
+        let blobs = self.testbed.layers.blobs.iter().map(|(digest, _)| Acked::Blob(KEPT.to_owned(), *digest));
+        let (blobs, nodes) = (blobs.collect::<Vec<_>>(), self.testbed.clients());
         let served =
             until_ok("earlier images are served", PATIENCE, async || audit::everything(&nodes, &blobs).await);
         self.found
             .extend(served.await.err().map(|error| ("nothing acknowledged is lost", format!("{error:#}"))));
 
         self.before_procedure("trow gc run");
-        self.site.command(node, &["gc", "run"], &[0]).await?;
+        self.testbed.command(node, &["gc", "run"], &[0]).await?;
         let (end, mut was_healthy) = (Instant::now() + WATCH, false);
         while Instant::now() < end {
             let health =
-                until_ok("there is a status", PATIENCE, async || self.site.health(node, "healthy").await);
+                until_ok("there is a status", PATIENCE, async || self.testbed.health(node, "healthy").await);
             was_healthy |= health.await?["met"] == true;
             tokio::time::sleep(Duration::from_millis(250)).await;
         }
@@ -154,18 +154,18 @@ impl Round<'_> {
     /// Adds `newcomer`, and removes `removed`, whose disk is lost. `asked` stays up.
     async fn replace_member(&mut self, removed: usize, newcomer: usize, asked: usize) -> Result<()> {
         self.before_procedure("trow cluster remove");
-        let site = &mut *self.site;
-        site.wipe(newcomer)?;
-        site.start(newcomer)?;
+        let testbed = &mut *self.testbed;
+        testbed.wipe(newcomer)?;
+        testbed.start(newcomer)?;
         until_ok("the new member is ready", PATIENCE, async || {
-            ensure!(site.is_ready(newcomer).await, "it is not");
+            ensure!(testbed.is_ready(newcomer).await, "it is not");
             Ok(())
         })
         .await?;
-        site.wipe(removed)?;
-        site.change_member(removed, Method::DELETE, "", 0).await?;
-        site.members = until_ok("the membership has changed", PATIENCE, async || {
-            let members = site.members_of(&site.status(asked).await?)?;
+        testbed.wipe(removed)?;
+        testbed.change_member(removed, Method::DELETE, "", 0).await?;
+        testbed.members = until_ok("the membership has changed", PATIENCE, async || {
+            let members = testbed.members_of(&testbed.status(asked).await?)?;
             ensure!(members.contains_key(&newcomer) && !members.contains_key(&removed), "it is {members:?}");
             Ok(members)
         })
@@ -178,14 +178,14 @@ impl Round<'_> {
         self.before_procedure("trow recover");
         let (began, met) = (Instant::now(), self.in_force().await);
         let old = until_ok("the node responds", PATIENCE, async || self.cluster_id(node).await).await?;
-        let mut lost: BTreeSet<String> = lost.iter().map(|node| self.site.name(*node)).collect();
-        let dead: Vec<usize> = (0..MACHINES).filter(|node| !self.site.runs(*node)).collect();
+        let mut lost: BTreeSet<String> = lost.iter().map(|node| self.testbed.name(*node)).collect();
+        let dead: Vec<usize> = (0..MACHINES).filter(|node| !self.testbed.runs(*node)).collect();
         until_ok("trow recover succeeds", PATIENCE, async || {
             let flags = lost.iter().flat_map(|name| ["--lost", name]);
             let arguments: Vec<&str> = ["recover"].into_iter().chain(flags).collect();
-            let (code, output) = self.site.try_command(node, &arguments).await?;
+            let (code, output) = self.testbed.try_command(node, &arguments).await?;
             // A stale member may ask for one that was removed meanwhile. The operator names it if it really is down.
-            let dead = dead.iter().map(|node| self.site.name(*node));
+            let dead = dead.iter().map(|node| self.testbed.name(*node));
             lost.extend(dead.filter(|name| output.contains(&format!("--lost {name}"))));
             ensure!(code == 0, "it exited with {code}: {output}");
             Ok(())
@@ -201,19 +201,19 @@ impl Round<'_> {
     /// Takes a backup that may prune all earlier ones, while those have the only available copy of some blobs.
     async fn prune_backups(&mut self, survivors: &[usize]) -> Result<()> {
         let (needed, dirs) =
-            (Contents::now(self.site, &self.load).needed_blobs(), self.dirs(survivors.to_vec()));
+            (Contents::now(self.testbed, &self.load).needed_blobs(), self.dirs(survivors.to_vec()));
         let mut copies = LastCopies::default();
         copies.before("trow backup --keep 1", &needed, &dirs);
-        let backup = ["backup", &backup::dir(self.site), "--keep", "1"];
-        self.site.command(survivors[0], &backup, &[0, INCOMPLETE]).await?;
+        let backup = ["backup", &backup::dir(self.testbed), "--keep", "1"];
+        self.testbed.command(survivors[0], &backup, &[0, INCOMPLETE]).await?;
         self.found.extend(copies.violation(&needed, &dirs).map(|what| (LAST_COPY, what)));
         Ok(())
     }
 
     async fn cluster_id(&self, node: usize) -> Result<Value> {
         // Without a quorum the status takes longer than a client waits.
-        let status = self.site.cluster.admin.status(&self.site.cluster.nodes[node].client()).await?;
-        ensure!(status["cluster_id"].is_string(), "{} is in no cluster", self.site.name(node));
+        let status = self.testbed.cluster.admin.status(&self.testbed.cluster.nodes[node].client()).await?;
+        ensure!(status["cluster_id"].is_string(), "{} is in no cluster", self.testbed.name(node));
         Ok(status["cluster_id"].clone())
     }
 
@@ -221,8 +221,8 @@ impl Round<'_> {
     async fn push_to_shelf(&self, node: usize) -> Result<Item> {
         let image = Image::random(&[30_000]);
         let item = Item { tag: image.digest.hex()[..16].to_owned(), image, state: State::Present };
-        self.site.push(node, shelf::REPO, &item.tag, &item.image).await?;
-        self.site.shelf.lock().items.push(item.clone());
+        self.testbed.push(node, shelf::REPO, &item.tag, &item.image).await?;
+        self.testbed.shelf.lock().items.push(item.clone());
         Ok(item)
     }
 

@@ -28,9 +28,10 @@ const PEAK: std::ops::Range<u64> = 1500..3000;
 
 impl Round<'_> {
     pub(super) async fn storm(&mut self, classes: &[Class]) -> Result<()> {
-        let members: Vec<usize> = self.site.members.keys().copied().collect();
-        let spare = (0..self.site.machines.len()).find(|node| !members.contains(node));
-        let cast = Cast::of(classes, Nodes { members: &members, old: self.site.old, spare }, &mut self.rng);
+        let members: Vec<usize> = self.testbed.members.keys().copied().collect();
+        let spare = (0..self.testbed.machines.len()).find(|node| !members.contains(node));
+        let cast =
+            Cast::of(classes, Nodes { members: &members, old: self.testbed.old, spare }, &mut self.rng);
         for (class, node) in &cast.early {
             self.strike(*class, *node, &cast.doomed).await;
         }
@@ -67,7 +68,7 @@ impl Round<'_> {
     }
 
     fn clients(&self, nodes: &[usize]) -> Vec<Client> {
-        nodes.iter().map(|node| self.site.machines[*node].client.clone()).collect()
+        nodes.iter().map(|node| self.testbed.machines[*node].client.clone()).collect()
     }
 
     /// Starts the clients whose history is checked, and waits until each kind of operation has succeeded.
@@ -85,16 +86,16 @@ impl Round<'_> {
 
     /// Starts the clients that push and delete on the shelf. They run until the result is dropped.
     pub(super) fn start_churn(&self, nodes: &[usize]) -> JoinSet<()> {
-        let admins = self.clients(nodes).into_iter().map(|node| node.authorized(&self.site.authorization));
+        let admins = self.clients(nodes).into_iter().map(|node| node.authorized(&self.testbed.authorization));
         let admins: Vec<Client> = admins.collect();
-        [0, 1, 3].into_iter().map(|first| self.site.shelf.clone().churn(admins.clone(), first)).collect()
+        [0, 1, 3].into_iter().map(|first| self.testbed.shelf.clone().churn(admins.clone(), first)).collect()
     }
 
     /// The faults of the round that are still in force.
     pub(super) async fn in_force(&mut self) -> Vec<usize> {
         let mut met = Vec::new();
         for (at, earlier) in self.struck.iter().enumerate() {
-            met.extend(earlier.fault.is_in_force(self.site).await.then_some(at));
+            met.extend(earlier.fault.is_in_force(self.testbed).await.then_some(at));
         }
         met
     }
@@ -103,7 +104,7 @@ impl Round<'_> {
     pub(super) fn lift(&mut self, at: usize) -> Result<bool> {
         self.record(&self.struck[at], "end of ");
         self.struck[at].lifted = Some(self.load.acked().len());
-        self.struck[at].fault.lift(self.site)
+        self.struck[at].fault.lift(self.testbed)
     }
 
     pub(super) async fn strike(&mut self, class: Class, node: usize, doomed: &[usize]) {
@@ -112,15 +113,15 @@ impl Round<'_> {
         }
         let met = self.in_force().await;
         let (began, writes) = (Instant::now(), self.load.acked().len());
-        self.load.history.fault(&self.site.name(node), &format!("{class} begins"));
+        self.load.history.fault(&self.testbed.name(node), &format!("{class} begins"));
         let nth = self.progress.effective(class);
-        let strike = Strike { site: self.site, rng: &mut self.rng, node, doomed, nth };
+        let strike = Strike { testbed: self.testbed, rng: &mut self.rng, node, doomed, nth };
         match strike.with(class).await {
             Ok(fault) => self.add(Struck { fault, met, writes, lifted: None }, began),
             Err(error) => {
                 self.found.push((
                     "a fault takes effect",
-                    format!("{class} on {}: {error:#}", self.site.name(node)),
+                    format!("{class} on {}: {error:#}", self.testbed.name(node)),
                 ));
             }
         }
@@ -133,7 +134,7 @@ impl Round<'_> {
         eprintln!(
             "  {} on {} ({:.1?}): {evidence}",
             fault.class,
-            self.site.name(fault.node),
+            self.testbed.name(fault.node),
             began.elapsed()
         );
         self.record(&struck, "");
@@ -143,12 +144,12 @@ impl Round<'_> {
     fn record(&self, struck: &Struck, prefix: &str) {
         self.load
             .history
-            .fault(&self.site.name(struck.fault.node), &format!("{prefix}{}", struck.fault.class));
+            .fault(&self.testbed.name(struck.fault.node), &format!("{prefix}{}", struck.fault.class));
     }
 
     fn begin_chores(&mut self, [reclaim, scrub, backup]: [bool; 3], cast: &Cast, load: &Shared) {
-        let mut awake = self.site.awake();
-        awake.retain(|node| self.site.members.contains_key(node));
+        let mut awake = self.testbed.awake();
+        awake.retain(|node| self.testbed.members.contains_key(node));
         // Through a node that is spared, if there is one.
         awake.shuffle(&mut self.rng);
         awake.sort_by_key(|node| {
@@ -158,15 +159,15 @@ impl Round<'_> {
         let node = awake.first().copied().unwrap_or(0);
         if reclaim {
             self.before_procedure("trow gc run");
-            self.chores.begin(self.site, node, "gc-run", &["gc", "run"]);
+            self.chores.begin(self.testbed, node, "gc-run", &["gc", "run"]);
         }
         if scrub {
             self.before_procedure("trow scrub");
-            self.chores.begin(self.site, node, "scrub", &["scrub"]);
+            self.chores.begin(self.testbed, node, "scrub", &["scrub"]);
         }
         if backup && self.progress.goal.restores > 0 {
             self.before_procedure("trow backup");
-            self.chores.begin_backup(self.site, node, load);
+            self.chores.begin_backup(self.testbed, node, load);
         }
     }
 
@@ -181,7 +182,7 @@ impl Round<'_> {
             _ => STEP.1,
         };
         let (enough, end) = (load.acked().len() + STEP.0, Instant::now() + patience);
-        while load.acked().len() < enough && Instant::now() < end && self.site.awake().len() >= 3 {
+        while load.acked().len() < enough && Instant::now() < end && self.testbed.awake().len() >= 3 {
             tokio::time::sleep(Duration::from_millis(30)).await;
         }
     }

@@ -7,8 +7,8 @@ use chaos_tests::report::scenario;
 use serde_json::{Value, json};
 
 use super::shop::{self, Pusher};
+use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
 use crate::policy::shows;
-use crate::site::{PASSWORD, STEP, STORY, Site};
 
 const README: &str = "# Checkout\n\nDeploys the **checkout** service. See [the manual](https://docs.test/checkout).\n\n\
     ![build status](https://badges.test/ci.svg)\n\n<script>document.title = 'hacked'</script>\n\n## Parameters\n\n\
@@ -25,7 +25,7 @@ async fn selected_tags_are_deleted_unless_they_have_moved() {
     scenario("console-delete-tags", STORY, delete_tags()).await;
 }
 
-async fn push_chart(site: &Site) -> Result<()> {
+async fn push_chart(fixture: &ConsoleFixture) -> Result<()> {
     let mut archive = tar::Builder::new(flate2::write::GzEncoder::new(Vec::new(), Default::default()));
     for (path, text) in
         [("checkout/values.yaml", "replicaCount: 2\n# </pre><img src=x>\n"), ("checkout/README.md", README)]
@@ -34,7 +34,7 @@ async fn push_chart(site: &Site) -> Result<()> {
         header.set_size(text.len() as u64);
         archive.append_data(&mut header, path, text.as_bytes())?;
     }
-    let charts = Pusher::admin(site, "shop/charts/checkout")?;
+    let charts = Pusher::admin(fixture, "shop/charts/checkout")?;
     let config = json!({ "name": "checkout", "version": "1.4.0", "appVersion": "2.14.1", "description": "Deploys the checkout service" });
     let config = charts.blob("application/vnd.cncf.helm.config.v1+json", config.to_string()).await?;
     let layer = charts
@@ -43,8 +43,8 @@ async fn push_chart(site: &Site) -> Result<()> {
     charts.manifest(manifest(config, vec![layer]), &["1.4.0"]).await.map(drop)
 }
 
-async fn push_model(site: &Site) -> Result<()> {
-    let models = Pusher::admin(site, "shop/models/fraud")?;
+async fn push_model(fixture: &ConsoleFixture) -> Result<()> {
+    let models = Pusher::admin(fixture, "shop/models/fraud")?;
     let config = json!({
         "descriptor": { "name": "fraud", "description": "Scores payments for fraud" },
         "config": { "format": "safetensors", "architecture": "transformer", "paramSize": "110m", "precision": "bf16" },
@@ -64,8 +64,8 @@ async fn push_model(site: &Site) -> Result<()> {
     models.manifest(model, &["v3"]).await.map(drop)
 }
 
-async fn push_signed_image(site: &Site) -> Result<()> {
-    let api = Pusher::admin(site, "shop/api")?;
+async fn push_signed_image(fixture: &ConsoleFixture) -> Result<()> {
+    let api = Pusher::admin(fixture, "shop/api")?;
     api.image("amd64", "COPY old /", &["2.13.0"]).await?;
     let labels = json!({ "org.opencontainers.image.description": "Takes orders and <b>payments</b>" });
     let config = json!({ "os": "linux", "architecture": "amd64", "config": { "Labels": labels } });
@@ -90,10 +90,10 @@ fn manifest(config: Value, layers: Vec<Value>) -> Value {
 
 async fn artifacts() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
-    let site = Site::start(1, "").await?;
-    tokio::try_join!(push_chart(&site), push_model(&site), push_signed_image(&site))?;
-    let open = async |path: &str| browser.open(&format!("{}images/{path}", site.url(0))).await;
-    browser.log_in(&site.url(0), "alice", PASSWORD).await?;
+    let fixture = ConsoleFixture::start(1, "").await?;
+    tokio::try_join!(push_chart(&fixture), push_model(&fixture), push_signed_image(&fixture))?;
+    let open = async |path: &str| browser.open(&format!("{}images/{path}", fixture.url(0))).await;
+    browser.log_in(&fixture.url(0), "alice", PASSWORD).await?;
 
     open("").await?;
     shows(
@@ -142,18 +142,18 @@ async fn artifacts() -> Result<()> {
     )
     .await?;
     browser.check_page("artifacts-model").await?;
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }
 
 async fn delete_tags() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
-    let site = Site::start(1, "").await?;
-    let home = Pusher { client: shop::user(&site, 0, "bob"), repo: "home/bob/app" };
+    let fixture = ConsoleFixture::start(1, "").await?;
+    let home = Pusher { client: shop::user(&fixture, 0, "bob"), repo: "home/bob/app" };
     home.image("amd64", "one", &["a", "kept"]).await?;
     home.image("amd64", "two", &["b", "moved"]).await?;
-    browser.log_in(&site.url(0), "bob", PASSWORD).await?;
-    browser.open(&format!("{}images/home/bob/app", site.url(0))).await?;
+    browser.log_in(&fixture.url(0), "bob", PASSWORD).await?;
+    browser.open(&format!("{}images/home/bob/app", fixture.url(0))).await?;
     for tag in ["a", "b", "moved"] {
         browser.click(&format!("[aria-label='Select {tag}']")).await?;
     }
@@ -167,11 +167,11 @@ async fn delete_tags() -> Result<()> {
     shows(&browser, "main", &["Recently deleted (2)"]).await?;
     browser.check_page("delete-tags-done").await?;
 
-    site.trow(&["delete", "home/bob/app"]).await?;
-    browser.log_in(&site.url(0), "alice", PASSWORD).await?;
-    browser.open(&format!("{}audit/?who=admin", site.url(0))).await?;
+    fixture.trow(&["delete", "home/bob/app"]).await?;
+    browser.log_in(&fixture.url(0), "alice", PASSWORD).await?;
+    browser.open(&format!("{}audit/?who=admin", fixture.url(0))).await?;
     browser.wait_for("#entries tbody tr", "3 tags and manifests of home/bob/app", STEP).await?;
     browser.check_page("audit-grouped").await?;
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }

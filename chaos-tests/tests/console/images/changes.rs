@@ -6,7 +6,7 @@ use chaos_tests::report::scenario;
 use serde_json::{Value, json};
 
 use super::shop::{self, Pusher};
-use crate::site::{PASSWORD, STEP, STORY, Site};
+use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
 
 /// More than a page has places for the focus.
 const TABS_MAX: usize = 60;
@@ -28,10 +28,10 @@ async fn a_tag_is_changed_only_if_it_is_where_the_page_said() {
 
 async fn keyboard() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
-    let site = Site::start(1, "").await?;
-    let home = Pusher { client: shop::user(&site, 0, "bob"), repo: "home/bob/try" };
+    let fixture = ConsoleFixture::start(1, "").await?;
+    let home = Pusher { client: shop::user(&fixture, 0, "bob"), repo: "home/bob/try" };
     home.image("amd64", "COPY . /", &["1.0", "latest"]).await?;
-    browser.open(&format!("{}images/home/bob/try", site.url(0))).await?;
+    browser.open(&format!("{}images/home/bob/try", fixture.url(0))).await?;
     for (field, text) in [("name", "bob"), ("password", PASSWORD)] {
         tab_to(&browser, field).await?;
         browser.keys(text).await?;
@@ -55,9 +55,9 @@ async fn keyboard() -> Result<()> {
     browser.wait_for("h1", "The tag 1.0 of home/bob/try was deleted.", STEP).await?;
     let tags: Value = serde_json::from_slice(&home.client.tags(home.repo).await?.body)?;
     ensure!(tags["tags"] == json!(["2.0", "latest"]), "{tags}");
-    let deleted = site.trow(&["audit", "--type", "image.deleted", "--who", "bob"]).await?;
+    let deleted = fixture.trow(&["audit", "--type", "image.deleted", "--who", "bob"]).await?;
     ensure!(deleted.contains("home/bob/try:1.0"), "{deleted}");
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }
 
@@ -80,14 +80,14 @@ async fn tab_to(browser: &Browser, name: &str) -> Result<()> {
 
 async fn changes() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
-    let site = Site::start(1, "").await?;
-    let ([old, new, _], admin) = (shop::checkout(&site).await?, Pusher::admin(&site, "shop/checkout")?);
-    let page = |name: &str| format!("{}images/shop/checkout{name}", site.url(0));
+    let fixture = ConsoleFixture::start(1, "").await?;
+    let ([old, new, _], admin) = (shop::checkout(&fixture).await?, Pusher::admin(&fixture, "shop/checkout")?);
+    let page = |name: &str| format!("{}images/shop/checkout{name}", fixture.url(0));
     let place = async |tag: &str| {
         let (_, image) = shop::ask(&admin.client, &format!("image?name=shop/checkout:{tag}")).await?;
         anyhow::Ok(image["digest"].clone())
     };
-    browser.log_in(&site.url(0), "alice", PASSWORD).await?;
+    browser.log_in(&fixture.url(0), "alice", PASSWORD).await?;
 
     for link in ["Roll back to this image", "Delete the tag 2.14"] {
         browser.open(&page(":2.14")).await?;
@@ -113,7 +113,7 @@ async fn changes() -> Result<()> {
             && place("2.14").await? == json!(old.digest)
     );
 
-    ensure!(shop::user(&site, 0, "bob").manifest("shop/checkout", "stable").await?.ok());
+    ensure!(shop::user(&fixture, 0, "bob").manifest("shop/checkout", "stable").await?.ok());
     browser.open(&page(":stable")).await?;
     browser.press("Delete the image with its 2 tags").await?;
     ensure!(browser.text(".lede").await?.starts_with("Its tags 2.14.2 and stable are also deleted."));
@@ -122,13 +122,13 @@ async fn changes() -> Result<()> {
     admin.manifest(new.manifest.clone(), &["prod"]).await?;
     browser.press("Delete the image with its 2 tags").await?;
     ensure!(place("prod").await? == json!(new.digest), "a tag was deleted that the page did not name");
-    site.trow(&["delete", "shop/checkout:prod"]).await?;
+    fixture.trow(&["delete", "shop/checkout:prod"]).await?;
     browser.open(&page(&format!("@{}?do=delete-image", new.digest))).await?;
     browser.press("Delete the image with its 2 tags").await?;
     ensure!(place("stable").await?.is_null() && place("2.14.2").await?.is_null());
     let undo = browser.text(".copy code").await?;
-    site.trow(&undo.split(' ').skip(1).collect::<Vec<_>>()).await?;
+    fixture.trow(&undo.split(' ').skip(1).collect::<Vec<_>>()).await?;
     ensure!(place("stable").await? == json!(new.digest), "`{undo}` does not bring it back");
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }

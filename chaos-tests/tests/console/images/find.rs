@@ -7,7 +7,7 @@ use chaos_tests::require;
 use chaos_tests::tool::Tool;
 
 use super::shop::{self, Pusher, SBOM};
-use crate::site::{PASSWORD, STEP, STORY, Site};
+use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_login_only_public_images_are_seen_and_the_copied_name_is_pulled() {
@@ -23,16 +23,16 @@ async fn a_user_finds_an_image_in_four_ways_and_sees_no_button_that_would_be_ref
 
 async fn public() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
-    let site = Site::start(1, "").await?;
-    let (console, host) = (site.url(0), &site.cluster.nodes[0].client);
+    let fixture = ConsoleFixture::start(1, "").await?;
+    let (console, host) = (fixture.url(0), &fixture.cluster.nodes[0].client);
     browser.log_in(&console, "bob", PASSWORD).await?;
     browser.wait_for("main", &format!("docker push {host}/home/bob/alpine:3"), STEP).await?;
     browser.screenshot("images-empty").await?;
     browser.press("bob").await?;
     browser.press("Log out").await?;
 
-    let (index, _) = Pusher::admin(&site, "public/tools")?.index("1.0", &[]).await?;
-    let secret = Pusher::admin(&site, "secret/plans")?.image("amd64", "COPY plans /", &["1.0"]).await?;
+    let (index, _) = Pusher::admin(&fixture, "public/tools")?.index("1.0", &[]).await?;
+    let secret = Pusher::admin(&fixture, "secret/plans")?.image("amd64", "COPY plans /", &["1.0"]).await?;
     browser.open(&console).await?;
     ensure!(browser.texts("tbody a.name").await? == ["public/tools"]);
     for text in ["secret", &secret.digest.to_string(), secret.image_id()] {
@@ -49,32 +49,32 @@ async fn public() -> Result<()> {
     ensure!(browser.count("a[href*='do='], form[method=post], #pullers").await? == 0);
     browser.click("[aria-label='Copy Name']").await?;
     browser.wait_for(".copy button", "Copied", STEP).await?;
-    let (name, copy) = (browser.clipboard().await?, site.cluster.root().join("pulled"));
+    let (name, copy) = (browser.clipboard().await?, fixture.cluster.root().join("pulled"));
     let (from, to) = (format!("docker://{name}"), format!("dir:{}", copy.display()));
-    Tool::new("skopeo", site.cluster.root())?
+    Tool::new("skopeo", fixture.cluster.root())?
         .run(&["copy", "--all", "--src-tls-verify=false", &from, &to])
         .await?;
     ensure!(trow_raft_types::Digest::sha256(&std::fs::read(copy.join("manifest.json"))?) == index.digest);
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }
 
 async fn find() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
-    let site = Site::start(3, "").await?;
-    let console = site.url(1);
-    Pusher::admin(&site, "public/base")?
+    let fixture = ConsoleFixture::start(3, "").await?;
+    let console = fixture.url(1);
+    Pusher::admin(&fixture, "public/base")?
         .image("amd64", "RUN apt-get install tini", &["13", "latest"])
         .await?;
-    Pusher::admin(&site, "secret/checkout")?.image("amd64", "COPY plans /", &["2.14.2"]).await?;
-    let [_, index, amd64] = shop::checkout(&site).await?;
+    Pusher::admin(&fixture, "secret/checkout")?.image("amd64", "COPY plans /", &["2.14.2"]).await?;
+    let [_, index, amd64] = shop::checkout(&fixture).await?;
     browser.log_in(&console, "bob", PASSWORD).await?;
     ensure!(browser.texts("tbody a.name").await? == ["shop/checkout", "public/base"]);
     browser.check_page("images").await?;
     browser.press("Repository").await?;
     ensure!(browser.texts("tbody a.name").await? == ["public/base", "shop/checkout"]);
 
-    let pasted = format!("{}/shop/checkout:stable", site.cluster.nodes[1].client);
+    let pasted = format!("{}/shop/checkout:stable", fixture.cluster.nodes[1].client);
     for (text, found) in [
         ("CHECK", "shop/checkout"),
         ("14.2", "shop/checkout:2.14.2"),
@@ -109,18 +109,18 @@ async fn find() -> Result<()> {
     browser.open(&format!("{console}images/public/base:13?do=delete-tag")).await?;
     ensure!(browser.count("main form").await? == 0 && browser.text("h1").await? == "Permission denied.");
 
-    let policy = site.cluster.root().join("policy.yaml");
-    let host = &site.cluster.nodes[1].client;
+    let policy = fixture.cluster.root().join("policy.yaml");
+    let host = &fixture.cluster.nodes[1].client;
     std::fs::write(&policy, format!("version: 1\ndefault: deny\nallow:\n  - image: \"{host}/shop/**\"\n"))?;
-    site.trow(&["policy", "set", &policy.display().to_string()]).await?;
-    ensure!(shop::user(&site, 2, "bob").manifest("shop/checkout", "stable").await?.ok());
+    fixture.trow(&["policy", "set", &policy.display().to_string()]).await?;
+    ensure!(shop::user(&fixture, 2, "bob").manifest("shop/checkout", "stable").await?.ok());
     browser.log_in(&console, "alice", PASSWORD).await?;
     browser.open(&format!("{console}images/shop/checkout:2.14")).await?;
     browser.wait_for("#copies", "on n1, n2 and n3", STEP).await?;
     browser.wait_for(".states", "Kubernetes would allow this image: see allow[0]", STEP).await?;
     ensure!(browser.texts("#pullers tbody th").await? == ["bob"], "{}", browser.text("#pullers").await?);
     browser.check_page("image").await?;
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }
 

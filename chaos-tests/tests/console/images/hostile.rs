@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
 use super::shop::{self, INDEX, Pusher};
-use crate::site::{STEP, STORY, Site};
+use crate::fixture::{ConsoleFixture, STEP, STORY};
 
 /// It ends an attribute, a text area and a title, and then tries to run.
 const MARKUP: &str =
@@ -26,9 +26,9 @@ async fn markup_in_what_others_write_stays_text_and_stored_bytes_run_nothing() {
 async fn run() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
     let upstream = TcpListener::bind("127.0.0.1:0").await?;
-    let site = start(&upstream.local_addr()?.to_string()).await?;
+    let fixture = start(&upstream.local_addr()?.to_string()).await?;
     let failing = tokio::spawn(fail_with_markup(upstream));
-    let eve = Pusher { client: shop::user(&site, 0, USER), repo: "public/app" };
+    let eve = Pusher { client: shop::user(&fixture, 0, USER), repo: "public/app" };
     let mut image = eve.image(MARKUP, MARKUP, &["1"]).await?;
     image.descriptor["platform"] = json!({ "os": MARKUP, "architecture": MARKUP });
     let index = json!({ "schemaVersion": 2, "mediaType": INDEX, "manifests": [image.descriptor], "annotations": { MARKUP: MARKUP } });
@@ -46,7 +46,7 @@ async fn run() -> Result<()> {
         eve.client.send(path, eve.client.request(Method::GET, path).header("user-agent", MARKUP)).await?;
     }
 
-    browser.log_in(&site.url(0), "admin", &site.admin_token()?).await?;
+    browser.log_in(&fixture.url(0), "admin", &fixture.admin_token()?).await?;
     let (artifact, child) =
         (format!("images/public/app@{}", page.digest), format!("images/public/app@{}", image.digest));
     for (path, query, shown) in [
@@ -63,23 +63,23 @@ async fn run() -> Result<()> {
         ("cache/", None, "registry.example"),
         ("policy/", Some(("image", MARKUP)), ""),
     ] {
-        let mut url = Url::parse(&site.url(0))?.join(path)?;
+        let mut url = Url::parse(&fixture.url(0))?.join(path)?;
         url.query_pairs_mut().extend_pairs(query);
         browser.open(url.as_str()).await?;
         browser.wait_for("main", shown, STEP).await?;
         let complaints = browser.complaints().await?;
         ensure!(browser.run(HAS_RUN).await? == false && complaints.is_empty(), "{url}: {complaints:?}");
     }
-    browser.open(&format!("{}cache/", site.url(0))).await?;
+    browser.open(&format!("{}cache/", fixture.url(0))).await?;
     browser.fill("form[action*=fetch] [name=image]", "registry.example/app:2").await?;
     browser.press("Fetch").await?;
     browser.wait_for("#result", "Failed to fetch the image", STEP).await?;
     ensure!(browser.run(HAS_RUN).await? == false, "the error of a registry ran");
-    browser.open(&format!("{}activity/?what=pulls", site.url(0))).await?;
+    browser.open(&format!("{}activity/?what=pulls", fixture.url(0))).await?;
     ensure!(browser.attributes("td[title]", "title").await?.iter().any(|agent| agent == MARKUP));
-    browser.open(&format!("{}images/public/app:1", site.url(0))).await?;
+    browser.open(&format!("{}images/public/app:1", fixture.url(0))).await?;
     browser.check_page("image-with-markup").await?;
-    longest_names_fit(&browser, &site).await?;
+    longest_names_fit(&browser, &fixture).await?;
 
     let file = page.manifest["layers"][0]["digest"].as_str().context("a layer")?;
     let stored = [
@@ -89,23 +89,23 @@ async fn run() -> Result<()> {
     ];
     browser.devtools("Browser.setDownloadBehavior", json!({ "behavior": "deny" })).await?;
     for path in stored {
-        let answer = site.ask(Method::GET, &path, &[], "").await?;
+        let answer = fixture.ask(Method::GET, &path, &[], "").await?;
         let is_inert = matches!(answer.header("content-type"), Some("application/octet-stream" | MANIFEST));
         ensure!(
             answer.ok() && is_inert && answer.header("x-content-type-options") == Some("nosniff"),
             "{path}: {answer}"
         );
-        browser.open(&format!("http://{}{path}", site.cluster.nodes[0].client)).await?;
+        browser.open(&format!("http://{}{path}", fixture.cluster.nodes[0].client)).await?;
         ensure!(browser.run(HAS_RUN).await? == false, "{path} ran");
     }
     failing.abort();
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }
 
-async fn longest_names_fit(browser: &Browser, site: &Site) -> Result<()> {
+async fn longest_names_fit(browser: &Browser, fixture: &ConsoleFixture) -> Result<()> {
     let (repo, tag) = (&*"w".repeat(255).leak(), "W".repeat(128));
-    let long = Pusher::admin(site, repo)?;
+    let long = Pusher::admin(fixture, repo)?;
     long.image("amd64", "COPY before /", &[&tag, &tag.replace('W', "M")]).await?;
     let image = long.image("amd64", &"w".repeat(5000), &[&tag, &tag.replace('W', "X")]).await?;
     let too_wide = "const { scrollWidth, clientWidth } = document.documentElement;
@@ -116,7 +116,7 @@ async fn longest_names_fit(browser: &Browser, site: &Site) -> Result<()> {
         let (by_tag, by_digest) = (format!("{repo}:{tag}"), format!("{repo}@{}", image.digest));
         let changes = [format!("{by_tag}?do=delete-tag"), format!("{by_digest}?do=delete-image")];
         for path in ["", "?q=www", repo, &by_tag, &changes[0], &changes[1]] {
-            browser.open(&format!("{}images/{path}", site.url(0))).await?;
+            browser.open(&format!("{}images/{path}", fixture.url(0))).await?;
             browser.wait_for("main", "wwww", STEP).await?;
             let found = browser.run(too_wide).await?;
             ensure!(found == "", "wider than {width} pixels: {found}, in {path}");
@@ -126,18 +126,18 @@ async fn longest_names_fit(browser: &Browser, site: &Site) -> Result<()> {
 }
 
 /// A node with a user whose name is markup, and for which `registry.example` is at this address.
-async fn start(upstream: &str) -> Result<Site> {
+async fn start(upstream: &str) -> Result<ConsoleFixture> {
     let settings = format!(
         "[upstream.\"registry.example\"]\nendpoint = \"http://{upstream}\"\ninsecure = true\nallow_private = true\n"
     );
-    let mut site = Site::prepare(1, &settings).await?;
-    let (users, access) = (site.cluster.root().join("users"), site.cluster.root().join("access.yaml"));
+    let mut fixture = ConsoleFixture::prepare(1, &settings).await?;
+    let (users, access) = (fixture.cluster.root().join("users"), fixture.cluster.root().join("access.yaml"));
     std::fs::write(&users, std::fs::read_to_string(&users)?.replace("bob:", &format!("{USER}:")))?;
-    site.cluster.start_all().await?;
+    fixture.cluster.start_all().await?;
     let rules = "  - { who: [anyone], can: [pull], repos: [public/**, f/**] }\n  - { who: [users], can: [push], repos: [public/**] }\n";
     std::fs::write(&access, format!("version: 1\nrules:\n{rules}"))?;
-    site.trow(&["access", "set", &access.display().to_string()]).await?;
-    Ok(site)
+    fixture.trow(&["access", "set", &access.display().to_string()]).await?;
+    Ok(fixture)
 }
 
 /// A registry all of whose answers are errors with markup in them.

@@ -5,7 +5,7 @@ use chaos_tests::browser::Browser;
 use chaos_tests::layout::Layout;
 use chaos_tests::report::scenario;
 
-use crate::site::{STEP, STORY, Site};
+use crate::fixture::{ConsoleFixture, STEP, STORY};
 
 const STORED: &str = "f/imported_from/docker.io/library/nginx";
 
@@ -16,21 +16,21 @@ async fn an_administrator_sees_an_imported_image_with_its_upstream_name_and_its_
 
 async fn run() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
-    let site = Site::start(1, "upstream.offline = true\n").await?;
-    let (layout, _) = Layout::multi(&site.cluster.root().join("saved"), "nginx:1")?;
-    site.trow(&["import", &layout.dir.display().to_string(), "--upstream"]).await?;
-    ensure!(site.admin()?.manifest("f/docker.io/library/nginx", "1").await?.ok());
+    let fixture = ConsoleFixture::start(1, "upstream.offline = true\n").await?;
+    let (layout, _) = Layout::multi(&fixture.cluster.root().join("saved"), "nginx:1")?;
+    fixture.trow(&["import", &layout.dir.display().to_string(), "--upstream"]).await?;
+    ensure!(fixture.admin()?.manifest("f/docker.io/library/nginx", "1").await?.ok());
 
-    let page = format!("{}images/{STORED}:1", site.url(0));
+    let page = format!("{}images/{STORED}:1", fixture.url(0));
     browser.open(&page).await?;
     ensure!(browser.count(".login").await? == 1, "the image is shown without a login");
-    browser.log_in(&site.url(0), "admin", &site.admin_token()?).await?;
-    browser.open(&format!("{}images/", site.url(0))).await?;
+    browser.log_in(&fixture.url(0), "admin", &fixture.admin_token()?).await?;
+    browser.open(&format!("{}images/", fixture.url(0))).await?;
     browser.wait_for("main", STORED, STEP).await?;
     browser.open(&page).await?;
     browser.wait_for("main", "/f/docker.io/library/nginx:1", STEP).await?;
     browser.wait_for("#pullers", "admin", STEP).await?;
     browser.screenshot("image-imported").await?;
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }

@@ -8,7 +8,7 @@ use chaos_tests::report::scenario;
 use serde_json::{Value, json};
 
 use super::shop::{Pusher, each, get};
-use crate::site::{STORY, Site};
+use crate::fixture::{ConsoleFixture, STORY};
 
 const IMAGES: usize = 1000;
 const TAGS_EACH: usize = 100;
@@ -25,8 +25,8 @@ fn number(turn: usize) -> usize {
 
 async fn run() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
-    let site = Site::start(1, "").await?;
-    let ci = Pusher::admin(&site, "public/preview")?;
+    let fixture = ConsoleFixture::start(1, "").await?;
+    let ci = Pusher::admin(&fixture, "public/preview")?;
     let mut manifest = ci.image("amd64", "COPY . /", &[]).await?.manifest;
     for turn in 0..IMAGES {
         let tags: Vec<String> = (0..TAGS_EACH).map(|tag| format!("pr-{}-{tag}", number(turn))).collect();
@@ -39,7 +39,7 @@ async fn run() -> Result<()> {
         eprintln!("the first page, {what}: {:?}", began.elapsed());
     }
 
-    browser.open(&format!("{}images/public/preview", site.url(0))).await?;
+    browser.open(&format!("{}images/public/preview", fixture.url(0))).await?;
     ensure!(browser.text("#totals").await? == "100,000 tags of 1,000 images.");
     browser.screenshot("repository-100k").await?;
     let mut seen = browser.texts("tbody .tags .tag:first-child").await?;
@@ -79,6 +79,6 @@ async fn run() -> Result<()> {
         );
     }
     ensure!(names == (0..IMAGES).map(|number| json!(format!("pr-{number}-7"))).collect::<Vec<Value>>());
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }

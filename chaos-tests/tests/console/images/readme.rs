@@ -10,8 +10,8 @@ use chaos_tests::webhook::{Verdict, Webhook};
 use serde_json::{Value, json};
 
 use super::shop::{Pusher, SBOM};
+use crate::fixture::{ConsoleFixture, STEP, STORY};
 use crate::policy::{review, shows, webhook_address};
-use crate::site::{STEP, STORY, Site};
 
 const ACCESS: &str = "version: 1
 rules:
@@ -46,27 +46,27 @@ async fn the_console_shows_the_size_of_an_upgrade_a_rollback_and_why_a_pod_was_d
 
 async fn run() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
-    let mut site = Site::prepare(3, "[server]\nhostnames = [\"trow.example.com\"]\n").await?;
-    for node in &mut site.cluster.nodes {
+    let mut fixture = ConsoleFixture::prepare(3, "[server]\nhostnames = [\"trow.example.com\"]\n").await?;
+    for node in &mut fixture.cluster.nodes {
         node.env.push(("TROW_WEBHOOK_LISTEN".to_owned(), webhook_address(&node.client)?));
     }
-    site.cluster.start_all().await?;
-    let secret = site.trow(&["robot", "create", "ci", "--expires", "90d"]).await?;
+    fixture.cluster.start_all().await?;
+    let secret = fixture.trow(&["robot", "create", "ci", "--expires", "90d"]).await?;
     for (command, policy) in [("access", ACCESS), ("policy", POLICY)] {
-        let file = site.cluster.root().join(format!("{command}.yaml"));
+        let file = fixture.cluster.root().join(format!("{command}.yaml"));
         std::fs::write(&file, policy)?;
-        site.trow(&[command, "set", &file.display().to_string()]).await?;
+        fixture.trow(&[command, "set", &file.display().to_string()]).await?;
     }
     let login = BASE64_STANDARD.encode(format!("robot+ci:{}", secret.trim()));
-    let client = site.cluster.nodes[0].client().authorized(&format!("Basic {login}"));
+    let client = fixture.cluster.nodes[0].client().authorized(&format!("Basic {login}"));
     push_releases(&Pusher { client, repo: "shop/checkout" }).await?;
-    site.push("payments/ledger", "1.8.3", &[1000]).await?;
-    site.cluster.settled(STEP).await?;
+    fixture.push("payments/ledger", "1.8.3", &[1000]).await?;
+    fixture.cluster.settled(STEP).await?;
 
-    browser.log_in(&site.url(0), "admin", &site.admin_token()?).await?;
-    image_page(&browser, &site).await?;
-    admission_page(&browser, &site).await?;
-    site.cluster.done();
+    browser.log_in(&fixture.url(0), "admin", &fixture.admin_token()?).await?;
+    image_page(&browser, &fixture).await?;
+    admission_page(&browser, &fixture).await?;
+    fixture.cluster.done();
     Ok(())
 }
 
@@ -100,16 +100,16 @@ async fn push_releases(ci: &Pusher) -> Result<()> {
     Ok(())
 }
 
-async fn image_page(browser: &Browser, site: &Site) -> Result<()> {
-    browser.open(&format!("{}images/shop/checkout:stable", site.url(0))).await?;
+async fn image_page(browser: &Browser, fixture: &ConsoleFixture) -> Result<()> {
+    browser.open(&format!("{}images/shop/checkout:stable", fixture.url(0))).await?;
     shows(browser, "#layers", &["upgrading from 2.14.0 downloads 1.2 MiB"]).await?;
     shows(browser, "#moves", &["2.14.0", "2.13.2", "Roll back to this image"]).await?;
     screenshot(browser, ".two", "console-image").await
 }
 
-async fn admission_page(browser: &Browser, site: &Site) -> Result<()> {
-    let bundle = site.trow(&["webhook", "ca"]).await?;
-    let webhook = Webhook::new(&webhook_address(&site.cluster.nodes[0].client)?, &bundle)?;
+async fn admission_page(browser: &Browser, fixture: &ConsoleFixture) -> Result<()> {
+    let bundle = fixture.trow(&["webhook", "ca"]).await?;
+    let webhook = Webhook::new(&webhook_address(&fixture.cluster.nodes[0].client)?, &bundle)?;
     let latest = review(&webhook, "shop", "checkout", "trow.example.com/shop/checkout:latest").await?;
     ensure!(latest != Verdict::Allowed, "a forbidden tag was allowed");
     let ledger = review(&webhook, "payments", "ledger", "trow.example.com/payments/ledger:1.8.3").await?;

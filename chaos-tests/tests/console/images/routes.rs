@@ -8,7 +8,7 @@ use chaos_tests::report::scenario;
 use serde_json::{Value, json};
 
 use super::shop::{self, BASE, OWN, Pushed, Pusher, ask, each, get};
-use crate::site::{STEP, STORY, Site};
+use crate::fixture::{ConsoleFixture, STEP, STORY};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_routes_tell_each_caller_what_it_may_pull_and_nothing_of_the_rest() {
@@ -16,21 +16,21 @@ async fn the_routes_tell_each_caller_what_it_may_pull_and_nothing_of_the_rest() 
 }
 
 async fn run() -> Result<()> {
-    let mut site = Site::start(3, "").await?;
-    let (nobody, bob) = (site.cluster.nodes[1].client(), shop::user(&site, 1, "bob"));
-    let base = Pusher::admin(&site, "public/base")?.image("amd64", "COPY base /", &["6.0.10"]).await?;
+    let mut fixture = ConsoleFixture::start(3, "").await?;
+    let (nobody, bob) = (fixture.cluster.nodes[1].client(), shop::user(&fixture, 1, "bob"));
+    let base = Pusher::admin(&fixture, "public/base")?.image("amd64", "COPY base /", &["6.0.10"]).await?;
     let alone = until(&nobody, "repos", |repos| !repos["bytes"].is_null()).await?;
-    let secret = Pusher::admin(&site, "secret/plans")?.image("amd64", "ARG KEY=1234", &["6.0.10"]).await?;
-    let [_, index, _] = shop::checkout(&site).await?;
+    let secret = Pusher::admin(&fixture, "secret/plans")?.image("amd64", "ARG KEY=1234", &["6.0.10"]).await?;
+    let [_, index, _] = shop::checkout(&fixture).await?;
 
     hides_the_rest(&nobody, &bob, &alone, &base, &secret).await?;
-    figures(&site, &index).await?;
-    lists(&site, &base).await?;
+    figures(&fixture, &index).await?;
+    lists(&fixture, &base).await?;
     refuses_what_is_wrong(&bob).await?;
-    large_manifests_make_pages_shorter(&site).await?;
-    immutable_tags_offer_no_change(&site).await?;
+    large_manifests_make_pages_shorter(&fixture).await?;
+    immutable_tags_offer_no_change(&fixture).await?;
 
-    let vera = shop::user(&site, 0, "vera");
+    let vera = shop::user(&fixture, 0, "vera");
     let seen = get(&vera, "image?name=secret/plans:6.0.10").await?;
     ensure!(
         !seen.to_string().contains("1234\"") && seen["platforms"][0]["platform"] == "linux/amd64",
@@ -38,15 +38,15 @@ async fn run() -> Result<()> {
     );
     ensure!(ask(&vera, "image/pulls?name=secret/plans:6.0.10").await?.0 == 403);
 
-    site.cluster.nodes[0].kill();
-    site.cluster.nodes[2].kill();
+    fixture.cluster.nodes[0].kill();
+    fixture.cluster.nodes[2].kill();
     let repos = until(&bob, "repos", |repos| {
         repos["stale"] == true && repos["pulls_missing"].as_array().is_some_and(|it| it.len() == 2)
     })
     .await?;
     ensure!(repos["total"] == 3 && get(&bob, "images?repo=shop/checkout").await?["stale"] == true);
     ensure!(each(&get(&bob, "image?name=shop/checkout:stable").await?["nodes"], "complete")[0].is_null());
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }
 
@@ -96,11 +96,11 @@ async fn hides_the_rest(
     Ok(())
 }
 
-async fn figures(site: &Site, index: &Pushed) -> Result<()> {
+async fn figures(fixture: &ConsoleFixture, index: &Pushed) -> Result<()> {
     for node in [0, 1, 2, 2] {
-        ensure!(shop::user(site, node, "bob").manifest("shop/checkout", "stable").await?.ok());
+        ensure!(shop::user(fixture, node, "bob").manifest("shop/checkout", "stable").await?.ok());
     }
-    let admin = site.admin()?;
+    let admin = fixture.admin()?;
     let repos = until(&admin, "repos?order=pulls", |repos| repos["repos"][0]["pulls_7d"] == 4).await?;
     let checkout = &repos["repos"][0];
     ensure!(
@@ -129,8 +129,8 @@ async fn figures(site: &Site, index: &Pushed) -> Result<()> {
     Ok(())
 }
 
-async fn lists(site: &Site, base: &Pushed) -> Result<()> {
-    let public = Pusher::admin(site, "public/base")?;
+async fn lists(fixture: &ConsoleFixture, base: &Pushed) -> Result<()> {
+    let public = Pusher::admin(fixture, "public/base")?;
     public.image("amd64", "COPY newer /", &["6.0.9"]).await?;
     let untagged = public.image("amd64", "COPY untagged /", &[]).await?;
     public.image("amd64", "a signature", &[&format!("sha256-{}.sig", base.digest.hex())]).await?;
@@ -146,7 +146,7 @@ async fn lists(site: &Site, base: &Pushed) -> Result<()> {
     );
     let bare = get(&public.client, "images?repo=public/base&untagged=true").await?;
     ensure!(each(&bare["images"], "digest") == json!([untagged.digest]), "{bare}");
-    let nobody = site.cluster.nodes[0].client();
+    let nobody = fixture.cluster.nodes[0].client();
     ensure!(ask(&nobody, "images?repo=public/base&untagged=true").await?.0 == 401);
     let mistake = public.image("amd64", "COPY password /", &["6.0.9"]).await?;
     public.image("amd64", "COPY newer /", &["6.0.9"]).await?;
@@ -180,8 +180,8 @@ async fn lists(site: &Site, base: &Pushed) -> Result<()> {
     Ok(())
 }
 
-async fn large_manifests_make_pages_shorter(site: &Site) -> Result<()> {
-    let large = Pusher::admin(site, "secret/large")?;
+async fn large_manifests_make_pages_shorter(fixture: &ConsoleFixture) -> Result<()> {
+    let large = Pusher::admin(fixture, "secret/large")?;
     let mut manifest = large.image("amd64", "COPY . /", &[]).await?.manifest;
     for tag in ["1", "2", "3", "4", "5", "6"] {
         manifest["annotations"] = json!({ "filler": tag.repeat(3 << 20) });
@@ -197,15 +197,15 @@ async fn large_manifests_make_pages_shorter(site: &Site) -> Result<()> {
 }
 
 /// The console shows its buttons by `may`.
-async fn immutable_tags_offer_no_change(site: &Site) -> Result<()> {
-    let access = site.cluster.root().join("access.yaml");
+async fn immutable_tags_offer_no_change(fixture: &ConsoleFixture) -> Result<()> {
+    let access = fixture.cluster.root().join("access.yaml");
     let immutable = "immutable:\n  - { repos: [home/**], tags: [\"v*\"] }\n";
     std::fs::write(&access, std::fs::read_to_string(&access)? + immutable)?;
-    site.trow(&["access", "set", &access.display().to_string()]).await?;
-    let home = Pusher { client: shop::user(site, 0, "bob"), repo: "home/bob/app" };
+    fixture.trow(&["access", "set", &access.display().to_string()]).await?;
+    let home = Pusher { client: shop::user(fixture, 0, "bob"), repo: "home/bob/app" };
     home.image("amd64", "COPY . /", &["v1", "latest"]).await?;
-    let cookie = site.cookie("alice").await?;
-    let page = site
+    let cookie = fixture.cookie("alice").await?;
+    let page = fixture
         .ask(reqwest::Method::GET, "/ui/images/home/bob/app:v1?do=delete-tag", &[("cookie", &cookie)], "")
         .await?;
     ensure!(String::from_utf8_lossy(&page.body).contains("v1 is immutable"), "{page}");

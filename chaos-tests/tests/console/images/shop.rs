@@ -10,7 +10,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use trow_raft_types::Digest;
 
-use crate::site::{PASSWORD, Site};
+use crate::fixture::{ConsoleFixture, PASSWORD};
 
 pub const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 pub const SBOM: &str = r#"{"spdxVersion":"SPDX-2.3"}"#;
@@ -34,9 +34,9 @@ pub struct Pusher {
 }
 
 /// The client of a user at a node.
-pub fn user(site: &Site, node: usize, name: &str) -> Client {
+pub fn user(fixture: &ConsoleFixture, node: usize, name: &str) -> Client {
     let basic = BASE64_STANDARD.encode(format!("{name}:{PASSWORD}"));
-    site.cluster.nodes[node].client().authorized(&format!("Basic {basic}"))
+    fixture.cluster.nodes[node].client().authorized(&format!("Basic {basic}"))
 }
 
 /// The status and the document of a route of administration.
@@ -58,8 +58,8 @@ pub fn each(list: &Value, field: &str) -> Value {
 
 /// `shop/checkout` has 2.14.1, and then 2.14.2, which is also 2.14 and stable and has an SBOM. Returns the two indexes, and
 /// the image of the second for amd64.
-pub async fn checkout(site: &Site) -> Result<[Pushed; 3]> {
-    let shop = Pusher { client: user(site, 0, "bob"), repo: "shop/checkout" };
+pub async fn checkout(fixture: &ConsoleFixture) -> Result<[Pushed; 3]> {
+    let shop = Pusher { client: user(fixture, 0, "bob"), repo: "shop/checkout" };
     let (old, _) = shop.index("2.14.1", &["2.14"]).await?;
     let (new, amd64) = shop.index("2.14.2", &["2.14", "stable"]).await?;
     shop.artifact(&new, "application/spdx+json", "sbom.json", SBOM).await?;
@@ -67,8 +67,8 @@ pub async fn checkout(site: &Site) -> Result<[Pushed; 3]> {
 }
 
 impl Pusher {
-    pub fn admin(site: &Site, repo: &'static str) -> Result<Pusher> {
-        Ok(Pusher { client: site.admin()?, repo })
+    pub fn admin(fixture: &ConsoleFixture, repo: &'static str) -> Result<Pusher> {
+        Ok(Pusher { client: fixture.admin()?, repo })
     }
 
     /// Returns its descriptor.

@@ -8,7 +8,7 @@ use reqwest::Method;
 use serde_json::json;
 
 use super::shop::{self, Pusher};
-use crate::site::{PASSWORD, STEP, STORY, Site};
+use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_configuration_and_source_are_shown_only_to_callers_who_may_pull() {
@@ -25,16 +25,16 @@ async fn quotas_and_deleted_images_need_permissions_on_the_repository() {
     scenario("team-permissions", STORY, permissions()).await;
 }
 
-async fn set(site: &Site, command: &str, fields: &str) -> Result<String> {
-    let file = site.cluster.root().join("policy.yaml");
+async fn set(fixture: &ConsoleFixture, command: &str, fields: &str) -> Result<String> {
+    let file = fixture.cluster.root().join("policy.yaml");
     std::fs::write(&file, format!("version: 1\n{fields}\n"))?;
-    site.trow(&[command, "set", &file.display().to_string(), "--output", "json"]).await
+    fixture.trow(&[command, "set", &file.display().to_string(), "--output", "json"]).await
 }
 
 async fn configuration() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
-    let site = Site::start(1, "").await?;
-    let app = Pusher { client: shop::user(&site, 0, "bob"), repo: "shop/app" };
+    let fixture = ConsoleFixture::start(1, "").await?;
+    let app = Pusher { client: shop::user(&fixture, 0, "bob"), repo: "shop/app" };
     let config = json!({ "os": "linux", "architecture": "amd64", "config": {
         "Entrypoint": ["/app", "--name", "a b"], "Env": ["TOKEN=hush"], "User": "1000", "ExposedPorts": { "8080/tcp": {} },
         "Labels": {
@@ -50,18 +50,18 @@ async fn configuration() -> Result<()> {
     )
     .await?;
     let set = set(
-        &site,
+        &fixture,
         "policy",
         &format!(
             "allow: [{{image: '{0}/shop/**', require: [exists]}}, {{image: 'other.test/**', require: [exists]}}]\ndeny: [{{image: '{0}/shop'}}]",
-            site.addresses()[0]
+            fixture.addresses()[0]
         ),
     )
     .await?;
     ensure!(set.contains("use shop/**"), "{set}");
 
-    browser.log_in(&site.url(0), "bob", PASSWORD).await?;
-    browser.open(&format!("{}images/shop/app:1", site.url(0))).await?;
+    browser.log_in(&fixture.url(0), "bob", PASSWORD).await?;
+    browser.open(&format!("{}images/shop/app:1", fixture.url(0))).await?;
     let text = browser.text("main").await?;
     for shown in [
         "/app --name 'a b'",
@@ -84,40 +84,40 @@ async fn configuration() -> Result<()> {
         "{links:?}"
     );
 
-    let cookie = site.cookie("vera").await?;
-    let page = site.ask(Method::GET, "/ui/images/shop/app:1", &[("cookie", &cookie)], "").await?;
-    let details = shop::get(&shop::user(&site, 0, "vera"), "image?name=shop/app:1").await?;
+    let cookie = fixture.cookie("vera").await?;
+    let page = fixture.ask(Method::GET, "/ui/images/shop/app:1", &[("cookie", &cookie)], "").await?;
+    let details = shop::get(&shop::user(&fixture, 0, "vera"), "image?name=shop/app:1").await?;
     let seen = format!("{}{details}", String::from_utf8_lossy(&page.body));
     ensure!(page.status == 200 && !seen.contains("hush") && !seen.contains("git.test"), "{seen}");
 
     // Under an unknown host name, the image counts as an upstream image, which bob may not look up.
-    let cookie = site.cookie("bob").await?;
-    let page = site
+    let cookie = fixture.cookie("bob").await?;
+    let page = fixture
         .ask(Method::GET, "/ui/images/shop/app:1", &[("cookie", &cookie), ("host", "other.test")], "")
         .await?;
     let page = String::from_utf8_lossy(&page.body);
     ensure!(page.contains("not checked") && !page.contains("allow this image:"), "{page}");
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }
 
 async fn storage() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
-    let site = Site::start(1, "").await?;
-    let home = Pusher { client: shop::user(&site, 0, "bob"), repo: "home/bob/app" };
+    let fixture = ConsoleFixture::start(1, "").await?;
+    let home = Pusher { client: shop::user(&fixture, 0, "bob"), repo: "home/bob/app" };
     home.image("amd64", "release", &["v1"]).await?;
     let draft = home.image("amd64", "draft", &["pr-1"]).await?;
     home.blob("", vec![1; 100_000]).await?;
-    set(&site, "access", "rules: [{who: [bob], can: [push, delete], repos: [home/bob/**]}, {who: [alice], cluster: [admin]}]\nimmutable: [{repos: ['**'], tags: [v*]}]").await?;
+    set(&fixture, "access", "rules: [{who: [bob], can: [push, delete], repos: [home/bob/**]}, {who: [alice], cluster: [admin]}]\nimmutable: [{repos: ['**'], tags: [v*]}]").await?;
     set(
-        &site,
+        &fixture,
         "retention",
         "mode: delete\ndelete: [{repos: ['**'], tags: [pr-*]}]\nlimits: [{repos: [home/**], size: 1MiB}]",
     )
     .await?;
-    let open = async |name: &str| browser.open(&format!("{}images/home/bob{name}", site.url(0))).await;
+    let open = async |name: &str| browser.open(&format!("{}images/home/bob{name}", fixture.url(0))).await;
 
-    browser.log_in(&site.url(0), "bob", PASSWORD).await?;
+    browser.log_in(&fixture.url(0), "bob", PASSWORD).await?;
     open("").await?;
     browser.wait_for("h1", "1 repository", STEP).await?;
     open("/app:pr-1").await?;
@@ -134,7 +134,7 @@ async fn storage() -> Result<()> {
     browser.press("Free the blobs").await?;
     browser.wait_for("h1", "Freed 97.7 KiB", STEP).await?;
 
-    site.trow(&["delete", &format!("home/bob/app@{}", draft.digest)]).await?;
+    fixture.trow(&["delete", &format!("home/bob/app@{}", draft.digest)]).await?;
     open("/app:pr-1").await?;
     browser.wait_for(".lede", "by admin", STEP).await?;
     open("/app").await?;
@@ -142,28 +142,28 @@ async fn storage() -> Result<()> {
     browser.press("Restore").await?;
     browser.wait_for("h1", "app:pr-1", STEP).await?;
     ensure!(home.client.manifest(home.repo, "pr-1").await?.status == 200);
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }
 
 async fn permissions() -> Result<()> {
-    let site = Site::start(1, "").await?;
+    let fixture = ConsoleFixture::start(1, "").await?;
     for repo in ["public/app", "shop/app", "home/bob/app", "home/alice/secret"] {
-        site.push(repo, "old", &[2000]).await?;
-        site.trow(&["delete", &format!("{repo}:old")]).await?;
-        Pusher::admin(&site, repo)?.blob("", repo.repeat(400)).await?;
+        fixture.push(repo, "old", &[2000]).await?;
+        fixture.trow(&["delete", &format!("{repo}:old")]).await?;
+        Pusher::admin(&fixture, repo)?.blob("", repo.repeat(400)).await?;
     }
     set(
-        &site,
+        &fixture,
         "retention",
         "limits: [{repos: [home/bob/**, home/alice/secret], size: 1MiB}, {repos: [public/**], size: 3KiB}, {repos: [shop/**], size: 1MiB}]",
     )
     .await?;
     let status = async |user: &str, method: Method, route: &str| {
-        let client = shop::user(&site, 0, user);
+        let client = shop::user(&fixture, 0, user);
         anyhow::Ok(client.send(route, client.request(method, &format!("/-/trow/v1/{route}"))).await?.status)
     };
-    let quotas = shop::get(&shop::user(&site, 0, "bob"), "quotas").await?;
+    let quotas = shop::get(&shop::user(&fixture, 0, "bob"), "quotas").await?;
     ensure!(
         shop::each(&quotas["quotas"], "repos") == json!([["home/bob/**"], ["shop/**"]])
             && !quotas.to_string().contains("secret"),
@@ -188,14 +188,14 @@ async fn permissions() -> Result<()> {
     }
 
     // Only the quota that unfinished pushes block loses them.
-    site.trow(&["gc", "run", "--now"]).await?;
-    let quotas = shop::get(&site.admin()?, "quotas").await?;
+    fixture.trow(&["gc", "run", "--now"]).await?;
+    let quotas = shop::get(&fixture.admin()?, "quotas").await?;
     ensure!(
         shop::each(&quotas["quotas"], "unreferenced_in") == json!([{ "home/alice/secret": 6800 }, {}, {}]),
         "{quotas}"
     );
 
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }
 
@@ -205,8 +205,8 @@ async fn a_team_cannot_get_around_its_quota_or_a_revoked_signature() {
 }
 
 async fn limits() -> Result<()> {
-    let site = Site::start(1, "").await?;
-    let bob = Pusher { client: shop::user(&site, 0, "bob"), repo: "home/bob/app" };
+    let fixture = ConsoleFixture::start(1, "").await?;
+    let bob = Pusher { client: shop::user(&fixture, 0, "bob"), repo: "home/bob/app" };
     let send = async |method: Method, path: &str| {
         anyhow::Ok(bob.client.send(path, bob.client.request(method, path)).await?.status)
     };
@@ -216,10 +216,10 @@ async fn limits() -> Result<()> {
     let kept = bob.artifact(&image, "application/spdx+json", "sbom.json", shop::SBOM).await?;
     let unfinished = bob.blob("", "unfinished").await?;
     ensure!(post("quotas/free?repo=home/bob/app").await? == 409, "blobs were freed without a quota");
-    set(&site, "retention", "limits: [{repos: [home/**], size: 1KiB}]").await?;
+    set(&fixture, "retention", "limits: [{repos: [home/**], size: 1KiB}]").await?;
     ensure!(post("quotas/free?repo=home/bob/app").await? == 200);
     let (located, _) =
-        shop::ask(&site.admin()?, &format!("blobs/{}", unfinished["digest"].as_str().unwrap_or_default()))
+        shop::ask(&fixture.admin()?, &format!("blobs/{}", unfinished["digest"].as_str().unwrap_or_default()))
             .await?;
     ensure!(located == 404, "a freed blob still uses disk space");
 
@@ -228,18 +228,18 @@ async fn limits() -> Result<()> {
         post("images/deleted/restore?name=home/bob/app:2").await? == 200,
         "a tag adds nothing to the quota"
     );
-    site.trow(&["delete", &format!("home/bob/app@{}", revoked.digest)]).await?;
+    fixture.trow(&["delete", &format!("home/bob/app@{}", revoked.digest)]).await?;
     for manifest in [&kept, &image] {
         ensure!(
             send(Method::DELETE, &format!("/v2/home/bob/app/manifests/{}", manifest.digest)).await? == 202
         );
     }
     ensure!(post("images/deleted/restore?name=home/bob/app:1").await? == 409);
-    set(&site, "retention", "").await?;
+    set(&fixture, "retention", "").await?;
     ensure!(post("images/deleted/restore?name=home/bob/app:1").await? == 200);
     for (attachment, status) in [(kept, 200), (revoked, 404)] {
         ensure!(bob.client.manifest(bob.repo, &attachment.digest.to_string()).await?.status == status);
     }
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }

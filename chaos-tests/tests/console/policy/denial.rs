@@ -9,13 +9,17 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::{document, review, shows};
-use crate::site::{PASSWORD, Site};
+use crate::fixture::{ConsoleFixture, PASSWORD};
 
 const CHECKOUT: &str = "trow.test/shop/checkout:2.14";
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
-pub(super) async fn is_explained(browser: &Browser, site: &Site, webhooks: &[Webhook]) -> Result<()> {
-    site.push("shop/checkout", "2.14", &[1000]).await?;
+pub(super) async fn is_explained(
+    browser: &Browser,
+    fixture: &ConsoleFixture,
+    webhooks: &[Webhook],
+) -> Result<()> {
+    fixture.push("shop/checkout", "2.14", &[1000]).await?;
     review(&webhooks[0], "dev-ann", MARKUP, MARKUP).await?;
     review(&webhooks[0], "shop", "seed", "trow.test/tools/seed:latest").await?;
     review(&webhooks[2], "payments", "ledger", CHECKOUT).await?;
@@ -23,7 +27,7 @@ pub(super) async fn is_explained(browser: &Browser, site: &Site, webhooks: &[Web
         bail!("the Pod may run without a digest")
     };
     let data =
-        document(site, "audit?type=admission.denied&order=newest&n=1").await?["events"][0]["data"].take();
+        document(fixture, "audit?type=admission.denied&order=newest&n=1").await?["events"][0]["data"].take();
     for (field, value) in [
         ("namespace", "payments"),
         ("object", "Pod ledger"),
@@ -33,9 +37,9 @@ pub(super) async fn is_explained(browser: &Browser, site: &Site, webhooks: &[Web
     ] {
         ensure!(data[field] == value, "{field}: {data}");
     }
-    ensure!(data["revision"] == document(site, "policy").await?["revision"], "{data}");
+    ensure!(data["revision"] == document(fixture, "policy").await?["revision"], "{data}");
 
-    browser.log_in(&site.url(0), "alice", PASSWORD).await?;
+    browser.log_in(&fixture.url(0), "alice", PASSWORD).await?;
     browser.press("Admission").await?;
     shows(browser, "h1", &["2 workloads were denied"]).await?;
     shows(browser, ".lede", &["The policy is enforced"]).await?;
@@ -60,13 +64,16 @@ pub(super) async fn is_explained(browser: &Browser, site: &Site, webhooks: &[Web
     Ok(())
 }
 
-pub(super) async fn tells_users_no_more_than_they_may_pull(browser: &Browser, site: &Site) -> Result<()> {
-    site.push("shop/release/ledger", "1", &[1000]).await?;
+pub(super) async fn tells_users_no_more_than_they_may_pull(
+    browser: &Browser,
+    fixture: &ConsoleFixture,
+) -> Result<()> {
+    fixture.push("shop/release/ledger", "1", &[1000]).await?;
     let secret = "trow.test/shop/release/ledger:1";
     let explain = async |authorization: &str, question: Value| -> Result<(u16, Value)> {
         let headers = Vec::from_iter((!authorization.is_empty()).then_some(("authorization", authorization)));
         let answer =
-            site.ask(Method::POST, "/-/trow/v1/policy/explain", &headers, &question.to_string()).await?;
+            fixture.ask(Method::POST, "/-/trow/v1/policy/explain", &headers, &question.to_string()).await?;
         Ok((answer.status, serde_json::from_slice(&answer.body)?))
     };
     let bob = format!("Basic {}", BASE64_STANDARD.encode(format!("bob:{PASSWORD}")));
@@ -85,11 +92,11 @@ pub(super) async fn tells_users_no_more_than_they_may_pull(browser: &Browser, si
 
     browser.press("alice").await?;
     browser.press("Log out").await?;
-    browser.log_in(&site.url(0), "bob", PASSWORD).await?;
-    browser.open(&format!("{}policy/?image={CHECKOUT}", site.url(0))).await?;
+    browser.log_in(&fixture.url(0), "bob", PASSWORD).await?;
+    browser.open(&format!("{}policy/?image={CHECKOUT}", fixture.url(0))).await?;
     shows(browser, ".answer", &["Line 6", "which is allowed"]).await?;
     ensure!(browser.count("#policy, #denied, main .button").await? == 0, "bob sees more than the question");
-    browser.open(&format!("{}policy/try", site.url(0))).await?;
+    browser.open(&format!("{}policy/try", fixture.url(0))).await?;
     ensure!(browser.count("textarea").await? == 0);
     browser.press("bob").await?;
     browser.press("Log out").await

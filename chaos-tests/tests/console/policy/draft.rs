@@ -5,12 +5,16 @@ use chaos_tests::browser::Browser;
 use chaos_tests::webhook::{Verdict, Webhook};
 
 use super::{POLICY, document, review, shows};
-use crate::site::{PASSWORD, STEP, Site};
+use crate::fixture::{ConsoleFixture, PASSWORD, STEP};
 
 const SET: &str = "main form button.main";
 
-pub(super) async fn names_what_changes(browser: &Browser, site: &Site, webhooks: &[Webhook]) -> Result<()> {
-    site.push("tools/migrate", "18", &[1000]).await?;
+pub(super) async fn names_what_changes(
+    browser: &Browser,
+    fixture: &ConsoleFixture,
+    webhooks: &[Webhook],
+) -> Result<()> {
+    fixture.push("tools/migrate", "18", &[1000]).await?;
     // Each node knows only of those that it was asked about.
     for (node, namespace, image) in [
         (0, "shop", "trow.test/tools/migrate:18"),
@@ -24,13 +28,13 @@ pub(super) async fn names_what_changes(browser: &Browser, site: &Site, webhooks:
         POLICY.replace("tools/**\n", "tools/**\n    require: [exists]\n  - image: trow.test/other/*\n");
     review(&webhooks[1], "ops", "job", "trow.test/other/app:1").await?;
 
-    browser.log_in(&site.url(0), "alice", PASSWORD).await?;
+    browser.log_in(&fixture.url(0), "alice", PASSWORD).await?;
     browser.press("Admission").await?;
     browser.press("Edit policy").await?;
     ensure!(browser.value("textarea").await? == POLICY);
     let (first, second) = (browser.tab().await?, browser.new_tab().await?);
     browser.switch_to(&second).await?;
-    browser.open(&format!("{}policy/try", site.url(1))).await?;
+    browser.open(&format!("{}policy/try", fixture.url(1))).await?;
     browser.switch_to(&first).await?;
 
     let wrong = "version: 1\nalow: []\n# </textarea><img src=x>\n";
@@ -48,7 +52,7 @@ pub(super) async fn names_what_changes(browser: &Browser, site: &Site, webhooks:
     ensure!(browser.texts("#allowed tbody th").await? == ["trow.test/other/app:1"]);
     ensure!(browser.count("main table").await? == 2 && browser.count(".diff .add").await? == 2);
     browser.check_page("policy-draft").await?;
-    ensure!(document(site, "policy").await?["document"] == POLICY, "trying has set it");
+    ensure!(document(fixture, "policy").await?["document"] == POLICY, "trying has set it");
     browser.click(SET).await?;
     shows(browser, "main", &["set by alice"]).await?;
     ensure!(review(&webhooks[2], "ops", "job", "trow.test/tools/backup:7").await? != Verdict::Allowed);
@@ -58,14 +62,16 @@ pub(super) async fn names_what_changes(browser: &Browser, site: &Site, webhooks:
     browser.fill("textarea", &late).await?;
     browser.click(SET).await?;
     shows(browser, "h1", &["changed by someone else"]).await?;
-    ensure!(browser.value("textarea").await? == late && document(site, "policy").await?["document"] == draft);
+    ensure!(
+        browser.value("textarea").await? == late && document(fixture, "policy").await?["document"] == draft
+    );
     browser.switch_to(&first).await
 }
 
-pub(super) async fn is_kept_without_a_quorum(browser: &Browser, site: &mut Site) -> Result<()> {
-    browser.open(&format!("{}policy/try", site.url(0))).await?;
+pub(super) async fn is_kept_without_a_quorum(browser: &Browser, fixture: &mut ConsoleFixture) -> Result<()> {
+    browser.open(&format!("{}policy/try", fixture.url(0))).await?;
     browser.fill("textarea", POLICY).await?;
-    site.cluster.nodes[1..].iter_mut().for_each(|node| node.kill());
+    fixture.cluster.nodes[1..].iter_mut().for_each(|node| node.kill());
     browser.wait_for("#stale", "no quorum since", STEP).await?;
     browser.click(SET).await?;
     shows(browser, "main", &["has not confirmed this policy", "quorum"]).await?;
@@ -80,7 +86,7 @@ pub(super) async fn is_kept_without_a_quorum(browser: &Browser, site: &mut Site)
         ("cache/", &["n2 and n3"]),
         ("activity/", &["shop/checkout:2.14", "n3 is unreachable"]),
     ] {
-        browser.open(&format!("{}{page}", site.url(0))).await?;
+        browser.open(&format!("{}{page}", fixture.url(0))).await?;
         shows(browser, "main", words).await?;
         shows(browser, "#stale", &["no quorum since"]).await?;
     }

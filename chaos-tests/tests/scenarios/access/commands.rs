@@ -8,7 +8,7 @@ use chaos_tests::test_cluster::{LIMIT, TestCluster};
 use reqwest::Method;
 
 use super::{PASSWORD, admin, ask, file, logged_in, set, with_users};
-use crate::pull_through::site::index;
+use crate::pull_through::fixture::index;
 
 const RULES: &str = "version: 1
 rules:
@@ -26,26 +26,26 @@ async fn immutable_tags_hold_against_races_and_older_commands_and_a_bad_document
 
 async fn run() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let site = TestCluster::start(with_users(3, dir.path(), "")?).await?;
-    site.says(0, "access get", "{ who: [users], can: [push]").await?;
+    let fixture = TestCluster::start(with_users(3, dir.path(), "")?).await?;
+    fixture.says(0, "access get", "{ who: [users], can: [push]").await?;
     // It has moved before it became immutable.
-    let alice = logged_in(&site.nodes[0], "alice", PASSWORD);
+    let alice = logged_in(&fixture.nodes[0], "alice", PASSWORD);
     let (old, new) = (Image::random(&[100]), Image::random(&[100]));
     old.push(&alice, "shop/app", "v1").await?;
     let exported = dir.path().join("exported").display().to_string();
-    site.ends(0, &format!("export shop/app:v1 --to {exported}")).await?;
+    fixture.ends(0, &format!("export shop/app:v1 --to {exported}")).await?;
     new.push(&alice, "shop/app", "v1").await?;
-    set(&site, RULES).await?;
+    set(&fixture, RULES).await?;
 
-    races(&site).await?;
-    older_commands(&site, &exported, &new).await?;
-    questions(&site).await?;
-    bad_documents(&site).await?;
-    site.done()
+    races(&fixture).await?;
+    older_commands(&fixture, &exported, &new).await?;
+    questions(&fixture).await?;
+    bad_documents(&fixture).await?;
+    fixture.done()
 }
 
-async fn races(site: &TestCluster) -> Result<()> {
-    let clients: Vec<_> = site.nodes.iter().map(|node| logged_in(node, "alice", PASSWORD)).collect();
+async fn races(fixture: &TestCluster) -> Result<()> {
+    let clients: Vec<_> = fixture.nodes.iter().map(|node| logged_in(node, "alice", PASSWORD)).collect();
     let images: Vec<Image> = clients.iter().map(|_| Image::random(&[100])).collect();
     for image in &images {
         ensure!(image.push(&clients[0], "shop/race", "latest").await?.status == 201);
@@ -69,9 +69,10 @@ async fn races(site: &TestCluster) -> Result<()> {
     Ok(())
 }
 
-async fn older_commands(site: &TestCluster, exported: &str, image: &Image) -> Result<()> {
-    let (alice, bob) = (file(site, "alice", "alice:wonderland\n")?, file(site, "bob", "bob:wonderland\r\n")?);
-    let client = logged_in(&site.nodes[1], "alice", PASSWORD);
+async fn older_commands(fixture: &TestCluster, exported: &str, image: &Image) -> Result<()> {
+    let (alice, bob) =
+        (file(fixture, "alice", "alice:wonderland\n")?, file(fixture, "bob", "bob:wonderland\r\n")?);
+    let client = logged_in(&fixture.nodes[1], "alice", PASSWORD);
     for reference in ["v1".to_owned(), image.digest.to_string()] {
         let answer = ask(&client, Method::DELETE, &format!("/v2/shop/app/manifests/{reference}")).await?;
         ensure!(answer.status == 403, "DELETE {reference}: {answer}");
@@ -90,65 +91,67 @@ async fn older_commands(site: &TestCluster, exported: &str, image: &Image) -> Re
     client.put_manifest("shop/multi", "v1", INDEX, index(&[(&part, "amd64")])).await?;
     let answer = ask(&client, Method::DELETE, &format!("/v2/shop/multi/manifests/{}", part.digest)).await?;
     ensure!(answer.status == 403, "DELETE of a part: {answer}");
-    site.says(1, &format!("delete shop/multi@{}", part.digest), "shop/multi:v1 is immutable").await?;
+    fixture.says(1, &format!("delete shop/multi@{}", part.digest), "shop/multi:v1 is immutable").await?;
 
-    site.says(1, "tag restore shop/app:v1", "is immutable").await?;
-    site.says(1, &format!("import {exported}"), "shop/app:v1 is immutable").await?;
+    fixture.says(1, "tag restore shop/app:v1", "is immutable").await?;
+    fixture.says(1, &format!("import {exported}"), "shop/app:v1 is immutable").await?;
     for words in [
         "shop/app:v1",
         "shop/app",
         &format!("shop/app@{}", image.digest),
         "shop/app:v1 --purge --with-shared",
     ] {
-        site.says(1, &format!("delete {words}"), "is immutable").await?;
+        fixture.says(1, &format!("delete {words}"), "is immutable").await?;
     }
-    site.ends(0, &format!("tag history shop/app:v1 --token-file {alice}")).await?;
+    fixture.ends(0, &format!("tag history shop/app:v1 --token-file {alice}")).await?;
     for words in ["delete shop/app:v1 --force", "undelete shop/app", "robot list", "access log-out"] {
-        site.says(1, &format!("{words} --token-file {alice}"), "permission denied for alice").await?;
+        fixture.says(1, &format!("{words} --token-file {alice}"), "permission denied for alice").await?;
     }
-    site.says(1, &format!("tag restore shop/app:v1 --token-file {alice}"), "is immutable").await?;
+    fixture.says(1, &format!("tag restore shop/app:v1 --token-file {alice}"), "is immutable").await?;
     let bytes = format!("/-/trow/v1/blobs/{}/bytes", image.blobs[0].0);
     ensure!(ask(&client, Method::GET, &bytes).await?.status == 403, "view gives content");
     ensure!(client.manifest("shop/app", "v1").await?.body == image.manifest, "the tag has moved");
 
     // An administrator deletes it, under that name; undelete does not take the tag from what was pushed since.
-    site.ends(0, &format!("delete shop/app@{} --force --token-file {bob}", image.digest)).await?;
-    ensure!(site.json("tag history shop/app:v1").await?[0]["ended_by"] == "bob");
+    fixture.ends(0, &format!("delete shop/app@{} --force --token-file {bob}", image.digest)).await?;
+    ensure!(fixture.json("tag history shop/app:v1").await?[0]["ended_by"] == "bob");
     let later = Image::random(&[100]);
     ensure!(later.push(&client, "shop/app", "v1").await?.status == 201);
-    site.ends(0, "undelete shop/app").await?;
+    fixture.ends(0, "undelete shop/app").await?;
     ensure!(client.manifest("shop/app", "v1").await?.body == later.manifest, "undelete has moved the tag");
-    ensure!(ask(&admin(site, 2)?, Method::DELETE, "/v2/shop/app/manifests/v1").await?.status == 202);
+    ensure!(ask(&admin(fixture, 2)?, Method::DELETE, "/v2/shop/app/manifests/v1").await?.status == 202);
     Ok(())
 }
 
-async fn questions(site: &TestCluster) -> Result<()> {
-    site.says(0, "access test alice push shop/app", "by rules[0], line 3").await?;
-    site.says(1, "access test alice pull other", "denied").await?;
-    site.says(1, "access test anyone pull shop/app", "denied").await?;
-    site.says(0, "access explain alcie shop/app", "user \"alcie\" not found").await?;
-    site.says(0, "access explain alice shop/app", "immutable tags: v*").await?;
-    let who = site.json("access who shop/app").await?;
+async fn questions(fixture: &TestCluster) -> Result<()> {
+    fixture.says(0, "access test alice push shop/app", "by rules[0], line 3").await?;
+    fixture.says(1, "access test alice pull other", "denied").await?;
+    fixture.says(1, "access test anyone pull shop/app", "denied").await?;
+    fixture.says(0, "access explain alcie shop/app", "user \"alcie\" not found").await?;
+    fixture.says(0, "access explain alice shop/app", "immutable tags: v*").await?;
+    let who = fixture.json("access who shop/app").await?;
     let names: Vec<_> = who["holders"].as_array().into_iter().flatten().map(|it| &it["who"]).collect();
     ensure!(names == ["alice", "bob", "admin"], "{who}");
     let other = file(
-        site,
+        fixture,
         "other.yaml",
         &RULES.replace("shop/**] }\n  - { who: [alice]", "lab/**] }\n  - { who: [alice]"),
     )?;
-    site.says(
-        0,
-        &format!("access diff {other}"),
-        "+  - { who: [alice], can: [push, delete], repos: [lab/**] }",
-    )
-    .await?;
-    site.ends(0, &format!("access test --file {other} alice delete lab/x --server http://127.0.0.1:1"))
+    fixture
+        .says(
+            0,
+            &format!("access diff {other}"),
+            "+  - { who: [alice], can: [push, delete], repos: [lab/**] }",
+        )
+        .await?;
+    fixture
+        .ends(0, &format!("access test --file {other} alice delete lab/x --server http://127.0.0.1:1"))
         .await
         .map(drop)
 }
 
-async fn bad_documents(site: &TestCluster) -> Result<()> {
-    let (before, bob) = (site.json("access get").await?, file(site, "bob", "bob:wonderland")?);
+async fn bad_documents(fixture: &TestCluster) -> Result<()> {
+    let (before, bob) = (fixture.json("access get").await?, file(fixture, "bob", "bob:wonderland")?);
     let locks_out = RULES.replace("[bob]", "[bbo]");
     for (document, flags, said) in [
         (
@@ -165,32 +168,35 @@ async fn bad_documents(site: &TestCluster) -> Result<()> {
         (locks_out.clone(), String::new(), "would be locked out"),
         (locks_out.clone(), format!(" --force --token-file {bob}"), "would be locked out"),
     ] {
-        site.says(1, &format!("access set {}{flags}", file(site, "bad.yaml", &document)?), said).await?;
+        fixture
+            .says(1, &format!("access set {}{flags}", file(fixture, "bad.yaml", &document)?), said)
+            .await?;
     }
-    ensure!(site.json("access get").await? == before, "a refused document is in force");
-    site.says(
-        0,
-        &format!("access set {} --force", file(site, "bad.yaml", &locks_out)?),
-        "user \"bbo\" not found",
-    )
-    .await?;
-    site.says(1, &format!("cluster status --token-file {bob}"), "permission denied for bob").await
+    ensure!(fixture.json("access get").await? == before, "a refused document is in force");
+    fixture
+        .says(
+            0,
+            &format!("access set {} --force", file(fixture, "bad.yaml", &locks_out)?),
+            "user \"bbo\" not found",
+        )
+        .await?;
+    fixture.says(1, &format!("cluster status --token-file {bob}"), "permission denied for bob").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_revocation_names_the_node_that_it_did_not_reach() {
     scenario("access-missed-node", LIMIT, async {
         let dir = tempfile::tempdir()?;
-        let mut site = TestCluster::start(with_users(3, dir.path(), "")?).await?;
+        let mut fixture = TestCluster::start(with_users(3, dir.path(), "")?).await?;
         let rules = dir.path().join("rules.yaml");
         std::fs::write(&rules, RULES)?;
-        ensure!(!site.ends(0, "robot create ci --expires 1d").await?.contains("did not confirm"));
-        site.cluster.nodes[2].kill();
+        ensure!(!fixture.ends(0, "robot create ci --expires 1d").await?.contains("did not confirm"));
+        fixture.cluster.nodes[2].kill();
         let set = format!("access set {}", rules.display());
         for command in ["robot rotate ci --overlap 0s", "robot delete ci", "access log-out", &set] {
-            site.says(0, command, "n3 did not confirm").await?;
+            fixture.says(0, command, "n3 did not confirm").await?;
         }
-        site.done()
+        fixture.done()
     })
     .await;
 }

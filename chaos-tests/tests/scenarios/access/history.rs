@@ -24,47 +24,48 @@ async fn administrative_actions_users_and_denials_are_in_the_audit_log() {
 
 async fn history() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let site = TestCluster::start(with_users(3, dir.path(), "")?).await?;
-    set(&site, POLICY).await?;
-    let saved = file(&site, "saved.yaml", &site.ends(0, "access get").await?)?;
-    set(&site, &POLICY.replace("- alice\n", "- alice\n    - bob\n")).await?;
-    let reverted = site.json(&format!("access set {saved}")).await?;
+    let fixture = TestCluster::start(with_users(3, dir.path(), "")?).await?;
+    set(&fixture, POLICY).await?;
+    let saved = file(&fixture, "saved.yaml", &fixture.ends(0, "access get").await?)?;
+    set(&fixture, &POLICY.replace("- alice\n", "- alice\n    - bob\n")).await?;
+    let reverted = fixture.json(&format!("access set {saved}")).await?;
     ensure!(
         reverted["warnings"][0].as_str().is_some_and(|text| text.contains("may have reverted")),
         "{reverted}"
     );
-    let unchanged = site.json(&format!("access set {saved}")).await?;
+    let unchanged = fixture.json(&format!("access set {saved}")).await?;
     ensure!(unchanged["warnings"] == json!([]), "{unchanged}");
 
-    let history = site.json("access history").await?;
+    let history = fixture.json("access history").await?;
     let [_, granted, first] = &history["revisions"].as_array().context("a list")?[..] else {
         anyhow::bail!("{history}")
     };
     ensure!(granted["by"] == "admin" && granted["at"].is_string(), "{history}");
     let (granted, first) = (&granted["revision"], &first["revision"]);
-    site.says(0, &format!("access diff --revision {granted}"), "   operators:\n     - alice\n+    - bob\n")
+    fixture
+        .says(0, &format!("access diff --revision {granted}"), "   operators:\n     - alice\n+    - bob\n")
         .await?;
-    site.says(0, &format!("access diff --from {granted}"), "-    - bob").await?;
-    site.says(0, &format!("access get --revision {granted}"), "- bob").await?;
-    ensure!(site.json(&format!("access diff --from {first}")).await?["differs"] == false);
-    site.says(1, "access get --revision 1", "does not exist").await?;
-    let bob = logged_in(&site.nodes[2], "bob", PASSWORD);
+    fixture.says(0, &format!("access diff --from {granted}"), "-    - bob").await?;
+    fixture.says(0, &format!("access get --revision {granted}"), "- bob").await?;
+    ensure!(fixture.json(&format!("access diff --from {first}")).await?["differs"] == false);
+    fixture.says(1, "access get --revision 1", "does not exist").await?;
+    let bob = logged_in(&fixture.nodes[2], "bob", PASSWORD);
     for path in ["access/history".to_owned(), format!("access?revision={granted}")] {
         ensure!(get(&bob, &format!("/-/trow/v1/{path}")).await? == 401, "bob can read {path}");
     }
 
     for (command, field) in [("policy", "default: allow"), ("retention", "mode: plan")] {
         for text in ["version: 1\n".to_owned(), format!("version: 1\n{field}\n")] {
-            site.ends(0, &format!("{command} set {}", file(&site, "policy.yaml", &text)?)).await?;
+            fixture.ends(0, &format!("{command} set {}", file(&fixture, "policy.yaml", &text)?)).await?;
         }
-        let revision = &site.json(&format!("{command} history")).await?["revisions"][0]["revision"];
-        site.says(0, &format!("{command} diff --revision {revision}"), &format!("+{field}")).await?;
+        let revision = &fixture.json(&format!("{command} history")).await?["revisions"][0]["revision"];
+        fixture.says(0, &format!("{command} diff --revision {revision}"), &format!("+{field}")).await?;
     }
-    site.done()
+    fixture.done()
 }
 
 /// Waits for a record that matches `filter` and has these values in its details.
-async fn recorded(site: &TestCluster, filter: &str, subject: &str, details: Value) -> Result<()> {
+async fn recorded(fixture: &TestCluster, filter: &str, subject: &str, details: Value) -> Result<()> {
     let matches = |line: &str| {
         let record: Value = serde_json::from_str(line).unwrap_or_default();
         record["subject"].as_str().unwrap_or_default() == subject
@@ -72,7 +73,7 @@ async fn recorded(site: &TestCluster, filter: &str, subject: &str, details: Valu
     };
     let what = format!("{subject} is recorded with {details}");
     until(&what, SOON, async || {
-        Ok(site.ends(0, &format!("audit {filter} --output json")).await?.lines().any(matches))
+        Ok(fixture.ends(0, &format!("audit {filter} --output json")).await?.lines().any(matches))
     })
     .await
     .map(drop)
@@ -80,27 +81,27 @@ async fn recorded(site: &TestCluster, filter: &str, subject: &str, details: Valu
 
 async fn actions() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let mut site = TestCluster::start(with_users(3, dir.path(), "")?).await?;
-    set(&site, POLICY).await?;
+    let mut fixture = TestCluster::start(with_users(3, dir.path(), "")?).await?;
+    set(&fixture, POLICY).await?;
 
-    secret(&site, "create ci --expires 1d").await?;
-    let leaked = secret(&site, "rotate ci --group operators").await?;
+    secret(&fixture, "create ci --expires 1d").await?;
+    let leaked = secret(&fixture, "rotate ci --group operators").await?;
     recorded(
-        &site,
+        &fixture,
         "--type robot.changed",
         "robot+ci",
         json!({ "action": "rotated", "groups": ["operators"] }),
     )
     .await?;
-    site.ends(0, "robot delete ci").await?;
-    get(&logged_in(&site.nodes[1], "robot+ci", &leaked), "/v2/").await?;
-    recorded(&site, "--type login.failed", "", json!({ "who": "robot+ci" })).await?;
+    fixture.ends(0, "robot delete ci").await?;
+    get(&logged_in(&fixture.nodes[1], "robot+ci", &leaked), "/v2/").await?;
+    recorded(&fixture, "--type login.failed", "", json!({ "who": "robot+ci" })).await?;
 
-    let bob = logged_in(&site.nodes[1], "bob", PASSWORD);
+    let bob = logged_in(&fixture.nodes[1], "bob", PASSWORD);
     ask(&bob, Method::DELETE, "/-/trow/v1/images?image=team/app:1").await?;
     get(&bob, "/-/trow/v1/images?repo=team/app").await?;
     for subject in ["team/app:1", "team/app"] {
-        recorded(&site, "--repo team/app --type access.denied", subject, json!({ "who": "bob" })).await?;
+        recorded(&fixture, "--repo team/app --type access.denied", subject, json!({ "who": "bob" })).await?;
     }
 
     std::fs::write(
@@ -108,17 +109,17 @@ async fn actions() -> Result<()> {
         format!("{WONDERLAND}\n{}\n", WONDERLAND.replace("alice", "eve")),
     )?;
     for (user, action) in [("bob", "removed"), ("eve", "added")] {
-        recorded(&site, "--type user.changed", user, json!({ "action": action })).await?;
+        recorded(&fixture, "--type user.changed", user, json!({ "action": action })).await?;
     }
-    ensure!(!site.ends(0, "audit --type user.changed").await?.contains("alice"));
+    ensure!(!fixture.ends(0, "audit --type user.changed").await?.contains("alice"));
 
-    site.ends(0, "gc run --now").await?;
-    site.ends(0, &format!("backup {}", dir.path().join("backup").display())).await?;
-    ensure!(!site.ends(0, "audit --type admin.action --until 1h").await?.contains("admin.action"));
+    fixture.ends(0, "gc run --now").await?;
+    fixture.ends(0, &format!("backup {}", dir.path().join("backup").display())).await?;
+    ensure!(!fixture.ends(0, "audit --type admin.action --until 1h").await?.contains("admin.action"));
     // The records outlive the node that served the requests.
-    site.cluster.settled(SOON).await?;
-    site.cluster.nodes[0].kill();
-    let alice = logged_in(&site.nodes[1], "alice", PASSWORD);
+    fixture.cluster.settled(SOON).await?;
+    fixture.cluster.nodes[0].kill();
+    let alice = logged_in(&fixture.nodes[1], "alice", PASSWORD);
     let records = ask(&alice, Method::GET, "/-/trow/v1/audit?type=admin.action").await?.body;
     for action in ["run-now", "unknown-files-deleted", "started", "completed"] {
         ensure!(
@@ -126,5 +127,5 @@ async fn actions() -> Result<()> {
             "no record of {action}"
         );
     }
-    site.done()
+    fixture.done()
 }

@@ -168,12 +168,12 @@ async fn without_anonymous_pull_nobody_without_a_name_pulls_whatever_the_documen
     scenario("access-no-anonymous", LIMIT, async {
         let dir = tempfile::tempdir()?;
         let plan = with_users(1, dir.path(), "")?.env("TROW_AUTH_ANONYMOUS_PULL", "false");
-        let site = TestCluster::start(plan).await?;
-        set(&site, "version: 1\nrules: [{ who: [anyone], can: [pull], repos: [public/**] }]").await?;
-        Image::random(&[100]).push(&admin(&site, 0)?, "public/x", "v1").await?;
-        pull(&site.nodes[0], "public/x", 401).await?;
-        pull(&logged_in(&site.nodes[0], "bob", PASSWORD), "public/x", 200).await?;
-        site.done()
+        let fixture = TestCluster::start(plan).await?;
+        set(&fixture, "version: 1\nrules: [{ who: [anyone], can: [pull], repos: [public/**] }]").await?;
+        Image::random(&[100]).push(&admin(&fixture, 0)?, "public/x", "v1").await?;
+        pull(&fixture.nodes[0], "public/x", 401).await?;
+        pull(&logged_in(&fixture.nodes[0], "bob", PASSWORD), "public/x", 200).await?;
+        fixture.done()
     })
     .await;
 }

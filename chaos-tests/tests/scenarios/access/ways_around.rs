@@ -20,13 +20,13 @@ async fn mounts_lists_and_the_cache_give_nothing_that_no_rule_gives() {
 async fn run() -> Result<()> {
     let (dir, hub, open) = (tempfile::tempdir()?, Upstream::start().await?, Upstream::start().await?);
     hub.guard(Some(Guard::Basic { user: "robot".to_owned(), password: "secret".to_owned() }));
-    let site =
+    let fixture =
         TestCluster::start(chaos_tests::cluster::Plan::of(3).config(&with_a_login(dir.path(), &open, &hub)?))
             .await?;
     let rules = "[{ who: [alice], can: [push], repos: [a/**, c/*1, e], except: [a/secret/**] }, \
                   { who: [alice], can: [pull], repos: [f/docker.io/**, f/open.example/own/*] }, { who: [anyone], can: [pull], repos: [f/open.example/pub/*] }]";
-    set(&site, &format!("version: 1\nrules: {rules}")).await?;
-    let (admin, alice) = (admin(&site, 0)?, logged_in(&site.nodes[1], "alice", PASSWORD));
+    set(&fixture, &format!("version: 1\nrules: {rules}")).await?;
+    let (admin, alice) = (admin(&fixture, 0)?, logged_in(&fixture.nodes[1], "alice", PASSWORD));
     let (secret, mine) = (Image::random(&[300_000]), Image::random(&[100]));
     for repo in ["a/secret/x", "b", "c/2", "e2"] {
         ensure!(secret.push(&admin, repo, "v1").await?.status == 201);
@@ -40,7 +40,7 @@ async fn run() -> Result<()> {
     for path in
         ["manifests/v1", "tags/list", &format!("blobs/{layer}"), &format!("referrers/{}", secret.digest)]
     {
-        for (client, status) in [(&alice, 403), (&site.nodes[2], 401)] {
+        for (client, status) in [(&alice, 403), (&fixture.nodes[2], 401)] {
             let said = async |repo| {
                 anyhow::Ok(
                     ask(client, Method::GET, &format!("/v2/{repo}/{path}"))
@@ -69,7 +69,7 @@ async fn run() -> Result<()> {
         ensure!(next.as_ref().is_none_or(|next| !next.contains("secret")), "{next:?}");
     }
     ensure!(listed == ["a/app", "a/web", "c/1", "c/21", "e"], "{listed:?}");
-    let narrow = with_token(&alice, "repository:a/app:pull", &site.nodes[0]).await?;
+    let narrow = with_token(&alice, "repository:a/app:pull", &fixture.nodes[0]).await?;
     ensure!(get(&narrow, "/v2/_catalog").await? == 401, "a token for less gets a shorter list");
 
     for query in
@@ -93,12 +93,12 @@ async fn run() -> Result<()> {
     for (path, status) in
         [("/f/open.example/v2/", 200), ("/v2/?ns=open.example", 200), ("/v2/?ns=docker.io", 401)]
     {
-        ensure!(get(&site.nodes[0], path).await? == status, "{path}");
+        ensure!(get(&fixture.nodes[0], path).await? == status, "{path}");
     }
     // She has a repository at a registry that is fetched from with credentials, and lists the layer there.
     hub.add_manifest("alice/x", Some("v1"), secret.manifest.clone());
     ensure!(get(&alice, "/v2/f/docker.io/alice/x/manifests/v1").await? == 200);
-    for node in &site.nodes {
+    for node in &fixture.nodes {
         let alice = logged_in(node, "alice", PASSWORD);
         let stolen = ask(&alice, Method::GET, &format!("/v2/f/docker.io/alice/x/blobs/{layer}")).await?;
         ensure!(stolen.status == 404, "through the cache of {}: {}", node.node, stolen.status);
@@ -108,7 +108,7 @@ async fn run() -> Result<()> {
     // A repository that does have it is served, from the cache once it was fetched.
     hub.add("acme/same", "v1", &secret);
     ensure!(get(&alice, "/v2/f/docker.io/acme/same/manifests/v1").await? == 200);
-    for node in &site.nodes {
+    for node in &fixture.nodes {
         let pulled = logged_in(node, "alice", PASSWORD).pull_blob("f/docker.io/acme/same", &layer).await?;
         ensure!(pulled.digest == layer, "{pulled:?}");
     }
@@ -123,11 +123,11 @@ async fn run() -> Result<()> {
         anyhow::Ok(client.pull_blob(&format!("f/open.example/{repo}"), &layer).await?.status)
     };
     ensure!(pull(&admin, "secret/app").await? == 200);
-    for node in &site.nodes {
+    for node in &fixture.nodes {
         ensure!(pull(node, "pub/lists").await? == 404, "through the cache of {}", node.node);
         ensure!(pull(&logged_in(node, "alice", PASSWORD), "own/same").await? == 200);
     }
     let fetched = open.asked("GET", &format!("/v2/own/same/blobs/{layer}"));
     ensure!(fetched == 1, "the layer was fetched {fetched} times for a repository that has it");
-    site.done()
+    fixture.done()
 }

@@ -10,7 +10,7 @@ use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
 use chaos_tests::webhook::{Verdict, Webhook};
 
-use super::site::{reviewed, set, webhooks};
+use super::fixture::{reviewed, set, webhooks};
 
 const OURS: &str = "registry.trow.test";
 const POLICY: &str = "version: 1\ndefault: deny\nallow:\n  - image: registry.trow.test/named/**\n    require: [exists, \

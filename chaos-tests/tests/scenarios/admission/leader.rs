@@ -12,7 +12,7 @@ use chaos_tests::webhook::{Verdict, Webhook};
 use futures::future::try_join_all;
 use serde_json::Value;
 
-use super::site::{IMAGES, REVIEW, alternating, reviewed, set_soon, webhooks};
+use super::fixture::{IMAGES, REVIEW, alternating, reviewed, set_soon, webhooks};
 
 /// Reviews are sent by so many at once, as many to each node.
 const STREAMS: usize = 9;

@@ -9,7 +9,7 @@ use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::report::scenario;
 use chaos_tests::webhook::{Verdict, Webhook};
 
-use super::site::{IMAGES, alternating, reviewed, set_soon, webhooks};
+use super::fixture::{IMAGES, alternating, reviewed, set_soon, webhooks};
 
 /// The leader and a follower by turns.
 const PAUSES: usize = 8;

@@ -15,7 +15,7 @@ use chaos_tests::tool::Tool;
 use chaos_tests::webhook::{Verdict, Webhook};
 use serde_json::{Value, json};
 
-use super::site::{reviewed, set, webhooks};
+use super::fixture::{reviewed, set, webhooks};
 
 const OURS: &str = "registry.trow.test";
 const THEIRS: &str = "registry.example";

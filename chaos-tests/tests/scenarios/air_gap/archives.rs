@@ -11,12 +11,12 @@ use chaos_tests::layout::Layout;
 use chaos_tests::require;
 use chaos_tests::tool::Tool;
 
-use super::sites::{Site, with_two_sites};
+use super::sites::{AirGapSite, with_two_sites};
 
 const SKOPEO_COPY: &str = "skopeo --insecure-policy copy --src-tls-verify=false";
 
 /// Pushes an image with one platform as `team/app:v1`, and returns its full name.
-async fn seed(site: &Site) -> Result<String> {
+async fn seed(site: &AirGapSite) -> Result<String> {
     let seed = Layout::create(&site.dir.join("seed"))?;
     let layer = seed.layer(Content::random(5000))?;
     // Docker's older format stores a repeated layer as a link.
@@ -26,7 +26,7 @@ async fn seed(site: &Site) -> Result<String> {
 }
 
 /// Checks with skopeo that `repo:v1` is a complete image with the layers of the seed.
-async fn has_seed(site: &Site, repo: &str) -> Result<()> {
+async fn has_seed(site: &AirGapSite, repo: &str) -> Result<()> {
     let layers = |dir| format!("$(skopeo inspect --config oci:{dir}:v1 | jq -ce .rootfs.diff_ids)");
     let copy = format!("{SKOPEO_COPY} docker://{}/{repo}:v1 oci:pulled:v1", site.address);
     site.shell(&format!("{copy}; a={}; b={}; test $a = $b; rm -r pulled", layers("pulled"), layers("seed")))
@@ -103,7 +103,7 @@ async fn an_export_of_one_platform_by_ctr_keeps_its_digest_through_export_backup
         let ctr =
             Tool::new("ctr", &outside.dir)?.with(&["--address", &containerd.socket.display().to_string()]);
         containerd.ready(&ctr).await?;
-        let fetch = async |site: &Site, repo: &str| {
+        let fetch = async |site: &AirGapSite, repo: &str| {
             let name = format!("{}/{repo}:v1", site.address);
             ensure!(site.client.manifest(repo, "v1").await?.body == index, "{name} has another digest");
             ctr.run(&["content", "fetch", "--plain-http", "--platform=linux/arm64", &name]).await?;

@@ -9,14 +9,14 @@ use chaos_tests::layout::blobs;
 use chaos_tests::link::Link;
 use serde_json::json;
 
-use super::sites::{Site, with_two_sites};
+use super::sites::{AirGapSite, with_two_sites};
 
 /// Many more than are sent at once, so that halfway some are done and some are not begun.
 const LAYERS: u64 = 32;
 const SIZE: u64 = 50_000;
 
 /// Kills a command when it has sent `bytes`.
-async fn cut_off(site: &Site, line: &str, bytes: u64) -> Result<()> {
+async fn cut_off(site: &AirGapSite, line: &str, bytes: u64) -> Result<()> {
     let link = Link::to(&site.address).await?;
     link.hold_at(bytes);
     let mut process = site
@@ -31,7 +31,7 @@ async fn cut_off(site: &Site, line: &str, bytes: u64) -> Result<()> {
 }
 
 /// Runs a command that must copy some of the blobs, and not all.
-async fn goes_on(site: &Site, line: &str) -> Result<()> {
+async fn goes_on(site: &AirGapSite, line: &str) -> Result<()> {
     let report = site.trow(line).await?;
     ensure!(matches!(report["copied"]["blobs"].as_u64(), Some(1..LAYERS)), "trow {line}: {report}");
     Ok(())

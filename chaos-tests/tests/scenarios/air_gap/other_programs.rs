@@ -6,7 +6,7 @@ use chaos_tests::layout::{Layout, blobs};
 use chaos_tests::require;
 use chaos_tests::tool::Tool;
 
-use super::sites::{Site, with_two_sites};
+use super::sites::{AirGapSite, with_two_sites};
 
 const SKOPEO_COPY: &str = "skopeo --insecure-policy copy --all --preserve-digests";
 
@@ -17,7 +17,7 @@ async fn layouts_are_exchanged_with_skopeo_oras_and_crane() {
     }
 }
 
-async fn exchange(outside: &Site, inside: &Site) -> Result<()> {
+async fn exchange(outside: &AirGapSite, inside: &AirGapSite) -> Result<()> {
     // Each program runs in a directory of its own, beside the layouts.
     let run = async |line: String| {
         let words: Vec<&str> = line.split(' ').collect();

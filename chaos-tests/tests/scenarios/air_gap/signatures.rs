@@ -6,13 +6,13 @@ use chaos_tests::layout::Layout;
 use chaos_tests::require;
 use serde_json::json;
 
-use super::sites::{Site, with_two_sites};
+use super::sites::{AirGapSite, with_two_sites};
 
 const BY_TAG: &str = "--new-bundle-format=false";
 const BY_REFERRER: &str = "--new-bundle-format=true";
 
 /// Pushes an image as `app:v1`, and creates the `keys`.
-async fn seed(site: &Site, keys: &str) -> Result<()> {
+async fn seed(site: &AirGapSite, keys: &str) -> Result<()> {
     let seed = Layout::create(&site.dir.join("seed"))?;
     seed.tag("v1", &seed.image("amd64", &[seed.layer(Content::random(1000))?])?)?;
     site.trow("import seed --into app").await?;
@@ -20,14 +20,14 @@ async fn seed(site: &Site, keys: &str) -> Result<()> {
     site.shell(&format!("for key in {keys}; do {generate}; done")).await.map(drop)
 }
 
-async fn sign(site: &Site, key: &str, form: &str) -> Result<()> {
+async fn sign(site: &AirGapSite, key: &str, form: &str) -> Result<()> {
     let flags = format!("--yes --use-signing-config=false --tlog-upload=false --allow-http-registry {form}");
     site.shell(&format!("COSIGN_PASSWORD= cosign sign {flags} --key {key}.key {}/app:v1", site.address))
         .await
         .map(drop)
 }
 
-async fn verify(site: &Site, repo: &str, keys: &str, form: &str) -> Result<()> {
+async fn verify(site: &AirGapSite, repo: &str, keys: &str, form: &str) -> Result<()> {
     let flags = format!("--insecure-ignore-tlog=true --allow-http-registry {form}");
     let verify = format!("cosign verify {flags} --key $key.pub {}/{repo}:v1", site.address);
     site.shell(&format!("for key in {keys}; do {verify}; done")).await.map(drop)

@@ -13,7 +13,7 @@ use serde_json::Value;
 use tokio::process::Command;
 
 /// A registry of one node.
-pub struct Site {
+pub struct AirGapSite {
     pub cluster: Cluster,
     pub address: String,
     pub client: Client,
@@ -22,10 +22,11 @@ pub struct Site {
 }
 
 /// Runs a scenario with the site outside the gap and the one inside.
-pub async fn with_two_sites(name: &str, run: impl AsyncFnOnce(&Site, &Site) -> Result<()>) {
+pub async fn with_two_sites(name: &str, run: impl AsyncFnOnce(&AirGapSite, &AirGapSite) -> Result<()>) {
     scenario(name, Duration::from_secs(300), async {
         let dir = tempfile::tempdir()?;
-        let (outside, inside) = tokio::try_join!(Site::start(dir.path()), Site::start(dir.path()))?;
+        let (outside, inside) =
+            tokio::try_join!(AirGapSite::start(dir.path()), AirGapSite::start(dir.path()))?;
         run(&outside, &inside).await?;
         outside.cluster.done();
         inside.cluster.done();
@@ -34,11 +35,11 @@ pub async fn with_two_sites(name: &str, run: impl AsyncFnOnce(&Site, &Site) -> R
     .await;
 }
 
-impl Site {
+impl AirGapSite {
     async fn start(dir: &Path) -> Result<Self> {
         let cluster = Cluster::start(Plan::of(1).config("upstream.offline = true\n")).await?;
         let (address, client) = (cluster.nodes[0].client.clone(), cluster.nodes[0].client());
-        Ok(Site { cluster, address, client, dir: dir.to_owned() })
+        Ok(AirGapSite { cluster, address, client, dir: dir.to_owned() })
     }
 
     /// `trow` with the words of `line`, as this site's administrator.

@@ -5,14 +5,14 @@ use chaos_tests::image::{Image, MANIFEST};
 use serde_json::json;
 
 use super::round_trip::{image_with, referrer_of};
-use super::sites::{Site, with_two_sites};
+use super::sites::{AirGapSite, with_two_sites};
 
 fn signature_tag(image: &Image) -> String {
     format!("sha256-{}.sig", image.digest.hex())
 }
 
 /// Creates a robot account that may use only the repository `app`, and returns the flags that log in as it.
-async fn team_login(site: &Site) -> Result<&'static str> {
+async fn team_login(site: &AirGapSite) -> Result<&'static str> {
     let robot = site.trow("robot create team --expires 1d").await?;
     std::fs::write(site.dir.join("secret"), robot["secret"].as_str().context("no secret")?)?;
     let rules = "{version: 1, rules: [{who: [robot+team], can: [pull, push], repos: [app]}]}";

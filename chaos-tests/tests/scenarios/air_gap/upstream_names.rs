@@ -49,16 +49,16 @@ async fn export(dir: &Path) -> Result<(Image, Image)> {
     Ok((public, private))
 }
 
-fn as_admin(site: &TestCluster) -> Result<Client> {
-    let token = fs::read_to_string(&site.cluster.admin.token_file)?;
-    Ok(site.nodes[0].clone().authorized(&format!("Bearer {}", token.trim())))
+fn as_admin(fixture: &TestCluster) -> Result<Client> {
+    let token = fs::read_to_string(&fixture.cluster.admin.token_file)?;
+    Ok(fixture.nodes[0].clone().authorized(&format!("Bearer {}", token.trim())))
 }
 
 /// Checks that anyone can pull the public image, and only `user` the private one.
-async fn serves(site: &TestCluster, user: Client, (public, private): &(Image, Image)) -> Result<()> {
-    site.pulls(PUBLIC, "1", public).await?;
+async fn serves(fixture: &TestCluster, user: Client, (public, private): &(Image, Image)) -> Result<()> {
+    fixture.pulls(PUBLIC, "1", public).await?;
     let layer = private.blobs[1].0;
-    for node in &site.nodes {
+    for node in &fixture.nodes {
         ensure!(node.manifest(PRIVATE, "1").await?.status == 401, "the private manifest is public");
         ensure!(node.pull_blob(PRIVATE, &layer).await?.status == 401, "the private layer is public");
     }
@@ -75,7 +75,7 @@ async fn imported_upstream_images_survive_purge_loss_backup_and_salvage_and_stay
         fs::write(temp.path().join("users"), WONDERLAND)?;
         let config = format!("{OFFLINE}auth.htpasswd = '{dir}/users'\nrepair.grace = '1s'\n");
         let mut inside = TestCluster::start(Plan::of(3).config(&config)).await?;
-        let alice = |site: &TestCluster| site.nodes[1].clone().authorized(ALICE);
+        let alice = |fixture: &TestCluster| fixture.nodes[1].clone().authorized(ALICE);
 
         let report = inside.json(&format!("import {dir}/stick --public")).await?;
         let expected = json!([

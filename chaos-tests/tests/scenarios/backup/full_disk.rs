@@ -12,8 +12,8 @@ use chaos_tests::test_cluster::{LIMIT, TestCluster};
 
 const MIB: u64 = 1 << 20;
 
-async fn push(site: &TestCluster, repo: &str, size: u64) -> Result<()> {
-    let answer = Image::random(&[size]).push(&site.nodes[0], repo, "1").await?;
+async fn push(fixture: &TestCluster, repo: &str, size: u64) -> Result<()> {
+    let answer = Image::random(&[size]).push(&fixture.nodes[0], repo, "1").await?;
     ensure!(answer.status == 201, "{answer}");
     Ok(())
 }
@@ -24,20 +24,20 @@ async fn older_backups_are_deleted_for_space_only_if_the_new_one_then_fits() {
         return;
     }
     scenario("backup-full-disk", LIMIT, async {
-        let (site, room) = (TestCluster::start(Plan::of(1)).await?, Room::new()?);
-        let at = site.cluster.root().join("backups");
-        let _disk = Disk::new(&room, &site.cluster.root().join("backups.img"), 32 * MIB, &at)?;
+        let (fixture, room) = (TestCluster::start(Plan::of(1)).await?, Room::new()?);
+        let at = fixture.cluster.root().join("backups");
+        let _disk = Disk::new(&room, &fixture.cluster.root().join("backups.img"), 32 * MIB, &at)?;
         let dir = room.seen(&at).join("trow");
         let backup = format!("backup {}", dir.display());
         let has_first =
-            async || site.ends(0, &format!("restore {} --check --backup 1", dir.display())).await.is_ok();
+            async || fixture.ends(0, &format!("restore {} --check --backup 1", dir.display())).await.is_ok();
 
-        push(&site, "old", 15 * MIB).await?;
-        site.ends(0, &backup).await?;
-        site.ends(0, "delete old:1 --purge").await?;
-        site.ends(0, &backup).await?;
-        push(&site, "huge", 40 * MIB).await?;
-        site.says(1, &format!("{backup} --keep 1"), "Add at least").await?;
+        push(&fixture, "old", 15 * MIB).await?;
+        fixture.ends(0, &backup).await?;
+        fixture.ends(0, "delete old:1 --purge").await?;
+        fixture.ends(0, &backup).await?;
+        push(&fixture, "huge", 40 * MIB).await?;
+        fixture.says(1, &format!("{backup} --keep 1"), "Add at least").await?;
         ensure!(has_first().await, "a backup was deleted in vain");
         // Now not even the metadata fits.
         let filler = room.seen(&at).join("filler");
@@ -47,17 +47,17 @@ async fn older_backups_are_deleted_for_space_only_if_the_new_one_then_fits() {
             file.sync_all()?;
         }
         drop(file);
-        site.says(1, &format!("{backup} --keep 1"), "Add at least").await?;
+        fixture.says(1, &format!("{backup} --keep 1"), "Add at least").await?;
         ensure!(has_first().await, "a backup was deleted in vain");
         std::fs::remove_file(filler)?;
 
-        site.ends(0, "delete huge:1 --purge").await?;
-        site.says(0, &backup, "is complete").await?;
+        fixture.ends(0, "delete huge:1 --purge").await?;
+        fixture.says(0, &backup, "is complete").await?;
         ensure!(has_first().await);
-        push(&site, "large", 15 * MIB).await?;
-        site.says(1, &backup, "a lower --keep").await?;
-        site.says(0, &format!("{backup} --keep 1"), "had to be deleted first").await?;
-        site.done()
+        push(&fixture, "large", 15 * MIB).await?;
+        fixture.says(1, &backup, "a lower --keep").await?;
+        fixture.says(0, &format!("{backup} --keep 1"), "had to be deleted first").await?;
+        fixture.done()
     })
     .await;
 }

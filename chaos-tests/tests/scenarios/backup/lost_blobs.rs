@@ -13,22 +13,23 @@ use serde_json::json;
 use super::file;
 
 /// A new node also verifies its replicas by itself. If that finds the corruption first, the scrub exits with 0.
-async fn scrub(site: &TestCluster) -> Result<()> {
-    let (code, out, err) = site.cluster.admin.run(&site.cluster.nodes[0].client, &["scrub"]).await?;
+async fn scrub(fixture: &TestCluster) -> Result<()> {
+    let (code, out, err) = fixture.cluster.admin.run(&fixture.cluster.nodes[0].client, &["scrub"]).await?;
     ensure!(matches!(code, 0 | 1), "trow scrub exits with {code}: {out}{err}");
     Ok(())
 }
 
 /// Corrupts the only replica of the image's layer, and waits until the cluster has recorded it as lost.
-async fn lose_layer(site: &TestCluster, image: &Image) -> Result<()> {
-    fs::write(site.cluster.nodes[0].file_of(&image.blobs[1].0), vec![0; 10_000])?;
-    scrub(site).await?;
-    let is_lost = async || Ok(site.json("cluster status").await?["blobs"]["lost"] == 1);
+async fn lose_layer(fixture: &TestCluster, image: &Image) -> Result<()> {
+    fs::write(fixture.cluster.nodes[0].file_of(&image.blobs[1].0), vec![0; 10_000])?;
+    scrub(fixture).await?;
+    let is_lost = async || Ok(fixture.json("cluster status").await?["blobs"]["lost"] == 1);
     until("the layer is lost", SOON, is_lost).await.map(drop)
 }
 
-async fn last_success(site: &TestCluster) -> Result<u64> {
-    let metrics = reqwest::get(format!("http://{}/metrics", site.cluster.nodes[0].ops)).await?.text().await?;
+async fn last_success(fixture: &TestCluster) -> Result<u64> {
+    let metrics =
+        reqwest::get(format!("http://{}/metrics", fixture.cluster.nodes[0].ops)).await?.text().await?;
     let value =
         metrics.lines().find_map(|line| line.strip_prefix("trow_backup_last_success_timestamp_seconds "));
     Ok(value.unwrap_or("no such metric").parse()?)
@@ -105,28 +106,33 @@ async fn an_incomplete_backup_exits_with_4_prunes_nothing_and_is_no_success() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repair_ignores_a_full_quota_and_includes_a_deleted_repository() {
     scenario("backup-repair", LIMIT, async {
-        let (temp, site) = (tempfile::tempdir()?, TestCluster::start(Plan::of(1)).await?);
+        let (temp, fixture) = (tempfile::tempdir()?, TestCluster::start(Plan::of(1)).await?);
         let (dir, rules) = (temp.path().join("backups"), temp.path().join("rules.yaml"));
-        let (image, deleted) = (site.push("shop", "1").await?, site.push("old", "1").await?);
-        site.ends(0, &format!("backup {}", dir.display())).await?;
-        site.ends(0, "delete old").await?;
+        let (image, deleted) = (fixture.push("shop", "1").await?, fixture.push("old", "1").await?);
+        fixture.ends(0, &format!("backup {}", dir.display())).await?;
+        fixture.ends(0, "delete old").await?;
         fs::write(&rules, "{version: 1, limits: [{repos: ['**'], size: 1KiB}]}")?;
-        site.ends(0, &format!("retention set {}", rules.display())).await?;
-        let is_full = async || Ok(Image::random(&[]).push(&site.nodes[0], "shop", "2").await?.status == 403);
+        fixture.ends(0, &format!("retention set {}", rules.display())).await?;
+        let is_full =
+            async || Ok(Image::random(&[]).push(&fixture.nodes[0], "shop", "2").await?.status == 403);
         until("the quota is full", SOON, is_full).await?;
-        fs::write(site.cluster.nodes[0].file_of(&deleted.blobs[1].0), vec![0; 10_000])?;
-        fs::write(site.cluster.nodes[0].file_of(&image.blobs[1].0), vec![0; 10_000])?;
-        scrub(&site).await?;
-        until("both are lost", SOON, async || Ok(site.json("cluster status").await?["blobs"]["lost"] == 2))
-            .await?;
+        fs::write(fixture.cluster.nodes[0].file_of(&deleted.blobs[1].0), vec![0; 10_000])?;
+        fs::write(fixture.cluster.nodes[0].file_of(&image.blobs[1].0), vec![0; 10_000])?;
+        scrub(&fixture).await?;
+        until(
+            "both are lost",
+            SOON,
+            async || Ok(fixture.json("cluster status").await?["blobs"]["lost"] == 2),
+        )
+        .await?;
 
-        site.says(0, &format!("lost repair {}", dir.display()), "Repaired 2 blobs").await?;
-        site.ends(0, "cluster wait --for healthy").await?;
-        ensure!(site.nodes[0].tags("old").await?.status == 404, "the deleted repository is back");
-        site.ends(0, "undelete old").await?;
-        site.pulls("shop", "1", &image).await?;
-        site.pulls("old", "1", &deleted).await?;
-        site.done()
+        fixture.says(0, &format!("lost repair {}", dir.display()), "Repaired 2 blobs").await?;
+        fixture.ends(0, "cluster wait --for healthy").await?;
+        ensure!(fixture.nodes[0].tags("old").await?.status == 404, "the deleted repository is back");
+        fixture.ends(0, "undelete old").await?;
+        fixture.pulls("shop", "1", &image).await?;
+        fixture.pulls("old", "1", &deleted).await?;
+        fixture.done()
     })
     .await;
 }

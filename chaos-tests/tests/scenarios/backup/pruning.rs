@@ -82,28 +82,28 @@ async fn an_unreadable_backup_is_no_evidence_against_the_one_before() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_that_is_newer_than_a_restored_volume_is_reported_and_retained() {
     scenario("backup-rollback", LIMIT, async {
-        let mut site = TestCluster::start(Plan::of(1)).await?;
-        let backup = format!("backup {} --keep 1", site.cluster.root().join("backups").display());
-        site.ends(0, &backup).await?;
-        site.cluster.nodes[0].snapshot_volume()?;
-        site.push("shop", "lost").await?;
-        let newer = site.json(&backup).await?;
+        let mut fixture = TestCluster::start(Plan::of(1)).await?;
+        let backup = format!("backup {} --keep 1", fixture.cluster.root().join("backups").display());
+        fixture.ends(0, &backup).await?;
+        fixture.cluster.nodes[0].snapshot_volume()?;
+        fixture.push("shop", "lost").await?;
+        let newer = fixture.json(&backup).await?;
         ensure!(newer["rolled_back"].is_null() && newer["retained"] == json!([]), "{newer}");
-        site.cluster.nodes[0].restore_volume()?;
-        site.cluster.start_all().await?;
+        fixture.cluster.nodes[0].restore_volume()?;
+        fixture.cluster.start_all().await?;
         // The log index catches up before the next backup.
         for tag in 0..10 {
-            site.push("shop", &tag.to_string()).await?;
+            fixture.push("shop", &tag.to_string()).await?;
         }
-        site.says(0, &backup, "may have been rolled back").await?;
+        fixture.says(0, &backup, "may have been rolled back").await?;
         for _ in 0..2 {
-            let next = site.json(&backup).await?;
+            let next = fixture.json(&backup).await?;
             ensure!(
                 next["retained"] == json!([newer["name"]]) && next["rolled_back"] == next["retained"],
                 "{next}"
             );
         }
-        site.done()
+        fixture.done()
     })
     .await;
 }

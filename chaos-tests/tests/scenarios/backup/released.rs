@@ -15,24 +15,24 @@ async fn a_backup_of_format_1_is_restored_whole() {
 }
 
 async fn restored(archive: &str) -> Result<()> {
-    let (dir, site) = (tempfile::tempdir()?, TestCluster::start(Plan::of(1)).await?);
+    let (dir, fixture) = (tempfile::tempdir()?, TestCluster::start(Plan::of(1)).await?);
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(archive);
     let mut tar = tokio::process::Command::new("tar");
     ensure!(tar.arg("-xzf").arg(archive).arg("--no-same-owner").current_dir(&dir).status().await?.success());
-    site.ends(0, &format!("restore {}", dir.path().display())).await?;
-    site.ends(0, "undelete gone").await?;
+    fixture.ends(0, &format!("restore {}", dir.path().display())).await?;
+    fixture.ends(0, "undelete gone").await?;
     for (repo, tag) in [("team/app", "1"), ("team/app", "latest"), ("gone", "1")] {
-        let manifest: Value = serde_json::from_slice(&site.nodes[0].manifest(repo, tag).await?.body)?;
+        let manifest: Value = serde_json::from_slice(&fixture.nodes[0].manifest(repo, tag).await?.body)?;
         for blob in manifest["layers"].as_array().context("no layers")?.iter().chain([&manifest["config"]]) {
             let digest: Digest = serde_json::from_value(blob["digest"].clone())?;
             ensure!(
-                site.nodes[0].pull_blob(repo, &digest).await?.digest == digest,
+                fixture.nodes[0].pull_blob(repo, &digest).await?.digest == digest,
                 "{repo}:{tag} lacks {digest}"
             );
         }
     }
-    site.says(0, "tag history team/app:latest", "moved").await?;
-    site.says(1, "policy test quay.io/a/b", "denied").await?;
-    site.says(0, "retention get", "untagged: true").await?;
-    site.done()
+    fixture.says(0, "tag history team/app:latest", "moved").await?;
+    fixture.says(1, "policy test quay.io/a/b", "denied").await?;
+    fixture.says(0, "retention get", "untagged: true").await?;
+    fixture.done()
 }

@@ -79,33 +79,33 @@ async fn a_backup_is_read_without_trow() {
         return;
     }
     scenario("backup-skopeo", LIMIT, async {
-        let (temp, site) = (tempfile::tempdir()?, TestCluster::start(Plan::of(1)).await?);
+        let (temp, fixture) = (tempfile::tempdir()?, TestCluster::start(Plan::of(1)).await?);
         let (dir, out) = (temp.path().join("backups"), temp.path().join("out"));
-        let image = site.push("team/app", "1").await?;
-        site.push("team/app", "2").await?;
-        site.ends(0, &format!("backup {}", dir.display())).await?;
+        let image = fixture.push("team/app", "1").await?;
+        fixture.push("team/app", "2").await?;
+        fixture.ends(0, &format!("backup {}", dir.display())).await?;
         let mut skopeo = tokio::process::Command::new("skopeo");
         skopeo.args(["--insecure-policy", "copy", "--quiet", "--preserve-digests"]);
         skopeo.arg(format!("oci:{}:team/app:1", dir.display())).arg(format!("dir:{}", out.display()));
         ensure!(skopeo.status().await?.success());
         ensure!(fs::read(out.join("manifest.json"))? == image.manifest);
         ensure!(fs::read(out.join(image.blobs[1].0.hex()))? == image.blobs[1].1.bytes());
-        site.done()
+        fixture.done()
     })
     .await;
 }
 
 /// Whether a backup has a push that was acknowledged just before it began.
 async fn has_the_last_push(plan: Plan) -> Result<bool> {
-    let (temp, mut site) = (tempfile::tempdir()?, TestCluster::start(plan).await?);
+    let (temp, mut fixture) = (tempfile::tempdir()?, TestCluster::start(plan).await?);
     // A stop writes the state to the disk, so that there is an older one to take by mistake.
-    site.push("shop", "first").await?;
-    site.cluster.nodes[0].signal(rustix::process::Signal::TERM);
-    site.cluster.nodes[0].wait(SOON)?;
-    site.cluster.start_all().await?;
-    let last = site.push("shop", "last").await?;
-    site.ends(0, &format!("backup {}", temp.path().display())).await?;
-    site.done()?;
+    fixture.push("shop", "first").await?;
+    fixture.cluster.nodes[0].signal(rustix::process::Signal::TERM);
+    fixture.cluster.nodes[0].wait(SOON)?;
+    fixture.cluster.start_all().await?;
+    let last = fixture.push("shop", "last").await?;
+    fixture.ends(0, &format!("backup {}", temp.path().display())).await?;
+    fixture.done()?;
     Ok(file(temp.path(), &last.digest).exists())
 }
 

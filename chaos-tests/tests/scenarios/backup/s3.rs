@@ -23,11 +23,11 @@ const BACKUP: &str = "backup s3://backups/trow";
 const RESTORE: &str = "restore s3://backups/trow";
 
 /// Returns the command for `line`, with the bucket at `address` and no other variables.
-fn trow(site: &TestCluster, address: &str, line: &str) -> Command {
-    let mut command = Command::new(&site.cluster.admin.program);
+fn trow(fixture: &TestCluster, address: &str, line: &str) -> Command {
+    let mut command = Command::new(&fixture.cluster.admin.program);
     command.args(line.split(' ')).env_clear().envs(s3::variables(address));
-    command.env("TROW_SERVER", format!("http://{}", site.cluster.nodes[0].client));
-    command.env("TROW_TOKEN_FILE", &site.cluster.admin.token_file);
+    command.env("TROW_SERVER", format!("http://{}", fixture.cluster.nodes[0].client));
+    command.env("TROW_TOKEN_FILE", &fixture.cluster.admin.token_file);
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     command.kill_on_drop(true).process_group(chaos_tests::cleanup::group());
     command
@@ -54,16 +54,16 @@ async fn says(command: &mut Command, code: i32, expected: &str) -> Result<()> {
     Ok(())
 }
 
-async fn report(site: &TestCluster, address: &str, line: &str) -> Result<(Value, u64)> {
-    let (text, peak) = finish(trow(site, address, &format!("{line} --output json")).spawn()?, 0).await?;
+async fn report(fixture: &TestCluster, address: &str, line: &str) -> Result<(Value, u64)> {
+    let (text, peak) = finish(trow(fixture, address, &format!("{line} --output json")).spawn()?, 0).await?;
     Ok((serde_json::from_str(text.lines().last().unwrap_or_default())?, peak))
 }
 
 /// Starts a backup, and returns once it has uploaded `bytes` and is blocked.
-async fn blocked_backup(site: &TestCluster, s3: &S3, bytes: u64) -> Result<(Child, Link)> {
+async fn blocked_backup(fixture: &TestCluster, s3: &S3, bytes: u64) -> Result<(Child, Link)> {
     let link = Link::to(&s3.address).await?;
     link.hold_at(bytes);
-    let mut process = trow(site, &link.address, BACKUP).spawn()?;
+    let mut process = trow(fixture, &link.address, BACKUP).spawn()?;
     until("the backup is blocked", LIMIT, async || {
         Ok(link.passed() >= bytes || process.try_wait()?.is_some())
     })
@@ -141,25 +141,25 @@ async fn a_second_backup_waits_for_the_first_and_then_prunes_it() {
 async fn locked() -> Result<()> {
     let temp = tempfile::tempdir()?;
     let Some(s3) = S3::start(Server::Garage, temp.path()).await? else { return Ok(()) };
-    let site = TestCluster::start(Plan::of(1)).await?;
-    let (kept, purged) = (site.push("kept", "1").await?, site.push("purged", "1").await?);
-    let (first, link) = blocked_backup(&site, &s3, 12_000).await?;
-    let mut second = trow(&site, &s3.address, "backup s3://backups/trow/").spawn()?;
+    let fixture = TestCluster::start(Plan::of(1)).await?;
+    let (kept, purged) = (fixture.push("kept", "1").await?, fixture.push("purged", "1").await?);
+    let (first, link) = blocked_backup(&fixture, &s3, 12_000).await?;
+    let mut second = trow(&fixture, &s3.address, "backup s3://backups/trow/").spawn()?;
     let mut notes = tokio::io::BufReader::new(second.stderr.take().context("no output")?);
     let mut line = String::new();
     tokio::time::timeout(SOON, tokio::io::AsyncBufReadExt::read_line(&mut notes, &mut line)).await??;
     ensure!(line.contains("has locked s3://backups/trow;"), "{line}");
-    says(&mut trow(&site, &s3.address, "backup s3://backups/other"), 0, "is complete").await?;
+    says(&mut trow(&fixture, &s3.address, "backup s3://backups/other"), 0, "is complete").await?;
     link.release();
     ensure!(finish(first, 0).await?.0.contains("000001-") && finish(second, 0).await?.0.contains("000002-"));
 
-    site.ends(0, "delete purged --purge").await?;
-    let (pruned, _) = report(&site, &s3.address, &format!("{BACKUP} --keep 1")).await?;
+    fixture.ends(0, "delete purged --purge").await?;
+    let (pruned, _) = report(&fixture, &s3.address, &format!("{BACKUP} --keep 1")).await?;
     ensure!(pruned["removed"].as_array().is_some_and(|names| names.len() == 2), "{pruned}");
     ensure!(s3.bucket.head(&object(&kept.blobs[1].0)).await.is_ok());
     ensure!(s3.bucket.head(&object(&purged.blobs[1].0)).await.is_err());
-    says(&mut trow(&site, &s3.address, &format!("{RESTORE} --check")), 0, "is intact").await?;
-    site.done()
+    says(&mut trow(&fixture, &s3.address, &format!("{RESTORE} --check")), 0, "is intact").await?;
+    fixture.done()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -172,7 +172,7 @@ async fn corrupt() -> Result<()> {
     let Some(s3) = S3::start(Server::Minio, temp.path()).await? else { return Ok(()) };
     let (old, new) = tokio::try_join!(TestCluster::start(Plan::of(1)), TestCluster::start(Plan::of(1)))?;
     let (intact, hit) = (old.push("intact", "1").await?, old.push("hit", "1").await?);
-    let on = |site, line: &str| trow(site, &s3.address, line);
+    let on = |fixture, line: &str| trow(fixture, &s3.address, line);
     says(on(&old, BACKUP).env_remove("AWS_ACCESS_KEY_ID"), 2, "no S3 credentials").await?;
     says(on(&old, BACKUP).env("AWS_SECRET_ACCESS_KEY", "wrong"), 1, "check AWS_SECRET_ACCESS_KEY").await?;
     says(&mut on(&old, "backup s3://absent/trow"), 1, "create the bucket").await?;

@@ -8,7 +8,7 @@ use chaos_tests::layout::{Layout, blobs};
 use chaos_tests::require;
 use trow_raft_types::Digest;
 
-use super::site::{NAME, Site, against_three_nodes};
+use super::fixture::{ClientFixture, NAME, against_three_nodes};
 
 const REPO: &str = "containerd/multi";
 /// Where no registry is.
@@ -23,21 +23,22 @@ async fn containerd_pulls_by_mirror_also_when_a_node_dies_and_pushes() {
     against_three_nodes("containerd", &["containerd", "ctr", "skopeo", "unshare"], run).await;
 }
 
-async fn run(site: &mut Site) -> Result<()> {
-    site.tool("containerd", &["--version"]).await?;
-    let (skopeo, containerd) = (site.tool("skopeo", &["--version"]).await?, Containerd::start(site.dir())?);
+async fn run(fixture: &mut ClientFixture) -> Result<()> {
+    fixture.tool("containerd", &["--version"]).await?;
+    let (skopeo, containerd) =
+        (fixture.tool("skopeo", &["--version"]).await?, Containerd::start(fixture.dir())?);
     let address = containerd.socket.display().to_string();
-    let ctr = site.tool("ctr", &["--version"]).await?.with(&["--address", &address]);
+    let ctr = fixture.tool("ctr", &["--version"]).await?.with(&["--address", &address]);
     containerd.ready(&ctr).await?;
-    let (layout, index) = Layout::multi(&site.dir().join("layout"), "multi")?;
+    let (layout, index) = Layout::multi(&fixture.dir().join("layout"), "multi")?;
     let digest = Digest::sha256(&index);
     for tag in ["v1", "v2"] {
         let from = format!("oci:{}", layout.dir.display());
-        let to = format!("docker://{}/{REPO}:{tag}", site.push());
+        let to = format!("docker://{}/{REPO}:{tag}", fixture.push());
         let copy = ["copy", "--all", "--preserve-digests", "--dest-tls-verify=false", &from, &to];
         skopeo.run(&copy).await?;
     }
-    let (hosts, mirrors) = (site.dir().join("hosts"), [site.pull(), site.delete()]);
+    let (hosts, mirrors) = (fixture.dir().join("hosts"), [fixture.pull(), fixture.delete()]);
     write_hosts(&hosts, NAME, &mirrors)?;
     write_hosts(&hosts, NOBODY, &mirrors)?;
     let hosts = hosts.display().to_string();
@@ -57,15 +58,15 @@ async fn run(site: &mut Site) -> Result<()> {
     ctr.run(&["content", "fetch", "--hosts-dir", &hosts, "--all-platforms", &image]).await?;
     ensure!(containerd.blobs()? == blobs(&layout.dir)?, "what came back has other blobs");
 
-    let copy = format!("{}/containerd/pushed:v1", site.push());
+    let copy = format!("{}/containerd/pushed:v1", fixture.push());
     ctr.run(&["images", "tag", &image, &copy]).await?;
-    let user = format!("admin:{}", site.token()?);
+    let user = format!("admin:{}", fixture.token()?);
     ctr.run(&["images", "push", "--plain-http", "--user", &user, &copy]).await?;
-    site.manifest("containerd/pushed", "v1", Some(&digest)).await?;
-    site.remove("containerd/pushed", &digest).await?;
+    fixture.manifest("containerd/pushed", "v1", Some(&digest)).await?;
+    fixture.remove("containerd/pushed", &digest).await?;
 
     // The first mirror dies, and everything is fetched again through the second.
-    site.cluster.nodes[1].kill();
+    fixture.cluster.nodes[1].kill();
     for image in [image, copy] {
         ctr.run(&["images", "rm", "--sync", &image]).await?;
     }

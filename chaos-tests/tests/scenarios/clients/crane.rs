@@ -7,7 +7,7 @@ use chaos_tests::registry::Registry;
 use chaos_tests::tool::Tool;
 use trow_raft_types::Digest;
 
-use super::site::{Site, against_three_nodes, digest, lines};
+use super::fixture::{ClientFixture, against_three_nodes, digest, lines};
 
 const REPO: &str = "crane/multi";
 
@@ -21,13 +21,13 @@ async fn crane_copies_a_repository_from_docker_registry() {
     against_three_nodes("crane copy", &["crane", "docker-registry"], copies).await;
 }
 
-async fn run(site: &mut Site) -> Result<()> {
-    let crane = site.tool("crane", &["version"]).await?;
-    let (push, pull, delete) = (site.push(), site.pull(), site.delete());
-    let (layout, index) = Layout::multi(&site.dir().join("layout"), "multi")?;
+async fn run(fixture: &mut ClientFixture) -> Result<()> {
+    let crane = fixture.tool("crane", &["version"]).await?;
+    let (push, pull, delete) = (fixture.push(), fixture.pull(), fixture.delete());
+    let (layout, index) = Layout::multi(&fixture.dir().join("layout"), "multi")?;
     let multi = Digest::sha256(&index);
     crane.run(&["push", &layout.dir.display().to_string(), &format!("{push}/{REPO}:v1")]).await?;
-    ensure!(site.manifest(REPO, "v1", Some(&multi)).await? == index);
+    ensure!(fixture.manifest(REPO, "v1", Some(&multi)).await? == index);
     let layer = layout.layer(Content::random(100_000))?;
     let archive = layout.file(&layer.digest).display().to_string();
     crane.run(&["append", "--oci-empty-base", "-f", &archive, "-t", &format!("{push}/{REPO}:v2")]).await?;
@@ -41,44 +41,44 @@ async fn run(site: &mut Site) -> Result<()> {
     ensure!(lines(&crane.run(&["ls", &format!("{pull}/{REPO}")]).await?) == ["v1", "v2"]);
 
     // Within a registry nothing is sent again: three configurations and six layers are mounted.
-    let before = site.mounted().await?;
+    let before = fixture.mounted().await?;
     crane.run(&["copy", &image, &format!("{pull}/crane/mounted:v1")]).await?;
-    let after = site.mounted().await?;
+    let after = fixture.mounted().await?;
     ensure!((after.0 - before.0, after.1 - before.1) == (9.0, 0.0), "{before:?}, then {after:?}");
-    site.manifest("crane/mounted", "v1", Some(&multi)).await?;
+    fixture.manifest("crane/mounted", "v1", Some(&multi)).await?;
     same(&crane, &format!("{delete}/crane/mounted:v1"), "mounted", &layout).await?;
     ensure!(lines(&crane.run(&["catalog", "--insecure", &pull]).await?) == ["crane/mounted", REPO]);
 
     let refused = crane.refused(&["delete", &format!("{delete}/{REPO}:v2")]).await?;
     ensure!(refused.contains("UNAUTHORIZED"), "{refused}");
     let login = ["auth", "login", &delete, "-u", "admin", "--password-stdin"];
-    crane.run_with(&login, &site.token()?).await?;
+    crane.run_with(&login, &fixture.token()?).await?;
     let single = digest(&crane.run(&["digest", &format!("{pull}/{REPO}:v2")]).await?)?;
     crane.run(&["delete", &format!("{delete}/{REPO}:v2")]).await?;
-    site.gone(REPO, "v2").await?;
-    site.manifest(REPO, &single.to_string(), Some(&single)).await?;
+    fixture.gone(REPO, "v2").await?;
+    fixture.manifest(REPO, &single.to_string(), Some(&single)).await?;
     crane.run(&["delete", &format!("{delete}/{REPO}@{multi}")]).await?;
-    site.gone(REPO, "v1").await?;
-    site.manifest("crane/mounted", "v1", Some(&multi)).await.map(drop)
+    fixture.gone(REPO, "v1").await?;
+    fixture.manifest("crane/mounted", "v1", Some(&multi)).await.map(drop)
 }
 
-async fn copies(site: &mut Site) -> Result<()> {
-    let crane = site.tool("crane", &["version"]).await?;
-    let registry = Registry::start(&site.dir().join("registry")).await?;
+async fn copies(fixture: &mut ClientFixture) -> Result<()> {
+    let crane = fixture.tool("crane", &["version"]).await?;
+    let registry = Registry::start(&fixture.dir().join("registry")).await?;
     let mut pushed = Vec::new();
     for tag in ["v1", "v2", "v3"] {
-        let (layout, index) = Layout::multi(&site.dir().join(tag), tag)?;
+        let (layout, index) = Layout::multi(&fixture.dir().join(tag), tag)?;
         let image = format!("{}/app/server:{tag}", registry.address);
         crane.run(&["push", &layout.dir.display().to_string(), &image]).await?;
         pushed.push((tag, layout, index));
     }
     let from = format!("{}/app/server", registry.address);
-    crane.run(&["copy", "--all-tags", &from, &format!("{}/copied/server", site.push())]).await?;
+    crane.run(&["copy", "--all-tags", &from, &format!("{}/copied/server", fixture.push())]).await?;
     for (tag, layout, index) in pushed {
-        site.manifest("copied/server", tag, Some(&Digest::sha256(&index))).await?;
-        same(&crane, &format!("{}/copied/server:{tag}", site.pull()), tag, &layout).await?;
+        fixture.manifest("copied/server", tag, Some(&Digest::sha256(&index))).await?;
+        same(&crane, &format!("{}/copied/server:{tag}", fixture.pull()), tag, &layout).await?;
     }
-    let tags = crane.run(&["ls", &format!("{}/copied/server", site.pull())]).await?;
+    let tags = crane.run(&["ls", &format!("{}/copied/server", fixture.pull())]).await?;
     ensure!(lines(&tags) == ["v1", "v2", "v3"], "{tags}");
     Ok(())
 }

@@ -14,7 +14,7 @@ use reqwest::Method;
 use rustix::process::Signal;
 use trow_raft_types::Digest;
 
-use super::site::{Site, against_prepared_nodes};
+use super::fixture::{ClientFixture, against_prepared_nodes};
 use super::users::{PASSWORD, USERS};
 
 const REPO: &str = "docker/app";
@@ -27,19 +27,19 @@ async fn docker_pushes_where_users_log_in_and_everybody_may_pull() {
     against_prepared_nodes("docker", &programs, mixed, run).await;
 }
 
-async fn run(site: &mut Site) -> Result<()> {
-    let daemon = Docker::start(site.dir())?;
-    let docker = site.tool("docker", &["--version"]).await?.with(&["--host", &daemon.host]);
+async fn run(fixture: &mut ClientFixture) -> Result<()> {
+    let daemon = Docker::start(fixture.dir())?;
+    let docker = fixture.tool("docker", &["--version"]).await?.with(&["--host", &daemon.host]);
     daemon.ready(&docker).await?;
-    let layout = Layout::create(&site.dir().join("layout"))?;
+    let layout = Layout::create(&fixture.dir().join("layout"))?;
     let layer = layout.file(&layout.layer(Content::random(100_000))?.digest).display().to_string();
-    let (push, pull) = (site.push(), site.pull());
+    let (push, pull) = (fixture.push(), fixture.pull());
     let [pushed, pulled] = [&push, &pull].map(|node| format!("{node}/{REPO}:v1"));
     docker.run(&["import", &layer, &pushed]).await?;
 
-    if site.cluster.nodes[1].command[0] != site.cluster.nodes[0].command[0] {
+    if fixture.cluster.nodes[1].command[0] != fixture.cluster.nodes[0].command[0] {
         docker.run_with(&["login", "-u", "alice", "--password-stdin", &push], PASSWORD).await?;
-        upgrade(site, &docker, &pushed).await?;
+        upgrade(fixture, &docker, &pushed).await?;
         docker.run(&["logout", &push]).await?;
     }
     let refused = docker.refused(&["push", &pushed]).await?;
@@ -48,14 +48,14 @@ async fn run(site: &mut Site) -> Result<()> {
     ensure!(docker.run_with(&login, "looking-glass").await.is_err(), "a wrong password is taken");
     docker.run_with(&login, PASSWORD).await?;
     docker.run(&["push", &pushed]).await?;
-    let digest = Digest::sha256(&site.manifest(REPO, "v1", None).await?);
+    let digest = Digest::sha256(&fixture.manifest(REPO, "v1", None).await?);
 
     // Into an empty store, and without a login at that node.
     docker.run(&["rmi", &pushed]).await?;
     docker.run(&["pull", &pulled]).await?;
     let found = docker.run(&["image", "inspect", "--format", "{{.RepoDigests}}", &pulled]).await?;
     ensure!(found.contains(&digest.to_string()), "{pulled} came back as {found} instead of {digest}");
-    site.remove(REPO, &digest).await
+    fixture.remove(REPO, &digest).await
 }
 
 /// There are users, and two of three nodes are of the released version, if there is one here.
@@ -73,20 +73,20 @@ fn mixed(cluster: &mut Cluster) -> Result<()> {
 }
 
 /// Replaces them. Until the last one has been, Docker is answered as it was, and does not push.
-async fn upgrade(site: &mut Site, docker: &Tool, image: &str) -> Result<()> {
-    let present = site.cluster.nodes[0].command[0].clone();
+async fn upgrade(fixture: &mut ClientFixture, docker: &Tool, image: &str) -> Result<()> {
+    let present = fixture.cluster.nodes[0].command[0].clone();
     for index in 1..3 {
-        let greeting = greeting(site).await?;
+        let greeting = greeting(fixture).await?;
         ensure!(greeting.0 == 200 && greeting.1.starts_with("Basic "), "beside an old node: {greeting:?}");
         docker.refused(&["push", image]).await?;
-        let node = &mut site.cluster.nodes[index];
+        let node = &mut fixture.cluster.nodes[index];
         node.signal(Signal::TERM);
         node.wait(Duration::from_secs(30))?;
         node.command[0].clone_from(&present);
-        site.cluster.start_all().await?;
+        fixture.cluster.start_all().await?;
     }
     let until = Instant::now() + Duration::from_secs(30);
-    while greeting(site).await?.0 != 401 {
+    while greeting(fixture).await?.0 != 401 {
         ensure!(Instant::now() < until, "all nodes know tokens, and give none");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -94,8 +94,8 @@ async fn upgrade(site: &mut Site, docker: &Tool, image: &str) -> Result<()> {
 }
 
 /// What the node that was never replaced says to whoever asks first.
-async fn greeting(site: &Site) -> Result<(u16, String)> {
-    let node = site.cluster.nodes[0].client();
+async fn greeting(fixture: &ClientFixture) -> Result<(u16, String)> {
+    let node = fixture.cluster.nodes[0].client();
     let answer = node.send("GET /v2/", node.request(Method::GET, "/v2/")).await?;
     Ok((answer.status, answer.header("www-authenticate").unwrap_or_default().to_owned()))
 }

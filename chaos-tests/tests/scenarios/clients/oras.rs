@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use trow_raft_types::Digest;
 
-use super::site::{Site, against_three_nodes, digest, lines};
+use super::fixture::{ClientFixture, against_three_nodes, digest, lines};
 
 const REPO: &str = "oras/notes";
 const PLAIN: &str = "--plain-http";
@@ -15,9 +15,9 @@ async fn oras_pushes_attaches_discovers_copies_and_deletes() {
     against_three_nodes("oras", &["oras"], run).await;
 }
 
-async fn run(site: &mut Site) -> Result<()> {
-    let oras = site.tool("oras", &["version"]).await?;
-    let (push, pull, delete) = (site.push(), site.pull(), site.delete());
+async fn run(fixture: &mut ClientFixture) -> Result<()> {
+    let oras = fixture.tool("oras", &["version"]).await?;
+    let (push, pull, delete) = (fixture.push(), fixture.pull(), fixture.delete());
     std::fs::write(oras.home().join("note.txt"), "a note\n")?;
     std::fs::write(oras.home().join("sbom.json"), r#"{"packages":[]}"#)?;
     let note = ["--artifact-type", "application/vnd.example.note", "note.txt:text/plain"];
@@ -26,12 +26,12 @@ async fn run(site: &mut Site) -> Result<()> {
     let sbom = ["--artifact-type", SBOM, "sbom.json:application/json"];
     oras.run(&[&["attach", PLAIN, &image], sbom.as_slice()].concat()).await?;
 
-    let subject = Digest::sha256(&site.manifest(REPO, "v1", None).await?);
+    let subject = Digest::sha256(&fixture.manifest(REPO, "v1", None).await?);
     let image = format!("{pull}/{REPO}:v1");
     let resolved = oras.run(&["resolve", PLAIN, &image]).await?;
     ensure!(digest(&resolved)? == subject, "{resolved}");
     let referrer = discover(&oras.run(&["discover", PLAIN, "--format", "json", &image]).await?)?;
-    site.manifest(REPO, &referrer.to_string(), Some(&referrer)).await?;
+    fixture.manifest(REPO, &referrer.to_string(), Some(&referrer)).await?;
     oras.run(&["pull", PLAIN, "-o", "back", &image]).await?;
     oras.run(&["pull", PLAIN, "-o", "back", &format!("{pull}/{REPO}@{referrer}")]).await?;
     for file in ["note.txt", "sbom.json"] {
@@ -41,10 +41,10 @@ async fn run(site: &mut Site) -> Result<()> {
     ensure!(lines(&oras.run(&["repo", "tags", PLAIN, &format!("{pull}/{REPO}")]).await?) == ["v1"]);
 
     // The empty configuration of both, and the file of each.
-    let before = site.mounted().await?;
+    let before = fixture.mounted().await?;
     let copy = ["cp", "-r", "--from-plain-http", "--to-plain-http", &image];
     oras.run(&[copy.as_slice(), &[&format!("{pull}/oras/copied:v1")]].concat()).await?;
-    let after = site.mounted().await?;
+    let after = fixture.mounted().await?;
     ensure!((after.0 - before.0, after.1 - before.1) == (3.0, 0.0), "{before:?}, then {after:?}");
     let copied = ["discover", PLAIN, "--format", "json", &format!("{delete}/oras/copied:v1")];
     ensure!(discover(&oras.run(&copied).await?)? == referrer);
@@ -52,19 +52,19 @@ async fn run(site: &mut Site) -> Result<()> {
 
     let manifest = format!("{delete}/{REPO}@{referrer}");
     oras.refused(&["manifest", "delete", "-f", PLAIN, &manifest]).await?;
-    oras.run_with(&["login", PLAIN, "-u", "admin", "--password-stdin", &delete], &site.token()?).await?;
+    oras.run_with(&["login", PLAIN, "-u", "admin", "--password-stdin", &delete], &fixture.token()?).await?;
     oras.run(&["manifest", "delete", "-f", PLAIN, &manifest]).await?;
-    site.gone(REPO, &referrer.to_string()).await?;
+    fixture.gone(REPO, &referrer.to_string()).await?;
     let left = oras.run(&["discover", PLAIN, "--format", "json", &image]).await?;
     ensure!(discover(&left).is_err(), "a referrer that was deleted is listed: {left}");
     oras.run(&["manifest", "delete", "-f", PLAIN, &format!("{delete}/{REPO}:v1")]).await?;
-    site.gone(REPO, &subject.to_string()).await?;
+    fixture.gone(REPO, &subject.to_string()).await?;
 
     let blob = Digest::sha256(&std::fs::read(oras.home().join("note.txt"))?);
     let fetch = ["blob", "fetch", PLAIN, "--output", "-", &format!("{pull}/{REPO}@{blob}")];
     ensure!(oras.run(&fetch).await? == "a note\n");
     oras.run(&["blob", "delete", "-f", PLAIN, &format!("{delete}/{REPO}@{blob}")]).await?;
-    for node in &site.cluster.nodes {
+    for node in &fixture.cluster.nodes {
         ensure!(node.client().head_blob(REPO, &blob).await?.status == 404, "{} has the blob", node.name);
     }
     Ok(())

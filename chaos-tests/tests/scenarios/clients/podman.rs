@@ -10,7 +10,7 @@ use chaos_tests::tool::Tool;
 use serde_json::Value;
 use trow_raft_types::Digest;
 
-use super::site::{NAME, Site, against_three_nodes, digest};
+use super::fixture::{ClientFixture, NAME, against_three_nodes, digest};
 
 const REPO: &str = "podman/app";
 const PLAIN: &str = "--tls-verify=false";
@@ -21,12 +21,12 @@ async fn podman_pushes_searches_and_pulls_by_address_and_by_mirror() {
     against_three_nodes("podman", &["podman"], run).await;
 }
 
-async fn run(site: &mut Site) -> Result<()> {
-    let podman = local(site.tool("podman", &["--version"]).await?);
-    let (push, pull) = (site.push(), site.pull());
-    let layout = Layout::create(&site.dir().join("layout"))?;
+async fn run(fixture: &mut ClientFixture) -> Result<()> {
+    let podman = local(fixture.tool("podman", &["--version"]).await?);
+    let (push, pull) = (fixture.push(), fixture.pull());
+    let layout = Layout::create(&fixture.dir().join("layout"))?;
     let login = ["login", PLAIN, "-u", "admin", "--password-stdin", &push];
-    podman.run_with(&login, &site.token()?).await?;
+    podman.run_with(&login, &fixture.token()?).await?;
     let mut digests = Vec::new();
     for (tag, format) in [("oci", "oci"), ("docker", "v2s2")] {
         let layer = layout.layer(Content::random(100_000))?;
@@ -35,10 +35,10 @@ async fn run(site: &mut Site) -> Result<()> {
         let file = podman.home().join(tag).display().to_string();
         podman.run(&["push", PLAIN, "--format", format, "--digestfile", &file, &image]).await?;
         let pushed = digest(&std::fs::read_to_string(&file)?)?;
-        site.manifest(REPO, tag, Some(&pushed)).await?;
+        fixture.manifest(REPO, tag, Some(&pushed)).await?;
         digests.push((tag, pushed));
     }
-    let index = multi(site, &podman, &layout).await?;
+    let index = multi(fixture, &podman, &layout).await?;
     digests.push(("multi", index));
 
     let found = podman.run(&["search", PLAIN, "--list-tags", &format!("{pull}/{REPO}")]).await?;
@@ -51,11 +51,11 @@ async fn run(site: &mut Site) -> Result<()> {
 
     // By the name for which the nodes are mirrors, the first of which is not there.
     let config = podman.home().join("registries.conf");
-    write_mirrors(&config, &["127.0.0.1:1", &site.delete()])?;
+    write_mirrors(&config, &["127.0.0.1:1", &fixture.delete()])?;
     let podman = podman.env("CONTAINERS_REGISTRIES_CONF", &config.display().to_string());
     for (tag, pushed) in &digests {
         pulled(&podman, &format!("{NAME}/{REPO}:{tag}"), pushed).await?;
-        site.remove(REPO, pushed).await?;
+        fixture.remove(REPO, pushed).await?;
     }
     podman.refused(&["pull", &format!("{NAME}/{REPO}:oci")]).await?;
     Ok(())
@@ -69,7 +69,7 @@ fn local(podman: Tool) -> Tool {
 }
 
 /// Pushes a list of two architectures; its digest.
-async fn multi(site: &Site, podman: &Tool, layout: &Layout) -> Result<Digest> {
+async fn multi(fixture: &ClientFixture, podman: &Tool, layout: &Layout) -> Result<Digest> {
     podman.run(&["manifest", "create", "multi"]).await?;
     for architecture in ["amd64", "arm64"] {
         let layer = layout.layer(Content::random(100_000))?;
@@ -78,9 +78,9 @@ async fn multi(site: &Site, podman: &Tool, layout: &Layout) -> Result<Digest> {
         let image = format!("containers-storage:localhost/{architecture}");
         podman.run(&["manifest", "add", "multi", &image]).await?;
     }
-    let to = format!("docker://{}/{REPO}:multi", site.push());
+    let to = format!("docker://{}/{REPO}:multi", fixture.push());
     podman.run(&["manifest", "push", "--all", "--format", "v2s2", PLAIN, "multi", &to]).await?;
-    let list = site.manifest(REPO, "multi", None).await?;
+    let list = fixture.manifest(REPO, "multi", None).await?;
     let parsed: Value = serde_json::from_slice(&list)?;
     ensure!(parsed["mediaType"] == LIST, "{parsed}");
     let architectures: Vec<_> = parsed["manifests"].as_array().context("no manifests")?.iter().collect();

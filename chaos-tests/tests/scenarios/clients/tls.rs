@@ -9,7 +9,7 @@ use chaos_tests::layout::{Layout, blobs};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use trow_raft_types::Digest;
 
-use super::site::{NAME, Site, against_prepared_nodes, digest};
+use super::fixture::{ClientFixture, NAME, against_prepared_nodes, digest};
 
 const REPO: &str = "tls/multi";
 const CHART: &str = "charts/app";
@@ -52,37 +52,37 @@ pub fn third_speaks_tls(cluster: &mut Cluster) -> Result<()> {
     Ok(())
 }
 
-async fn run(site: &mut Site) -> Result<()> {
-    let (layout, index) = Layout::multi(&site.dir().join("layout"), "multi")?;
+async fn run(fixture: &mut ClientFixture) -> Result<()> {
+    let (layout, index) = Layout::multi(&fixture.dir().join("layout"), "multi")?;
     let digest = Digest::sha256(&index);
-    let dir = site.dir().join("tls").display().to_string();
-    let ca = site.dir().join("tls/ca.crt").display().to_string();
-    containers(site, &layout, &dir).await?;
-    containerd(site, &layout, &ca).await?;
-    go(site, &digest, &ca).await
+    let dir = fixture.dir().join("tls").display().to_string();
+    let ca = fixture.dir().join("tls/ca.crt").display().to_string();
+    containers(fixture, &layout, &dir).await?;
+    containerd(fixture, &layout, &ca).await?;
+    go(fixture, &digest, &ca).await
 }
 
 /// skopeo, podman and buildah: a directory of certificates.
-async fn containers(site: &Site, layout: &Layout, certs: &str) -> Result<()> {
-    let address = site.delete();
+async fn containers(fixture: &ClientFixture, layout: &Layout, certs: &str) -> Result<()> {
+    let address = fixture.delete();
     let (from, image) = (format!("oci:{}", layout.dir.display()), format!("{address}/{REPO}:v1"));
-    let skopeo = site.tool("skopeo", &["--version"]).await?;
+    let skopeo = fixture.tool("skopeo", &["--version"]).await?;
     let copy = ["copy", "--all", "--preserve-digests"];
     let remote = format!("docker://{image}");
     skopeo.refused(&[copy.as_slice(), &[&from, &remote]].concat()).await?;
     skopeo.run(&[copy.as_slice(), &["--dest-cert-dir", certs, &from, &remote]].concat()).await?;
-    let back = site.dir().join("back");
+    let back = fixture.dir().join("back");
     let to = format!("oci:{}:multi", back.display());
     skopeo.run(&[copy.as_slice(), &["--src-cert-dir", certs, &remote, &to]].concat()).await?;
     ensure!(blobs(&back)? == blobs(&layout.dir)?, "what came back has other blobs");
     for name in ["podman", "buildah"] {
-        let tool = site.tool(name, &["--version"]).await?;
+        let tool = fixture.tool(name, &["--version"]).await?;
         let (root, run) = (tool.home().join("root"), tool.home().join("run"));
         let (root, run) = (root.display().to_string(), run.display().to_string());
         let tool = tool.with(&["--root", &root, "--runroot", &run, "--storage-driver", "vfs"]);
         tool.refused(&["pull", &image]).await?;
         let login = ["login", "--cert-dir", certs, "-u", "admin", "--password-stdin", &address];
-        tool.run_with(&login, &site.token()?).await?;
+        tool.run_with(&login, &fixture.token()?).await?;
         tool.run(&["pull", "--cert-dir", certs, &image]).await?;
         let copy = format!("docker://{address}/tls/{name}:v1");
         tool.run(&["push", "--cert-dir", certs, &image, &copy]).await?;
@@ -91,12 +91,12 @@ async fn containers(site: &Site, layout: &Layout, certs: &str) -> Result<()> {
 }
 
 /// containerd: `ca` in `hosts.toml`.
-async fn containerd(site: &Site, layout: &Layout, ca: &str) -> Result<()> {
-    let containerd = Containerd::start(site.dir())?;
+async fn containerd(fixture: &ClientFixture, layout: &Layout, ca: &str) -> Result<()> {
+    let containerd = Containerd::start(fixture.dir())?;
     let socket = containerd.socket.display().to_string();
-    let ctr = site.tool("ctr", &["--version"]).await?.with(&["--address", &socket]);
+    let ctr = fixture.tool("ctr", &["--version"]).await?.with(&["--address", &socket]);
     containerd.ready(&ctr).await?;
-    let (hosts, url) = (site.dir().join("hosts"), format!("https://{}", site.delete()));
+    let (hosts, url) = (fixture.dir().join("hosts"), format!("https://{}", fixture.delete()));
     let text = format!(
         "server = \"{url}\"\nca = \"{ca}\"\n\n[host.\"{url}\"]\n  capabilities = [\"pull\", \"resolve\"]\n  ca = \"{ca}\"\n"
     );
@@ -109,20 +109,20 @@ async fn containerd(site: &Site, layout: &Layout, ca: &str) -> Result<()> {
 }
 
 /// The others: a file, or where they have no flag for it, what Go looks at.
-async fn go(site: &Site, multi: &Digest, ca: &str) -> Result<()> {
-    let (address, token) = (site.delete(), site.token()?);
+async fn go(fixture: &ClientFixture, multi: &Digest, ca: &str) -> Result<()> {
+    let (address, token) = (fixture.delete(), fixture.token()?);
     let image = format!("{address}/{REPO}:v1");
-    let oras = site.tool("oras", &["version"]).await?;
+    let oras = fixture.tool("oras", &["version"]).await?;
     oras.refused(&["resolve", &image]).await?;
     ensure!(digest(&oras.run(&["resolve", "--ca-file", ca, &image]).await?)? == *multi);
     oras.run_with(&["login", "--ca-file", ca, "-u", "admin", "--password-stdin", &address], &token).await?;
 
-    let regctl = site.tool("regctl", &["version"]).await?;
+    let regctl = fixture.tool("regctl", &["version"]).await?;
     let pem = std::fs::read_to_string(ca).context("read the CA's certificate")?;
     regctl.run(&["registry", "set", "--cacert", &pem, &address]).await?;
     ensure!(digest(&regctl.run(&["image", "digest", &image]).await?)? == *multi);
 
-    let helm = site.tool("helm", &["version"]).await?;
+    let helm = fixture.tool("helm", &["version"]).await?;
     let login = ["registry", "login", "--ca-file", ca, "-u", "admin", "--password-stdin", &address];
     helm.run_with(&login, &token).await?;
     helm.run(&["create", "app"]).await?;
@@ -132,7 +132,7 @@ async fn go(site: &Site, multi: &Digest, ca: &str) -> Result<()> {
     let shown = helm.run(&["show", "chart", "--ca-file", ca, &chart, "--version", "1.2.3"]).await?;
     ensure!(shown.contains("version: 1.2.3"), "{shown}");
 
-    let cosign = site.tool("cosign", &["version"]).await?.env("COSIGN_PASSWORD", "");
+    let cosign = fixture.tool("cosign", &["version"]).await?.env("COSIGN_PASSWORD", "");
     cosign.run(&["generate-key-pair"]).await?;
     let (signed, ca_flag) = (format!("{address}/{REPO}@{multi}"), format!("--registry-cacert={ca}"));
     let sign = ["sign", "--yes", "--key", "cosign.key", &ca_flag, "--use-signing-config=false"];
@@ -141,14 +141,14 @@ async fn go(site: &Site, multi: &Digest, ca: &str) -> Result<()> {
     cosign.run(&verify).await?;
 
     // crane has no flag; on loopback it would go on in plain HTTP, which this node does not speak.
-    let crane = site.tool("crane", &["version"]).await?;
+    let crane = fixture.tool("crane", &["version"]).await?;
     crane.refused(&["digest", &image]).await?;
     let crane = crane.env("SSL_CERT_FILE", ca);
     crane.run_with(&["auth", "login", &address, "-u", "admin", "--password-stdin"], &token).await?;
     crane.run(&["delete", &format!("{address}/{REPO}@{multi}")]).await?;
     let refused = crane.refused(&["digest", &image]).await?;
     ensure!(refused.contains("404") || refused.contains("MANIFEST_UNKNOWN"), "{refused}");
-    for node in &site.cluster.nodes[..2] {
+    for node in &fixture.cluster.nodes[..2] {
         let found = node.client().manifest(REPO, "v1").await?;
         ensure!(found.status == 404, "{} has what was deleted", node.name);
     }

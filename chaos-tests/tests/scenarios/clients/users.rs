@@ -204,7 +204,7 @@ impl Door {
 }
 
 /// What all clients work with.
-struct Site {
+struct AuthFixture {
     cluster: Cluster,
     layout: Layout,
     signed: Bytes,
@@ -237,16 +237,17 @@ async fn run(setup: Setup) -> Result<()> {
     let from = layout.dir.display().to_string();
     let tar = Tool::new("tar", &dir)?;
     tar.run(&["-C", &from, "-cf", &archive.display().to_string(), "."]).await?;
-    let mut site = Site { cluster, layout, signed: lagging_follower::index("signed", 10), layer, archive };
+    let mut fixture =
+        AuthFixture { cluster, layout, signed: lagging_follower::index("signed", 10), layer, archive };
 
     let mut headers = HeaderMap::new();
     if !mixed {
         headers.insert("x-forwarded-proto", HeaderValue::from_static("https"));
     }
     let behind = match setup {
-        Setup::OldNodes => &site.cluster.nodes[..],
-        Setup::Rules => &site.cluster.nodes[1..2],
-        _ => &site.cluster.nodes[..2],
+        Setup::OldNodes => &fixture.cluster.nodes[..],
+        Setup::Rules => &fixture.cluster.nodes[1..2],
+        _ => &fixture.cluster.nodes[..2],
     };
     let front = Front::saying(headers, behind, &dir.join("front.log")).await?;
     let mut doors = vec![Door::for_alice("by-turns", front.address.clone(), false)];
@@ -257,7 +258,7 @@ async fn run(setup: Setup) -> Result<()> {
         // Clients are told of both authorities.
         let all = dir.join("tls/ca.crt");
         std::fs::write(&all, [std::fs::read(&all)?, std::fs::read(&ca)?].concat())?;
-        let (plain, speaks) = (&site.cluster.nodes[0].client, &site.cluster.nodes[2].client);
+        let (plain, speaks) = (&fixture.cluster.nodes[0].client, &fixture.cluster.nodes[2].client);
         doors = vec![
             Door::for_alice("plain", plain.clone(), false),
             Door::for_alice("tls", speaks.clone(), true),
@@ -268,7 +269,7 @@ async fn run(setup: Setup) -> Result<()> {
 
     let issuer = Issuer::with(Algorithm::Es256).await?;
     if setup == Setup::Rules {
-        doors = with_rules(&site.cluster, &issuer, &doors).await?;
+        doors = with_rules(&fixture.cluster, &issuer, &doors).await?;
     }
 
     let mut tools = Vec::new();
@@ -295,21 +296,21 @@ async fn run(setup: Setup) -> Result<()> {
         // buildah wants the file to be there.
         std::fs::write(tool.home().join("auth.json"), "{}")?;
         for words in client.first {
-            tool.run(&as_str(&words_of(&site, client, &doors[0], words, false)?)).await?;
+            tool.run(&as_str(&words_of(&fixture, client, &doors[0], words, false)?)).await?;
         }
         tools.push(tool);
     }
     for door in &doors {
         for (client, tool) in CLIENTS.iter().zip(&tools) {
-            let done = at(&site, tool, client, door, setup).await;
+            let done = at(&fixture, tool, client, door, setup).await;
             done.with_context(|| format!("{} at {}", client.program, door.name))?;
         }
-        if setup == Setup::Rules && site.cluster.nodes[0].is_running() {
-            site.cluster.nodes[0].kill();
+        if setup == Setup::Rules && fixture.cluster.nodes[0].is_running() {
+            fixture.cluster.nodes[0].kill();
         }
     }
-    alice_deletes_nothing(&site, doors[0].name).await?;
-    site.cluster.done();
+    alice_deletes_nothing(&fixture, doors[0].name).await?;
+    fixture.cluster.done();
     Ok(())
 }
 
@@ -328,9 +329,9 @@ async fn with_rules(cluster: &Cluster, issuer: &Issuer, doors: &[Door]) -> Resul
     ])
 }
 
-async fn alice_deletes_nothing(site: &Site, door: &str) -> Result<()> {
-    let token = std::fs::read_to_string(&site.cluster.admin.token_file)?;
-    let (node, path) = (site.cluster.nodes[1].client(), format!("/v2/users/skopeo-{door}/manifests/v1"));
+async fn alice_deletes_nothing(fixture: &AuthFixture, door: &str) -> Result<()> {
+    let token = std::fs::read_to_string(&fixture.cluster.admin.token_file)?;
+    let (node, path) = (fixture.cluster.nodes[1].client(), format!("/v2/users/skopeo-{door}/manifests/v1"));
     for (user, password, expected) in [("alice", PASSWORD, 403), ("admin", token.trim(), 202)] {
         let delete = node.request(Method::DELETE, &path).basic_auth(user, Some(password));
         let answer = node.send("DELETE manifest", delete).await?;
@@ -344,18 +345,18 @@ fn as_str(words: &[String]) -> Vec<&str> {
 }
 
 /// One client at one door.
-async fn at(site: &Site, tool: &Tool, client: &Client, door: &Door, setup: Setup) -> Result<()> {
-    let words = |template, user| words_of(site, client, door, template, user);
+async fn at(fixture: &AuthFixture, tool: &Tool, client: &Client, door: &Door, setup: Setup) -> Result<()> {
+    let words = |template, user| words_of(fixture, client, door, template, user);
     let closed =
         (setup == Setup::Rules && door.name == "tls").then(|| Door { name: "closed", ..door.clone() });
     for door in closed.iter().chain([door]) {
         match client.program {
-            "cosign" => to_sign(site, door).await?,
-            "ctr" => write_hosts(site.cluster.root(), tool, door)?,
+            "cosign" => to_sign(fixture, door).await?,
+            "ctr" => write_hosts(fixture.cluster.root(), tool, door)?,
             _ => {}
         }
         for template in client.before {
-            tool.run(&as_str(&words_of(site, client, door, template, false)?)).await?;
+            tool.run(&as_str(&words_of(fixture, client, door, template, false)?)).await?;
         }
     }
     tool.refused(&as_str(&words(client.push, false)?)).await?;
@@ -370,7 +371,7 @@ async fn at(site: &Site, tool: &Tool, client: &Client, door: &Door, setup: Setup
         tool.run(&as_str(&words(template, true)?)).await?;
     }
     if let Some(closed) = &closed {
-        tool.refused(&as_str(&words_of(site, client, closed, client.push, true)?)).await?;
+        tool.refused(&as_str(&words_of(fixture, client, closed, client.push, true)?)).await?;
     }
     match client.logout {
         // What it remembers is its home's.
@@ -385,8 +386,14 @@ async fn at(site: &Site, tool: &Tool, client: &Client, door: &Door, setup: Setup
 }
 
 /// The words of a template, for one client at one door; `user` is for those that are told of the login each time.
-fn words_of(site: &Site, client: &Client, door: &Door, template: &str, user: bool) -> Result<Vec<String>> {
-    let dir = site.cluster.root();
+fn words_of(
+    fixture: &AuthFixture,
+    client: &Client,
+    door: &Door,
+    template: &str,
+    user: bool,
+) -> Result<Vec<String>> {
+    let dir = fixture.cluster.root();
     let (certs, home) = (dir.join("tls"), dir.join(client.program));
     let ca = certs.join("ca.crt").display().to_string();
     let (certs, home) = (certs.display().to_string(), home.display().to_string());
@@ -412,13 +419,13 @@ fn words_of(site: &Site, client: &Client, door: &Door, template: &str, user: boo
                 let path = |path: &Path| path.display().to_string();
                 let known = [
                     ("{image}", format!("{}/{repo}:v1", door.at)),
-                    ("{signed}", format!("{}/{repo}@{}", door.at, Digest::sha256(&site.signed))),
+                    ("{signed}", format!("{}/{repo}@{}", door.at, Digest::sha256(&fixture.signed))),
                     ("{name}", door.user.to_owned()),
                     ("{at}", door.at.clone()),
                     ("{repo}", repo.clone()),
-                    ("{layout}", path(&site.layout.dir)),
-                    ("{layer}", path(&site.layer)),
-                    ("{archive}", path(&site.archive)),
+                    ("{layout}", path(&fixture.layout.dir)),
+                    ("{layer}", path(&fixture.layer)),
+                    ("{archive}", path(&fixture.archive)),
                     ("{back}", format!("{home}/back-{}", door.name)),
                     ("{home}", home.clone()),
                 ];
@@ -442,13 +449,13 @@ fn write_hosts(dir: &Path, ctr: &Tool, door: &Door) -> Result<()> {
 }
 
 /// Pushes what is to be signed, as alice.
-async fn to_sign(site: &Site, door: &Door) -> Result<()> {
+async fn to_sign(fixture: &AuthFixture, door: &Door) -> Result<()> {
     let (node, path) =
-        (site.cluster.nodes[1].client(), format!("/v2/users/cosign-{}/manifests/v1", door.name));
+        (fixture.cluster.nodes[1].client(), format!("/v2/users/cosign-{}/manifests/v1", door.name));
     let put = node
         .request(Method::PUT, &path)
         .header("content-type", lagging_follower::INDEX)
-        .body(site.signed.clone());
+        .body(fixture.signed.clone());
     let answer = node.send("PUT manifest", put.basic_auth("alice", Some(PASSWORD))).await?;
     ensure!(answer.status == 201, "{answer}");
     Ok(())

@@ -9,7 +9,7 @@ use chaos_tests::{metrics, require};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 
-use super::site::{LIMIT, SOON, Site};
+use super::fixture::{LIMIT, OidcFixture, SOON};
 
 const DAY: u64 = 24 * 3600;
 
@@ -28,103 +28,107 @@ async fn the_last_good_keys_outlast_html_and_an_outage_of_a_day_but_not_of_a_wee
 }
 
 async fn keys_change() -> Result<()> {
-    let site = Site::start(Plan::of(3)).await?;
-    let (issuer, asked) = (&site.issuer, site.issuer.key_requests());
+    let fixture = OidcFixture::start(Plan::of(3)).await?;
+    let (issuer, asked) = (&fixture.issuer, fixture.issuer.key_requests());
     let old = issuer.token(json!({}));
-    site.all_answer(&old, 200, "").await?;
+    fixture.all_answer(&old, 200, "").await?;
     ensure!(issuer.key_requests() == asked, "a pull with a known key asked the issuer");
 
     issuer.add_key(Algorithm::Es256)?;
     let new = issuer.token(json!({}));
-    try_join_all((0..10).map(|_| site.all_answer(&new, 200, ""))).await?;
-    site.all_answer(&old, 200, "").await?;
+    try_join_all((0..10).map(|_| fixture.all_answer(&new, 200, ""))).await?;
+    fixture.all_answer(&old, 200, "").await?;
     for _ in 0..5 {
         let foreign = Key::new(Algorithm::Es256)?.sign(&issuer.claims(json!({})));
-        site.all_answer(&foreign, 401, "does not publish").await?;
+        fixture.all_answer(&foreign, 401, "does not publish").await?;
     }
     let fetches = issuer.key_requests() - asked;
     ensure!(fetches == 3, "three nodes fetched {fetches} times within a minute");
 
     // A change of the document spares the wait for the next hour.
     issuer.withdraw_old_keys();
-    site.set(&issuer.entry(), 0).await?;
-    site.until("trow_issuer_keys", |keys| keys == 1.0).await?;
-    site.all_answer(&old, 401, "does not publish").await?;
-    site.all_answer(&new, 200, "").await?;
+    fixture.set(&issuer.entry(), 0).await?;
+    fixture.until("trow_issuer_keys", |keys| keys == 1.0).await?;
+    fixture.all_answer(&old, 401, "does not publish").await?;
+    fixture.all_answer(&new, 200, "").await?;
 
     let elsewhere = Issuer::with(Algorithm::Es256).await?;
     let with_keys = elsewhere.entry().replace(" }", &format!(", keys: {} }}", elsewhere.key_set()));
-    site.set(&with_keys, 0).await?;
-    site.all_answer(&elsewhere.token(json!({})), 200, "").await?;
-    site.all_answer(&new, 401, "unknown issuer").await?;
+    fixture.set(&with_keys, 0).await?;
+    fixture.all_answer(&elsewhere.token(json!({})), 200, "").await?;
+    fixture.all_answer(&new, 401, "unknown issuer").await?;
     ensure!(elsewhere.requests() == 0, "an issuer whose keys are in the document was asked");
-    site.cluster.done();
+    fixture.cluster.done();
     Ok(())
 }
 
 async fn outage() -> Result<()> {
-    let mut site = Site::start(Plan::of(3)).await?;
-    let token = site.issuer.token(json!({}));
-    let unknown = Key::new(Algorithm::Es256)?.sign(&site.issuer.claims(json!({})));
-    html(&site, &token, &unknown).await?;
+    let mut fixture = OidcFixture::start(Plan::of(3)).await?;
+    let token = fixture.issuer.token(json!({}));
+    let unknown = Key::new(Algorithm::Es256)?.sign(&fixture.issuer.claims(json!({})));
+    html(&fixture, &token, &unknown).await?;
 
-    site.issuer.behave(Behaviour::Down);
-    ensure!(site.set(&site.issuer.entry(), 0).await?.contains("is unreachable"), "no warning");
-    restart_with(&mut site, 1, |file| aged(file, DAY)).await?;
-    site.all_answer(&token, 200, "").await?;
-    site.all_answer(&unknown, 503, "try again").await?;
-    let age = metrics::read(&site.cluster.nodes[1], "trow_issuer_keys_age_seconds", &[]).await?;
+    fixture.issuer.behave(Behaviour::Down);
+    ensure!(fixture.set(&fixture.issuer.entry(), 0).await?.contains("is unreachable"), "no warning");
+    restart_with(&mut fixture, 1, |file| aged(file, DAY)).await?;
+    fixture.all_answer(&token, 200, "").await?;
+    fixture.all_answer(&unknown, 503, "try again").await?;
+    let age = metrics::read(&fixture.cluster.nodes[1], "trow_issuer_keys_age_seconds", &[]).await?;
     ensure!(age >= DAY as f64, "keys of yesterday are {age} s old");
 
-    restart_with(&mut site, 1, |file| aged(file, 7 * DAY)).await?;
-    restart_with(&mut site, 2, |file| Ok(file[..file.len() / 2].to_owned())).await?;
+    restart_with(&mut fixture, 1, |file| aged(file, 7 * DAY)).await?;
+    restart_with(&mut fixture, 2, |file| Ok(file[..file.len() / 2].to_owned())).await?;
     for (node, status) in [(0, 200), (1, 503), (2, 503)] {
-        let answer = site.pull(node, &token).await?;
+        let answer = fixture.pull(node, &token).await?;
         ensure!(answer.status == status, "node {node} with good, old and damaged keys in turn: {answer}");
     }
-    let (lines, file) = (site.logged(2, "is corrupt")?, site.key_file(2)?.display().to_string());
+    let (lines, file) = (fixture.logged(2, "is corrupt")?, fixture.key_file(2)?.display().to_string());
     ensure!(matches!(&lines[..], [line] if line.contains(&file)), "of a damaged file the log says {lines:?}");
 
     // Nodes try again by themselves.
-    site.issuer.behave(Behaviour::Well);
-    site.until("trow_issuer_keys", |keys| keys == 1.0).await?;
-    site.all_answer(&token, 200, "").await?;
-    site.cluster.done();
+    fixture.issuer.behave(Behaviour::Well);
+    fixture.until("trow_issuer_keys", |keys| keys == 1.0).await?;
+    fixture.all_answer(&token, 200, "").await?;
+    fixture.cluster.done();
     Ok(())
 }
 
-async fn html(site: &Site, token: &str, unknown: &str) -> Result<()> {
+async fn html(fixture: &OidcFixture, token: &str, unknown: &str) -> Result<()> {
     let stranger = Issuer::with(Algorithm::Es256).await?;
     stranger.behave(Behaviour::Html);
-    let said = site.set(&stranger.entry(), 1).await?;
+    let said = fixture.set(&stranger.entry(), 1).await?;
     ensure!(said.contains(&stranger.url) && said.contains("returned HTML"), "a new issuer's HTML");
 
-    site.issuer.behave(Behaviour::Html);
-    std::fs::remove_file(site.key_file(0)?)?;
-    let said = site.set(&site.issuer.entry(), 0).await?;
+    fixture.issuer.behave(Behaviour::Html);
+    std::fs::remove_file(fixture.key_file(0)?)?;
+    let said = fixture.set(&fixture.issuer.entry(), 0).await?;
     ensure!(
         said.contains("returned HTML") && said.contains("cached keys are valid"),
         "a known issuer's HTML"
     );
-    site.all_answer(unknown, 503, "try again").await?;
-    site.all_answer(token, 200, "").await?;
-    site.until("trow_issuer_fetch_failures_total", |failures| failures >= 2.0).await?;
+    fixture.all_answer(unknown, 503, "try again").await?;
+    fixture.all_answer(token, 200, "").await?;
+    fixture.until("trow_issuer_fetch_failures_total", |failures| failures >= 2.0).await?;
     for node in 0..3 {
-        let lines = site.logged(node, "returned HTML")?;
-        ensure!(matches!(&lines[..], [line] if line.contains(&site.issuer.url)), "the log says {lines:?}");
+        let lines = fixture.logged(node, "returned HTML")?;
+        ensure!(matches!(&lines[..], [line] if line.contains(&fixture.issuer.url)), "the log says {lines:?}");
     }
-    until("the file is back", SOON, async || site.key_file(0).map(|_| true)).await?;
-    ensure!(site.logged(0, "is missing")?.len() == 1, "a file that vanished is not one line of the log");
+    until("the file is back", SOON, async || fixture.key_file(0).map(|_| true)).await?;
+    ensure!(fixture.logged(0, "is missing")?.len() == 1, "a file that vanished is not one line of the log");
     Ok(())
 }
 
 /// Kills a node, changes the text of its file of keys, and starts it again.
-async fn restart_with(site: &mut Site, node: usize, change: impl Fn(&str) -> Result<String>) -> Result<()> {
-    site.cluster.nodes[node].kill();
-    let file = site.key_file(node)?;
+async fn restart_with(
+    fixture: &mut OidcFixture,
+    node: usize,
+    change: impl Fn(&str) -> Result<String>,
+) -> Result<()> {
+    fixture.cluster.nodes[node].kill();
+    let file = fixture.key_file(node)?;
     std::fs::write(&file, change(&std::fs::read_to_string(&file)?)?)?;
-    site.cluster.nodes[node].start()?;
-    site.cluster.nodes[node].ready(SOON).await
+    fixture.cluster.nodes[node].start()?;
+    fixture.cluster.nodes[node].ready(SOON).await
 }
 
 fn aged(file: &str, seconds: u64) -> Result<String> {

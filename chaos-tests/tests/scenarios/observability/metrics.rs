@@ -26,7 +26,7 @@ use trow_raft_types::Digest;
 
 use super::watch::Watch;
 use crate::replication::rules::{add, with_mock};
-use crate::sso::site as sso;
+use crate::sso::fixture as sso;
 
 const REPO: &str = "seen/image";
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
@@ -149,20 +149,20 @@ async fn pull_through(upstream: &Upstream, client: &Client, watch: &Watch) -> Re
 
 /// One tag is relayed and then copied, and another is a conflict.
 async fn a_registry_is_migrated(watch: &mut Watch) -> Result<()> {
-    let (old, site) = with_mock(1).await?;
-    watch.nodes_of(&site.cluster);
+    let (old, fixture) = with_mock(1).await?;
+    watch.nodes_of(&fixture.cluster);
     let [relayed, _] = ["relayed", "both"].map(|tag| add(&old, REPO, tag));
-    site.set_rule("mode: migrate, paused: true, max_lag: 1h").await?;
-    site.push(REPO, "both").await?;
-    site.pulls(REPO, "relayed", &relayed).await?;
+    fixture.set_rule("mode: migrate, paused: true, max_lag: 1h").await?;
+    fixture.push(REPO, "both").await?;
+    fixture.pulls(REPO, "relayed", &relayed).await?;
     for name in ["relayed_total", "queue", "lag_seconds"] {
         watch.once(&format!("trow_replication_{name}")).await?;
     }
     watch.until("trow_replication_max_lag_seconds", "move", |seconds| seconds == 3600.0).await?;
-    site.set_rule("mode: migrate").await?;
+    fixture.set_rule("mode: migrate").await?;
     watch.once("trow_replication_bytes_total").await?;
     watch.once("trow_replication_conflicts_total").await?;
-    site.done()
+    fixture.done()
 }
 
 async fn a_backup_succeeds(cluster: &Cluster, watch: &Watch) -> Result<()> {
@@ -322,14 +322,14 @@ async fn all_is_lost(cluster: &mut Cluster, digest: &Digest, watch: &Watch) -> R
 
 /// An image waits for a worker, which then starts.
 async fn an_image_is_scanned(watch: &mut Watch) -> Result<()> {
-    let registry = crate::scan::site::Registry::start(1).await?;
-    watch.nodes_of(&registry.site.cluster);
-    Artifact::image(&[])?.push(&registry.site.nodes[0], "team-a/app", "1").await?;
+    let registry = crate::scan::fixture::Registry::start(1).await?;
+    watch.nodes_of(&registry.fixture.cluster);
+    Artifact::image(&[])?.push(&registry.fixture.nodes[0], "team-a/app", "1").await?;
     watch.until("trow_scan_queue", "", |images| images > 0.0).await?;
-    let _worker = registry.start_worker(&Scanner::fake(registry.site.cluster.root())?, &[LOG4SHELL])?;
+    let _worker = registry.start_worker(&Scanner::fake(registry.fixture.cluster.root())?, &[LOG4SHELL])?;
     watch.until("trow_scan_results_total", "scanned", |results| results > 0.0).await?;
     watch.until("trow_scan_database_timestamp_seconds", "", |time| time > 0.0).await?;
-    registry.site.done()
+    registry.fixture.done()
 }
 
 async fn a_policy_uses_a_trust_root(watch: &mut Watch) -> Result<()> {

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use trow_raft_types::Digest;
 
-use super::site::{HERE, LIMIT, REPO, Site, through_three_nodes};
+use super::fixture::{CacheFixture, HERE, LIMIT, REPO, through_three_nodes};
 
 const MIB: u64 = 1 << 20;
 const LEN: u64 = 8 * MIB;
@@ -77,21 +77,21 @@ impl Pulling {
 /// Lets those go on that stand still.
 struct Go(watch::Sender<bool>);
 
-async fn begin(site: &mut Site) -> Result<(Image, Digest, Hold)> {
+async fn begin(fixture: &mut CacheFixture) -> Result<(Image, Digest, Hold)> {
     let image = Image::random(&[LEN]);
-    site.upstream.add(REPO, "v1", &image);
+    fixture.upstream.add(REPO, "v1", &image);
     let (digest, hold) = (image.blobs[1].0, Hold::default());
     let stops = Rule::new(Twist::Half(HALF, hold.clone())).method("GET").path(digest.to_string());
-    site.upstream.rule(stops.times(1));
-    for client in site.clients() {
+    fixture.upstream.rule(stops.times(1));
+    for client in fixture.clients() {
         ensure!(client.manifest(HERE, "v1").await?.status == 200, "the manifest");
     }
     Ok((image, digest, hold))
 }
 
-async fn half(site: &mut Site) -> Result<()> {
-    let (_, digest, hold) = begin(site).await?;
-    let (clients, go) = (site.clients(), Go(watch::Sender::new(false)));
+async fn half(fixture: &mut CacheFixture) -> Result<()> {
+    let (_, digest, hold) = begin(fixture).await?;
+    let (clients, go) = (fixture.clients(), Go(watch::Sender::new(false)));
     let begin = |client: &Client, stop: u64| Pulling::begin(client, &digest, stop, &go);
     // Two of each node; one more that stops reading, and one that goes away.
     let mut pulls: Vec<Pulling> =
@@ -119,20 +119,20 @@ async fn half(site: &mut Site) -> Result<()> {
     ensure!(!slow.task.is_finished(), "the slow one waits");
     go.0.send_replace(true);
     slow.done().await?;
-    let gets = site.upstream.asked("GET", &format!("/v2/{REPO}/blobs/{digest}"));
-    ensure!(gets == 1, "upstream was asked {gets} times:\n{}", site.asked());
-    broken(site).await
+    let gets = fixture.upstream.asked("GET", &format!("/v2/{REPO}/blobs/{digest}"));
+    ensure!(gets == 1, "upstream was asked {gets} times:\n{}", fixture.asked());
+    broken(fixture).await
 }
 
 /// A body that breaks off goes on by range, and who is waiting does not notice.
-async fn broken(site: &mut Site) -> Result<()> {
+async fn broken(fixture: &mut CacheFixture) -> Result<()> {
     let content = Content::random(LEN);
-    let digest = site.upstream.add_blob(REPO, content);
+    let digest = fixture.upstream.add_blob(REPO, content);
     let breaks = Rule::new(Twist::Truncate(HALF)).method("GET").path(digest.to_string());
-    site.upstream.rule(breaks.times(1));
-    let pulled = site.clients()[2].pull_blob(HERE, &digest).await?;
+    fixture.upstream.rule(breaks.times(1));
+    let pulled = fixture.clients()[2].pull_blob(HERE, &digest).await?;
     ensure!(pulled.digest == digest, "{pulled:?}");
-    let seen = site.upstream.seen();
+    let seen = fixture.upstream.seen();
     let of_blob =
         seen.iter().filter(|seen| seen.method == "GET" && seen.target.contains(&digest.to_string()));
     let ranges: Vec<Option<&str>> = of_blob.map(|seen| seen.range.as_deref()).collect();
@@ -140,25 +140,25 @@ async fn broken(site: &mut Site) -> Result<()> {
     Ok(())
 }
 
-async fn killed(site: &mut Site) -> Result<()> {
-    let (image, digest, hold) = begin(site).await?;
+async fn killed(fixture: &mut CacheFixture) -> Result<()> {
+    let (image, digest, hold) = begin(fixture).await?;
     let go = Go(watch::Sender::new(false));
     let mut pulls: Vec<Pulling> =
-        site.clients().iter().map(|client| Pulling::begin(client, &digest, u64::MAX, &go)).collect();
+        fixture.clients().iter().map(|client| Pulling::begin(client, &digest, u64::MAX, &go)).collect();
     for pull in &mut pulls {
         pull.has(HALF - MIB).await?;
     }
     hold.reached(1, LIMIT).await?;
     // The one that fetches has a file that grows.
-    let grows = |site: &Site| {
-        let nodes = site.cluster.nodes.iter().enumerate();
+    let grows = |fixture: &CacheFixture| {
+        let nodes = fixture.cluster.nodes.iter().enumerate();
         let grown = |file: &std::path::PathBuf| file.metadata().is_ok_and(|meta| meta.len() >= HALF - MIB);
         nodes.filter(|(_, node)| node.staged().iter().any(grown)).map(|(index, _)| index).collect::<Vec<_>>()
     };
-    let fetching = grows(site);
+    let fetching = grows(fixture);
     ensure!(fetching.len() == 1, "{fetching:?} have a file that grows");
-    site.cluster.nodes[fetching[0]].kill();
-    eprintln!("{} fetched, and was killed with {HALF} bytes there", site.cluster.nodes[fetching[0]].name);
+    fixture.cluster.nodes[fetching[0]].kill();
+    eprintln!("{} fetched, and was killed with {HALF} bytes there", fixture.cluster.nodes[fetching[0]].name);
     for (index, pull) in pulls.into_iter().enumerate() {
         match index == fetching[0] {
             true => ensure!(pull.done().await.is_err(), "a dead node sent the rest"),
@@ -166,16 +166,16 @@ async fn killed(site: &mut Site) -> Result<()> {
         }
     }
     hold.release();
-    let gets = site.upstream.asked("GET", &format!("/v2/{REPO}/blobs/{digest}"));
-    ensure!(gets == 2, "upstream was asked {gets} times:\n{}", site.asked());
-    let served = site.clients();
+    let gets = fixture.upstream.asked("GET", &format!("/v2/{REPO}/blobs/{digest}"));
+    ensure!(gets == 2, "upstream was asked {gets} times:\n{}", fixture.asked());
+    let served = fixture.clients();
     until_strict("the two that are left have it", LIMIT, async || {
-        let seen = site.upstream.count("GET", Kind::Blob);
+        let seen = fixture.upstream.count("GET", Kind::Blob);
         for client in &served {
             let pulled = client.clone().within(Duration::from_secs(30)).pull_blob(HERE, &digest).await?;
             ensure!(pulled.digest == image.blobs[1].0, "{pulled:?}");
         }
-        Ok(site.upstream.count("GET", Kind::Blob) == seen)
+        Ok(fixture.upstream.count("GET", Kind::Blob) == seen)
     })
     .await
 }

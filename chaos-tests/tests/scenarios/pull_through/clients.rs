@@ -12,7 +12,7 @@ use chaos_tests::upstream::Kind;
 use chaos_tests::{binary, require};
 use trow_raft_types::Digest;
 
-use super::site::{REPO, Site, through_three_nodes};
+use super::fixture::{CacheFixture, REPO, through_three_nodes};
 
 const IMAGE: &str = "docker.io/library/app";
 
@@ -41,37 +41,38 @@ async fn containerd_and_skopeo_accept_the_files_for_unusual_mirror_addresses() {
     }
 }
 
-async fn unusual_addresses(site: &mut Site) -> Result<()> {
-    image(site)?;
+async fn unusual_addresses(fixture: &mut CacheFixture) -> Result<()> {
+    image(fixture)?;
     let tagged = format!("{IMAGE}:v1");
     // An IPv4-mapped address has the syntax of IPv6, and also works on a machine without IPv6.
-    let ipv6 = format!("http://::ffff:{}", site.cluster.nodes[1].client);
-    let hosts = written(site, "containerd", &[ipv6.clone(), ipv6.clone()])?.display().to_string();
-    let containerd = Containerd::start(site.cluster.root())?;
-    let ctr =
-        Tool::new("ctr", site.cluster.root())?.with(&["--address", &containerd.socket.display().to_string()]);
+    let ipv6 = format!("http://::ffff:{}", fixture.cluster.nodes[1].client);
+    let hosts = written(fixture, "containerd", &[ipv6.clone(), ipv6.clone()])?.display().to_string();
+    let containerd = Containerd::start(fixture.cluster.root())?;
+    let ctr = Tool::new("ctr", fixture.cluster.root())?
+        .with(&["--address", &containerd.socket.display().to_string()]);
     containerd.ready(&ctr).await?;
     ctr.run(&["content", "fetch", "--hosts-dir", &hosts, &tagged]).await?;
 
     let why =
-        written(site, "crio", &[ipv6]).err().context("an IPv6 mirror was accepted for CRI-O")?.to_string();
-    ensure!(why.contains("IPv6") && !site.cluster.root().join("crio").exists(), "{why}");
+        written(fixture, "crio", &[ipv6]).err().context("an IPv6 mirror was accepted for CRI-O")?.to_string();
+    ensure!(why.contains("IPv6") && !fixture.cluster.root().join("crio").exists(), "{why}");
     // The first mirror has neither a dot nor a port. It is unreachable, so skopeo must try the second.
-    let mirrors = ["http://trow".to_owned(), format!("http://{}", site.cluster.nodes[1].client)];
-    let conf = written(site, "crio", &mirrors)?.join("registries.conf.d/50-trow.conf").display().to_string();
-    let skopeo = Tool::new("skopeo", site.cluster.root())?.with(&["--registries-conf", &conf]);
+    let mirrors = ["http://trow".to_owned(), format!("http://{}", fixture.cluster.nodes[1].client)];
+    let conf =
+        written(fixture, "crio", &mirrors)?.join("registries.conf.d/50-trow.conf").display().to_string();
+    let skopeo = Tool::new("skopeo", fixture.cluster.root())?.with(&["--registries-conf", &conf]);
     skopeo.run(&["inspect", "--no-creds", "--raw", &format!("docker://{tagged}")]).await.map(drop)
 }
 
 /// Lets `trow node-config` write the files for a machine whose mirrors are the second node and the third.
-fn configured(site: &Site, runtime: &str) -> Result<PathBuf> {
+fn configured(fixture: &CacheFixture, runtime: &str) -> Result<PathBuf> {
     let mirrors: Vec<_> =
-        site.cluster.nodes[1..].iter().map(|node| format!("http://{}", node.client)).collect();
-    written(site, runtime, &mirrors)
+        fixture.cluster.nodes[1..].iter().map(|node| format!("http://{}", node.client)).collect();
+    written(fixture, runtime, &mirrors)
 }
 
-fn written(site: &Site, runtime: &str, mirrors: &[String]) -> Result<PathBuf> {
-    let dir = site.cluster.root().join(runtime);
+fn written(fixture: &CacheFixture, runtime: &str, mirrors: &[String]) -> Result<PathBuf> {
+    let dir = fixture.cluster.root().join(runtime);
     let mut command = Command::new(binary::trow());
     command.args(["node-config", runtime, "--upstream", "docker.io", "--write"]).arg(&dir);
     command.args(["--mirror", &mirrors.join(",")]);
@@ -81,22 +82,24 @@ fn written(site: &Site, runtime: &str, mirrors: &[String]) -> Result<PathBuf> {
 }
 
 /// A multi-architecture image that the registry has under two tags.
-fn image(site: &Site) -> Result<(Layout, Digest)> {
-    let (layout, index) = Layout::multi(&site.cluster.root().join("layout"), "multi")?;
+fn image(fixture: &CacheFixture) -> Result<(Layout, Digest)> {
+    let (layout, index) = Layout::multi(&fixture.cluster.root().join("layout"), "multi")?;
     let digest = Digest::sha256(&index);
-    site.upstream.add_layout(REPO, "v1", &layout.dir, &digest)?;
+    fixture.upstream.add_layout(REPO, "v1", &layout.dir, &digest)?;
     Ok((layout, digest))
 }
 
-fn fetched(site: &Site) -> (usize, usize) {
-    (site.upstream.count("GET", Kind::Manifest), site.upstream.count("GET", Kind::Blob))
+fn fetched(fixture: &CacheFixture) -> (usize, usize) {
+    (fixture.upstream.count("GET", Kind::Manifest), fixture.upstream.count("GET", Kind::Blob))
 }
 
-async fn containers(site: &mut Site) -> Result<()> {
-    let (layout, index) = image(site)?;
-    let conf = configured(site, "crio")?.join("registries.conf.d/50-trow.conf").display().to_string();
+async fn containers(fixture: &mut CacheFixture) -> Result<()> {
+    let (layout, index) = image(fixture)?;
+    let conf = configured(fixture, "crio")?.join("registries.conf.d/50-trow.conf").display().to_string();
     let tool = |name: &str| {
-        Ok::<_, anyhow::Error>(Tool::new(name, site.cluster.root())?.env("CONTAINERS_REGISTRIES_CONF", &conf))
+        Ok::<_, anyhow::Error>(
+            Tool::new(name, fixture.cluster.root())?.env("CONTAINERS_REGISTRIES_CONF", &conf),
+        )
     };
     // skopeo takes the file by a flag, podman by a variable.
     let skopeo = tool("skopeo")?.with(&["--registries-conf", &conf]);
@@ -117,10 +120,10 @@ async fn containers(site: &mut Site) -> Result<()> {
     let found = podman.run(&["images", "--no-trunc", "--digests"]).await?;
     ensure!(found.contains(IMAGE), "{found}");
     ensure!(
-        fetched(site) == (2, 3),
+        fetched(fixture) == (2, 3),
         "manifests and blobs of one architecture: {:?}\n{}",
-        fetched(site),
-        site.asked()
+        fetched(fixture),
+        fixture.asked()
     );
     let copy = async |to: &str| {
         let back = skopeo.home().join(to);
@@ -131,27 +134,32 @@ async fn containers(site: &mut Site) -> Result<()> {
     };
     copy("first").await?;
     let all = blobs(&layout.dir)?.len();
-    ensure!(fetched(site) == (4, all - 4), "each once: {:?} of {all}\n{}", fetched(site), site.asked());
+    ensure!(
+        fetched(fixture) == (4, all - 4),
+        "each once: {:?} of {all}\n{}",
+        fetched(fixture),
+        fixture.asked()
+    );
 
-    site.upstream.down().await;
+    fixture.upstream.down().await;
     podman.run(&["rmi", "--all", "--force"]).await?;
     podman.run(&["pull", &tagged]).await?;
     podman.run(&["rmi", "--all", "--force"]).await?;
     podman.run(&["pull", &by_digest]).await?;
     copy("second").await?;
     // The first mirror dies too.
-    site.cluster.nodes[1].kill();
+    fixture.cluster.nodes[1].kill();
     copy("third").await?;
     podman.refused(&["pull", "docker.io/library/other:v1"]).await.map(drop)
 }
 
-async fn containerd(site: &mut Site) -> Result<()> {
-    let (layout, index) = image(site)?;
-    let hosts = configured(site, "containerd")?.display().to_string();
-    Tool::new("containerd", site.cluster.root())?.version(&["--version"]).await?;
-    let containerd = Containerd::start(site.cluster.root())?;
+async fn containerd(fixture: &mut CacheFixture) -> Result<()> {
+    let (layout, index) = image(fixture)?;
+    let hosts = configured(fixture, "containerd")?.display().to_string();
+    Tool::new("containerd", fixture.cluster.root())?.version(&["--version"]).await?;
+    let containerd = Containerd::start(fixture.cluster.root())?;
     let address = containerd.socket.display().to_string();
-    let ctr = Tool::new("ctr", site.cluster.root())?.with(&["--address", &address]);
+    let ctr = Tool::new("ctr", fixture.cluster.root())?.with(&["--address", &address]);
     containerd.ready(&ctr).await?;
     let (tagged, by_digest) = (format!("{IMAGE}:v1"), format!("{IMAGE}@{index}"));
     let pull = async |image: &str| {
@@ -171,23 +179,28 @@ async fn containerd(site: &mut Site) -> Result<()> {
     };
     pull(&tagged).await?;
     ensure!(
-        fetched(site) == (2, 3),
+        fetched(fixture) == (2, 3),
         "manifests and blobs of one architecture: {:?}\n{}",
-        fetched(site),
-        site.asked()
+        fetched(fixture),
+        fixture.asked()
     );
     fetch(&tagged).await?;
     let all = blobs(&layout.dir)?.len();
-    ensure!(fetched(site) == (4, all - 4), "each once: {:?} of {all}\n{}", fetched(site), site.asked());
+    ensure!(
+        fetched(fixture) == (4, all - 4),
+        "each once: {:?} of {all}\n{}",
+        fetched(fixture),
+        fixture.asked()
+    );
 
-    site.upstream.down().await;
+    fixture.upstream.down().await;
     forget().await?;
     pull(&tagged).await?;
     forget().await?;
     fetch(&by_digest).await?;
     forget().await?;
     // The first mirror dies too.
-    site.cluster.nodes[1].kill();
+    fixture.cluster.nodes[1].kill();
     pull(&tagged).await?;
     let refused =
         ctr.refused(&["images", "pull", "--hosts-dir", &hosts, "docker.io/library/other:v1"]).await?;

@@ -9,7 +9,7 @@ use chaos_tests::upstream::{Kind, Rule, Twist};
 use chaos_tests::wait::until_strict;
 use tokio::task::JoinSet;
 
-use super::site::{HERE, LIMIT, REPO, SCENARIO_LIMIT, Site, holders, index, pull, with_site};
+use super::fixture::{CacheFixture, HERE, LIMIT, REPO, SCENARIO_LIMIT, holders, index, pull, with_fixture};
 
 const PULLS: usize = 200;
 
@@ -17,16 +17,16 @@ const PULLS: usize = 200;
 /// cannot reach the fetcher correctly fails over and sends a second request upstream.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_hundred_cold_pulls_ask_upstream_once_for_each_object() {
-    scenario_alone("cold pulls", SCENARIO_LIMIT, with_site("", run)).await;
+    scenario_alone("cold pulls", SCENARIO_LIMIT, with_fixture("", run)).await;
 }
 
-async fn run(site: &mut Site) -> Result<()> {
+async fn run(fixture: &mut CacheFixture) -> Result<()> {
     let image = Image::random(&[1 << 20, 300_000, 40_000]);
-    site.upstream.add(REPO, "v1", &image);
+    fixture.upstream.add(REPO, "v1", &image);
     // Slow enough that all of them wait for the same bytes.
-    site.upstream.rule(Rule::new(Twist::Late(Duration::from_millis(200))).kind(Kind::Manifest));
-    site.upstream.rule(Rule::new(Twist::Slow(Duration::from_millis(50))).kind(Kind::Blob));
-    let (clients, began) = (site.clients(), Instant::now());
+    fixture.upstream.rule(Rule::new(Twist::Late(Duration::from_millis(200))).kind(Kind::Manifest));
+    fixture.upstream.rule(Rule::new(Twist::Slow(Duration::from_millis(50))).kind(Kind::Blob));
+    let (clients, began) = (fixture.clients(), Instant::now());
     let mut pulls = JoinSet::new();
     for number in 0..PULLS {
         let (client, image) = (clients[number % clients.len()].clone(), image.clone());
@@ -36,10 +36,10 @@ async fn run(site: &mut Site) -> Result<()> {
         pulled??;
     }
     let objects = image.blobs.len() + 1;
-    let gets = site.upstream.count("GET", Kind::Manifest) + site.upstream.count("GET", Kind::Blob);
-    let heads = site.upstream.count("HEAD", Kind::Manifest);
+    let gets = fixture.upstream.count("GET", Kind::Manifest) + fixture.upstream.count("GET", Kind::Blob);
+    let heads = fixture.upstream.count("HEAD", Kind::Manifest);
     let mut peaks = Vec::new();
-    for node in &site.cluster.nodes {
+    for node in &fixture.cluster.nodes {
         peaks.push(node.peak_memory()? >> 20);
     }
     eprintln!(
@@ -47,36 +47,41 @@ async fn run(site: &mut Site) -> Result<()> {
          at most {peaks:?} MiB resident",
         began.elapsed().as_secs_f64()
     );
-    site.fetched_once(REPO, &image)?;
-    ensure!(gets == objects, "{gets} GETs for {objects} objects:\n{}", site.asked());
-    ensure!(heads <= 1, "{heads} HEADs of one tag:\n{}", site.asked());
+    fixture.fetched_once(REPO, &image)?;
+    ensure!(gets == objects, "{gets} GETs for {objects} objects:\n{}", fixture.asked());
+    ensure!(heads <= 1, "{heads} HEADs of one tag:\n{}", fixture.asked());
 
     // One node more than the one that fetched has each blob, so that the loss of one loses nothing.
     until_strict("each blob is on two nodes", LIMIT, async || {
-        Ok(image.blobs.iter().all(|(digest, _)| holders(&site.cluster.nodes, digest).len() >= 2))
+        Ok(image.blobs.iter().all(|(digest, _)| holders(&fixture.cluster.nodes, digest).len() >= 2))
     })
     .await?;
-    ensure!(site.upstream.count("GET", Kind::Blob) == image.blobs.len(), "a copy came from upstream");
+    ensure!(fixture.upstream.count("GET", Kind::Blob) == image.blobs.len(), "a copy came from upstream");
 
-    one_architecture(site).await
+    one_architecture(fixture).await
 }
 
 /// Of an index nothing is fetched that nobody asks for.
-async fn one_architecture(site: &mut Site) -> Result<()> {
-    site.upstream.behave();
-    site.upstream.forget();
+async fn one_architecture(fixture: &mut CacheFixture) -> Result<()> {
+    fixture.upstream.behave();
+    fixture.upstream.forget();
     let (ours, others) = (Image::random(&[50_000]), Image::random(&[60_000]));
     for (tag, image) in [("ours", &ours), ("others", &others)] {
-        site.upstream.add("library/multi", tag, image);
+        fixture.upstream.add("library/multi", tag, image);
     }
-    site.upstream.add_manifest("library/multi", Some("v1"), index(&[(&ours, "amd64"), (&others, "arm64")]));
-    let (here, client) = ("f/docker.io/library/multi", &site.clients()[1]);
-    let answer = super::site::head(client, here, "v1").await?;
+    fixture.upstream.add_manifest(
+        "library/multi",
+        Some("v1"),
+        index(&[(&ours, "amd64"), (&others, "arm64")]),
+    );
+    let (here, client) = ("f/docker.io/library/multi", &fixture.clients()[1]);
+    let answer = super::fixture::head(client, here, "v1").await?;
     ensure!(answer.status == 200, "HEAD of the index: {answer}");
     ensure!(
-        site.upstream.count("GET", Kind::Manifest) == 0 && site.upstream.count("HEAD", Kind::Manifest) == 1,
+        fixture.upstream.count("GET", Kind::Manifest) == 0
+            && fixture.upstream.count("HEAD", Kind::Manifest) == 1,
         "a HEAD costs one HEAD:\n{}",
-        site.asked()
+        fixture.asked()
     );
     ensure!(client.manifest(here, "v1").await?.status == 200, "GET of the index");
     ensure!(client.manifest(here, &ours.digest.to_string()).await?.status == 200, "GET of the image");
@@ -84,8 +89,8 @@ async fn one_architecture(site: &mut Site) -> Result<()> {
         ensure!(client.pull_blob(here, digest).await?.digest == *digest, "{digest} is wrong");
     }
     let wanted = [format!("manifests/{}", others.digest), format!("blobs/{}", others.blobs[0].0)];
-    let seen = site.asked();
+    let seen = fixture.asked();
     ensure!(!wanted.iter().any(|part| seen.contains(part)), "what nobody asked for was fetched:\n{seen}");
-    ensure!(site.upstream.count("GET", Kind::Blob) == ours.blobs.len(), "{seen}");
+    ensure!(fixture.upstream.count("GET", Kind::Blob) == ours.blobs.len(), "{seen}");
     Ok(())
 }

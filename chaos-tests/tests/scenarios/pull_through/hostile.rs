@@ -13,19 +13,19 @@ use chaos_tests::upstream::{Guard, Kind, Rule, Twist, Upstream};
 use chaos_tests::wait::until_strict;
 use trow_raft_types::Digest;
 
-use super::site::{HERE, KEEPS, LIMIT, REPO, Site, holders, through_three_nodes};
+use super::fixture::{CacheFixture, HERE, KEEPS, LIMIT, REPO, holders, through_three_nodes};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_kept_whose_digest_differs() {
     through_three_nodes("wrong bytes", "", lies).await;
 }
 
-async fn lies(site: &mut Site) -> Result<()> {
+async fn lies(fixture: &mut CacheFixture) -> Result<()> {
     let image = Image::random(&[3 << 20, 5000]);
-    site.upstream.add(REPO, "v1", &image);
-    let clients = site.clients();
+    fixture.upstream.add(REPO, "v1", &image);
+    let clients = fixture.clients();
     ensure!(clients[0].manifest(HERE, "v1").await?.status == 200, "the manifest");
-    site.upstream.rule(Rule::new(Twist::Wrong(1000)).kind(Kind::Blob).method("GET"));
+    fixture.upstream.rule(Rule::new(Twist::Wrong(1000)).kind(Kind::Blob).method("GET"));
     for (digest, content) in &image.blobs {
         for client in &clients {
             let request = client.request(reqwest::Method::GET, &format!("/v2/{HERE}/blobs/{digest}"));
@@ -35,38 +35,38 @@ async fn lies(site: &mut Site) -> Result<()> {
                 Ok(answer) => ensure!(answer.body == content.bytes(), "{} bytes: {answer}", content.len()),
             }
         }
-        let kept = holders(&site.cluster.nodes, digest);
+        let kept = holders(&fixture.cluster.nodes, digest);
         ensure!(kept.is_empty() || content.len() <= 1000, "{kept:?} kept {digest}");
     }
     until_strict("nothing is left of what was wrong", LIMIT, async || {
-        let staged = site.cluster.nodes.iter().map(|node| node.staged().len()).sum::<usize>();
+        let staged = fixture.cluster.nodes.iter().map(|node| node.staged().len()).sum::<usize>();
         Ok(staged == 0)
     })
     .await?;
-    for node in &site.cluster.nodes {
+    for node in &fixture.cluster.nodes {
         every_file_is_what_it_is_called(node)?;
     }
     // A manifest of other bytes than its digest says, and a HEAD that names another digest than the GET gives.
-    site.upstream.behave();
+    fixture.upstream.behave();
     let answer = {
         let right = Image::random(&[2000]);
-        site.upstream.add(REPO, "v2", &right);
-        site.upstream.rule(Rule::new(Twist::Wrong(20)).kind(Kind::Manifest).method("GET"));
+        fixture.upstream.add(REPO, "v2", &right);
+        fixture.upstream.rule(Rule::new(Twist::Wrong(20)).kind(Kind::Manifest).method("GET"));
         clients[1].manifest(HERE, &right.digest.to_string()).await?
     };
     ensure!(answer.status == 502, "a manifest of other bytes: {answer}");
-    site.upstream.behave();
+    fixture.upstream.behave();
     let other = Digest::sha256(b"other").to_string();
-    site.upstream.rule(Rule::new(Twist::Header("docker-content-digest", other)).kind(Kind::Manifest));
+    fixture.upstream.rule(Rule::new(Twist::Header("docker-content-digest", other)).kind(Kind::Manifest));
     let answer = clients[2].manifest(HERE, "v2").await?;
     ensure!(answer.status == 502 || answer.status == 404, "another digest than was named: {answer}");
 
     // Once it is honest everything comes.
-    site.upstream.behave();
+    fixture.upstream.behave();
     // A registry that lied is left alone for a moment.
     until_strict("the image is pulled", LIMIT, async || {
         for client in &clients {
-            if super::site::pull(client, HERE, "v1", &image).await.is_err() {
+            if super::fixture::pull(client, HERE, "v1", &image).await.is_err() {
                 return Ok(false);
             }
         }

@@ -16,7 +16,7 @@ use chaos_tests::{binary, require};
 use trow_raft_types::Digest;
 
 use super::cri::{Auth, Cri};
-use super::site::{KEEPS, LIMIT, REPO};
+use super::fixture::{KEEPS, LIMIT, REPO};
 
 /// Nobody listens there.
 const DEAD: &str = "http://127.0.0.1:1";

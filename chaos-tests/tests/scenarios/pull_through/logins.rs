@@ -12,8 +12,8 @@ use chaos_tests::upstream::{Guard, Kind, Rule, Twist, Upstream};
 use chaos_tests::wait::until_strict;
 use reqwest::Method;
 
+use super::fixture::{KEEPS, LIMIT, REPO};
 use super::private::WONDERLAND;
-use super::site::{KEEPS, LIMIT, REPO};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_credential_helper_is_asked_and_a_token_service_may_fail_for_a_while() {

@@ -11,7 +11,7 @@ use chaos_tests::wait::until_strict;
 use reqwest::Method;
 use trow_raft_types::Digest;
 
-use super::site::{KEEPS, LIMIT, REPO};
+use super::fixture::{KEEPS, LIMIT, REPO};
 
 /// alice with the password wonderland, made by Apache's `htpasswd -nbB -C 4`.
 pub const WONDERLAND: &str = "alice:$2y$04$VvDsMnW0.oBqz.3G9rj.cuKX4PVTlKJJUH3EaYgHislgv61kOEmU.";

@@ -9,7 +9,7 @@ use chaos_tests::registry::Registry;
 use chaos_tests::report::scenario;
 use chaos_tests::require;
 
-use super::site::{KEEPS, LIMIT, pull};
+use super::fixture::{KEEPS, LIMIT, pull};
 
 const REPO: &str = "team/app";
 

@@ -13,7 +13,7 @@ use chaos_tests::upstream::{Hold, Kind, Rule, Twist, Upstream};
 use chaos_tests::wait::until_strict;
 use tokio::task::JoinSet;
 
-use super::site::{KEEPS, LIMIT, REPO};
+use super::fixture::{KEEPS, LIMIT, REPO};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn settings_of_upstreams_count_when_they_change() {

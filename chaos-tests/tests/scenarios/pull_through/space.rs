@@ -13,7 +13,7 @@ use chaos_tests::require;
 use chaos_tests::upstream::Upstream;
 use chaos_tests::wait::until_strict;
 
-use super::site::{LIMIT, pull};
+use super::fixture::{LIMIT, pull};
 
 const DISK: u64 = 400 << 20;
 const LAYER: u64 = 20 << 20;

@@ -10,7 +10,7 @@ use chaos_tests::require;
 use chaos_tests::upstream::Upstream;
 use chaos_tests::wait::until_strict;
 
-use super::site::{KEEPS, LIMIT, REPO, pull};
+use super::fixture::{KEEPS, LIMIT, REPO, pull};
 
 /// A name that means nothing to this machine, but something to the proxy.
 const FAR: &str = "registry.far.invalid";

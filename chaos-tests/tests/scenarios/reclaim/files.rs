@@ -27,44 +27,45 @@ async fn unknown_files_are_kept_and_reported_and_collected_ones_are_deleted_afte
 }
 
 async fn unknown_and_collected() -> Result<()> {
-    let mut site = TestCluster::start(Plan::of(3)).await?;
-    let old = site.push("old", "1").await?;
-    site.push("secret", "1").await?;
-    site.cluster.settled(SOON).await?;
-    let unknown = site.cluster.nodes.iter().map(add_unknown).collect::<Result<Vec<_>>>()?;
+    let mut fixture = TestCluster::start(Plan::of(3)).await?;
+    let old = fixture.push("old", "1").await?;
+    fixture.push("secret", "1").await?;
+    fixture.cluster.settled(SOON).await?;
+    let unknown = fixture.cluster.nodes.iter().map(add_unknown).collect::<Result<Vec<_>>>()?;
     let reported = async || {
-        let status = site.json("gc status").await?;
+        let status = fixture.json("gc status").await?;
         Ok((0..3).all(|node| status["nodes"][node]["files"]["unknown"]["bytes"] == 1000))
     };
     until("every node reports its unknown file", SOON, reported).await?;
-    ensure!(metrics::read(&site.cluster.nodes[1], "trow_gc_unknown_files", &[]).await? == 1.0);
-    ensure!(metrics::read(&site.cluster.nodes[1], "trow_gc_unknown_bytes", &[]).await? == 1000.0);
-    site.cluster.settled(SOON).await?;
-    site.says(0, "gc run", "n2 keeps 1 unknown file").await?;
-    site.says(0, "gc run --now --dry-run", "3 unknown files").await?;
+    ensure!(metrics::read(&fixture.cluster.nodes[1], "trow_gc_unknown_files", &[]).await? == 1.0);
+    ensure!(metrics::read(&fixture.cluster.nodes[1], "trow_gc_unknown_bytes", &[]).await? == 1000.0);
+    fixture.cluster.settled(SOON).await?;
+    fixture.says(0, "gc run", "n2 keeps 1 unknown file").await?;
+    fixture.says(0, "gc run --now --dry-run", "3 unknown files").await?;
     ensure!(unknown.iter().all(|file| file.exists()));
 
-    site.cluster.nodes[2].kill();
-    site.cluster.leader(SOON).await?;
-    site.ends(0, "delete old").await?;
-    let said = site.ends(0, "gc run --now").await?;
+    fixture.cluster.nodes[2].kill();
+    fixture.cluster.leader(SOON).await?;
+    fixture.ends(0, "delete old").await?;
+    let said = fixture.ends(0, "gc run --now").await?;
     for text in ["deleted 2 unknown files", "not all nodes have freed the space", "n3 is unreachable"] {
         ensure!(said.contains(text), "{text:?} is missing in: {said}");
     }
     // A purge compacts the log, so the third node needs a snapshot.
-    site.ends(1, "delete secret:1 --purge --timeout 1s").await?;
-    let is_compacted = async || Ok(site.ends(1, "delete secret:1 --purge").await?.contains("still be on n3"));
+    fixture.ends(1, "delete secret:1 --purge --timeout 1s").await?;
+    let is_compacted =
+        async || Ok(fixture.ends(1, "delete secret:1 --purge").await?.contains("still be on n3"));
     until("the others have finished the purge", SOON, is_compacted).await?;
-    let current = site.cluster.nodes[2].data_dir.join("raft/state/CURRENT");
+    let current = fixture.cluster.nodes[2].data_dir.join("raft/state/CURRENT");
     let before = fs::read(&current)?;
-    site.cluster.nodes[2].start()?;
+    fixture.cluster.nodes[2].start()?;
     until("it has installed a snapshot", SOON, async || Ok(fs::read(&current)? != before)).await?;
     // Before it has had time to delete the files.
-    site.cluster.nodes[2].kill();
-    site.cluster.nodes[2].start()?;
-    site.until_gone(&old).await?;
+    fixture.cluster.nodes[2].kill();
+    fixture.cluster.nodes[2].start()?;
+    fixture.until_gone(&old).await?;
     ensure!(unknown.iter().map(|file| file.exists()).eq([false, false, true]));
-    site.done()
+    fixture.done()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -74,8 +75,8 @@ async fn a_node_that_restarts_often_deletes_an_unknown_file_after_the_grace_and_
 
 async fn restarts() -> Result<()> {
     const GRACE: Duration = Duration::from_secs(6);
-    let mut site = TestCluster::start(Plan::of(1).config("[gc]\ngrace = \"6s\"\n")).await?;
-    let node = &mut site.cluster.nodes[0];
+    let mut fixture = TestCluster::start(Plan::of(1).config("[gc]\ngrace = \"6s\"\n")).await?;
+    let node = &mut fixture.cluster.nodes[0];
     let (began, file) = (Instant::now(), add_unknown(node)?);
     while file.exists() {
         ensure!(began.elapsed() < 2 * SOON, "the file is never deleted");
@@ -87,7 +88,7 @@ async fn restarts() -> Result<()> {
         let _ = until("it is deleted", GRACE / 2, async || Ok(!file.exists())).await;
     }
     ensure!(began.elapsed() >= GRACE, "it was deleted after {:?}", began.elapsed());
-    site.done()
+    fixture.done()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -96,15 +97,16 @@ async fn a_freeze_of_all_processes_does_not_count_as_grace() {
 }
 
 async fn frozen() -> Result<()> {
-    let site = TestCluster::start(Plan::of(1).config("[gc]\ngrace = \"12s\"\ninterval = \"1s\"\n")).await?;
-    let image = site.push("app", "1").await?;
-    site.ends(0, "delete app").await?;
-    site.cluster.nodes[0].pause();
+    let fixture =
+        TestCluster::start(Plan::of(1).config("[gc]\ngrace = \"12s\"\ninterval = \"1s\"\n")).await?;
+    let image = fixture.push("app", "1").await?;
+    fixture.ends(0, "delete app").await?;
+    fixture.cluster.nodes[0].pause();
     tokio::time::sleep(Duration::from_secs(15)).await;
-    site.cluster.nodes[0].resume();
+    fixture.cluster.nodes[0].resume();
     // Long enough for a tick and a collection.
     tokio::time::sleep(Duration::from_secs(2)).await;
-    site.ends(0, "undelete app").await?;
-    site.pulls("app", "1", &image).await?;
-    site.done()
+    fixture.ends(0, "undelete app").await?;
+    fixture.pulls("app", "1", &image).await?;
+    fixture.done()
 }

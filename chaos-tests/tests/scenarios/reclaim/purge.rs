@@ -38,35 +38,35 @@ async fn a_purged_manifest_is_in_no_cache_no_log_and_no_export() {
 }
 
 async fn manifest() -> Result<()> {
-    let mut site = TestCluster::start(Plan::of(3).config(SHORT_LOG)).await?;
+    let mut fixture = TestCluster::start(Plan::of(3).config(SHORT_LOG)).await?;
     // It has no blobs, and is in two repositories.
-    let put = async |site: &TestCluster, repo| {
-        site.nodes[0].put_manifest(repo, "leak", INDEX, lagging_follower::index(SECRET, 0)).await
+    let put = async |fixture: &TestCluster, repo| {
+        fixture.nodes[0].put_manifest(repo, "leak", INDEX, lagging_follower::index(SECRET, 0)).await
     };
-    ensure!(put(&site, "shop").await?.status == 201);
+    ensure!(put(&fixture, "shop").await?.status == 201);
     // The leader keeps what it sent to a member for the next one.
-    let behind = if site.cluster.leader(SOON).await? == 1 { 2 } else { 1 };
-    site.cluster.nodes[behind].kill();
-    lagging_follower::until_cut(&mut site.cluster, behind).await?;
-    site.cluster.start_all().await?;
+    let behind = if fixture.cluster.leader(SOON).await? == 1 { 2 } else { 1 };
+    fixture.cluster.nodes[behind].kill();
+    lagging_follower::until_cut(&mut fixture.cluster, behind).await?;
+    fixture.cluster.start_all().await?;
     ensure!(
-        site.cluster.nodes.iter().any(|node| has_exported(node).is_ok_and(|has| has)),
+        fixture.cluster.nodes.iter().any(|node| has_exported(node).is_ok_and(|has| has)),
         "nothing was exported"
     );
-    let pushed = put(&site, "copy").await?.log_id().unwrap_or(u64::MAX);
-    for (node, client) in site.cluster.nodes.iter().zip(&site.nodes) {
+    let pushed = put(&fixture, "copy").await?.log_id().unwrap_or(u64::MAX);
+    for (node, client) in fixture.cluster.nodes.iter().zip(&fixture.nodes) {
         ensure!(client.manifest("shop", "leak").await?.ok() && in_memory(node).await? > 0.0);
     }
-    site.says(1, "delete shop:leak --purge", "copy:leak").await?;
+    fixture.says(1, "delete shop:leak --purge", "copy:leak").await?;
 
-    site.says(0, "delete shop:leak --purge --with-shared", "2 manifests and 0 blobs were purged").await?;
-    for node in &site.cluster.nodes {
+    fixture.says(0, "delete shop:leak --purge --with-shared", "2 manifests and 0 blobs were purged").await?;
+    for node in &fixture.cluster.nodes {
         ensure!(!has_exported(node)?, "{} has it in an export", node.name);
         ensure!(in_memory(node).await? == 0.0, "{} has it in memory", node.name);
         let cut = metrics::read(node, "trow_raft_purged_index", &[]).await?;
         ensure!(cut as u64 >= pushed, "{} has it in its log", node.name);
     }
-    site.done()
+    fixture.done()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -75,16 +75,16 @@ async fn a_purged_layer_of_several_chunks_leaves_memory() {
 }
 
 async fn layer() -> Result<()> {
-    let site = TestCluster::start(Plan::of(3)).await?;
+    let fixture = TestCluster::start(Plan::of(3)).await?;
     let image = Image::random(&[600_000]);
-    ensure!(image.push(&site.nodes[0], "shop", "leak").await?.status == 201);
-    site.pulls("shop", "leak", &image).await?;
-    ensure!(cached(&site.cluster.nodes[0], "chunk").await? >= 600_000.0, "it was not kept");
-    site.ends(0, "delete shop:leak --purge").await?;
-    for node in &site.cluster.nodes {
+    ensure!(image.push(&fixture.nodes[0], "shop", "leak").await?.status == 201);
+    fixture.pulls("shop", "leak", &image).await?;
+    ensure!(cached(&fixture.cluster.nodes[0], "chunk").await? >= 600_000.0, "it was not kept");
+    fixture.ends(0, "delete shop:leak --purge").await?;
+    for node in &fixture.cluster.nodes {
         ensure!(in_memory(node).await? == 0.0, "{} has it in memory", node.name);
     }
-    site.done()
+    fixture.done()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -113,22 +113,26 @@ async fn with_links() -> Result<(TestCluster, Vec<Link>)> {
 }
 
 async fn cut_off() -> Result<()> {
-    let (site, links) = with_links().await?;
-    let (secret, other) = (site.push("shop", "leak").await?, site.push("shop", "other").await?);
-    site.cluster.settled(SOON).await?;
-    site.pulls("shop", "leak", &secret).await?;
-    let (node, client) = (&site.cluster.nodes[2], &site.nodes[2]);
+    let (fixture, links) = with_links().await?;
+    let (secret, other) = (fixture.push("shop", "leak").await?, fixture.push("shop", "other").await?);
+    fixture.cluster.settled(SOON).await?;
+    fixture.pulls("shop", "leak", &secret).await?;
+    let (node, client) = (&fixture.cluster.nodes[2], &fixture.nodes[2]);
     let quorum = async |node| metrics::read(node, "trow_raft_quorum", &[]).await;
 
     links.iter().for_each(|link| link.hold_at(0));
     until("it knows that it is alone", SOON, async || Ok(quorum(node).await? == 0.0)).await?;
     let alone = Instant::now();
-    let has_leader = async || Ok(site.nodes[0].tags("nothing").await?.status == 404);
+    let has_leader = async || Ok(fixture.nodes[0].tags("nothing").await?.status == 404);
     until("the others have a leader", SOON, has_leader).await?;
-    site.says(1, "delete shop:leak --purge --timeout 1s", "n3").await?;
-    let only_there = async || Ok(site.ends(1, "delete shop:leak --purge").await?.contains("still be on n3"));
+    fixture.says(1, "delete shop:leak --purge --timeout 1s", "n3").await?;
+    let only_there =
+        async || Ok(fixture.ends(1, "delete shop:leak --purge").await?.contains("still be on n3"));
     until("the others have dropped it", SOON, only_there).await?;
-    ensure!(site.files(&secret) == 2 && client.manifest("shop", "leak").await?.stale(), "it was not cut off");
+    ensure!(
+        fixture.files(&secret) == 2 && client.manifest("shop", "leak").await?.stale(),
+        "it was not cut off"
+    );
 
     // A shorter time without a quorum is taken for an election.
     sleep_until(alone + Duration::from_secs(2)).await;
@@ -137,8 +141,8 @@ async fn cut_off() -> Result<()> {
     until("it has heard of the purge", SOON, knows).await?;
     let serves = async || Ok(client.head_blob("shop", &other.blobs[0].0).await?.status == 200);
     until("it serves again", SOON, serves).await?;
-    ensure!(site.files(&secret) == 0, "it serves, and has the files");
+    ensure!(fixture.files(&secret) == 0, "it serves, and has the files");
     ensure!(in_memory(node).await? == 0.0, "it serves, and has the bytes in memory");
-    site.says(1, "delete shop:leak --purge", "erased from all nodes").await?;
-    site.done()
+    fixture.says(1, "delete shop:leak --purge", "erased from all nodes").await?;
+    fixture.done()
 }

@@ -7,8 +7,8 @@ use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
 
 /// Writes rules to a file; its name.
-fn file(site: &TestCluster, rules: &str) -> Result<String> {
-    let file = site.cluster.root().join("retention.yaml");
+fn file(fixture: &TestCluster, rules: &str) -> Result<String> {
+    let file = fixture.cluster.root().join("retention.yaml");
     std::fs::write(&file, format!("version: 1\n{rules}\n"))?;
     Ok(file.display().to_string())
 }
@@ -26,35 +26,39 @@ async fn rules_delete_only_when_that_is_written_and_make_room_in_a_quota() {
 }
 
 async fn run() -> Result<()> {
-    let site = TestCluster::start(Plan::of(3).config("[gc]\ngrace = \"8s\"\ninterval = \"1s\"\n")).await?;
-    let everything = file(&site, "delete: [{repos: ['**'], tags: ['*']}]")?;
-    site.says(1, &format!("retention set {everything}"), "line 2").await?;
-    site.says(0, "retention get", "no retention policy is set").await?;
-    let (old, pulled) = (site.push("ci/a", "pr-1").await?, site.push("ci/a", "pr-2").await?);
-    let new = site.push("ci/a", "pr-3").await?;
-    new.push(&site.nodes[0], "ci/b", "main").await?;
-    let rules = file(&site, RULES)?;
-    site.says(0, &format!("retention plan --file {rules}"), "ci/a:pr-2").await?;
-    site.ends(0, &format!("retention set {rules}")).await?;
-    ensure!(site.json("retention plan").await?["limits"][0]["used"] == 3 * 10_064, "each blob counts once");
-    let upload = async |repo: &str| Ok::<_, anyhow::Error>(site.nodes[1].start_upload(repo).await?.status);
+    let fixture = TestCluster::start(Plan::of(3).config("[gc]\ngrace = \"8s\"\ninterval = \"1s\"\n")).await?;
+    let everything = file(&fixture, "delete: [{repos: ['**'], tags: ['*']}]")?;
+    fixture.says(1, &format!("retention set {everything}"), "line 2").await?;
+    fixture.says(0, "retention get", "no retention policy is set").await?;
+    let (old, pulled) = (fixture.push("ci/a", "pr-1").await?, fixture.push("ci/a", "pr-2").await?);
+    let new = fixture.push("ci/a", "pr-3").await?;
+    new.push(&fixture.nodes[0], "ci/b", "main").await?;
+    let rules = file(&fixture, RULES)?;
+    fixture.says(0, &format!("retention plan --file {rules}"), "ci/a:pr-2").await?;
+    fixture.ends(0, &format!("retention set {rules}")).await?;
+    ensure!(
+        fixture.json("retention plan").await?["limits"][0]["used"] == 3 * 10_064,
+        "each blob counts once"
+    );
+    let upload = async |repo: &str| Ok::<_, anyhow::Error>(fixture.nodes[1].start_upload(repo).await?.status);
     until("an upload is refused", SOON, async || Ok(upload("ci/c").await? == 403)).await?;
     ensure!(upload("cid").await? == 202);
 
-    site.nodes[2].manifest("ci/a", "pr-2").await?;
+    fixture.nodes[2].manifest("ci/a", "pr-2").await?;
     let only = serde_json::json!([{ "image": "ci/a:pr-1", "rule": "delete[0]", "in_ms": 0 }]);
-    until("one notice is over", SOON, async || Ok(site.json("retention plan").await?["due"] == only)).await?;
-    site.says(0, "retention plan", "images in use are not tracked").await?;
-    ensure!(site.json("tag history ci/a:pr-1").await?[0]["state"] == "current");
-    let rules = file(&site, &format!("mode: delete{RULES}"))?;
-    site.says(0, &format!("retention diff {rules}"), "+mode: delete").await?;
-    site.ends(1, &format!("retention set {rules} --revision 1")).await?;
-    site.ends(0, &format!("retention set {rules}")).await?;
+    until("one notice is over", SOON, async || Ok(fixture.json("retention plan").await?["due"] == only))
+        .await?;
+    fixture.says(0, "retention plan", "images in use are not tracked").await?;
+    ensure!(fixture.json("tag history ci/a:pr-1").await?[0]["state"] == "current");
+    let rules = file(&fixture, &format!("mode: delete{RULES}"))?;
+    fixture.says(0, &format!("retention diff {rules}"), "+mode: delete").await?;
+    fixture.ends(1, &format!("retention set {rules} --revision 1")).await?;
+    fixture.ends(0, &format!("retention set {rules}")).await?;
     until("the quota has room", SOON, async || Ok(upload("ci/c").await? == 202)).await?;
-    site.until_gone(&old).await?;
-    site.pulls("ci/a", "pr-2", &pulled).await?;
-    site.pulls("ci/a", "pr-3", &new).await?;
-    site.done()
+    fixture.until_gone(&old).await?;
+    fixture.pulls("ci/a", "pr-2", &pulled).await?;
+    fixture.pulls("ci/a", "pr-3", &new).await?;
+    fixture.done()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -63,17 +67,17 @@ async fn an_export_counts_as_a_pull_but_a_list_does_not() {
 }
 
 async fn exports() -> Result<()> {
-    let site = TestCluster::start(Plan::of(1)).await?;
+    let fixture = TestCluster::start(Plan::of(1)).await?;
     for repo in ["listed", "exported"] {
-        site.push(repo, "1").await?;
+        fixture.push(repo, "1").await?;
     }
-    let rules = file(&site, "delete: [{repos: ['**'], tags: ['*'], unless: {pulled: 1h}}]")?;
-    site.ends(0, &format!("retention set {rules}")).await?;
-    let root = site.cluster.root().display().to_string();
-    site.ends(0, &format!("export listed --list {root}/list.txt")).await?;
-    site.ends(0, &format!("export exported --to {root}/layout")).await?;
-    let plan = async || site.ends(0, "retention plan").await;
+    let rules = file(&fixture, "delete: [{repos: ['**'], tags: ['*'], unless: {pulled: 1h}}]")?;
+    fixture.ends(0, &format!("retention set {rules}")).await?;
+    let root = fixture.cluster.root().display().to_string();
+    fixture.ends(0, &format!("export listed --list {root}/list.txt")).await?;
+    fixture.ends(0, &format!("export exported --to {root}/layout")).await?;
+    let plan = async || fixture.ends(0, "retention plan").await;
     until("the export is recorded", SOON, async || Ok(!plan().await?.contains("exported:1"))).await?;
     ensure!(plan().await?.contains("listed:1"), "the list counted as a pull");
-    site.done()
+    fixture.done()
 }

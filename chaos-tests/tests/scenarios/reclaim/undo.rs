@@ -15,46 +15,48 @@ async fn what_was_moved_or_deleted_is_put_back_until_it_is_given_up() {
 }
 
 async fn undo() -> Result<()> {
-    let site = TestCluster::start(Plan::of(3)).await?;
-    let (good, bad) = (site.push("shop", "latest").await?, site.push("shop", "latest").await?);
-    site.says(0, "gc status", "9.8 KiB are used by 1 untagged manifest").await?;
-    site.ends(0, &format!("delete shop@{}", good.digest)).await?;
-    site.says(0, "tag restore shop:latest", &good.digest.to_string()).await?;
-    site.pulls("shop", "latest", &good).await?;
+    let fixture = TestCluster::start(Plan::of(3)).await?;
+    let (good, bad) = (fixture.push("shop", "latest").await?, fixture.push("shop", "latest").await?);
+    fixture.says(0, "gc status", "9.8 KiB are used by 1 untagged manifest").await?;
+    fixture.ends(0, &format!("delete shop@{}", good.digest)).await?;
+    fixture.says(0, "tag restore shop:latest", &good.digest.to_string()).await?;
+    fixture.pulls("shop", "latest", &good).await?;
 
     let signed = format!("sha256-{}.sig", good.digest.hex());
-    let signature = site.push("shop", &signed).await?;
-    site.says(0, "delete shop --dry-run", "2 tags and 3 manifests would").await?;
-    site.says(0, "delete shop", "deleted 2 tags and 3 manifests").await?;
-    for node in &site.nodes {
+    let signature = fixture.push("shop", &signed).await?;
+    fixture.says(0, "delete shop --dry-run", "2 tags and 3 manifests would").await?;
+    fixture.says(0, "delete shop", "deleted 2 tags and 3 manifests").await?;
+    for node in &fixture.nodes {
         ensure!(node.tags("shop").await?.status == 404, "the repository is still there");
     }
-    site.says(0, "gc run", "nothing to collect").await?;
-    site.says(0, "tag history shop:latest", "deleted").await?;
-    ensure!(site.json("tag history shop:latest").await?[1]["digest"] == bad.digest.to_string());
-    site.says(0, &format!("undelete shop@{}", good.digest), "2 tags and 2 manifests").await?;
-    site.pulls("shop", "latest", &good).await?;
-    site.pulls("shop", &signed, &signature).await?;
+    fixture.says(0, "gc run", "nothing to collect").await?;
+    fixture.says(0, "tag history shop:latest", "deleted").await?;
+    ensure!(fixture.json("tag history shop:latest").await?[1]["digest"] == bad.digest.to_string());
+    fixture.says(0, &format!("undelete shop@{}", good.digest), "2 tags and 2 manifests").await?;
+    fixture.pulls("shop", "latest", &good).await?;
+    fixture.pulls("shop", &signed, &signature).await?;
 
-    site.ends(0, "delete shop").await?;
-    let newer = site.push("shop", "latest").await?;
-    site.says(0, "undelete shop", "1 tag and 3 manifests").await?;
-    site.pulls("shop", "latest", &newer).await?;
+    fixture.ends(0, "delete shop").await?;
+    let newer = fixture.push("shop", "latest").await?;
+    fixture.says(0, "undelete shop", "1 tag and 3 manifests").await?;
+    fixture.pulls("shop", "latest", &newer).await?;
 
     // A client is told that the blobs of one of them are there, and so does not push them.
     for image in [&good, &bad] {
-        site.ends(0, &format!("delete shop@{}", image.digest)).await?;
+        fixture.ends(0, &format!("delete shop@{}", image.digest)).await?;
     }
     for (digest, _) in &good.blobs {
-        ensure!(site.nodes[0].head_blob("shop", digest).await?.status == 200);
+        ensure!(fixture.nodes[0].head_blob("shop", digest).await?.status == 200);
     }
-    site.says(0, "gc run --now --dry-run", "2 blobs (9.8 KiB) would be collected").await?;
-    site.says(0, "gc run --now", "collected 2 blobs").await?;
-    site.until_gone(&bad).await?;
-    site.says(1, "undelete shop", "nothing to restore for shop").await?;
-    site.nodes[0].put_manifest("shop", "again", chaos_tests::image::MANIFEST, good.manifest.clone()).await?;
-    site.pulls("shop", "again", &good).await?;
-    site.done()
+    fixture.says(0, "gc run --now --dry-run", "2 blobs (9.8 KiB) would be collected").await?;
+    fixture.says(0, "gc run --now", "collected 2 blobs").await?;
+    fixture.until_gone(&bad).await?;
+    fixture.says(1, "undelete shop", "nothing to restore for shop").await?;
+    fixture.nodes[0]
+        .put_manifest("shop", "again", chaos_tests::image::MANIFEST, good.manifest.clone())
+        .await?;
+    fixture.pulls("shop", "again", &good).await?;
+    fixture.done()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -63,51 +65,51 @@ async fn a_purge_succeeds_only_when_no_member_has_the_files() {
 }
 
 async fn purge() -> Result<()> {
-    let mut site = TestCluster::start(Plan::of(3)).await?;
-    let (secret, other) = (site.push("shop", "leak").await?, site.push("shop", "other").await?);
-    secret.push(&site.nodes[0], "copy", "1").await?;
-    site.cluster.settled(SOON).await?;
-    site.says(1, "delete shop:leak --purge", "copy:1").await?;
-    site.pulls("shop", "leak", &secret).await?;
-    site.says(0, "delete shop:leak --purge --with-shared", "2 manifests and 2 blobs were purged").await?;
-    ensure!(site.files(&secret) == 0, "files are left");
-    site.ends(1, "undelete shop").await?;
-    site.ends(1, "tag restore shop:leak").await?;
+    let mut fixture = TestCluster::start(Plan::of(3)).await?;
+    let (secret, other) = (fixture.push("shop", "leak").await?, fixture.push("shop", "other").await?);
+    secret.push(&fixture.nodes[0], "copy", "1").await?;
+    fixture.cluster.settled(SOON).await?;
+    fixture.says(1, "delete shop:leak --purge", "copy:1").await?;
+    fixture.pulls("shop", "leak", &secret).await?;
+    fixture.says(0, "delete shop:leak --purge --with-shared", "2 manifests and 2 blobs were purged").await?;
+    ensure!(fixture.files(&secret) == 0, "files are left");
+    fixture.ends(1, "undelete shop").await?;
+    fixture.ends(1, "tag restore shop:leak").await?;
 
-    site.cluster.nodes[2].kill();
-    site.cluster.leader(SOON).await?;
-    site.ends(0, "delete shop:other").await?;
-    site.says(1, "delete shop:other --purge --timeout 1s", "n3").await?;
-    ensure!(site.cluster.nodes[2].held().len() == 2);
-    site.cluster.nodes[2].start()?;
-    site.cluster.nodes[2].ready(SOON).await?;
-    ensure!(site.cluster.nodes[2].held().is_empty(), "it is ready with purged files");
-    site.until_gone(&other).await?;
-    site.done()
+    fixture.cluster.nodes[2].kill();
+    fixture.cluster.leader(SOON).await?;
+    fixture.ends(0, "delete shop:other").await?;
+    fixture.says(1, "delete shop:other --purge --timeout 1s", "n3").await?;
+    ensure!(fixture.cluster.nodes[2].held().len() == 2);
+    fixture.cluster.nodes[2].start()?;
+    fixture.cluster.nodes[2].ready(SOON).await?;
+    ensure!(fixture.cluster.nodes[2].held().is_empty(), "it is ready with purged files");
+    fixture.until_gone(&other).await?;
+    fixture.done()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn signatures_in_another_repository_are_restored_unless_they_were_revoked_before() {
     scenario("undo-detached", LIMIT, async {
-        let site = TestCluster::start(Plan::of(1)).await?;
+        let fixture = TestCluster::start(Plan::of(1)).await?;
         for undo in ["undelete shop", "undelete shop:1", "tag restore shop:1"] {
-            let image = site.push("shop", "1").await?;
+            let image = fixture.push("shop", "1").await?;
             let [signed, revoked] =
                 ["sig", "att"].map(|kind| format!("sha256-{}.{kind}", image.digest.hex()));
-            let signature = site.push("signatures", &signed).await?;
-            site.push("signatures", &revoked).await?;
-            site.ends(0, &format!("delete signatures:{revoked}")).await?;
-            site.ends(0, &format!("delete shop@{}", image.digest)).await?;
-            site.ends(0, &format!("delete signatures@{}", signature.digest)).await?;
-            ensure!(image.push(&site.nodes[0], "pushed-later", "1").await?.status == 201);
-            let planned = site.json("undelete shop --dry-run").await?;
+            let signature = fixture.push("signatures", &signed).await?;
+            fixture.push("signatures", &revoked).await?;
+            fixture.ends(0, &format!("delete signatures:{revoked}")).await?;
+            fixture.ends(0, &format!("delete shop@{}", image.digest)).await?;
+            fixture.ends(0, &format!("delete signatures@{}", signature.digest)).await?;
+            ensure!(image.push(&fixture.nodes[0], "pushed-later", "1").await?.status == 201);
+            let planned = fixture.json("undelete shop --dry-run").await?;
             ensure!(planned["attachments"] == json!([format!("signatures:{signed}")]), "{planned}");
 
-            site.ends(0, undo).await?;
-            site.pulls("signatures", &signed, &signature).await?;
-            ensure!(site.nodes[0].manifest("signatures", &revoked).await?.status == 404, "{undo}");
+            fixture.ends(0, undo).await?;
+            fixture.pulls("signatures", &signed, &signature).await?;
+            ensure!(fixture.nodes[0].manifest("signatures", &revoked).await?.status == 404, "{undo}");
         }
-        site.done()
+        fixture.done()
     })
     .await;
 }
@@ -115,14 +117,16 @@ async fn signatures_in_another_repository_are_restored_unless_they_were_revoked_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleting_a_platform_warns_about_the_index_that_lists_it() {
     scenario("undo-platform", LIMIT, async {
-        let site = TestCluster::start(Plan::of(1)).await?;
-        let image = site.push("shop", "amd64").await?;
+        let fixture = TestCluster::start(Plan::of(1)).await?;
+        let image = fixture.push("shop", "amd64").await?;
         let platform = json!({"mediaType": MANIFEST, "digest": image.digest, "size": image.manifest.len()});
         let index = json!({"schemaVersion": 2, "mediaType": INDEX, "manifests": [platform]}).to_string();
-        ensure!(site.nodes[0].put_manifest("shop", "1", INDEX, index.into()).await?.status == 201);
-        ensure!(!site.ends(0, "delete shop:amd64").await?.contains("warning"));
-        site.says(0, &format!("delete shop@{}", image.digest), "warning: shop:1 lists this manifest").await?;
-        site.done()
+        ensure!(fixture.nodes[0].put_manifest("shop", "1", INDEX, index.into()).await?.status == 201);
+        ensure!(!fixture.ends(0, "delete shop:amd64").await?.contains("warning"));
+        fixture
+            .says(0, &format!("delete shop@{}", image.digest), "warning: shop:1 lists this manifest")
+            .await?;
+        fixture.done()
     })
     .await;
 }
@@ -130,25 +134,25 @@ async fn deleting_a_platform_warns_about_the_index_that_lists_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn undeleting_one_copy_does_not_restore_the_signatures_of_another() {
     scenario("undo-other-copy", LIMIT, async {
-        let site = TestCluster::start(Plan::of(1)).await?;
+        let fixture = TestCluster::start(Plan::of(1)).await?;
         for (stored_in, deletes) in [
             ("prod", &["prod:SIGNATURE"][..]),
             ("prod", &["prod@IMAGE", "prod:SIGNATURE"]),
             ("signatures", &["signatures:SIGNATURE"]),
             ("signatures", &["signatures:SIGNATURE", "prod@IMAGE"]),
         ] {
-            let image = site.push("ci", "1").await?;
-            ensure!(image.push(&site.nodes[0], "prod", "1").await?.status == 201);
+            let image = fixture.push("ci", "1").await?;
+            ensure!(image.push(&fixture.nodes[0], "prod", "1").await?.status == 201);
             let signed = format!("sha256-{}.sig", image.digest.hex());
-            site.push(stored_in, &signed).await?;
+            fixture.push(stored_in, &signed).await?;
             for name in ["ci@IMAGE"].iter().chain(deletes) {
                 let name = name.replace("IMAGE", &image.digest.to_string()).replace("SIGNATURE", &signed);
-                site.ends(0, &format!("delete {name}")).await?;
+                fixture.ends(0, &format!("delete {name}")).await?;
             }
-            site.ends(0, "undelete ci").await?;
-            ensure!(site.nodes[0].manifest(stored_in, &signed).await?.status == 404, "{deletes:?}");
+            fixture.ends(0, "undelete ci").await?;
+            ensure!(fixture.nodes[0].manifest(stored_in, &signed).await?.status == 404, "{deletes:?}");
         }
-        site.done()
+        fixture.done()
     })
     .await;
 }

@@ -15,36 +15,36 @@ const TAG: &str = "a-tag-that-rots";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_corrupt_survivor_is_named_and_an_equal_intact_one_is_used_instead() {
     scenario("recover-corrupt", LIMIT, async {
-        let mut site = TestCluster::start(Plan::of(4)).await?;
-        let image = site.push("shop", TAG).await?;
-        site.cluster.settled(SOON).await?;
+        let mut fixture = TestCluster::start(Plan::of(4)).await?;
+        let image = fixture.push("shop", TAG).await?;
+        fixture.cluster.settled(SOON).await?;
         // The leader survives, so that both survivors get all of its entries.
-        let intact = site.cluster.leader(SOON).await?.max(1);
+        let intact = fixture.cluster.leader(SOON).await?.max(1);
         let mut recover = "recover".to_owned();
         for lost in (1..4).filter(|node| *node != intact) {
-            site.cluster.nodes[lost].kill();
-            recover += &format!(" --lost {}", site.cluster.nodes[lost].name);
+            fixture.cluster.nodes[lost].kill();
+            recover += &format!(" --lost {}", fixture.cluster.nodes[lost].name);
         }
         until("there is no quorum", SOON, async || {
-            let (one, other) = (&site.nodes[0], &site.nodes[intact]);
-            let admin = &site.cluster.admin;
+            let (one, other) = (&fixture.nodes[0], &fixture.nodes[intact]);
+            let admin = &fixture.cluster.admin;
             Ok(admin.status(one).await?["quorum"] == false && admin.status(other).await?["quorum"] == false)
         })
         .await?;
-        site.cluster.nodes[intact].kill();
-        rot(&mut site.cluster.nodes[0], TAG.as_bytes())?;
-        start_alone(&mut site, 0).await?;
-        site.says(1, "recover --dry-run", "the metadata of n1 is corrupt").await?;
+        fixture.cluster.nodes[intact].kill();
+        rot(&mut fixture.cluster.nodes[0], TAG.as_bytes())?;
+        start_alone(&mut fixture, 0).await?;
+        fixture.says(1, "recover --dry-run", "the metadata of n1 is corrupt").await?;
 
-        start_alone(&mut site, intact).await?;
-        let done = site.json(&recover).await?;
+        start_alone(&mut fixture, intact).await?;
+        let done = fixture.json(&recover).await?;
         ensure!(
-            done["source"] == site.cluster.nodes[intact].name && done["corrupt"] == json!(["n1"]),
+            done["source"] == fixture.cluster.nodes[intact].name && done["corrupt"] == json!(["n1"]),
             "{done}"
         );
-        site.nodes = site.cluster.clients();
-        site.pulls("shop", TAG, &image).await?;
-        site.done()
+        fixture.nodes = fixture.cluster.clients();
+        fixture.pulls("shop", TAG, &image).await?;
+        fixture.done()
     })
     .await;
 }

@@ -14,42 +14,42 @@ use crate::replication::rules::with_mock;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn images_that_a_mistaken_recovery_left_out_are_reported_and_salvaged() {
     scenario("recover-mistaken", LIMIT, async {
-        let mut site = TestCluster::start(Plan::of(3)).await?;
-        site.push("shop", "moved").await?;
-        site.cluster.settled(SOON).await?;
+        let mut fixture = TestCluster::start(Plan::of(3)).await?;
+        fixture.push("shop", "moved").await?;
+        fixture.cluster.settled(SOON).await?;
         // A killed node may lack entries that the other two have acknowledged.
-        site.cluster.nodes[0].signal(Signal::TERM);
-        site.cluster.nodes[0].wait(SOON)?;
-        let late = push_through(&site, 1, "late").await?;
-        site.cluster.nodes[1].kill();
-        site.cluster.nodes[2].kill();
-        start_alone(&mut site, 0).await?;
-        site.ends(0, "recover --lost n2 --lost n3").await?;
-        let moved = site.push("shop", "moved").await?;
+        fixture.cluster.nodes[0].signal(Signal::TERM);
+        fixture.cluster.nodes[0].wait(SOON)?;
+        let late = push_through(&fixture, 1, "late").await?;
+        fixture.cluster.nodes[1].kill();
+        fixture.cluster.nodes[2].kill();
+        start_alone(&mut fixture, 0).await?;
+        fixture.ends(0, "recover --lost n2 --lost n3").await?;
+        let moved = fixture.push("shop", "moved").await?;
 
-        site.cluster.nodes[1].start()?;
-        let status = status_says(&site, 0, "later log entries").await?;
+        fixture.cluster.nodes[1].start()?;
+        let status = status_says(&fixture, 0, "later log entries").await?;
         ensure!(status.contains("n2/raft.before") && status.contains("blobs are kept until"), "{status}");
-        site.ends(1, "cluster wait --for healthy --timeout 1s").await?;
+        fixture.ends(1, "cluster wait --for healthy --timeout 1s").await?;
 
-        site.says(0, "gc run --now", "even with --now").await?;
-        ensure!(site.files(&late) == 2 * late.blobs.len(), "unsalvaged files were deleted");
+        fixture.says(0, "gc run --now", "even with --now").await?;
+        ensure!(fixture.files(&late) == 2 * late.blobs.len(), "unsalvaged files were deleted");
 
-        lose_files(&site, 1, &late)?;
-        let (code, salvaged, _) = salvage(&site, 1, "raft.before", &[]).await?;
+        lose_files(&fixture, 1, &late)?;
+        let (code, salvaged, _) = salvage(&fixture, 1, "raft.before", &[]).await?;
         ensure!(code == 1 && salvaged == json!({"images": [], "incomplete": ["shop:late"]}), "{salvaged}");
-        let n3 = site.cluster.nodes[2].data_dir.display().to_string();
-        let (code, salvaged, layout) = salvage(&site, 1, "raft.before", &["--blobs", &n3]).await?;
+        let n3 = fixture.cluster.nodes[2].data_dir.display().to_string();
+        let (code, salvaged, layout) = salvage(&fixture, 1, "raft.before", &["--blobs", &n3]).await?;
         ensure!(code == 0 && salvaged["images"] == json!(["shop:late"]), "{salvaged}");
-        site.ends(0, &format!("import {layout}")).await?;
-        let mut discard = tokio::process::Command::new(&site.cluster.admin.program);
-        discard.arg("discard").arg(site.cluster.nodes[1].data_dir.join("raft.before"));
+        fixture.ends(0, &format!("import {layout}")).await?;
+        let mut discard = tokio::process::Command::new(&fixture.cluster.admin.program);
+        discard.arg("discard").arg(fixture.cluster.nodes[1].data_dir.join("raft.before"));
         ensure!(discard.status().await?.success());
-        site.cluster.healthy(SOON).await?;
-        site.nodes.truncate(2);
-        site.pulls("shop", "late", &late).await?;
-        site.pulls("shop", "moved", &moved).await?;
-        site.done()
+        fixture.cluster.healthy(SOON).await?;
+        fixture.nodes.truncate(2);
+        fixture.pulls("shop", "late", &late).await?;
+        fixture.pulls("shop", "moved", &moved).await?;
+        fixture.done()
     })
     .await;
 }
@@ -57,22 +57,22 @@ async fn images_that_a_mistaken_recovery_left_out_are_reported_and_salvaged() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn salvaging_the_only_node_saves_its_policies() {
     scenario("salvage-policies", LIMIT, async {
-        let (_old, mut site) = with_mock(1).await?;
+        let (_old, mut fixture) = with_mock(1).await?;
         let access = "rules: [{who: [anyone], can: [pull], repos: [public]}]";
-        site.set_policy(0, "access", access).await?;
-        site.set_rule("mode: copy").await?;
-        site.ends(0, "robot create ci --expires 1d").await?;
-        let token = std::fs::read_to_string(&site.cluster.admin.token_file)?;
-        let admin = site.nodes[0].clone().authorized(&format!("Bearer {}", token.trim()));
+        fixture.set_policy(0, "access", access).await?;
+        fixture.set_rule("mode: copy").await?;
+        fixture.ends(0, "robot create ci --expires 1d").await?;
+        let token = std::fs::read_to_string(&fixture.cluster.admin.token_file)?;
+        let admin = fixture.nodes[0].clone().authorized(&format!("Bearer {}", token.trim()));
         let pushed = Image::random(&[10]).push(&admin, "f/imported_from/example.com/app", "1").await?;
         ensure!(pushed.status == 201, "{pushed}");
-        site.cluster.nodes[0].kill();
-        let (_, salvaged, layout) = salvage(&site, 0, "raft", &[]).await?;
+        fixture.cluster.nodes[0].kill();
+        let (_, salvaged, layout) = salvage(&fixture, 0, "raft", &[]).await?;
         let saved = |kind: &str| format!("{layout}/trow-{kind}.yaml");
         let expected = json!({"access": saved("access"), "replication": saved("replication")});
         ensure!(salvaged["policies"] == expected, "{salvaged}");
         for kind in ["access", "replication"] {
-            let original = site.cluster.root().join(format!("{kind}.yaml"));
+            let original = fixture.cluster.root().join(format!("{kind}.yaml"));
             ensure!(std::fs::read(saved(kind))? == std::fs::read(original)?, "the {kind} policy differs");
         }
         let index = std::fs::read_to_string(format!("{layout}/index.json"))?;
@@ -80,11 +80,11 @@ async fn salvaging_the_only_node_saves_its_policies() {
             index.contains("restricted"),
             "an image that required a login is salvaged without that: {index}"
         );
-        let mut salvage = tokio::process::Command::new(&site.cluster.admin.program);
-        salvage.arg("salvage").arg(site.cluster.nodes[0].data_dir.join("raft")).arg(&layout);
+        let mut salvage = tokio::process::Command::new(&fixture.cluster.admin.program);
+        salvage.arg("salvage").arg(fixture.cluster.nodes[0].data_dir.join("raft")).arg(&layout);
         let text = String::from_utf8(salvage.output().await?.stdout)?;
         ensure!(text.contains("trow access set") && !text.contains("trow replication set"), "{text}");
-        site.done()
+        fixture.done()
     })
     .await;
 }

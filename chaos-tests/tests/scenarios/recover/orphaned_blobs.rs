@@ -11,9 +11,9 @@ const FLAG: &str = "--bootstrap-with-blobs";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_node_with_blobs_and_no_metadata_exits_and_starts_when_the_metadata_is_back() {
     scenario("orphaned-blobs-single", LIMIT, async {
-        let mut site = TestCluster::start(Plan::of(1)).await?;
-        let image = site.push("shop", "v1").await?;
-        let node = &mut site.cluster.nodes[0];
+        let mut fixture = TestCluster::start(Plan::of(1)).await?;
+        let image = fixture.push("shop", "v1").await?;
+        let node = &mut fixture.cluster.nodes[0];
         node.kill();
         node.command.truncate(node.command.iter().position(|word| word == "--join").unwrap_or(usize::MAX));
         let (raft, aside) = (node.data_dir.join("raft"), node.data_dir.join("aside"));
@@ -22,9 +22,9 @@ async fn a_single_node_with_blobs_and_no_metadata_exits_and_starts_when_the_meta
         ensure!(node.wait(SOON)?.and_then(|status| status.code()) == Some(1), "the node does not exit");
         ensure!(node.log_tail(3).contains(FLAG) && !raft.exists(), "{}", node.log_tail(3));
         std::fs::rename(&aside, &raft)?;
-        site.cluster.start_all().await?;
-        site.pulls("shop", "v1", &image).await?;
-        site.done()
+        fixture.cluster.start_all().await?;
+        fixture.pulls("shop", "v1", &image).await?;
+        fixture.done()
     })
     .await;
 }
@@ -32,25 +32,25 @@ async fn a_single_node_with_blobs_and_no_metadata_exits_and_starts_when_the_meta
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_with_blobs_and_no_metadata_bootstrap_a_cluster_only_when_they_are_told_to() {
     scenario("orphaned-blobs", LIMIT, async {
-        let mut site = TestCluster::start(Plan::of(2)).await?;
-        site.push("shop", "v1").await?;
-        site.cluster.settled(SOON).await?;
-        site.cluster.nodes.iter_mut().for_each(|node| node.kill());
-        for node in &mut site.cluster.nodes {
+        let mut fixture = TestCluster::start(Plan::of(2)).await?;
+        fixture.push("shop", "v1").await?;
+        fixture.cluster.settled(SOON).await?;
+        fixture.cluster.nodes.iter_mut().for_each(|node| node.kill());
+        for node in &mut fixture.cluster.nodes {
             std::fs::remove_dir_all(node.data_dir.join("raft"))?;
             node.start()?;
         }
         until("both say why they wait", SOON, async || {
-            Ok(site.cluster.nodes.iter().all(|node| node.log_tail(20).contains(FLAG)))
+            Ok(fixture.cluster.nodes.iter().all(|node| node.log_tail(20).contains(FLAG)))
         })
         .await?;
-        for node in &mut site.cluster.nodes {
+        for node in &mut fixture.cluster.nodes {
             node.kill();
             node.command.push(FLAG.to_owned());
         }
-        site.cluster.start_all().await?;
-        site.push("shop", "v2").await?;
-        site.done()
+        fixture.cluster.start_all().await?;
+        fixture.push("shop", "v2").await?;
+        fixture.done()
     })
     .await;
 }

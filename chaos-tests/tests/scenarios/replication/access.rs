@@ -33,21 +33,22 @@ async fn run() -> Result<()> {
     std::fs::write(&users, WONDERLAND)?;
     let remote = remote_with_login(&old.address, dir.path(), ROBOT)?;
     let settings = format!("auth.htpasswd = {users:?}\n{remote}{}", old.settings("registry.test"));
-    let site = TestCluster::start(Plan::of(3).config(&settings)).await?;
+    let fixture = TestCluster::start(Plan::of(3).config(&settings)).await?;
 
-    let rejected = site.set_policy(1, "replication", "rules: {move: {mode: migrate, from: old}}").await?;
+    let rejected = fixture.set_policy(1, "replication", "rules: {move: {mode: migrate, from: old}}").await?;
     ensure!(rejected.contains("trow access set") && old.seen().is_empty(), "{rejected}");
-    site.set_policy(0, "access", ACCESS).await?;
-    let warned =
-        site.set_policy(0, "replication", "rules: {move: {mode: migrate, from: old, paused: true}}").await?;
+    fixture.set_policy(0, "access", ACCESS).await?;
+    let warned = fixture
+        .set_policy(0, "replication", "rules: {move: {mode: migrate, from: old, paused: true}}")
+        .await?;
     ensure!(warned.contains("lets anyone pull"), "{warned}");
-    check(&site.nodes[1], &secret).await?;
-    site.set_rule("mode: migrate").await?;
-    site.until_idle().await?;
-    site.pass().await?;
-    check(&site.nodes[2], &secret).await?;
+    check(&fixture.nodes[1], &secret).await?;
+    fixture.set_rule("mode: migrate").await?;
+    fixture.until_idle().await?;
+    fixture.pass().await?;
+    check(&fixture.nodes[2], &secret).await?;
 
-    let alice = site.nodes[0].clone().authorized(ALICE);
+    let alice = fixture.nodes[0].clone().authorized(ALICE);
     for (method, path) in [
         (Method::GET, ""),
         (Method::GET, "/status"),
@@ -58,7 +59,7 @@ async fn run() -> Result<()> {
             alice.send(path, alice.request(method, &format!("/-/trow/v1/replication{path}"))).await?;
         ensure!(answer.status == 401 && answer.to_string().contains("denied for alice"), "{path}: {answer}");
     }
-    site.done()
+    fixture.done()
 }
 
 async fn check(anonymous: &Client, secret: &Image) -> Result<()> {
@@ -92,29 +93,29 @@ async fn a_rejected_login_does_not_make_images_look_absent() {
         let (dir, old) = (tempfile::tempdir()?, Upstream::start().await?);
         add(&old, "public/app", "v1");
         old.guard(Some(Guard::Basic { user: ROBOT.0.to_owned(), password: "changed".to_owned() }));
-        let site = TestCluster::start(Plan::of(1).config(&remote_with_login(&old.address, dir.path(), ROBOT)?)).await?;
+        let fixture = TestCluster::start(Plan::of(1).config(&remote_with_login(&old.address, dir.path(), ROBOT)?)).await?;
         let access = "rules: [{who: [anyone], can: [push], repos: ['**']}]\nimmutable: [{repos: ['**'], tags: ['v*']}]";
-        site.set_policy(0, "access", access).await?;
+        fixture.set_policy(0, "access", access).await?;
         let is_unavailable = async || {
-            let pull = site.nodes[0].manifest("public/app", "v1").await?;
-            let push = Image::random(&[100]).push(&site.nodes[0], "public/app", "v1").await?;
+            let pull = fixture.nodes[0].manifest("public/app", "v1").await?;
+            let push = Image::random(&[100]).push(&fixture.nodes[0], "public/app", "v1").await?;
             ensure!(pull.status == 503 && push.status == 503, "{pull}; {push}");
             Ok(())
         };
-        site.set_rule("mode: migrate, paused: true").await?;
+        fixture.set_rule("mode: migrate, paused: true").await?;
         is_unavailable().await?;
-        site.set_rule("mode: migrate").await?;
+        fixture.set_rule("mode: migrate").await?;
         let is_stalled = |text: &'static str| move |rule: &Value| rule["problem"].as_str().is_some_and(|why| why.contains(text));
-        site.until_rule(SOON, is_stalled("the login was rejected")).await?;
+        fixture.until_rule(SOON, is_stalled("the login was rejected")).await?;
 
         // The login works, but the account has no permissions.
         for path in ["_catalog", "public/"] {
             old.rule(Rule::new(Twist::Answer(403)).path(path));
         }
         old.guard(None);
-        site.until_rule(SOON, is_stalled("access to the catalog is denied")).await?;
+        fixture.until_rule(SOON, is_stalled("access to the catalog is denied")).await?;
         is_unavailable().await?;
-        site.done()
+        fixture.done()
     })
     .await;
 }
@@ -122,21 +123,21 @@ async fn a_rejected_login_does_not_make_images_look_absent() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_source_cannot_claim_a_blob_that_was_pushed_only_here() {
     scenario("replication-claimed-blob", LIMIT, async {
-        let (old, site) = with_mock(1).await?;
-        let secret = site.push("private/app", "1").await?;
+        let (old, fixture) = with_mock(1).await?;
+        let secret = fixture.push("private/app", "1").await?;
         // The source knows the digests and sizes, but not the content.
         old.add("public/app", "1", &secret);
         old.rule(Rule::new(Twist::Wrong(0)).path("/blobs/"));
-        site.set_rule("mode: copy").await?;
-        site.until_idle().await?;
-        site.lacks("public/app", "1").await?;
-        ensure!(site.nodes[0].pull_blob("public/app", &secret.blobs[1].0).await?.status == 404);
-        site.pulls("private/app", "1", &secret).await?;
+        fixture.set_rule("mode: copy").await?;
+        fixture.until_idle().await?;
+        fixture.lacks("public/app", "1").await?;
+        ensure!(fixture.nodes[0].pull_blob("public/app", &secret.blobs[1].0).await?.status == 404);
+        fixture.pulls("private/app", "1", &secret).await?;
 
         old.behave();
-        site.ends(0, "replication finish move").await?;
-        site.pulls("public/app", "1", &secret).await?;
-        site.done()
+        fixture.ends(0, "replication finish move").await?;
+        fixture.pulls("public/app", "1", &secret).await?;
+        fixture.done()
     })
     .await;
 }

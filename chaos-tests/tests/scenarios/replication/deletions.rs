@@ -12,27 +12,27 @@ use super::rules::{ANYONE_DELETES, add, add_referrer, index, signature_tag, with
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_404_neither_drops_a_queued_image_nor_undoes_a_deletion() {
     scenario("replication-404", LIMIT, async {
-        let (old, site) = with_mock(1).await?;
+        let (old, fixture) = with_mock(1).await?;
         let [untagged, ..] = ["moved", "moved", "deleted"].map(|tag| add(&old, "app", tag));
-        site.set_rule("mode: migrate").await?;
-        site.until_idle().await?;
-        site.ends(0, "delete app:deleted").await?;
-        site.set_rule("mode: migrate, paused: true").await?;
-        site.ends(0, &format!("replication run move app@{}", untagged.digest)).await?;
+        fixture.set_rule("mode: migrate").await?;
+        fixture.until_idle().await?;
+        fixture.ends(0, "delete app:deleted").await?;
+        fixture.set_rule("mode: migrate, paused: true").await?;
+        fixture.ends(0, &format!("replication run move app@{}", untagged.digest)).await?;
         add(&old, "hidden", "1");
         old.rule(Rule::new(Twist::Answer(404)).path("/v2/app/"));
         old.rule(Rule::new(Twist::Answer(404)).path("/v2/hidden/"));
-        site.set_rule("mode: migrate").await?;
-        ensure!(site.until_idle().await?["failed"] == 3);
+        fixture.set_rule("mode: migrate").await?;
+        ensure!(fixture.until_idle().await?["failed"] == 3);
         let queued = format!("app@{} broken_at_source", untagged.digest);
-        ensure!(site.findings(1).await? == ["app failed", &queued, "hidden failed"]);
-        ensure!(site.nodes[0].manifest("app", &untagged.digest.to_string()).await?.status == 503);
+        ensure!(fixture.findings(1).await? == ["app failed", &queued, "hidden failed"]);
+        ensure!(fixture.nodes[0].manifest("app", &untagged.digest.to_string()).await?.status == 503);
 
         old.behave();
-        site.says(0, "replication finish move", "trow export").await?;
-        site.pulls("app", &untagged.digest.to_string(), &untagged).await?;
-        site.lacks("app", "deleted").await?;
-        site.done()
+        fixture.says(0, "replication finish move", "trow export").await?;
+        fixture.pulls("app", &untagged.digest.to_string(), &untagged).await?;
+        fixture.lacks("app", "deleted").await?;
+        fixture.done()
     })
     .await;
 }
@@ -40,34 +40,34 @@ async fn a_404_neither_drops_a_queued_image_nor_undoes_a_deletion() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_image_returns_with_its_attachments_except_the_revoked_ones() {
     scenario("replication-attachments", LIMIT, async {
-        let (old, site) = with_mock(1).await?;
-        site.set_policy(0, "access", ANYONE_DELETES).await?;
+        let (old, fixture) = with_mock(1).await?;
+        fixture.set_policy(0, "access", ANYONE_DELETES).await?;
         old.imitate(Dialect::Distribution);
         let image = add(&old, "app", "rc");
         let (tag, revoked) = (signature_tag(&image.digest), add_referrer(&old, "app", &image)?);
         let signature = add(&old, "app", &tag);
         old.add_manifest("app", tag.strip_suffix(".sig"), index(&[&revoked]));
-        site.set_rule("mode: copy").await?;
-        site.until_idle().await?;
-        let node = &site.nodes[0];
+        fixture.set_rule("mode: copy").await?;
+        fixture.until_idle().await?;
+        let node = &fixture.nodes[0];
         let revocation = node.request(Method::DELETE, &format!("/v2/app/manifests/{}", revoked.digest));
         ensure!(node.send("DELETE", revocation).await?.status == 202);
         let added = add_referrer(&old, "app", &image)?;
         old.add_manifest("app", tag.strip_suffix(".sig"), index(&[&revoked, &added]));
-        site.pass().await?;
-        site.lacks("app", &revoked.digest.to_string()).await?;
+        fixture.pass().await?;
+        fixture.lacks("app", &revoked.digest.to_string()).await?;
 
-        site.ends(0, "delete app").await?;
+        fixture.ends(0, "delete app").await?;
         // An attestation can also be a child of the image's index.
         old.add_manifest("app", Some("release"), index(&[&image, &added]));
         old.rule(Rule::new(Twist::Answer(404)).path(format!("manifests/{}", image.digest)).times(1));
-        site.pass().await?;
-        site.pass().await?;
-        site.pulls("app", &image.digest.to_string(), &image).await?;
-        site.pulls("app", &tag, &signature).await?;
-        site.pulls("app", &added.digest.to_string(), &added).await?;
-        site.lacks("app", &revoked.digest.to_string()).await?;
-        site.done()
+        fixture.pass().await?;
+        fixture.pass().await?;
+        fixture.pulls("app", &image.digest.to_string(), &image).await?;
+        fixture.pulls("app", &tag, &signature).await?;
+        fixture.pulls("app", &added.digest.to_string(), &added).await?;
+        fixture.lacks("app", &revoked.digest.to_string()).await?;
+        fixture.done()
     })
     .await;
 }
@@ -75,24 +75,24 @@ async fn an_image_returns_with_its_attachments_except_the_revoked_ones() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_incomplete_repository_cannot_be_deleted_and_relays_nothing_that_was_purged() {
     scenario("replication-purge", LIMIT, async {
-        let (old, site) = with_mock(1).await?;
+        let (old, fixture) = with_mock(1).await?;
         let leaked = add(&old, "app", "leaked");
         old.add_manifest("app", Some("broken"), Image::random(&[100]).manifest);
-        site.set_rule("mode: migrate").await?;
-        site.until_idle().await?;
+        fixture.set_rule("mode: migrate").await?;
+        fixture.until_idle().await?;
         for line in ["delete app", "delete app --purge"] {
-            site.says(1, line, "has not copied app:broken").await?;
+            fixture.says(1, line, "has not copied app:broken").await?;
         }
-        site.ends(0, "delete app:leaked --purge").await?;
+        fixture.ends(0, "delete app:leaked --purge").await?;
         old.add("app", "alias", &leaked);
-        site.lacks("app", "alias").await?;
-        site.pass().await?;
-        site.lacks("app", "alias").await?;
-        ensure!(site.nodes[0].pull_blob("app", &leaked.blobs[1].0).await?.status == 404);
-        site.ends(0, "replication approve move app:alias").await?;
-        site.until_idle().await?;
-        site.pulls("app", "alias", &leaked).await?;
-        site.done()
+        fixture.lacks("app", "alias").await?;
+        fixture.pass().await?;
+        fixture.lacks("app", "alias").await?;
+        ensure!(fixture.nodes[0].pull_blob("app", &leaked.blobs[1].0).await?.status == 404);
+        fixture.ends(0, "replication approve move app:alias").await?;
+        fixture.until_idle().await?;
+        fixture.pulls("app", "alias", &leaked).await?;
+        fixture.done()
     })
     .await;
 }
@@ -100,22 +100,22 @@ async fn an_incomplete_repository_cannot_be_deleted_and_relays_nothing_that_was_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiting_approval_does_not_apply_to_a_later_push_or_deletion() {
     scenario("replication-approval", LIMIT, async {
-        let (old, site) = with_mock(1).await?;
+        let (old, fixture) = with_mock(1).await?;
         let _ = ["pushed", "deleted"].map(|tag| add(&old, "app", tag));
-        site.set_rule("mode: copy").await?;
-        site.until_idle().await?;
+        fixture.set_rule("mode: copy").await?;
+        fixture.until_idle().await?;
         old.rule(Rule::new(Twist::Answer(503)).kind(Kind::Manifest));
         for tag in ["pushed", "deleted"] {
-            site.ends(0, &format!("replication approve move app:{tag}")).await?;
+            fixture.ends(0, &format!("replication approve move app:{tag}")).await?;
         }
-        site.until_rule(SOON, |rule| rule["problem"].is_string()).await?;
-        let fix = site.push("app", "pushed").await?;
-        site.ends(0, "delete app:deleted").await?;
+        fixture.until_rule(SOON, |rule| rule["problem"].is_string()).await?;
+        let fix = fixture.push("app", "pushed").await?;
+        fixture.ends(0, "delete app:deleted").await?;
         old.behave();
-        site.pass().await?;
-        site.pulls("app", "pushed", &fix).await?;
-        site.lacks("app", "deleted").await?;
-        site.done()
+        fixture.pass().await?;
+        fixture.pulls("app", "pushed", &fix).await?;
+        fixture.lacks("app", "deleted").await?;
+        fixture.done()
     })
     .await;
 }
@@ -123,37 +123,39 @@ async fn a_waiting_approval_does_not_apply_to_a_later_push_or_deletion() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deletion_outlasts_its_rule_until_no_rule_of_the_remote_covers_the_repository() {
     scenario("replication-owners", LIMIT, async {
-        let (old, site) = with_mock(1).await?;
+        let (old, fixture) = with_mock(1).await?;
         let [image, _] = ["deleted", "kept"].map(|tag| add(&old, "shop/web", tag));
         add(&old, "bank/api", "1");
-        let set = async |rules: &str| site.set_policy(0, "replication", &format!("rules: {{{rules}}}")).await;
+        let set =
+            async |rules: &str| fixture.set_policy(0, "replication", &format!("rules: {{{rules}}}")).await;
         let (shop, all) =
             ("shop: {from: old, mode: migrate, repos: [shop/**]}", "move: {from: old, mode: migrate}");
         ensure!(set(&format!("{shop}, {all}")).await?.contains("the rule move is shadowed"));
-        site.says(0, "replication status move", "belong to the earlier rule shop").await?;
-        site.ends(0, "delete shop/web:deleted").await?;
-        site.says(0, "replication finish shop", "from the rule shop to move").await?;
-        site.says(0, "replication status move", "the rule shop is finished").await?;
-        site.lacks("shop/web", "deleted").await?;
+        fixture.says(0, "replication status move", "belong to the earlier rule shop").await?;
+        fixture.ends(0, "delete shop/web:deleted").await?;
+        fixture.says(0, "replication finish shop", "from the rule shop to move").await?;
+        fixture.says(0, "replication status move", "the rule shop is finished").await?;
+        fixture.lacks("shop/web", "deleted").await?;
         ensure!(!set(all).await?.contains("warning"));
-        site.says(0, "replication status move", "with the current policy, repositories such as shop/")
+        fixture
+            .says(0, "replication status move", "with the current policy, repositories such as shop/")
             .await?;
-        site.pass().await?;
-        site.lacks("shop/web", "deleted").await?;
+        fixture.pass().await?;
+        fixture.lacks("shop/web", "deleted").await?;
 
         ensure!(
             set("move: {from: old, mode: migrate, repos: [bank/**]}")
                 .await?
                 .contains("covers shop/web any more")
         );
-        site.until_rule(SOON, |rule| rule["caught_up_at"].is_string()).await?;
+        fixture.until_rule(SOON, |rule| rule["caught_up_at"].is_string()).await?;
         old.rule(Rule::new(Twist::Answer(503)));
         set(all).await?;
-        ensure!(site.nodes[0].manifest("shop/web", "deleted").await?.status == 503);
+        ensure!(fixture.nodes[0].manifest("shop/web", "deleted").await?.status == 503);
         old.behave();
-        site.pass().await?;
-        site.pulls("shop/web", "deleted", &image).await?;
-        site.done()
+        fixture.pass().await?;
+        fixture.pulls("shop/web", "deleted", &image).await?;
+        fixture.done()
     })
     .await;
 }

@@ -20,10 +20,10 @@ fn has_trouble(rule: &Value) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_that_the_source_sends_changes_a_copied_image_or_passes_verification() {
     scenario("replication-bad-source", LIMIT * 2, async {
-        let (mut old, site) = with_mock(1).await?;
+        let (mut old, fixture) = with_mock(1).await?;
         let (kept, mut current) = (add(&old, "app", "kept"), add(&old, "app", "moving"));
-        site.set_rule("mode: migrate").await?;
-        site.until_idle().await?;
+        fixture.set_rule("mode: migrate").await?;
+        fixture.until_idle().await?;
         let on = |kind, twist| Rule::new(twist).kind(kind);
         let faults = [
             Rule::new(Twist::Answer(401)),
@@ -45,16 +45,19 @@ async fn nothing_that_the_source_sends_changes_a_copied_image_or_passes_verifica
             let next = add(&old, "app", "moving");
             let (new_tag, new) = (format!("new{number}"), Image::random(&[100]));
             old.add("app", &new_tag, &new);
-            site.ends(0, "replication run move").await?;
-            site.until_rule(SOON, has_trouble).await.context(what.clone())?;
-            site.findings(1).await.context(what.clone())?;
-            site.pulls("app", "kept", &kept).await.context(what.clone())?;
-            site.pulls("app", "moving", &current).await.context(what.clone())?;
+            fixture.ends(0, "replication run move").await?;
+            fixture.until_rule(SOON, has_trouble).await.context(what.clone())?;
+            fixture.findings(1).await.context(what.clone())?;
+            fixture.pulls("app", "kept", &kept).await.context(what.clone())?;
+            fixture.pulls("app", "moving", &current).await.context(what.clone())?;
             old.behave();
-            site.ends(0, "replication run move").await?;
-            site.until_rule(SOON, |rule| is_idle(rule) && !has_trouble(rule)).await.context(what.clone())?;
-            site.pulls("app", &new_tag, &new).await.context(what.clone())?;
-            site.pulls("app", "moving", &next).await.context(what)?;
+            fixture.ends(0, "replication run move").await?;
+            fixture
+                .until_rule(SOON, |rule| is_idle(rule) && !has_trouble(rule))
+                .await
+                .context(what.clone())?;
+            fixture.pulls("app", &new_tag, &new).await.context(what.clone())?;
+            fixture.pulls("app", "moving", &next).await.context(what)?;
             current = next;
         }
 
@@ -64,12 +67,12 @@ async fn nothing_that_the_source_sends_changes_a_copied_image_or_passes_verifica
         empty.down().await;
         empty.address = old.address.clone();
         empty.up().await?;
-        site.pass().await?;
-        site.ends(0, "gc run --now").await?;
-        site.pulls("app", "kept", &kept).await?;
-        site.pulls("app", "moving", &current).await?;
-        site.says(1, "replication finish move", "The rule is not finished").await?;
-        site.done()
+        fixture.pass().await?;
+        fixture.ends(0, "gc run --now").await?;
+        fixture.pulls("app", "kept", &kept).await?;
+        fixture.pulls("app", "moving", &current).await?;
+        fixture.says(1, "replication finish move", "The rule is not finished").await?;
+        fixture.done()
     })
     .await;
 }
@@ -77,7 +80,7 @@ async fn nothing_that_the_source_sends_changes_a_copied_image_or_passes_verifica
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broken_image_fails_alone_and_a_tag_waits_for_its_attachments() {
     scenario("replication-broken-image", LIMIT, async {
-        let (old, site) = with_mock(1).await?;
+        let (old, fixture) = with_mock(1).await?;
         let (good, signed, attested) =
             (add(&old, "app", "good"), add(&old, "app", "signed"), add(&old, "app", "attested"));
         old.add_manifest("app", Some("broken"), Image::random(&[100]).manifest);
@@ -86,27 +89,27 @@ async fn a_broken_image_fails_alone_and_a_tag_waits_for_its_attachments() {
         {
             old.rule(Rule::new(Twist::Answer(500)).path(attachment.blobs[1].0.hex()));
         }
-        site.set_rule("mode: copy").await?;
-        site.until_idle().await?;
-        site.pulls("app", "good", &good).await?;
+        fixture.set_rule("mode: copy").await?;
+        fixture.until_idle().await?;
+        fixture.pulls("app", "good", &good).await?;
         for tag in ["broken", "signed", "attested"] {
-            site.lacks("app", tag).await?;
+            fixture.lacks("app", tag).await?;
         }
-        site.says(1, "replication verify move", "its copy failed: remote old: returned 500").await?;
-        site.says(0, "replication status", "Failed: app:broken: the source lacks the blob").await?;
+        fixture.says(1, "replication verify move", "its copy failed: remote old: returned 500").await?;
+        fixture.says(0, "replication status", "Failed: app:broken: the source lacks the blob").await?;
         ensure!(
-            metrics::read(&site.cluster.nodes[0], "trow_replication_queue", &["state=\"failed\""]).await?
+            metrics::read(&fixture.cluster.nodes[0], "trow_replication_queue", &["state=\"failed\""]).await?
                 >= 3.0
         );
 
         old.behave();
-        site.until_rule(SOON, |rule| rule["failed"] == 1 && is_idle(rule)).await?;
-        site.pulls("app", "signed", &signed).await?;
-        ensure!(site.findings(1).await? == ["app:broken broken_at_source"]);
-        site.says(1, "replication finish move", "--force").await?;
-        site.ends(0, "replication finish move --force").await?;
-        ensure!(site.rule().await?["phase"] == "finished");
-        site.done()
+        fixture.until_rule(SOON, |rule| rule["failed"] == 1 && is_idle(rule)).await?;
+        fixture.pulls("app", "signed", &signed).await?;
+        ensure!(fixture.findings(1).await? == ["app:broken broken_at_source"]);
+        fixture.says(1, "replication finish move", "--force").await?;
+        fixture.ends(0, "replication finish move --force").await?;
+        ensure!(fixture.rule().await?["phase"] == "finished");
+        fixture.done()
     })
     .await;
 }
@@ -115,14 +118,14 @@ async fn a_broken_image_fails_alone_and_a_tag_waits_for_its_attachments() {
 async fn a_cut_download_resumes_where_it_stopped() {
     scenario("replication-resume", LIMIT, async {
         const CUT: u64 = 20 << 20;
-        let (old, site) = with_mock(3).await?;
+        let (old, fixture) = with_mock(3).await?;
         let image = Image::random(&[48 << 20]);
         old.add("app", "1", &image);
         let layer = image.blobs[1].0.hex();
         old.rule(Rule::new(Twist::Truncate(CUT)).method("GET").path(&*layer).times(2));
-        site.set_rule("mode: copy").await?;
-        site.until_idle().await?;
-        site.pulls("app", "1", &image).await?;
+        fixture.set_rule("mode: copy").await?;
+        fixture.until_idle().await?;
+        fixture.pulls("app", "1", &image).await?;
         let start = |range: Option<String>| range?.strip_prefix("bytes=")?.strip_suffix('-')?.parse().ok();
         let downloads = old.seen().into_iter().filter(|request| request.target.contains(&*layer));
         let starts: Vec<u64> = downloads.map(|request| start(request.range).unwrap_or(0)).collect();
@@ -130,7 +133,7 @@ async fn a_cut_download_resumes_where_it_stopped() {
         let repeated: Vec<u64> = starts.windows(2).map(|pair| pair[0] + CUT - pair[1]).collect();
         eprintln!("bytes repeated after each cut: {repeated:?}");
         ensure!(repeated.iter().all(|bytes| *bytes <= 8 << 20));
-        site.done()
+        fixture.done()
     })
     .await;
 }
@@ -138,30 +141,30 @@ async fn a_cut_download_resumes_where_it_stopped() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_miss_is_503_while_the_source_is_down_until_the_rule_has_caught_up() {
     scenario("replication-outage", LIMIT, async {
-        let (mut old, site) = with_mock(1).await?;
+        let (mut old, fixture) = with_mock(1).await?;
         let image = add(&old, "app", "1");
         let failed = add(&old, "app", "failed");
         old.rule(Rule::new(Twist::Answer(403)).path(failed.blobs[1].0.hex()));
         old.down().await;
-        site.set_rule("mode: migrate").await?;
-        let answer = site.nodes[0].manifest("app", "1").await?;
+        fixture.set_rule("mode: migrate").await?;
+        let answer = fixture.nodes[0].manifest("app", "1").await?;
         ensure!(answer.status == 503 && answer.header("retry-after").is_some(), "{answer}");
-        site.until_rule(SOON, has_trouble).await?;
-        site.says(0, "replication status", "Stalled: ").await?;
+        fixture.until_rule(SOON, has_trouble).await?;
+        fixture.says(0, "replication status", "Stalled: ").await?;
         let lag = async || {
-            metrics::read(&site.cluster.nodes[0], "trow_replication_lag_seconds", &["rule=\"move\""]).await
+            metrics::read(&fixture.cluster.nodes[0], "trow_replication_lag_seconds", &["rule=\"move\""]).await
         };
         until("the lag grows", SOON, async || Ok(lag().await? >= 2.0)).await?;
 
         old.up().await?;
-        site.until_rule(SOON, |rule| rule["caught_up_at"].is_string()).await?;
+        fixture.until_rule(SOON, |rule| rule["caught_up_at"].is_string()).await?;
         old.down().await;
-        site.pulls("app", "1", &image).await?;
-        ensure!(site.nodes[0].manifest("app", "failed").await?.status == 503);
-        ensure!(site.nodes[0].tags("app").await?.to_string().contains(r#"["1","failed"]"#));
-        let answer = site.nodes[0].manifest("app", "2").await?;
+        fixture.pulls("app", "1", &image).await?;
+        ensure!(fixture.nodes[0].manifest("app", "failed").await?.status == 503);
+        ensure!(fixture.nodes[0].tags("app").await?.to_string().contains(r#"["1","failed"]"#));
+        let answer = fixture.nodes[0].manifest("app", "2").await?;
         ensure!(answer.status == 404 && answer.header("warning").is_some(), "{answer:?}");
-        site.done()
+        fixture.done()
     })
     .await;
 }
@@ -169,27 +172,27 @@ async fn a_miss_is_503_while_the_source_is_down_until_the_rule_has_caught_up() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_small_image_is_copied_while_eight_large_downloads_are_stalled() {
     scenario("replication-download-slots", LIMIT, async {
-        let ((old, site), hold) = (with_mock(1).await?, Hold::default());
+        let ((old, fixture), hold) = (with_mock(1).await?, Hold::default());
         let large: Vec<Image> = (0..10).map(|_| Image::random(&[2 << 20])).collect();
         for (tag, image) in large.iter().enumerate() {
             old.add("large", &tag.to_string(), image);
             old.rule(Rule::new(Twist::Half(1000, hold.clone())).path(image.blobs[1].0.hex()));
         }
-        site.set_rule("mode: copy").await?;
+        fixture.set_rule("mode: copy").await?;
         hold.reached(8, SOON).await?;
 
         let small = add(&old, "small", "1");
-        site.ends(0, "replication run move").await?;
-        let is_copied = async || site.pulls("small", "1", &small).await.map(|()| true);
+        fixture.ends(0, "replication run move").await?;
+        let is_copied = async || fixture.pulls("small", "1", &small).await.map(|()| true);
         until("the small image is copied", SOON, is_copied).await?;
         let layers = large.iter().map(|image| format!("/v2/large/blobs/{}", image.blobs[1].0));
         let started = layers.filter(|path| old.asked("GET", path) > 0).count();
         ensure!(started == 8, "{started} large downloads have started");
 
         hold.release();
-        site.until_idle().await?;
-        ensure!(site.findings(0).await?.is_empty());
-        site.done()
+        fixture.until_idle().await?;
+        ensure!(fixture.findings(0).await?.is_empty());
+        fixture.done()
     })
     .await;
 }
@@ -206,15 +209,15 @@ async fn repositories_that_the_source_rejects_or_cannot_read_do_not_stall_the_ot
         old.rule(Rule::new(Twist::Answer(503)).path("/v2/broken/"));
         let (image, user) = (add(&old, "works", "1"), Some((ROBOT.0.to_owned(), ROBOT.1.to_owned())));
         old.guard(Some(Guard::Bearer { realm: format!("http://{HOST}{}", Guard::REALM), user }));
-        let site =
+        let fixture =
             TestCluster::start(Plan::of(1).config(&remote_with_login(&old.address, dir.path(), ROBOT)?))
                 .await?;
-        site.set_policy(0, "access", "rules: [{who: [anyone], can: [pull], repos: ['**']}]").await?;
-        site.set_rule("mode: copy").await?;
-        let rule = site.until_idle().await?;
+        fixture.set_policy(0, "access", "rules: [{who: [anyone], can: [pull], repos: ['**']}]").await?;
+        fixture.set_rule("mode: copy").await?;
+        let rule = fixture.until_idle().await?;
         ensure!(rule["failed"] == 6 && rule["problem"].is_null(), "{rule}");
-        site.pulls("works", "1", &image).await?;
-        site.done()
+        fixture.pulls("works", "1", &image).await?;
+        fixture.done()
     })
     .await;
 }

@@ -97,38 +97,39 @@ async fn run() -> Result<()> {
     let proxy = TokenProxy::start(&old.address, HOST, ROBOT).await?;
     // The small copy is slowed down, so that it is still running at the third kill.
     let settings = remote_with_login(&proxy.address, dir.path(), ROBOT)? + size("rate = 150", "");
-    let mut site = TestCluster::start(Plan::of(3).config(&settings)).await?;
-    site.set_policy(0, "access", "rules: [{who: [anyone], can: [pull], repos: ['**']}]").await?;
+    let mut fixture = TestCluster::start(Plan::of(3).config(&settings)).await?;
+    fixture.set_policy(0, "access", "rules: [{who: [anyone], can: [pull], repos: ['**']}]").await?;
 
     let (began, total) = (std::time::Instant::now(), (repos * tags) as u64);
-    site.set_rule("mode: copy").await?;
+    fixture.set_rule("mode: copy").await?;
     for sixths in 1..=3 {
-        let rule = site
+        let rule = fixture
             .until_rule(LIMIT * 2, |rule| rule["copied_tags"].as_u64() >= Some(total * sixths / 6))
             .await?;
         ensure!(!is_idle(&rule), "the copy ended before kill {sixths}");
-        let leader = site.cluster.leader(SOON).await?;
-        site.cluster.nodes[leader].kill();
-        site.cluster.start_all().await?;
+        let leader = fixture.cluster.leader(SOON).await?;
+        fixture.cluster.nodes[leader].kill();
+        fixture.cluster.start_all().await?;
     }
-    let rule = site.until_rule(LIMIT * 2, is_idle).await?;
+    let rule = fixture.until_rule(LIMIT * 2, is_idle).await?;
     eprintln!(
         "{repos} repositories in {:.1?} and {} requests: {rule}",
         began.elapsed(),
         proxy.take_requests().len()
     );
     ensure!(rule["failed"] == 0 && rule["conflicts"] == 0 && rule["copied_tags"] == total + 3, "{rule}");
-    let checks = seeded.iter().zip(site.nodes.iter().cycle()).map(|(repo, node)| has_everything(node, repo));
+    let checks =
+        seeded.iter().zip(fixture.nodes.iter().cycle()).map(|(repo, node)| has_everything(node, repo));
     stream::iter(checks).buffer_unordered(6).try_collect::<()>().await?;
     for form in SIGNATURE_FORMS {
-        let image = format!("{}/signed:v1", site.cluster.nodes[1].client);
+        let image = format!("{}/signed:v1", fixture.cluster.nodes[1].client);
         let flags = "verify --insecure-ignore-tlog=true --allow-http-registry --key cosign.pub";
         cosign.run(&flags.split(' ').chain([form, &image]).collect::<Vec<_>>()).await?;
     }
 
-    site.ends(0, "delete team/app0:v2").await?;
-    site.ends(0, "replication run move").await?;
-    site.until_rule(LIMIT, is_idle).await?;
+    fixture.ends(0, "delete team/app0:v2").await?;
+    fixture.ends(0, "replication run move").await?;
+    fixture.until_rule(LIMIT, is_idle).await?;
     let requests = proxy.take_requests();
     let count =
         |method, kind| requests.iter().filter(|request| request.0 == method && request.1 == kind).count();
@@ -138,33 +139,33 @@ async fn run() -> Result<()> {
     );
     ensure!(count(Method::HEAD, Kind::Manifest) as u64 >= total, "the second pass skips tags");
     eprintln!("the second pass sent {} requests", requests.len());
-    site.lacks("team/app0", "v2").await?;
-    ensure!(site.findings(0).await? == ["team/app0:v2 changed_here"]);
+    fixture.lacks("team/app0", "v2").await?;
+    ensure!(fixture.findings(0).await? == ["team/app0:v2 changed_here"]);
 
-    planted_faults(&site, &client, &seeded).await?;
-    site.done()
+    planted_faults(&fixture, &client, &seeded).await?;
+    fixture.done()
 }
 
 /// A moved tag, a new signature and a blob without replicas are found, and are copied again.
-async fn planted_faults(site: &TestCluster, old: &Client, seeded: &[Seeded]) -> Result<()> {
+async fn planted_faults(fixture: &TestCluster, old: &Client, seeded: &[Seeded]) -> Result<()> {
     let moved = push(old, "team/app1", Some("v1")).await?;
     let signature = signature_tag(&seeded[2].images[1].digest);
     push(old, "team/app2", Some(&signature)).await?;
-    site.cluster.settled(LIMIT).await?;
+    fixture.cluster.settled(LIMIT).await?;
     let damaged = &seeded[3].images[1];
-    for node in &site.cluster.nodes {
+    for node in &fixture.cluster.nodes {
         std::fs::remove_file(node.file_of(&damaged.blobs[1].0))?;
     }
-    let findings = site.findings(1).await?;
+    let findings = fixture.findings(1).await?;
     let faults = ["team/app1:v1".to_owned(), format!("team/app2:{signature}"), "team/app3:v1".to_owned()];
     ensure!(findings[1..] == faults.map(|image| format!("{image} missing")), "{findings:?}");
 
-    site.says(1, "replication finish move", "run `trow scrub`").await?;
-    site.ends(1, "scrub").await?;
-    site.says(1, "replication verify move", "`trow replication approve move IMAGE`").await?;
-    site.ends(0, "replication approve move team/app3:v1").await?;
-    site.says(0, "replication finish move", "The rule move is finished").await?;
-    site.pulls("team/app1", "v1", &moved).await?;
-    site.pulls("team/app3", "v1", damaged).await?;
-    site.lacks("team/app0", "v2").await
+    fixture.says(1, "replication finish move", "run `trow scrub`").await?;
+    fixture.ends(1, "scrub").await?;
+    fixture.says(1, "replication verify move", "`trow replication approve move IMAGE`").await?;
+    fixture.ends(0, "replication approve move team/app3:v1").await?;
+    fixture.says(0, "replication finish move", "The rule move is finished").await?;
+    fixture.pulls("team/app1", "v1", &moved).await?;
+    fixture.pulls("team/app3", "v1", damaged).await?;
+    fixture.lacks("team/app0", "v2").await
 }

@@ -36,14 +36,14 @@ const POLICIES: [&[(&str, &str, &str)]; 4] = [
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_sequence_undoes_a_deletion_overwrites_a_push_or_passes_verification_too_early() {
     scenario("replication-model", size(LIMIT, LIMIT * 10), async {
-        let (old, mut site) = with_mock(3).await?;
-        site.set_policy(0, "access", ANYONE_DELETES).await?;
+        let (old, mut fixture) = with_mock(3).await?;
+        fixture.set_policy(0, "access", ANYONE_DELETES).await?;
         let only = std::env::var("TROW_SEED").ok().map(|seed| seed.parse()).transpose()?;
         for seed in only.map_or(1..=size(2, 40), |seed| seed..=seed) {
             let rng = StdRng::seed_from_u64(seed);
             let mut run = Run {
                 old: &old,
-                site: &mut site,
+                fixture: &mut fixture,
                 seed,
                 rng,
                 promises: Promises::default(),
@@ -52,14 +52,14 @@ async fn no_sequence_undoes_a_deletion_overwrites_a_push_or_passes_verification_
             };
             run.run().await.with_context(|| format!("with TROW_SEED={seed}"))?;
         }
-        site.done()
+        fixture.done()
     })
     .await;
 }
 
 struct Run<'a> {
     old: &'a Upstream,
-    site: &'a mut TestCluster,
+    fixture: &'a mut TestCluster,
     /// It also names the run's repositories and rules.
     seed: u64,
     rng: StdRng,
@@ -131,7 +131,7 @@ impl Run<'_> {
 
     /// Runs a command that may be rejected. Returns whether it succeeded.
     async fn trow(&self, line: &str) -> Result<bool> {
-        let (cluster, words): (_, Vec<_>) = (&self.site.cluster, line.split(' ').collect());
+        let (cluster, words): (_, Vec<_>) = (&self.fixture.cluster, line.split(' ').collect());
         match cluster.admin.run(&cluster.nodes[0].client, &words).await? {
             (code @ (0 | 1), ..) => Ok(code == 0),
             (code, _, why) => bail!("trow {line} exits with {code}: {why}"),
@@ -140,7 +140,7 @@ impl Run<'_> {
 
     /// Returns the digest that a client gets, or with `is_local`, the one that is stored.
     async fn resolve(&self, repo: &str, reference: &str, is_local: bool) -> Result<Option<Digest>> {
-        let node = &self.site.nodes[0];
+        let node = &self.fixture.nodes[0];
         let request = node.request(Method::HEAD, &format!("/v2/{repo}/manifests/{reference}"));
         let request = if is_local { request.header("trow-replication", "1") } else { request };
         let answer = node.send("HEAD", request).await?;
@@ -154,7 +154,7 @@ impl Run<'_> {
 
     async fn push(&mut self, name: Name) -> Result<()> {
         let image = Image::random(&[100]);
-        match image.push(&self.site.nodes[0], &name.0, &name.1).await? {
+        match image.push(&self.fixture.nodes[0], &name.0, &name.1).await? {
             answer if answer.status == 201 => self.promises.pushed(name, image.digest),
             answer => ensure!(answer.to_string().contains("being migrated"), "{answer}"),
         }
@@ -163,7 +163,7 @@ impl Run<'_> {
 
     async fn delete(&mut self, name: Name) -> Result<()> {
         let Some(digest) = self.resolve(&name.0, &name.1, true).await? else { return Ok(()) };
-        let node = &self.site.nodes[0];
+        let node = &self.fixture.nodes[0];
         let request = node.request(Method::DELETE, &format!("/v2/{}/manifests/{}", name.0, name.1));
         match node.send("DELETE", request.header("if-match", format!("\"{digest}\""))).await? {
             answer if answer.status == 202 => self.promises.deleted(name, digest),
@@ -174,7 +174,7 @@ impl Run<'_> {
 
     async fn purge(&mut self, name: Name) -> Result<()> {
         let Some(digest) = self.resolve(&name.0, &name.1, true).await? else { return Ok(()) };
-        self.site.ends(0, &format!("delete {}@{digest} --purge", name.0)).await?;
+        self.fixture.ends(0, &format!("delete {}@{digest} --purge", name.0)).await?;
         self.promises.purged(name.0, digest);
         Ok(())
     }
@@ -213,7 +213,7 @@ impl Run<'_> {
             format!("\n  {name}{}: {{from: old, mode: {mode}, repos: ['{}']}}", self.seed, self.repo(repos))
         };
         let text = format!("rules:{}", rules.iter().map(line).collect::<String>());
-        if self.site.set_policy(0, "replication", &text).await?.contains("was removed or replaced") {
+        if self.fixture.set_policy(0, "replication", &text).await?.contains("was removed or replaced") {
             self.promises.queued.clear();
         }
         self.rules = rules;
@@ -265,7 +265,7 @@ impl Run<'_> {
     }
 
     async fn change_leader(&mut self) -> Result<()> {
-        let cluster = &mut self.site.cluster;
+        let cluster = &mut self.fixture.cluster;
         let leader = cluster.leader(SOON).await?;
         cluster.nodes[leader].signal(Signal::TERM);
         cluster.nodes[leader].wait(SOON)?;
@@ -274,14 +274,14 @@ impl Run<'_> {
     }
 
     async fn active_rules(&self) -> Result<Vec<Value>> {
-        let rules = self.site.json("replication status").await?["rules"].take();
+        let rules = self.fixture.json("replication status").await?["rules"].take();
         Ok(rules.as_array().into_iter().flatten().filter(|rule| rule["phase"] == "active").cloned().collect())
     }
 
     /// Runs a pass of each rule, until it ends or stalls.
     async fn pass(&self) -> Result<()> {
         for rule in self.active_rules().await? {
-            self.site
+            self.fixture
                 .ends(0, &format!("replication run {}", rule["name"].as_str().unwrap_or_default()))
                 .await?;
         }

@@ -15,17 +15,17 @@ use super::rules::{add, index, remote, with_mock};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_node_serves_uncopied_images_and_stores_nothing() {
     scenario("replication-relay", LIMIT, async {
-        let (old, site) = with_mock(3).await?;
+        let (old, fixture) = with_mock(3).await?;
         let image = add(&old, "app", "old");
-        site.set_rule("mode: migrate, paused: true").await?;
-        site.push("app", "new").await?;
-        site.pulls("app", "old", &image).await?;
-        let (node, (layer, content)) = (&site.nodes[1], image.blobs[1]);
+        fixture.set_rule("mode: migrate, paused: true").await?;
+        fixture.push("app", "new").await?;
+        fixture.pulls("app", "old", &image).await?;
+        let (node, (layer, content)) = (&fixture.nodes[1], image.blobs[1]);
         let part = node.blob_range("app", &layer, 100, 199).await?;
         ensure!(part.status == 206 && part.body == content.bytes().slice(100..200), "{part}");
         let list: Value = serde_json::from_slice(&node.tags("app").await?.body)?;
         ensure!(list["tags"] == json!(["new", "old"]), "{list}");
-        ensure!(site.files(&image) == 0 && site.rule().await?["last_relayed_at"].is_string());
+        ensure!(fixture.files(&image) == 0 && fixture.rule().await?["last_relayed_at"].is_string());
 
         old.rule(Rule::new(Twist::Wrong(50)));
         ensure!(node.pull_blob("app", &layer).await.is_err(), "a corrupt blob was sent to its end");
@@ -33,14 +33,14 @@ async fn every_node_serves_uncopied_images_and_stores_nothing() {
         ensure!(node.manifest("app", "old").await?.status == 503);
         old.behave();
 
-        site.says(1, "delete app:old", "is still being migrated").await?;
-        site.ends(0, "delete app:new --purge").await?;
-        site.set_rule("mode: migrate").await?;
-        site.until_idle().await?;
-        site.ends(0, &format!("delete app@{}", image.digest)).await?;
-        site.lacks("app", "old").await?;
-        site.lacks("app", &image.digest.to_string()).await?;
-        site.done()
+        fixture.says(1, "delete app:old", "is still being migrated").await?;
+        fixture.ends(0, "delete app:new --purge").await?;
+        fixture.set_rule("mode: migrate").await?;
+        fixture.until_idle().await?;
+        fixture.ends(0, &format!("delete app@{}", image.digest)).await?;
+        fixture.lacks("app", "old").await?;
+        fixture.lacks("app", &image.digest.to_string()).await?;
+        fixture.done()
     })
     .await;
 }
@@ -48,11 +48,11 @@ async fn every_node_serves_uncopied_images_and_stores_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pushes_can_use_uncopied_parts_and_respect_uncopied_tags() {
     scenario("replication-pushes", LIMIT, async {
-        let (old, site) = with_mock(3).await?;
+        let (old, fixture) = with_mock(3).await?;
         let [child, base, taken, _] = ["child", "base", "taken", "replaced"].map(|tag| add(&old, "app", tag));
         old.rule(Rule::new(Twist::Answer(403)).kind(Kind::Tags));
-        site.set_rule("mode: migrate").await?;
-        let node = &site.nodes[2];
+        fixture.set_rule("mode: migrate").await?;
+        let node = &fixture.nodes[2];
 
         let answer = node.put_manifest("app", "multi", INDEX, index(&[&child])).await?;
         ensure!(answer.status == 201, "an index of an uncopied image: {answer}");
@@ -68,17 +68,17 @@ async fn pushes_can_use_uncopied_parts_and_respect_uncopied_tags() {
         let answer =
             node.send("create", request.header("if-none-match", "*").body(derived.manifest.clone())).await?;
         ensure!(answer.status == 412, "creating an uncopied tag: {answer}");
-        let replacement = site.push("app", "replaced").await?;
+        let replacement = fixture.push("app", "replaced").await?;
 
         old.behave();
-        site.ends(0, "replication finish move").await?;
+        fixture.ends(0, "replication finish move").await?;
         drop(old);
         for (tag, image) in
             [("child", &child), ("derived", &derived), ("taken", &taken), ("replaced", &replacement)]
         {
-            site.pulls("app", tag, image).await?;
+            fixture.pulls("app", tag, image).await?;
         }
-        site.done()
+        fixture.done()
     })
     .await;
 }
@@ -88,15 +88,17 @@ async fn admission_finds_uncopied_images() {
     scenario("replication-admission", LIMIT, async {
         let old = Upstream::start().await?;
         let settings = format!("server.hostnames = ['registry.test']\n{}", remote(&old.address));
-        let site = TestCluster::start(Plan::of(1).config(&settings)).await?;
+        let fixture = TestCluster::start(Plan::of(1).config(&settings)).await?;
         add(&old, "app", "1");
-        site.set_rule("mode: migrate, paused: true").await?;
-        site.set_policy(0, "policy", "allow: [{image: 'registry.test/**', require: [exists]}]").await?;
-        site.ends(0, "policy test registry.test/app:1").await?;
-        ensure!(site.ends(0, "policy test registry.test/app:2").await.is_err());
-        site.set_policy(0, "policy", "allow: [{image: 'registry.test/**', require: [replicated]}]").await?;
-        site.says(1, "policy test registry.test/app:1", "still being copied").await?;
-        site.done()
+        fixture.set_rule("mode: migrate, paused: true").await?;
+        fixture.set_policy(0, "policy", "allow: [{image: 'registry.test/**', require: [exists]}]").await?;
+        fixture.ends(0, "policy test registry.test/app:1").await?;
+        ensure!(fixture.ends(0, "policy test registry.test/app:2").await.is_err());
+        fixture
+            .set_policy(0, "policy", "allow: [{image: 'registry.test/**', require: [replicated]}]")
+            .await?;
+        fixture.says(1, "policy test registry.test/app:1", "still being copied").await?;
+        fixture.done()
     })
     .await;
 }

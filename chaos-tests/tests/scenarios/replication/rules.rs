@@ -41,8 +41,8 @@ pub fn remote_with_login(address: &str, dir: &Path, (username, password): (&str,
 /// Starts an empty mock registry, and a cluster that has it as its remote.
 pub async fn with_mock(nodes: usize) -> Result<(Upstream, TestCluster)> {
     let old = Upstream::start().await?;
-    let site = TestCluster::start(Plan::of(nodes).config(&remote(&old.address))).await?;
-    Ok((old, site))
+    let fixture = TestCluster::start(Plan::of(nodes).config(&remote(&old.address))).await?;
+    Ok((old, fixture))
 }
 
 /// Adds a new image to a mock registry.

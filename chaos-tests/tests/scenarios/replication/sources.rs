@@ -52,29 +52,29 @@ async fn migrate(dialect: Dialect) -> Result<()> {
     if matches!(dialect, Dialect::Distribution | Dialect::GitLab | Dialect::Ecr) {
         old.rule(Rule::new(Twist::Redirect(format!("http://{}{{path}}", bucket.address))).path("/blobs/"));
     }
-    let site =
+    let fixture =
         TestCluster::start(Plan::of(1).config(&remote_with_login(&old.address, dir.path(), ROBOT)?)).await?;
-    site.set_policy(
+    fixture.set_policy(
         0,
         "access",
         "rules: [{who: [anyone], can: [push], repos: ['**']}]\nimmutable: [{repos: ['**'], tags: ['v*']}]",
     )
     .await?;
 
-    site.set_rule("mode: migrate, paused: true").await?;
-    has_referrer(&site, &signed, &referrer).await?;
-    site.pulls("shop/c", "3", &images[8].2).await?;
-    site.lacks("other/new", "v1").await?;
-    site.push("other/new", "v1").await?;
-    site.lacks("shop/c", "v1").await?;
-    site.push("shop/c", "v1").await?;
-    site.set_rule("mode: migrate").await?;
-    site.until_idle().await?;
+    fixture.set_rule("mode: migrate, paused: true").await?;
+    has_referrer(&fixture, &signed, &referrer).await?;
+    fixture.pulls("shop/c", "3", &images[8].2).await?;
+    fixture.lacks("other/new", "v1").await?;
+    fixture.push("other/new", "v1").await?;
+    fixture.lacks("shop/c", "v1").await?;
+    fixture.push("shop/c", "v1").await?;
+    fixture.set_rule("mode: migrate").await?;
+    fixture.until_idle().await?;
     // A pass finds a new referrer through the API, and sends one request per repository if there is none.
     let late = add_referrer(&old, "shop/b", &images[4].2)?;
     bucket.add("shop/b", "late", &late);
     old.forget();
-    site.pass().await?;
+    fixture.pass().await?;
     match dialect {
         Dialect::Zot | Dialect::Ecr | Dialect::Quay | Dialect::Artifactory => {
             images.push(("shop/b", late.digest.to_string(), late));
@@ -85,7 +85,7 @@ async fn migrate(dialect: Dialect) -> Result<()> {
             ensure!(requests == 1, "{requests} requests for referrers");
         }
     }
-    let report = site.ends(0, "replication finish move").await?;
+    let report = fixture.ends(0, "replication finish move").await?;
     ensure!(report.contains("such as f/docker/library/nginx") == (dialect == Dialect::Trow0), "{report}");
     ensure!(report.contains("ignores the case of tags") == (dialect == Dialect::Gitea), "{report}");
     ensure!(
@@ -93,19 +93,19 @@ async fn migrate(dialect: Dialect) -> Result<()> {
         "the bucket got credentials"
     );
     drop((old, bucket));
-    let list: Value = serde_json::from_slice(&site.nodes[0].tags("shop/b").await?.body)?;
+    let list: Value = serde_json::from_slice(&fixture.nodes[0].tags("shop/b").await?.body)?;
     ensure!(list["tags"] == serde_json::json!(["1", "2", "3"]), "{list}");
     for (repo, reference, image) in &images {
-        site.pulls(repo, reference, image).await?;
+        fixture.pulls(repo, reference, image).await?;
     }
-    has_referrer(&site, &signed, &referrer).await?;
-    site.done()
+    has_referrer(&fixture, &signed, &referrer).await?;
+    fixture.done()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_denial_of_something_that_exists_fails_the_image_and_names_the_request() {
     scenario("replication-denials", LIMIT, async {
-        let (old, site) = with_mock(1).await?;
+        let (old, fixture) = with_mock(1).await?;
         old.imitate(Dialect::Artifactory);
         let [signed, other, short] = ["signed", "other", "short"].map(|tag| add(&old, "app", tag));
         let signature = signature_tag(&signed.digest);
@@ -114,15 +114,15 @@ async fn a_denial_of_something_that_exists_fails_the_image_and_names_the_request
         requests.iter().for_each(|path| old.rule(Rule::new(Twist::Answer(403)).path(path)));
         let layer = format!("/blobs/{}", short.blobs[0].0);
         old.rule(Rule::new(Twist::Header("content-length", "7".into())).method("HEAD").path(layer));
-        site.set_rule("mode: copy, paused: true").await?;
-        site.says(1, "replication verify move", "has 7 bytes, but its manifest says").await?;
-        site.set_rule("mode: copy").await?;
-        site.until_idle().await?;
+        fixture.set_rule("mode: copy, paused: true").await?;
+        fixture.says(1, "replication verify move", "has 7 bytes, but its manifest says").await?;
+        fixture.set_rule("mode: copy").await?;
+        fixture.until_idle().await?;
         for (tag, request) in ["signed", "other"].into_iter().zip(requests) {
-            site.lacks("app", tag).await?;
-            site.says(0, "replication status move", &format!("(request: /v2/app/{request})")).await?;
+            fixture.lacks("app", tag).await?;
+            fixture.says(0, "replication status move", &format!("(request: /v2/app/{request})")).await?;
         }
-        site.done()
+        fixture.done()
     })
     .await;
 }
@@ -130,31 +130,31 @@ async fn a_denial_of_something_that_exists_fails_the_image_and_names_the_request
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_odd_response_does_not_hide_attachments() {
     scenario("replication-odd-responses", LIMIT, async {
-        let (old, site) = with_mock(1).await?;
+        let (old, fixture) = with_mock(1).await?;
         let [gone, signed] = ["1", "2"].map(|tag| add(&old, "app", tag));
         // The source reports other misses with 404, so this denial is no miss, although the list lacks the tag.
         let tag = signature_tag(&signed.digest);
         let signature = add(&old, "app", &tag);
         old.rule(Rule::new(Twist::Omit(tag.clone())));
         old.rule(Rule::new(Twist::Answer(403)).path(&tag).times(2));
-        site.set_rule("mode: copy").await?;
-        site.until_idle().await?;
-        site.pass().await?;
-        site.pulls("app", &tag, &signature).await?;
+        fixture.set_rule("mode: copy").await?;
+        fixture.until_idle().await?;
+        fixture.pass().await?;
+        fixture.pulls("app", &tag, &signature).await?;
 
         // A 404 for the referrers of a deleted manifest does not show that there is no such API.
         old.rule(Rule::new(Twist::Answer(404)).path(gone.digest.to_string()));
         let referrer = add_referrer(&old, "app", &signed)?;
-        site.pass().await?;
-        site.pulls("app", &referrer.digest.to_string(), &referrer).await?;
-        site.done()
+        fixture.pass().await?;
+        fixture.pulls("app", &referrer.digest.to_string(), &referrer).await?;
+        fixture.done()
     })
     .await;
 }
 
-async fn has_referrer(site: &TestCluster, subject: &Image, referrer: &Image) -> Result<()> {
-    let request = site.nodes[0].request(Method::GET, &format!("/v2/shop/a/referrers/{}", subject.digest));
-    let list: Value = serde_json::from_slice(&site.nodes[0].send("referrers", request).await?.body)?;
+async fn has_referrer(fixture: &TestCluster, subject: &Image, referrer: &Image) -> Result<()> {
+    let request = fixture.nodes[0].request(Method::GET, &format!("/v2/shop/a/referrers/{}", subject.digest));
+    let list: Value = serde_json::from_slice(&fixture.nodes[0].send("referrers", request).await?.body)?;
     ensure!(
         list["manifests"][0]["digest"] == referrer.digest.to_string() && list["manifests"][1].is_null(),
         "{list}"
@@ -172,12 +172,14 @@ async fn another_trow_is_copied_with_the_repositories_that_its_anonymous_catalog
         old.set_policy(0, "access", access).await?;
         let token = std::fs::read_to_string(&old.cluster.admin.token_file)?;
         let remote = remote_with_login(&old.cluster.nodes[0].client, dir.path(), ("admin", token.trim()))?;
-        let site = TestCluster::start(Plan::of(1).config(&remote)).await?;
-        site.set_policy(0, "access", access).await?;
-        site.set_rule("mode: copy, repos: ['shop/**'], prefix: {source: shop, target: from/paris}").await?;
-        site.ends(0, "replication finish move").await?;
-        site.pulls("from/paris/app", "1", &image).await?;
-        old.done().and(site.done())
+        let fixture = TestCluster::start(Plan::of(1).config(&remote)).await?;
+        fixture.set_policy(0, "access", access).await?;
+        fixture
+            .set_rule("mode: copy, repos: ['shop/**'], prefix: {source: shop, target: from/paris}")
+            .await?;
+        fixture.ends(0, "replication finish move").await?;
+        fixture.pulls("from/paris/app", "1", &image).await?;
+        old.done().and(fixture.done())
     })
     .await;
 }
@@ -186,17 +188,18 @@ async fn another_trow_is_copied_with_the_repositories_that_its_anonymous_catalog
 async fn a_remote_that_leads_to_this_cluster_is_an_error_and_not_an_empty_source() {
     scenario("replication-loop", LIMIT, async {
         let old = Upstream::start().await?;
-        let site = TestCluster::start(Plan::of(1).config(&remote(&old.address))).await?;
-        site.push("app", "1").await?;
-        old.rule(Rule::new(Twist::Redirect(format!("http://{}{{path}}", site.cluster.nodes[0].client))));
-        site.set_rule("mode: migrate").await?;
-        site.until_rule(SOON, |rule| {
-            rule["problem"].as_str().is_some_and(|why| why.contains("set connect_to"))
-        })
-        .await?;
-        ensure!(site.nodes[0].manifest("app", "2").await?.status == 503);
-        site.says(1, "replication verify move", "set connect_to").await?;
-        site.done()
+        let fixture = TestCluster::start(Plan::of(1).config(&remote(&old.address))).await?;
+        fixture.push("app", "1").await?;
+        old.rule(Rule::new(Twist::Redirect(format!("http://{}{{path}}", fixture.cluster.nodes[0].client))));
+        fixture.set_rule("mode: migrate").await?;
+        fixture
+            .until_rule(SOON, |rule| {
+                rule["problem"].as_str().is_some_and(|why| why.contains("set connect_to"))
+            })
+            .await?;
+        ensure!(fixture.nodes[0].manifest("app", "2").await?.status == 503);
+        fixture.says(1, "replication verify move", "set connect_to").await?;
+        fixture.done()
     })
     .await;
 }
@@ -204,16 +207,16 @@ async fn a_remote_that_leads_to_this_cluster_is_an_error_and_not_an_empty_source
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_image_needs_one_manifest_request_unless_the_source_limits_pulls() {
     scenario("replication-requests", LIMIT, async {
-        let (old, site) = with_mock(1).await?;
+        let (old, fixture) = with_mock(1).await?;
         let requests = |reference: &str| {
             ["HEAD", "GET"].map(|method| old.asked(method, &format!("/v2/app/manifests/{reference}")))
         };
         add(&old, "app", "first");
-        site.set_rule("mode: copy").await?;
-        site.until_idle().await?;
+        fixture.set_rule("mode: copy").await?;
+        fixture.until_idle().await?;
         let image = add(&old, "app", "new");
-        site.pass().await?;
-        site.pulls("app", "new", &image).await?;
+        fixture.pass().await?;
+        fixture.pulls("app", "new", &image).await?;
         let counts = [requests("new"), requests(&image.digest.to_string())];
         ensure!(counts == [[0, 1], [0, 0]], "{counts:?}");
 
@@ -221,20 +224,20 @@ async fn a_new_image_needs_one_manifest_request_unless_the_source_limits_pulls()
         let schema_1 = "application/vnd.docker.distribution.manifest.v1+prettyjws";
         old.rule(Rule::new(Twist::Header("content-type", schema_1.into())).path("/manifests/legacy"));
         old.add_manifest("app", Some("legacy"), r#"{"schemaVersion":1}"#.into());
-        site.pass().await?;
-        site.pass().await?;
-        site.says(0, "replication status", "it is a Docker schema 1 image").await?;
+        fixture.pass().await?;
+        fixture.pass().await?;
+        fixture.says(0, "replication status", "it is a Docker schema 1 image").await?;
         let [heads, gets] = requests("legacy");
         ensure!(heads > 0 && gets == 1, "{heads} HEADs and {gets} GETs");
 
         // Another tag of a copied image now costs no pull.
         old.rule(Rule::new(Twist::Header("ratelimit-remaining", "90;w=21600".into())));
         old.add("app", "alias", &image);
-        site.pass().await?;
-        site.pulls("app", "alias", &image).await?;
+        fixture.pass().await?;
+        fixture.pulls("app", "alias", &image).await?;
         let counts = [requests("alias"), requests(&image.digest.to_string())];
         ensure!(counts == [[1, 0], [0, 0]], "{counts:?}");
-        site.done()
+        fixture.done()
     })
     .await;
 }
@@ -242,21 +245,21 @@ async fn a_new_image_needs_one_manifest_request_unless_the_source_limits_pulls()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_manifest_without_a_digest_header_is_tagged_only_if_the_source_serves_it_by_digest() {
     scenario("replication-no-digest-header", LIMIT, async {
-        let (old, site) = with_mock(1).await?;
+        let (old, fixture) = with_mock(1).await?;
         old.rule(Rule::new(Twist::Without("docker-content-digest")));
         let current = add(&old, "app", "moving");
-        site.set_rule("mode: copy").await?;
-        site.until_idle().await?;
+        fixture.set_rule("mode: copy").await?;
+        fixture.until_idle().await?;
         // Like a body that was altered in transit, these have digests that the source does not know.
         for tag in ["moving", "new"] {
             let path = format!("/manifests/{}", add(&old, "app", tag).digest);
             old.rule(Rule::new(Twist::Answer(404)).path(path));
         }
-        site.pass().await?;
-        site.pulls("app", "moving", &current).await?;
-        site.lacks("app", "new").await?;
-        site.says(0, "replication status", "the source lacks the manifest").await?;
-        site.done()
+        fixture.pass().await?;
+        fixture.pulls("app", "moving", &current).await?;
+        fixture.lacks("app", "new").await?;
+        fixture.says(0, "replication status", "the source lacks the manifest").await?;
+        fixture.done()
     })
     .await;
 }

@@ -129,20 +129,20 @@ async fn run() -> Result<()> {
     std::fs::write(&users, WONDERLAND)?;
     let settings =
         format!("auth.htpasswd = {users:?}\n{}", remote_with_login(&proxy.address, dir.path(), USER)?);
-    let site = TestCluster::start(Plan::of(3).config(&settings)).await?;
-    site.set_policy(0, "access", ACCESS).await?;
+    let fixture = TestCluster::start(Plan::of(3).config(&settings)).await?;
+    fixture.set_policy(0, "access", ACCESS).await?;
     let operator = async {
         clients.until_more(size(10, 100), size(2, 10)).await?;
-        site.set_rule("mode: migrate, catalog: false").await?;
+        fixture.set_rule("mode: migrate, catalog: false").await?;
         *clients.addresses.lock().unwrap() =
-            site.cluster.nodes.iter().map(|node| node.client.clone()).collect();
+            fixture.cluster.nodes.iter().map(|node| node.client.clone()).collect();
         clients.crane().run(&["tag", &format!("{HOST}/unlisted/retagged:v1"), "stable"]).await?;
         let overwritten =
             clients.push("unlisted/immutable:v1".to_owned()).await.map_err(|error| error.to_string());
         ensure!(overwritten.as_ref().is_err_and(|why| why.contains("is immutable")), "{overwritten:?}");
-        site.set_rule("mode: migrate").await?;
+        fixture.set_rule("mode: migrate").await?;
         clients.until_more(size(30, 500), size(6, 40)).await?;
-        site.says(0, "replication finish move", "The rule move is finished").await?;
+        fixture.says(0, "replication finish move", "The rule move is finished").await?;
         drop((proxy, old));
         clients.until_more(size(10, 100), size(2, 10)).await?;
         clients.is_stopped.store(true, SeqCst);
@@ -151,7 +151,7 @@ async fn run() -> Result<()> {
     try_join(clients.work(), operator).await?;
 
     let mut relayed = 0.0;
-    for node in &site.cluster.nodes {
+    for node in &fixture.cluster.nodes {
         relayed += metrics::read(node, "trow_replication_relayed_total", &["result=\"served\""]).await?;
     }
     let (pulls, mut images) = (clients.pulls.load(SeqCst), clients.images.lock().unwrap().clone());
@@ -160,5 +160,5 @@ async fn run() -> Result<()> {
     images.push(("unlisted/retagged:stable".to_owned(), unlisted[0].1));
     let all = stream::iter(images.into_iter().chain(unlisted));
     all.map(|image| clients.pull(image)).buffer_unordered(4).try_collect::<()>().await?;
-    site.done()
+    fixture.done()
 }

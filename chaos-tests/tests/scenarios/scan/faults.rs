@@ -10,7 +10,7 @@ use chaos_tests::wait::until;
 use futures::future::try_join_all;
 use rustix::process::Signal;
 
-use super::site::Registry;
+use super::fixture::Registry;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_ignore_a_hung_worker_and_all_scans_finish_after_it_and_the_leader_die() {
@@ -24,9 +24,9 @@ async fn an_image_that_fails_or_kills_the_worker_does_not_block_the_others() {
 
 async fn kills() -> Result<()> {
     let (mut registry, (scans, pushes)) = (Registry::start(3).await?, require::size((30, 40), (200, 1000)));
-    let scanner = Scanner::fake(registry.site.cluster.root())?;
+    let scanner = Scanner::fake(registry.fixture.cluster.root())?;
     let mut worker = registry.start_worker(&scanner, &[LOG4SHELL])?;
-    let nodes = registry.site.nodes.clone();
+    let nodes = registry.fixture.nodes.clone();
     Artifact::image(&[])?.push(&nodes[0], "team-a/app", "0").await?;
     registry.until_found(LOG4SHELL.id, 1).await?;
 
@@ -34,9 +34,9 @@ async fn kills() -> Result<()> {
     for tag in 1..scans {
         Artifact::image(&[])?.push(&nodes[tag % 3], "team-a/app", &tag.to_string()).await?;
     }
-    registry.site.says(1, "scan image team-a/app:1 --timeout 1s", "no scan result").await?;
+    registry.fixture.says(1, "scan image team-a/app:1 --timeout 1s", "no scan result").await?;
     registry
-        .site
+        .fixture
         .says(
             0,
             "vulns CVE-2021-44228",
@@ -56,31 +56,32 @@ async fn kills() -> Result<()> {
     try_join_all(clients).await?;
 
     scanner.hang(false)?;
-    let results =
-        async |registry: &Registry| anyhow::Ok(registry.site.json("scan status").await?["results"].as_u64());
+    let results = async |registry: &Registry| {
+        anyhow::Ok(registry.fixture.json("scan status").await?["results"].as_u64())
+    };
     until("the worker continues", SOON, async || Ok(results(&registry).await? > Some(2))).await?;
-    let leader = registry.site.cluster.leader(SOON).await?;
-    registry.site.cluster.nodes[leader].kill();
+    let leader = registry.fixture.cluster.leader(SOON).await?;
+    registry.fixture.cluster.nodes[leader].kill();
     worker.kill();
     worker.start()?;
-    registry.site.cluster.start_all().await?;
+    registry.fixture.cluster.start_all().await?;
     let took = registry.until_found(LOG4SHELL.id, scans).await?;
     eprintln!("{scans} scans finished {took:.1?} after the restart");
-    let status = registry.site.json("scan status").await?;
+    let status = registry.fixture.json("scan status").await?;
     ensure!(status["queue"] == 0 && status["failed"] == 0, "{status}");
-    registry.site.done()
+    registry.fixture.done()
 }
 
 async fn failures() -> Result<()> {
     let registry = Registry::start(1).await?;
-    let (site, scanner) = (&registry.site, Scanner::fake(registry.site.cluster.root())?);
-    Artifact::image(&[])?.push(&site.nodes[0], "team-a/app", "good").await?;
-    Artifact::image(&[("file", b"broken")])?.push(&site.nodes[0], "team-a/app", "bad").await?;
+    let (fixture, scanner) = (&registry.fixture, Scanner::fake(registry.fixture.cluster.root())?);
+    Artifact::image(&[])?.push(&fixture.nodes[0], "team-a/app", "good").await?;
+    Artifact::image(&[("file", b"broken")])?.push(&fixture.nodes[0], "team-a/app", "bad").await?;
     let mut worker = registry.start_worker(&scanner, &[LOG4SHELL])?;
     registry.until_found(LOG4SHELL.id, 1).await?;
-    site.says(0, "ls team-a/app", "scan failed").await?;
-    site.says(0, "vulns", "Not scanned: team-a/app:bad.").await?;
-    site.says(1, "scan image team-a/app:bad", "FATAL <b>unreadable</b>").await?;
+    fixture.says(0, "ls team-a/app", "scan failed").await?;
+    fixture.says(0, "vulns", "Not scanned: team-a/app:bad.").await?;
+    fixture.says(1, "scan image team-a/app:bad", "FATAL <b>unreadable</b>").await?;
 
     // The notes of two unfinished scans, as two deaths leave them.
     let heavy = Artifact::image(&[])?;
@@ -90,12 +91,12 @@ async fn failures() -> Result<()> {
         worker.data_dir.join("trow-scan/unfinished.json"),
         format!(r#"{{"{}": 2}}"#, heavy.digest),
     )?;
-    heavy.push(&site.nodes[0], "team-a/app", "heavy").await?;
+    heavy.push(&fixture.nodes[0], "team-a/app", "heavy").await?;
     worker.start()?;
     until("the image is given up", SOON, async || {
-        Ok(site.ends(0, "scan status").await?.contains("died twice"))
+        Ok(fixture.ends(0, "scan status").await?.contains("died twice"))
     })
     .await?;
     ensure!(registry.ids("team-a/app:heavy").await? == [LOG4SHELL.id], "a request does not retry the scan");
-    registry.site.done()
+    registry.fixture.done()
 }

@@ -13,7 +13,7 @@ use chaos_tests::{require, timing};
 use serde_json::{Value, json};
 use trow_raft_types::clock;
 
-use super::site::{HOST, Registry};
+use super::fixture::{HOST, Registry};
 use crate::released::review::Hooks;
 
 const POLICY: &str = "version: 1\ndefault: allow\nvulnerabilities: { severity: critical, grace: 0s }\n";
@@ -27,23 +27,23 @@ async fn a_vulnerability_denies_a_new_deployment_but_not_its_pods_or_an_exceptio
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_scanning_the_condition_and_the_commands_say_how_to_enable_it() {
     scenario("scan-disabled", LIMIT, async {
-        let site = TestCluster::start(Plan::of(1)).await?;
-        Artifact::image(&[])?.push(&site.nodes[0], "app", "1").await?;
-        let file = site.cluster.root().join("policy.yaml");
+        let fixture = TestCluster::start(Plan::of(1)).await?;
+        Artifact::image(&[])?.push(&fixture.nodes[0], "app", "1").await?;
+        let file = fixture.cluster.root().join("policy.yaml");
         std::fs::write(&file, POLICY)?;
         for command in [&format!("policy set {}", file.display()), "scan image app:1", "scan status", "vulns"]
         {
-            site.says(1, command, "scan.enabled").await?;
+            fixture.says(1, command, "scan.enabled").await?;
         }
         for command in ["ls app", "inspect app:1", "cluster status"] {
-            let output = site.ends(0, command).await?.to_lowercase();
+            let output = fixture.ends(0, command).await?.to_lowercase();
             ensure!(!output.contains("vulnerab") && !output.contains("scan"), "{output}");
         }
         let test = format!("policy test --file {} nginx:1", file.display());
-        site.says(0, &test, "if vulnerabilities").await?;
-        site.ends(0, &format!("{test} --assume vulnerabilities")).await?;
-        site.ends(1, &format!("{test} --assume none")).await?;
-        site.done()
+        fixture.says(0, &test, "if vulnerabilities").await?;
+        fixture.ends(0, &format!("{test} --assume vulnerabilities")).await?;
+        fixture.ends(1, &format!("{test} --assume none")).await?;
+        fixture.done()
     })
     .await;
 }
@@ -65,8 +65,8 @@ fn day(from_today: u64) -> String {
 
 async fn run() -> Result<()> {
     let mut registry = Registry::start(3).await?;
-    let hooks = Hooks::of(&mut registry.site.cluster).await?;
-    let (site, webhook) = (&registry.site, &hooks.nodes[1]);
+    let hooks = Hooks::of(&mut registry.fixture.cluster).await?;
+    let (fixture, webhook) = (&registry.fixture, &hooks.nodes[1]);
     let denial = async |kind, user, image: &str| {
         anyhow::Ok(match webhook.validate(&review(kind, user, image)).await? {
             Verdict::Allowed => None,
@@ -76,7 +76,7 @@ async fn run() -> Result<()> {
     ensure!(registry.set("policy", POLICY, 0).await?.contains("requireDigest"));
 
     // Nothing watches an image without a tag, so only the review can have requested its scan.
-    let (image, scanner) = (Artifact::image(&[])?, Scanner::fake(site.cluster.root())?);
+    let (image, scanner) = (Artifact::image(&[])?, Scanner::fake(fixture.cluster.root())?);
     image.publish(&registry.ghcr, "acme/app", "1")?;
     let upstream = format!("ghcr.io/acme/app@{}", image.digest);
     let why = denial("Deployment", "dev", &upstream).await?.context("an unscanned image is allowed")?;
@@ -91,11 +91,11 @@ async fn run() -> Result<()> {
         denial("Pod", "dev", &upstream).await?.is_some()
             && denial("Pod", CONTROLLER, &upstream).await?.is_none()
     );
-    site.says(0, &format!("audit --who {CONTROLLER} --output json"), LOG4SHELL.id).await?;
+    fixture.says(0, &format!("audit --who {CONTROLLER} --output json"), LOG4SHELL.id).await?;
     drop(worker);
 
     let (image, own) = (Artifact::image(&[])?, format!("{HOST}/team-a/app:1"));
-    image.push(&site.nodes[0], "team-a/app", "1").await?;
+    image.push(&fixture.nodes[0], "team-a/app", "1").await?;
     let lower = (0..300).map(|n| finding(&format!("CVE-2020-{n}"), "high", "Lower"));
     let findings: Vec<Value> = lower.chain([finding(LOG4SHELL.id, "critical", "Log4Shell")]).collect();
     submit(&registry.admin()?, ("team-a/app", image.digest), &findings, 500).await?;
@@ -107,12 +107,12 @@ async fn run() -> Result<()> {
     ensure!(registry.set("policy", &with_exception(0), 0).await?.contains("expired on"));
     let why = denial("Deployment", "dev", &own).await?.context("an expired exception applies")?;
     ensure!(why.contains("CVE-2021-44228 (critical, log4j-core 2.14.1, fixed in 2.15.0)"), "{why}");
-    site.says(0, "audit --type admission.denied --output json", r#""denial":"vulnerable""#).await?;
+    fixture.says(0, "audit --type admission.denied --output json", r#""denial":"vulnerable""#).await?;
     registry.set("policy", &with_exception(2), 0).await?;
     ensure!(denial("Deployment", "dev", &upstream).await?.is_some());
     // A member's address is another name of the same registry.
     ensure!(
-        denial("Deployment", "dev", &format!("{}/team-a/app:1", site.cluster.nodes[0].client))
+        denial("Deployment", "dev", &format!("{}/team-a/app:1", fixture.cluster.nodes[0].client))
             .await?
             .is_none()
     );
@@ -127,7 +127,7 @@ async fn run() -> Result<()> {
     timing::within("the p99 of a review", times[times.len() * 99 / 100 - 1], Duration::from_millis(10))?;
 
     // The exemption of one name holds for the image, and a waived denial does not hide another name's requirement.
-    let member = &site.cluster.nodes[0].client;
+    let member = &fixture.cluster.nodes[0].client;
     registry
         .set("policy", &format!("{POLICY}allow: [{{ image: {HOST}/**, vulnerabilities: none }}]"), 0)
         .await?;
@@ -139,8 +139,8 @@ async fn run() -> Result<()> {
     ensure!(moved.is_some_and(|why| why.contains("tag absent not found")));
 
     registry.set("policy", &POLICY.replace("grace: 0s", "maxAge: 1ms"), 0).await?;
-    site.says(1, &format!("policy test {own}"), "from a database that is").await?;
+    fixture.says(1, &format!("policy test {own}"), "from a database that is").await?;
     registry.set("policy", &POLICY.replace("grace: 0s", "maxAge: 1ms, unscanned: warn"), 0).await?;
-    site.says(0, &format!("policy test {own}"), "warning: the image's scan result").await?;
-    registry.site.done()
+    fixture.says(0, &format!("policy test {own}"), "warning: the image's scan result").await?;
+    registry.fixture.done()
 }

@@ -10,7 +10,7 @@ use chaos_tests::wait::until;
 use chaos_tests::{metrics, require, timing};
 use serde_json::Value;
 
-use super::site::{HOST, Registry};
+use super::fixture::{HOST, Registry};
 
 const DATABASE_NAME: &str = "ghcr.io/aquasecurity/trivy-db:2";
 
@@ -26,14 +26,14 @@ async fn a_new_database_is_matched_without_a_pull_and_an_empty_one_is_rejected()
 
 async fn findings() -> Result<()> {
     let registry = Registry::start(3).await?;
-    let site = &registry.site;
-    let Some(scanner) = Scanner::real(site.cluster.root())? else { return registry.site.done() };
-    site.says(0, "cluster status", "no scan worker has connected").await?;
+    let fixture = &registry.fixture;
+    let Some(scanner) = Scanner::real(fixture.cluster.root())? else { return registry.fixture.done() };
+    fixture.says(0, "cluster status", "no scan worker has connected").await?;
     let worker = registry.start_worker(&scanner, &[LOG4SHELL])?;
-    let has_database = async || Ok(site.json("scan status").await?["worker"]["database"].is_u64());
+    let has_database = async || Ok(fixture.json("scan status").await?["worker"]["database"].is_u64());
     until("the worker has its databases", SOON, has_database).await?;
 
-    Artifact::with_log4j()?.push(&site.nodes[1], "team-a/app", "1").await?;
+    Artifact::with_log4j()?.push(&fixture.nodes[1], "team-a/app", "1").await?;
     timing::within(
         "scanning a pushed image",
         registry.until_found(LOG4SHELL.id, 1).await?,
@@ -44,12 +44,12 @@ async fn findings() -> Result<()> {
     for image in [&format!("{HOST}/team-a/app:1"), "ghcr.io/acme/cached:1", "f/ghcr.io/acme/imported:1"] {
         ensure!(registry.ids(image).await? == [LOG4SHELL.id], "{image}");
     }
-    site.says(1, "scan image team-a/app:1 --severity high", "1 finding of severity high or above").await?;
-    site.says(0, "vulns --package LOG4J", "f/ghcr.io/acme/imported:1").await?;
-    site.says(0, "vulns cve-2021-44228", "Searched 3 of 3 images.").await?;
-    site.says(0, "ls team-a/app", "1 critical").await?;
-    site.says(0, "inspect team-a/app:1", "log4j-core 2.14.1  2.15.0").await?;
-    let sbom: Value = serde_json::from_str(&site.ends(0, "scan sbom team-a/app:1").await?)?;
+    fixture.says(1, "scan image team-a/app:1 --severity high", "1 finding of severity high or above").await?;
+    fixture.says(0, "vulns --package LOG4J", "f/ghcr.io/acme/imported:1").await?;
+    fixture.says(0, "vulns cve-2021-44228", "Searched 3 of 3 images.").await?;
+    fixture.says(0, "ls team-a/app", "1 critical").await?;
+    fixture.says(0, "inspect team-a/app:1", "log4j-core 2.14.1  2.15.0").await?;
+    let sbom: Value = serde_json::from_str(&fixture.ends(0, "scan sbom team-a/app:1").await?)?;
     ensure!(
         sbom["bomFormat"] == "CycloneDX" && sbom["components"].to_string().contains("pkg:deb/debian/libssl3")
     );
@@ -66,32 +66,32 @@ async fn findings() -> Result<()> {
         (Artifact::image(&[("etc/os-release", b"ID=arch\n"), npm])?, "OS packages not checked"),
     ];
     for (tag, (image, _)) in gaps.iter().enumerate() {
-        image.push(&site.nodes[0], "team-a/odd", &tag.to_string()).await?;
+        image.push(&fixture.nodes[0], "team-a/odd", &tag.to_string()).await?;
     }
     for (tag, (_, gap)) in gaps.iter().enumerate() {
-        site.says(0, &format!("scan image team-a/odd:{tag} --severity low"), gap).await?;
+        fixture.says(0, &format!("scan image team-a/odd:{tag} --severity low"), gap).await?;
     }
-    ensure!(!site.ends(0, "ls team-a/odd").await?.contains("none found"));
-    Artifact::image(&[npm])?.push(&site.nodes[0], "team-a/without-os", "1").await?;
-    site.says(0, "scan image team-a/without-os:1", "none found").await?;
-    site.says(0, "vulns CVE-2000-1", "5 could be checked only in part").await?;
+    ensure!(!fixture.ends(0, "ls team-a/odd").await?.contains("none found"));
+    Artifact::image(&[npm])?.push(&fixture.nodes[0], "team-a/without-os", "1").await?;
+    fixture.says(0, "scan image team-a/without-os:1", "none found").await?;
+    fixture.says(0, "vulns CVE-2000-1", "5 could be checked only in part").await?;
     ensure!(scanner.images_read() == 9, "{} images were read", scanner.images_read());
     eprintln!(
         "peak memory: worker {} bytes, node {}",
         worker.peak_memory()?,
-        site.cluster.nodes[0].peak_memory()?
+        fixture.cluster.nodes[0].peak_memory()?
     );
-    registry.site.done()
+    registry.fixture.done()
 }
 
 async fn databases() -> Result<()> {
     let (registry, count) = (Registry::start(3).await?, require::size(3, 100));
-    let site = &registry.site;
-    let Some(scanner) = Scanner::real(site.cluster.root())? else { return registry.site.done() };
+    let fixture = &registry.fixture;
+    let Some(scanner) = Scanner::real(fixture.cluster.root())? else { return registry.fixture.done() };
     // With a retention policy, pulls are recorded within a second.
     registry.set("retention", "version: 1\ndelete: [{ repos: [other], tags: ['*'] }]", 0).await?;
     for tag in 0..count {
-        Artifact::with_log4j()?.push(&site.nodes[0], "team-a/app", &tag.to_string()).await?;
+        Artifact::with_log4j()?.push(&fixture.nodes[0], "team-a/app", &tag.to_string()).await?;
     }
     let older = scanner.database(&[LOG4SHELL, OPENSSL])?;
     let worker = registry.start_worker(&scanner, &[LOG4SHELL])?;
@@ -101,9 +101,9 @@ async fn databases() -> Result<()> {
         [(scanner.database(&[])?, "it lacks CVE-2021-44228"), (older, "older than the one in use")]
     {
         database.publish(&registry.ghcr, DATABASE.0, DATABASE.1)?;
-        site.ends(0, &format!("cache purge {DATABASE_NAME}")).await?;
+        fixture.ends(0, &format!("cache purge {DATABASE_NAME}")).await?;
         until("the database is rejected", SOON, async || {
-            Ok(site.ends(0, "scan status").await?.contains(why))
+            Ok(fixture.ends(0, "scan status").await?.contains(why))
         })
         .await?;
         ensure!(registry.ids("team-a/app:0").await? == [LOG4SHELL.id]);
@@ -111,7 +111,7 @@ async fn databases() -> Result<()> {
 
     registry.import(&scanner.database(&[LOG4SHELL, OPENSSL])?, DATABASE_NAME).await?;
     let blobs_served = async || {
-        metrics::read(&site.cluster.nodes[0], "trow_http_requests_total", &["route=\"blob\"", "GET"]).await
+        metrics::read(&fixture.cluster.nodes[0], "trow_http_requests_total", &["route=\"blob\"", "GET"]).await
     };
     let (served, began) = (blobs_served().await?, Instant::now());
     registry.until_found(OPENSSL.id, count).await?;
@@ -122,20 +122,20 @@ async fn databases() -> Result<()> {
         "a blob other than the database was pulled"
     );
     ensure!(scanner.images_read() == count);
-    ensure!(site.json("scan status").await?["worker"]["error"].is_null());
+    ensure!(fixture.json("scan status").await?["worker"]["error"].is_null());
 
     let pulled = async || {
-        let images = site.json("ls team-a/app --all").await?;
+        let images = fixture.json("ls team-a/app --all").await?;
         let images = images["images"].as_array().context("images")?;
         anyhow::Ok(images.iter().filter(|image| image["last_pulled_at"].is_string()).count())
     };
-    site.nodes[0].manifest("team-a/app", "0").await?;
+    fixture.nodes[0].manifest("team-a/app", "0").await?;
     until("a client's pull is recorded", SOON, async || Ok(pulled().await? > 0)).await?;
     ensure!(pulled().await? == 1, "a scan counts as a pull");
     eprintln!(
         "peak memory: worker {} bytes, node {}",
         worker.peak_memory()?,
-        site.cluster.nodes[0].peak_memory()?
+        fixture.cluster.nodes[0].peak_memory()?
     );
-    registry.site.done()
+    registry.fixture.done()
 }

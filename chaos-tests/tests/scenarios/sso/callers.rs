@@ -9,7 +9,7 @@ use chaos_tests::test_cluster::LIMIT;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::site::{REPOS, Registry, request, run, text};
+use super::fixture::{REPOS, Registry, request, run, text};
 
 /// Each caller with its permissions on the admin API, and its actions on `public`, `team-a` and `team-b`.
 /// A `w` means pushing and deleting, and an `r` only pulling.
@@ -87,7 +87,7 @@ async fn table() -> Result<()> {
     {
         let client = match credentials {
             Some((user, password)) => registry.client(0, (user, password)),
-            None => registry.site.nodes[0].clone(),
+            None => registry.fixture.nodes[0].clone(),
         };
         let has =
             |permission: &str| permission == "none" || permissions.split(' ').any(|it| it == permission);
@@ -104,19 +104,19 @@ async fn table() -> Result<()> {
     }
     eprintln!("{checks} checks of {} kinds of callers", CALLERS.len());
     ensure!(checks > 100 * CALLERS.len());
-    registry.site.done()
+    registry.fixture.done()
 }
 
 /// Returns the username and the password of each of the [`CALLERS`].
 async fn credentials(registry: &Registry, ci: &Issuer) -> Result<Vec<Option<(&'static str, String)>>> {
-    let robot = registry.site.json("robot create ci --expires 1d --group team-a").await?["secret"]
+    let robot = registry.fixture.json("robot create ci --expires 1d --group team-a").await?["secret"]
         .as_str()
         .context("a secret")?
         .to_owned();
     let ((alice, manager), (vera, auditor), (root, administrator)) =
         (registry.cli("alice").await?, registry.cli("vera").await?, registry.cli("root").await?);
     let all = [
-        ("admin", std::fs::read_to_string(&registry.site.cluster.admin.token_file)?.trim().to_owned()),
+        ("admin", std::fs::read_to_string(&registry.fixture.cluster.admin.token_file)?.trim().to_owned()),
         ("lu", "wonderland".to_owned()),
         ("robot+ci", robot),
         ("x", ci.token(json!({}))),

@@ -9,7 +9,7 @@ use chaos_tests::require;
 use chaos_tests::test_cluster::LIMIT;
 use chaos_tests::tool::Tool;
 
-use super::site::{Registry, fails, run};
+use super::fixture::{Registry, fails, run};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn docker_and_crane_push_after_trow_login() {
@@ -20,7 +20,7 @@ async fn docker_and_crane_push_after_trow_login() {
 
 async fn clients() -> Result<()> {
     let registry = Registry::start(3, "").await?;
-    let (dir, host) = (registry.dir.path(), &registry.site.cluster.nodes[0].client);
+    let (dir, host) = (registry.dir.path(), &registry.fixture.cluster.nodes[0].client);
     let daemon = Docker::start(dir)?;
     // Both programs have the same home directory.
     let [docker, trow] =
@@ -48,7 +48,7 @@ async fn clients() -> Result<()> {
     crane.run_with(&["auth", "login", host, "--username", "anything", "--password-stdin"], &token).await?;
     crane.run(&["copy", &image, &format!("{host}/team-a/copy:v1")]).await?;
     crane.refused(&["copy", &image, &format!("{host}/team-b/copy:v1")]).await?;
-    registry.site.done()
+    registry.fixture.done()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -66,7 +66,7 @@ async fn a_code_works_only_for_its_own_command_and_passwords_still_work() {
 
         let revoke_first = async |address: String| {
             let code = alice.post_for(&address, "", "trow_code_").await?;
-            registry.site.ends(0, "sso block alice@example.com").await.map(|_| code)
+            registry.fixture.ends(0, "sso block alice@example.com").await.map(|_| code)
         };
         ensure!(!trow.converse(&["login", "--no-docker"], revoke_first).await?.status.success());
 
@@ -75,7 +75,7 @@ async fn a_code_works_only_for_its_own_command_and_passwords_still_work() {
         {
             ensure!(trow.run_with(arguments, input).await?.contains("as lu"));
         }
-        registry.site.done()
+        registry.fixture.done()
     })
     .await;
 }

@@ -8,7 +8,7 @@ use chaos_tests::test_cluster::LIMIT;
 use chaos_tests::wait::until;
 use serde_json::json;
 
-use super::site::{Registry, policy, run, text};
+use super::fixture::{Registry, policy, run, text};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hundred_logins_succeed_behind_a_round_robin_proxy_also_with_200_groups() {
@@ -34,10 +34,13 @@ async fn a_hundred_logins_succeed_behind_a_round_robin_proxy_also_with_200_group
             );
         }
         ensure!(registry.proxy.passed() >= 300);
-        registry.site.says(0, "access explain corp:User1@example.com team-a/app", "groups: team-a").await?;
-        registry.site.says(1, "access test corp:user1@example.com pull team-b/secret", "denied").await?;
+        registry
+            .fixture
+            .says(0, "access explain corp:User1@example.com team-a/app", "groups: team-a")
+            .await?;
+        registry.fixture.says(1, "access test corp:user1@example.com pull team-b/secret", "denied").await?;
         ensure!(registry.audit("sso.changed").await?.len() == 50, "only a first login changes a user");
-        registry.site.done()
+        registry.fixture.done()
     })
     .await;
 }
@@ -82,7 +85,7 @@ async fn a_forged_or_replayed_callback_creates_no_session() {
             is_rejected(&registry, "alice", cause).await?;
         }
         registry.issuer.people(|people| people.forged.clear());
-        registry.site.says(0, "sso list", "no single sign-on users").await?;
+        registry.fixture.says(0, "sso list", "no single sign-on users").await?;
 
         // Another person's callback must not log the victim in to that person's account.
         let (callback, mut replay, mut victim) =
@@ -93,7 +96,7 @@ async fn a_forged_or_replayed_callback_creates_no_session() {
 
         let token = registry.issuer.token(json!({ "sub": "alice@example.com", "groups": ["a"] }));
         ensure!(text(&registry.pull(("x", &token), "team-a/app", 401).await?).contains("are not passwords"));
-        registry.site.done()
+        registry.fixture.done()
     })
     .await;
 }
@@ -115,14 +118,14 @@ async fn a_name_belongs_to_one_account_that_the_policy_knows() {
         let mut alice = registry.session("alice").await?;
         change("ann", "email", json!("Alice@example.com"));
         is_rejected(&registry, "ann", "belongs to another account").await?;
-        registry.site.says(0, "sso delete corp:alice@example.com", "deleted").await?;
+        registry.fixture.says(0, "sso delete corp:alice@example.com", "deleted").await?;
         let mut ann = registry.session("ann").await?;
         ensure!(
             ann.has_session().await? && !alice.has_session().await?,
             "the old session belongs to the new user"
         );
 
-        registry.site.ends(0, "sso block alice@example.com").await?;
+        registry.fixture.ends(0, "sso block alice@example.com").await?;
         change("ann", "email", json!("renamed@example.com"));
         is_rejected(&registry, "ann", "has blocked").await?;
 
@@ -132,7 +135,7 @@ async fn a_name_belongs_to_one_account_that_the_policy_knows() {
         let warned = registry.set(&registry.policy().replace(AUDIENCE, "another")).await?;
         ensure!(warned.contains("stop working"), "{warned}");
         registry.pull(("x", &token), "team-a/app", 401).await?;
-        registry.site.done()
+        registry.fixture.done()
     })
     .await;
 }
@@ -158,7 +161,7 @@ async fn a_provider_may_need_userinfo_and_the_secret_in_the_form() {
         registry.pull(("x", &token), "team-a/app", 200).await?;
         registry.issuer.people(|people| people.put("ann", &["b"]));
         registry.until_pull(("x", &token), "team-b/secret", 200).await?;
-        registry.site.done()
+        registry.fixture.done()
     })
     .await;
 }

@@ -10,7 +10,7 @@ use chaos_tests::wait::until;
 use chaos_tests::{require, timing};
 use serde_json::json;
 
-use super::site::{Registry, run, text, with_bearer_token};
+use super::fixture::{Registry, run, text, with_bearer_token};
 
 const APP: &str = "team-a/app";
 
@@ -48,18 +48,18 @@ async fn offboarding() -> Result<()> {
         ensure!(bearer.manifest(APP, "v1").await?.status == 401);
     }
     ensure!(!session.has_session().await? && registry.state("ann").await? == "suspended");
-    registry.site.says(1, "access test corp:ann@example.com pull team-a/app", "is suspended").await?;
+    registry.fixture.says(1, "access test corp:ann@example.com pull team-a/app", "is suspended").await?;
 
     // A new leader takes over the rechecks.
-    let leader = registry.site.cluster.leader(SOON).await?;
-    registry.site.cluster.nodes[leader].kill();
-    registry.site.cluster.start_all().await?;
+    let leader = registry.fixture.cluster.leader(SOON).await?;
+    registry.fixture.cluster.nodes[leader].kill();
+    registry.fixture.cluster.start_all().await?;
     registry.issuer.people(|people| people.put("ann", &["a"]));
     registry.until_pull(pat, APP, 200).await?;
     ensure!(session.has_session().await? && registry.issuer.people(|people| people.reuses) == 0);
 
     let began = Instant::now();
-    registry.site.ends(0, "sso block ann@example.com").await?;
+    registry.fixture.ends(0, "sso block ann@example.com").await?;
     timing::within("blocking", began.elapsed(), Duration::from_secs(1))?;
     ensure!(UserAgent::new(&registry.console)?.log_in("ann").await?.status == 403);
     for step in ["blocked", "unblocked and logged in"] {
@@ -70,14 +70,14 @@ async fn offboarding() -> Result<()> {
             !session.has_session().await? && bearers[0].manifest(APP, "v1").await?.status == 401,
             "{step}"
         );
-        registry.site.ends(0, "sso unblock ann@example.com").await?;
+        registry.fixture.ends(0, "sso unblock ann@example.com").await?;
         registry.session("ann").await?;
     }
     let actions =
         ["created", "groups-changed", "groups-changed", "suspended", "resumed", "blocked", "unblocked"];
     let found = registry.audit("sso.changed").await?;
     ensure!(found == actions.map(|action| format!("corp:ann@example.com {action}")), "{found:?}");
-    registry.site.done()
+    registry.fixture.done()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -90,7 +90,7 @@ async fn outage() -> Result<()> {
     let ((trow, login), mut session) = (registry.cli("alice").await?, registry.session("alice").await?);
     let pat = run(&trow, "token create laptop").await?;
     let warns = async |cause: &str| {
-        Ok(registry.site.json("cluster status").await?["warnings"].to_string().contains(cause))
+        Ok(registry.fixture.json("cluster status").await?["warnings"].to_string().contains(cause))
     };
 
     registry.issuer.behave(Behaviour::Silent);
@@ -126,7 +126,7 @@ async fn outage() -> Result<()> {
     registry.issuer.people(|people| people.refresh_error = None);
     registry.until_pull(("x", &pat), APP, 200).await?;
     until("the warning ends", SOON, async || Ok(!warns("sso_rechecks_failing").await?)).await?;
-    registry.site.done()
+    registry.fixture.done()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -144,17 +144,17 @@ async fn access_ends_with_the_session_without_a_refresh_token_and_after_the_grac
         let times = [("TROW_AUTH_SESSION_TTL", "3s"), ("TROW_AUTH_SSO_GRACE", "10s")];
         registry.issuer.behave(Behaviour::Down);
         until("rechecks fail", SOON, async || {
-            Ok(registry.site.json("cluster status").await?["warnings"][0].is_object())
+            Ok(registry.fixture.json("cluster status").await?["warnings"][0].is_object())
         })
         .await?;
-        registry.site.cluster.nodes[0]
+        registry.fixture.cluster.nodes[0]
             .env
             .extend(times.map(|(name, value)| (name.to_owned(), value.to_owned())));
-        registry.site.cluster.nodes[0].kill();
+        registry.fixture.cluster.nodes[0].kill();
         registry.issuer.behave(Behaviour::Well);
-        registry.site.cluster.start_all().await?;
+        registry.fixture.cluster.start_all().await?;
         until("rechecks succeed", SOON, async || {
-            Ok(registry.site.json("cluster status").await?["warnings"][0].is_null())
+            Ok(registry.fixture.json("cluster status").await?["warnings"][0].is_null())
         })
         .await?;
 
@@ -171,7 +171,7 @@ async fn access_ends_with_the_session_without_a_refresh_token_and_after_the_grac
         registry.pull(("x", &unchecked), APP, 401).await?;
         registry.session("ann").await?;
         registry.pull(("x", &unchecked), APP, 200).await?;
-        registry.site.done()
+        registry.fixture.done()
     })
     .await;
 }
@@ -183,7 +183,7 @@ async fn a_late_response_does_not_lose_the_rotated_refresh_token() {
         let (_, login) = registry.cli("alice").await?;
         registry.issuer.behave(Behaviour::Late(Duration::from_secs(15)));
         until("the status warns", SOON, async || {
-            Ok(registry.site.json("cluster status").await?["warnings"]
+            Ok(registry.fixture.json("cluster status").await?["warnings"]
                 .to_string()
                 .contains("did not respond"))
         })
@@ -192,7 +192,7 @@ async fn a_late_response_does_not_lose_the_rotated_refresh_token() {
         registry.issuer.people(|people| people.put("alice", &["b"]));
         registry.until_pull(("x", &login), "team-b/secret", 200).await?;
         ensure!(registry.issuer.people(|people| people.reuses) == 0);
-        registry.site.done()
+        registry.fixture.done()
     })
     .await;
 }
@@ -216,16 +216,16 @@ async fn a_block_covers_every_name_of_a_person_and_an_unverified_address_suspend
         run(&ann, "robot create ci --can pull --repos team-a/app").await?;
         change("ann", "email", json!("new@example.com"));
         let (_, login) = registry.cli("ann").await?;
-        registry.site.says(0, "sso show new@example.com", "robot+team-a+ci").await?;
-        registry.site.says(0, "sso block ann@example.com", "also blocked corp:new@example.com").await?;
+        registry.fixture.says(0, "sso show new@example.com", "robot+team-a+ci").await?;
+        registry.fixture.says(0, "sso block ann@example.com", "also blocked corp:new@example.com").await?;
         registry.pull(("x", &login), APP, 401).await?;
         ensure!(is_blocked().await?);
 
         registry.set(&registry.policy().replace("corp", "keycloak")).await?;
         ensure!(is_blocked().await?, "renaming the provider lifts the block");
-        registry.site.ends(0, "sso unblock corp:new@example.com").await?;
+        registry.fixture.ends(0, "sso unblock corp:new@example.com").await?;
         registry.session("ann").await?;
-        registry.site.done()
+        registry.fixture.done()
     })
     .await;
 }

@@ -9,7 +9,7 @@ use chaos_tests::wait::until;
 use futures::future::join_all;
 use reqwest::Method;
 
-use super::site::{Registry, fails, request, run, text, with_bearer_token};
+use super::fixture::{Registry, fails, request, run, text, with_bearer_token};
 
 const CI: &str = "robot+team-a+ci";
 const APP: &str = "team-a/app";
@@ -22,7 +22,7 @@ async fn a_manager_reaches_only_the_accounts_and_repositories_of_the_team() {
 async fn boundaries() -> Result<()> {
     let registry = Registry::start(3, "").await?;
     let ((alice, login), (bob, _)) = (registry.cli("alice").await?, registry.cli("bob").await?);
-    registry.site.ends(0, "robot create ci --expires 1d").await?;
+    registry.fixture.ends(0, "robot create ci --expires 1d").await?;
     let secret = run(&alice, "robot create ci --can push --repos team-a/app,team-a/web/**").await?;
     let other = run(&bob, "robot create ci --can pull --repos team-b/**").await?;
     for (repo, status) in [(APP, 201), ("team-a/web/x", 201), ("team-a/other", 403), ("team-b/secret", 403)] {
@@ -33,8 +33,8 @@ async fn boundaries() -> Result<()> {
     }
     registry.pull(("robot+team-b+ci", &other), "team-b/secret", 200).await?;
     registry.pull(("robot+team-b+ci", &secret), "public/base", 401).await?;
-    registry.site.says(0, "access who-can team-a/app", CI).await?;
-    registry.site.says(0, &format!("access test {CI} push team-a/app"), "own permissions").await?;
+    registry.fixture.says(0, "access who-can team-a/app", CI).await?;
+    registry.fixture.says(0, &format!("access test {CI} push team-a/app"), "own permissions").await?;
 
     for (arguments, cause) in [
         ("create x --can push --repos team-a/**", "does not manage team-a/release/**"),
@@ -80,7 +80,7 @@ async fn boundaries() -> Result<()> {
     registry.pull((CI, &third), APP, 401).await?;
     fails(&alice, "robot delete ci", "you manage no robot account").await?;
     ensure!(
-        registry.site.json("robot list").await?["robots"][0]["name"] == "robot+ci",
+        registry.fixture.json("robot list").await?["robots"][0]["name"] == "robot+ci",
         "the administrator's account is gone"
     );
     let found = registry.audit("robot.changed").await?;
@@ -88,7 +88,7 @@ async fn boundaries() -> Result<()> {
         found.ends_with(&["rotated", "rotated", "deleted"].map(|action| format!("{CI} {action}"))),
         "{found:?}"
     );
-    registry.site.done()
+    registry.fixture.done()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -113,8 +113,8 @@ async fn departures() -> Result<()> {
         Ok(text(&ann.get("teams/team-a").await?).contains("no longer manages"))
     })
     .await?;
-    registry.site.says(0, "sso show alice@example.com", CI).await?;
-    registry.site.says(0, "sso block alice@example.com", CI).await?;
+    registry.fixture.says(0, "sso show alice@example.com", CI).await?;
+    registry.fixture.says(0, "sso block alice@example.com", CI).await?;
     registry.pull((CI, &secret), APP, 200).await?;
     let rotate = format!("teams/team-a?do=rotate&account={}", CI.replace('+', "%2B"));
     ann.post_for(&rotate, "overlap=24h", "trow_robot_").await?;
@@ -130,10 +130,10 @@ async fn departures() -> Result<()> {
         .await?;
     ensure!(output.contains("lose their access") && output.contains(CI), "{output}");
     registry.pull((CI, &secret), APP, 403).await?;
-    registry.site.says(0, "robot list", "has no access").await?;
+    registry.fixture.says(0, "robot list", "has no access").await?;
     registry.set(&registry.policy()).await?;
     registry.pull((CI, &secret), APP, 200).await?;
-    registry.site.done()
+    registry.fixture.done()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -157,10 +157,10 @@ async fn concurrent_requests_cannot_exceed_the_limit_of_a_scope() {
         }
         statuses.sort_unstable();
         ensure!(statuses == [[200; 100].as_slice(), &[409; 5]].concat(), "{statuses:?}");
-        registry.site.ends(0, "robot create ci --can pull --repos team-b/x").await?;
-        registry.site.ends(0, "robot delete team-a+ci0").await?;
+        registry.fixture.ends(0, "robot create ci --can pull --repos team-b/x").await?;
+        registry.fixture.ends(0, "robot delete team-a+ci0").await?;
         ensure!(create(200).await? == 200);
-        registry.site.done()
+        registry.fixture.done()
     })
     .await;
 }
@@ -196,7 +196,7 @@ async fn outside_its_patterns_a_token_or_an_account_cannot_pull_from_a_private_u
             let response = request(&client, Method::GET, &format!("/v2/{repo}/{layer}"), "").await?;
             ensure!(response.status == status, "{repo}: {response}");
         }
-        registry.site.done()
+        registry.fixture.done()
     })
     .await;
 }

@@ -11,7 +11,7 @@ use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
 use chaos_tests::wait::until;
 use reqwest::Method;
 
-use super::site::{Registry, fails, request, run, text, with_bearer_token};
+use super::fixture::{Registry, fails, request, run, text, with_bearer_token};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_has_a_part_of_its_owners_permissions_until_it_expires_or_is_revoked() {
@@ -64,7 +64,7 @@ async fn limits() -> Result<()> {
     registry.until_pull(("x", &brief), "team-a/app", 401).await?;
     ensure!(run(&alice, "token list").await?.contains("(expired)"));
 
-    registry.site.ends(0, "access revoke-sessions").await?;
+    registry.fixture.ends(0, "access revoke-sessions").await?;
     registry.pull(("x", &login), "team-a/app", 401).await?;
     let bearer = with_bearer_token(&registry.client(2, ("x", &narrow)), "repository:team-a/app:pull").await?;
     ensure!(bearer.manifest("team-a/app", "v1").await?.status == 200);
@@ -85,7 +85,7 @@ async fn limits() -> Result<()> {
             == ["created", "created", "revoked", "created"].map(|it| format!("corp:alice@example.com {it}")),
         "{found:?}"
     );
-    registry.site.done()
+    registry.fixture.done()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -107,34 +107,34 @@ async fn secrets() -> Result<()> {
     // A secret that is pasted as the username must not be recorded either.
     old.pull((&pat, "wrong"), "team-a/app", 401).await?;
     until("a recheck", SOON, async || Ok(old.issuer.people(|people| people.issued.len()) > 2)).await?;
-    let backups = old.site.cluster.root().join("backups");
-    old.site.ends(0, &format!("backup {}", backups.display())).await?;
+    let backups = old.fixture.cluster.root().join("backups");
+    old.fixture.ends(0, &format!("backup {}", backups.display())).await?;
     std::fs::write(
-        old.site.cluster.root().join("audit.json"),
-        old.site.ends(0, "audit --output json").await?,
+        old.fixture.cluster.root().join("audit.json"),
+        old.fixture.ends(0, "audit --output json").await?,
     )?;
     let mut secrets = old.issuer.people(|people| people.issued.clone());
     secrets.extend([CLIENT_SECRET, &pat, &robot, &login].map(str::to_owned));
     ensure!(
-        files_with(old.site.cluster.root(), "corp:alice@example.com")?
+        files_with(old.fixture.cluster.root(), "corp:alice@example.com")?
             .iter()
             .any(|file| file.contains("backups")),
         "the search finds nothing"
     );
     for secret in secrets {
-        let found = files_with(old.site.cluster.root(), &secret)?;
+        let found = files_with(old.fixture.cluster.root(), &secret)?;
         ensure!(found.is_empty(), "{secret} is in {found:?}");
     }
 
     new.ends(0, &format!("restore {}", backups.display())).await?;
     new.cluster.healthy(SOON).await?;
-    std::mem::replace(&mut old.site, new).done()?;
+    std::mem::replace(&mut old.fixture, new).done()?;
     for credentials in accounts {
         old.pull(credentials, "team-a/app", 200).await?;
     }
     old.pull(("x", &login), "team-a/app", 401).await?;
-    ensure!(old.site.json("sso show alice@example.com").await?["rechecked"] == false);
-    old.site.done()
+    ensure!(old.fixture.json("sso show alice@example.com").await?["rechecked"] == false);
+    old.fixture.done()
 }
 
 fn files_with(dir: &Path, text: &str) -> Result<Vec<String>> {

@@ -13,7 +13,7 @@ use chaos_tests::wait::until;
 use serde_json::json;
 use trow_raft_types::Digest;
 
-use super::site::Registry;
+use super::fixture::Registry;
 
 const REPO: &str = "docker.io/acme/app";
 
@@ -43,7 +43,7 @@ async fn hub_api(digest: Digest) -> Result<String> {
 /// Checks that all running nodes serve `image` for the tag, and whether they warn of a cooldown.
 async fn serves(registry: &Registry, reference: &str, image: &Artifact, is_held: bool) -> Result<()> {
     for node in registry.running() {
-        let answer = registry.site.nodes[node].manifest(&format!("f/{REPO}"), reference).await?;
+        let answer = registry.fixture.nodes[node].manifest(&format!("f/{REPO}"), reference).await?;
         ensure!(answer.header("docker-content-digest") == Some(&image.digest.to_string()), "{answer:?}");
         let warning = answer.header("warning").unwrap_or_default();
         ensure!(warning.starts_with("299 - \"cooldown: sha256:") == is_held, "{answer:?}");
@@ -65,17 +65,17 @@ async fn a_new_release_waits_for_its_cooldown_or_an_approval_and_a_withdrawn_one
         withdrawal_after_advancing(&registry, &hub).await?;
         registry.set_policy(&policy("3d")).await?;
         withdrawal(&mut registry, &hub, &old).await?;
-        registry.site.done()
+        registry.fixture.done()
     })
     .await;
 }
 
 async fn approvals(registry: &Registry, hub: &Upstream) -> Result<()> {
-    let (site, new) = (&registry.site, release("new")?);
+    let (fixture, new) = (&registry.fixture, release("new")?);
     let (by_tag, by_digest) = (format!("{REPO}:2"), format!("{REPO}@{}", new.digest));
     // Docker Hub's date is for another digest.
     new.publish(hub, "acme/app", "2")?;
-    for node in &site.nodes {
+    for node in &fixture.nodes {
         let answer = node.manifest(&format!("f/{REPO}"), "2").await?;
         ensure!(answer.status == 403 && answer.code().as_deref() == Some("DENIED"), "{answer:?}");
     }
@@ -84,35 +84,36 @@ async fn approvals(registry: &Registry, hub: &Upstream) -> Result<()> {
         registry.expect("shop", image, Some(&format!("trow cooldown approve {by_digest}"))).await?;
         registry.expect("dev", image, None).await?;
     }
-    site.says(0, "audit --type admission.denied --output json", r#""denial":"in_cooldown""#).await?;
-    let listed = site.json("cooldown list").await?;
+    fixture.says(0, "audit --type admission.denied --output json", r#""denial":"in_cooldown""#).await?;
+    let listed = fixture.json("cooldown list").await?;
     ensure!(
         listed["images"][0]["tag"] == "2" && listed["images"][0]["digest"] == json!(new.digest),
         "{listed}"
     );
     registry.until_metric("trow_cooldown_digests").await?;
 
-    site.says(1, &format!("cooldown approve {by_tag} --reason fix"), "has no digest").await?;
-    site.ends(0, &format!("cooldown approve {by_digest} --reason SEC-7")).await?;
+    fixture.says(1, &format!("cooldown approve {by_tag} --reason fix"), "has no digest").await?;
+    fixture.ends(0, &format!("cooldown approve {by_digest} --reason SEC-7")).await?;
     serves(registry, "2", &new, false).await?;
     registry.expect("bank", &by_tag, None).await?;
-    site.says(0, "cooldown list", "SEC-7").await?;
-    site.says(0, "audit --type cooldown.changed --output json", "SEC-7").await?;
-    site.ends(0, &format!("cooldown revoke {by_digest}")).await?;
+    fixture.says(0, "cooldown list", "SEC-7").await?;
+    fixture.says(0, "audit --type cooldown.changed --output json", "SEC-7").await?;
+    fixture.ends(0, &format!("cooldown revoke {by_digest}")).await?;
     registry.expect("shop", &by_tag, Some("minimumReleaseAge \"3d\"")).await?;
     registry.set_policy(&policy("5d")).await?;
     registry.expect("shop", &by_tag, Some("minimumReleaseAge \"5d\"")).await?;
     ensure!(registry.set_policy(&policy("4d")).await?.contains(&format!("such as {by_tag}")));
-    site.says(1, &format!("cooldown approve trow.test/f/{by_digest} --reason fix"), "upstream's name")
+    fixture
+        .says(1, &format!("cooldown approve trow.test/f/{by_digest} --reason fix"), "upstream's name")
         .await?;
-    site.says(1, &format!("cooldown revoke {by_digest}"), "is not approved").await?;
+    fixture.says(1, &format!("cooldown revoke {by_digest}"), "is not approved").await?;
 
     // Pushed and imported images have no cooldown.
-    new.push(&site.nodes[0], "own", "1").await?;
-    registry.expect("bank", &format!("{}/own:1", site.cluster.nodes[0].client), None).await?;
+    new.push(&fixture.nodes[0], "own", "1").await?;
+    registry.expect("bank", &format!("{}/own:1", fixture.cluster.nodes[0].client), None).await?;
     let dir = tempfile::tempdir()?;
     new.write_layout(dir.path(), "docker.io/acme/imported:1")?;
-    site.ends(0, &format!("import {} --upstream", dir.path().display())).await?;
+    fixture.ends(0, &format!("import {} --upstream", dir.path().display())).await?;
     registry.expect("bank", "acme/imported:1", None).await
 }
 
@@ -144,9 +145,12 @@ async fn withdrawal(registry: &mut Registry, hub: &Upstream, old: &Artifact) -> 
     let (bad, fixed) = (release("bad")?, release("fixed")?);
     bad.publish(hub, "acme/app", "1")?;
     until("the tag is held back", SOON, async || Ok(serves(registry, "1", old, true).await.is_ok())).await?;
-    registry.site.says(0, "cooldown list", &format!("{:.19}, ", old.digest.to_string())).await?;
+    registry.fixture.says(0, "cooldown list", &format!("{:.19}, ", old.digest.to_string())).await?;
     registry.expect("shop", &format!("{REPO}:1"), None).await?;
-    registry.site.says(0, &format!("policy explain {REPO}:1"), &format!("held back  {}", bad.digest)).await?;
+    registry
+        .fixture
+        .says(0, &format!("policy explain {REPO}:1"), &format!("held back  {}", bad.digest))
+        .await?;
     registry.expect("shop", &format!("{REPO}:1@{}", bad.digest), Some("minimumReleaseAge")).await?;
 
     old.publish(hub, "acme/app", "1")?;
@@ -154,10 +158,10 @@ async fn withdrawal(registry: &mut Registry, hub: &Upstream, old: &Artifact) -> 
     let has_ended =
         async || Ok(registry.denial(0, "shop", &format!("{REPO}@{}", bad.digest)).await?.is_none());
     until("the withdrawn release's cooldown ends", SOON, has_ended).await?;
-    registry.site.cluster.nodes[2].kill();
+    registry.fixture.cluster.nodes[2].kill();
     serves(registry, "1", old, false).await?;
-    registry.site.cluster.nodes.iter_mut().for_each(|node| node.kill());
-    registry.site.cluster.start_all().await?;
+    registry.fixture.cluster.nodes.iter_mut().for_each(|node| node.kill());
+    registry.fixture.cluster.start_all().await?;
     serves(registry, "1", old, false).await?;
 
     fixed.publish(hub, "acme/app", "1")?;

@@ -13,7 +13,7 @@ use chaos_tests::wait::until;
 use chaos_tests::{require, timing};
 use trow_raft_types::Digest;
 
-use super::site::Registry;
+use super::fixture::Registry;
 
 const REPO: &str = "ghcr.io/acme/app";
 const NOT_SIGNED: Option<&str> = Some("is not signed by release");
@@ -26,15 +26,15 @@ fn policy(comment: &str, rest: &str) -> String {
 }
 
 async fn import_root(registry: &Registry, sigstore: &Sigstore) -> Result<String> {
-    let file = registry.site.cluster.root().join("trusted_root.json");
+    let file = registry.fixture.cluster.root().join("trusted_root.json");
     std::fs::write(&file, sigstore.root().to_string())?;
-    registry.site.ends(0, &format!("trust-root import test {}", file.display())).await?;
+    registry.fixture.ends(0, &format!("trust-root import test {}", file.display())).await?;
     Ok(file.display().to_string())
 }
 
 /// Pushes a new image with an attachment to the registry's own repository, and returns its name.
 async fn push(registry: &Registry, attach: impl Fn(&Digest) -> Attachment) -> Result<String> {
-    let (image, node) = (Artifact::image(&[])?, &registry.site.nodes[0]);
+    let (image, node) = (Artifact::image(&[])?, &registry.fixture.nodes[0]);
     image.push(node, "own", &image.digest.to_string()).await?;
     let attachment = attach(&image.digest).with_subject_size(image.size());
     for blob in attachment.blobs.clone() {
@@ -46,7 +46,7 @@ async fn push(registry: &Registry, attach: impl Fn(&Digest) -> Attachment) -> Re
             .await?
             .ok()
     );
-    Ok(format!("{}/own@{}", registry.site.cluster.nodes[0].client, image.digest))
+    Ok(format!("{}/own@{}", registry.fixture.cluster.nodes[0].client, image.digest))
 }
 
 fn publish(ghcr: &Upstream, tag: &str, attach: impl Fn(&Digest) -> Vec<Attachment>) -> Result<String> {
@@ -65,7 +65,7 @@ async fn only_images_from_the_workflow_run_also_during_an_outage_and_in_an_air_g
     scenario("keyless", LIMIT, async {
         let (ghcr, sigstore, signing) = (Upstream::start().await?, Sigstore::default(), Signing::default());
         let registry = Registry::start(3, &ghcr.settings("ghcr.io")).await?;
-        let site = &registry.site;
+        let fixture = &registry.fixture;
         let branch = Signing { subject: format!("{WORKFLOW}@refs/heads/main"), ..Signing::default() };
         let new = publish(&ghcr, "new", |image| {
             [SIGNATURE, PROVENANCE].map(|it| sigstore.cosign3(&signing, image, it)).into()
@@ -76,41 +76,44 @@ async fn only_images_from_the_workflow_run_also_during_an_outage_and_in_an_air_g
         ensure!(registry.set_policy(&policy("first", "")).await?.contains("trust root test does not exist"));
         registry.expect("shop", &new, Some("trust root test does not exist")).await?;
         import_root(&registry, &sigstore).await?;
-        site.says(0, "audit --type trust-root.changed", "imported").await?;
+        fixture.says(0, "audit --type trust-root.changed", "imported").await?;
         for (image, denied_with) in [(&new, None), (&old, None), (&other, NOT_SIGNED)] {
             registry.expect("shop", image, denied_with).await?;
         }
         let signer =
             format!("valid, but matches no identity: issuer=\"{ISSUER}\" subject=\"{}\"", branch.subject);
-        site.says(0, &format!("policy explain {other}"), &signer).await?;
-        site.says(0, &format!("policy explain {new}"), &format!("valid, by release: type=\"{PROVENANCE}\""))
+        fixture.says(0, &format!("policy explain {other}"), &signer).await?;
+        fixture
+            .says(0, &format!("policy explain {new}"), &format!("valid, by release: type=\"{PROVENANCE}\""))
             .await?;
         registry.until_metric("trow_signature_verifications_total{result=\"signed\"}").await?;
 
-        let (layout, root) = (site.cluster.root().join("layout"), site.cluster.root().join("exported.json"));
-        site.ends(0, &format!("export f/{REPO}:new f/{REPO}:old f/{REPO}:other --to {}", layout.display()))
+        let (layout, root) =
+            (fixture.cluster.root().join("layout"), fixture.cluster.root().join("exported.json"));
+        fixture
+            .ends(0, &format!("export f/{REPO}:new f/{REPO}:old f/{REPO}:other --to {}", layout.display()))
             .await?;
-        site.ends(0, &format!("trust-root export test {}", root.display())).await?;
+        fixture.ends(0, &format!("trust-root export test {}", root.display())).await?;
 
         ghcr.rule(Rule::new(Twist::Silent(Hold::default())));
         registry.set_policy(&policy("clears the results", "")).await?;
         let gap = async {
             let gap = Registry::start(1, &ghcr.settings("ghcr.io")).await?;
-            gap.site.ends(0, &format!("import {} --upstream", layout.display())).await?;
-            gap.site.ends(0, &format!("trust-root import test {}", root.display())).await?;
+            gap.fixture.ends(0, &format!("import {} --upstream", layout.display())).await?;
+            gap.fixture.ends(0, &format!("trust-root import test {}", root.display())).await?;
             gap.set_policy(&policy("gap", "")).await?;
             during_outage(&gap, [&new, &old], &other).await?;
-            gap.site.done()
+            gap.fixture.done()
         };
         tokio::try_join!(during_outage(&registry, [&new, &old], &other), gap)?;
 
         registry.set_policy(&policy("", ", attestations: [{type: provenance, signedBy: [release]}]")).await?;
         registry.expect("shop", &new, None).await?;
         registry.until_metric("trow_trust_root_age_seconds{root=\"test\"}").await?;
-        site.says(0, "trust-root delete test", "the image policy uses test").await?;
-        site.says(0, "cluster status", "trust root test, which does not exist").await?;
-        site.says(1, "trust-root delete sigstore", "is built in").await?;
-        registry.site.done()
+        fixture.says(0, "trust-root delete test", "the image policy uses test").await?;
+        fixture.says(0, "cluster status", "trust root test, which does not exist").await?;
+        fixture.says(1, "trust-root delete sigstore", "is built in").await?;
+        registry.fixture.done()
     })
     .await;
 }
@@ -186,7 +189,7 @@ async fn cosign_accepts_the_generated_signatures_and_trow_accepts_cosigns_attest
         registry.set_policy(&format!("{requires_sbom}keys: {{key: {key:?}}}")).await?;
         registry.expect("shop", &new, None).await?;
         registry.expect("shop", &old, Some("no sbom attestation")).await?;
-        registry.site.done()
+        registry.fixture.done()
     })
     .await;
 }
@@ -206,7 +209,7 @@ async fn a_review_of_a_verified_image_is_fast_on_every_node() {
         }
         let last = format!("inspect {}", images[images.len() - 1].split_once('/').unwrap_or_default().1);
         until("the result is stored", SOON, async || {
-            Ok(registry.site.says(0, &last, "release").await.is_ok())
+            Ok(registry.fixture.says(0, &last, "release").await.is_ok())
         })
         .await?;
         let mut times = Vec::new();
@@ -217,7 +220,7 @@ async fn a_review_of_a_verified_image_is_fast_on_every_node() {
         }
         times.sort();
         timing::within("the p99 of a review", times[times.len() * 99 / 100 - 1], Duration::from_millis(10))?;
-        registry.site.done()
+        registry.fixture.done()
     })
     .await;
 }

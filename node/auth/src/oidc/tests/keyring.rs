@@ -23,17 +23,17 @@ struct Api {
     gate: Arc<RwLock<()>>,
 }
 
-struct Site {
+struct KeyringFixture {
     dir: TempDir,
     api: Arc<Mutex<Api>>,
     node: OidcVerifier,
 }
 
-impl Site {
-    fn publishing(signer: &Signer) -> Site {
+impl KeyringFixture {
+    fn publishing(signer: &Signer) -> KeyringFixture {
         let (dir, api) = (TempDir::new().unwrap(), Arc::new(Mutex::new(Api::default())));
         api.lock().keys = Some(signer.set());
-        Site { node: node(&dir, &api), dir, api }
+        KeyringFixture { node: node(&dir, &api), dir, api }
     }
 
     fn publish(&self, keys: Option<String>) {
@@ -101,96 +101,96 @@ fn tokens_that_keep_coming_cause_a_fetch_every_minute() {
 #[tokio::test]
 async fn all_who_wait_for_a_new_key_share_one_fetch_and_the_withdrawn_key_ends() {
     let (old, new) = (Signer::new("1"), Signer::new("2"));
-    let site = Site::publishing(&old);
-    assert!(site.keyring().refresh().await);
-    site.publish(Some(new.set()));
-    let verdicts = join_all((0..50).map(|_| site.verify(&new))).await;
-    assert_eq!((verdicts, site.fetches()), (vec![Ok(()); 50], 2));
-    assert_eq!((site.verify(&old).await, site.fetches()), (Err(TokenError::UnknownKey), 2));
+    let fixture = KeyringFixture::publishing(&old);
+    assert!(fixture.keyring().refresh().await);
+    fixture.publish(Some(new.set()));
+    let verdicts = join_all((0..50).map(|_| fixture.verify(&new))).await;
+    assert_eq!((verdicts, fixture.fetches()), (vec![Ok(()); 50], 2));
+    assert_eq!((fixture.verify(&old).await, fixture.fetches()), (Err(TokenError::UnknownKey), 2));
 }
 
 #[tokio::test]
 async fn a_client_that_hangs_up_does_not_waste_the_fetch_of_the_minute() {
     let signer = Signer::new("1");
-    let site = Site::publishing(&signer);
-    let (held, asked) = site.hold().await;
+    let fixture = KeyringFixture::publishing(&signer);
+    let (held, asked) = fixture.hold().await;
     tokio::select! {
-        verdict = site.verify(&signer) => panic!("{verdict:?} without keys"),
+        verdict = fixture.verify(&signer) => panic!("{verdict:?} without keys"),
         () = asked.notified() => drop(held),
     }
-    assert_eq!((site.verify(&signer).await, site.fetches()), (Ok(()), 1));
+    assert_eq!((fixture.verify(&signer).await, fixture.fetches()), (Ok(()), 1));
 }
 
 #[tokio::test]
 async fn a_known_key_never_waits_for_a_silent_issuer_and_an_unknown_one_not_for_long() {
     let known = Signer::new("1");
-    let mut site = Site::publishing(&known);
-    site.verify(&known).await.unwrap();
-    site.restart();
-    let ((_held, asked), keyring, unknown) = (site.hold().await, site.keyring(), Signer::new("2"));
+    let mut fixture = KeyringFixture::publishing(&known);
+    fixture.verify(&known).await.unwrap();
+    fixture.restart();
+    let ((_held, asked), keyring, unknown) = (fixture.hold().await, fixture.keyring(), Signer::new("2"));
     let meanwhile = async {
         asked.notified().await;
-        assert_eq!(site.verify(&known).now_or_never(), Some(Ok(())));
-        assert_eq!(site.verify(&Signer::new("1")).now_or_never(), Some(Err(TokenError::Signature)));
+        assert_eq!(fixture.verify(&known).now_or_never(), Some(Ok(())));
+        assert_eq!(fixture.verify(&Signer::new("1")).now_or_never(), Some(Err(TokenError::Signature)));
     };
-    assert_eq!(tokio::join!(site.verify(&unknown), meanwhile).0, Err(TokenError::KeyUnavailable));
+    assert_eq!(tokio::join!(fixture.verify(&unknown), meanwhile).0, Err(TokenError::KeyUnavailable));
     assert_eq!(keyring.state().failures, 1);
 }
 
 #[tokio::test]
 async fn keys_count_for_seven_days_without_their_issuer() {
     let signer = Signer::new("1");
-    let mut site = Site::publishing(&signer);
-    site.verify(&signer).await.unwrap();
-    site.publish(None);
+    let mut fixture = KeyringFixture::publishing(&signer);
+    fixture.verify(&signer).await.unwrap();
+    fixture.publish(None);
     for (age, expected) in [(KEYS_TTL - 600, Ok(())), (KEYS_TTL, Err(TokenError::KeyUnavailable))] {
-        let stored = serde_json::from_slice(&fs::read(site.file()).unwrap()).unwrap();
+        let stored = serde_json::from_slice(&fs::read(fixture.file()).unwrap()).unwrap();
         fs::write(
-            site.file(),
+            fixture.file(),
             changed(stored, json!({ "fetched_at": clock::now_seconds() - age })).to_string(),
         )
         .unwrap();
-        site.restart();
-        assert_eq!(site.verify(&signer).await, expected);
+        fixture.restart();
+        assert_eq!(fixture.verify(&signer).await, expected);
     }
 }
 
 #[tokio::test]
 async fn a_file_that_is_damaged_or_vanishes_is_written_anew_also_during_an_outage() {
     let signer = Signer::new("1");
-    let mut site = Site::publishing(&signer);
-    site.verify(&signer).await.unwrap();
-    site.publish(None);
-    let good = fs::read(site.file()).unwrap();
-    fs::write(site.file(), &good[..good.len() / 2]).unwrap();
-    assert!(!site.keyring().refresh().await);
-    assert_eq!(fs::read(site.file()).unwrap(), good);
-    fs::remove_dir_all(site.dir.path().join("issuers")).unwrap();
-    assert!(!site.keyring().refresh().await);
-    site.restart();
-    assert_eq!(site.verify(&signer).await, Ok(()));
+    let mut fixture = KeyringFixture::publishing(&signer);
+    fixture.verify(&signer).await.unwrap();
+    fixture.publish(None);
+    let good = fs::read(fixture.file()).unwrap();
+    fs::write(fixture.file(), &good[..good.len() / 2]).unwrap();
+    assert!(!fixture.keyring().refresh().await);
+    assert_eq!(fs::read(fixture.file()).unwrap(), good);
+    fs::remove_dir_all(fixture.dir.path().join("issuers")).unwrap();
+    assert!(!fixture.keyring().refresh().await);
+    fixture.restart();
+    assert_eq!(fixture.verify(&signer).await, Ok(()));
 }
 
 #[tokio::test]
 async fn only_old_files_of_issuers_that_are_gone_are_removed() {
     let signer = Signer::new("1");
-    let site = Site::publishing(&signer);
-    site.verify(&signer).await.unwrap();
-    site.node.0.files.remove_old(&[]);
+    let fixture = KeyringFixture::publishing(&signer);
+    fixture.verify(&signer).await.unwrap();
+    fixture.node.0.files.remove_old(&[]);
     let long_ago = SystemTime::now() - Duration::from_secs(KEYS_TTL + 1);
-    fs::File::open(site.file()).unwrap().set_modified(long_ago).unwrap();
-    site.node.0.files.remove_old(&[KeySource::Kubernetes]);
-    assert!(site.file().exists());
-    site.node.0.files.remove_old(&[]);
-    assert!(!site.file().exists());
+    fs::File::open(fixture.file()).unwrap().set_modified(long_ago).unwrap();
+    fixture.node.0.files.remove_old(&[KeySource::Kubernetes]);
+    assert!(fixture.file().exists());
+    fixture.node.0.files.remove_old(&[]);
+    assert!(!fixture.file().exists());
 }
 
 #[tokio::test]
 async fn a_token_of_kubernetes_needs_the_iss_that_its_discovery_names() {
     let signer = Signer::new("1");
-    let site = Site::publishing(&signer);
+    let fixture = KeyringFixture::publishing(&signer);
     let token = signer.token(json!({ "iss": "https://other.invalid" }));
-    let verdict = site.node.verify_now(&[issuer(None, None)], &token).await;
+    let verdict = fixture.node.verify_now(&[issuer(None, None)], &token).await;
     assert_eq!(verdict.map(drop), Err(TokenError::UnknownIssuer));
 }
 

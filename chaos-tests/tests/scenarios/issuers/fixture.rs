@@ -29,21 +29,21 @@ rules:
   - { who: ["group:people"], can: [pull], repos: [acme/**] }
 "#;
 
-pub struct Site {
+pub struct OidcFixture {
     pub cluster: Cluster,
     pub issuer: Issuer,
 }
 
-impl Site {
+impl OidcFixture {
     /// Returns when every node has the issuer's keys, which no token has asked for.
-    pub async fn start(plan: Plan) -> Result<Site> {
-        let site = Site { cluster: Cluster::start(plan).await?, issuer: Issuer::start().await? };
-        site.set(&site.issuer.entry(), 0).await?;
-        site.until("trow_issuer_keys", |keys| keys == 1.0).await?;
-        let client = with_password(site.cluster.nodes[0].client(), &site.issuer.token(json!({})));
+    pub async fn start(plan: Plan) -> Result<OidcFixture> {
+        let fixture = OidcFixture { cluster: Cluster::start(plan).await?, issuer: Issuer::start().await? };
+        fixture.set(&fixture.issuer.entry(), 0).await?;
+        fixture.until("trow_issuer_keys", |keys| keys == 1.0).await?;
+        let client = with_password(fixture.cluster.nodes[0].client(), &fixture.issuer.token(json!({})));
         let pushed = Image::random(&[1000]).push(&client, REPO, "v1").await?;
         ensure!(pushed.status == 201, "a push with a token is answered {pushed}");
-        Ok(site)
+        Ok(fixture)
     }
 
     /// Sets the document with this entry for the issuer `github`. The command must end with `code`; all that it prints.

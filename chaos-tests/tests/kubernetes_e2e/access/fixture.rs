@@ -16,12 +16,12 @@ pub const SOON: Duration = Duration::from_secs(90);
 pub const PLAIN: &str = "node-1";
 pub const WITH_PLUGIN: &str = "node-2";
 
-pub struct Site {
+pub struct AccessFixture {
     pub kubernetes: Kubernetes,
     pub trow: Release,
 }
 
-impl Site {
+impl AccessFixture {
     /// As the manual says. That kubelet also stops being the administrator, who may ask for any token.
     pub async fn install_plugin(&self) -> Result<()> {
         let (control, machine) =

@@ -71,7 +71,7 @@ impl Drop for Machine {
 
 /// A cluster and its machines.
 #[derive(Debug)]
-pub(super) struct Site {
+pub(super) struct Testbed {
     /// Before the room, so that its nodes are dead when their disks go.
     pub cluster: Cluster,
     pub room: Room,
@@ -92,7 +92,7 @@ pub(super) struct Site {
     pub surprises: Vec<String>,
 }
 
-impl Site {
+impl Testbed {
     pub(super) fn node(&mut self, node: usize) -> &mut Node {
         &mut self.cluster.nodes[node]
     }

@@ -26,17 +26,17 @@ rules:
 pub const STORY: Duration = Duration::from_secs(600);
 pub const STEP: Duration = Duration::from_secs(60);
 
-pub struct Site {
+pub struct ConsoleFixture {
     pub cluster: Cluster,
 }
 
-impl Site {
-    pub async fn start(nodes: usize, settings: &str) -> Result<Site> {
-        Site::prepare(nodes, settings).await?.started().await
+impl ConsoleFixture {
+    pub async fn start(nodes: usize, settings: &str) -> Result<ConsoleFixture> {
+        ConsoleFixture::prepare(nodes, settings).await?.started().await
     }
 
     /// Starts the nodes, and gives the users their rights.
-    pub async fn started(mut self) -> Result<Site> {
+    pub async fn started(mut self) -> Result<ConsoleFixture> {
         self.cluster.start_all().await?;
         let access = self.cluster.root().join("access.yaml");
         std::fs::write(&access, ACCESS)?;
@@ -45,14 +45,14 @@ impl Site {
     }
 
     /// Its nodes do not run yet.
-    pub async fn prepare(nodes: usize, settings: &str) -> Result<Site> {
+    pub async fn prepare(nodes: usize, settings: &str) -> Result<ConsoleFixture> {
         let mut cluster = Cluster::prepare(Plan::of(nodes).config(settings).below(roomy_disk()?)).await?;
         let users = cluster.root().join("users");
         std::fs::write(&users, ["alice", "bob", "vera"].map(|name| format!("{name}:{HASH}\n")).concat())?;
         for node in &mut cluster.nodes {
             node.env.push(("TROW_AUTH_HTPASSWD".to_owned(), users.display().to_string()));
         }
-        Ok(Site { cluster })
+        Ok(ConsoleFixture { cluster })
     }
 
     /// The console at a node's own address.

@@ -52,7 +52,7 @@ rules:
 }
 
 pub struct Registry {
-    pub site: TestCluster,
+    pub fixture: TestCluster,
     pub issuer: Issuer,
     /// The console's URL at the proxy.
     pub console: String,
@@ -68,15 +68,17 @@ impl Registry {
         std::fs::write(&users, WONDERLAND.replace("alice", "lu"))?;
         let plan =
             Plan::of(nodes).config(&format!("{more}\n{}", settings(dir.path(), "recheck_interval = '2s'")?));
-        let site =
+        let fixture =
             TestCluster::start(plan.env("TROW_AUTH_HTPASSWD", &users.display().to_string()).env(
                 "TROW_LOG",
                 "info,trow_auth=trace,trow_api_oci=debug,trow_admin=debug,trow_console=debug",
             ))
             .await?;
-        let proxy =
-            Proxy::start("/registry", &Vec::from_iter(site.cluster.nodes.iter().map(|node| &*node.client)))
-                .await?;
+        let proxy = Proxy::start(
+            "/registry",
+            &Vec::from_iter(fixture.cluster.nodes.iter().map(|node| &*node.client)),
+        )
+        .await?;
         let console = format!("http://127.0.0.1:{}/registry/ui/", proxy.port);
         issuer.people(|people| {
             for (name, groups) in [
@@ -89,7 +91,7 @@ impl Registry {
                 people.put(name, groups);
             }
         });
-        let registry = Registry { site, issuer, console, dir, proxy };
+        let registry = Registry { fixture, issuer, console, dir, proxy };
         registry.set(&registry.policy()).await?;
         for repo in REPOS {
             ensure!(Image::random(&[100]).push(&registry.admin()?, repo, "v1").await?.status == 201);
@@ -105,16 +107,16 @@ impl Registry {
     pub async fn set(&self, policy: &str) -> Result<String> {
         let file = self.dir.path().join("access.yaml");
         std::fs::write(&file, policy)?;
-        self.site.ends(0, &format!("access set {}", file.display())).await
+        self.fixture.ends(0, &format!("access set {}", file.display())).await
     }
 
     pub fn admin(&self) -> Result<Client> {
-        Ok(self.client(0, ("admin", std::fs::read_to_string(&self.site.cluster.admin.token_file)?.trim())))
+        Ok(self.client(0, ("admin", std::fs::read_to_string(&self.fixture.cluster.admin.token_file)?.trim())))
     }
 
     /// Returns a client of one node with a username and a password.
     pub fn client(&self, node: usize, (user, password): (&str, &str)) -> Client {
-        self.site.nodes[node]
+        self.fixture.nodes[node]
             .clone()
             .authorized(&format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}"))))
     }
@@ -126,7 +128,7 @@ impl Registry {
     /// Returns the CLI with a home directory of its own.
     pub fn trow(&self, home: &str) -> Result<Tool> {
         let tool = Tool::new(home, self.dir.path())?.program(&binary::trow());
-        Ok(tool.env("TROW_SERVER", &format!("http://{}", self.site.cluster.nodes[0].client)))
+        Ok(tool.env("TROW_SERVER", &format!("http://{}", self.fixture.cluster.nodes[0].client)))
     }
 
     /// Runs `trow login` as `account`. Returns the CLI that is logged in, and the login token.
@@ -141,7 +143,7 @@ impl Registry {
     /// Checks the status of a pull of `repo:v1` through every node.
     pub async fn pull(&self, credentials: (&str, &str), repo: &str, status: u16) -> Result<Answer> {
         let mut last = None;
-        for node in 0..self.site.nodes.len() {
+        for node in 0..self.fixture.nodes.len() {
             let response = self.client(node, credentials).manifest(repo, "v1").await?;
             ensure!(response.status == status, "{} pulls {repo}: {response}, not {status}", credentials.0);
             last = Some(response);
@@ -159,7 +161,7 @@ impl Registry {
 
     /// Returns the state of `<account>@example.com`.
     pub async fn state(&self, account: &str) -> Result<String> {
-        Ok(self.site.json(&format!("sso show {account}@example.com")).await?["state"]
+        Ok(self.fixture.json(&format!("sso show {account}@example.com")).await?["state"]
             .as_str()
             .context("a state")?
             .to_owned())
@@ -167,7 +169,7 @@ impl Registry {
 
     /// Returns the subject and the action of each audit record of this type.
     pub async fn audit(&self, kind: &str) -> Result<Vec<String>> {
-        let lines = self.site.ends(0, &format!("audit --type {kind} --output json")).await?;
+        let lines = self.fixture.ends(0, &format!("audit --type {kind} --output json")).await?;
         let records = lines.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
         Ok(records
             .filter_map(|it| Some(format!("{} {}", it["subject"].as_str()?, it["data"]["action"].as_str()?)))

@@ -16,7 +16,7 @@ use trow_raft_types::Digest;
 pub const NAME: &str = "registry.example";
 
 /// The running nodes.
-pub struct Site {
+pub struct ClientFixture {
     pub cluster: Cluster,
 }
 
@@ -24,7 +24,7 @@ pub struct Site {
 pub async fn against_three_nodes(
     name: &str,
     programs: &[&str],
-    run: impl AsyncFnOnce(&mut Site) -> Result<()>,
+    run: impl AsyncFnOnce(&mut ClientFixture) -> Result<()>,
 ) {
     against_prepared_nodes(name, programs, |_| Ok(()), run).await;
 }
@@ -34,7 +34,7 @@ pub async fn against_prepared_nodes(
     name: &str,
     programs: &[&str],
     prepare: impl FnOnce(&mut Cluster) -> Result<()>,
-    run: impl AsyncFnOnce(&mut Site) -> Result<()>,
+    run: impl AsyncFnOnce(&mut ClientFixture) -> Result<()>,
 ) {
     if !require::tools(programs) {
         return;
@@ -44,15 +44,15 @@ pub async fn against_prepared_nodes(
         let mut cluster = Cluster::prepare(plan).await?;
         prepare(&mut cluster)?;
         cluster.start_all().await?;
-        let mut site = Site { cluster };
-        run(&mut site).await?;
-        site.cluster.done();
+        let mut fixture = ClientFixture { cluster };
+        run(&mut fixture).await?;
+        fixture.cluster.done();
         Ok(())
     };
     scenario(name, Duration::from_secs(240), work).await;
 }
 
-impl Site {
+impl ClientFixture {
     /// The node to push through, `host:port`.
     pub fn push(&self) -> String {
         self.cluster.nodes[0].client.clone()

@@ -26,28 +26,35 @@ pub const HERE: &str = "f/docker.io/library/app";
 pub const KEEPS: &str = "cache.high = \"100%\"\ncache.low = \"99%\"\n";
 
 /// Three nodes for which the upstream is docker.io.
-pub struct Site {
+pub struct CacheFixture {
     pub cluster: Cluster,
     pub upstream: Upstream,
 }
 
 /// Runs a scenario; `config` goes on after the settings of docker.io.
-pub async fn through_three_nodes(name: &str, config: &str, run: impl AsyncFnOnce(&mut Site) -> Result<()>) {
-    scenario(name, SCENARIO_LIMIT, with_site(config, run)).await;
+pub async fn through_three_nodes(
+    name: &str,
+    config: &str,
+    run: impl AsyncFnOnce(&mut CacheFixture) -> Result<()>,
+) {
+    scenario(name, SCENARIO_LIMIT, with_fixture(config, run)).await;
 }
 
 /// Starts the nodes and the upstream, and calls `run` with them.
-pub async fn with_site(config: &str, run: impl AsyncFnOnce(&mut Site) -> Result<()>) -> Result<()> {
+pub async fn with_fixture(
+    config: &str,
+    run: impl AsyncFnOnce(&mut CacheFixture) -> Result<()>,
+) -> Result<()> {
     let upstream = Upstream::start().await?;
     let config = format!("{KEEPS}{}{config}", upstream.settings("docker.io"));
     let cluster = Cluster::start(Plan::of(3).config(&config)).await?;
-    let mut site = Site { cluster, upstream };
-    run(&mut site).await?;
-    site.cluster.done();
+    let mut fixture = CacheFixture { cluster, upstream };
+    run(&mut fixture).await?;
+    fixture.cluster.done();
     Ok(())
 }
 
-impl Site {
+impl CacheFixture {
     /// A client of each node.
     pub fn clients(&mut self) -> Vec<Client> {
         self.cluster.clients()

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use futures::future::join_all;
 
-use super::{FOUNDERS, KEPT, MACHINES, Machine, Site};
+use super::{FOUNDERS, KEPT, MACHINES, Machine, Testbed};
 use crate::binary;
 use crate::client::Client;
 use crate::cluster::{Cluster, Plan};
@@ -51,9 +51,9 @@ impl Setup {
     }
 }
 
-impl Site {
+impl Testbed {
     /// A settled cluster.
-    pub(in crate::release) async fn found(setup: Setup) -> Result<Site> {
+    pub(in crate::release) async fn found(setup: Setup) -> Result<Testbed> {
         let config = [CONFIG, if setup == Setup::DefaultGrace { "" } else { SHORT_GRACE }].concat();
         let (mut cluster, room) = (Cluster::prepare(Plan::of(FOUNDERS).config(&config)).await?, Room::new()?);
         for _ in FOUNDERS..MACHINES {
@@ -103,7 +103,7 @@ impl Site {
             });
         }
         let authorization = format!("Bearer {}", std::fs::read_to_string(&cluster.admin.token_file)?.trim());
-        let mut site = Site {
+        let mut testbed = Testbed {
             cluster,
             room,
             machines,
@@ -116,17 +116,17 @@ impl Site {
             authorization,
             surprises: Vec::new(),
         };
-        (0..FOUNDERS).try_for_each(|node| site.start(node))?;
-        site.cluster.healthy(PATIENCE).await?;
+        (0..FOUNDERS).try_for_each(|node| testbed.start(node))?;
+        testbed.cluster.healthy(PATIENCE).await?;
         tokio::try_join!(
-            site.push(1, KEPT, "layers", &site.layers),
-            site.push(1, KEPT, "canary", &site.canary)
+            testbed.push(1, KEPT, "layers", &testbed.layers),
+            testbed.push(1, KEPT, "canary", &testbed.canary)
         )?;
-        site.cluster.settled(PATIENCE).await?;
-        site.members =
-            site.members_of(&until_ok("it has a status", PATIENCE, async || site.status(1).await).await?)?;
-        ensure!(site.members.len() == FOUNDERS, "it is settled with the members {:?}", site.members);
-        Ok(site)
+        testbed.cluster.settled(PATIENCE).await?;
+        testbed.members = testbed
+            .members_of(&until_ok("it has a status", PATIENCE, async || testbed.status(1).await).await?)?;
+        ensure!(testbed.members.len() == FOUNDERS, "it is settled with the members {:?}", testbed.members);
+        Ok(testbed)
     }
 
     /// Pushes an image through a node that has a quorum.

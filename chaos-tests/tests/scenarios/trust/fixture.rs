@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::released::review::{self, Hooks};
 
 pub struct Registry {
-    pub site: TestCluster,
+    pub fixture: TestCluster,
     pub hooks: Hooks,
 }
 
@@ -22,14 +22,14 @@ impl Registry {
         review::listen(&mut cluster)?;
         cluster.start_all().await?;
         let hooks = Hooks::of(&mut cluster).await?;
-        Ok(Registry { site: TestCluster { nodes: cluster.clients(), cluster }, hooks })
+        Ok(Registry { fixture: TestCluster { nodes: cluster.clients(), cluster }, hooks })
     }
 
     /// Sets the image policy, and returns the output.
     pub async fn set_policy(&self, policy: &str) -> Result<String> {
-        let file = self.site.cluster.root().join("policy.yaml");
+        let file = self.fixture.cluster.root().join("policy.yaml");
         std::fs::write(&file, policy)?;
-        self.site.ends(0, &format!("policy set {}", file.display())).await
+        self.fixture.ends(0, &format!("policy set {}", file.display())).await
     }
 
     /// Returns why a node denies a Pod with this image, if it does.
@@ -61,8 +61,10 @@ impl Registry {
 
     /// Waits until a series is above zero on the first node.
     pub async fn until_metric(&self, series: &str) -> Result<()> {
-        let (http, url) =
-            (chaos_tests::client::http(SOON), format!("http://{}/metrics", self.site.cluster.nodes[0].ops));
+        let (http, url) = (
+            chaos_tests::client::http(SOON),
+            format!("http://{}/metrics", self.fixture.cluster.nodes[0].ops),
+        );
         let is_positive = async || {
             let page = http.get(&url).send().await?.text().await?;
             Ok(page.lines().any(|line| line.strip_prefix(series).is_some_and(|value| value != " 0")))
@@ -72,6 +74,8 @@ impl Registry {
 
     /// Returns the indexes of the running nodes.
     pub fn running(&self) -> Vec<usize> {
-        (0..self.site.nodes.len()).filter(|node| self.site.cluster.nodes[*node].pid().is_some()).collect()
+        (0..self.fixture.nodes.len())
+            .filter(|node| self.fixture.cluster.nodes[*node].pid().is_some())
+            .collect()
     }
 }

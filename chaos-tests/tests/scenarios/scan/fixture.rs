@@ -25,7 +25,7 @@ rules:
 ";
 
 pub struct Registry {
-    pub site: TestCluster,
+    pub fixture: TestCluster,
     pub ghcr: Upstream,
     worker_secret: PathBuf,
 }
@@ -41,8 +41,8 @@ impl Registry {
         let mut cluster = Cluster::prepare(Plan::of(nodes).config(&config)).await?;
         review::listen(&mut cluster)?;
         cluster.start_all().await?;
-        let site = TestCluster { nodes: cluster.clients(), cluster };
-        let mut registry = Registry { site, ghcr, worker_secret: PathBuf::new() };
+        let fixture = TestCluster { nodes: cluster.clients(), cluster };
+        let mut registry = Registry { fixture, ghcr, worker_secret: PathBuf::new() };
         registry.worker_secret = registry.robot("scan").await?;
         registry.set("access", ACCESS, 0).await?;
         Ok(registry)
@@ -50,48 +50,48 @@ impl Registry {
 
     /// Creates a robot account, and returns its token file.
     pub async fn robot(&self, name: &str) -> Result<PathBuf> {
-        let created = self.site.json(&format!("robot create {name} --expires 1d")).await?;
-        let file = self.site.cluster.root().join(format!("{name}.secret"));
+        let created = self.fixture.json(&format!("robot create {name} --expires 1d")).await?;
+        let file = self.fixture.cluster.root().join(format!("{name}.secret"));
         std::fs::write(&file, format!("robot+{name}:{}", created["secret"].as_str().context("a secret")?))?;
         Ok(file)
     }
 
     pub fn admin(&self) -> Result<Client> {
-        let token = std::fs::read_to_string(&self.site.cluster.admin.token_file)?;
-        Ok(self.site.nodes[0].clone().authorized(&format!("Bearer {}", token.trim())))
+        let token = std::fs::read_to_string(&self.fixture.cluster.admin.token_file)?;
+        Ok(self.fixture.nodes[0].clone().authorized(&format!("Bearer {}", token.trim())))
     }
 
     /// Sets a policy, expects this exit code, and returns the output.
     pub async fn set(&self, command: &str, policy: &str, code: i32) -> Result<String> {
-        let file = self.site.cluster.root().join("policy.yaml");
+        let file = self.fixture.cluster.root().join("policy.yaml");
         std::fs::write(&file, policy)?;
-        self.site.ends(code, &format!("{command} set {}", file.display())).await
+        self.fixture.ends(code, &format!("{command} set {}", file.display())).await
     }
 
     /// Publishes both databases, and starts a worker for the first node.
     pub fn start_worker(&self, scanner: &Scanner, advisories: &[Advisory]) -> Result<Node> {
         scanner.database(advisories)?.publish(&self.ghcr, DATABASE.0, DATABASE.1)?;
         scanner.java_database()?.publish(&self.ghcr, JAVA_DATABASE.0, JAVA_DATABASE.1)?;
-        scanner.start_worker(&self.site.cluster.nodes[0].client, &self.worker_secret)
+        scanner.start_worker(&self.fixture.cluster.nodes[0].client, &self.worker_secret)
     }
 
     /// Imports an image or a database under an upstream name.
     pub async fn import(&self, artifact: &chaos_tests::scan::Artifact, name: &str) -> Result<()> {
         let dir = tempfile::tempdir()?;
         artifact.write_layout(dir.path(), name)?;
-        self.site.ends(0, &format!("import {} --upstream", dir.path().display())).await.map(drop)
+        self.fixture.ends(0, &format!("import {} --upstream", dir.path().display())).await.map(drop)
     }
 
     /// Waits until a search finds this many images.
     pub async fn until_found(&self, id: &str, count: usize) -> Result<std::time::Duration> {
         let matches =
-            async || Ok(self.site.json(&format!("vulns {id}")).await?["coverage"]["matches"] == count);
+            async || Ok(self.fixture.json(&format!("vulns {id}")).await?["coverage"]["matches"] == count);
         until(&format!("{count} images have {id}"), 3 * SOON, matches).await
     }
 
     /// Returns the IDs that `trow scan image` lists.
     pub async fn ids(&self, image: &str) -> Result<Vec<String>> {
-        let scan = self.site.json(&format!("scan image {image}")).await?;
+        let scan = self.fixture.json(&format!("scan image {image}")).await?;
         let id = |finding: &Value| finding["id"].as_str().unwrap_or_default().to_owned();
         Ok(scan["findings"].as_array().context("findings")?.iter().map(id).collect())
     }
