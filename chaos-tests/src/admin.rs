@@ -26,11 +26,11 @@ impl Admin {
     pub async fn status(&self, client: &Client) -> Result<Value> {
         let token = std::fs::read_to_string(&self.token_file).context("read the admin token")?;
         let request = client.request(Method::GET, "/-/trow/v1/status").bearer_auth(token.trim());
-        let answer = client.send("GET status", request).await?;
-        if !answer.ok() {
-            bail!("status answers {}: {}", answer.status, String::from_utf8_lossy(&answer.body));
+        let response = client.send("GET status", request).await?;
+        if !response.ok() {
+            bail!("status answers {}: {}", response.status, String::from_utf8_lossy(&response.body));
         }
-        serde_json::from_slice(&answer.body).context("status is JSON")
+        serde_json::from_slice(&response.body).context("status is JSON")
     }
 
     /// Runs `trow ARGUMENTS` against the node whose client listener is `server`; the exit code, and what

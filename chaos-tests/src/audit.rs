@@ -28,10 +28,16 @@ async fn one(node: &Client, acked: &Acked) -> Result<()> {
     match acked {
         Acked::Blob(repo, digest) => blob(node, repo, digest).await,
         Acked::Manifest(repo, image) => {
-            let answer = node.manifest(repo, &image.digest.to_string()).await?;
-            ensure!(answer.status == 200, "{repo}@{} through {}: {}", image.digest, node.node, answer.status);
+            let response = node.manifest(repo, &image.digest.to_string()).await?;
             ensure!(
-                answer.body == image.manifest,
+                response.status == 200,
+                "{repo}@{} through {}: {}",
+                image.digest,
+                node.node,
+                response.status
+            );
+            ensure!(
+                response.body == image.manifest,
                 "{repo}@{} through {}: other bytes",
                 image.digest,
                 node.node
@@ -67,9 +73,9 @@ pub async fn tags(nodes: &[Client], events: &[Event]) -> Result<()> {
     let checks = stream::iter(moved).map(|((repo, tag), floor)| async move {
         let mut seen = None;
         for node in nodes {
-            let answer = node.manifest(repo, tag).await?;
-            ensure!(answer.status == 200, "{repo}:{tag} through {}: {}", node.node, answer.status);
-            let now = (answer.log_id(), Digest::sha256(&answer.body));
+            let response = node.manifest(repo, tag).await?;
+            ensure!(response.status == 200, "{repo}:{tag} through {}: {}", node.node, response.status);
+            let now = (response.log_id(), Digest::sha256(&response.body));
             ensure!(
                 now.0 >= Some(floor),
                 "{repo}:{tag} through {}: {:?}, acknowledged {floor}",

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 
-pub use check::Look;
+pub use check::Viewport;
 use driver::Driver;
 
 /// How long a page may take to follow a click.
@@ -44,7 +44,7 @@ impl Browser {
             return Ok(None);
         }
         let browser = Browser(Driver::start().await?);
-        browser.look(Look::WIDE).await?;
+        browser.look(Viewport::WIDE).await?;
         Ok(Some(browser))
     }
 
@@ -217,7 +217,7 @@ impl Browser {
     pub async fn new_tab(&self) -> Result<Tab> {
         let tab = Tab(self.0.post("window/new", json!({ "type": "tab" })).await?["handle"].take());
         self.switch_to(&tab).await?;
-        self.look(Look::WIDE).await?;
+        self.look(Viewport::WIDE).await?;
         Ok(tab)
     }
 

@@ -68,7 +68,7 @@ pub fn check(events: &[Event], expect: Expect) -> Vec<Violation> {
     for ((repo, tag), operations) in &tags {
         check_tag(&format!("{repo}:{tag}"), operations, &mut found);
     }
-    check_content(&operations, &Excused::of(events), expect, &mut found);
+    check_content(&operations, &AllowedDowntime::of(events), expect, &mut found);
     check_coverage(events, &operations, expect, &mut found);
     found
 }
@@ -170,9 +170,9 @@ fn real_time(operations: &[Operation], complain: &mut impl FnMut(&'static str, S
 }
 
 /// When each node need not answer.
-struct Excused<'a>(BTreeMap<&'a str, Vec<(u64, u64)>>);
+struct AllowedDowntime<'a>(BTreeMap<&'a str, Vec<(u64, u64)>>);
 
-impl<'a> Excused<'a> {
+impl<'a> AllowedDowntime<'a> {
     fn of(events: &'a [Event]) -> Self {
         let mut spans: BTreeMap<&str, Vec<(u64, u64)>> = BTreeMap::new();
         for event in events.iter().filter(|event| event.f == Op::Fault) {
@@ -184,7 +184,7 @@ impl<'a> Excused<'a> {
                 _ => (),
             }
         }
-        Excused(spans)
+        AllowedDowntime(spans)
     }
 
     fn covers(&self, node: &str, from: u64, to: u64) -> bool {
@@ -193,7 +193,12 @@ impl<'a> Excused<'a> {
 }
 
 /// Reads by digest: right, found, and not failing.
-fn check_content(operations: &[Operation], excused: &Excused, expect: Expect, found: &mut Vec<Violation>) {
+fn check_content(
+    operations: &[Operation],
+    excused: &AllowedDowntime,
+    expect: Expect,
+    found: &mut Vec<Violation>,
+) {
     let mut acknowledged: BTreeMap<(&str, &str), u64> = BTreeMap::new();
     for operation in operations {
         let Some(end) = operation.ok().filter(|_| mutates(operation.invoke.f)) else { continue };

@@ -1,6 +1,6 @@
 //! A distribution API client for one node, which behaves like Docker and containerd.
 //!
-//! It never retries, so that a history records what really happened. A response of any status is an [`Answer`]. A
+//! It never retries, so that a history records what really happened. A response of any status is an [`Response`]. A
 //! broken connection or a timeout is an [`Unknown`].
 
 use std::fmt;
@@ -33,7 +33,7 @@ pub struct Unknown {
 
 /// What a node answered.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct Response {
     /// The HTTP status.
     pub status: u16,
     /// The headers.
@@ -42,7 +42,7 @@ pub struct Answer {
     pub body: Bytes,
 }
 
-impl Answer {
+impl Response {
     /// Whether the status is 2xx.
     pub fn ok(&self) -> bool {
         (200..300).contains(&self.status)
@@ -70,7 +70,7 @@ impl Answer {
     }
 }
 
-impl fmt::Display for Answer {
+impl fmt::Display for Response {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let body = String::from_utf8_lossy(&self.body[..self.body.len().min(400)]);
         write!(f, "{} {}", self.status, body.trim())
@@ -150,12 +150,12 @@ impl Client {
     }
 
     /// Sends and reads the answer to its end.
-    pub async fn send(&self, what: &str, request: RequestBuilder) -> Sent<Answer> {
+    pub async fn send(&self, what: &str, request: RequestBuilder) -> Sent<Response> {
         let unknown = |error: reqwest::Error| self.unknown(what, &error);
         let reply = request.send().await.map_err(unknown)?;
         let (status, headers) = (reply.status().as_u16(), reply.headers().clone());
         let body = reply.bytes().await.map_err(unknown)?;
-        Ok(Answer { status, headers, body })
+        Ok(Response { status, headers, body })
     }
 
     fn unknown(&self, what: &str, error: &dyn std::error::Error) -> Unknown {
@@ -169,13 +169,13 @@ impl Client {
     }
 
     /// Opens an upload; the answer's `Location` is where to go on.
-    pub async fn start_upload(&self, repo: &str) -> Sent<Answer> {
+    pub async fn start_upload(&self, repo: &str) -> Sent<Response> {
         let path = format!("/v2/{repo}/blobs/uploads/");
         self.send("POST upload", self.request(Method::POST, &path).header("content-length", "0")).await
     }
 
     /// Pushes by POST and PUT, streaming.
-    pub async fn push_blob(&self, repo: &str, content: Content, digest: &Digest) -> Sent<Answer> {
+    pub async fn push_blob(&self, repo: &str, content: Content, digest: &Digest) -> Sent<Response> {
         let started = self.start_upload(repo).await?;
         match location(&started) {
             Some(location) if started.status == 202 => self.finish_upload(&location, content, digest).await,
@@ -184,7 +184,7 @@ impl Client {
     }
 
     /// Pushes by POST, one streamed PATCH without a length, and PUT, as docker does.
-    pub async fn push_blob_by_patch(&self, repo: &str, content: Content, digest: &Digest) -> Sent<Answer> {
+    pub async fn push_blob_by_patch(&self, repo: &str, content: Content, digest: &Digest) -> Sent<Response> {
         let started = self.start_upload(repo).await?;
         let Some(location) = location(&started).filter(|_| started.status == 202) else { return Ok(started) };
         let patched = self.patch(&location, content).await?;
@@ -201,7 +201,7 @@ impl Client {
         content: Content,
         digest: &Digest,
         takes: Duration,
-    ) -> Sent<Answer> {
+    ) -> Sent<Response> {
         let started = self.start_upload(repo).await?;
         let Some(location) = location(&started).filter(|_| started.status == 202) else { return Ok(started) };
         let (began, len, mut sent) = (Instant::now(), content.len(), 0);
@@ -224,7 +224,7 @@ impl Client {
     }
 
     /// Pushes in a single POST.
-    pub async fn push_blob_by_post(&self, repo: &str, content: Content, digest: &Digest) -> Sent<Answer> {
+    pub async fn push_blob_by_post(&self, repo: &str, content: Content, digest: &Digest) -> Sent<Response> {
         let path = format!("/v2/{repo}/blobs/uploads/?digest={digest}");
         let request = self.request(Method::POST, &path).header("content-length", content.len());
         self.send("POST blob", request.header(CONTENT_TYPE, "application/octet-stream").body(body(content)))
@@ -232,13 +232,13 @@ impl Client {
     }
 
     /// Appends to an upload.
-    pub async fn patch(&self, location: &str, content: Content) -> Sent<Answer> {
+    pub async fn patch(&self, location: &str, content: Content) -> Sent<Response> {
         let request = self.request(Method::PATCH, location).header(CONTENT_TYPE, "application/octet-stream");
         self.send("PATCH upload", request.body(body(content))).await
     }
 
     /// Ends an upload with its last bytes.
-    pub async fn finish_upload(&self, location: &str, content: Content, digest: &Digest) -> Sent<Answer> {
+    pub async fn finish_upload(&self, location: &str, content: Content, digest: &Digest) -> Sent<Response> {
         let mark = if location.contains('?') { '&' } else { '?' };
         let request = self.request(Method::PUT, &format!("{location}{mark}digest={digest}"));
         let request =
@@ -298,37 +298,43 @@ impl Client {
     }
 
     /// Reads bytes `from..=to` of a blob.
-    pub async fn blob_range(&self, repo: &str, digest: &Digest, from: u64, to: u64) -> Sent<Answer> {
+    pub async fn blob_range(&self, repo: &str, digest: &Digest, from: u64, to: u64) -> Sent<Response> {
         let request = self.request(Method::GET, &format!("/v2/{repo}/blobs/{digest}"));
         self.send("GET range", request.header(RANGE, format!("bytes={from}-{to}"))).await
     }
 
     /// HEAD of a blob.
-    pub async fn head_blob(&self, repo: &str, digest: &Digest) -> Sent<Answer> {
+    pub async fn head_blob(&self, repo: &str, digest: &Digest) -> Sent<Response> {
         self.send("HEAD blob", self.request(Method::HEAD, &format!("/v2/{repo}/blobs/{digest}"))).await
     }
 
     /// Pushes a manifest by tag or digest.
-    pub async fn put_manifest(&self, repo: &str, reference: &str, media: &str, bytes: Bytes) -> Sent<Answer> {
+    pub async fn put_manifest(
+        &self,
+        repo: &str,
+        reference: &str,
+        media: &str,
+        bytes: Bytes,
+    ) -> Sent<Response> {
         let request = self.request(Method::PUT, &format!("/v2/{repo}/manifests/{reference}"));
         self.send("PUT manifest", request.header(CONTENT_TYPE, media).body(bytes)).await
     }
 
     /// Reads a manifest by tag or digest.
-    pub async fn manifest(&self, repo: &str, reference: &str) -> Sent<Answer> {
+    pub async fn manifest(&self, repo: &str, reference: &str) -> Sent<Response> {
         let request = self.request(Method::GET, &format!("/v2/{repo}/manifests/{reference}"));
         self.send("GET manifest", request.header(ACCEPT, ACCEPTED)).await
     }
 
     /// Lists tags.
-    pub async fn tags(&self, repo: &str) -> Sent<Answer> {
+    pub async fn tags(&self, repo: &str) -> Sent<Response> {
         self.send("GET tags", self.request(Method::GET, &format!("/v2/{repo}/tags/list"))).await
     }
 }
 
 /// Where an upload goes on; relative, as the contract has it, or absolute as the spec allows.
-pub fn location(answer: &Answer) -> Option<String> {
-    let text = answer.headers.get(LOCATION)?.to_str().ok()?;
+pub fn location(response: &Response) -> Option<String> {
+    let text = response.headers.get(LOCATION)?.to_str().ok()?;
     match text.split_once("://") {
         Some((_, rest)) => Some(rest[rest.find('/')?..].to_owned()),
         None => Some(text.to_owned()),

@@ -1,6 +1,6 @@
 //! Small ext4 file systems on loop devices, with simulated power loss.
 //!
-//! A [`Room`] is an idle process that keeps a mount namespace alive. Disks are mounted there, nodes enter it with
+//! A [`MountNamespace`] is an idle process that keeps a mount namespace alive. Disks are mounted there, nodes enter it with
 //! `nsenter`, and the harness reads it through `/proc/<pid>/root`. The mounts and loop devices are released when that
 //! process exits.
 
@@ -16,21 +16,21 @@ use crate::shutdown;
 
 /// A mount namespace.
 #[derive(Debug)]
-pub struct Room {
+pub struct MountNamespace {
     holder: Child,
 }
 
-impl Room {
+impl MountNamespace {
     /// A new one; what is mounted in it is seen nowhere else.
     pub fn new() -> Result<Self> {
         let mut command = Command::new("unshare");
         // `cat` ends when the harness does, since its input closes then, even after a kill -9.
         command.args(["--mount", "--propagation", "private", "cat"]);
         let holder = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().context("unshare")?;
-        let room = Room { holder };
+        let namespace = MountNamespace { holder };
         let until = Instant::now() + Duration::from_secs(10);
         // The namespace is there once unshare has become cat.
-        while std::fs::read_to_string(format!("/proc/{}/comm", room.pid())).unwrap_or_default().trim()
+        while std::fs::read_to_string(format!("/proc/{}/comm", namespace.pid())).unwrap_or_default().trim()
             != "cat"
         {
             if Instant::now() > until {
@@ -38,7 +38,7 @@ impl Room {
             }
             std::thread::sleep(Duration::from_millis(5));
         }
-        Ok(room)
+        Ok(namespace)
     }
 
     fn pid(&self) -> u32 {
@@ -76,7 +76,7 @@ impl Room {
     }
 }
 
-impl Drop for Room {
+impl Drop for MountNamespace {
     fn drop(&mut self) {
         let _ = self.holder.kill();
         let _ = self.holder.wait();
@@ -96,12 +96,18 @@ impl Disk {
     ///
     /// Nothing is written back on its own for minutes, so that what was not synced is not on the disk by
     /// luck when the power goes.
-    pub fn new(room: &Room, image: &Path, size: u64, at: &Path) -> Result<Self> {
-        Self::with_flags(room, image, size, at, &[])
+    pub fn new(namespace: &MountNamespace, image: &Path, size: u64, at: &Path) -> Result<Self> {
+        Self::with_flags(namespace, image, size, at, &[])
     }
 
     /// The same with more flags for `mkfs.ext4`.
-    pub fn with_flags(room: &Room, image: &Path, size: u64, at: &Path, flags: &[&str]) -> Result<Self> {
+    pub fn with_flags(
+        namespace: &MountNamespace,
+        image: &Path,
+        size: u64,
+        at: &Path,
+        flags: &[&str],
+    ) -> Result<Self> {
         std::fs::File::create(image)?.set_len(size)?;
         let text = image.display().to_string();
         let made = Command::new("mkfs.ext4")
@@ -112,24 +118,24 @@ impl Disk {
         if !made.status.success() {
             bail!("mkfs.ext4 fails: {}", String::from_utf8_lossy(&made.stderr));
         }
-        std::fs::create_dir_all(room.seen(at))?;
+        std::fs::create_dir_all(namespace.seen(at))?;
         let disk = Disk { image: image.to_owned(), mounted: at.to_owned() };
-        disk.mount(room)?;
+        disk.mount(namespace)?;
         Ok(disk)
     }
 
     /// Mounts it.
-    pub fn mount(&self, room: &Room) -> Result<()> {
+    pub fn mount(&self, namespace: &MountNamespace) -> Result<()> {
         let (image, at) = (self.image.display().to_string(), self.mounted.display().to_string());
-        room.run(&["mount", "-t", "ext4", "-o", "loop,commit=600,noauto_da_alloc", &image, &at])
+        namespace.run(&["mount", "-t", "ext4", "-o", "loop,commit=600,noauto_da_alloc", &image, &at])
     }
 
     /// Unmounts it. Everybody who uses it must be gone; a process that was killed may take a moment.
-    pub fn unmount(&self, room: &Room) -> Result<()> {
+    pub fn unmount(&self, namespace: &MountNamespace) -> Result<()> {
         let at = self.mounted.display().to_string();
         let until = Instant::now() + Duration::from_secs(20);
         loop {
-            match room.run(&["umount", &at]) {
+            match namespace.run(&["umount", &at]) {
                 Ok(()) => return Ok(()),
                 Err(error) if Instant::now() > until => return Err(error),
                 Err(_) => std::thread::sleep(Duration::from_millis(50)),
@@ -138,21 +144,21 @@ impl Disk {
     }
 
     /// Cuts the power: from now on nothing reaches the disk, and what was not synced never will.
-    pub fn cut(&self, room: &Room) -> Result<()> {
-        self.check_mounted(room)?;
-        shutdown::cut(&room.seen(&self.mounted)).context("cut the power")
+    pub fn cut(&self, namespace: &MountNamespace) -> Result<()> {
+        self.check_mounted(namespace)?;
+        shutdown::cut(&namespace.seen(&self.mounted)).context("cut the power")
     }
 
     /// Makes it read-only under its users, as ext4 does when it meets an error. Mounting it anew ends that.
-    pub fn turn_read_only(&self, room: &Room) -> Result<()> {
-        self.check_mounted(room)?;
-        room.run(&["mount", "-o", "remount,abort", &self.mounted.display().to_string()])
+    pub fn turn_read_only(&self, namespace: &MountNamespace) -> Result<()> {
+        self.check_mounted(namespace)?;
+        namespace.run(&["mount", "-o", "remount,abort", &self.mounted.display().to_string()])
     }
 
     /// Makes every write wait until the result is dropped.
-    pub fn stall(&self, room: &Room) -> Result<Cleanup> {
-        self.check_mounted(room)?;
-        let (enter, at) = (room.enter(), self.mounted.display().to_string());
+    pub fn stall(&self, namespace: &MountNamespace) -> Result<Cleanup> {
+        self.check_mounted(namespace)?;
+        let (enter, at) = (namespace.enter(), self.mounted.display().to_string());
         let mut shell = Command::new(&enter[0]);
         shell.args(&enter[1..]).arg("sh");
         // Nothing can kill a process that waits for a frozen disk, so it must thaw however the harness ends.
@@ -160,8 +166,8 @@ impl Disk {
     }
 
     /// Without the mount, a fault would hit the file system that contains the mount point, usually the root.
-    fn check_mounted(&self, room: &Room) -> Result<()> {
-        let device = rustix::fs::stat(room.seen(&self.mounted)).context("find the mount point")?.st_dev;
+    fn check_mounted(&self, namespace: &MountNamespace) -> Result<()> {
+        let device = rustix::fs::stat(namespace.seen(&self.mounted)).context("find the mount point")?.st_dev;
         let backing_file = format!("/sys/dev/block/{}:{}/loop/backing_file", major(device), minor(device));
         let image = std::fs::read_to_string(backing_file).unwrap_or_default();
         ensure!(
@@ -174,8 +180,8 @@ impl Disk {
     }
 
     /// Switches it on again, after a [`cut`](Self::cut) and the death of its users.
-    pub fn power_on(&self, room: &Room) -> Result<()> {
-        self.unmount(room)?;
-        self.mount(room)
+    pub fn power_on(&self, namespace: &MountNamespace) -> Result<()> {
+        self.unmount(namespace)?;
+        self.mount(namespace)
     }
 }

@@ -47,7 +47,7 @@ pub fn resume(node: &Node, history: &History) {
 
 /// How a file on disk goes bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Damage {
+pub enum Corruption {
     /// One bit at this offset is the other way round.
     Flip(u64),
     /// The file ends at this offset.
@@ -57,18 +57,18 @@ pub enum Damage {
 }
 
 /// Damages `file` behind the program's back.
-pub fn damage(file: &Path, how: Damage) -> Result<()> {
+pub fn damage(file: &Path, how: Corruption) -> Result<()> {
     let mut open = std::fs::File::options().read(true).write(true).open(file)?;
     match how {
-        Damage::Flip(at) => {
+        Corruption::Flip(at) => {
             let mut byte = [0];
             open.seek(SeekFrom::Start(at))?;
             open.read_exact(&mut byte)?;
             open.seek(SeekFrom::Start(at))?;
             open.write_all(&[byte[0] ^ 1])?;
         }
-        Damage::Truncate(len) => open.set_len(len)?,
-        Damage::Zero(at, len) => {
+        Corruption::Truncate(len) => open.set_len(len)?,
+        Corruption::Zero(at, len) => {
             open.seek(SeekFrom::Start(at))?;
             open.write_all(&vec![0; len as usize])?;
         }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde_json::json;
 use trow_raft_types::Digest;
 
-use crate::client::{Answer, Client, Unknown};
+use crate::client::{Client, Response, Unknown};
 use crate::content::Content;
 
 /// The media type of an OCI image manifest.
@@ -39,11 +39,11 @@ impl Image {
     ///
     /// # Errors
     /// A request whose outcome is not known.
-    pub async fn push(&self, client: &Client, repo: &str, reference: &str) -> Result<Answer, Unknown> {
+    pub async fn push(&self, client: &Client, repo: &str, reference: &str) -> Result<Response, Unknown> {
         for (digest, content) in &self.blobs {
-            let answer = client.push_blob(repo, *content, digest).await?;
-            if answer.status != 201 {
-                return Ok(answer);
+            let response = client.push_blob(repo, *content, digest).await?;
+            if response.status != 201 {
+                return Ok(response);
             }
         }
         client.put_manifest(repo, reference, MANIFEST, self.manifest.clone()).await

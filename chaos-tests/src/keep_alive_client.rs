@@ -28,7 +28,7 @@ use tokio::net::TcpStream;
 use tokio_util::io::InspectWriter;
 use trow_raft_types::Digest;
 
-use crate::client::{Answer, Unknown};
+use crate::client::{Response, Unknown};
 use crate::content;
 use crate::process::Node;
 use idle::IdleClock;
@@ -61,7 +61,7 @@ impl From<&Node> for Target {
 
 /// A client of all nodes.
 #[derive(Debug)]
-pub struct Kept {
+pub struct KeepAliveClient {
     nodes: Vec<Target>,
     /// Where the next request goes.
     pub at: usize,
@@ -90,21 +90,28 @@ pub struct Reply {
     /// By which node.
     pub node: String,
     /// Status, headers and, up to 4 MiB, body.
-    pub answer: Answer,
+    pub response: Response,
     /// How many bytes the body had.
     pub len: u64,
     /// Their SHA-256.
     pub digest: Digest,
 }
 
-impl Kept {
+impl KeepAliveClient {
     /// A client of `nodes` that begins at the one with the index `at`.
     pub fn new(nodes: Vec<Target>, at: usize) -> Self {
-        Kept { at: at % nodes.len(), nodes, open: BTreeMap::new(), refused: 0, replaced: 0, crossed: 0 }
+        KeepAliveClient {
+            at: at % nodes.len(),
+            nodes,
+            open: BTreeMap::new(),
+            refused: 0,
+            replaced: 0,
+            crossed: 0,
+        }
     }
 
     /// The next request goes to the next node.
-    pub fn move_on(&mut self) {
+    pub fn rotate(&mut self) {
         self.at = (self.at + 1) % self.nodes.len();
     }
 
@@ -140,7 +147,7 @@ impl Kept {
             let Some(mut connection) = self.connection().await? else {
                 self.refused += 1;
                 refusals += 1;
-                self.move_on();
+                self.rotate();
                 if refusals % self.nodes.len() == 0 {
                     tokio::time::sleep(PAUSE).await;
                 }
@@ -240,8 +247,8 @@ async fn read(node: String, method: &Method, reply: hyper::Response<Incoming>) -
     if *method != Method::HEAD && said.is_some_and(|said| said != len) {
         return Err(format!("short body, {len} of {said:?} after {}", head.status));
     }
-    let answer = Answer { status: head.status.as_u16(), headers: head.headers, body: Bytes::from(kept) };
-    Ok(Reply { node, answer, len, digest: hasher.finish() })
+    let response = Response { status: head.status.as_u16(), headers: head.headers, body: Bytes::from(kept) };
+    Ok(Reply { node, response, len, digest: hasher.finish() })
 }
 
 fn chain(error: &dyn std::error::Error) -> String {

@@ -1,16 +1,16 @@
 //! A real local Kubernetes cluster, with kubectl, Helm and failures of Kubernetes nodes.
 //!
-//! The scripts in `chaos-tests/kubernetes` start it. Each [`story()`] has its own cluster, and runs in that cluster's
+//! The scripts in `chaos-tests/kubernetes` start it. Each [`e2e()`] has its own cluster, and runs in that cluster's
 //! network, from which it reaches only Services, node ports and Pods. Every wait has a timeout, and names its condition.
 
 mod api;
 mod app;
 mod disaster;
-mod place;
+mod e2e;
+mod local_cluster;
 mod release;
 mod reviews;
 mod slow;
-mod story;
 mod users;
 
 use std::fmt::Display;
@@ -22,10 +22,10 @@ use tokio::process::Command;
 
 pub use api::{Api, Pod};
 pub use app::App;
+pub use e2e::e2e;
 pub use release::Release;
 pub use reviews::{Reviewed, Reviews};
 pub use slow::{Slow, SlowLayers};
-pub use story::story;
 pub use users::Users;
 
 use crate::tool::Tool;
@@ -41,31 +41,31 @@ pub struct Kubernetes {
     pub dir: PathBuf,
     /// The API server, without a program between.
     pub api: Api,
-    story: String,
+    test_name: String,
     began: Instant,
     kubectl: Tool,
 }
 
 impl Kubernetes {
-    fn of(dir: &Path, story: &str) -> Result<Self> {
-        let kubectl = tool("kubectl", &dir.join("story"))?;
-        let (dir, story) = (dir.to_owned(), story.to_owned());
-        Ok(Kubernetes { api: Api::of(&dir)?, dir, story, began: Instant::now(), kubectl })
+    fn of(dir: &Path, test_name: &str) -> Result<Self> {
+        let kubectl = tool("kubectl", &dir.join("scratch"))?;
+        let (dir, test_name) = (dir.to_owned(), test_name.to_owned());
+        Ok(Kubernetes { api: Api::of(&dir)?, dir, test_name, began: Instant::now(), kubectl })
     }
 
     /// Writes down what was seen.
-    pub fn saw(&self, what: impl Display) {
+    pub fn log_step(&self, what: impl Display) {
         eprintln!("at {:>3} s: {what}", self.began.elapsed().as_secs());
     }
 
     /// The story's name.
-    pub fn story(&self) -> &str {
-        &self.story
+    pub fn test_name(&self) -> &str {
+        &self.test_name
     }
 
     /// Where files of the story's own may be put.
     pub fn scratch(&self) -> PathBuf {
-        self.dir.join("story")
+        self.dir.join("scratch")
     }
 
     /// Runs `kubectl` with words that have no space in them; what it prints.
@@ -88,8 +88,8 @@ impl Kubernetes {
     ///
     /// # Errors
     /// It does not.
-    pub async fn refused(&self, words: &str) -> Result<String> {
-        self.kubectl.refused(&words.split_whitespace().collect::<Vec<_>>()).await
+    pub async fn expect_failure(&self, words: &str) -> Result<String> {
+        self.kubectl.expect_failure(&words.split_whitespace().collect::<Vec<_>>()).await
     }
 
     /// `kubectl apply` of these objects.
@@ -105,10 +105,10 @@ impl Kubernetes {
     /// # Errors
     /// It fails.
     pub async fn machine(&self, name: &str, commands: &str) -> Result<()> {
-        self.saw(format_args!("{name}: {commands}"));
+        self.log_step(format_args!("{name}: {commands}"));
         let machine = self.dir.join(name).display().to_string();
         let words: Vec<&str> = std::iter::once(machine.as_str()).chain(commands.split(' ')).collect();
-        place::script("machine.sh", &words).await.map(drop)
+        local_cluster::script("machine.sh", &words).await.map(drop)
     }
 
     /// The machines that were made so far, whether they run or not.
@@ -127,7 +127,7 @@ impl Kubernetes {
     /// # Errors
     /// It fails.
     pub async fn script(&self, name: &str) -> Result<String> {
-        place::script(name, &[&self.dir.display().to_string()]).await
+        local_cluster::script(name, &[&self.dir.display().to_string()]).await
     }
 
     /// Runs a program on a machine, or beside them all if it is called ``; what it prints.
@@ -153,9 +153,9 @@ impl Kubernetes {
     /// It cannot be made.
     pub async fn load_trow(&self, program: &Path, name: &str) -> Result<()> {
         let archive = self.scratch().join("image.tar");
-        place::make_image(program, &archive, name).await?;
+        local_cluster::make_image(program, &archive, name).await?;
         let words = [&self.dir.display().to_string(), name, &archive.display().to_string()];
-        place::script("load-image.sh", &words).await?;
+        local_cluster::script("load-image.sh", &words).await?;
         Ok(std::fs::remove_file(archive)?)
     }
 
@@ -164,16 +164,19 @@ impl Kubernetes {
     /// # Errors
     /// It cannot be made.
     pub async fn load_files(&self, root: &Path, name: &str) -> Result<()> {
-        place::script("load-image.sh", &[&self.dir.display().to_string(), name, &root.display().to_string()])
-            .await
-            .map(drop)
+        local_cluster::script(
+            "load-image.sh",
+            &[&self.dir.display().to_string(), name, &root.display().to_string()],
+        )
+        .await
+        .map(drop)
     }
 
     /// Sends what this process has for Services by way of a machine, which knows them. It is node-1 until another is named.
     ///
     /// # Errors
     /// There is no such machine.
-    pub async fn services_by(&self, machine: &str) -> Result<()> {
+    pub async fn route_services_via(&self, machine: &str) -> Result<()> {
         let number = machine.strip_prefix("node-").context("machines are called node-1 to node-9")?;
         let way = ["route", "replace", "10.96.0.0/16", "via", &format!("172.30.0.{number}")];
         let done = Command::new("ip").args(way).status().await?;

@@ -33,14 +33,14 @@ pub async fn applied(cluster: &Cluster, index: usize) -> Result<u64> {
 ///
 /// Not beyond what the node had applied: its log may go further than that, and up to its end it would come back
 /// without the state.
-pub async fn until_cut(cluster: &mut Cluster, away: usize) -> Result<()> {
+pub async fn until_compacted(cluster: &mut Cluster, away: usize) -> Result<()> {
     let others: Vec<usize> = (0..cluster.nodes.len()).filter(|index| *index != away).collect();
     let client = cluster.nodes[others[0]].client();
     let (filler, until) = (index("filler", 300_000), Instant::now() + Duration::from_secs(60));
     let mut first = None;
     loop {
-        let answer = client.put_manifest("filler", "filler", INDEX, filler.clone()).await?;
-        ensure!(answer.status == 201, "a push without the follower: {answer}");
+        let response = client.put_manifest("filler", "filler", INDEX, filler.clone()).await?;
+        ensure!(response.status == 201, "a push without the follower: {response}");
         let beyond = match first {
             Some(index) => index,
             None => *first.insert(applied(cluster, others[0]).await?),

@@ -103,7 +103,7 @@ impl Layout {
     ///
     /// # Errors
     /// As [`Self::create`].
-    pub fn hollow_layer(&self, len: u64) -> Result<Descriptor> {
+    pub fn sparse_layer(&self, len: u64) -> Result<Descriptor> {
         let staged = self.dir.join("staged");
         let mut file = File::create(&staged)?;
         file.write_all(&header(&Content::random(64).digest(), len))?;

@@ -13,7 +13,7 @@ use rand::seq::IndexedRandom;
 use tokio::task::JoinSet;
 use trow_raft_types::Digest;
 
-use crate::client::{Answer, Client, Unknown};
+use crate::client::{Client, Response, Unknown};
 use crate::content::Content;
 use crate::history::{Event, History, Kind, Op};
 use crate::image::{Image, MANIFEST};
@@ -153,12 +153,13 @@ impl Step<'_> {
     }
 
     /// Records the end of a mutation; false when the proc must retire.
-    fn mutated(&self, f: Op, begun: &Event, answer: &Result<Answer, Unknown>) -> bool {
+    fn mutated(&self, f: Op, begun: &Event, response: &Result<Response, Unknown>) -> bool {
         let mut end = Event { kind: Kind::Info, ..begun.clone() };
-        match answer {
-            Ok(answer) => {
-                (end.status, end.log_id, end.code) = (Some(answer.status), answer.log_id(), answer.code());
-                end.kind = match answer.status {
+        match response {
+            Ok(response) => {
+                (end.status, end.log_id, end.code) =
+                    (Some(response.status), response.log_id(), response.code());
+                end.kind = match response.status {
                     200..300 => Kind::Ok,
                     500.. => Kind::Info,
                     _ => Kind::Fail,
@@ -185,9 +186,9 @@ impl Step<'_> {
             ..self.event(Kind::Invoke, Op::PutTag, self.repo)
         };
         self.shared.history.record(begun.clone());
-        let answer = self.node.put_manifest(self.repo, tag, MANIFEST, image.manifest.clone()).await;
-        let known = self.mutated(Op::PutTag, &begun, &answer);
-        if answer.is_ok_and(|answer| answer.ok()) {
+        let response = self.node.put_manifest(self.repo, tag, MANIFEST, image.manifest.clone()).await;
+        let known = self.mutated(Op::PutTag, &begun, &response);
+        if response.is_ok_and(|response| response.ok()) {
             self.shared.ack(Acked::Manifest(self.repo.to_owned(), image));
         }
         known
@@ -198,13 +199,13 @@ impl Step<'_> {
             Event { digest: Some(digest.to_string()), ..self.event(Kind::Invoke, Op::PushBlob, self.repo) };
         self.shared.history.record(begun.clone());
         let way = rand::rng().random_range(0..3);
-        let answer = match way {
+        let response = match way {
             0 => self.node.push_blob(self.repo, content, digest).await,
             1 => self.node.push_blob_by_patch(self.repo, content, digest).await,
             _ => self.node.push_blob_by_post(self.repo, content, digest).await,
         };
-        let known = self.mutated(Op::PushBlob, &begun, &answer);
-        let ok = answer.is_ok_and(|answer| answer.ok());
+        let known = self.mutated(Op::PushBlob, &begun, &response);
+        let ok = response.is_ok_and(|response| response.ok());
         if ok {
             self.shared.ack(Acked::Blob(self.repo.to_owned(), *digest));
         }
@@ -214,8 +215,8 @@ impl Step<'_> {
     async fn read_tag(&self, tag: &str) -> bool {
         let begun = Event { tag: Some(tag.to_owned()), ..self.event(Kind::Invoke, Op::GetTag, self.repo) };
         self.shared.history.record(begun.clone());
-        let answer = self.node.manifest(self.repo, tag).await;
-        self.read(begun, answer.map(|answer| (Digest::sha256(&answer.body), answer)))
+        let response = self.node.manifest(self.repo, tag).await;
+        self.read(begun, response.map(|response| (Digest::sha256(&response.body), response)))
     }
 
     async fn read_manifest(&self) -> bool {
@@ -227,8 +228,8 @@ impl Step<'_> {
         let begun =
             Event { digest: Some(digest.to_string()), ..self.event(Kind::Invoke, Op::GetManifest, &repo) };
         self.shared.history.record(begun.clone());
-        let answer = self.node.manifest(&repo, &digest.to_string()).await;
-        self.read(begun, answer.map(|answer| (Digest::sha256(&answer.body), answer)))
+        let response = self.node.manifest(&repo, &digest.to_string()).await;
+        self.read(begun, response.map(|response| (Digest::sha256(&response.body), response)))
     }
 
     async fn read_blob(&self) -> bool {
@@ -241,29 +242,30 @@ impl Step<'_> {
             Event { digest: Some(digest.to_string()), ..self.event(Kind::Invoke, Op::PullBlob, &repo) };
         self.shared.history.record(begun.clone());
         let pulled = self.node.pull_blob(&repo, &digest).await.map(|pulled| {
-            let answer =
-                Answer { status: pulled.status, headers: Default::default(), body: Default::default() };
-            (pulled.digest, answer)
+            let response =
+                Response { status: pulled.status, headers: Default::default(), body: Default::default() };
+            (pulled.digest, response)
         });
         self.read(begun, pulled)
     }
 
     /// Records the end of a read; false when the proc must retire.
-    fn read(&self, begun: Event, answer: Result<(Digest, Answer), Unknown>) -> bool {
+    fn read(&self, begun: Event, response: Result<(Digest, Response), Unknown>) -> bool {
         let mut end = begun;
-        match answer {
-            Ok((digest, answer)) => {
-                end.kind = match answer.status {
+        match response {
+            Ok((digest, response)) => {
+                end.kind = match response.status {
                     200..300 => Kind::Ok,
                     500.. => Kind::Info,
                     _ => Kind::Fail,
                 };
-                (end.status, end.log_id, end.stale) = (Some(answer.status), answer.log_id(), answer.stale());
+                (end.status, end.log_id, end.stale) =
+                    (Some(response.status), response.log_id(), response.stale());
                 if end.kind == Kind::Ok {
                     end.digest = Some(digest.to_string());
                 }
                 if end.kind != Kind::Ok {
-                    end.code = answer.code();
+                    end.code = response.code();
                 }
             }
             Err(unknown) => (end.kind, end.code) = (Kind::Info, Some(unknown.to_string())),

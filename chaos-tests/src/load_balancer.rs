@@ -34,7 +34,7 @@ const IDLE: Duration = Duration::from_secs(20);
 
 /// What the log says of one request.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-pub struct Passed {
+pub struct ForwardedRequest {
     /// Its number, in the order of arrival, from 0.
     pub seq: usize,
     /// The node that it was passed to.
@@ -51,20 +51,20 @@ pub struct Passed {
 
 /// A running front. It ends when it is dropped.
 #[derive(Debug)]
-pub struct Front {
+pub struct LoadBalancer {
     /// Where it listens, `host:port`.
     pub address: String,
     log: PathBuf,
     serving: JoinHandle<()>,
 }
 
-impl Front {
+impl LoadBalancer {
     /// Begins to pass requests to `nodes`, and to log them into the new file `log`.
     ///
     /// # Errors
     /// Without nodes, a file or a port.
     pub async fn start(nodes: &[Node], log: &Path) -> Result<Self> {
-        Front::saying(HeaderMap::new(), nodes, log).await
+        LoadBalancer::saying(HeaderMap::new(), nodes, log).await
     }
 
     /// The same, with headers of its own in every request, as a proxy has them that ends TLS.
@@ -83,7 +83,7 @@ impl Front {
             http: Http::builder(TokioExecutor::new()).pool_idle_timeout(IDLE).build_http(),
         };
         let serving = tokio::spawn(serve(listener, Arc::new(rotation)));
-        Ok(Front { address, log: log.to_owned(), serving })
+        Ok(LoadBalancer { address, log: log.to_owned(), serving })
     }
 
     /// A client whose every request goes to the next node.
@@ -95,16 +95,16 @@ impl Front {
     ///
     /// # Errors
     /// The log cannot be read.
-    pub fn passed(&self) -> Result<Vec<Passed>> {
+    pub fn passed(&self) -> Result<Vec<ForwardedRequest>> {
         let text = std::fs::read_to_string(&self.log).context("read the front's log")?;
         let lines = text.lines().map(|line| serde_json::from_str(line).context("a line of the front's log"));
-        let mut passed: Vec<Passed> = lines.collect::<Result<_>>()?;
+        let mut passed: Vec<ForwardedRequest> = lines.collect::<Result<_>>()?;
         passed.sort_by_key(|request| request.seq);
         Ok(passed)
     }
 }
 
-impl Drop for Front {
+impl Drop for LoadBalancer {
     fn drop(&mut self) {
         self.serving.abort();
     }
@@ -114,7 +114,7 @@ impl Drop for Front {
 ///
 /// # Errors
 /// The first request that was not, or that is missing.
-pub fn strict(passed: &[Passed], nodes: &[Node]) -> Result<()> {
+pub fn strict(passed: &[ForwardedRequest], nodes: &[Node]) -> Result<()> {
     for (index, request) in passed.iter().enumerate() {
         ensure!(request.seq == index, "request {index} is not in the log: {request:?} is in its place");
         let turn = &nodes[index % nodes.len()].name;
@@ -178,7 +178,7 @@ impl Rotation {
         let (mut head, body) = reply.into_parts();
         drop_connection_headers(&mut head.headers);
         let answered_by = head.headers.get("trow-node").and_then(|name| name.to_str().ok());
-        self.record(&Passed {
+        self.record(&ForwardedRequest {
             seq,
             node: node.clone(),
             answered_by: answered_by.map(str::to_owned),
@@ -190,7 +190,7 @@ impl Rotation {
     }
 
     /// Written before the client reads the answer, so that a client that has read all has them logged.
-    fn record(&self, passed: &Passed) -> Result<()> {
+    fn record(&self, passed: &ForwardedRequest) -> Result<()> {
         let mut line = serde_json::to_vec(passed)?;
         line.push(b'\n');
         let mut log = self.log.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
@@ -228,18 +228,27 @@ mod tests {
         )
     }
 
-    fn passed(seq: usize, node: &str) -> Passed {
+    fn passed(seq: usize, node: &str) -> ForwardedRequest {
         let (method, path) = ("GET".to_owned(), "/v2/".to_owned());
-        Passed { seq, node: node.to_owned(), answered_by: Some(node.to_owned()), method, path, status: 200 }
+        ForwardedRequest {
+            seq,
+            node: node.to_owned(),
+            answered_by: Some(node.to_owned()),
+            method,
+            path,
+            status: 200,
+        }
     }
 
     #[test]
     fn only_a_strict_rotation_passes() {
         let nodes = ["a", "b", "c"].map(node);
-        let good: Vec<Passed> = ["a", "b", "c", "a"].iter().enumerate().map(|(i, n)| passed(i, n)).collect();
+        let good: Vec<ForwardedRequest> =
+            ["a", "b", "c", "a"].iter().enumerate().map(|(i, n)| passed(i, n)).collect();
         strict(&good, &nodes).unwrap();
 
-        let twice: Vec<Passed> = ["a", "b", "b", "c"].iter().enumerate().map(|(i, n)| passed(i, n)).collect();
+        let twice: Vec<ForwardedRequest> =
+            ["a", "b", "b", "c"].iter().enumerate().map(|(i, n)| passed(i, n)).collect();
         assert!(strict(&twice, &nodes).unwrap_err().to_string().contains("c's turn"));
         let late = [passed(0, "b"), passed(1, "c")];
         assert!(strict(&late, &nodes).is_err());

@@ -17,11 +17,11 @@ use reqwest::{Body, Method};
 use tokio::task::JoinSet;
 use trow_raft_types::Digest;
 
-use crate::client::{Answer, Unknown, location};
+use crate::client::{Response, Unknown, location};
 use crate::content::Content;
 use crate::history::{Event, History, Kind, Op};
 use crate::image::{Image, MANIFEST};
-use crate::keep_alive_client::{Kept, Reply, Target};
+use crate::keep_alive_client::{KeepAliveClient, Reply, Target};
 use crate::load::Acked;
 
 /// How many tags all clients move.
@@ -39,7 +39,7 @@ pub struct Failure {
     /// The operation that failed.
     pub what: &'static str,
     /// What was seen instead of the right answer.
-    pub saw: String,
+    pub detail: String,
     /// The status was 5xx.
     pub is_5xx: bool,
     /// A body ended too early.
@@ -48,7 +48,7 @@ pub struct Failure {
 
 /// What the clients did.
 #[derive(Clone, Debug, Default)]
-pub struct Tally {
+pub struct Results {
     /// Operations that ended well.
     pub done: u64,
     /// Of them, those with a 64 MiB blob.
@@ -67,18 +67,18 @@ pub struct Tally {
     pub crossed: u64,
 }
 
-impl Tally {
+impl Results {
     /// Checks that no operation failed.
     ///
     /// # Errors
     /// The number of failures, and the first one.
     pub fn ensure_no_failures(&self) -> anyhow::Result<()> {
-        let Some(Failure { at, what, saw, .. }) = self.failures.first() else { return Ok(()) };
-        anyhow::bail!("failed operations: {}; the first at {at:.1?}: {what}: {saw}", self.failures.len())
+        let Some(Failure { at, what, detail, .. }) = self.failures.first() else { return Ok(()) };
+        anyhow::bail!("failed operations: {}; the first at {at:.1?}: {what}: {detail}", self.failures.len())
     }
 }
 
-impl fmt::Display for Tally {
+impl fmt::Display for Results {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let count =
             |which: fn(&Failure) -> bool| self.failures.iter().filter(|failure| which(failure)).count();
@@ -100,7 +100,7 @@ impl fmt::Display for Tally {
             write!(f, "\nthe longest operation was '{what}' at {at:.1?}: {longest:.2?}")?;
         }
         for failure in self.failures.iter().take(40) {
-            write!(f, "\nat {:.1?}: {}: {}", failure.at, failure.what, failure.saw)?;
+            write!(f, "\nat {:.1?}: {}: {}", failure.at, failure.what, failure.detail)?;
         }
         Ok(())
     }
@@ -128,7 +128,7 @@ pub struct Shared {
     big_left: AtomicUsize,
     pushed_bytes: AtomicU64,
     push_limit: OnceLock<PushLimit>,
-    tally: Mutex<Tally>,
+    results: Mutex<Results>,
     done: AtomicU64,
     stop: AtomicBool,
 }
@@ -158,14 +158,15 @@ impl Mixed {
             big_left: AtomicUsize::new(big),
             pushed_bytes: AtomicU64::new(0),
             push_limit: OnceLock::new(),
-            tally: Mutex::default(),
+            results: Mutex::default(),
             done: AtomicU64::new(0),
             stop: AtomicBool::new(false),
         });
         let mut clients = JoinSet::new();
         for index in 0..count {
             let proc = shared.history.proc();
-            let one = One { shared: shared.clone(), http: Kept::new(nodes.clone(), index), proc };
+            let one =
+                Worker { shared: shared.clone(), http: KeepAliveClient::new(nodes.clone(), index), proc };
             clients.spawn(one.work());
         }
         Mixed { shared, clients }
@@ -179,11 +180,11 @@ impl Mixed {
     }
 
     /// Lets each client finish what it is doing.
-    pub async fn stop(mut self) -> (Arc<Shared>, Tally) {
+    pub async fn stop(mut self) -> (Arc<Shared>, Results) {
         self.shared.stop.store(true, Ordering::Relaxed);
         while self.clients.join_next().await.is_some() {}
-        let tally = lock(&self.shared.tally).clone();
-        (self.shared, tally)
+        let results = lock(&self.shared.results).clone();
+        (self.shared, results)
     }
 }
 
@@ -195,12 +196,12 @@ impl Shared {
 
     /// Things so far that no client may see.
     pub fn failures(&self) -> usize {
-        lock(&self.tally).failures.len()
+        lock(&self.results).failures.len()
     }
 
     /// The last of them, in words.
     pub fn last_failure(&self) -> Option<String> {
-        lock(&self.tally).failures.last().map(|failure| format!("{}: {}", failure.what, failure.saw))
+        lock(&self.results).failures.last().map(|failure| format!("{}: {}", failure.what, failure.detail))
     }
 
     /// How long the load has been running.
@@ -222,34 +223,37 @@ impl Shared {
 }
 
 /// Why an operation failed, in words.
-struct Wrong {
-    saw: String,
+struct OperationError {
+    detail: String,
     status: u16,
 }
 
-impl From<Unknown> for Wrong {
+impl From<Unknown> for OperationError {
     fn from(unknown: Unknown) -> Self {
-        Wrong { saw: unknown.to_string(), status: 0 }
+        OperationError { detail: unknown.to_string(), status: 0 }
     }
 }
 
-impl Wrong {
-    fn answer(what: &str, reply: &Reply) -> Self {
-        let Reply { node, answer, len, .. } = reply;
-        Wrong { saw: format!("{what} through {node}: {answer} ({len} bytes)"), status: answer.status }
+impl OperationError {
+    fn response(what: &str, reply: &Reply) -> Self {
+        let Reply { node, response, len, .. } = reply;
+        OperationError {
+            detail: format!("{what} through {node}: {response} ({len} bytes)"),
+            status: response.status,
+        }
     }
 }
 
-type Done = Result<(), Wrong>;
+type OperationResult = Result<(), OperationError>;
 
 /// One client.
-struct One {
+struct Worker {
     shared: Arc<Shared>,
-    http: Kept,
+    http: KeepAliveClient,
     proc: u64,
 }
 
-impl One {
+impl Worker {
     async fn work(mut self) {
         while !self.shared.stop.load(Ordering::Relaxed) {
             let (dice, turn, len) = {
@@ -257,7 +261,7 @@ impl One {
                 (rng.random_range(0..1000), rng.random_range(0..4), rng.random_range(1..128 << 10))
             };
             if turn == 0 {
-                self.http.move_on();
+                self.http.rotate();
             }
             let (began, since) = (Instant::now(), self.shared.elapsed());
             let (what, ended) = match dice {
@@ -274,32 +278,32 @@ impl One {
                 _ => ("read what is not there", self.read_absent().await),
             };
             let took = began.elapsed();
-            let mut tally = lock(&self.shared.tally);
-            if tally.longest.is_none_or(|(longest, ..)| took > longest) {
-                tally.longest = Some((took, since, what));
+            let mut results = lock(&self.shared.results);
+            if results.longest.is_none_or(|(longest, ..)| took > longest) {
+                results.longest = Some((took, since, what));
             }
             match ended {
                 Ok(()) => {
-                    tally.done += 1;
-                    tally.big += u64::from(what.ends_with("64 MiB"));
+                    results.done += 1;
+                    results.big += u64::from(what.ends_with("64 MiB"));
                     self.shared.done.fetch_add(1, Ordering::Relaxed);
                 }
-                Err(Wrong { saw, status }) => {
-                    let (is_5xx, is_short) = (status >= 500, saw.contains("short body"));
-                    tally.failures.push(Failure {
+                Err(OperationError { detail, status }) => {
+                    let (is_5xx, is_short) = (status >= 500, detail.contains("short body"));
+                    results.failures.push(Failure {
                         at: self.shared.elapsed(),
                         what,
-                        saw: format!("{saw}, after {took:.1?}"),
+                        detail: format!("{detail}, after {took:.1?}"),
                         is_5xx,
                         is_short,
                     });
                 }
             }
         }
-        let mut tally = lock(&self.shared.tally);
-        tally.refused += self.http.refused;
-        tally.replaced += self.http.replaced;
-        tally.crossed += self.http.crossed;
+        let mut results = lock(&self.shared.results);
+        results.refused += self.http.refused;
+        results.replaced += self.http.replaced;
+        results.crossed += self.http.crossed;
     }
 
     fn may_push_big(&self) -> bool {
@@ -308,8 +312,8 @@ impl One {
     }
 
     /// The right answer has this status.
-    fn expect(&self, what: &str, reply: Reply, status: u16) -> Result<Reply, Wrong> {
-        if reply.answer.status == status { Ok(reply) } else { Err(Wrong::answer(what, &reply)) }
+    fn expect(&self, what: &str, reply: Reply, status: u16) -> Result<Reply, OperationError> {
+        if reply.response.status == status { Ok(reply) } else { Err(OperationError::response(what, &reply)) }
     }
 
     /// Sends a part of `content`, `from..to`, with a length or without.
@@ -331,7 +335,7 @@ impl One {
         sent.await
     }
 
-    async fn push_blob(&mut self, content: Content) -> Done {
+    async fn push_blob(&mut self, content: Content) -> OperationResult {
         let digest = content.digest();
         let ways = if content.len() < MIDDLE { 3 } else { 4 };
         let way = rand::rng().random_range(0..ways);
@@ -351,7 +355,7 @@ impl One {
     }
 
     /// In a single POST.
-    async fn push_at_once(&mut self, content: Content, digest: &Digest) -> Done {
+    async fn push_at_once(&mut self, content: Content, digest: &Digest) -> OperationResult {
         let path = format!("/v2/{}/blobs/uploads/?digest={digest}", self.shared.repo);
         let length = [(CONTENT_LENGTH.as_str(), content.len().to_string())];
         let sent = self.body((Method::POST, &path), (content, 0, content.len()), &length).await?;
@@ -360,7 +364,7 @@ impl One {
 
     /// By POST, so many PATCHes (the only one streamed as docker does), and a PUT with what is left. The
     /// requests go through one node, or each through another.
-    async fn push_in_parts(&mut self, content: Content, digest: &Digest, patches: u64) -> Done {
+    async fn push_in_parts(&mut self, content: Content, digest: &Digest, patches: u64) -> OperationResult {
         let wander = rand::rng().random_range(0..3) == 0;
         let path = format!("/v2/{}/blobs/uploads/", self.shared.repo);
         let zero = [(CONTENT_LENGTH.as_str(), "0".to_owned())];
@@ -369,9 +373,10 @@ impl One {
         let (mut from, end) = (0, content.len());
         for patch in 0..patches {
             if wander {
-                self.http.move_on();
+                self.http.rotate();
             }
-            let path = location(&reply.answer).ok_or_else(|| Wrong::answer("no Location", &reply))?;
+            let path =
+                location(&reply.response).ok_or_else(|| OperationError::response("no Location", &reply))?;
             let to = if patches == 1 { end } else { end / (patches + 1) * (patch + 1) };
             let chunk = [
                 ("content-range", format!("{from}-{}", to - 1)),
@@ -381,15 +386,16 @@ impl One {
             let sent = self.body((Method::PATCH, &path), (content, from, to), extra).await?;
             reply = self.expect("PATCH upload", sent, 202)?;
             let range = format!("0-{}", to - 1);
-            if reply.answer.header("range") != Some(&range) {
-                return Err(Wrong::answer(&format!("Range is not {range}"), &reply));
+            if reply.response.header("range") != Some(&range) {
+                return Err(OperationError::response(&format!("Range is not {range}"), &reply));
             }
             from = to;
         }
         if wander {
-            self.http.move_on();
+            self.http.rotate();
         }
-        let path = location(&reply.answer).ok_or_else(|| Wrong::answer("no Location", &reply))?;
+        let path =
+            location(&reply.response).ok_or_else(|| OperationError::response("no Location", &reply))?;
         let mark = if path.contains('?') { '&' } else { '?' };
         let length = [(CONTENT_LENGTH.as_str(), (end - from).to_string())];
         let path = format!("{path}{mark}digest={digest}");
@@ -408,17 +414,18 @@ impl One {
     fn end(&mut self, begun: Event, sent: &Result<Reply, Unknown>) {
         let mut end = begun;
         match sent {
-            Ok(Reply { answer, node, .. }) => {
-                (end.status, end.log_id, end.stale) = (Some(answer.status), answer.log_id(), answer.stale());
-                end.code = answer.code();
+            Ok(Reply { response, node, .. }) => {
+                (end.status, end.log_id, end.stale) =
+                    (Some(response.status), response.log_id(), response.stale());
+                end.code = response.code();
                 end.node.clone_from(node);
-                end.kind = match answer.status {
+                end.kind = match response.status {
                     200..300 => Kind::Ok,
                     500.. => Kind::Info,
                     _ => Kind::Fail,
                 };
                 if end.f == Op::GetTag && end.kind == Kind::Ok {
-                    end.digest = Some(Digest::sha256(&answer.body).to_string());
+                    end.digest = Some(Digest::sha256(&response.body).to_string());
                 }
             }
             Err(unknown) => (end.kind, end.code) = (Kind::Info, Some(unknown.to_string())),
@@ -430,7 +437,7 @@ impl One {
         }
     }
 
-    async fn push_image(&mut self, layer: u64) -> Done {
+    async fn push_image(&mut self, layer: u64) -> OperationResult {
         let image = Image::random(&[layer.max(1)]);
         for (digest, content) in &image.blobs {
             match content.len() {
@@ -455,20 +462,20 @@ impl One {
         self.http.send(method, path, |request| request.header(ACCEPT, MANIFEST).body(Body::from(""))).await
     }
 
-    async fn read_tag(&mut self) -> Done {
+    async fn read_tag(&mut self) -> OperationResult {
         let tag = format!("t{}", rand::rng().random_range(0..TAGS));
         let begun = self.begin(Op::GetTag, &tag, None);
         let sent = self.get(Method::GET, &format!("/v2/{}/manifests/{tag}", self.shared.repo)).await;
         self.end(begun, &sent);
         let reply = sent?;
-        match &reply.answer {
-            Answer { status: 200, .. } => {
-                lock(&self.shared.tally).stale += u64::from(reply.answer.stale());
+        match &reply.response {
+            Response { status: 200, .. } => {
+                lock(&self.shared.results).stale += u64::from(reply.response.stale());
                 Ok(())
             }
             // Until somebody pushed it; the judge knows whether somebody had.
-            Answer { status: 404, .. } => Ok(()),
-            _ => Err(Wrong::answer("GET tag", &reply)),
+            Response { status: 404, .. } => Ok(()),
+            _ => Err(OperationError::response("GET tag", &reply)),
         }
     }
 
@@ -480,7 +487,7 @@ impl One {
         (0..8).find_map(|_| which(acked[from..].choose(&mut rand::rng())?))
     }
 
-    async fn read_manifest(&mut self) -> Done {
+    async fn read_manifest(&mut self) -> OperationResult {
         let image = self.pick(|acked| match acked {
             Acked::Manifest(_, image) => Some((image.digest, image.manifest.clone())),
             Acked::Blob(..) => None,
@@ -488,13 +495,17 @@ impl One {
         let Some((digest, bytes)) = image else { return Ok(()) };
         let reply = self.get(Method::GET, &format!("/v2/{}/manifests/{digest}", self.shared.repo)).await?;
         let reply = self.expect("GET manifest", reply, 200)?;
-        if reply.answer.body == bytes { Ok(()) } else { Err(Wrong::answer("other bytes", &reply)) }
+        if reply.response.body == bytes {
+            Ok(())
+        } else {
+            Err(OperationError::response("other bytes", &reply))
+        }
     }
 
-    async fn pull(&mut self, digest: Digest) -> Done {
+    async fn pull(&mut self, digest: Digest) -> OperationResult {
         let reply = self.get(Method::GET, &format!("/v2/{}/blobs/{digest}", self.shared.repo)).await?;
         let reply = self.expect("GET blob", reply, 200)?;
-        if reply.digest == digest { Ok(()) } else { Err(Wrong::answer("other bytes", &reply)) }
+        if reply.digest == digest { Ok(()) } else { Err(OperationError::response("other bytes", &reply)) }
     }
 
     fn pick_blob(&self) -> Option<Digest> {
@@ -505,24 +516,24 @@ impl One {
         })
     }
 
-    async fn pull_blob(&mut self) -> Done {
+    async fn pull_blob(&mut self) -> OperationResult {
         let Some(digest) = self.pick_blob() else { return Ok(()) };
         self.pull(digest).await
     }
 
-    async fn pull_big(&mut self) -> Done {
+    async fn pull_big(&mut self) -> OperationResult {
         let big = lock(&self.shared.big).choose(&mut rand::rng()).copied();
         let Some(digest) = big else { return Ok(()) };
         self.pull(digest).await
     }
 
-    async fn head_blob(&mut self) -> Done {
+    async fn head_blob(&mut self) -> OperationResult {
         let Some(digest) = self.pick_blob() else { return Ok(()) };
         let reply = self.get(Method::HEAD, &format!("/v2/{}/blobs/{digest}", self.shared.repo)).await?;
         self.expect("HEAD blob", reply, 200).map(drop)
     }
 
-    async fn read_absent(&mut self) -> Done {
+    async fn read_absent(&mut self) -> OperationResult {
         let reply = self.get(Method::GET, &format!("/v2/{}/manifests/absent", self.shared.repo)).await?;
         self.expect("GET absent", reply, 404).map(drop)
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use crate::cluster::{Cluster, Plan};
-use crate::disk::{Disk, Room};
+use crate::disk::{Disk, MountNamespace};
 
 /// Where a node keeps consensus and state, below its data directory.
 pub const RAFT_DIR: &str = "raft";
@@ -20,7 +20,7 @@ pub struct Powered {
     /// The cluster. Before the rest, so that it is dead when its disks go.
     pub cluster: Cluster,
     /// Where the disks are mounted and the nodes run.
-    pub room: Room,
+    pub namespace: MountNamespace,
     /// The disks, in the order in which they must be mounted.
     pub disks: Vec<Disk>,
 }
@@ -28,23 +28,23 @@ pub struct Powered {
 impl Powered {
     /// Makes the disks, of `size` bytes each, and the nodes, none of them running.
     pub async fn prepare(plan: Plan, size: u64) -> Result<Self> {
-        let (mut cluster, room) = (Cluster::prepare(plan).await?, Room::new()?);
+        let (mut cluster, namespace) = (Cluster::prepare(plan).await?, MountNamespace::new()?);
         let root = cluster.root().to_owned();
         let mut disks = Vec::new();
         for node in &mut cluster.nodes {
             let data_dir = node.data_dir.clone();
             for (name, at) in [("data", data_dir.clone()), ("raft", data_dir.join(RAFT_DIR))] {
                 let image = root.join(format!("{}-{name}.img", node.name));
-                disks.push(Disk::new(&room, &image, size, &at)?);
+                disks.push(Disk::new(&namespace, &image, size, &at)?);
             }
-            node.command = [room.enter(), std::mem::take(&mut node.command)].concat();
-            node.data_dir = room.seen(&data_dir);
+            node.command = [namespace.enter(), std::mem::take(&mut node.command)].concat();
+            node.data_dir = namespace.seen(&data_dir);
         }
         // An empty directory on each, made durable, is what a freshly made disk of a machine looks like.
         for disk in &disks {
-            sync(&room.seen(&disk.mounted))?;
+            sync(&namespace.seen(&disk.mounted))?;
         }
-        Ok(Powered { cluster, room, disks })
+        Ok(Powered { cluster, namespace, disks })
     }
 
     /// The same, started and healthy.
@@ -57,15 +57,15 @@ impl Powered {
     /// Cuts the power of every disk, ends every node, and switches the disks on again.
     pub fn cut_and_power_on(&mut self) -> Result<()> {
         for disk in &self.disks {
-            disk.cut(&self.room)?;
+            disk.cut(&self.namespace)?;
         }
         for node in &mut self.cluster.nodes {
             node.kill();
         }
         for disk in self.disks.iter().rev() {
-            disk.unmount(&self.room)?;
+            disk.unmount(&self.namespace)?;
         }
-        self.disks.iter().try_for_each(|disk| disk.mount(&self.room))
+        self.disks.iter().try_for_each(|disk| disk.mount(&self.namespace))
     }
 
     /// Starts every node again after a power cut.

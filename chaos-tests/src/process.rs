@@ -129,14 +129,14 @@ impl Node {
     pub fn pause(&self) {
         self.signal(Signal::STOP);
         let until = Instant::now() + Duration::from_secs(10);
-        while self.pid().is_some_and(|pid| !stands_still(pid)) && Instant::now() < until {
+        while self.pid().is_some_and(|pid| !is_stopped(pid)) && Instant::now() < until {
             std::thread::sleep(Duration::from_millis(1));
         }
     }
 
     /// Whether every thread of the process is stopped.
-    pub fn stands_still(&self) -> bool {
-        self.pid().is_some_and(stands_still)
+    pub fn is_stopped(&self) -> bool {
+        self.pid().is_some_and(is_stopped)
     }
 
     /// SIGCONT.
@@ -298,7 +298,7 @@ fn alive(pid: Pid) -> bool {
 }
 
 /// Whether every thread of `pid` is stopped.
-fn stands_still(pid: Pid) -> bool {
+fn is_stopped(pid: Pid) -> bool {
     let threads = entries(Path::new(&format!("/proc/{pid}/task")));
     // One that ended meanwhile stands still too.
     threads

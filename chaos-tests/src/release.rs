@@ -8,17 +8,17 @@
 //! - **Invariant:** a round whose checks do not finish is a failure.
 
 mod backup;
-mod cast;
-mod chores;
 mod class;
 mod clock;
 mod fault;
 mod heal;
+mod inventory;
 mod last_copy;
+mod maintenance;
 mod plan;
 mod progress;
+mod roles;
 mod round;
-mod shelf;
 mod testbed;
 mod text;
 mod verdict;
@@ -40,7 +40,7 @@ use round::Round;
 use testbed::{Setup, Testbed};
 
 /// How long anything may take that must happen. The run judges no speed, so this is only for what never does.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_LIMIT: Duration = Duration::from_secs(120);
 
 /// Whether the machine has all that the run needs; says `not run` if it has not.
 pub fn can_run() -> bool {
@@ -116,7 +116,7 @@ pub async fn run(dir: &Path, seed: Option<u64>, goal: Goal) -> Result<Progress> 
         eprintln!("round {number} took {:.0?}; {}", began.elapsed(), progress.summary());
     }
     if let Some(testbed) = kept {
-        if let Err(error) = testbed.cluster.settled(PATIENCE).await {
+        if let Err(error) = testbed.cluster.settled(WAIT_LIMIT).await {
             let (rule, what) = ("needless copies go".to_owned(), format!("{error:#}"));
             progress.violations.push(Failure { round: progress.rounds, faults: Vec::new(), rule, what });
             progress.save(dir)?;

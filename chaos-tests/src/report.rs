@@ -49,7 +49,7 @@ async fn run_in(places: u32, name: &str, limit: Duration, run: impl Future<Outpu
 ///
 /// # Errors
 /// Every violation, one a line.
-pub fn judge(name: &str, history: &History, expect: Expect) -> anyhow::Result<()> {
+pub fn check_history(name: &str, history: &History, expect: Expect) -> anyhow::Result<()> {
     let events = history.events();
     let count = |kind| events.iter().filter(|event| event.f != Op::Fault && event.kind == kind).count();
     let faults = events.iter().filter(|event| event.f == Op::Fault).count();

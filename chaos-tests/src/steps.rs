@@ -45,7 +45,7 @@ impl Steps {
     pub async fn next(&mut self, node: &mut Node, until: Instant) -> Result<Vec<String>> {
         loop {
             let steps = done(&std::fs::read_to_string(&self.log).unwrap_or_default());
-            if steps.len() > self.seen && node.stands_still() {
+            if steps.len() > self.seen && node.is_stopped() {
                 // Another thread may have come to the end of a step meanwhile.
                 let steps = done(&std::fs::read_to_string(&self.log)?);
                 let new = steps[self.seen..].to_vec();

@@ -17,7 +17,7 @@ use crate::wait::until;
 /// The time limit of a scenario.
 pub const LIMIT: Duration = Duration::from_secs(240);
 /// The time limit of one wait in a scenario.
-pub const SOON: Duration = Duration::from_secs(60);
+pub const WAIT_LIMIT: Duration = Duration::from_secs(60);
 
 /// A running cluster and its clients.
 pub struct TestCluster {
@@ -35,7 +35,7 @@ impl TestCluster {
     }
 
     /// Runs `trow`, which must end with `code`; all that it prints.
-    pub async fn ends(&self, code: i32, words: &str) -> Result<String> {
+    pub async fn expect_exit(&self, code: i32, words: &str) -> Result<String> {
         let arguments: Vec<&str> = words.split(' ').collect();
         let (ended, out, err) = self.cluster.admin.run(&self.cluster.nodes[0].client, &arguments).await?;
         ensure!(ended == code, "trow {words} ends with {ended}: {out}{err}");
@@ -43,8 +43,8 @@ impl TestCluster {
     }
 
     /// The same, and it must say `text`.
-    pub async fn says(&self, code: i32, words: &str, text: &str) -> Result<()> {
-        let said = self.ends(code, words).await?;
+    pub async fn expect_output(&self, code: i32, words: &str, text: &str) -> Result<()> {
+        let said = self.expect_exit(code, words).await?;
         eprintln!("$ trow {words}\n{said}");
         ensure!(said.contains(text), "trow {words} does not say {text:?}");
         Ok(())
@@ -53,23 +53,23 @@ impl TestCluster {
     /// Runs `trow` with `--output json`, and parses the output.
     pub async fn json(&self, words: &str) -> Result<Value> {
         // It is one line, after whatever went to standard error.
-        let said = self.ends(0, &format!("{words} --output json")).await?;
+        let said = self.expect_exit(0, &format!("{words} --output json")).await?;
         Ok(serde_json::from_str(said.lines().last().unwrap_or_default())?)
     }
 
     /// Pushes a new image of two blobs and 10,064 bytes.
     pub async fn push(&self, repo: &str, tag: &str) -> Result<Image> {
         let image = Image::random(&[10_000]);
-        let answer = image.push(&self.nodes[0], repo, tag).await?;
-        ensure!(answer.status == 201, "a push is answered {answer}");
+        let response = image.push(&self.nodes[0], repo, tag).await?;
+        ensure!(response.status == 201, "a push is answered {response}");
         Ok(image)
     }
 
     /// Pulls all of the image by its tag, through every node.
     pub async fn pulls(&self, repo: &str, tag: &str, image: &Image) -> Result<()> {
         for node in &self.nodes {
-            let answer = node.manifest(repo, tag).await?;
-            ensure!(answer.body == image.manifest, "{repo}:{tag} is {answer}");
+            let response = node.manifest(repo, tag).await?;
+            ensure!(response.body == image.manifest, "{repo}:{tag} is {response}");
         }
         let blobs: Vec<_> =
             image.blobs.iter().map(|(digest, _)| Acked::Blob(repo.to_owned(), *digest)).collect();
@@ -84,7 +84,7 @@ impl TestCluster {
 
     /// Waits until no node stores any of the image's blobs.
     pub async fn until_gone(&self, image: &Image) -> Result<()> {
-        until("no node has its files", SOON, async || Ok(self.files(image) == 0)).await.map(drop)
+        until("no node has its files", WAIT_LIMIT, async || Ok(self.files(image) == 0)).await.map(drop)
     }
 
     /// Stops the nodes and deletes their files. Call it when the scenario has passed.

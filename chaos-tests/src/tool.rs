@@ -118,7 +118,7 @@ impl Tool {
     ///
     /// # Errors
     /// It does not start, does not end in time, or ends with 0.
-    pub async fn refused(&self, words: &[&str]) -> Result<String> {
+    pub async fn expect_failure(&self, words: &[&str]) -> Result<String> {
         let output = self.output(words, "").await?;
         ensure!(!output.status.success(), "{} {} does not fail", self.name, words.join(" "));
         Ok(String::from_utf8_lossy(&output.stderr).into_owned())

@@ -35,7 +35,7 @@ pub async fn follow(page: &str, bash: &Tool) -> Result<()> {
         let output = match mode {
             "skip" => continue,
             "" => bash.run(&[&format!("exec 2>&1\n{script}")]).await?,
-            "fails" => bash.refused(&[&format!("exec >&2\n{script}")]).await?,
+            "fails" => bash.expect_failure(&[&format!("exec >&2\n{script}")]).await?,
             "background" => {
                 let (shell, log) =
                     (bash.clone().within(Duration::from_secs(900)), format!("step-{number}.log"));

@@ -12,13 +12,13 @@ use reqwest::{Body, Method};
 use tokio::sync::watch;
 use trow_raft_types::Digest;
 
-use crate::client::{Answer, Client, Unknown, location};
+use crate::client::{Client, Response, Unknown, location};
 use crate::content::Content;
 use crate::metrics;
 use crate::process::Node;
 
 /// An upload is not waited for any longer.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_LIMIT: Duration = Duration::from_secs(60);
 /// Between two questions that nobody could answer.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -66,9 +66,9 @@ impl Gate {
 impl Upload {
     /// Begins one of `content` in chunks of `chunk` bytes through `node`.
     pub async fn begin(node: &Client, repo: &str, content: Content, chunk: u64) -> Result<Self> {
-        let answer = node.start_upload(repo).await?;
-        ensure!(answer.status == 202, "POST through {}: {answer}", node.node);
-        let location = location(&answer).context("a Location")?;
+        let response = node.start_upload(repo).await?;
+        ensure!(response.status == 202, "POST through {}: {response}", node.node);
+        let location = location(&response).context("a Location")?;
         let digest = content.digest();
         Ok(Upload { content, digest, repo: repo.to_owned(), location, acked: 0, chunk })
     }
@@ -84,7 +84,7 @@ impl Upload {
         chunk: u64,
     ) -> Result<Self> {
         let mirrored = || metrics::read(mirror, "trow_uploads", &["role=\"mirror\""]);
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + WAIT_LIMIT;
         while Instant::now() < until {
             let before = mirrored().await?;
             let upload = Upload::begin(node, repo, content, chunk).await?;
@@ -96,7 +96,7 @@ impl Upload {
             ensure!(cancelled.status == 204, "DELETE: {cancelled}");
             tokio::time::sleep(PAUSE / 10).await;
         }
-        bail!("no upload begun at {} had the mirror {} in {PATIENCE:?}", node.node, mirror.name)
+        bail!("no upload begun at {} had the mirror {} in {WAIT_LIMIT:?}", node.node, mirror.name)
     }
 
     /// The end of the chunk that comes next.
@@ -110,7 +110,7 @@ impl Upload {
     }
 
     /// Sends the next chunk through `node`, standing still in its middle at `gate`.
-    pub async fn patch(&mut self, node: &Client, gate: Option<&Gate>) -> Result<Result<Answer, Unknown>> {
+    pub async fn patch(&mut self, node: &Client, gate: Option<&Gate>) -> Result<Result<Response, Unknown>> {
         let (begin, end) = (self.acked, self.next_end());
         let request = node
             .request(Method::PATCH, &self.location)
@@ -118,12 +118,12 @@ impl Upload {
             .header("content-range", format!("{begin}-{}", end - 1))
             .header("content-length", end - begin)
             .body(self.body(begin, end, gate));
-        let answer = node.send("PATCH upload", request).await;
-        if let Some(answer) = answer.as_ref().ok().filter(|answer| answer.status == 202) {
-            self.take_in(answer, 0)?;
+        let response = node.send("PATCH upload", request).await;
+        if let Some(response) = response.as_ref().ok().filter(|response| response.status == 202) {
+            self.take_in(response, 0)?;
             ensure!(self.acked == end, "PATCH through {} to {end}: Range says {}", node.node, self.acked);
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Sends chunks until `end` bytes are acknowledged, each through the next of `nodes`.
@@ -134,11 +134,11 @@ impl Upload {
             }
             let node = nodes[turn % nodes.len()];
             match self.patch(node, None).await? {
-                Ok(answer) if answer.status == 202 => {}
+                Ok(response) if response.status == 202 => {}
                 // The chunk was there already.
-                Ok(answer) if answer.status == 416 => self.take_in(&answer, 1)?,
-                Ok(answer) if answer.status != 503 => {
-                    bail!("PATCH at {} through {}: {answer}", self.acked, node.node)
+                Ok(response) if response.status == 416 => self.take_in(&response, 1)?,
+                Ok(response) if response.status != 503 => {
+                    bail!("PATCH at {} through {}: {response}", self.acked, node.node)
                 }
                 Ok(_) | Err(_) => self.ask(nodes).await?,
             }
@@ -148,14 +148,14 @@ impl Upload {
 
     /// Asks `nodes` in turn how far the upload is, until one knows.
     pub async fn ask(&mut self, nodes: &[&Client]) -> Result<()> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + WAIT_LIMIT;
         for node in nodes.iter().cycle() {
             let asked = node.send("GET upload", node.request(Method::GET, &self.location)).await;
             match &asked {
-                Ok(answer) if answer.status == 204 => return self.take_in(answer, 0),
-                Ok(answer) if answer.status != 503 => {
+                Ok(response) if response.status == 204 => return self.take_in(response, 0),
+                Ok(response) if response.status != 503 => {
                     bail!(
-                        "the upload of {} acknowledged bytes: GET through {}: {answer}",
+                        "the upload of {} acknowledged bytes: GET through {}: {response}",
                         self.acked,
                         node.node
                     )
@@ -168,7 +168,7 @@ impl Upload {
     }
 
     /// The last request, once, through `node`; with what is left of the content if `with_rest`.
-    pub async fn put(&self, node: &Client, with_rest: bool) -> Result<Answer, Unknown> {
+    pub async fn put(&self, node: &Client, with_rest: bool) -> Result<Response, Unknown> {
         let (begin, end) = (self.acked, if with_rest { self.content.len() } else { self.acked });
         let mark = if self.location.contains('?') { '&' } else { '?' };
         let path = format!("{}{mark}digest={}", self.location, self.digest);
@@ -178,13 +178,13 @@ impl Upload {
 
     /// The last request through each of `nodes` in turn until one says 201.
     pub async fn finish(&self, nodes: &[&Client], with_rest: bool) -> Result<()> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + WAIT_LIMIT;
         for node in nodes.iter().cycle() {
-            let answer = self.put(node, with_rest).await;
-            match &answer {
-                Ok(answer) if answer.status == 201 => return Ok(()),
-                Ok(answer) if answer.status != 503 => bail!("PUT through {}: {answer}", node.node),
-                Ok(_) | Err(_) => ensure!(Instant::now() < until, "PUT: not done in time: {answer:?}"),
+            let response = self.put(node, with_rest).await;
+            match &response {
+                Ok(response) if response.status == 201 => return Ok(()),
+                Ok(response) if response.status != 503 => bail!("PUT through {}: {response}", node.node),
+                Ok(_) | Err(_) => ensure!(Instant::now() < until, "PUT: not done in time: {response:?}"),
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -192,12 +192,13 @@ impl Upload {
     }
 
     /// Takes in what a node says of the upload, which has at least `least` bytes.
-    fn take_in(&mut self, answer: &Answer, least: u64) -> Result<()> {
-        self.location = location(answer).context("a Location")?;
-        let range = answer.header("range").context("a Range")?;
+    fn take_in(&mut self, response: &Response, least: u64) -> Result<()> {
+        self.location = location(response).context("a Location")?;
+        let range = response.header("range").context("a Range")?;
         let last: u64 = range.strip_prefix("0-").and_then(|last| last.parse().ok()).context("0-<last>")?;
         // An upload of nothing is told like one of a byte.
-        let said = if last == 0 && self.acked.max(least) == 0 && answer.status != 202 { 0 } else { last + 1 };
+        let said =
+            if last == 0 && self.acked.max(least) == 0 && response.status != 202 { 0 } else { last + 1 };
         ensure!(said >= self.acked, "{} bytes were acknowledged, now there are {said}", self.acked);
         self.acked = said;
         Ok(())

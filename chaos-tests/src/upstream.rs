@@ -1,6 +1,6 @@
 //! A fake upstream registry, with a request log and fault injection.
 //!
-//! It serves the content of a `Shelf` over plain HTTP on loopback, and logs every request ([`Seen`]). A [`Rule`] can stall
+//! It serves the content of a `Storage` over plain HTTP on loopback, and logs every request ([`LoggedRequest`]). A [`Rule`] can stall
 //! or truncate a body, send wrong bytes, redirect, require credentials or return 429. Without rules, it is a conforming
 //! read-only registry with ranges, tags and referrers.
 //!
@@ -9,10 +9,10 @@
 mod dialect;
 mod guard;
 mod reply;
+mod request_log;
 mod rule;
-mod seen;
 mod serve;
-mod shelf;
+mod storage;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -24,16 +24,16 @@ use trow_raft_types::Digest;
 
 pub use dialect::Dialect;
 pub use guard::Guard;
-pub use rule::{Hold, Rule, Twist};
-pub use seen::{Kind, Seen};
+pub use request_log::{Kind, LoggedRequest};
+pub use rule::{Effect, Hold, Rule};
 pub(crate) use serve::parts;
-pub use shelf::Object;
+pub use storage::Object;
 
 use crate::content::Content;
 use crate::image::Image;
 pub(crate) use guard::Tokens;
-use seen::Book;
-use shelf::Shelf;
+use request_log::RequestLog;
+use storage::Storage;
 
 /// A running upstream. It ends when it is dropped.
 #[derive(Debug)]
@@ -47,8 +47,8 @@ pub struct Upstream {
 /// What its connections work with.
 #[derive(Debug, Default)]
 struct Shared {
-    shelf: Mutex<Shelf>,
-    book: Mutex<Book>,
+    storage: Mutex<Storage>,
+    log: Mutex<RequestLog>,
     rules: Mutex<Vec<Rule>>,
     guard: Mutex<Option<Guard>>,
     tokens: Mutex<Tokens>,
@@ -111,28 +111,28 @@ impl Upstream {
 
     /// Adds an image, under a tag.
     pub fn add(&self, repo: &str, tag: &str, image: &Image) {
-        let mut shelf = lock(&self.shared.shelf);
+        let mut storage = lock(&self.shared.storage);
         for (digest, content) in &image.blobs {
-            shelf.blob(repo, digest, Object::Made(*content));
+            storage.blob(repo, digest, Object::Made(*content));
         }
-        shelf.manifest(repo, Some(tag), image.manifest.clone());
+        storage.manifest(repo, Some(tag), image.manifest.clone());
     }
 
     /// Adds a blob.
     pub fn add_blob(&self, repo: &str, content: Content) -> Digest {
         let digest = content.digest();
-        lock(&self.shared.shelf).blob(repo, &digest, Object::Made(content));
+        lock(&self.shared.storage).blob(repo, &digest, Object::Made(content));
         digest
     }
 
     /// Adds a blob with these bytes.
     pub fn add_bytes(&self, repo: &str, bytes: Bytes) {
-        lock(&self.shared.shelf).blob(repo, &Digest::sha256(&bytes), Object::Plain(bytes));
+        lock(&self.shared.storage).blob(repo, &Digest::sha256(&bytes), Object::Plain(bytes));
     }
 
     /// Adds a manifest, whose media type is the one it names; under a tag or without.
     pub fn add_manifest(&self, repo: &str, tag: Option<&str>, bytes: Bytes) -> Digest {
-        lock(&self.shared.shelf).manifest(repo, tag, bytes)
+        lock(&self.shared.storage).manifest(repo, tag, bytes)
     }
 
     /// Adds all that an OCI layout has; `tag` names the manifest `top`.
@@ -140,12 +140,12 @@ impl Upstream {
     /// # Errors
     /// It cannot be read.
     pub fn add_layout(&self, repo: &str, tag: &str, dir: &std::path::Path, top: &Digest) -> Result<()> {
-        lock(&self.shared.shelf).layout(repo, tag, dir, top)
+        lock(&self.shared.storage).layout(repo, tag, dir, top)
     }
 
     /// Forgets a tag.
     pub fn remove_tag(&self, repo: &str, tag: &str) {
-        lock(&self.shared.shelf).remove_tag(repo, tag);
+        lock(&self.shared.storage).remove_tag(repo, tag);
     }
 
     /// From now on this is done to requests that it matches, after what earlier rules do.
@@ -170,29 +170,29 @@ impl Upstream {
     }
 
     /// Every request since the last [`Self::forget`], in the order of arrival.
-    pub fn seen(&self) -> Vec<Seen> {
-        lock(&self.shared.book).seen.clone()
+    pub fn seen(&self) -> Vec<LoggedRequest> {
+        lock(&self.shared.log).seen.clone()
     }
 
     /// How many of them there were.
     pub fn count(&self, method: &str, kind: Kind) -> usize {
-        lock(&self.shared.book).seen.iter().filter(|seen| seen.method == method && seen.kind == kind).count()
+        lock(&self.shared.log).seen.iter().filter(|seen| seen.method == method && seen.kind == kind).count()
     }
 
     /// How many there were of one path, without what follows `?`.
     pub fn asked(&self, method: &str, path: &str) -> usize {
-        let book = lock(&self.shared.book);
-        book.seen.iter().filter(|seen| seen.method == method && seen.path() == path).count()
+        let log = lock(&self.shared.log);
+        log.seen.iter().filter(|seen| seen.method == method && seen.path() == path).count()
     }
 
     /// The most requests that were answered at once.
-    pub fn most_at_once(&self) -> usize {
-        lock(&self.shared.book).most
+    pub fn peak_concurrency(&self) -> usize {
+        lock(&self.shared.log).most
     }
 
     /// Begins to count anew.
     pub fn forget(&self) {
-        lock(&self.shared.book).forget();
+        lock(&self.shared.log).forget();
     }
 }
 

@@ -16,7 +16,7 @@ pub struct Webhook {
 
 /// What a node said of a review.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum Decision {
     /// The object may be.
     Allowed,
     /// It may not, and why.
@@ -41,7 +41,7 @@ impl Webhook {
     ///
     /// # Errors
     /// There is no answer, or none to this review.
-    pub async fn validate(&self, review: &Value) -> Result<Verdict> {
+    pub async fn validate(&self, review: &Value) -> Result<Decision> {
         Ok(self.ask(review).await?.0)
     }
 
@@ -49,7 +49,7 @@ impl Webhook {
     ///
     /// # Errors
     /// As there.
-    pub async fn ask(&self, review: &Value) -> Result<(Verdict, bool)> {
+    pub async fn ask(&self, review: &Value) -> Result<(Decision, bool)> {
         let request = self.http.post(format!("{}/validate-image", self.url)).json(review);
         let reply = request.send().await.context("send a review")?;
         ensure!(reply.status() == 200, "a review is answered {}", reply.status());
@@ -57,8 +57,8 @@ impl Webhook {
         let response = &answer["response"];
         ensure!(response["uid"] == review["request"]["uid"], "an answer to another review: {answer}");
         let verdict = match (response["allowed"].as_bool(), response["status"]["message"].as_str()) {
-            (Some(true), _) => Verdict::Allowed,
-            (Some(false), Some(message)) => Verdict::Denied(message.to_owned()),
+            (Some(true), _) => Decision::Allowed,
+            (Some(false), Some(message)) => Decision::Denied(message.to_owned()),
             _ => anyhow::bail!("no verdict: {answer}"),
         };
         Ok((verdict, response["auditAnnotations"]["policy-age"].is_string()))

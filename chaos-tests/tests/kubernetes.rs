@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::kubernetes::{App, Kubernetes, Release, Users, story};
+use chaos_tests::kubernetes::{App, Kubernetes, Release, Users, e2e};
 
 /// The mirror's Pods write into a folder of the machine, which the level `restricted` does not allow.
 const UPGRADE: &str =
@@ -13,41 +13,41 @@ const UPGRADE: &str =
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trow_is_installed_used_upgraded_scaled_and_uninstalled() {
-    story(1, Duration::from_secs(400), run).await;
+    e2e(1, Duration::from_secs(400), run).await;
 }
 
 async fn run(kubernetes: Kubernetes) -> Result<()> {
     let checked = kubernetes.script("renderings.sh").await?;
     let taken = checked.lines().filter(|line| line.starts_with("== ci/")).count();
     ensure!(taken > 5, "only {taken} renderings were checked");
-    kubernetes.saw(format_args!("the API server takes {taken} renderings of the chart"));
+    kubernetes.log_step(format_args!("the API server takes {taken} renderings of the chart"));
 
     let trow = Release::new(&kubernetes)?;
     trow.install("").await?;
     let pods = trow.pods().await?;
     ensure!(pods.len() == 3 && pods.iter().all(|pod| pod.ready && pod.restarts == 0), "{pods:?}");
-    kubernetes.saw("three nodes are ready");
+    kubernetes.log_step("three nodes are ready");
     let app = App::new(&kubernetes, 1 << 20).await?;
     app.push(&trow, "app").await?;
 
     let users = Users::begin(&trow).await?.with_reviews().await?;
-    let why = kubernetes.refused("run evil --image=evil:1").await?;
+    let why = kubernetes.expect_failure("run evil --image=evil:1").await?;
     ensure!(why.contains("denied by deny[0]"), "{why}");
-    kubernetes.saw(format_args!("a Pod is denied: {}", why.trim()));
+    kubernetes.log_step(format_args!("a Pod is denied: {}", why.trim()));
 
     trow.upgrade(UPGRADE).await?;
-    kubernetes.saw(format_args!("upgraded under {}", users.so_far()));
+    kubernetes.log_step(format_args!("upgraded under {}", users.summary()));
     kubernetes.run_app("app", "trow.internal/app:1", None).await?;
     let took = kubernetes.pod_is_ready("default", "app", Duration::from_secs(60)).await?;
-    kubernetes.saw(format_args!("a Pod runs trow.internal/app:1 after {took:.1?}"));
+    kubernetes.log_step(format_args!("a Pod runs trow.internal/app:1 after {took:.1?}"));
 
     let before = trow.pods().await?;
     for nodes in [4, 3] {
         trow.kubectl(&format!("scale statefulset/trow --replicas={nodes}")).await?;
         let took = trow.has(nodes, Duration::from_secs(120)).await?;
-        kubernetes.saw(format_args!("{nodes} nodes after {took:.0?}; {}", users.so_far()));
+        kubernetes.log_step(format_args!("{nodes} nodes after {took:.0?}; {}", users.summary()));
     }
-    trow.still_runs(&before).await?;
+    trow.expect_no_restarts(&before).await?;
     users.end().await?;
     trow.settles(3, Duration::from_secs(60)).await?;
 

@@ -12,16 +12,16 @@ use crate::report::target_dir;
 
 /// The screen that a page is shown on.
 #[derive(Clone, Copy, Debug)]
-pub struct Look {
+pub struct Viewport {
     /// In pixels.
     pub width: u32,
     /// Whether the system is set to dark.
     pub dark: bool,
 }
 
-impl Look {
+impl Viewport {
     /// A desk's screen, light.
-    pub const WIDE: Look = Look { width: 1360, dark: false };
+    pub const WIDE: Viewport = Viewport { width: 1360, dark: false };
 }
 
 const AXE: &str = "return axe.run(document, { preload: false, resultTypes: ['violations'] }).then(found =>
@@ -33,7 +33,7 @@ const FROM_ELSEWHERE: &str = "return performance.getEntriesByType('resource').ma
 
 impl Browser {
     /// Shows the pages of this tab on another screen.
-    pub async fn look(&self, look: Look) -> Result<()> {
+    pub async fn look(&self, look: Viewport) -> Result<()> {
         let screen = json!({ "width": look.width, "height": 800, "deviceScaleFactor": 1, "mobile": false });
         self.devtools("Emulation.setDeviceMetricsOverride", screen).await?;
         let scheme =
@@ -42,7 +42,7 @@ impl Browser {
     }
 
     /// Violations of the page's policy and errors of its script since the last call. A reply with an error is neither.
-    pub async fn complaints(&self) -> Result<Vec<String>> {
+    pub async fn console_errors(&self) -> Result<Vec<String>> {
         let log = self.0.post("se/log", json!({ "type": "browser" })).await?;
         let lines =
             log.as_array().context("the log is a list")?.iter().filter(|line| line["source"] != "network");
@@ -70,22 +70,22 @@ impl Browser {
 
     /// Checks the page that is open, light and dark, wide and narrow, and keeps a picture of each.
     pub async fn check_page(&self, name: &str) -> Result<()> {
-        let complaints = self.complaints().await?;
-        ensure!(complaints.is_empty(), "{name}: the browser complains: {complaints:#?}");
+        let console_errors = self.console_errors().await?;
+        ensure!(console_errors.is_empty(), "{name}: the browser complains: {console_errors:#?}");
         self.finds_nothing(FROM_ELSEWHERE, &format!("{name} loads from elsewhere")).await?;
         let has_axe = self.load_axe().await?;
         for (width, size) in [(1360, "wide"), (390, "narrow")] {
             for (dark, scheme) in [(false, "light"), (true, "dark")] {
-                self.look(Look { width, dark }).await?;
+                self.look(Viewport { width, dark }).await?;
                 self.screenshot(&format!("{name}-{size}-{scheme}")).await?;
                 if has_axe {
                     self.finds_nothing(AXE, &format!("{name}, {size} and {scheme}: axe-core finds")).await?;
                 }
             }
         }
-        self.look(Look { width: 320, dark: false }).await?;
+        self.look(Viewport { width: 320, dark: false }).await?;
         self.finds_nothing(TOO_WIDE, &format!("{name}: wider than 320 pixels is")).await?;
-        self.look(Look::WIDE).await
+        self.look(Viewport::WIDE).await
     }
 
     async fn finds_nothing(&self, script: &str, what: &str) -> Result<()> {

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use reqwest::header::{CONTENT_TYPE, COOKIE, SET_COOKIE};
 use reqwest::{Method, Url, redirect};
 
-use crate::client::{Answer, Client};
+use crate::client::{Client, Response};
 
 /// A client of one console, with its cookies. It follows no redirects.
 #[derive(Clone)]
@@ -44,7 +44,7 @@ impl UserAgent {
     }
 
     /// Tries to log in as `account`, and returns the response to the callback.
-    pub async fn log_in(&mut self, account: &str) -> Result<Answer> {
+    pub async fn log_in(&mut self, account: &str) -> Result<Response> {
         let callback = self.authorize(account).await?;
         self.get(&callback).await
     }
@@ -59,12 +59,12 @@ impl UserAgent {
     }
 
     /// Requests a URL, or a page relative to the console.
-    pub async fn get(&mut self, page: &str) -> Result<Answer> {
+    pub async fn get(&mut self, page: &str) -> Result<Response> {
         self.send(Method::GET, page, String::new()).await
     }
 
     /// Submits a form with the session's CSRF token. `fields` is form-encoded.
-    pub async fn post(&mut self, page: &str, fields: &str) -> Result<Answer> {
+    pub async fn post(&mut self, page: &str, fields: &str) -> Result<Response> {
         let key = between(&self.get("you").await?, "name=\"form_key\" value=\"", "\"").unwrap_or_default();
         self.send(Method::POST, page, format!("form_key={key}&{fields}")).await
     }
@@ -84,7 +84,7 @@ impl UserAgent {
         Ok(self.get("you").await?.status == 200)
     }
 
-    async fn send(&mut self, method: Method, page: &str, body: String) -> Result<Answer> {
+    async fn send(&mut self, method: Method, page: &str, body: String) -> Result<Response> {
         let cookies: Vec<String> =
             self.cookies.iter().map(|(name, value)| format!("{name}={value}")).collect();
         let request = self
@@ -109,6 +109,6 @@ impl UserAgent {
     }
 }
 
-fn between(response: &Answer, before: &str, after: &str) -> Option<String> {
+fn between(response: &Response, before: &str, after: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&response.body).split_once(before)?.1.split_once(after)?.0.to_owned())
 }

@@ -13,7 +13,7 @@ enum Step {
 }
 
 /// A client of a server that follows `steps` on its first connection, and responds on its second.
-fn client(steps: Vec<Step>) -> Kept {
+fn client(steps: Vec<Step>) -> KeepAliveClient {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     thread::spawn(move || {
@@ -28,11 +28,11 @@ fn client(steps: Vec<Step>) -> Kept {
             }
         }
     });
-    Kept::new(vec![Target { name: "n1".to_owned(), address, authorization: None }], 0)
+    KeepAliveClient::new(vec![Target { name: "n1".to_owned(), address, authorization: None }], 0)
 }
 
 /// Sends a request. The client stalls once, between choosing the connection and writing to it.
-async fn get(client: &mut Kept, stall: Duration) -> Result<Reply, Unknown> {
+async fn get(client: &mut KeepAliveClient, stall: Duration) -> Result<Reply, Unknown> {
     let stall = Cell::new(stall);
     let make = |request: hyper::http::request::Builder| {
         thread::sleep(stall.take());
@@ -50,7 +50,7 @@ async fn a_request_that_is_written_too_late_is_retried() {
         for _ in 0..earlier {
             get(&mut client, Duration::ZERO).await.unwrap();
         }
-        assert_eq!(get(&mut client, IDLE).await.unwrap().answer.status, 204);
+        assert_eq!(get(&mut client, IDLE).await.unwrap().response.status, 204);
         assert_eq!(client.crossed, 1);
     }
 }

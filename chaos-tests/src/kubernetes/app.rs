@@ -113,10 +113,10 @@ impl Kubernetes {
     /// # Errors
     /// It may not be.
     pub async fn run_app(&self, name: &str, image: &str, machine: Option<&str>) -> Result<()> {
-        let place = machine.map_or_else(String::new, |machine| format!("\n  nodeName: {machine}"));
+        let cluster = machine.map_or_else(String::new, |machine| format!("\n  nodeName: {machine}"));
         let pod = format!(
             "apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}, namespace: default}}\nspec:\n  \
-             terminationGracePeriodSeconds: 0{place}\n  containers:\n    - name: app\n      image: {image}\n      \
+             terminationGracePeriodSeconds: 0{cluster}\n  containers:\n    - name: app\n      image: {image}\n      \
              command: [/bin/busybox, sleep, '36000']\n"
         );
         self.apply(&pod).await.map(drop)

@@ -9,7 +9,7 @@ use base64::prelude::BASE64_STANDARD;
 use super::Release;
 use crate::wait::until;
 
-const SOON: Duration = Duration::from_secs(120);
+const WAIT_LIMIT: Duration = Duration::from_secs(120);
 
 impl Release {
     /// Deletes the claims and Pods of these nodes, and waits until Pods of their names run with empty volumes.
@@ -27,8 +27,8 @@ impl Release {
             now.retain(|pod| pod.phase == "Running" && before.iter().all(|old| old.uid != pod.uid));
             Ok(now.len() == pods.len())
         };
-        until("Pods run with empty volumes", SOON, others).await?;
-        self.kubernetes().saw(format_args!("{} run with empty volumes", pods.join(", ")));
+        until("Pods run with empty volumes", WAIT_LIMIT, others).await?;
+        self.kubernetes().log_step(format_args!("{} run with empty volumes", pods.join(", ")));
         Ok(())
     }
 
@@ -54,8 +54,8 @@ impl Release {
             let is_member = |id: &String| members.iter().any(|member| member["id"] == *id);
             Ok(birth != before && birth.iter().all(is_member))
         };
-        until("birth names the members of the new cluster", SOON, replaced).await?;
-        self.kubernetes().saw(format_args!("birth was {before:?}, and is {:?}", self.birth().await?));
+        until("birth names the members of the new cluster", WAIT_LIMIT, replaced).await?;
+        self.kubernetes().log_step(format_args!("birth was {before:?}, and is {:?}", self.birth().await?));
         Ok(())
     }
 }

@@ -54,7 +54,7 @@ impl Release {
     ///
     /// # Errors
     /// Helm does not say which version it is.
-    pub async fn by_helm_4(mut self) -> Result<Option<Self>> {
+    pub async fn with_helm_4(mut self) -> Result<Option<Self>> {
         let Some(program) = require::go_tool("helm", HELM_4) else { return Ok(None) };
         self.helm = self.helm.program(&program);
         // Helm 3 comes with the cluster, and may be the only one.
@@ -139,7 +139,7 @@ impl Release {
             let none = async || Ok(kubernetes.on(&machine, &files).await?.is_empty());
             until(&format!("no hosts.toml is left on {machine}"), Duration::from_secs(60), none).await?;
         }
-        kubernetes.saw("uninstalled: no webhook and no hosts.toml is left");
+        kubernetes.log_step("uninstalled: no webhook and no hosts.toml is left");
         Ok(())
     }
 
@@ -179,11 +179,11 @@ impl Release {
     ///
     /// # Errors
     /// It does not within a minute and a half.
-    pub async fn says(&self, words: &str, text: &str) -> Result<()> {
+    pub async fn expect_output(&self, words: &str, text: &str) -> Result<()> {
         let said = async || {
             let printed = self.kubectl(words).await?;
             let line = printed.lines().find(|line| line.contains(text)).with_context(|| printed.clone())?;
-            self.kubernetes.saw(format_args!("kubectl {words}: {line}"));
+            self.kubernetes.log_step(format_args!("kubectl {words}: {line}"));
             Ok(true)
         };
         until(&format!("`kubectl {words}` says {text:?}"), Duration::from_secs(90), said).await.map(drop)
@@ -240,8 +240,8 @@ impl Release {
         let (client, mut acked) = (self.client().await?, Vec::new());
         for tag in 0..count {
             let image = Image::random(&[300_000, 5_000]);
-            let answer = image.push(&client, "data/app", &tag.to_string()).await?;
-            ensure!(answer.status == 201, "a push is answered {answer}");
+            let response = image.push(&client, "data/app", &tag.to_string()).await?;
+            ensure!(response.status == 201, "a push is answered {response}");
             acked.extend(image.blobs.iter().map(|(digest, _)| Acked::Blob("data/app".to_owned(), *digest)));
             acked.push(Acked::Manifest("data/app".to_owned(), image));
         }
@@ -316,7 +316,7 @@ impl Release {
     ///
     /// # Errors
     /// One of them is another Pod, or its program was started again.
-    pub async fn still_runs(&self, before: &[Pod]) -> Result<()> {
+    pub async fn expect_no_restarts(&self, before: &[Pod]) -> Result<()> {
         let now = self.pods().await?;
         for pod in before {
             let same = now

@@ -49,7 +49,7 @@ impl Reviews {
                         break;
                     }
                     let began = Instant::now();
-                    let may = kubernetes.may_run(image).await;
+                    let may = kubernetes.is_admitted(image).await;
                     seen.longest = seen.longest.max(began.elapsed());
                     match may {
                         Ok(may) if may == *allowed => seen.right += 1,
@@ -86,7 +86,7 @@ impl Kubernetes {
     ///
     /// # Errors
     /// Nobody decides about it.
-    pub async fn may_run(&self, image: &str) -> Result<bool> {
+    pub async fn is_admitted(&self, image: &str) -> Result<bool> {
         let pod = json!({
             "apiVersion": "v1",
             "kind": "Pod",
@@ -94,8 +94,8 @@ impl Kubernetes {
             "spec": { "containers": [{ "name": "app", "image": image }] },
         });
         let path = "/api/v1/namespaces/default/pods?dryRun=All";
-        let (status, answer) = self.api.ask(Method::POST, path, Some(&pod)).await?;
-        let message = answer["message"].as_str().unwrap_or_default();
+        let (status, response) = self.api.ask(Method::POST, path, Some(&pod)).await?;
+        let message = response["message"].as_str().unwrap_or_default();
         match status {
             201 => Ok(true),
             403 if message.contains("denied the request") => Ok(false),

@@ -81,8 +81,8 @@ impl SlowLayers {
 
 async fn push(client: &Client, each: Duration) -> Result<()> {
     let content = Content::random(LEN);
-    let answer = client.push_blob_slowly(REPO, content, &content.digest(), each).await?;
-    ensure!(answer.status == 201, "it is answered {answer}");
+    let response = client.push_blob_slowly(REPO, content, &content.digest(), each).await?;
+    ensure!(response.status == 201, "it is answered {response}");
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use crate::audit;
 use crate::check::Expect;
 use crate::load::Acked;
 use crate::mixed::{Mixed, PushLimit};
-use crate::report::judge;
+use crate::report::check_history;
 use crate::wait::until;
 
 /// Clients that push and pull at once.
@@ -60,14 +60,14 @@ impl Users {
     pub async fn with_reviews(mut self) -> Result<Self> {
         self.trow.set_policy(POLICY).await?;
         let kubernetes = self.trow.kubernetes();
-        let denied = async || Ok(!kubernetes.may_run(DENIED).await?);
+        let denied = async || Ok(!kubernetes.is_admitted(DENIED).await?);
         until("Kubernetes asks Trow about images", Duration::from_secs(30), denied).await?;
         self.people = Some(Reviews::start(kubernetes, PEOPLE, ALLOWED, DENIED));
         Ok(self)
     }
 
     /// Says what all of them saw so far, in a word.
-    pub fn so_far(&self) -> String {
+    pub fn summary(&self) -> String {
         let shared = &self.clients.shared;
         let last = shared.last_failure().map_or_else(String::new, |last| format!(", the last one: {last}"));
         format!("{} operations, {} failed{last}", shared.done(), shared.failures())
@@ -80,11 +80,11 @@ impl Users {
     pub async fn end(self) -> Result<Vec<Acked>> {
         let (kubernetes, trow) = (self.trow.kubernetes(), &self.trow);
         let (shared, tally) = self.clients.stop().await;
-        kubernetes.saw(format_args!("clients: {tally}"));
+        kubernetes.log_step(format_args!("clients: {tally}"));
         let mut failed = tally.failures.len() + usize::try_from(tally.refused)?;
         if let Some(lines) = self.lines {
             let slow = lines.stop().await?;
-            kubernetes.saw(format_args!(
+            kubernetes.log_step(format_args!(
                 "slow layers: {} pushed, {} pulled, {} failed {:?}",
                 slow.pushed,
                 slow.pulled,
@@ -97,7 +97,7 @@ impl Users {
         if let Some(people) = self.people {
             let seen = people.stop().await?;
             let wrong = &seen.wrong[..seen.wrong.len().min(20)];
-            kubernetes.saw(format_args!(
+            kubernetes.log_step(format_args!(
                 "reviews: {} right, {} not {wrong:?}, the longest took {:.2?}",
                 seen.right,
                 seen.wrong.len(),
@@ -108,11 +108,11 @@ impl Users {
         }
         ensure!(failed == 0, "{failed} things that nobody may see");
         let expect = Expect { no_failed_reads: true, faults: 0, acknowledged: 5 };
-        judge(kubernetes.story(), &shared.history, expect)?;
+        check_history(kubernetes.test_name(), &shared.history, expect)?;
         let (nodes, acked) = (trow.nodes().await?, shared.acked());
         audit::everything(&nodes, &acked).await.context("read all back")?;
         audit::tags(&nodes, &shared.history.events()).await?;
-        kubernetes.saw(format_args!(
+        kubernetes.log_step(format_args!(
             "all {} that was acknowledged is there through {} nodes",
             acked.len(),
             nodes.len()

@@ -6,9 +6,9 @@ use anyhow::{Context, Result, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
 use reqwest::Method;
 
-use super::shelf::{self, Item, State};
+use super::inventory::{self, Item, State};
 use super::testbed::{KEPT, Testbed};
-use super::{PATIENCE, verdict};
+use super::{WAIT_LIMIT, verdict};
 use crate::audit;
 use crate::client::Client;
 use crate::cluster::{Cluster, Plan};
@@ -23,7 +23,7 @@ pub(super) struct Contents {
     images: Vec<(String, Image)>,
     /// What the clients of the round had done.
     events: Vec<Event>,
-    shelf: Vec<Item>,
+    inventory: Vec<Item>,
 }
 
 impl Contents {
@@ -34,34 +34,35 @@ impl Contents {
             Acked::Manifest(repo, image) => Some((repo, image)),
             Acked::Blob(..) => None,
         }));
-        Contents { images, events: load.history.events(), shelf: testbed.shelf.lock().items.clone() }
+        Contents { images, events: load.history.events(), inventory: testbed.inventory.lock().items.clone() }
     }
 
     /// The blobs of the images that are not deleted.
     pub(super) fn needed_blobs(&self) -> BTreeSet<trow_raft_types::Digest> {
-        let shelf = self.shelf.iter().filter(|item| item.state == State::Present).map(|item| &item.image);
-        let images = self.images.iter().map(|(_, image)| image).chain(shelf);
+        let inventory =
+            self.inventory.iter().filter(|item| item.state == State::Present).map(|item| &item.image);
+        let images = self.images.iter().map(|(_, image)| image).chain(inventory);
         images.flat_map(|image| &image.blobs).map(|(digest, _)| *digest).collect()
     }
 
     /// Reads every byte of every image through each of `nodes`.
     pub(super) async fn are_found(&self, nodes: &[Client]) -> Result<()> {
-        let shelf = self.shelf.iter().filter(|item| item.state == State::Present);
+        let inventory = self.inventory.iter().filter(|item| item.state == State::Present);
         let images = self.images.iter().map(|(repo, image)| (repo.as_str(), image));
         let mut all = Vec::new();
-        for (repo, image) in images.chain(shelf.clone().map(|item| (shelf::REPO, &item.image))) {
+        for (repo, image) in images.chain(inventory.clone().map(|item| (inventory::REPO, &item.image))) {
             all.extend(image.blobs.iter().map(|(digest, _)| Acked::Blob(repo.to_owned(), *digest)));
             all.push(Acked::Manifest(repo.to_owned(), image.clone()));
         }
         audit::everything(nodes, &all).await?;
-        for (item, node) in shelf.zip(nodes.iter().cycle()) {
-            let answer = node.manifest(shelf::REPO, &item.tag).await?;
+        for (item, node) in inventory.zip(nodes.iter().cycle()) {
+            let response = node.manifest(inventory::REPO, &item.tag).await?;
             ensure!(
-                answer.body == item.image.manifest,
+                response.body == item.image.manifest,
                 "{} through {}: {}",
                 item.tag,
                 node.node,
-                answer.status
+                response.status
             );
         }
         Ok(())
@@ -69,11 +70,11 @@ impl Contents {
 
     /// Asks each of `nodes` for what was deleted, by digest, and one of them by tag.
     pub(super) async fn deleted_are_gone(&self, nodes: &[Client]) -> Result<()> {
-        let gone = self.shelf.iter().filter(|item| item.is_gone()).zip(nodes.iter().cycle());
+        let gone = self.inventory.iter().filter(|item| item.is_gone()).zip(nodes.iter().cycle());
         let checks = gone.map(async |(item, one)| {
             let digest = item.image.digest.to_string();
             for (node, reference) in nodes.iter().map(|node| (node, &digest)).chain([(one, &item.tag)]) {
-                let status = node.manifest(shelf::REPO, reference).await?.status;
+                let status = node.manifest(inventory::REPO, reference).await?.status;
                 ensure!(status == 404, "the deleted {reference} through {}: {status}", node.node);
             }
             Ok(())
@@ -88,9 +89,9 @@ impl Contents {
         moves.sort_by_key(|event| (&event.tag, std::cmp::Reverse(event.log_id)));
         moves.dedup_by_key(|event| &event.tag);
         for last in moves {
-            let answer = node.manifest(&last.repo, last.tag.as_deref().context("a tag")?).await?;
-            ensure!(answer.status == 200, "{}:{:?}: {}", last.repo, last.tag, answer.status);
-            let digest = Some(trow_raft_types::Digest::sha256(&answer.body).to_string());
+            let response = node.manifest(&last.repo, last.tag.as_deref().context("a tag")?).await?;
+            ensure!(response.status == 200, "{}:{:?}: {}", last.repo, last.tag, response.status);
+            let digest = Some(trow_raft_types::Digest::sha256(&response.body).to_string());
             let seen: Vec<&Event> =
                 later.iter().filter(|event| event.tag == last.tag && event.digest == digest).collect();
             let is_older = seen.iter().any(|event| event.log_id.is_some() && event.log_id < last.log_id);
@@ -134,13 +135,13 @@ pub(super) async fn restore(
     history: &[Event],
     size: usize,
 ) -> Result<()> {
-    let now = testbed.shelf.lock().items.clone();
+    let now = testbed.inventory.lock().items.clone();
     let stayed = |item: &Item| now.iter().any(|other| other.tag == item.tag && other.state == State::Present);
-    contents.shelf.retain(|item| item.is_gone() || stayed(item));
+    contents.inventory.retain(|item| item.is_gone() || stayed(item));
     let mut cluster = Cluster::start(Plan::of(size)).await?;
     let restore = ["restore", &dir(testbed)];
     let restored =
-        tokio::time::timeout(PATIENCE, cluster.admin.run(&cluster.nodes[0].client, &restore)).await;
+        tokio::time::timeout(WAIT_LIMIT, cluster.admin.run(&cluster.nodes[0].client, &restore)).await;
     let (code, out, err) = restored.context("trow restore does not end")??;
     ensure!(code == 0, "trow restore ends with {code}: {out}{err}");
     let nodes = &cluster.clients()[size - 1..];

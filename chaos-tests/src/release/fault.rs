@@ -29,7 +29,7 @@ const EFFECT: Duration = Duration::from_secs(45);
 
 /// A fault that is about to strike.
 #[derive(Debug)]
-pub(super) struct Strike<'a> {
+pub(super) struct PlannedFault<'a> {
     pub testbed: &'a mut Testbed,
     pub rng: &'a mut StdRng,
     pub node: usize,
@@ -84,7 +84,7 @@ enum Hold {
 
 type Struck = (Hold, Option<String>);
 
-impl Strike<'_> {
+impl PlannedFault<'_> {
     /// # Errors
     /// It has no effect.
     pub(super) async fn with(mut self, class: Class) -> Result<Fault> {
@@ -100,7 +100,7 @@ impl Strike<'_> {
             Class::ZeroFreeSpace => self
                 .fill_completely()
                 .await
-                .or_else(|error| disk::make_room(self.testbed, self.node).and(Err(error))),
+                .or_else(|error| disk::free_space(self.testbed, self.node).and(Err(error))),
             Class::ReadErrors => self.fail_reads().await,
             Class::ReadOnly => self.turn_read_only().await,
             Class::SlowDisk => self.slow_syncs().await,
@@ -148,7 +148,7 @@ impl Fault {
             Hold::Paused => testbed.node(node).resume(),
             Hold::Cut(links) => network::mend(testbed, &links),
             Hold::Slow(links) => network::speed_up(testbed, &links),
-            Hold::Filled => disk::make_room(testbed, node)?,
+            Hold::Filled => disk::free_space(testbed, node)?,
             Hold::Traced(_, strace) => drop(strace),
             Hold::Clock => clock::set(&testbed.machines[node].clock, 0)?,
             Hold::CorruptLog { crashes } => {

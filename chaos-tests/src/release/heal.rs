@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
-use super::PATIENCE;
+use super::WAIT_LIMIT;
 use super::testbed::{FOUNDERS, Testbed};
 
 /// A node is started so often at most.
@@ -25,7 +25,7 @@ const PREVIOUS_METADATA: &str = "raft.before";
 pub(super) async fn settle(testbed: &mut Testbed) -> Result<Value> {
     let leaving: Vec<usize> =
         (0..testbed.machines.len()).filter(|node| testbed.machines[*node].is_leaving).collect();
-    let (end, mut starts) = (Instant::now() + PATIENCE, vec![0; testbed.machines.len()]);
+    let (end, mut starts) = (Instant::now() + WAIT_LIMIT, vec![0; testbed.machines.len()]);
     let mut scrubs = 0;
     for turn in 0.. {
         let why = match step(testbed, &leaving, &mut starts, &mut scrubs, turn).await {
@@ -42,7 +42,7 @@ pub(super) async fn settle(testbed: &mut Testbed) -> Result<Value> {
             let asked = testbed.awake().pop().context("no node runs")?;
             let status =
                 testbed.cluster.admin.status(&testbed.machines[asked].client).await.unwrap_or_default();
-            bail!("not settled after {PATIENCE:?}: {why:#}\n{status}");
+            bail!("not settled after {WAIT_LIMIT:?}: {why:#}\n{status}");
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }

@@ -89,7 +89,7 @@ mod tests {
     use rand::SeedableRng;
 
     use super::super::Goal;
-    use super::super::cast::{Cast, Nodes};
+    use super::super::roles::{Nodes, Roles};
     use super::*;
 
     #[test]
@@ -106,7 +106,7 @@ mod tests {
                 if !round[0].replaces_cluster() {
                     // It panics if a fault has no node.
                     let old = round.contains(&Class::Upgrade).then_some(0);
-                    Cast::of(&round, Nodes { members: &[0, 1, 2, 3, 4], old, spare: Some(5) }, &mut rng);
+                    Roles::of(&round, Nodes { members: &[0, 1, 2, 3, 4], old, spare: Some(5) }, &mut rng);
                 }
                 assert!(round.iter().filter(|class| class.ends_member()).count() <= 2, "{round:?}");
                 for (at, class) in round.iter().enumerate() {

@@ -14,12 +14,12 @@ use rand::rngs::StdRng;
 use serde_json::Value;
 
 use super::backup::{self, Contents};
-use super::chores::Chores;
 use super::fault::Fault;
 use super::last_copy::LastCopies;
+use super::maintenance::Maintenance;
 use super::testbed::{MACHINES, Testbed};
 use super::verdict::{self, Finding};
-use super::{Class, PATIENCE, Progress, heal};
+use super::{Class, Progress, WAIT_LIMIT, heal};
 use crate::history::{Kind, Op};
 use crate::load::{Acked, Shared};
 use crate::wait::until_ok;
@@ -34,7 +34,7 @@ pub(super) struct Round<'a> {
     progress: &'a mut Progress,
     rng: StdRng,
     struck: Vec<Struck>,
-    chores: Chores,
+    maintenance: Maintenance,
     /// What the clients did and saw; empty until they begin.
     load: Arc<Shared>,
     copies: LastCopies,
@@ -60,7 +60,7 @@ impl<'a> Round<'a> {
             progress,
             rng,
             struck: Vec::new(),
-            chores: Chores::default(),
+            maintenance: Maintenance::default(),
             load: Arc::default(),
             copies: LastCopies::default(),
             found: Vec::new(),
@@ -77,9 +77,9 @@ impl<'a> Round<'a> {
         }
         self.found.extend(result.err().map(|error| ("a round has a verdict", format!("{error:#}"))));
         verdict::count_reclaimed(self.testbed);
-        let mut shelf = self.testbed.shelf.lock();
-        shelf.done.drain(..).for_each(|(name, kind)| self.progress.operations.count(name, kind));
-        self.found.extend(shelf.resurrected.drain(..).map(|what| ("nothing deleted comes back", what)));
+        let mut inventory = self.testbed.inventory.lock();
+        inventory.done.drain(..).for_each(|(name, kind)| self.progress.operations.count(name, kind));
+        self.found.extend(inventory.resurrected.drain(..).map(|what| ("nothing deleted comes back", what)));
         self.found
             .extend(self.testbed.surprises.drain(..).map(|what| ("a node does only what it may", what)));
         for node in &self.testbed.cluster.nodes {
@@ -93,7 +93,7 @@ impl<'a> Round<'a> {
     async fn steps(&mut self, classes: &[Class], restores: bool, file: &Path) -> Result<()> {
         let (began, asked) = (Instant::now(), *self.testbed.members.keys().next_back().context("a member")?);
         let before =
-            until_ok("there is a status", PATIENCE, async || self.testbed.status(asked).await).await?;
+            until_ok("there is a status", WAIT_LIMIT, async || self.testbed.status(asked).await).await?;
         match classes {
             [Class::Recovery, others @ ..] => self.recovery(others).await?,
             [Class::MistakenRecovery, others @ ..] => self.mistaken_recovery(others).await?,
@@ -124,7 +124,7 @@ impl<'a> Round<'a> {
         let settled = began.elapsed();
 
         self.count(&before, &after);
-        let (outcomes, backed_up) = std::mem::take(&mut self.chores).finish().await;
+        let (outcomes, backed_up) = std::mem::take(&mut self.maintenance).finish().await;
         outcomes.into_iter().for_each(|(name, kind)| self.progress.operations.count(name, kind));
         self.before_procedure("trow scrub");
         self.found.extend(verdict::of_cluster(self.testbed, &load).await);

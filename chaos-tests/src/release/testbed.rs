@@ -2,8 +2,8 @@
 //!
 //! **Invariant:** a node that exits without a fault that explains it is recorded in `surprises`.
 
+mod bootstrap;
 mod corrupt_log;
-mod found;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,17 +15,17 @@ use reqwest::Method;
 use rustix::process::{Pid, Signal};
 use serde_json::Value;
 
-use super::shelf::Shelf;
-use super::{Class, PATIENCE, clock};
+use super::inventory::Inventory;
+use super::{Class, WAIT_LIMIT, clock};
 use crate::client::Client;
 use crate::cluster::Cluster;
-use crate::disk::{Disk, Room};
+use crate::disk::{Disk, MountNamespace};
 use crate::image::Image;
 use crate::link::Link;
 use crate::process::Node;
 use crate::wait::until_ok;
+pub(super) use bootstrap::Setup;
 pub(super) use corrupt_log::{CorruptLog, Reaction, Remedy};
-pub(super) use found::Setup;
 
 /// How many members a cluster has at least when a round begins.
 pub(super) const FOUNDERS: usize = 5;
@@ -74,7 +74,7 @@ impl Drop for Machine {
 pub(super) struct Testbed {
     /// Before the room, so that its nodes are dead when their disks go.
     pub cluster: Cluster,
-    pub room: Room,
+    pub namespace: MountNamespace,
     pub machines: Vec<Machine>,
     /// By who calls, and who is called.
     pub links: BTreeMap<(usize, usize), Link>,
@@ -86,7 +86,7 @@ pub(super) struct Testbed {
     pub layers: Image,
     /// The image whose manifest is damaged. No client reads it, since a damaged row may be served until it is found.
     pub canary: Image,
-    pub shelf: Shelf,
+    pub inventory: Inventory,
     /// The header by which the administrator is known.
     pub authorization: String,
     pub surprises: Vec<String>,
@@ -132,14 +132,14 @@ impl Testbed {
 
     /// The nodes that run and are not paused.
     pub(super) fn awake(&mut self) -> Vec<usize> {
-        (0..MACHINES).filter(|node| self.runs(*node) && !self.node(*node).stands_still()).collect()
+        (0..MACHINES).filter(|node| self.runs(*node) && !self.node(*node).is_stopped()).collect()
     }
 
     /// kill -9, if it runs.
     pub(super) fn kill(&mut self, node: usize) {
         if self.runs(node) {
             self.node(node).signal(Signal::KILL);
-            self.machines[node].ended = self.node(node).wait(PATIENCE).ok().flatten();
+            self.machines[node].ended = self.node(node).wait(WAIT_LIMIT).ok().flatten();
             self.machines[node].pid.take().into_iter().for_each(clock::clean_up_after);
         }
     }
@@ -148,7 +148,7 @@ impl Testbed {
     pub(super) fn mount(&mut self, node: usize) -> Result<()> {
         if std::mem::take(&mut self.machines[node].is_off) {
             self.kill(node);
-            self.machines[node].disk.power_on(&self.room)?;
+            self.machines[node].disk.power_on(&self.namespace)?;
         }
         Ok(())
     }
@@ -196,21 +196,21 @@ impl Testbed {
     /// Whether the node's `/readyz` is 200.
     pub(super) async fn is_ready(&self, node: usize) -> bool {
         let ops = &self.machines[node].ops;
-        ops.send("GET readyz", ops.request(Method::GET, "/readyz")).await.is_ok_and(|answer| answer.ok())
+        ops.send("GET readyz", ops.request(Method::GET, "/readyz")).await.is_ok_and(|response| response.ok())
     }
 
     /// The response of `node` to whether the cluster is `healthy` or `settled`.
     pub(super) async fn health(&self, node: usize, condition: &str) -> Result<Value> {
         let client = self.machines[node].client.clone().authorized(&self.authorization);
         let request = client.request(Method::GET, &format!("/-/trow/v1/health?for={condition}"));
-        let answer = client.send("GET health", request).await?;
-        ensure!(answer.ok(), "{answer}");
-        Ok(serde_json::from_slice(&answer.body)?)
+        let response = client.send("GET health", request).await?;
+        ensure!(response.ok(), "{response}");
+        Ok(serde_json::from_slice(&response.body)?)
     }
 
     /// Runs `trow` through `node` until it exits with one of `codes`.
     pub(super) async fn command(&self, node: usize, arguments: &[&str], codes: &[i32]) -> Result<()> {
-        until_ok(&format!("trow {} succeeds", arguments.join(" ")), PATIENCE, async || {
+        until_ok(&format!("trow {} succeeds", arguments.join(" ")), WAIT_LIMIT, async || {
             let (code, output) = self.try_command(node, arguments).await?;
             ensure!(codes.contains(&code), "it exited with {code}: {output}");
             Ok(())
@@ -221,7 +221,7 @@ impl Testbed {
     /// Runs `trow` through `node` once, and returns its exit code and output.
     pub(super) async fn try_command(&self, node: usize, arguments: &[&str]) -> Result<(i32, String)> {
         let run = self.cluster.admin.run(&self.cluster.nodes[node].client, arguments);
-        let (code, out, err) = tokio::time::timeout(PATIENCE, run).await.context("it did not exit")??;
+        let (code, out, err) = tokio::time::timeout(WAIT_LIMIT, run).await.context("it did not exit")??;
         Ok((code, err + &out))
     }
 
@@ -236,12 +236,12 @@ impl Testbed {
         let path = format!("/-/trow/v1/members/{}{suffix}", self.members[&node]);
         let nodes = self.clients();
         let mut nodes = nodes.iter().cycle().skip(first);
-        until_ok("the change is accepted", PATIENCE, async || {
-            let node = nodes.next().context("a member")?.clone().within(PATIENCE / 3);
+        until_ok("the change is accepted", WAIT_LIMIT, async || {
+            let node = nodes.next().context("a member")?.clone().within(WAIT_LIMIT / 3);
             let node = node.authorized(&self.authorization);
-            let answer = node.send("change a member", node.request(method.clone(), &path)).await?;
+            let response = node.send("change a member", node.request(method.clone(), &path)).await?;
             // After a lost response, the member may be gone already.
-            ensure!(answer.ok() || answer.status == 404, "{answer}");
+            ensure!(response.ok() || response.status == 404, "{response}");
             Ok(())
         })
         .await

@@ -6,9 +6,9 @@ use anyhow::{Context, Result, ensure};
 
 use super::backup::Contents;
 use super::fault::differs;
-use super::shelf::State;
+use super::inventory::State;
 use super::testbed::Testbed;
-use super::{PATIENCE, last_copy};
+use super::{WAIT_LIMIT, last_copy};
 use crate::audit;
 use crate::check::{Expect, check};
 use crate::client::Unknown;
@@ -39,7 +39,7 @@ pub(super) async fn of_cluster(testbed: &Testbed, load: &Shared) -> Vec<Finding>
     let (nodes, contents, events) = (testbed.clients(), Contents::now(testbed, load), load.history.events());
     // First, since a damaged row may be served until the scrub has found it.
     let scrubbed = scrub(testbed).await;
-    testbed.shelf.lock().done.extend(scrubbed.is_ok().then_some(("scrub", Kind::Ok)));
+    testbed.inventory.lock().done.extend(scrubbed.is_ok().then_some(("scrub", Kind::Ok)));
     let checks = [
         ("damage is healed", scrubbed),
         ("nothing acknowledged is lost", read(async || contents.are_found(&nodes).await).await),
@@ -49,7 +49,10 @@ pub(super) async fn of_cluster(testbed: &Testbed, load: &Shared) -> Vec<Finding>
             "all nodes have one state",
             read(async || audit::same_state(&testbed.cluster.admin, &nodes).await).await,
         ),
-        ("each blob has three sound copies", until_ok("it is so", PATIENCE, async || copies(testbed)).await),
+        (
+            "each blob has three sound copies",
+            until_ok("it is so", WAIT_LIMIT, async || copies(testbed)).await,
+        ),
     ];
     checks.into_iter().filter_map(|(rule, result)| Some((rule, format!("{:#}", result.err()?)))).collect()
 }
@@ -57,7 +60,7 @@ pub(super) async fn of_cluster(testbed: &Testbed, load: &Shared) -> Vec<Finding>
 /// Does a check again while it ends in a timeout or a 503, which say nothing. Any other answer stands.
 pub(super) async fn read(check: impl AsyncFn() -> Result<()>) -> Result<()> {
     let says_nothing = |error: &anyhow::Error| error.is::<Unknown>() || error.to_string().ends_with(": 503");
-    until_ok("there is a verdict", PATIENCE, async || match check().await {
+    until_ok("there is a verdict", WAIT_LIMIT, async || match check().await {
         Err(error) if says_nothing(&error) => Err(error),
         verdict => Ok(verdict),
     })
@@ -67,9 +70,9 @@ pub(super) async fn read(check: impl AsyncFn() -> Result<()>) -> Result<()> {
 /// A pass that began before the damage was done may be still under way, so only files tell whether all is found.
 async fn scrub(testbed: &Testbed) -> Result<()> {
     let asked = &testbed.cluster.nodes[*testbed.members.keys().next().context("a member")?].client;
-    until_ok("a scrub finds all whole", PATIENCE, async || {
+    until_ok("a scrub finds all whole", WAIT_LIMIT, async || {
         let scrub = testbed.cluster.admin.run(asked, &["scrub", "--output", "json"]);
-        let (code, out, err) = tokio::time::timeout(PATIENCE, scrub).await??;
+        let (code, out, err) = tokio::time::timeout(WAIT_LIMIT, scrub).await??;
         ensure!(code == 0, "it ends with {code}: {err}{out}");
         ensure!(!out.contains("not_compared"), "a state was not compared: {out}");
         for node in testbed.members.keys().map(|node| &testbed.cluster.nodes[*node]) {
@@ -83,7 +86,7 @@ async fn scrub(testbed: &Testbed) -> Result<()> {
 }
 
 fn copies(testbed: &Testbed) -> Result<()> {
-    let items = testbed.shelf.lock().items.clone();
+    let items = testbed.inventory.lock().items.clone();
     let present = items.iter().filter(|item| item.state == State::Present).map(|item| &item.image);
     for (digest, _) in present.chain([&testbed.layers]).flat_map(|image| &image.blobs) {
         let copies = testbed
@@ -107,11 +110,11 @@ pub(super) fn of_quarantine(testbed: &Testbed) -> Option<Finding> {
 
 /// Counts the deleted images whose configuration has left every disk since the last look.
 pub(super) fn count_reclaimed(testbed: &Testbed) {
-    let items = testbed.shelf.lock().items.clone();
+    let items = testbed.inventory.lock().items.clone();
     for item in items.iter().filter(|item| item.state == State::Gone) {
         if !testbed.cluster.nodes.iter().any(|node| node.file_of(&item.image.blobs[0].0).exists()) {
-            testbed.shelf.set(item, State::Reclaimed);
-            testbed.shelf.lock().done.push(("reclaimed", Kind::Ok));
+            testbed.inventory.set(item, State::Reclaimed);
+            testbed.inventory.lock().done.push(("reclaimed", Kind::Ok));
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use super::{SOON, TestCluster};
+use super::{TestCluster, WAIT_LIMIT};
 use crate::wait::until;
 
 impl TestCluster {
@@ -13,7 +13,7 @@ impl TestCluster {
     pub async fn set_policy(&self, code: i32, kind: &str, body: &str) -> Result<String> {
         let file = self.cluster.root().join(format!("{kind}.yaml"));
         std::fs::write(&file, format!("version: 1\n{body}\n"))?;
-        self.ends(code, &format!("{kind} set {}", file.display())).await
+        self.expect_exit(code, &format!("{kind} set {}", file.display())).await
     }
 
     /// Sets the only rule, with these fields.
@@ -42,18 +42,18 @@ impl TestCluster {
 
     /// Waits until everything that the rule has found was tried.
     pub async fn until_idle(&self) -> Result<Value> {
-        self.until_rule(SOON, is_idle).await
+        self.until_rule(WAIT_LIMIT, is_idle).await
     }
 
     /// Runs a pass to its end.
     pub async fn pass(&self) -> Result<Value> {
-        self.ends(0, "replication run move").await?;
+        self.expect_exit(0, "replication run move").await?;
         self.until_idle().await
     }
 
     /// Verifies the rule, expecting the exit `code`. Returns the sorted findings, each as `IMAGE RESULT`.
     pub async fn findings(&self, code: i32) -> Result<Vec<String>> {
-        let output = self.ends(code, "replication verify move --output json").await?;
+        let output = self.expect_exit(code, "replication verify move --output json").await?;
         let report: Value = serde_json::from_str(output.lines().last().unwrap_or_default())?;
         let line = |finding: &Value| format!("{} {}", finding["image"], finding["result"]).replace('"', "");
         let mut findings: Vec<_> = report["findings"].as_array().into_iter().flatten().map(line).collect();
@@ -64,8 +64,8 @@ impl TestCluster {
     /// Checks that every node returns 404 for the manifest.
     pub async fn lacks(&self, repo: &str, reference: &str) -> Result<()> {
         for node in &self.nodes {
-            let answer = node.manifest(repo, reference).await?;
-            ensure!(answer.status == 404, "{repo} {reference}: {answer}");
+            let response = node.manifest(repo, reference).await?;
+            ensure!(response.status == 404, "{repo} {reference}: {response}");
         }
         Ok(())
     }

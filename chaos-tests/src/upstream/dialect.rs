@@ -6,9 +6,9 @@ use serde_json::json;
 
 use super::Guard;
 use super::reply::Reply;
-use super::seen::{Kind, Seen};
+use super::request_log::{Kind, LoggedRequest};
 use super::serve::parts;
-use super::shelf::{Object, Shelf};
+use super::storage::{Object, Storage};
 
 /// The page size of the registries that always use pages. The real ones have 100 entries.
 const PAGE: usize = 2;
@@ -41,11 +41,17 @@ pub enum Dialect {
 
 impl Dialect {
     /// Converts the standard response to a request for `host`.
-    pub(super) fn rewrite(self, seen: &Seen, host: &str, shelf: &Shelf, mut reply: Reply) -> Reply {
+    pub(super) fn rewrite(
+        self,
+        seen: &LoggedRequest,
+        host: &str,
+        storage: &Storage,
+        mut reply: Reply,
+    ) -> Reply {
         let (kind, repo, last) = parts(seen.path());
-        let is_unknown = !shelf.names().iter().any(|name| name == repo);
+        let is_unknown = !storage.names().iter().any(|name| name == repo);
         match (self, kind, reply.status.as_u16()) {
-            (Dialect::Harbor, Kind::Catalog, _) => harbor_catalog(seen, shelf),
+            (Dialect::Harbor, Kind::Catalog, _) => harbor_catalog(seen, storage),
             (Dialect::Harbor, Kind::Referrers, _) => {
                 let message = format!("un-recognized request: GET {}", seen.path());
                 let errors = json!({"errors": [{"code": "UNAUTHORIZED", "message": message}]});
@@ -61,7 +67,7 @@ impl Dialect {
             }
             (Dialect::Quay, Kind::Catalog, 401) => match &seen.authorization {
                 Some(header) if header.starts_with("Bearer ") => {
-                    self.list(seen, host, "repositories", shelf.names())
+                    self.list(seen, host, "repositories", storage.names())
                 }
                 _ => reply.with(WWW_AUTHENTICATE, &format!("Bearer realm=\"http://{host}{}\"", Guard::REALM)),
             },
@@ -69,7 +75,7 @@ impl Dialect {
             (Dialect::GitLab | Dialect::Gitea, Kind::Manifest, 404) => {
                 let alias =
                     if self == Dialect::Gitea { last.to_lowercase() } else { last.replacen('-', ":", 1) };
-                match shelf.find_manifest(repo, &alias) {
+                match storage.find_manifest(repo, &alias) {
                     Some((digest, manifest)) => {
                         Reply::of(StatusCode::OK, &manifest.media, Object::Plain(manifest.bytes))
                             .with(HeaderName::from_static("docker-content-digest"), &digest)
@@ -79,10 +85,10 @@ impl Dialect {
             }
             (_, Kind::Catalog, 200) => {
                 let cached = (self == Dialect::Trow0).then(|| "f/docker/library/nginx".to_owned());
-                self.list(seen, host, "repositories", shelf.names().into_iter().chain(cached).collect())
+                self.list(seen, host, "repositories", storage.names().into_iter().chain(cached).collect())
             }
             (_, Kind::Tags, 200) => {
-                let (mut tags, untagged) = shelf.references(repo);
+                let (mut tags, untagged) = storage.references(repo);
                 tags.extend(untagged.into_iter().filter(|_| self == Dialect::Trow0));
                 self.list(seen, host, "tags", tags)
             }
@@ -92,7 +98,7 @@ impl Dialect {
             (Dialect::GitLab, Kind::Referrers, 200) => text(404, "text/html"),
             (Dialect::Nexus, Kind::Referrers, 200) => text(400, "text/html"),
             (Dialect::Zot, Kind::Referrers, 200)
-                if shelf.referrers(repo, last, None)["manifests"] == json!([]) =>
+                if storage.referrers(repo, last, None)["manifests"] == json!([]) =>
             {
                 Reply::error(404, "MANIFEST_UNKNOWN")
             }
@@ -105,7 +111,7 @@ impl Dialect {
     }
 
     /// Returns the requested page of a sorted list.
-    fn list(self, seen: &Seen, host: &str, field: &str, mut all: Vec<String>) -> Reply {
+    fn list(self, seen: &LoggedRequest, host: &str, field: &str, mut all: Vec<String>) -> Reply {
         let size = match self {
             Dialect::Distribution if field == "repositories" => PAGE,
             Dialect::GitLab | Dialect::Ecr | Dialect::Nexus | Dialect::Quay | Dialect::Gitea => PAGE,
@@ -146,12 +152,12 @@ impl Dialect {
 }
 
 /// Harbor lists only the repositories that have a tag.
-fn harbor_catalog(seen: &Seen, shelf: &Shelf) -> Reply {
+fn harbor_catalog(seen: &LoggedRequest, storage: &Storage) -> Reply {
     if !seen.authorization.as_deref().is_some_and(|header| header.starts_with("Basic ")) {
         return Reply::error(401, "UNAUTHORIZED").with(WWW_AUTHENTICATE, "Basic realm=\"harbor\"");
     }
     let tagged: Vec<_> =
-        shelf.names().into_iter().filter(|name| !shelf.references(name).0.is_empty()).collect();
+        storage.names().into_iter().filter(|name| !storage.references(name).0.is_empty()).collect();
     Reply::json(StatusCode::OK, &json!({ "repositories": tagged }))
 }
 

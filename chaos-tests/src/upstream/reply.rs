@@ -6,7 +6,7 @@ use hyper::StatusCode;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue};
 use serde_json::json;
 
-use super::shelf::Object;
+use super::storage::Object;
 
 /// A response whose body has not been sent.
 pub(super) struct Reply {

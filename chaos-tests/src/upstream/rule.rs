@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::seen::{Kind, Seen};
+use super::request_log::{Kind, LoggedRequest};
 
 /// Something that is waited for until the test lets go.
 #[derive(Clone, Debug)]
@@ -55,9 +55,9 @@ impl Hold {
 
 /// The effect of a rule.
 #[derive(Clone, Debug)]
-pub enum Twist {
+pub enum Effect {
     /// Answers with this status, and nothing that was asked for.
-    Answer(u16),
+    Response(u16),
     /// Adds a header to the answer, or puts it in the place of one.
     Header(&'static str, String),
     /// Leaves a header of the answer out.
@@ -89,12 +89,12 @@ pub struct Rule {
     kind: Option<Kind>,
     part: String,
     left: Arc<AtomicU64>,
-    pub(super) twist: Twist,
+    pub(super) twist: Effect,
 }
 
 impl Rule {
     /// Does this to every request.
-    pub fn new(twist: Twist) -> Self {
+    pub fn new(twist: Effect) -> Self {
         Rule {
             method: None,
             kind: None,
@@ -129,7 +129,7 @@ impl Rule {
     }
 
     /// Whether it is done to this one; each time counts.
-    pub(super) fn takes(&self, seen: &Seen) -> bool {
+    pub(super) fn takes(&self, seen: &LoggedRequest) -> bool {
         let fits = self.method.is_none_or(|method| seen.method == method)
             && self.kind.is_none_or(|kind| seen.kind == kind)
             && seen.target.contains(&self.part);

@@ -23,9 +23,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 use super::reply::Reply;
-use super::rule::{Hold, Twist};
-use super::seen::{Kind, Seen};
-use super::shelf::Object;
+use super::request_log::{Kind, LoggedRequest};
+use super::rule::{Effect, Hold};
+use super::storage::Object;
 use super::{Guard, Shared, lock};
 
 pub(super) async fn serve(listener: TcpListener, shared: Arc<Shared>) {
@@ -80,14 +80,14 @@ struct Answering(Arc<Shared>);
 
 impl Drop for Answering {
     fn drop(&mut self) {
-        lock(&self.0.book).end();
+        lock(&self.0.log).end();
     }
 }
 
 async fn answer(request: Request<Incoming>, shared: Arc<Shared>) -> Response<Body> {
     let header = |name: HeaderName| Some(request.headers().get(name)?.to_str().ok()?.to_owned());
     let target = request.uri().path_and_query().map_or("/", |target| target.as_str()).to_owned();
-    let seen = Seen {
+    let seen = LoggedRequest {
         method: request.method().to_string(),
         kind: parts(request.uri().path()).0,
         target,
@@ -97,36 +97,36 @@ async fn answer(request: Request<Incoming>, shared: Arc<Shared>) -> Response<Bod
         authorization: header(AUTHORIZATION),
         status: None,
     };
-    let number = lock(&shared.book).begin(seen.clone());
+    let number = lock(&shared.log).begin(seen.clone());
     let answering = Answering(Arc::clone(&shared));
-    let twists: Vec<Twist> = {
+    let twists: Vec<Effect> = {
         let rules = lock(&shared.rules);
         rules.iter().filter(|rule| rule.takes(&seen)).map(|rule| rule.twist.clone()).collect()
     };
     for twist in &twists {
         match twist {
-            Twist::Late(time) => tokio::time::sleep(*time).await,
-            Twist::Silent(hold) => hold.wait().await,
+            Effect::Late(time) => tokio::time::sleep(*time).await,
+            Effect::Silent(hold) => hold.wait().await,
             _ => (),
         }
     }
     let mut reply = told(&seen, &twists).unwrap_or_else(|| reply(&seen, &shared, &twists));
     if let Some(dialect) = *lock(&shared.dialect) {
-        reply = dialect.rewrite(&seen, &header(HOST).unwrap_or_default(), &lock(&shared.shelf), reply);
+        reply = dialect.rewrite(&seen, &header(HOST).unwrap_or_default(), &lock(&shared.storage), reply);
     }
     for twist in &twists {
         match twist {
-            Twist::Header(name, value) => {
+            Effect::Header(name, value) => {
                 reply.head.insert(*name, HeaderValue::from_str(value).expect("a header's value"));
             }
-            Twist::Omit(entry) if matches!(seen.kind, Kind::Catalog | Kind::Tags) => {
+            Effect::Omit(entry) if matches!(seen.kind, Kind::Catalog | Kind::Tags) => {
                 reply = omit(reply, entry)
             }
-            Twist::Without(name) => drop(reply.head.remove(*name)),
+            Effect::Without(name) => drop(reply.head.remove(*name)),
             _ => (),
         }
     }
-    lock(&shared.book).answered(number, reply.status.as_u16());
+    lock(&shared.log).answered(number, reply.status.as_u16());
     let mut response = match seen.method.as_str() {
         "HEAD" => Response::new(Body::from("")),
         _ => Response::new(body(reply.object, reply.range, twists, answering)),
@@ -147,10 +147,10 @@ fn omit(reply: Reply, entry: &str) -> Reply {
 }
 
 /// What a rule answers in the place of the registry.
-fn told(seen: &Seen, twists: &[Twist]) -> Option<Reply> {
+fn told(seen: &LoggedRequest, twists: &[Effect]) -> Option<Reply> {
     twists.iter().find_map(|twist| match twist {
-        Twist::Answer(status) => Some(Reply::error(*status, "UNKNOWN")),
-        Twist::Redirect(to) => {
+        Effect::Response(status) => Some(Reply::error(*status, "UNKNOWN")),
+        Effect::Redirect(to) => {
             let to = to.replace("{path}", &seen.target);
             Some(Reply::error(307, "UNKNOWN").with(LOCATION, &to))
         }
@@ -159,7 +159,7 @@ fn told(seen: &Seen, twists: &[Twist]) -> Option<Reply> {
 }
 
 /// What an honest registry answers.
-fn reply(seen: &Seen, shared: &Shared, twists: &[Twist]) -> Reply {
+fn reply(seen: &LoggedRequest, shared: &Shared, twists: &[Effect]) -> Reply {
     let url = Url::parse("http://upstream").and_then(|base| base.join(&seen.target)).expect("a target");
     let query =
         |name: &str| url.query_pairs().find(|(key, _)| key == name).map(|(_, value)| value.into_owned());
@@ -181,22 +181,22 @@ fn reply(seen: &Seen, shared: &Shared, twists: &[Twist]) -> Reply {
         return Reply::error(405, "UNSUPPORTED");
     }
     let digest = HeaderName::from_static("docker-content-digest");
-    let shelf = lock(&shared.shelf);
+    let storage = lock(&shared.storage);
     match kind {
         Kind::Base => Reply::json(StatusCode::OK, &json!({})),
-        Kind::Manifest => match shelf.find_manifest(repo, last) {
+        Kind::Manifest => match storage.find_manifest(repo, last) {
             Some((name, manifest)) => {
                 Reply::of(StatusCode::OK, &manifest.media, Object::Plain(manifest.bytes)).with(digest, &name)
             }
             None => Reply::error(404, "MANIFEST_UNKNOWN"),
         },
-        Kind::Blob => match shelf.find_blob(repo, last) {
+        Kind::Blob => match storage.find_blob(repo, last) {
             Some(object) => blob(object, seen, twists).with(digest, last),
             None => Reply::error(404, "BLOB_UNKNOWN"),
         },
         Kind::Tags => {
             let n = query("n").and_then(|n| n.parse().ok()).unwrap_or(usize::MAX);
-            match shelf.tags(repo, n, &query("last").unwrap_or_default()) {
+            match storage.tags(repo, n, &query("last").unwrap_or_default()) {
                 Some((page, more)) => {
                     let last =
                         page["tags"].as_array().and_then(|tags| tags.last()?.as_str()).unwrap_or_default();
@@ -209,7 +209,7 @@ fn reply(seen: &Seen, shared: &Shared, twists: &[Twist]) -> Reply {
         }
         Kind::Referrers => {
             let filter = query("artifactType");
-            let index = shelf.referrers(repo, last, filter.as_deref());
+            let index = storage.referrers(repo, last, filter.as_deref());
             let reply = Reply::of(
                 StatusCode::OK,
                 "application/vnd.oci.image.index.v1+json",
@@ -220,16 +220,16 @@ fn reply(seen: &Seen, shared: &Shared, twists: &[Twist]) -> Reply {
                 None => reply,
             }
         }
-        Kind::Catalog => Reply::json(StatusCode::OK, &json!({"repositories": shelf.names()})),
+        Kind::Catalog => Reply::json(StatusCode::OK, &json!({"repositories": storage.names()})),
         Kind::Token | Kind::Other => Reply::error(404, "UNKNOWN"),
     }
 }
 
 /// A blob, or the range of it that was asked for: one, from a byte on or between two.
-fn blob(object: Object, seen: &Seen, twists: &[Twist]) -> Reply {
+fn blob(object: Object, seen: &LoggedRequest, twists: &[Effect]) -> Reply {
     let size = object.len();
     let mut reply = Reply::of(StatusCode::OK, "application/octet-stream", object);
-    let whole = twists.iter().any(|twist| matches!(twist, Twist::NoRange));
+    let whole = twists.iter().any(|twist| matches!(twist, Effect::NoRange));
     let asked = seen.range.as_deref().filter(|_| !whole).and_then(|range| range.strip_prefix("bytes="));
     let Some((from, to)) = asked.and_then(|range| range.split_once('-')) else { return reply };
     let Ok(from) = from.parse::<u64>() else { return reply };
@@ -251,18 +251,19 @@ enum Stop {
 }
 
 /// The bytes of the range, with what is done to them. What rules say counts from the start of this body.
-fn body(object: Object, range: Range<u64>, twists: Vec<Twist>, answering: Answering) -> Body {
+fn body(object: Object, range: Range<u64>, twists: Vec<Effect>, answering: Answering) -> Body {
     let stops: Vec<(u64, Stop)> = twists
         .iter()
         .filter_map(|twist| match twist {
-            Twist::Half(at, hold) => Some((*at, Stop::Until(hold.clone()))),
-            Twist::Truncate(at) => Some((*at, Stop::Break)),
+            Effect::Half(at, hold) => Some((*at, Stop::Until(hold.clone()))),
+            Effect::Truncate(at) => Some((*at, Stop::Break)),
             _ => None,
         })
         .collect();
     let wrong =
-        twists.iter().find_map(|twist| if let Twist::Wrong(from) = twist { Some(*from) } else { None });
-    let slow = twists.iter().find_map(|twist| if let Twist::Slow(time) = twist { Some(*time) } else { None });
+        twists.iter().find_map(|twist| if let Effect::Wrong(from) = twist { Some(*from) } else { None });
+    let slow =
+        twists.iter().find_map(|twist| if let Effect::Slow(time) = twist { Some(*time) } else { None });
     // Pieces end where something is done.
     let mut pieces: Vec<Range<u64>> = Vec::new();
     let (mut at, len) = (0, range.end - range.start);

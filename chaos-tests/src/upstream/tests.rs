@@ -20,7 +20,7 @@ async fn upstream() -> (Upstream, Image, Client) {
     (upstream, image, client)
 }
 
-fn blob(kind: Twist) -> Rule {
+fn blob(kind: Effect) -> Rule {
     Rule::new(kind).kind(Kind::Blob)
 }
 
@@ -46,16 +46,16 @@ async fn look(client: &Client, image: &Image) -> Vec<String> {
         if let Some(range) = &range {
             request = request.header("range", range);
         }
-        let answer = client.send("look", request).await.unwrap();
-        let mut line = format!("{method} {path} {range:?}: {}", answer.status);
+        let response = client.send("look", request).await.unwrap();
+        let mut line = format!("{method} {path} {range:?}: {}", response.status);
         if path.ends_with("/list") {
-            let list: serde_json::Value = serde_json::from_slice(&answer.body).unwrap();
+            let list: serde_json::Value = serde_json::from_slice(&response.body).unwrap();
             line.push_str(&list.to_string());
-        } else if answer.ok() {
+        } else if response.ok() {
             for name in ["content-length", "content-range", "docker-content-digest"] {
-                line.push_str(&format!(", {name} {:?}", answer.header(name)));
+                line.push_str(&format!(", {name} {:?}", response.header(name)));
             }
-            line.push_str(&format!(", {}", Digest::sha256(&answer.body)));
+            line.push_str(&format!(", {}", Digest::sha256(&response.body)));
         }
         seen.push(line);
     }
@@ -102,7 +102,7 @@ async fn a_body_is_held_truncated_and_falsified_where_the_rule_says() {
     let (upstream, image, client) = upstream().await;
     let (layer, content) = image.blobs[1];
     let hold = Hold::default();
-    upstream.rule(blob(Twist::Half(100_000, hold.clone())));
+    upstream.rule(blob(Effect::Half(100_000, hold.clone())));
     let came = std::cell::Cell::new(0);
     let pulling = client.pull_blob_watched(REPO, &layer, async |len| came.set(len));
     let holding = async {
@@ -112,27 +112,27 @@ async fn a_body_is_held_truncated_and_falsified_where_the_rule_says() {
             assert!(Instant::now() < until, "half of it does not come");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        assert_eq!((came.get(), upstream.most_at_once()), (100_000, 1));
+        assert_eq!((came.get(), upstream.peak_concurrency()), (100_000, 1));
         hold.release();
     };
     let (pulled, ()) = tokio::join!(pulling, holding);
     assert_eq!(pulled.unwrap().digest, layer);
 
     upstream.behave();
-    upstream.rule(blob(Twist::Truncate(100_001)).times(1));
+    upstream.rule(blob(Effect::Truncate(100_001)).times(1));
     let mut came = 0;
     let broken = client.pull_blob_watched(REPO, &layer, async |len| came = len).await;
     assert!(broken.is_err());
     assert_eq!(came, 100_001);
     assert_eq!(client.pull_blob(REPO, &layer).await.unwrap().digest, layer, "once only");
 
-    upstream.rule(blob(Twist::Wrong(150_000)));
+    upstream.rule(blob(Effect::Wrong(150_000)));
     let wrong = client.blob_range(REPO, &layer, 149_999, 150_000).await.unwrap().body;
     let right: Vec<u8> = content.part(149_999..150_001).flatten().collect();
     assert_eq!(wrong[..], [right[0], !right[1]]);
     assert_ne!(client.pull_blob(REPO, &layer).await.unwrap().digest, layer);
     upstream.behave();
-    upstream.rule(blob(Twist::NoRange));
+    upstream.rule(blob(Effect::NoRange));
     let whole = client.blob_range(REPO, &layer, 5, 9).await.unwrap();
     assert_eq!((whole.status, whole.body.len()), (200, 300_000));
 }
@@ -140,17 +140,17 @@ async fn a_body_is_held_truncated_and_falsified_where_the_rule_says() {
 #[tokio::test]
 async fn answers_are_replaced_and_changed_for_requests_that_match() -> Result<(), Unknown> {
     let (upstream, image, client) = upstream().await;
-    upstream.rule(Rule::new(Twist::Answer(429)).method("HEAD").kind(Kind::Manifest));
-    upstream.rule(Rule::new(Twist::Header("retry-after", "7".to_owned())).method("HEAD"));
-    upstream.rule(Rule::new(Twist::Without("docker-content-digest")).method("GET"));
-    upstream.rule(Rule::new(Twist::Redirect("http://127.0.0.1:1{path}".to_owned())).path("/elsewhere/"));
+    upstream.rule(Rule::new(Effect::Response(429)).method("HEAD").kind(Kind::Manifest));
+    upstream.rule(Rule::new(Effect::Header("retry-after", "7".to_owned())).method("HEAD"));
+    upstream.rule(Rule::new(Effect::Without("docker-content-digest")).method("GET"));
+    upstream.rule(Rule::new(Effect::Redirect("http://127.0.0.1:1{path}".to_owned())).path("/elsewhere/"));
     let head = client.send("head", client.request(Method::HEAD, &format!("/v2/{REPO}/manifests/v1"))).await?;
     assert_eq!((head.status, head.header("retry-after")), (429, Some("7")));
     let get = client.manifest(REPO, "v1").await?;
     assert_eq!((get.status, get.body, get.headers.get("docker-content-digest")), (200, image.manifest, None));
     assert!(client.manifest("elsewhere/app", "v1").await.is_err(), "the redirect leads nowhere");
     upstream.behave();
-    upstream.rule(Rule::new(Twist::Late(Duration::from_millis(300))));
+    upstream.rule(Rule::new(Effect::Late(Duration::from_millis(300))));
     let began = Instant::now();
     client.manifest(REPO, "v1").await?;
     assert!(began.elapsed() >= Duration::from_millis(300));
@@ -190,7 +190,7 @@ async fn a_token_is_good_for_its_repository_alone() -> Result<(), Unknown> {
 async fn it_goes_and_comes_back_where_it_was() {
     let (mut upstream, _, client) = upstream().await;
     let hold = Hold::default();
-    upstream.rule(Rule::new(Twist::Silent(hold.clone())).times(1));
+    upstream.rule(Rule::new(Effect::Silent(hold.clone())).times(1));
     let waits = tokio::spawn({
         let client = client.clone();
         async move { client.manifest(REPO, "v1").await }

@@ -4,14 +4,14 @@ use anyhow::{Result, ensure};
 use chaos_tests::browser::Browser;
 use chaos_tests::report::scenario;
 
-use crate::fixture::{ConsoleFixture, PASSWORD, STORY};
+use crate::fixture::{ConsoleFixture, PASSWORD, SCENARIO_LIMIT};
 use crate::policy::shows;
 
 const APPLY: &str = "main form button.main";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_administrator_reviews_access_and_previews_both_policies_before_applying_them() {
-    scenario("console-access", STORY, run()).await;
+    scenario("console-access", SCENARIO_LIMIT, run()).await;
 }
 
 async fn run() -> Result<()> {

@@ -4,12 +4,12 @@ use anyhow::{Result, ensure};
 use chaos_tests::browser::Browser;
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
-use chaos_tests::upstream::{Rule, Twist, Upstream};
+use chaos_tests::upstream::{Effect, Rule, Upstream};
 use chaos_tests::wait::until;
 use reqwest::Method;
 use serde_json::Value;
 
-use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
+use crate::fixture::{ConsoleFixture, PASSWORD, SCENARIO_LIMIT, STEP};
 use crate::policy::{document, shows};
 
 const APP: &str = "f/up.test/team/app";
@@ -17,7 +17,7 @@ const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cache_disk_and_activity_tell_what_happened_on_all_nodes() {
-    scenario("console-cache", STORY, run()).await;
+    scenario("console-cache", SCENARIO_LIMIT, run()).await;
 }
 
 async fn run() -> Result<()> {
@@ -50,7 +50,7 @@ async fn run() -> Result<()> {
 async fn savings(browser: &Browser, fixture: &ConsoleFixture, upstream: &Upstream) -> Result<()> {
     let image = Image::random(&[1 << 20]);
     upstream.add("team/app", "1", &image);
-    upstream.rule(Rule::new(Twist::Header("ratelimit-remaining", "78;w=21600".to_owned())));
+    upstream.rule(Rule::new(Effect::Header("ratelimit-remaining", "78;w=21600".to_owned())));
     let authorization = format!("Bearer {}", fixture.admin_token()?);
     let clients: Vec<_> =
         fixture.cluster.nodes.iter().map(|node| node.client().authorized(&authorization)).collect();
@@ -73,10 +73,10 @@ async fn savings(browser: &Browser, fixture: &ConsoleFixture, upstream: &Upstrea
         .await?;
 
     upstream.behave();
-    upstream.rule(Rule::new(Twist::Answer(503)));
+    upstream.rule(Rule::new(Effect::Response(503)));
     for client in &clients {
-        let answer = client.manifest(APP, "1").await?;
-        ensure!(answer.status == 200 && answer.stale(), "{answer}");
+        let response = client.manifest(APP, "1").await?;
+        ensure!(response.status == 200 && response.stale(), "{response}");
     }
     browser.reload().await?;
     shows(browser, ".lede", &["While up.test was unavailable", "3 pulls succeeded from the cache"]).await?;

@@ -8,14 +8,14 @@ use chaos_tests::report::scenario;
 use reqwest::Method;
 use serde_json::Value;
 
-use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
+use crate::fixture::{ConsoleFixture, PASSWORD, SCENARIO_LIMIT, STEP};
 
 const WELL: &str = "The cluster is healthy: 3 nodes are up, and every image has 3 replicas.";
 const REPAIRING: &str = "n3 is rebuilding its replicas. No action is needed.";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_headline_follows_a_node_that_dies_and_comes_back_empty() {
-    scenario("console-repair", STORY, repair()).await;
+    scenario("console-repair", SCENARIO_LIMIT, repair()).await;
 }
 
 async fn repair() -> Result<()> {
@@ -87,15 +87,15 @@ async fn same_as_the_command(fixture: &ConsoleFixture, headline: &str) -> Result
 
 async fn letters(fixture: &ConsoleFixture) -> Result<Vec<String>> {
     let admin = fixture.admin()?;
-    let answer = admin.send("partitions", admin.request(Method::GET, "/-/trow/v1/partitions")).await?;
-    let partitions: Value = serde_json::from_slice(&answer.body)?;
+    let response = admin.send("partitions", admin.request(Method::GET, "/-/trow/v1/partitions")).await?;
+    let partitions: Value = serde_json::from_slice(&response.body)?;
     let nodes = partitions["nodes"].as_array().into_iter().flatten();
     Ok(nodes.map(|node| node["state"].as_str().unwrap_or_default().to_owned()).collect())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_says_that_it_waits_for_its_cluster_and_later_one_leaves_by_a_button() {
-    scenario("console-members", STORY, members()).await;
+    scenario("console-members", SCENARIO_LIMIT, members()).await;
 }
 
 async fn members() -> Result<()> {

@@ -6,13 +6,13 @@ use chaos_tests::report::scenario;
 use chaos_tests::scan::Artifact;
 use chaos_tests::upstream::Upstream;
 
-use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
+use crate::fixture::{ConsoleFixture, PASSWORD, SCENARIO_LIMIT, STEP};
 
 const REASON: &str = "<b>fixes</b> CVE-1";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_administrator_approves_an_image_in_cooldown_and_revokes_that() {
-    scenario("console-cooldown", STORY, run()).await;
+    scenario("console-cooldown", SCENARIO_LIMIT, run()).await;
 }
 
 async fn run() -> Result<()> {

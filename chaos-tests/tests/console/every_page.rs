@@ -9,7 +9,7 @@ use chaos_tests::report::scenario;
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
-use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
+use crate::fixture::{ConsoleFixture, PASSWORD, SCENARIO_LIMIT, STEP};
 
 /// More kinds of pages than the console has.
 const PAGES_MAX: usize = 100;
@@ -28,7 +28,7 @@ const FORMS: &str = "return [...document.forms].map(form => ({ method: form.getA
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_links_and_forms_work_behind_a_prefix_and_no_form_from_another_origin() {
-    scenario("console-prefix", STORY, run()).await;
+    scenario("console-prefix", SCENARIO_LIMIT, run()).await;
 }
 
 async fn run() -> Result<()> {
@@ -114,8 +114,11 @@ async fn walk(browser: &Browser, console: &str) -> Result<Vec<Form>> {
         browser.open(url.as_str()).await?;
         let loaded = "return performance.getEntries().filter(it => 'responseStatus' in it)
             .filter(it => it.responseStatus !== 200 || new URL(it.name).origin !== location.origin).map(it => it.name)";
-        let (failed, complaints) = (browser.run(loaded).await?, browser.complaints().await?);
-        ensure!(failed == serde_json::json!([]) && complaints.is_empty(), "{url}: {failed} {complaints:#?}");
+        let (failed, console_errors) = (browser.run(loaded).await?, browser.console_errors().await?);
+        ensure!(
+            failed == serde_json::json!([]) && console_errors.is_empty(),
+            "{url}: {failed} {console_errors:#?}"
+        );
         for link in browser.attributes("a:not([download])", "href").await? {
             ensure!(["./", "../", "#"].iter().any(|start| link.starts_with(start)), "{url} links to {link}");
             next.push_back(url.join(&link)?);

@@ -9,11 +9,11 @@ use chaos_tests::browser::proxy::Proxy;
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::report::scenario;
 
-use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
+use crate::fixture::{ConsoleFixture, PASSWORD, SCENARIO_LIMIT, STEP};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_same_page_comes_from_another_node_and_typed_text_stays() {
-    scenario("console-failover", STORY, failover()).await;
+    scenario("console-failover", SCENARIO_LIMIT, failover()).await;
 }
 
 async fn failover() -> Result<()> {
@@ -43,8 +43,8 @@ async fn failover() -> Result<()> {
 
     fixture.cluster.start_all().await?;
     behind_a_proxy(&browser, &mut fixture).await?;
-    let complaints = browser.complaints().await?;
-    ensure!(complaints.is_empty(), "{complaints:#?}");
+    let console_errors = browser.console_errors().await?;
+    ensure!(console_errors.is_empty(), "{console_errors:#?}");
     fixture.cluster.done();
     Ok(())
 }
@@ -69,7 +69,7 @@ async fn serving(browser: &Browser) -> Result<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_page_stays_right_while_a_node_without_a_console_answers_in_turn() {
-    scenario("console-upgrade", STORY, upgrade()).await;
+    scenario("console-upgrade", SCENARIO_LIMIT, upgrade()).await;
 }
 
 async fn upgrade() -> Result<()> {
@@ -96,8 +96,8 @@ async fn upgrade() -> Result<()> {
     }
     ensure!(proxy.passed() >= 5, "the old node was not asked in between");
     ensure!(browser.run("return getComputedStyle(document.querySelector('.node')).display").await? == "grid");
-    let complaints = browser.complaints().await?;
-    ensure!(complaints.is_empty(), "{complaints:#?}");
+    let console_errors = browser.console_errors().await?;
+    ensure!(console_errors.is_empty(), "{console_errors:#?}");
     cluster.done();
     Ok(())
 }

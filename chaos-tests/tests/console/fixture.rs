@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::client::{Answer, Client};
+use chaos_tests::client::{Client, Response};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::image::Image;
 use reqwest::Method;
@@ -23,7 +23,7 @@ rules:
 ";
 
 /// How long a story may take, and a step of it, on a busy machine.
-pub const STORY: Duration = Duration::from_secs(600);
+pub const SCENARIO_LIMIT: Duration = Duration::from_secs(600);
 pub const STEP: Duration = Duration::from_secs(60);
 
 pub struct ConsoleFixture {
@@ -93,7 +93,7 @@ impl ConsoleFixture {
         path: &str,
         headers: &[(&str, &str)],
         body: &str,
-    ) -> Result<Answer> {
+    ) -> Result<Response> {
         let http =
             reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none()).build()?;
         let client = self.cluster.nodes[0].client();
@@ -109,10 +109,10 @@ impl ConsoleFixture {
 
     /// The same for anybody. Both are given as a form has them.
     pub async fn cookie_for(&self, name: &str, password: &str) -> Result<String> {
-        let answer =
+        let response =
             self.ask(Method::POST, "/ui/login", &[], &format!("name={name}&password={password}")).await?;
         let cookie =
-            answer.header("set-cookie").with_context(|| format!("{name} gets no cookie: {answer}"))?;
+            response.header("set-cookie").with_context(|| format!("{name} gets no cookie: {response}"))?;
         Ok(cookie.split(';').next().unwrap_or_default().to_owned())
     }
 }

@@ -92,7 +92,7 @@ async fn sign_in(browser: &Browser, user: &str) -> Result<()> {
     browser.fill("#password", PASSWORD).await?;
     browser.click("#kc-login").await?;
     // Keycloak's own pages are not under test.
-    browser.complaints().await.map(drop)
+    browser.console_errors().await.map(drop)
 }
 
 /// Runs `trow login` as alice, and returns the login token.

@@ -5,11 +5,11 @@ use chaos_tests::browser::Browser;
 use chaos_tests::report::scenario;
 use serde_json::json;
 
-use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
+use crate::fixture::{ConsoleFixture, PASSWORD, SCENARIO_LIMIT, STEP};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_visitor_gets_the_pages_of_their_rights_also_over_plain_http() {
-    scenario("console-login", STORY, run()).await;
+    scenario("console-login", SCENARIO_LIMIT, run()).await;
 }
 
 async fn run() -> Result<()> {

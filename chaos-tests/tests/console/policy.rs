@@ -6,11 +6,11 @@ mod draft;
 use anyhow::{Context, Result, ensure};
 use chaos_tests::browser::Browser;
 use chaos_tests::report::scenario;
-use chaos_tests::webhook::{Verdict, Webhook};
+use chaos_tests::webhook::{Decision, Webhook};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::fixture::{ConsoleFixture, STORY};
+use crate::fixture::{ConsoleFixture, SCENARIO_LIMIT};
 
 const POLICY: &str = "version: 1
 default: deny
@@ -27,7 +27,7 @@ namespaces:
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_denial_is_explained_and_a_change_is_tried_before_it_is_set() {
-    scenario("console-policy", STORY, run()).await;
+    scenario("console-policy", SCENARIO_LIMIT, run()).await;
 }
 
 async fn run() -> Result<()> {
@@ -59,7 +59,7 @@ pub fn webhook_address(client: &str) -> Result<String> {
 }
 
 /// Asks as an API server does about a Pod with one image.
-pub async fn review(webhook: &Webhook, namespace: &str, pod: &str, image: &str) -> Result<Verdict> {
+pub async fn review(webhook: &Webhook, namespace: &str, pod: &str, image: &str) -> Result<Decision> {
     let object = json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": { "name": pod, "namespace": namespace },
         "spec": { "containers": [{ "name": "app", "image": image }] },
@@ -80,9 +80,9 @@ pub async fn review(webhook: &Webhook, namespace: &str, pod: &str, image: &str) 
 /// The administrator's document at a route.
 pub async fn document(fixture: &ConsoleFixture, route: &str) -> Result<Value> {
     let admin = fixture.admin()?;
-    let answer = admin.send(route, admin.request(Method::GET, &format!("/-/trow/v1/{route}"))).await?;
-    ensure!(answer.status == 200, "{route}: {answer}");
-    Ok(serde_json::from_slice(&answer.body)?)
+    let response = admin.send(route, admin.request(Method::GET, &format!("/-/trow/v1/{route}"))).await?;
+    ensure!(response.status == 200, "{route}: {response}");
+    Ok(serde_json::from_slice(&response.body)?)
 }
 
 /// Fails unless what `css` selects has all of these words.

@@ -6,11 +6,11 @@ use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
 use chaos_tests::upstream::Upstream;
 
-use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
+use crate::fixture::{ConsoleFixture, PASSWORD, SCENARIO_LIMIT, STEP};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_page_follows_a_rule_from_stalled_to_finished_and_requires_permission() {
-    scenario("console-replication", STORY, run()).await;
+    scenario("console-replication", SCENARIO_LIMIT, run()).await;
 }
 
 async fn run() -> Result<()> {

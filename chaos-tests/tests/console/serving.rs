@@ -5,19 +5,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::browser::Browser;
-use chaos_tests::client::Answer;
+use chaos_tests::client::Response;
 use chaos_tests::metrics;
 use chaos_tests::report::scenario;
 use futures::future::try_join_all;
 use reqwest::Method;
 use serde_json::Value;
 
-use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
+use crate::fixture::{ConsoleFixture, PASSWORD, SCENARIO_LIMIT, STEP};
 
 const LOGIN: &str = "name=alice&password=wonderland";
 
-fn text(answer: &Answer) -> String {
-    String::from_utf8_lossy(&answer.body).into_owned()
+fn text(response: &Response) -> String {
+    String::from_utf8_lossy(&response.body).into_owned()
 }
 
 /// What `page` has after `before`, up to the next quote.
@@ -29,7 +29,7 @@ fn after<'p>(page: &'p str, before: &str) -> Result<&'p str> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_cookie_counts_for_pages_alone_and_bad_requests_are_refused() {
-    scenario("console-serving", STORY, serving()).await;
+    scenario("console-serving", SCENARIO_LIMIT, serving()).await;
 }
 
 async fn serving() -> Result<()> {
@@ -100,16 +100,16 @@ async fn forms(fixture: &ConsoleFixture, cookie: &str, key: &str) -> Result<()> 
     let with_key = format!("form_key={key}");
     for from in ["cross-site", "same-site"] {
         for (path, body) in [("/ui/login", LOGIN), ("/ui/logout", &with_key)] {
-            let answer = post(path, &[("cookie", cookie), ("sec-fetch-site", from)], body).await?;
-            ensure!(answer.status == 403 && answer.header("set-cookie").is_none(), "{path} from {from}");
+            let response = post(path, &[("cookie", cookie), ("sec-fetch-site", from)], body).await?;
+            ensure!(response.status == 403 && response.header("set-cookie").is_none(), "{path} from {from}");
         }
     }
     ensure!(post("/ui/logout", &[("cookie", &fixture.cookie("bob").await?)], &with_key).await?.status == 403);
     ensure!(post("/ui/logout", &[("cookie", cookie)], &with_key).await?.status == 303);
     for (origin, is_secure) in [("https://registry.test", true), ("http://registry.test", false)] {
-        let answer = post("/ui/login", &[("origin", origin)], LOGIN).await?;
+        let response = post("/ui/login", &[("origin", origin)], LOGIN).await?;
         ensure!(
-            answer.header("set-cookie").context("a cookie")?.ends_with("; Secure") == is_secure,
+            response.header("set-cookie").context("a cookie")?.ends_with("; Secure") == is_secure,
             "{origin}"
         );
     }
@@ -137,7 +137,7 @@ async fn forms(fixture: &ConsoleFixture, cookie: &str, key: &str) -> Result<()> 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn twenty_tabs_share_one_survey_and_a_hidden_tab_asks_nothing() {
-    scenario("console-tabs", STORY, tabs()).await;
+    scenario("console-tabs", SCENARIO_LIMIT, tabs()).await;
 }
 
 async fn tabs() -> Result<()> {

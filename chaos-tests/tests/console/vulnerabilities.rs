@@ -5,13 +5,13 @@ use chaos_tests::browser::Browser;
 use chaos_tests::report::scenario;
 use chaos_tests::scan::{Artifact, finding, submit};
 
-use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
+use crate::fixture::{ConsoleFixture, PASSWORD, SCENARIO_LIMIT, STEP};
 
 const MARKUP: &str = "<img src=x onerror=alert(1)><script>document.title='run'</script>";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn findings_are_counted_sorted_and_searched_and_their_markup_stays_text() {
-    scenario("console-vulnerabilities", STORY, run()).await;
+    scenario("console-vulnerabilities", SCENARIO_LIMIT, run()).await;
 }
 
 async fn run() -> Result<()> {

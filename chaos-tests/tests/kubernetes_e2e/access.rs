@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::{App, Kubernetes, OUTSIDE, Release, story};
+use chaos_tests::kubernetes::{App, Kubernetes, OUTSIDE, Release, e2e};
 use chaos_tests::upstream::Upstream;
 use chaos_tests::wait::until;
 
 use crate::backup::run_job;
 use crate::mirror::{is_set_up, mirrored};
-use fixture::{AccessFixture, PLAIN, SOON, WITH_PLUGIN};
+use fixture::{AccessFixture, PLAIN, WAIT_LIMIT, WITH_PLUGIN};
 
 const DOCUMENT: &str = "version: 1
 issuers:
@@ -28,7 +28,7 @@ const UNBIND: &str = "-n team-a delete rolebinding pullers";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pods_pull_by_their_service_accounts_as_roles_allow() {
-    story(2, Duration::from_secs(1200), run).await;
+    e2e(2, Duration::from_secs(1200), run).await;
 }
 
 async fn run(kubernetes: Kubernetes) -> Result<()> {
@@ -49,7 +49,7 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     }
     let secret = trow.trow("robot create machines --expires 30d").await?;
     let set = ["-n", "trow", "exec", "-i", "trow-0", "--", "trow", "access", "set", "-"];
-    kubernetes.saw(kubernetes.kubectl_with(&set, DOCUMENT).await?);
+    kubernetes.log_step(kubernetes.kubectl_with(&set, DOCUMENT).await?);
 
     // No part needs what another did, so one run tells of all that fail.
     let parts = [
@@ -77,7 +77,7 @@ async fn bindings(fixture: &AccessFixture) -> Result<()> {
     let for_api = fixture.token("team-a", "https://kubernetes.default.svc").await?;
     fixture.all_answer("a token for the API server", &for_api, 401).await?;
     let explained = trow.trow("access explain k8s:team-a/web team-a/app").await?;
-    kubernetes.saw(format_args!("trow access explain\n{explained}"));
+    kubernetes.log_step(format_args!("trow access explain\n{explained}"));
     ensure!(explained.contains("RoleBinding team-a/pullers"), "explain does not name the binding");
 
     let role = "apiVersion: rbac.authorization.k8s.io/v1\nkind: Role\nmetadata: {name: build, namespace: team-a}\n\
@@ -88,7 +88,7 @@ async fn bindings(fixture: &AccessFixture) -> Result<()> {
         .await?;
     let (client, image) = (trow.client().await?.authorized(&other), Image::random(&[1000]));
     let push = async |repo| Ok::<_, anyhow::Error>(image.push(&client, repo, "1").await?.status);
-    until("the other namespace pushes what the Role names", SOON, async || {
+    until("the other namespace pushes what the Role names", WAIT_LIMIT, async || {
         Ok(push("team-a/built").await? == 201)
     })
     .await?;
@@ -118,8 +118,10 @@ async fn pull_secret(fixture: &AccessFixture, secret: &str) -> Result<()> {
 
 async fn rest_of_the_chart(fixture: &AccessFixture, registry: &Upstream) -> Result<()> {
     let trow = &fixture.trow;
-    let asked =
-        chaos_tests::client::http(SOON).get(format!("http://{}/v2/", trow.address().await?)).send().await?;
+    let asked = chaos_tests::client::http(WAIT_LIMIT)
+        .get(format!("http://{}/v2/", trow.address().await?))
+        .send()
+        .await?;
     ensure!(asked.status() == 401, "/v2/ is answered {}", asked.status());
     fixture.runs("team-b/mirrored", WITH_PLUGIN, &format!("{}/library/web:1", registry.address), "").await?;
     let cached = trow.trow("cache list").await?;
@@ -133,8 +135,10 @@ async fn without_rights(fixture: &AccessFixture) -> Result<()> {
     fixture.kubernetes.kubectl("delete clusterrolebinding trow.trow.audience").await?;
     // The API server learns of it a moment later.
     let ask = "auth can-i request-serviceaccounts-token-audience trow --as=kubelet --as-group=system:nodes";
-    until("kubelets have lost the right", SOON, async || Ok(fixture.kubernetes.kubectl(ask).await.is_err()))
-        .await?;
+    until("kubelets have lost the right", WAIT_LIMIT, async || {
+        Ok(fixture.kubernetes.kubectl(ask).await.is_err())
+    })
+    .await?;
     fixture.is_refused("team-a/no-token", WITH_PLUGIN, "authorization failed").await
 }
 
@@ -154,16 +158,18 @@ async fn without_api(fixture: &AccessFixture) -> Result<()> {
     let meanwhile = async {
         let id = id.trim().trim_start_matches("containerd://");
         kubernetes.on(PLAIN, &["ctr", "-n", "k8s.io", "tasks", "kill", "-s", "KILL", id]).await?;
-        kubernetes.saw(format_args!("the API server stands still, and {leader} is killed"));
+        kubernetes.log_step(format_args!("the API server stands still, and {leader} is killed"));
         let others: Vec<_> = nodes.iter().filter(|node| node.node != leader).cloned().collect();
-        fixture.answer(&others, "the other nodes", &own, 200).await?;
+        fixture.response(&others, "the other nodes", &own, 200).await?;
         let logs = "grep -rh 'failed to read Kubernetes Roles' /var/log/pods/trow_trow-[0-9]*";
         let said = async || kubernetes.on(PLAIN, &["sh", "-c", logs]).await;
-        until("the new leader says that it cannot read the Roles", SOON, async || Ok(said().await.is_ok()))
-            .await?;
-        fixture.answer(&nodes, "all nodes, the one that was killed too", &own, 200).await?;
-        fixture.answer(&nodes, "an account of another namespace", &other, 403).await?;
-        kubernetes.saw(said().await?);
+        until("the new leader says that it cannot read the Roles", WAIT_LIMIT, async || {
+            Ok(said().await.is_ok())
+        })
+        .await?;
+        fixture.response(&nodes, "all nodes, the one that was killed too", &own, 200).await?;
+        fixture.response(&nodes, "an account of another namespace", &other, 403).await?;
+        kubernetes.log_step(said().await?);
         Ok::<_, anyhow::Error>(())
     };
     let meanwhile = meanwhile.await;
@@ -172,7 +178,7 @@ async fn without_api(fixture: &AccessFixture) -> Result<()> {
 
     let restarted =
         async || Ok(trow.pods().await?.iter().zip(&pods).any(|(now, was)| now.restarts > was.restarts));
-    until("Kubernetes tells of the kill", SOON, restarted).await?;
+    until("Kubernetes tells of the kill", WAIT_LIMIT, restarted).await?;
     kubernetes.kubectl(UNBIND).await?;
     fixture.all_answer("the API server is back, and the binding deleted", &own, 403).await
 }

@@ -5,29 +5,29 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use chaos_tests::audit;
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::{Kubernetes, Pod, Release, Users, story};
+use chaos_tests::kubernetes::{Kubernetes, Pod, Release, Users, e2e};
 use chaos_tests::load::Acked;
 use chaos_tests::wait::until;
 use serde_json::Value;
 
-const SOON: Duration = Duration::from_secs(120);
+const WAIT_LIMIT: Duration = Duration::from_secs(120);
 const SETTLES: Duration = Duration::from_secs(300);
 /// So long it is looked whether something happens that must not.
 const WATCHED: Duration = Duration::from_secs(45);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn newcomers_found_no_cluster_while_the_first_nodes_wait_for_volumes() {
-    story(1, Duration::from_secs(600), never_started).await;
+    e2e(1, Duration::from_secs(600), never_started).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn newcomers_found_no_cluster_while_the_first_nodes_have_no_power() {
-    story(2, Duration::from_secs(900), without_power).await;
+    e2e(2, Duration::from_secs(900), without_power).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_scaled_away_without_the_api_leave_once_it_is_back() {
-    story(1, Duration::from_secs(900), without_api).await;
+    e2e(1, Duration::from_secs(900), without_api).await;
 }
 
 /// The founders that the cluster's Secret names, if there is one.
@@ -49,7 +49,7 @@ async fn only_wait(trow: &Release, newcomers: &[&str]) -> Result<()> {
         let pods = found().await?;
         Ok(pods.len() == newcomers.len() && pods.iter().all(|pod| pod.phase == "Running"))
     };
-    until("the newcomers run", SOON, run).await?;
+    until("the newcomers run", WAIT_LIMIT, run).await?;
     let (born, end) = (founders(kubernetes).await?, Instant::now() + WATCHED);
     while Instant::now() < end {
         let pods = found().await?;
@@ -58,7 +58,7 @@ async fn only_wait(trow: &Release, newcomers: &[&str]) -> Result<()> {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     for pod in found().await? {
-        kubernetes.saw(format_args!("{} after {WATCHED:?}: {}", pod.name, readiness(&pod).await?));
+        kubernetes.log_step(format_args!("{} after {WATCHED:?}: {}", pod.name, readiness(&pod).await?));
     }
     Ok(())
 }
@@ -87,12 +87,12 @@ async fn never_started(kubernetes: Kubernetes) -> Result<()> {
     trow.kubectl(&format!("delete pvc {} --wait=false", first.join(" "))).await?;
     trow.kubectl("delete pod trow-0 trow-1 trow-2").await?;
     let took = trow.settles(6, SETTLES).await?;
-    kubernetes.saw(format_args!("the first three have volumes: one cluster of six after {took:.0?}"));
+    kubernetes.log_step(format_args!("the first three have volumes: one cluster of six after {took:.0?}"));
     Ok(())
 }
 
 async fn without_power(kubernetes: Kubernetes) -> Result<()> {
-    kubernetes.services_by("node-2").await?;
+    kubernetes.route_services_via("node-2").await?;
     let trow = Release::new(&kubernetes)?;
     kubernetes.kubectl("cordon node-2").await?;
     trow.install("").await?;
@@ -111,7 +111,7 @@ async fn without_power(kubernetes: Kubernetes) -> Result<()> {
     let after = trow.status().await?;
     ensure!(before["cluster_id"] == after["cluster_id"], "it is another cluster: {after}");
     audit::everything(&trow.nodes().await?, &[Acked::Manifest("data/app".to_owned(), image)]).await?;
-    kubernetes.saw(format_args!("the first three are back: the same cluster, of six after {took:.0?}"));
+    kubernetes.log_step(format_args!("the first three are back: the same cluster, of six after {took:.0?}"));
     Ok(())
 }
 
@@ -140,8 +140,8 @@ async fn without_api(kubernetes: Kubernetes) -> Result<()> {
     kubernetes.on("", &rule("-I")).await?;
     trow.kubectl("scale statefulset/trow --replicas=3").await?;
     let gone = async || Ok(trow.pods().await?.len() == 3);
-    let took = until("two Pods are gone", SOON, gone).await?;
-    kubernetes.saw(format_args!(
+    let took = until("two Pods are gone", WAIT_LIMIT, gone).await?;
+    kubernetes.log_step(format_args!(
         "nodes cannot reach the API, and two Pods ended {took:.0?} after they were told to"
     ));
     let end = Instant::now() + WATCHED;
@@ -153,13 +153,13 @@ async fn without_api(kubernetes: Kubernetes) -> Result<()> {
         );
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    kubernetes.saw(format_args!("{WATCHED:?} later all are members: {:?}", members(&trow).await?));
+    kubernetes.log_step(format_args!("{WATCHED:?} later all are members: {:?}", members(&trow).await?));
     audit::everything(&trow.nodes().await?, &acked).await.context("with two nodes down")?;
 
     kubernetes.on("", &rule("-D")).await?;
     let took = trow.settles(3, SETTLES).await?;
-    trow.still_runs(stay).await?;
+    trow.expect_no_restarts(stay).await?;
     audit::everything(&trow.nodes().await?, &acked).await?;
-    kubernetes.saw(format_args!("the API is back: three members, with all images after {took:.0?}"));
+    kubernetes.log_step(format_args!("the API is back: three members, with all images after {took:.0?}"));
     users.end().await.map(drop)
 }

@@ -5,23 +5,23 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use chaos_tests::audit;
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::{App, Kubernetes, Release, story};
+use chaos_tests::kubernetes::{App, Kubernetes, Release, e2e};
 use chaos_tests::wait::until;
 
 use crate::ingress::certificates;
 
-pub const SOON: Duration = Duration::from_secs(180);
+pub const WAIT_LIMIT: Duration = Duration::from_secs(180);
 /// It does not allow Trow's own image either.
 pub const DENIES: &str = "version: 1\ndefault: deny\nallow: [{ image: docker.io/library/busybox }, { image: 'trow.internal/**' }]\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_all_volumes_are_lost_one_job_restores_the_scheduled_backup() {
-    story(1, Duration::from_secs(900), all_volumes).await;
+    e2e(1, Duration::from_secs(900), all_volumes).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backups_outlive_the_release_and_an_older_one_fills_the_next() {
-    story(1, Duration::from_secs(900), next_release).await;
+    e2e(1, Duration::from_secs(900), next_release).await;
 }
 
 /// Waits until the first Pod of a Job has ended; whether it succeeded, and its log.
@@ -31,10 +31,10 @@ async fn ended(trow: &Release, job: &str) -> Result<(bool, String)> {
         let pods = kubernetes.api.pods(&trow.name, &format!("job-name={job}")).await?;
         Ok::<_, anyhow::Error>(pods.into_iter().find(|pod| ["Succeeded", "Failed"].contains(&&*pod.phase)))
     };
-    until(&format!("the Job {job} ends"), SOON, async || Ok(first().await?.is_some())).await?;
+    until(&format!("the Job {job} ends"), WAIT_LIMIT, async || Ok(first().await?.is_some())).await?;
     let pod = first().await?.context("its Pod is gone")?;
     let log = trow.kubectl(&format!("logs {}", pod.name)).await?;
-    kubernetes.saw(format_args!("{job}: {}\n{log}", pod.phase));
+    kubernetes.log_step(format_args!("{job}: {}\n{log}", pod.phase));
     Ok((pod.phase == "Succeeded", log))
 }
 
@@ -56,8 +56,8 @@ async fn all_volumes(kubernetes: Kubernetes) -> Result<()> {
     )
     .await?;
     trow.set_policy(DENIES).await?;
-    let denied = async || Ok(!kubernetes.may_run("evil:1").await?);
-    until("the policy counts", SOON, denied).await?;
+    let denied = async || Ok(!kubernetes.is_admitted("evil:1").await?);
+    until("the policy counts", WAIT_LIMIT, denied).await?;
     App::new(&kubernetes, 1 << 20).await?.push(&trow, "app").await?;
     let mut acked = trow.push_images(3).await?;
     let (before, birth) = (trow.status().await?, trow.birth().await?);
@@ -66,34 +66,35 @@ async fn all_volumes(kubernetes: Kubernetes) -> Result<()> {
     trow.upgrade("backup: { schedule: '* * * * *', verify: true }").await?;
     let scheduled =
         async || trow.kubectl("get cronjob trow-backup -o jsonpath={.status.lastSuccessfulTime}").await;
-    until("a backup is made on schedule", SOON, async || Ok(!scheduled().await?.is_empty())).await?;
+    until("a backup is made on schedule", WAIT_LIMIT, async || Ok(!scheduled().await?.is_empty())).await?;
     trow.upgrade("backup: { schedule: '@yearly' }").await?;
     let running = async || trow.kubectl("get cronjob trow-backup -o jsonpath={.status.active}").await;
-    until("no backup runs", SOON, async || Ok(running().await?.is_empty())).await?;
-    trow.still_runs(&pods).await?;
-    kubernetes.saw(trow.kubectl("logs -l app.kubernetes.io/component=backup").await?);
+    until("no backup runs", WAIT_LIMIT, async || Ok(running().await?.is_empty())).await?;
+    trow.expect_no_restarts(&pods).await?;
+    kubernetes.log_step(trow.kubectl("logs -l app.kubernetes.io/component=backup").await?);
 
     let all = ["trow-0", "trow-1", "trow-2"];
     trow.lose_volumes(&all).await?;
     // Only a node that knows this lets a restore begin, and chance decides which of them learns it first.
     for pod in all {
-        trow.says(&format!("logs {pod}"), "a cluster was already bootstrapped here").await?;
+        trow.expect_output(&format!("logs {pod}"), "a cluster was already bootstrapped here").await?;
     }
     let pods = trow.pods().await?;
     ensure!(pods.iter().all(|pod| !pod.ready), "a node without a cluster is ready: {pods:?}");
-    let why = kubernetes.may_run("busybox:local").await.err().context("a Pod may run that nobody judged")?;
-    kubernetes.saw(format_args!("other Pods wait: {why:#}"));
+    let why =
+        kubernetes.is_admitted("busybox:local").await.err().context("a Pod may run that nobody judged")?;
+    kubernetes.log_step(format_args!("other Pods wait: {why:#}"));
 
     run_job(&trow, "restore", "trow-restore").await?;
-    trow.settles(3, SOON).await?;
-    trow.still_runs(&pods).await?;
+    trow.settles(3, WAIT_LIMIT).await?;
+    trow.expect_no_restarts(&pods).await?;
     let after = trow.status().await?;
     ensure!(before["cluster_id"] != after["cluster_id"], "the cluster has its old id");
     trow.birth_is_replaced(&birth).await?;
-    let took = until("the policy counts again", SOON, denied).await?;
+    let took = until("the policy counts again", WAIT_LIMIT, denied).await?;
     kubernetes.run_app("own", "trow.internal/app:1", None).await?;
-    kubernetes.pod_is_ready("default", "own", SOON).await?;
-    kubernetes.saw(format_args!("the policy counts after {took:.0?}, and a Pod runs a restored image"));
+    kubernetes.pod_is_ready("default", "own", WAIT_LIMIT).await?;
+    kubernetes.log_step(format_args!("the policy counts after {took:.0?}, and a Pod runs a restored image"));
     acked.extend(trow.push_images(1).await?);
     audit::everything(&trow.nodes().await?, &acked).await?;
 
@@ -154,7 +155,7 @@ async fn next_release(kubernetes: Kubernetes) -> Result<()> {
 
     // The clients of these tests speak plain HTTP.
     trow.upgrade("tls: { existingSecret: '' }").await?;
-    trow.has(1, SOON).await?;
+    trow.has(1, WAIT_LIMIT).await?;
     audit::everything(&trow.nodes().await?, &acked).await?;
     let later = trow.client().await?.manifest("later", "1").await?;
     ensure!(later.status == 404, "what only the newer backup has is answered {later}");

@@ -4,21 +4,21 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::{Kubernetes, Release, Users, story};
+use chaos_tests::kubernetes::{Kubernetes, Release, Users, e2e};
 use chaos_tests::wait::until;
 
-const SOON: Duration = Duration::from_secs(120);
+const WAIT_LIMIT: Duration = Duration::from_secs(120);
 const SETTLES: Duration = Duration::from_secs(300);
 const DRAIN: &str = "--ignore-daemonsets --delete-emptydir-data --pod-selector=app.kubernetes.io/name=trow";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_second_drain_waits_until_blobs_have_their_copies() {
-    story(3, Duration::from_secs(900), copies).await;
+    e2e(3, Duration::from_secs(900), copies).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn draining_every_machine_under_load_fails_nobody() {
-    story(3, Duration::from_secs(1200), under_load).await;
+    e2e(3, Duration::from_secs(1200), under_load).await;
 }
 
 /// The machine of each node, in the nodes' order.
@@ -38,23 +38,25 @@ async fn copies(kubernetes: Kubernetes) -> Result<()> {
     let places = places(&trow).await?;
     let (first, second) = (&places[2], &places[1]);
     kubernetes.kubectl(&format!("drain {first} {DRAIN} --timeout=120s")).await?;
-    kubernetes.saw(format_args!("{first} is drained"));
+    kubernetes.log_step(format_args!("{first} is drained"));
     let (client, mut blobs) = (trow.client().await?, Vec::new());
     for tag in 0..6 {
         let image = Image::random(&[10 << 20]);
-        let answer = image.push(&client, "data/app", &tag.to_string()).await?;
-        ensure!(answer.status == 201, "a push is answered {answer}");
+        let response = image.push(&client, "data/app", &tag.to_string()).await?;
+        ensure!(response.status == 201, "a push is answered {response}");
         blobs.push(image.blobs[1].0);
     }
-    let why = kubernetes.refused(&format!("drain {second} {DRAIN} --timeout=40s")).await?;
+    let why = kubernetes.expect_failure(&format!("drain {second} {DRAIN} --timeout=40s")).await?;
     ensure!(why.contains("disruption budget"), "{why}");
-    kubernetes.saw(format_args!("with its node away {second} cannot be drained"));
+    kubernetes.log_step(format_args!("with its node away {second} cannot be drained"));
 
     kubernetes.kubectl(&format!("uncordon {first}")).await?;
-    kubernetes.pod_is_ready("trow", "trow-2", SOON).await?;
+    kubernetes.pod_is_ready("trow", "trow-2", WAIT_LIMIT).await?;
     let (began, missing) = (Instant::now(), missing(&trow, &blobs).await?);
-    kubernetes
-        .saw(format_args!("trow-2 is ready on {first}, and {missing} of {} blobs lack a copy", blobs.len()));
+    kubernetes.log_step(format_args!(
+        "trow-2 is ready on {first}, and {missing} of {} blobs lack a copy",
+        blobs.len()
+    ));
     ensure!(missing > 0, "there is nothing to wait for");
 
     let words = format!("drain {second} {DRAIN} --timeout=400s");
@@ -68,7 +70,8 @@ async fn copies(kubernetes: Kubernetes) -> Result<()> {
     let (drained, evicted) = tokio::join!(kubernetes.kubectl(&words), evicted);
     let (took, missing) = evicted?;
     drained?;
-    kubernetes.saw(format_args!("{second} is drained; trow-1 was evicted {took:.0?} after trow-2 was ready"));
+    kubernetes
+        .log_step(format_args!("{second} is drained; trow-1 was evicted {took:.0?} after trow-2 was ready"));
     ensure!(missing == 0, "{missing} blobs lacked a copy when trow-1 was evicted");
     kubernetes.kubectl(&format!("uncordon {second}")).await?;
     trow.settles(3, SETTLES).await.map(drop)
@@ -94,7 +97,7 @@ async fn under_load(kubernetes: Kubernetes) -> Result<()> {
         let began = Instant::now();
         kubernetes.kubectl(&format!("drain {machine} {DRAIN} --timeout=400s")).await?;
         let took = began.elapsed();
-        kubernetes.saw(format_args!("{machine} is drained after {took:.0?}; {}", users.so_far()));
+        kubernetes.log_step(format_args!("{machine} is drained after {took:.0?}; {}", users.summary()));
         kubernetes.kubectl(&format!("uncordon {machine}")).await?;
     }
     let ready = async || {

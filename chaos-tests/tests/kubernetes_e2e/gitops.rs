@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use chaos_tests::kubernetes::{Kubernetes, Release, story};
+use chaos_tests::kubernetes::{Kubernetes, Release, e2e};
 use chaos_tests::wait::until;
 use serde_json::{Value, json};
 
-const SOON: Duration = Duration::from_secs(60);
+const WAIT_LIMIT: Duration = Duration::from_secs(60);
 const POLICY: &str = "version: 1\ndefault: allow\ndeny: [{ image: docker.io/library/evil }]\n";
 const WEBHOOK: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/trow.trow";
 const BUDGET: &str = "/apis/policy/v1/namespaces/trow/poddisruptionbudgets/trow";
@@ -20,7 +20,7 @@ const WAYS: [&str; 2] =
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_same_values_again_restart_nothing_and_undo_nothing() {
-    story(1, Duration::from_secs(600), run).await;
+    e2e(1, Duration::from_secs(600), run).await;
 }
 
 /// What nodes wrote, and how often each object was changed.
@@ -48,15 +48,16 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
         let (written, _) = written(&kubernetes).await?;
         Ok(written["webhooks"][0].is_object() && written["maxUnavailable"] == 1)
     };
-    until("the nodes wrote webhooks and budget", SOON, complete).await?;
+    until("the nodes wrote webhooks and budget", WAIT_LIMIT, complete).await?;
     let (pods, before) = (trow.pods().await?, written(&kubernetes).await?);
 
     for turn in 1..=3 {
         trow.upgrade(values).await?;
-        trow.still_runs(&pods).await?;
+        trow.expect_no_restarts(&pods).await?;
         ensure!(written(&kubernetes).await? == before, "upgrade {turn} changed what nodes wrote");
     }
-    kubernetes.saw("upgraded three times with the same values: no node restarted, and no object changed");
+    kubernetes
+        .log_step("upgraded three times with the same values: no node restarted, and no object changed");
 
     for way in WAYS {
         let words: Vec<&str> = way.split(' ').collect();
@@ -66,7 +67,7 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
             let now = written(&kubernetes).await?;
             ensure!(now == before, "`kubectl {way}`, turn {turn}: before {before:?}, now {now:?}");
         }
-        kubernetes.saw(format_args!("applied five times by `kubectl {way}`: no object changed"));
+        kubernetes.log_step(format_args!("applied five times by `kubectl {way}`: no object changed"));
     }
     // Whoever makes a change in answer to another's would have done so by now: the leader reads its objects every 30 s.
     let end = std::time::Instant::now() + Duration::from_secs(35);
@@ -74,8 +75,8 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
         ensure!(written(&kubernetes).await? == before, "nodes changed something afterwards");
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    trow.still_runs(&pods).await?;
-    ensure!(!kubernetes.may_run("evil:1").await?, "the policy does not count any more");
-    kubernetes.saw("the same Pods run, the policy counts, and nobody answers a change with another");
+    trow.expect_no_restarts(&pods).await?;
+    ensure!(!kubernetes.is_admitted("evil:1").await?, "the policy does not count any more");
+    kubernetes.log_step("the same Pods run, the policy counts, and nobody answers a change with another");
     Ok(())
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use chaos_tests::client::Client;
 use chaos_tests::docker::Docker;
-use chaos_tests::kubernetes::{App, Kubernetes, Release, story};
+use chaos_tests::kubernetes::{App, Kubernetes, Release, e2e};
 use chaos_tests::require;
 use chaos_tests::tool::Tool;
 use chaos_tests::wait::until;
@@ -34,7 +34,7 @@ ingress:
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_administrator_pushes_through_an_ingress_with_tls() {
     if require::tools(&["nginx", "docker", "dockerd"]) {
-        story(1, Duration::from_secs(300), run).await;
+        e2e(1, Duration::from_secs(300), run).await;
     }
 }
 
@@ -57,7 +57,7 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     let password = trow.password().await?;
     docker.run_with(&["login", "-u", "admin", "--password-stdin", "localhost"], &password).await?;
     let pushed = docker.run(&["push", "localhost/by-docker:1"]).await?;
-    kubernetes.saw(format_args!("docker push localhost/by-docker:1\n{pushed}"));
+    kubernetes.log_step(format_args!("docker push localhost/by-docker:1\n{pushed}"));
 
     // Docker checks no certificate on loopback; skopeo does.
     let app = App::new(&kubernetes, 24 << 20).await?;
@@ -70,7 +70,7 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     }
     let nobody = Client::new("service", &trow.address().await?).start_upload("by-nobody").await?;
     ensure!(nobody.status == 401, "a push by nobody is answered {nobody}");
-    kubernetes.saw("skopeo pushed a layer of 24 MiB, and checked the certificate");
+    kubernetes.log_step("skopeo pushed a layer of 24 MiB, and checked the certificate");
     Ok(())
 }
 

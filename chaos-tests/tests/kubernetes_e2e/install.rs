@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::docker::Docker;
-use chaos_tests::kubernetes::{App, Kubernetes, Release, story};
+use chaos_tests::kubernetes::{App, Kubernetes, Release, e2e};
 use chaos_tests::tool::Tool;
 
 const LIMIT: Duration = Duration::from_secs(300);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_install_with_defaults_serves_and_says_how_to_push() {
-    story(1, LIMIT, async |kubernetes| installed(Release::new(&kubernetes)?).await).await;
+    e2e(1, LIMIT, async |kubernetes| installed(Release::new(&kubernetes)?).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_install_with_defaults_by_helm_4_serves_and_says_how_to_push() {
-    story(1, LIMIT, async |kubernetes| {
-        let Some(trow) = Release::new(&kubernetes)?.by_helm_4().await? else { return Ok(()) };
+    e2e(1, LIMIT, async |kubernetes| {
+        let Some(trow) = Release::new(&kubernetes)?.with_helm_4().await? else { return Ok(()) };
         installed(trow).await
     })
     .await;
@@ -25,13 +25,13 @@ async fn an_install_with_defaults_by_helm_4_serves_and_says_how_to_push() {
 
 async fn installed(trow: Release) -> Result<()> {
     let kubernetes = trow.kubernetes();
-    kubernetes.saw(trow.helm("version --short").await?.trim());
+    kubernetes.log_step(trow.helm("version --short").await?.trim());
     let notes = trow.install("").await?;
     let pods = trow.pods().await?;
     ensure!(pods.len() == 3 && pods.iter().all(|pod| pod.ready && pod.restarts == 0), "{pods:?}");
-    kubernetes.saw("three Pods are ready, and none was started again");
+    kubernetes.log_step("three Pods are ready, and none was started again");
     let status = trow.trow("cluster status").await?;
-    kubernetes.saw(format_args!("trow cluster status\n{status}"));
+    kubernetes.log_step(format_args!("trow cluster status\n{status}"));
     ensure!(status.contains("healthy"), "it is not healthy");
     let tested = trow.helm("test trow").await?;
     ensure!(tested.contains("Succeeded"), "helm test: {tested}");
@@ -49,7 +49,7 @@ async fn installed(trow: Release) -> Result<()> {
     let shell =
         Tool::new("bash", &kubernetes.scratch())?.env("DOCKER_HOST", &docker.host).env("NO_PROXY", "*");
     let said = shell.run(&["-euo", "pipefail", "-c", &typed]).await?;
-    kubernetes.saw(format_args!("the commands of NOTES.txt:\n{typed}\n{said}"));
+    kubernetes.log_step(format_args!("the commands of NOTES.txt:\n{typed}\n{said}"));
     let found = trow.client().await?.manifest("app", "1").await?;
     ensure!(found.status == 200, "what was pushed is answered {found}");
     Ok(())
@@ -74,7 +74,7 @@ fn commands(notes: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn administrator_and_users_push_and_nobody_else() {
-    story(1, LIMIT, who_pushes).await;
+    e2e(1, LIMIT, who_pushes).await;
 }
 
 /// `alice`, whose password is `wonderland`, as `htpasswd -B` writes it.
@@ -95,12 +95,12 @@ async fn who_pushes(kubernetes: Kubernetes) -> Result<()> {
         app.push_as(&login, &format!("{address}/{repo}:1")).await.with_context(|| repo.to_owned())?;
         let found = trow.client().await?.manifest(repo, "1").await?;
         ensure!(found.status == 200, "{repo}: {found}");
-        kubernetes.saw(format_args!("{repo} is there"));
+        kubernetes.log_step(format_args!("{repo} is there"));
     }
     let nobody = chaos_tests::client::Client::new("service", &address);
-    let answer = nobody.start_upload("by-nobody").await?;
-    ensure!(answer.status == 401, "a push by nobody is answered {answer}");
-    kubernetes.saw(format_args!("a push by nobody is answered {answer}"));
+    let response = nobody.start_upload("by-nobody").await?;
+    ensure!(response.status == 401, "a push by nobody is answered {response}");
+    kubernetes.log_step(format_args!("a push by nobody is answered {response}"));
     let wrong = app.push_as("alice:looking-glass", &format!("{address}/by-alice:2")).await;
     ensure!(wrong.is_err(), "a wrong password is taken");
     Ok(())

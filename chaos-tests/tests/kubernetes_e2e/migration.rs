@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use chaos_tests::audit;
-use chaos_tests::kubernetes::{App, Kubernetes, OUTSIDE, Release, story};
+use chaos_tests::kubernetes::{App, Kubernetes, OUTSIDE, Release, e2e};
 use chaos_tests::s3::{self, BUCKET, S3, Server};
 use chaos_tests::upstream::{Guard, Upstream};
 use chaos_tests::wait::until;
 
-use crate::backup::{SOON, run_job};
+use crate::backup::{WAIT_LIMIT, run_job};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn migrated_images_are_restored_from_s3_after_all_volumes_are_lost() {
-    story(1, Duration::from_secs(900), run).await;
+    e2e(1, Duration::from_secs(900), run).await;
 }
 
 /// Creates the Secrets for the source and the bucket, and returns the values that use them.
@@ -66,7 +66,7 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     trow.install(&configure(&trow, &old, &bucket).await?).await?;
     let start_pod = async |repo: &str| {
         kubernetes.run_app(repo, &format!("trow.internal/{repo}:1"), None).await?;
-        kubernetes.pod_is_ready("default", repo, SOON).await.map(drop)
+        kubernetes.pod_is_ready("default", repo, WAIT_LIMIT).await.map(drop)
     };
 
     set_policy(&trow, "access", "[{ who: [anyone], can: [pull], repos: [early, late] }]").await?;
@@ -76,7 +76,7 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     ensure!(trow.trow("replication verify move").await.is_err(), "a paused rule has copied the images");
     set_policy(&trow, "replication", "{ move: { mode: migrate, from: old } }").await?;
     let is_finished = async || trow.trow("replication finish move").await.map(|_| true);
-    until("the migration is finished", SOON, is_finished).await?;
+    until("the migration is finished", WAIT_LIMIT, is_finished).await?;
     old.down().await;
 
     let acked = trow.push_images(2).await?;
@@ -86,10 +86,10 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     let all = ["trow-0", "trow-1", "trow-2"];
     trow.lose_volumes(&all).await?;
     for pod in all {
-        trow.says(&format!("logs {pod}"), "a cluster was already bootstrapped here").await?;
+        trow.expect_output(&format!("logs {pod}"), "a cluster was already bootstrapped here").await?;
     }
     run_job(&trow, "restore", "trow-restore").await?;
-    trow.settles(3, SOON).await?;
+    trow.settles(3, WAIT_LIMIT).await?;
     start_pod("late").await?;
     audit::everything(&trow.nodes().await?, &acked).await?;
     run_job(&trow, "next-backup", "trow-backup").await

@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::kubernetes::{App, Kubernetes, OUTSIDE, Release, story};
+use chaos_tests::kubernetes::{App, Kubernetes, OUTSIDE, Release, e2e};
 use chaos_tests::upstream::{Kind, Upstream};
 use chaos_tests::wait::until;
 
-const SOON: Duration = Duration::from_secs(60);
+const WAIT_LIMIT: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn machines_pull_through_trow_and_a_registry_is_asked_once() {
-    story(2, Duration::from_secs(400), through_trow).await;
+    e2e(2, Duration::from_secs(400), through_trow).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pull_while_no_node_runs_takes_at_most_a_second_longer() {
-    story(1, Duration::from_secs(400), without_trow).await;
+    e2e(1, Duration::from_secs(400), without_trow).await;
 }
 
 /// Values with which machines pull the images of a registry through Trow.
@@ -37,7 +37,7 @@ pub async fn is_set_up(kubernetes: &Kubernetes, registry: &Upstream) -> Result<(
                 kubernetes.on(&machine, &["find", "/etc/containerd/certs.d", "-name", "hosts.toml"]).await?;
             Ok(files.contains(&registry.address) && files.contains("trow.internal"))
         };
-        until(&format!("{machine} has its hosts.toml"), SOON, there).await?;
+        until(&format!("{machine} has its hosts.toml"), WAIT_LIMIT, there).await?;
     }
     Ok(())
 }
@@ -57,16 +57,16 @@ async fn through_trow(kubernetes: Kubernetes) -> Result<()> {
         ("web-2", web.as_str(), "node-2"),
     ] {
         kubernetes.run_app(pod, image, Some(machine)).await?;
-        let took = kubernetes.pod_is_ready("default", pod, SOON).await?;
-        kubernetes.saw(format_args!("{pod} runs {image} after {took:.1?}"));
+        let took = kubernetes.pod_is_ready("default", pod, WAIT_LIMIT).await?;
+        kubernetes.log_step(format_args!("{pod} runs {image} after {took:.1?}"));
     }
     let listed = trow.trow("cache list").await?;
     ensure!(listed.contains("library/web"), "trow cache list: {listed}");
-    kubernetes.saw(format_args!("trow cache list\n{listed}"));
+    kubernetes.log_step(format_args!("trow cache list\n{listed}"));
 
     let mut asked: BTreeMap<String, usize> = BTreeMap::new();
     for seen in registry.seen() {
-        kubernetes.saw(format_args!("the registry was asked {seen}"));
+        kubernetes.log_step(format_args!("the registry was asked {seen}"));
         let is_machine = seen.agent.as_deref().is_some_and(|agent| agent.starts_with("containerd"));
         ensure!(!is_machine, "a machine asked the registry itself");
         if seen.method == "GET" && [Kind::Manifest, Kind::Blob].contains(&seen.kind) {
@@ -82,7 +82,7 @@ async fn without_trow(kubernetes: Kubernetes) -> Result<()> {
     trow.install(&mirrored(&registry)).await?;
     is_set_up(&kubernetes, &registry).await?;
     trow.kubectl("scale statefulset/trow --replicas=0").await?;
-    until("no node runs", SOON, async || Ok(trow.pods().await?.is_empty())).await?;
+    until("no node runs", WAIT_LIMIT, async || Ok(trow.pods().await?.is_empty())).await?;
 
     // What a machine has that knows of no mirror, only that this registry has no TLS.
     let plain = format!(
@@ -103,7 +103,7 @@ async fn without_trow(kubernetes: Kubernetes) -> Result<()> {
             let image = format!("{}/{name}:1", registry.address);
             let pulled = async {
                 kubernetes.run_app(&name, &image, None).await?;
-                kubernetes.pod_is_ready("default", &name, SOON).await?;
+                kubernetes.pod_is_ready("default", &name, WAIT_LIMIT).await?;
                 pull_time(&kubernetes, &name).await
             };
             let pulled = pulled.await;
@@ -117,7 +117,7 @@ async fn without_trow(kubernetes: Kubernetes) -> Result<()> {
         times.sort();
         times[times.len() / 2]
     });
-    kubernetes.saw(format_args!(
+    kubernetes.log_step(format_args!(
         "a pull takes {with:.2?} with a mirror that is away, and {without:.2?} without one"
     ));
     ensure!(with <= without + Duration::from_secs(1), "the mirror costs more than a second");

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use chaos_tests::audit;
-use chaos_tests::kubernetes::{Kubernetes, Release, story};
+use chaos_tests::kubernetes::{Kubernetes, Release, e2e};
 use chaos_tests::wait::until;
 
 /// With this, copying an image of [`Release::push_images`] takes two seconds.
@@ -13,12 +13,12 @@ const SETTLES: Duration = Duration::from_secs(240);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upgrade_while_newcomers_copy_loses_nothing() {
-    story(1, Duration::from_secs(600), upgrade).await;
+    e2e(1, Duration::from_secs(600), upgrade).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_leaves_does_not_outlast_an_uninstall() {
-    story(1, Duration::from_secs(600), uninstall).await;
+    e2e(1, Duration::from_secs(600), uninstall).await;
 }
 
 async fn upgrade(kubernetes: Kubernetes) -> Result<()> {
@@ -26,7 +26,7 @@ async fn upgrade(kubernetes: Kubernetes) -> Result<()> {
     trow.install(&format!("{SLOW}replicas: 1")).await?;
     let acked = trow.push_images(25).await?;
     trow.kubectl("scale statefulset/trow --replicas=3").await?;
-    trow.says("exec trow-0 -- trow cluster status", "--timeout").await?;
+    trow.expect_output("exec trow-0 -- trow cluster status", "--timeout").await?;
     let before = trow.pods().await?;
     ensure!(before.iter().filter(|pod| !pod.ready).count() == 2, "the newcomers are ready: {before:?}");
 
@@ -35,7 +35,7 @@ async fn upgrade(kubernetes: Kubernetes) -> Result<()> {
     let after = trow.pods().await?;
     ensure!(before.iter().zip(&after).all(|(old, new)| old.uid != new.uid), "not all were upgraded");
     audit::everything(&trow.nodes().await?, &acked).await?;
-    kubernetes.saw("all three are upgraded, and each has all images");
+    kubernetes.log_step("all three are upgraded, and each has all images");
     Ok(())
 }
 
@@ -44,12 +44,12 @@ async fn uninstall(kubernetes: Kubernetes) -> Result<()> {
     trow.install("replicas: 4\nconfig: repair.rate = \"10KiB/s\"").await?;
     let acked = trow.push_images(25).await?;
     trow.kubectl("scale statefulset/trow --replicas=3").await?;
-    trow.says("events --for statefulset/trow", "Leaving").await?;
+    trow.expect_output("events --for statefulset/trow", "Leaving").await?;
     ensure!(trow.pods().await?.len() == 4, "it has left already");
     trow.uninstall().await?;
     let took =
         until("no Pod is left", Duration::from_secs(90), async || Ok(trow.pods().await?.is_empty())).await?;
-    kubernetes.saw(format_args!("the node that was leaving has stopped {took:.0?} later"));
+    kubernetes.log_step(format_args!("the node that was leaving has stopped {took:.0?} later"));
     trow.install("replicas: 4").await?;
     trow.settles(4, SETTLES).await?;
     audit::everything(&trow.nodes().await?, &acked).await.map(drop)

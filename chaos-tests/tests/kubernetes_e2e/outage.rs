@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::{Kubernetes, Release, story};
+use chaos_tests::kubernetes::{Kubernetes, Release, e2e};
 use chaos_tests::wait::until;
 use serde_json::Value;
 
-const SOON: Duration = Duration::from_secs(120);
+const WAIT_LIMIT: Duration = Duration::from_secs(120);
 /// Controllers try again after a pause that doubles each time, so what waited for long comes late.
 const LATE: Duration = Duration::from_secs(360);
 
@@ -17,12 +17,12 @@ const OBSERVES: &str = "version: 1\nmode: audit\ndefault: allow\ndeny: [{ image:
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_power_cut_everything_comes_back_with_a_policy_in_force() {
-    story(3, Duration::from_secs(900), power_cut).await;
+    e2e(3, Duration::from_secs(900), power_cut).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_trow_only_new_pods_wait_and_only_for_a_policy_that_denies() {
-    story(3, Duration::from_secs(1500), without_trow).await;
+    e2e(3, Duration::from_secs(1500), without_trow).await;
 }
 
 /// A Deployment in the namespace `default` of an image that every policy here allows.
@@ -49,7 +49,7 @@ async fn is_registered(kubernetes: &Kubernetes, failure_policy: &str) -> Result<
     let path = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/trow.trow";
     let registered =
         async || Ok(kubernetes.api.get(path).await?["webhooks"][0]["failurePolicy"] == failure_policy);
-    until(&format!("the webhook's failurePolicy is {failure_policy}"), SOON, registered).await.map(drop)
+    until(&format!("the webhook's failurePolicy is {failure_policy}"), WAIT_LIMIT, registered).await.map(drop)
 }
 
 async fn power_cut(kubernetes: Kubernetes) -> Result<()> {
@@ -58,7 +58,7 @@ async fn power_cut(kubernetes: Kubernetes) -> Result<()> {
     trow.set_policy(DENIES).await?;
     is_registered(&kubernetes, "Fail").await?;
     kubernetes.apply(&deployment("web", 4)).await?;
-    has_ready(&kubernetes, "web", 4, SOON).await?;
+    has_ready(&kubernetes, "web", 4, WAIT_LIMIT).await?;
     let image = Image::random(&[3_000_000, 5_000]);
     let pushed = image.push(&trow.client().await?, "data/app", "1").await?;
     ensure!(pushed.status == 201, "a push is answered {pushed}");
@@ -72,8 +72,8 @@ async fn power_cut(kubernetes: Kubernetes) -> Result<()> {
         let nodes = kubernetes.api.get("/api/v1/nodes").await?;
         Ok(list(&nodes["items"]).iter().all(|node| !is_ready(node)))
     };
-    until("Kubernetes knows that no machine runs", SOON, unknown).await?;
-    kubernetes.saw("no machine runs");
+    until("Kubernetes knows that no machine runs", WAIT_LIMIT, unknown).await?;
+    kubernetes.log_step("no machine runs");
 
     let began = Instant::now();
     for machine in &machines {
@@ -84,17 +84,17 @@ async fn power_cut(kubernetes: Kubernetes) -> Result<()> {
         Ok(pods.len() == 3 && pods.iter().all(|pod| pod.ready && !pod.ending))
     };
     until("three nodes are ready again", LATE, ready).await?;
-    kubernetes.saw(format_args!("the nodes are ready after {:.0?}", began.elapsed()));
+    kubernetes.log_step(format_args!("the nodes are ready after {:.0?}", began.elapsed()));
     has_ready(&kubernetes, "web", 4, LATE).await?;
-    kubernetes.saw(format_args!("and all other Pods after {:.0?}", began.elapsed()));
+    kubernetes.log_step(format_args!("and all other Pods after {:.0?}", began.elapsed()));
     trow.settles(3, LATE).await?;
     let after = trow.status().await?;
     ensure!(before["cluster_id"] == after["cluster_id"], "it is another cluster: {after}");
     let found = trow.client().await?.manifest("data/app", "1").await?;
     ensure!(found.status == 200, "what was pushed is answered {found}");
-    let denied = async || Ok(!kubernetes.may_run("evil:1").await?);
-    until("the policy counts again", SOON, denied).await?;
-    kubernetes.saw("the same cluster, with its image and its policy");
+    let denied = async || Ok(!kubernetes.is_admitted("evil:1").await?);
+    until("the policy counts again", WAIT_LIMIT, denied).await?;
+    kubernetes.log_step("the same cluster, with its image and its policy");
     Ok(())
 }
 
@@ -110,7 +110,7 @@ fn is_ready(node: &Value) -> bool {
 
 /// All nodes of Trow are on the first machine, which alone loses power.
 async fn without_trow(kubernetes: Kubernetes) -> Result<()> {
-    kubernetes.services_by("node-2").await?;
+    kubernetes.route_services_via("node-2").await?;
     let trow = Release::new(&kubernetes)?;
     trow.install("nodeSelector: { kubernetes.io/hostname: node-1 }").await?;
 
@@ -119,16 +119,17 @@ async fn without_trow(kubernetes: Kubernetes) -> Result<()> {
     begin(&kubernetes, "denies").await?;
     kubernetes.machine("node-1", "stop").await?;
     goes_on(&kubernetes, "denies").await?;
-    let why = kubernetes.may_run("busybox:local").await.err().context("a Pod may run that nobody judged")?;
-    kubernetes.saw(format_args!("a new Pod waits: {why:#}"));
+    let why =
+        kubernetes.is_admitted("busybox:local").await.err().context("a Pod may run that nobody judged")?;
+    kubernetes.log_step(format_args!("a new Pod waits: {why:#}"));
     // Whatever the drain took away must be made anew, and waits with the rest.
     let pods = kubernetes.api.pods("default", "app=denies").await?;
     let left = pods.iter().filter(|pod| !pod.ending).count();
     ensure!(left < 4, "the Deployment has new Pods that nobody judged: {pods:?}");
-    kubernetes.saw(format_args!("the Deployment has {left} of 4 Pods"));
+    kubernetes.log_step(format_args!("the Deployment has {left} of 4 Pods"));
     kubernetes.machine("node-1", "start").await?;
     let took = has_ready(&kubernetes, "denies", 4, LATE).await?;
-    kubernetes.saw(format_args!("Trow is back, and what waited runs {took:.0?} after its machine"));
+    kubernetes.log_step(format_args!("Trow is back, and what waited runs {took:.0?} after its machine"));
     kubernetes.kubectl("uncordon node-3").await?;
     trow.settles(3, LATE).await?;
 
@@ -138,7 +139,7 @@ async fn without_trow(kubernetes: Kubernetes) -> Result<()> {
     kubernetes.machine("node-1", "stop").await?;
     goes_on(&kubernetes, "observes").await?;
     let took = has_ready(&kubernetes, "observes", 4, LATE).await?;
-    kubernetes.saw(format_args!("with a policy that observes new Pods run too, after {took:.0?}"));
+    kubernetes.log_step(format_args!("with a policy that observes new Pods run too, after {took:.0?}"));
     Ok(())
 }
 
@@ -153,27 +154,27 @@ async fn begin(kubernetes: &Kubernetes, name: &str) -> Result<()> {
     );
     let web = deployment(name, 2).replace("    spec:\n", "    spec:\n      nodeSelector: {stays: 'true'}\n");
     kubernetes.apply(&format!("{job}---\n{web}")).await?;
-    has_ready(kubernetes, name, 2, SOON).await?;
+    has_ready(kubernetes, name, 2, WAIT_LIMIT).await?;
     let runs = async || {
         Ok(kubernetes.api.pods("default", &format!("job={name}")).await?.iter().any(|pod| pod.ready))
     };
-    until("the Job runs", SOON, runs).await.map(drop)
+    until("the Job runs", WAIT_LIMIT, runs).await.map(drop)
 }
 
 /// While nobody judges images: the Job ends, the Deployment is told to grow, labels change, and a machine is drained.
 async fn goes_on(kubernetes: &Kubernetes, name: &str) -> Result<()> {
     let silent = async || Ok(!is_ready(&kubernetes.api.get("/api/v1/nodes/node-1").await?));
-    until("Kubernetes knows that the machine is lost", SOON, silent).await?;
+    until("Kubernetes knows that the machine is lost", WAIT_LIMIT, silent).await?;
     let job = format!("job.batch/{name}-job");
     kubernetes.kubectl(&format!("exec {job} -- touch /tmp/end")).await?;
     kubernetes.kubectl(&format!("wait --for=condition=Complete {job} --timeout=60s")).await?;
-    kubernetes.saw("the Job is complete");
+    kubernetes.log_step("the Job is complete");
     kubernetes.kubectl(&format!("label pods -l app={name} seen=true")).await?;
     kubernetes.kubectl(&format!("scale deployment/{name} --replicas=4")).await?;
     let began = Instant::now();
     kubernetes
         .kubectl("drain node-3 --ignore-daemonsets --delete-emptydir-data --force --timeout=60s")
         .await?;
-    kubernetes.saw(format_args!("node-3 is drained after {:.1?}", began.elapsed()));
+    kubernetes.log_step(format_args!("node-3 is drained after {:.1?}", began.elapsed()));
     Ok(())
 }

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::kubernetes::{Kubernetes, Release, Users, story};
+use chaos_tests::kubernetes::{Kubernetes, Release, Users, e2e};
 use chaos_tests::wait::until;
 
 const SETTLES: Duration = Duration::from_secs(240);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pod_comes_back_as_itself_and_one_without_its_volume_as_another() {
-    story(1, Duration::from_secs(900), run).await;
+    e2e(1, Duration::from_secs(900), run).await;
 }
 
 async fn run(kubernetes: Kubernetes) -> Result<()> {
@@ -19,21 +19,21 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     let users = Users::begin(&trow).await?.with_reviews().await?;
     let users = users.with_slow_layers(Duration::from_secs(120)).await?;
     let first = ids(&trow).await?;
-    kubernetes.saw(format_args!("the nodes' ids: {first:?}"));
+    kubernetes.log_step(format_args!("the nodes' ids: {first:?}"));
 
     replaced(&trow, "trow-1", "delete pod trow-1").await?;
     let second = ids(&trow).await?;
     ensure!(first == second, "after its Pod was deleted a node is another: {second:?}");
-    kubernetes.saw(format_args!("trow-1 was deleted and is back with its id; {}", users.so_far()));
+    kubernetes.log_step(format_args!("trow-1 was deleted and is back with its id; {}", users.summary()));
 
     trow.kubectl("delete pvc data-trow-2 --wait=false").await?;
     replaced(&trow, "trow-2", "delete pod trow-2").await?;
     let took = trow.settles(3, SETTLES).await?;
     let third = ids(&trow).await?;
     ensure!(first[..2] == third[..2] && first[2] != third[2], "without its volume: {third:?}");
-    kubernetes.saw(format_args!(
+    kubernetes.log_step(format_args!(
         "trow-2 lost its volume, and is another after {took:.0?}: {third:?}; {}",
-        users.so_far()
+        users.summary()
     ));
     users.end().await.map(drop)
 }

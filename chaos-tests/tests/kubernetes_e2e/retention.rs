@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::image::{Image, MANIFEST};
-use chaos_tests::kubernetes::{App, Kubernetes, Release, story};
+use chaos_tests::kubernetes::{App, Kubernetes, Release, e2e};
 use chaos_tests::wait::until;
 use serde_json::{Value, json};
 use trow_raft_types::Digest;
 
-const SOON: Duration = Duration::from_secs(90);
+const WAIT_LIMIT: Duration = Duration::from_secs(90);
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const RULES: &str =
     "{version: 1, mode: delete, delete: [{repos: [shop/*], tags: ['*'], untagged: true, notice: 1s}]}";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn retention_spares_what_runs_and_deletes_nothing_while_that_is_not_known() {
-    story(1, Duration::from_secs(500), run).await;
+    e2e(1, Duration::from_secs(500), run).await;
 }
 
 /// An index of one platform manifest, which `build` distinguishes from others.
@@ -41,11 +41,11 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     let app = App::new(&kubernetes, 1000).await?;
     app.push(&trow, "shop/web").await?;
     kubernetes.run_app("web", "trow.internal/shop/web:1", None).await?;
-    kubernetes.pod_is_ready("default", "web", SOON).await?;
+    kubernetes.pod_is_ready("default", "web", WAIT_LIMIT).await?;
     // The tag of a running Pod moves. The Pod would pull it again if its container restarted.
     app.push(&trow, "shop/moved").await?;
     kubernetes.run_app("moved", "trow.internal/shop/moved:1", None).await?;
-    kubernetes.pod_is_ready("default", "moved", SOON).await?;
+    kubernetes.pod_is_ready("default", "moved", WAIT_LIMIT).await?;
     let running = client.manifest("shop/moved", "1").await?.body;
     push("shop/moved").await?;
     // Two indexes share their platform manifest, so the runtime reports one digest for both Pods.
@@ -56,25 +56,30 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
         ensure!(client.put_manifest("shop/twin", tag, INDEX, index.into()).await?.status == 201);
         let pod = format!("twin-{tag}");
         kubernetes.run_app(&pod, &format!("trow.internal/shop/twin:{tag}"), None).await?;
-        kubernetes.pod_is_ready("default", &pod, SOON).await?;
-        trow.says(&format!("exec trow-0 -- trow who-uses shop/twin:{tag}"), &format!("Pod default/{pod}"))
-            .await?;
+        kubernetes.pod_is_ready("default", &pod, WAIT_LIMIT).await?;
+        trow.expect_output(
+            &format!("exec trow-0 -- trow who-uses shop/twin:{tag}"),
+            &format!("Pod default/{pod}"),
+        )
+        .await?;
     }
     let first = push("shop/idle").await?;
     kubernetes.kubectl("create deployment idle --image=other.example/shop/idle:1 --replicas=0").await?;
-    trow.says("exec trow-0 -- trow who-uses trow.internal/shop/web:1", "Pod default/web").await?;
-    trow.says("exec trow-0 -- trow who-uses shop/idle", "ReplicaSet default/idle").await?;
+    trow.expect_output("exec trow-0 -- trow who-uses trow.internal/shop/web:1", "Pod default/web").await?;
+    trow.expect_output("exec trow-0 -- trow who-uses shop/idle", "ReplicaSet default/idle").await?;
     let builds = [first, push("shop/idle").await?, push("shop/idle").await?];
     let why = trow.trow("delete shop/web").await.err().context("an image that runs is deleted")?.to_string();
     ensure!(why.contains("Pod default/web"), "{why}");
     kubernetes.kubectl("delete pod web").await?;
-    trow.says("exec trow-0 -- trow who-uses shop/web:1", " ago").await?;
+    trow.expect_output("exec trow-0 -- trow who-uses shop/web:1", " ago").await?;
 
     push("shop/unused").await?;
     let set = ["--namespace=trow", "exec", "-i", "trow-0", "--", "trow", "retention", "set", "-"];
     kubernetes.kubectl_with(&set, RULES).await?;
-    until("what nothing uses is gone", SOON, async || Ok(client.tags("shop/unused").await?.status == 404))
-        .await?;
+    until("what nothing uses is gone", WAIT_LIMIT, async || {
+        Ok(client.tags("shop/unused").await?.status == 404)
+    })
+    .await?;
     ensure!(client.manifest("shop/web", "1").await?.status == 200, "what ran a moment ago is gone");
     let running = Digest::sha256(&running).to_string();
     for (repo, reference) in
@@ -91,12 +96,13 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
             "a digest of the template's tag is gone"
         );
     }
-    kubernetes.saw("the unused image is gone; that of the deleted Pod and all three of the template stay");
+    kubernetes
+        .log_step("the unused image is gone; that of the deleted Pod and all three of the template stay");
 
     kubernetes.kubectl("delete clusterrolebinding trow.trow.running").await?;
-    trow.says("exec trow-0 -- trow retention plan", "retention is paused").await?;
+    trow.expect_output("exec trow-0 -- trow retention plan", "retention is paused").await?;
     push("shop/later").await?;
-    trow.says("logs -l app.kubernetes.io/component=node --tail=50", "retention paused").await?;
+    trow.expect_output("logs -l app.kubernetes.io/component=node --tail=50", "retention paused").await?;
     ensure!(client.manifest("shop/later", "1").await?.status == 200, "silence looks as if nothing ran");
     trow.trow("delete shop/web --force").await.map(drop)
 }

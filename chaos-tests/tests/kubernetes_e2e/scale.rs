@@ -4,25 +4,24 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use chaos_tests::audit;
-use chaos_tests::kubernetes::{Kubernetes, Release, Users, story};
+use chaos_tests::kubernetes::{Kubernetes, Release, Users, e2e};
 
 const SETTLES: Duration = Duration::from_secs(240);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_becomes_three_and_one_again_with_its_images() {
-    story(1, Duration::from_secs(600), one_and_three).await;
+    e2e(1, Duration::from_secs(600), one_and_three).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scaling_under_load_fails_nobody() {
-    story(1, Duration::from_secs(1200), async |kubernetes| by_both(Release::new(&kubernetes)?, "").await)
-        .await;
+    e2e(1, Duration::from_secs(1200), async |kubernetes| by_both(Release::new(&kubernetes)?, "").await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scaling_under_load_by_helm_4_fails_nobody() {
-    story(1, Duration::from_secs(1200), async |kubernetes| {
-        let Some(trow) = Release::new(&kubernetes)?.by_helm_4().await? else { return Ok(()) };
+    e2e(1, Duration::from_secs(1200), async |kubernetes| {
+        let Some(trow) = Release::new(&kubernetes)?.with_helm_4().await? else { return Ok(()) };
         by_both(trow, " --force-conflicts").await
     })
     .await;
@@ -37,9 +36,9 @@ async fn one_and_three(kubernetes: Kubernetes) -> Result<()> {
         let first = &trow.pods().await?[..1];
         trow.upgrade(&format!("replicas: {nodes}")).await?;
         let took = trow.settles(nodes, SETTLES).await?;
-        trow.still_runs(first).await?;
+        trow.expect_no_restarts(first).await?;
         audit::everything(&trow.nodes().await?, &acked).await?;
-        kubernetes.saw(format_args!(
+        kubernetes.log_step(format_args!(
             "{nodes} nodes, settled after {took:.0?}, each with all {} images",
             acked.len() / 4
         ));
@@ -63,9 +62,10 @@ async fn by_both(trow: Release, conflicts: &str) -> Result<()> {
             trow.kubectl(&format!("scale statefulset/trow --replicas={nodes}")).await?;
         }
         let took = trow.settles(nodes, SETTLES).await?;
-        trow.still_runs(&before).await?;
+        trow.expect_no_restarts(&before).await?;
         let by = if by_helm { "helm upgrade" } else { "kubectl scale" };
-        kubernetes.saw(format_args!("{nodes} nodes by {by}, settled after {took:.0?}; {}", users.so_far()));
+        kubernetes
+            .log_step(format_args!("{nodes} nodes by {by}, settled after {took:.0?}; {}", users.summary()));
     }
     users.end().await.map(drop)
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::client::Client;
-use chaos_tests::kubernetes::{App, Kubernetes, Release, story};
+use chaos_tests::kubernetes::{App, Kubernetes, Release, e2e};
 use chaos_tests::scan::{Artifact, LOG4SHELL, OPENSSL, Scanner, finding, submit};
 use chaos_tests::wait::until;
 use chaos_tests::{require, timing};
@@ -12,7 +12,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::{Value, json};
 use trow_raft_types::{Digest, clock};
 
-const SOON: Duration = Duration::from_secs(120);
+const WAIT_LIMIT: Duration = Duration::from_secs(120);
 const VALUES: &str = "mirror: { enabled: true }
 scan: { enabled: true, database: tools/db:2, javaDatabase: tools/java:1, resources: { requests: { cpu: 10m, memory: 64Mi } } }";
 /// The entries that the chart's notes ask for.
@@ -22,12 +22,12 @@ const POLICY: &str = "version: 1\ndefault: allow\nvulnerabilities: { severity: c
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_charts_worker_finds_affected_workloads_and_a_denied_image_still_replaces_its_pods() {
-    story(1, Duration::from_secs(900), worker_and_policy).await;
+    e2e(1, Duration::from_secs(900), worker_and_policy).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_search_of_a_thousand_running_images_names_all_that_are_affected() {
-    story(1, Duration::from_secs(1500), large_search).await;
+    e2e(1, Duration::from_secs(1500), large_search).await;
 }
 
 /// Installs the chart with a stand-in for Trivy's image. Its Pods have no route out of the test's cluster.
@@ -63,9 +63,10 @@ async fn worker_and_policy(kubernetes: Kubernetes) -> Result<()> {
 
     Artifact::with_log4j()?.push(&client, "shop/legacy", "1").await?;
     kubernetes.kubectl("create deployment legacy --image=trow.internal/shop/legacy:1 --replicas=0").await?;
-    trow.says("exec trow-0 -- trow vulns CVE-2021-44228 --running", "ReplicaSet default/legacy").await?;
+    trow.expect_output("exec trow-0 -- trow vulns CVE-2021-44228 --running", "ReplicaSet default/legacy")
+        .await?;
     scanner.database(&[LOG4SHELL, OPENSSL])?.push(&client, "tools/db", "2").await?;
-    trow.says("exec trow-0 -- trow audit --type image.vulnerable --output json", OPENSSL.id).await?;
+    trow.expect_output("exec trow-0 -- trow audit --type image.vulnerable --output json", OPENSSL.id).await?;
     ensure!(
         trow.trow("audit --type image.vulnerable --output json").await?.matches("image.vulnerable").count()
             == 1
@@ -83,20 +84,20 @@ async fn worker_and_policy(kubernetes: Kubernetes) -> Result<()> {
             kubernetes.api.pods("default", "app=web").await?.into_iter().find(|pod| pod.ready && !pod.ending),
         )
     };
-    until("the Deployment runs", SOON, async || Ok(ready_pod().await?.is_some())).await?;
+    until("the Deployment runs", WAIT_LIMIT, async || Ok(ready_pod().await?.is_some())).await?;
     trow.trow("scan image shop/web:1").await?;
     let digest = Digest::sha256(&client.manifest("shop/web", "1").await?.body);
     submit(&client, ("shop/web", digest), &[finding("CVE-2099-7", "critical", "Invented")], 1).await?;
-    trow.says("exec trow-0 -- trow vulns CVE-2099-7 --running", "Pod default/web-").await?;
+    trow.expect_output("exec trow-0 -- trow vulns CVE-2099-7 --running", "Pod default/web-").await?;
 
     trow.set_policy(POLICY).await?;
-    until("the webhook denies a new Deployment", SOON, async || {
-        Ok(kubernetes.refused(&create("second --dry-run=server")).await?.contains("CVE-2099-7"))
+    until("the webhook denies a new Deployment", WAIT_LIMIT, async || {
+        Ok(kubernetes.expect_failure(&create("second --dry-run=server")).await?.contains("CVE-2099-7"))
     })
     .await?;
     let first = ready_pod().await?.context("a Pod")?;
     kubernetes.kubectl(&format!("delete pod {} --wait=false", first.name)).await?;
-    until("the Pod is replaced", SOON, async || {
+    until("the Pod is replaced", WAIT_LIMIT, async || {
         Ok(ready_pod().await?.is_some_and(|pod| pod.uid != first.uid))
     })
     .await?;
@@ -108,7 +109,7 @@ async fn worker_and_policy(kubernetes: Kubernetes) -> Result<()> {
         format!("{{ id: CVE-2099-7, image: trow.internal/shop/*, until: {until}, reason: SEC-412 }}");
     trow.set_policy(&format!("{POLICY}vulnerabilityExceptions: [{exception}]\n")).await?;
     kubernetes.kubectl(&create("second")).await?;
-    kubernetes.saw(trow.trow("vulns --running").await?);
+    kubernetes.log_step(trow.trow("vulns --running").await?);
     Ok(())
 }
 
@@ -139,13 +140,16 @@ async fn large_search(kubernetes: Kubernetes) -> Result<()> {
                 .to_string(),
         )
         .await?;
-    trow.says("exec trow-0 -- trow vulns --running --limit 0", "Searched 1000 of 1000 running images")
-        .await?;
+    trow.expect_output(
+        "exec trow-0 -- trow vulns --running --limit 0",
+        "Searched 1000 of 1000 running images",
+    )
+    .await?;
 
     let (admin, address, began) = (trow.admin().await?, trow.address().await?, Instant::now());
     let (_, output, error) = admin.run(&address, &["vulns", LOG4SHELL.id, "--running"]).await?;
     let took = began.elapsed();
-    kubernetes.saw(format_args!("the search took {took:.2?}"));
+    kubernetes.log_step(format_args!("the search took {took:.2?}"));
     ensure!((0..100).all(|pod| output.contains(&format!("Pod default/app{pod}\n"))), "{output}{error}");
     ensure!(
         output.matches(LOG4SHELL.id).count() == 100 && output.contains("Searched 1000 of 1000"),

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::kubernetes::{Kubernetes, Release, story};
+use chaos_tests::kubernetes::{Kubernetes, Release, e2e};
 use chaos_tests::wait::until;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_release_and_one_under_another_name_use_the_definition_of_the_first() {
-    story(1, Duration::from_secs(400), run).await;
+    e2e(1, Duration::from_secs(400), run).await;
 }
 
 async fn run(kubernetes: Kubernetes) -> Result<()> {
@@ -23,7 +23,7 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     ensure!(second.client().await?.manifest("data/app", "0").await?.status == 404, "they share their images");
     ensure!(first.status().await?["policy_revision"].is_null(), "they share their policy");
     first.uninstall().await?;
-    ensure!(!kubernetes.may_run("second:1").await?, "the policy of the second went with the first");
+    ensure!(!kubernetes.is_admitted("second:1").await?, "the policy of the second went with the first");
     another(&kubernetes, "images").await.map(drop)
 }
 
@@ -38,8 +38,8 @@ async fn another(kubernetes: &Kubernetes, name: &str) -> Result<Release> {
         format!("apiVersion: trow.io/v1\nkind: ImagePolicy\nmetadata: {{name: {name}, namespace: {name}}}");
     let spec = format!("{{version: 1, default: allow, deny: [{{image: docker.io/library/{name}}}]}}");
     kubernetes.apply(&format!("{object}\nspec: {spec}\n")).await?;
-    let denied = async || Ok(!kubernetes.may_run(&format!("{name}:1")).await?);
+    let denied = async || Ok(!kubernetes.is_admitted(&format!("{name}:1")).await?);
     until("its policy counts", Duration::from_secs(60), denied).await?;
-    kubernetes.saw(format_args!("{name} is refused with the definition, and works without"));
+    kubernetes.log_step(format_args!("{name} is refused with the definition, and works without"));
     Ok(release)
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use chaos_tests::kubernetes::{App, Kubernetes, OUTSIDE, story};
+use chaos_tests::kubernetes::{App, Kubernetes, OUTSIDE, e2e};
 use chaos_tests::ports::Ports;
 use chaos_tests::tool::Tool;
 use chaos_tests::tutorial::laptop;
@@ -17,7 +17,7 @@ const CHARTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../charts");
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_kubernetes_tutorial_works_as_written() {
-    story(1, Duration::from_secs(600), with_helm).await;
+    e2e(1, Duration::from_secs(600), with_helm).await;
 }
 
 async fn with_helm(kubernetes: Kubernetes) -> Result<()> {
@@ -40,7 +40,7 @@ async fn with_helm(kubernetes: Kubernetes) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_k3s_steps_work_after_the_laptop_tutorial() {
     if require::tools(laptop::TOOLS) {
-        story(1, Duration::from_secs(600), with_trow_dev).await;
+        e2e(1, Duration::from_secs(600), with_trow_dev).await;
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::kubernetes::{App, Kubernetes, Release, Users, story};
+use chaos_tests::kubernetes::{App, Kubernetes, Release, Users, e2e};
 use chaos_tests::wait::until;
 
 const LIMIT: Duration = Duration::from_secs(600);
@@ -13,13 +13,13 @@ const CLUSTER_SCOPED_KINDS: &str =
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_uninstall_leaves_nothing_in_the_way_and_all_images() {
-    story(1, LIMIT, async |kubernetes| gone_and_back(Release::new(&kubernetes)?).await).await;
+    e2e(1, LIMIT, async |kubernetes| gone_and_back(Release::new(&kubernetes)?).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_uninstall_by_helm_4_leaves_nothing_in_the_way_and_all_images() {
-    story(1, LIMIT, async |kubernetes| {
-        let Some(trow) = Release::new(&kubernetes)?.by_helm_4().await? else { return Ok(()) };
+    e2e(1, LIMIT, async |kubernetes| {
+        let Some(trow) = Release::new(&kubernetes)?.with_helm_4().await? else { return Ok(()) };
         gone_and_back(trow).await
     })
     .await;
@@ -27,7 +27,7 @@ async fn an_uninstall_by_helm_4_leaves_nothing_in_the_way_and_all_images() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleting_the_namespace_leaves_only_what_the_documented_commands_remove() {
-    story(1, LIMIT, delete_namespace).await;
+    e2e(1, LIMIT, delete_namespace).await;
 }
 
 async fn gone_and_back(trow: Release) -> Result<()> {
@@ -43,21 +43,21 @@ async fn gone_and_back(trow: Release) -> Result<()> {
     trow.uninstall().await?;
     kubernetes.run_app("meanwhile", "busybox:local", None).await?;
     let took = kubernetes.pod_is_ready("default", "meanwhile", Duration::from_secs(30)).await?;
-    kubernetes.saw(format_args!("a Pod runs after {took:.1?}, and nobody is asked"));
+    kubernetes.log_step(format_args!("a Pod runs after {took:.1?}, and nobody is asked"));
 
     trow.install(values).await?;
     let after = trow.status().await?;
     ensure!(before["cluster_id"] == after["cluster_id"], "it is another cluster: {after}");
     ensure!(before["policy_revision"] == after["policy_revision"], "it is another policy: {after}");
     chaos_tests::audit::everything(&trow.nodes().await?, &acked).await?;
-    kubernetes.saw(format_args!(
+    kubernetes.log_step(format_args!(
         "the same cluster {} with all {} that there was",
         after["cluster_id"],
         acked.len()
     ));
     kubernetes.run_app("own", "trow.internal/app:1", None).await?;
     kubernetes.pod_is_ready("default", "own", Duration::from_secs(60)).await?;
-    let denied = async || Ok(!kubernetes.may_run("evil:1").await?);
+    let denied = async || Ok(!kubernetes.is_admitted("evil:1").await?);
     until("the policy counts again", Duration::from_secs(30), denied).await?;
     Ok(())
 }

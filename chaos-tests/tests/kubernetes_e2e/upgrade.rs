@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::binary;
-use chaos_tests::kubernetes::{Release, Users, story};
+use chaos_tests::kubernetes::{Release, Users, e2e};
 
 /// A build that acts as a program of the next feature level, which only a debug build can.
 const NEXT: &str = "ghcr.io/trow-registry/trow:next";
@@ -13,7 +13,7 @@ const UPGRADE: &str = "image: { tag: next }\nextraEnv: [{ name: TROW_NEXT_LEVEL,
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upgrade_and_its_rollback_under_load_fail_nobody() {
     // Layers that take two minutes keep each node for as long.
-    story(1, Duration::from_secs(2400), async |kubernetes| {
+    e2e(1, Duration::from_secs(2400), async |kubernetes| {
         there_and_back(Release::new(&kubernetes)?, Duration::from_secs(120)).await
     })
     .await;
@@ -21,8 +21,8 @@ async fn an_upgrade_and_its_rollback_under_load_fail_nobody() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upgrade_and_its_rollback_by_helm_4_fail_nobody() {
-    story(1, Duration::from_secs(1200), async |kubernetes| {
-        let Some(trow) = Release::new(&kubernetes)?.by_helm_4().await? else { return Ok(()) };
+    e2e(1, Duration::from_secs(1200), async |kubernetes| {
+        let Some(trow) = Release::new(&kubernetes)?.with_helm_4().await? else { return Ok(()) };
         there_and_back(trow, Duration::from_secs(15)).await
     })
     .await;
@@ -36,7 +36,7 @@ async fn there_and_back(trow: Release, layer: Duration) -> Result<()> {
     let users = Users::begin(&trow).await?.with_reviews().await?.with_slow_layers(layer).await?;
 
     trow.upgrade(UPGRADE).await?;
-    kubernetes.saw(format_args!("upgraded; {}", users.so_far()));
+    kubernetes.log_step(format_args!("upgraded; {}", users.summary()));
     let status = trow.status().await?;
     let next = status["members"].as_array().context("the status has members")?;
     ensure!(
@@ -44,10 +44,10 @@ async fn there_and_back(trow: Release, layer: Duration) -> Result<()> {
         "not the next version: {status}"
     );
     ensure!(status["level"] == level, "there is no way back: {status}");
-    kubernetes.saw(format_args!("trow cluster status\n{}", trow.trow("cluster status").await?));
+    kubernetes.log_step(format_args!("trow cluster status\n{}", trow.trow("cluster status").await?));
 
     trow.helm("rollback trow --wait --timeout 40m").await?;
-    kubernetes.saw(format_args!("rolled back; {}", users.so_far()));
+    kubernetes.log_step(format_args!("rolled back; {}", users.summary()));
     let status = trow.status().await?;
     let back = status["members"].as_array().context("the status has members")?;
     ensure!(back.iter().all(|member| member["max_level"] == level), "not the version before: {status}");

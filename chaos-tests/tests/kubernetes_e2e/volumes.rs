@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::kubernetes::{Kubernetes, Release, Users, story};
+use chaos_tests::kubernetes::{Kubernetes, Release, Users, e2e};
 use chaos_tests::tool::Tool;
 
 const PAGE: &str = include_str!("../../../docs/kubernetes/volumes.md");
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn volumes_grow_under_load_and_nobody_notices() {
-    story(1, Duration::from_secs(600), run).await;
+    e2e(1, Duration::from_secs(600), run).await;
 }
 
 /// The commands under "Expand volumes", each of its blocks one script.
@@ -35,15 +35,15 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     )?;
     for script in &typed {
         let said = shell.run(&["-euo", "pipefail", "-c", script]).await?;
-        kubernetes.saw(format_args!(
+        kubernetes.log_step(format_args!(
             "{script}{}; {}",
             said.lines().next().unwrap_or_default(),
-            users.so_far()
+            users.summary()
         ));
         // Nodes look at their StatefulSet all the time, and must not take it for a farewell.
         tokio::time::sleep(Duration::from_secs(10)).await;
     }
-    trow.still_runs(&before).await?;
+    trow.expect_no_restarts(&before).await?;
     let set = kubernetes.api.get("/apis/apps/v1/namespaces/trow/statefulsets/trow").await?;
     let size = &set["spec"]["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"];
     ensure!(size == "200Gi", "the StatefulSet asks for {size}");
@@ -53,6 +53,6 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
         ensure!(size == "200Gi", "{} asks for {size}", claim["metadata"]["name"]);
     }
     trow.kubectl("rollout status statefulset/trow --timeout=60s").await?;
-    kubernetes.saw("the StatefulSet and its claims ask for 200Gi, and the same Pods run");
+    kubernetes.log_step("the StatefulSet and its claims ask for 200Gi, and the same Pods run");
     users.end().await.map(drop)
 }

@@ -5,29 +5,29 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use chaos_tests::kubernetes::{Kubernetes, Release, story};
+use chaos_tests::kubernetes::{Kubernetes, Release, e2e};
 use chaos_tests::wait::until;
 
-const SOON: Duration = Duration::from_secs(60);
+const WAIT_LIMIT: Duration = Duration::from_secs(60);
 const WATCHED: Duration = Duration::from_secs(40);
 const POLICY: &str = "version: 1\ndefault: allow\ndeny: [{ image: docker.io/library/evil }]\n";
 const WEBHOOK: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/trow.trow";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reviews_go_on_within_seconds_after_the_ca_is_replaced() {
-    story(1, Duration::from_secs(400), replaced).await;
+    e2e(1, Duration::from_secs(400), replaced).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pods_elsewhere_start_after_the_namespace_is_deleted() {
-    story(1, Duration::from_secs(600), deleted).await;
+    e2e(1, Duration::from_secs(600), deleted).await;
 }
 
 /// Sets the policy, and waits until it counts.
 async fn is_asked(trow: &Release) -> Result<()> {
     trow.set_policy(POLICY).await?;
-    let denied = async || Ok(!trow.kubernetes().may_run("evil:1").await?);
-    until("the policy counts", SOON, denied).await.map(drop)
+    let denied = async || Ok(!trow.kubernetes().is_admitted("evil:1").await?);
+    until("the policy counts", WAIT_LIMIT, denied).await.map(drop)
 }
 
 async fn replaced(kubernetes: Kubernetes) -> Result<()> {
@@ -42,7 +42,7 @@ async fn replaced(kubernetes: Kubernetes) -> Result<()> {
     let (mut right, mut wrong) = (0, Vec::new());
     while began.elapsed() < WATCHED {
         for (image, may) in [("busybox:local", true), ("evil:1", false)] {
-            match kubernetes.may_run(image).await {
+            match kubernetes.is_admitted(image).await {
                 Ok(verdict) if verdict == may => right += 1,
                 Ok(verdict) => wrong.push((began.elapsed(), format!("{image} may run: {verdict}"))),
                 Err(error) => wrong.push((began.elapsed(), format!("{image}: {error:#}"))),
@@ -50,7 +50,7 @@ async fn replaced(kubernetes: Kubernetes) -> Result<()> {
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    kubernetes.saw(format_args!(
+    kubernetes.log_step(format_args!(
         "{WATCHED:?} after the CA was replaced: {right} right verdicts, and these: {wrong:?}"
     ));
     let last = wrong.last().map_or(Duration::ZERO, |(at, _)| *at);
@@ -64,7 +64,7 @@ async fn replaced(kubernetes: Kubernetes) -> Result<()> {
         let bundle = String::from_utf8(BASE64_STANDARD.decode(bundle)?)?;
         ensure!(bundle.trim() == after.trim(), "{} has another caBundle: {bundle}", webhook["name"]);
     }
-    kubernetes.saw("each caBundle is what `trow webhook ca` prints");
+    kubernetes.log_step("each caBundle is what `trow webhook ca` prints");
     Ok(())
 }
 
@@ -81,14 +81,14 @@ async fn deleted(kubernetes: Kubernetes) -> Result<()> {
         if !kubernetes.api.pods("trow", "").await?.is_empty() {
             last = Instant::now();
         }
-        match kubernetes.may_run("busybox:local").await {
+        match kubernetes.is_admitted("busybox:local").await {
             Ok(_) => judged += 1,
             Err(error) => waited.push((began.elapsed(), format!("{error:#}"))),
         }
         ensure!(began.elapsed() < Duration::from_secs(120), "Trow still runs: {waited:?}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    kubernetes.saw(format_args!(
+    kubernetes.log_step(format_args!(
         "Trow was gone after {:.0?}; meanwhile {judged} Pods elsewhere could be made, and these not: {waited:?}",
         last.duration_since(began)
     ));
@@ -96,7 +96,7 @@ async fn deleted(kubernetes: Kubernetes) -> Result<()> {
     let left = left["webhooks"].as_array().map_or(0, Vec::len);
     ensure!(left == 0, "{left} webhooks are left that nobody answers");
     kubernetes.run_app("after", "busybox:local", None).await?;
-    let took = kubernetes.pod_is_ready("default", "after", SOON).await?;
-    kubernetes.saw(format_args!("a Pod elsewhere runs after {took:.1?}"));
+    let took = kubernetes.pod_is_ready("default", "after", WAIT_LIMIT).await?;
+    kubernetes.log_step(format_args!("a Pod elsewhere runs after {took:.1?}"));
     Ok(())
 }

@@ -11,7 +11,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use chaos_tests::client::{Answer, Client};
+use chaos_tests::client::{Client, Response};
 use chaos_tests::cluster::Plan;
 use chaos_tests::test_cluster::TestCluster;
 use reqwest::Method;
@@ -40,7 +40,7 @@ fn admin(fixture: &TestCluster, node: usize) -> Result<Client> {
     ))
 }
 
-async fn ask(client: &Client, method: Method, path: &str) -> Result<Answer> {
+async fn ask(client: &Client, method: Method, path: &str) -> Result<Response> {
     Ok(client.send(path, client.request(method, path)).await?)
 }
 
@@ -50,9 +50,9 @@ async fn get(client: &Client, path: &str) -> Result<u16> {
 
 /// A client of `node` with the token that `client` gets for `scope`.
 async fn with_token(client: &Client, scope: &str, node: &Client) -> Result<Client> {
-    let answer = ask(client, Method::GET, &format!("/v2/token?scope={scope}")).await?;
-    ensure!(answer.status == 200, "no token: {answer}");
-    let reply: serde_json::Value = serde_json::from_slice(&answer.body)?;
+    let response = ask(client, Method::GET, &format!("/v2/token?scope={scope}")).await?;
+    ensure!(response.status == 200, "no token: {response}");
+    let reply: serde_json::Value = serde_json::from_slice(&response.body)?;
     Ok(node.clone().authorized(&format!("Bearer {}", reply["token"].as_str().context("a token")?)))
 }
 
@@ -64,7 +64,7 @@ fn file(fixture: &TestCluster, name: &str, text: &str) -> Result<String> {
 }
 
 async fn set(fixture: &TestCluster, document: &str) -> Result<()> {
-    fixture.ends(0, &format!("access set {}", file(fixture, "access.yaml", document)?)).await.map(drop)
+    fixture.expect_exit(0, &format!("access set {}", file(fixture, "access.yaml", document)?)).await.map(drop)
 }
 
 /// Runs `trow robot WORDS`, and returns the secret.

@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::client::{Answer, Client};
+use chaos_tests::client::{Client, Response};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::load::Load;
@@ -92,56 +92,56 @@ impl Turn<'_> {
         let query: Vec<String> = tags.iter().map(|tag| format!("tag={tag}")).collect();
         let path = format!("/v2/{REPO}/manifests/{}?{}", image.digest, query.join("&"));
         let request = self.through.request(Method::PUT, &path).header(CONTENT_TYPE, MANIFEST);
-        let answer = self.through.send("PUT manifest", request.body(image.manifest.clone())).await?;
-        ensure!(answer.status == 201, "{answer}");
-        let moved = answer.headers.get_all("oci-tag").iter().count();
+        let response = self.through.send("PUT manifest", request.body(image.manifest.clone())).await?;
+        ensure!(response.status == 201, "{response}");
+        let moved = response.headers.get_all("oci-tag").iter().count();
         ensure!(moved == tags.len(), "OCI-Tag names {moved} of {} tags", tags.len());
         Ok(())
     }
 
-    async fn delete(&self, what: &str) -> Result<Answer> {
+    async fn delete(&self, what: &str) -> Result<Response> {
         let request = self.through.request(Method::DELETE, &format!("/v2/{REPO}/{what}"));
         Ok(self.through.send("DELETE", request.bearer_auth(self.token)).await?)
     }
 
     /// Deletes it, and asks all nodes the moment the answer is there.
     async fn gone(&self, what: &str) -> Result<()> {
-        let answer = self.delete(what).await?;
-        ensure!(answer.status == 202, "DELETE {what}: {answer}");
+        let response = self.delete(what).await?;
+        ensure!(response.status == 202, "DELETE {what}: {response}");
         self.nowhere(what).await
     }
 
     async fn nowhere(&self, what: &str) -> Result<()> {
-        for (node, answer) in self.ask(Method::HEAD, what).await? {
-            ensure!(answer.status == 404, "{what} through {node} after its DELETE: {}", answer.status);
+        for (node, response) in self.ask(Method::HEAD, what).await? {
+            ensure!(response.status == 404, "{what} through {node} after its DELETE: {}", response.status);
         }
         Ok(())
     }
 
     async fn everywhere(&self, what: &str, digest: Option<&Digest>) -> Result<()> {
-        for (node, answer) in self.ask(Method::HEAD, what).await? {
-            ensure!(answer.status == 200, "{what} through {node}: {}", answer.status);
-            let found = answer.header("docker-content-digest").map(str::to_owned);
+        for (node, response) in self.ask(Method::HEAD, what).await? {
+            ensure!(response.status == 200, "{what} through {node}: {}", response.status);
+            let found = response.header("docker-content-digest").map(str::to_owned);
             let expected = digest.map(Digest::to_string);
             ensure!(expected.is_none() || found == expected, "{what} through {node} is {found:?}");
         }
         Ok(())
     }
 
-    async fn ask(&self, method: Method, what: &str) -> Result<Vec<(String, Answer)>> {
+    async fn ask(&self, method: Method, what: &str) -> Result<Vec<(String, Response)>> {
         let path = format!("/v2/{REPO}/{what}");
         let asking = self.nodes.iter().map(async |node| {
-            let answer = node.send(&path, node.request(method.clone(), &path)).await?;
-            Ok((node.node.clone(), answer))
+            let response = node.send(&path, node.request(method.clone(), &path)).await?;
+            Ok((node.node.clone(), response))
         });
         try_join_all(asking).await
     }
 
     /// Every node lists exactly these tags.
     async fn listed(&self, tags: &[String]) -> Result<()> {
-        for (node, answer) in self.ask(Method::GET, "tags/list").await? {
-            ensure!(answer.status == 200, "tags through {node}: {answer}");
-            let body: serde_json::Value = serde_json::from_slice(&answer.body)?;
+        for (node, response) in self.ask(Method::GET, "tags/list").await? {
+            ensure!(response.status == 200, "tags through {node}: {response}");
+            let body: serde_json::Value = serde_json::from_slice(&response.body)?;
             let listed: Vec<String> = serde_json::from_value(body["tags"].clone())?;
             ensure!(listed == tags, "tags through {node}: {listed:?}, not {tags:?}");
         }

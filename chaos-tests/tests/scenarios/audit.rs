@@ -6,7 +6,7 @@ use std::process::Stdio;
 use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::report::scenario;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use chaos_tests::wait::until;
 use chaos_tests::webhook::Webhook;
 use reqwest::Method;
@@ -18,7 +18,7 @@ const REVIEW: &str = include_str!("../../../api/admission/tests/http/reviews/pod
 
 /// What `trow audit` prints with these flags.
 async fn trail(fixture: &TestCluster, flags: &str) -> Result<Vec<Value>> {
-    let said = fixture.ends(0, format!("audit --output json {flags}").trim_end()).await?;
+    let said = fixture.expect_exit(0, format!("audit --output json {flags}").trim_end()).await?;
     let lines: Vec<Value> = said.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
     let ids: BTreeSet<_> = lines.iter().map(|line| format!("{}{}", line["source"], line["id"])).collect();
     ensure!(ids.len() == lines.len(), "an id is told twice:\n{said}");
@@ -55,7 +55,7 @@ async fn until_all_have_the_same(fixture: &TestCluster) -> Result<()> {
     let same = async || {
         Ok(written(fixture, 0)? == written(fixture, 1)? && written(fixture, 0)? == written(fixture, 2)?)
     };
-    until("all nodes have the same changes", SOON, same).await.map(drop)
+    until("all nodes have the same changes", WAIT_LIMIT, same).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -75,7 +75,7 @@ async fn any_node_tells_who_did_what_through_every_node() {
         let printed = async || {
             Ok(std::fs::read_to_string(log).map(|log| changes.lines().all(|line| log.contains(line)))?)
         };
-        until("the changes are on standard output", SOON, printed).await?;
+        until("the changes are on standard output", WAIT_LIMIT, printed).await?;
         fixture.done()
     })
     .await;
@@ -86,8 +86,8 @@ async fn images(fixture: &TestCluster) -> Result<()> {
     image.push(&fixture.nodes[1], "team/app", "v1").await?;
     image.push(&fixture.nodes[2], "team/app", "v2").await?;
     fixture.pulls("team/app", "v1", &image).await?;
-    fixture.ends(0, &format!("delete team/app@{}", image.digest)).await?;
-    fixture.ends(0, &format!("undelete team/app@{}", image.digest)).await?;
+    fixture.expect_exit(0, &format!("delete team/app@{}", image.digest)).await?;
+    fixture.expect_exit(0, &format!("undelete team/app@{}", image.digest)).await?;
     let mut lines = trail(fixture, "--repo team/*").await?;
     let expected = [
         &["image.pushed team/app:v1", "image.pushed team/app:v2"][..],
@@ -119,15 +119,15 @@ async fn refusals(fixture: &TestCluster, webhook: &str) -> Result<()> {
         ("a-password-in-the-wrong-field", "x", "/v2/token", 401),
         ("robot+ci", &secret, "/-/trow/v1/audit", 401),
     ] {
-        let answer =
+        let response =
             node.send("log in", node.request(Method::GET, path).basic_auth(name, Some(password))).await?;
-        ensure!(answer.status == status, "{name} at {path}: {answer}");
+        ensure!(response.status == status, "{name} at {path}: {response}");
     }
     let policy = fixture.cluster.root().join("policy.yaml");
     std::fs::write(&policy, "version: 1\nmode: warn\ndefault: deny\n")?;
-    fixture.ends(0, &format!("policy set {}", policy.display())).await?;
+    fixture.expect_exit(0, &format!("policy set {}", policy.display())).await?;
     let (hook, review) = (&fixture.cluster.nodes[1].client, serde_json::from_str(REVIEW)?);
-    until("a Pod is judged", SOON, async || {
+    until("a Pod is judged", WAIT_LIMIT, async || {
         let (_, bundle, _) = fixture.cluster.admin.run(hook, &["webhook", "ca"]).await?;
         Webhook::new(webhook, &bundle)?.validate(&review).await.map(|_| true)
     })
@@ -148,7 +148,7 @@ async fn refusals(fixture: &TestCluster, webhook: &str) -> Result<()> {
     ensure!(denied.iter().any(is_warned), "{denied:#?}");
     let all = serde_json::to_string(&trail(fixture, "").await?)?;
     ensure!(!all.contains(&secret) && !all.contains("wrong-field") && !all.contains("audit.gap"), "{all}");
-    fixture.says(0, "audit", "access.denied      robot+ci").await
+    fixture.expect_output(0, "audit", "access.denied      robot+ci").await
 }
 
 async fn follow(fixture: &TestCluster) -> Result<()> {
@@ -191,7 +191,7 @@ async fn changes_outlast_kills_a_wiped_node_and_a_recovery_and_what_is_missing_i
         fixture.push("app", "0").await?;
         pushes(&fixture, 1).await?;
         fixture.cluster.nodes[2].kill();
-        until("a push without n3", SOON, async || fixture.push("app", "1").await.map(|_| true)).await?;
+        until("a push without n3", WAIT_LIMIT, async || fixture.push("app", "1").await.map(|_| true)).await?;
         ensure!(has_gap(&pushes(&fixture, 2).await?, "n3 is unreachable"), "a silent node is no gap");
         fixture.cluster.start_all().await?;
         until_all_have_the_same(&fixture).await?;
@@ -209,8 +209,8 @@ async fn changes_outlast_kills_a_wiped_node_and_a_recovery_and_what_is_missing_i
             pushes(&fixture, 3).await?.len() == 5,
             "without a quorum there are three pushes and two gaps"
         );
-        let recovered = async || fixture.ends(0, "recover --lost n2 --lost n3").await.map(|_| true);
-        until("a recovery", SOON, recovered).await?;
+        let recovered = async || fixture.expect_exit(0, "recover --lost n2 --lost n3").await.map(|_| true);
+        until("a recovery", WAIT_LIMIT, recovered).await?;
         fixture.push("app", "3").await?;
         let lines = pushes(&fixture, 4).await?;
         ensure!(

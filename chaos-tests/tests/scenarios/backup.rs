@@ -15,7 +15,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::link::Link;
-use chaos_tests::test_cluster::{SOON, TestCluster};
+use chaos_tests::test_cluster::{TestCluster, WAIT_LIMIT};
 use chaos_tests::wait::until;
 use tokio::process::{Child, Command};
 use trow_raft_types::Digest;
@@ -30,7 +30,8 @@ pub async fn with_webhooks(nodes: usize) -> Result<TestCluster> {
     crate::released::review::listen(&mut cluster)?;
     cluster.start_all().await?;
     let fixture = TestCluster { nodes: cluster.clients(), cluster };
-    until("there is a CA", SOON, async || Ok(fixture.ends(0, "webhook ca").await.is_ok())).await?;
+    until("there is a CA", WAIT_LIMIT, async || Ok(fixture.expect_exit(0, "webhook ca").await.is_ok()))
+        .await?;
     Ok(fixture)
 }
 

@@ -119,9 +119,9 @@ async fn fill() -> Result<()> {
     for row in rows {
         sound(&row["server"]).with_context(|| row.to_string())?;
     }
-    let answer = cluster.nodes[2].client().tags("many/of/r00001").await?;
-    let tags: Value = serde_json::from_slice(&answer.body)?;
-    ensure!(tags["tags"].as_array().is_some_and(|tags| tags.len() == 250), "{answer}: {tags}");
+    let response = cluster.nodes[2].client().tags("many/of/r00001").await?;
+    let tags: Value = serde_json::from_slice(&response.body)?;
+    ensure!(tags["tags"].as_array().is_some_and(|tags| tags.len() == 250), "{response}: {tags}");
     cluster.done();
     Ok(())
 }

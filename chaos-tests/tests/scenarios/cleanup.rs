@@ -12,7 +12,7 @@ use std::{env, io, thread};
 
 use anyhow::{Context, Result, bail, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
-use chaos_tests::disk::{Disk, Room};
+use chaos_tests::disk::{Disk, MountNamespace};
 use chaos_tests::{binary, require};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tempfile::TempDir;
@@ -86,10 +86,10 @@ fn a_frozen_disk_is_thawed_when_its_test_is_killed() -> Result<()> {
         return Ok(());
     }
     if let Some(scratch) = env::var_os(VICTIM).map(PathBuf::from) {
-        let room = Room::new()?;
-        let disk = Disk::new(&room, &scratch.join("disk.img"), 16 << 20, &scratch.join("disk"))?;
-        let _frozen = disk.stall(&room)?;
-        return report_and_wait(&scratch, &room.seen(&disk.mounted).display().to_string());
+        let namespace = MountNamespace::new()?;
+        let disk = Disk::new(&namespace, &scratch.join("disk.img"), 16 << 20, &scratch.join("disk"))?;
+        let _frozen = disk.stall(&namespace)?;
+        return report_and_wait(&scratch, &namespace.seen(&disk.mounted).display().to_string());
     }
     let mut victim = Victim::start()?;
     // The descriptor keeps the disk reachable after the victim's mount namespace is gone.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use chaos_tests::client::{Answer, Client};
+use chaos_tests::client::{Client, Response};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::report::scenario;
@@ -61,7 +61,11 @@ async fn run() -> Result<()> {
         let answers = race(&racers, &wish, &nodes).await.with_context(|| format!("round {round}"))?;
         let won: Vec<usize> = (0..answers.len()).filter(|index| answers[*index].ok()).collect();
         ensure!(won.len() == 1, "round {round}: {} won: {:?}", won.len(), statuses(&answers));
-        ensure!(answers.iter().all(|answer| answer.ok() || answer.status == 412), "{:?}", statuses(&answers));
+        ensure!(
+            answers.iter().all(|response| response.ok() || response.status == 412),
+            "{:?}",
+            statuses(&answers)
+        );
         now = racers[won[0]].wins(&wish)?;
         winners.insert(racers[won[0]].node.node.clone());
     }
@@ -72,24 +76,24 @@ async fn run() -> Result<()> {
     Ok(())
 }
 
-fn statuses(answers: &[Answer]) -> Vec<u16> {
-    answers.iter().map(|answer| answer.status).collect()
+fn statuses(answers: &[Response]) -> Vec<u16> {
+    answers.iter().map(|response| response.status).collect()
 }
 
 /// All racers ask at once; what each was answered. Who wins looks for it through every node before it
 /// returns, while the others may still wait.
-async fn race(racers: &[Arc<Racer>], wish: &Wish, nodes: &[Client]) -> Result<Vec<Answer>> {
+async fn race(racers: &[Arc<Racer>], wish: &Wish, nodes: &[Client]) -> Result<Vec<Response>> {
     let start = Arc::new(Barrier::new(racers.len()));
     let asking = racers.iter().map(|racer| {
         let (racer, wish, start) = (Arc::clone(racer), wish.clone(), Arc::clone(&start));
         let nodes = nodes.to_vec();
         tokio::spawn(async move {
             start.wait().await;
-            let answer = racer.ask(&wish).await?;
-            if answer.ok() {
-                racer.look(&nodes, &wish, &answer).await?;
+            let response = racer.ask(&wish).await?;
+            if response.ok() {
+                racer.look(&nodes, &wish, &response).await?;
             }
-            Ok(answer)
+            Ok(response)
         })
     });
     try_join_all(asking).await?.into_iter().collect()
@@ -110,7 +114,7 @@ impl Racer {
         Ok(Bytes::from(manifest.to_string()))
     }
 
-    async fn ask(&self, wish: &Wish) -> Result<Answer> {
+    async fn ask(&self, wish: &Wish) -> Result<Response> {
         let path = format!("/v2/{REPO}/manifests/{TAG}");
         let request = match wish {
             Wish::Move(round, name, value) => {
@@ -133,15 +137,15 @@ impl Racer {
     }
 
     /// Every node shows what this racer won with `answer`.
-    async fn look(&self, nodes: &[Client], wish: &Wish, answer: &Answer) -> Result<()> {
+    async fn look(&self, nodes: &[Client], wish: &Wish, response: &Response) -> Result<()> {
         let won = self.wins(wish)?;
         let looks = nodes.iter().map(async |node| {
             let seen = node.manifest(REPO, TAG).await?;
             let found = seen.ok().then(|| Digest::sha256(&seen.body));
             ensure!(found == won, "{} shows {found:?}, not {won:?}: {seen}", node.node);
             match won {
-                Some(_) => ensure!(seen.log_id() == answer.log_id(), "{}: {:?}", node.node, seen.log_id()),
-                None => ensure!(seen.status == 404 && seen.log_id() >= answer.log_id(), "{seen}"),
+                Some(_) => ensure!(seen.log_id() == response.log_id(), "{}: {:?}", node.node, seen.log_id()),
+                None => ensure!(seen.status == 404 && seen.log_id() >= response.log_id(), "{seen}"),
             }
             Ok(())
         });

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::conformance::{Run, Totals};
-use chaos_tests::load_balancer::{Front, strict};
+use chaos_tests::load_balancer::{LoadBalancer, strict};
 use chaos_tests::report::scenario;
 use chaos_tests::require;
 
@@ -63,7 +63,7 @@ async fn run(program: PathBuf, nodes: usize, sparse: bool) -> Result<()> {
     // A single node is asked directly, so that the front is no part of what passes.
     let front = match nodes {
         1 => None,
-        _ => Some(Front::start(&cluster.nodes, &results.join("rotation.jsonl")).await?),
+        _ => Some(LoadBalancer::start(&cluster.nodes, &results.join("rotation.jsonl")).await?),
     };
     let registry = front.as_ref().map_or(&cluster.nodes[0].client, |front| &front.address).clone();
     let (token, began) = (token.trim().to_owned(), Instant::now());

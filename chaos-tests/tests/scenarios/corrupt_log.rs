@@ -9,7 +9,7 @@ use chaos_tests::cluster::Plan;
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use chaos_tests::wait::until;
 use rustix::process::Signal;
 
@@ -47,18 +47,18 @@ fn wal_has(dir: &Path, text: &str) -> bool {
 async fn start(nodes: usize) -> Result<(TestCluster, Image)> {
     let fixture = TestCluster::start(Plan::of(nodes)).await?;
     let image = fixture.push("shop", "first").await?;
-    until("the write-ahead files are in use", SOON, async || {
+    until("the write-ahead files are in use", WAIT_LIMIT, async || {
         fixture.nodes[0].put_manifest("shop", "warm-up", MANIFEST, image.manifest.clone()).await?;
         Ok(fixture.cluster.nodes.iter().all(|node| wal_has(&node.data_dir, "warm-up")))
     })
     .await?;
-    fixture.cluster.settled(SOON).await?;
+    fixture.cluster.settled(WAIT_LIMIT).await?;
     Ok((fixture, image))
 }
 
 async fn push_tag(fixture: &TestCluster, through: usize, tag: &str, image: &Image) -> Result<()> {
-    let answer = fixture.nodes[through].put_manifest("shop", tag, MANIFEST, image.manifest.clone()).await?;
-    ensure!(answer.status == 201, "{answer}");
+    let response = fixture.nodes[through].put_manifest("shop", tag, MANIFEST, image.manifest.clone()).await?;
+    ensure!(response.status == 201, "{response}");
     Ok(())
 }
 
@@ -68,13 +68,13 @@ async fn status_says(fixture: &TestCluster, through: usize, text: &str) -> Resul
             fixture.cluster.admin.run(&fixture.cluster.nodes[through].client, &["cluster", "status"]).await?;
         Ok(out.contains(text))
     };
-    until(&format!("the status says {text:?}"), SOON, says).await.map(drop)
+    until(&format!("the status says {text:?}"), WAIT_LIMIT, says).await.map(drop)
 }
 
 /// The node exits and recommends the repair. Then it is started with that.
 fn repair(node: &mut Node) -> Result<()> {
     node.start()?;
-    ensure!(node.wait(SOON)?.and_then(|status| status.code()) == Some(1));
+    ensure!(node.wait(WAIT_LIMIT)?.and_then(|status| status.code()) == Some(1));
     let said = node.log_tail(3);
     ensure!(said.contains("--repair-log") && said.contains("Keep the data directory"), "{said}");
     node.command.push("--repair-log".to_owned());
@@ -85,7 +85,7 @@ fn repair(node: &mut Node) -> Result<()> {
 async fn a_follower_that_lost_its_last_entries_elects_no_leader_without_them() {
     scenario("log-tail-election", LIMIT, async {
         let (mut fixture, image) = start(3).await?;
-        let leader = fixture.cluster.leader(SOON).await?;
+        let leader = fixture.cluster.leader(WAIT_LIMIT).await?;
         let (corrupted, absent) = ((leader + 1) % 3, (leader + 2) % 3);
         fixture.cluster.nodes[absent].kill();
         push_tag(&fixture, leader, TAG, &image).await?;
@@ -97,12 +97,12 @@ async fn a_follower_that_lost_its_last_entries_elects_no_leader_without_them() {
         fixture.cluster.nodes[absent].start()?;
         status_says(&fixture, absent, "abstains from elections").await?;
         // This waits for a leader for longer than an election takes.
-        let answer =
+        let response =
             fixture.nodes[absent].put_manifest("shop", "x", MANIFEST, image.manifest.clone()).await?;
-        ensure!(answer.status == 503, "a leader was elected without the entry: {answer}");
+        ensure!(response.status == 503, "a leader was elected without the entry: {response}");
 
         fixture.cluster.nodes[leader].start()?;
-        fixture.cluster.healthy(SOON).await?;
+        fixture.cluster.healthy(WAIT_LIMIT).await?;
         fixture.pulls("shop", TAG, &image).await?;
         fixture.done()
     })
@@ -113,19 +113,19 @@ async fn a_follower_that_lost_its_last_entries_elects_no_leader_without_them() {
 async fn a_leader_sends_lost_entries_again_and_the_follower_votes_again() {
     scenario("log-tail-follower", LIMIT, async {
         let (mut fixture, image) = start(3).await?;
-        let leader = fixture.cluster.leader(SOON).await?;
+        let leader = fixture.cluster.leader(WAIT_LIMIT).await?;
         let corrupted = (leader + 1) % 3;
         push_tag(&fixture, leader, TAG, &image).await?;
-        fixture.cluster.healthy(SOON).await?;
+        fixture.cluster.healthy(WAIT_LIMIT).await?;
         fixture.cluster.nodes[corrupted].kill();
         lose_tail(&fixture.cluster.nodes[corrupted])?;
         fixture.cluster.nodes[corrupted].start()?;
-        fixture.cluster.healthy(SOON).await?;
+        fixture.cluster.healthy(WAIT_LIMIT).await?;
         fixture.pulls("shop", TAG, &image).await?;
 
         fixture.cluster.nodes[leader].kill();
         let is_elected = async || Ok(push_tag(&fixture, corrupted, "after", &image).await.is_ok());
-        until("the other two elect a leader", SOON, is_elected).await?;
+        until("the other two elect a leader", WAIT_LIMIT, is_elected).await?;
         fixture.done()
     })
     .await;
@@ -141,7 +141,7 @@ async fn the_only_node_corrects_a_flipped_bit_and_reports_a_lost_tail() {
         fixture.cluster.start_all().await?;
         fixture.pulls("shop", "flipped", &image).await?;
 
-        until("the write-ahead file is in use again", SOON, async || {
+        until("the write-ahead file is in use again", WAIT_LIMIT, async || {
             push_tag(&fixture, 0, TAG, &image).await?;
             Ok(wal_has(&fixture.cluster.nodes[0].data_dir, TAG))
         })
@@ -150,7 +150,7 @@ async fn the_only_node_corrects_a_flipped_bit_and_reports_a_lost_tail() {
         lose_tail(&fixture.cluster.nodes[0])?;
         fixture.cluster.nodes[0].start()?;
         status_says(&fixture, 0, "may have lost the changes after log entry").await?;
-        fixture.says(1, "cluster wait --for healthy --timeout 1s", "may have lost").await?;
+        fixture.expect_output(1, "cluster wait --for healthy --timeout 1s", "may have lost").await?;
         fixture.done()
     })
     .await;
@@ -163,10 +163,10 @@ async fn the_only_node_keeps_its_images_when_its_log_is_deleted() {
         push_tag(&fixture, 0, TAG, &image).await?;
         let node = &mut fixture.cluster.nodes[0];
         node.signal(Signal::TERM);
-        node.wait(SOON)?;
+        node.wait(WAIT_LIMIT)?;
         fs::remove_file(node.data_dir.join("raft/log.redb"))?;
         repair(node)?;
-        node.ready(SOON).await?;
+        node.ready(WAIT_LIMIT).await?;
         fixture.pulls("shop", TAG, &image).await?;
         fixture.push("shop", "after").await?;
         fixture.done()
@@ -187,22 +187,22 @@ async fn the_scrub_reports_a_log_that_became_corrupt_and_a_repair_keeps_the_memb
         for later in 0..30 {
             push_tag(&fixture, 0, &format!("later-{later}"), &image).await?;
         }
-        fixture.cluster.healthy(SOON).await?;
+        fixture.cluster.healthy(WAIT_LIMIT).await?;
         let before = ids(&fixture).await?;
         fixture.cluster.nodes[2].kill();
         fixture.cluster.nodes[2].start()?;
-        fixture.cluster.healthy(SOON).await?;
+        fixture.cluster.healthy(WAIT_LIMIT).await?;
 
         corrupt(&fixture.cluster.nodes[2], "log.redb", TAG, 1)?;
-        fixture.ends(1, "scrub").await?;
+        fixture.expect_exit(1, "scrub").await?;
         status_says(&fixture, 0, "has a corrupt Raft log").await.or_else(|error| {
             // The node exits if it needs that page first.
             if fixture.cluster.nodes[2].is_running() { Err(error) } else { Ok(()) }
         })?;
         fixture.cluster.nodes[2].signal(Signal::TERM);
-        fixture.cluster.nodes[2].wait(SOON)?;
+        fixture.cluster.nodes[2].wait(WAIT_LIMIT)?;
         repair(&mut fixture.cluster.nodes[2])?;
-        fixture.cluster.healthy(SOON).await?;
+        fixture.cluster.healthy(WAIT_LIMIT).await?;
         fixture.pulls("shop", TAG, &image).await?;
         ensure!(ids(&fixture).await? == before, "the node has another id");
         ensure!(fixture.cluster.nodes[2].data_dir.join("raft/corrupt-logs/1/log.redb").exists());
@@ -219,14 +219,17 @@ async fn a_recovery_warns_that_the_survivors_own_log_lost_entries() {
         let node = &mut fixture.cluster.nodes[0];
         // It saves its state machine when it stops, and so knows all members without its log.
         node.signal(Signal::TERM);
-        node.wait(SOON)?;
+        node.wait(WAIT_LIMIT)?;
         OpenOptions::new().write(true).open(node.data_dir.join("raft/log.redb"))?.set_len(5000)?;
         repair(node)?;
         let warns = async || {
-            Ok(fixture.says(0, "recover --dry-run", "WARNING: the log of n1 was corrupt").await.is_ok())
+            Ok(fixture
+                .expect_output(0, "recover --dry-run", "WARNING: the log of n1 was corrupt")
+                .await
+                .is_ok())
         };
-        until("the dry run warns", SOON, warns).await?;
-        fixture.says(0, "recover --lost n2 --lost n3", "which the log of n1 may have lost").await?;
+        until("the dry run warns", WAIT_LIMIT, warns).await?;
+        fixture.expect_output(0, "recover --lost n2 --lost n3", "which the log of n1 may have lost").await?;
         fixture.done()
     })
     .await;

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::content::Content;
-use chaos_tests::fault::{Damage, damage};
+use chaos_tests::fault::{Corruption, damage};
 use chaos_tests::image::Image;
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
 use chaos_tests::strace::Strace;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use chaos_tests::wait::until;
 use chaos_tests::{metrics, require};
 use trow_raft_types::Digest;
@@ -31,9 +31,13 @@ async fn run() -> Result<()> {
     let mut cluster = Cluster::start(Plan::of(3)).await?;
     let nodes = cluster.clients();
     let mut blobs = Vec::new();
-    for how in
-        [Damage::Flip(AT), Damage::Truncate(AT), Damage::Zero(AT, 4096), Damage::Flip(0), Damage::Truncate(0)]
-    {
+    for how in [
+        Corruption::Flip(AT),
+        Corruption::Truncate(AT),
+        Corruption::Zero(AT, 4096),
+        Corruption::Flip(0),
+        Corruption::Truncate(0),
+    ] {
         let content = Content::random(LEN);
         let digest = content.digest();
         ensure!(nodes[0].push_blob(REPO, content, &digest).await?.status == 201, "the push fails");
@@ -71,7 +75,7 @@ async fn run() -> Result<()> {
     // As after `rm -r quarantine/*`.
     std::fs::remove_dir_all(node.data_dir.join("quarantine/sha256"))?;
     let (_, content, digest) = &blobs[0];
-    damage(&file(node, digest), Damage::Flip(0))?;
+    damage(&file(node, digest), Corruption::Flip(0))?;
     // It finds the damage. What a pull may give is checked above.
     let _ = client.pull_blob(REPO, digest).await;
     heals(node, digest, content).await.context("after the quarantine was emptied")?;
@@ -96,15 +100,15 @@ async fn transient_errors() -> Result<()> {
     let files: Vec<PathBuf> = image.blobs.iter().map(|(digest, _)| node.file_of(digest)).collect();
     let log = fixture.cluster.root().join("strace.log");
     let errors = Strace::fail_blob_reads(node.pid().context("a pid")?, &log, &files)?;
-    fixture.says(1, "scrub", "aborted the scrub").await?;
+    fixture.expect_output(1, "scrub", "aborted the scrub").await?;
     ensure!(fixture.files(&image) == files.len() && walk(&node.data_dir.join("quarantine")).is_empty());
     for name in ["trow_blob_read_errors_total", "trow_unreadable_blobs"] {
-        until(name, SOON, async || Ok(metrics::read(node, name, &[]).await? > 0.0)).await?;
+        until(name, WAIT_LIMIT, async || Ok(metrics::read(node, name, &[]).await? > 0.0)).await?;
     }
     drop(errors);
     fixture.pulls(REPO, "1", &image).await?;
-    fixture.ends(0, "scrub").await?;
-    fixture.cluster.settled(SOON).await?;
+    fixture.expect_exit(0, "scrub").await?;
+    fixture.cluster.settled(WAIT_LIMIT).await?;
     fixture.done()
 }
 
@@ -124,9 +128,9 @@ async fn permanent_error() -> Result<()> {
     let (inode, log) = (file.metadata()?.ino(), fixture.cluster.root().join("strace.log"));
     let errors = Strace::fail_blob_reads(node.pid().context("a pid")?, &log, std::slice::from_ref(&file))?;
     fixture.pulls(REPO, "1", &image).await?;
-    until("the file is replaced", SOON, async || Ok(file.metadata()?.ino() != inode)).await?;
+    until("the file is replaced", WAIT_LIMIT, async || Ok(file.metadata()?.ino() != inode)).await?;
     drop(errors);
-    fixture.cluster.settled(SOON).await?;
+    fixture.cluster.settled(WAIT_LIMIT).await?;
     fixture.done()
 }
 

@@ -12,7 +12,7 @@ use chaos_tests::audit;
 use chaos_tests::client::{Client, http, location};
 use chaos_tests::cluster::Cluster;
 use chaos_tests::content::Content;
-use chaos_tests::fault::{Damage, damage};
+use chaos_tests::fault::{Corruption, damage};
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::load::Acked;
 use chaos_tests::metrics;
@@ -35,14 +35,14 @@ async fn disks_without_inodes_answer_507_and_recover_by_themselves() {
 }
 
 async fn no_inodes() -> Result<()> {
-    let (mut cluster, room, disks) = on_small_disks().await?;
+    let (mut cluster, namespace, disks) = on_small_disks().await?;
     let (nodes, mut acked) = (cluster.clients(), Vec::new());
     let kept = push_until_taken(&nodes[0], &mut acked).await?;
     cluster.settled(WAIT).await?;
     // First only the headroom is left, then somebody else takes that too.
     for leave in [50, 0] {
         for disk in &disks {
-            use_inodes(&room.seen(&disk.mounted).join(format!("filler{leave}")), leave)?;
+            use_inodes(&namespace.seen(&disk.mounted).join(format!("filler{leave}")), leave)?;
         }
         for node in &nodes {
             let status = Image::random(&[100_000]).push(node, REPO, "refused").await?.status;
@@ -60,7 +60,7 @@ async fn no_inodes() -> Result<()> {
         }
     }
     for disk in &disks {
-        fs::remove_dir_all(room.seen(&disk.mounted).join("filler50"))?;
+        fs::remove_dir_all(namespace.seen(&disk.mounted).join("filler50"))?;
     }
     push_until_taken(&nodes[1], &mut acked).await?;
     has_everything(cluster, &acked).await
@@ -74,15 +74,16 @@ async fn a_damaged_blob_on_a_disk_without_inodes_stops_counting_as_a_copy() {
 }
 
 async fn damage_without_inodes() -> Result<()> {
-    let (mut cluster, room, disks) = on_small_disks().await?;
+    let (mut cluster, namespace, disks) = on_small_disks().await?;
     let (client, content) = (&cluster.clients()[0], Content::random(300_000));
     let digest = content.digest();
     ensure!(client.push_blob(REPO, content, &digest).await?.status == 201, "the push fails");
     cluster.settled(WAIT).await?;
-    let (file, filler) = (cluster.nodes[0].file_of(&digest), room.seen(&disks[0].mounted).join("filler"));
+    let (file, filler) =
+        (cluster.nodes[0].file_of(&digest), namespace.seen(&disks[0].mounted).join("filler"));
     use_inodes(&filler, 0)?;
 
-    damage(&file, Damage::Flip(0))?;
+    damage(&file, Corruption::Flip(0))?;
     let pulled = client.pull_blob(REPO, &digest).await?;
     ensure!(pulled.status == 200 && pulled.digest == digest, "the pull gives {pulled:?}");
     ensure!(fs::read(&file).map_or(true, |bytes| bytes == content.bytes()), "the damaged file stays");
@@ -104,12 +105,12 @@ async fn a_leader_whose_disk_turns_read_only_ends_and_the_others_go_on() {
 }
 
 async fn read_only() -> Result<()> {
-    let (mut cluster, room, disks) = on_small_disks().await?;
+    let (mut cluster, namespace, disks) = on_small_disks().await?;
     let (nodes, mut acked) = (cluster.clients(), Vec::new());
     let leader = cluster.leader(WAIT).await?;
     push_until_taken(&nodes[leader], &mut acked).await?;
 
-    disks[leader].turn_read_only(&room)?;
+    disks[leader].turn_read_only(&namespace)?;
     push_until_taken(&nodes[(leader + 1) % 3], &mut acked).await?;
     let node = &mut cluster.nodes[leader];
     let status = node.wait(WAIT).context("the node goes on with a read-only disk")?;
@@ -117,7 +118,7 @@ async fn read_only() -> Result<()> {
     ensure!(status.and_then(|status| status.code()) == Some(1), "it ended with {status:?}:\n{log}");
     ensure!(log.contains("failed, exiting"), "it does not say why:\n{log}");
 
-    disks[leader].power_on(&room)?;
+    disks[leader].power_on(&namespace)?;
     node.start()?;
     has_everything(cluster, &acked).await
 }
@@ -130,14 +131,14 @@ async fn pushes_go_on_while_the_disk_of_a_follower_or_of_the_leader_stalls() {
 }
 
 async fn stalled() -> Result<()> {
-    let (mut cluster, room, disks) = on_small_disks().await?;
+    let (mut cluster, namespace, disks) = on_small_disks().await?;
     let (nodes, mut acked) = (cluster.clients(), Vec::new());
     for (role, after_leader) in [("a follower", 1), ("the leader", 0)] {
         let slow = (cluster.leader(WAIT).await? + after_leader) % 3;
         let other = (slow + 1) % 3;
         let others = [nodes[other].clone(), nodes[(slow + 2) % 3].clone()];
         let open = mirrored_on(&cluster.nodes[slow], &others[0]).await?;
-        let stalled = disks[slow].stall(&room)?;
+        let stalled = disks[slow].stall(&namespace)?;
 
         let rest = Content::random(100_000);
         let ended = others[0].finish_upload(&open, rest, &rest.digest()).await?;
@@ -198,7 +199,7 @@ pub fn use_inodes(dir: &Path, leave: u64) -> Result<()> {
 async fn push_until_taken(node: &Client, acked: &mut Vec<Acked>) -> Result<Image> {
     let (image, until) = (Image::random(&[100_000]), Instant::now() + WAIT);
     loop {
-        match image.push(node, REPO, &format!("t{}", acked.len())).await.map(|answer| answer.status) {
+        match image.push(node, REPO, &format!("t{}", acked.len())).await.map(|response| response.status) {
             Ok(201) => break,
             other if Instant::now() > until => bail!("no push is taken: {other:?}"),
             other => eprintln!("a push is tried again after {other:?}"),

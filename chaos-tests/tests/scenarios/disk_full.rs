@@ -8,12 +8,12 @@ use chaos_tests::audit;
 use chaos_tests::client::Client;
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::content::Content;
-use chaos_tests::disk::{Disk, Room};
+use chaos_tests::disk::{Disk, MountNamespace};
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::load::Acked;
 use chaos_tests::report::scenario;
 use chaos_tests::require;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 
 use crate::disk_faults::use_inodes;
 
@@ -29,24 +29,24 @@ async fn a_full_disk_answers_507_and_recovers_by_itself() {
 }
 
 /// Three nodes that have a disk each, with few inodes.
-pub async fn on_small_disks() -> Result<(Cluster, Room, Vec<Disk>)> {
-    let (mut cluster, room) = (Cluster::prepare(Plan::of(3)).await?, Room::new()?);
+pub async fn on_small_disks() -> Result<(Cluster, MountNamespace, Vec<Disk>)> {
+    let (mut cluster, namespace) = (Cluster::prepare(Plan::of(3)).await?, MountNamespace::new()?);
     let root = cluster.root().to_owned();
     let mut disks = Vec::new();
     for node in &mut cluster.nodes {
         let data_dir = node.data_dir.clone();
         let image = root.join(format!("{}.img", node.name));
-        disks.push(Disk::with_flags(&room, &image, DISK, &data_dir, &["-N", "4096"])?);
-        node.command = [room.enter(), std::mem::take(&mut node.command)].concat();
-        node.data_dir = room.seen(&data_dir);
+        disks.push(Disk::with_flags(&namespace, &image, DISK, &data_dir, &["-N", "4096"])?);
+        node.command = [namespace.enter(), std::mem::take(&mut node.command)].concat();
+        node.data_dir = namespace.seen(&data_dir);
     }
     cluster.start_all().await?;
-    Ok((cluster, room, disks))
+    Ok((cluster, namespace, disks))
 }
 
 async fn run() -> Result<()> {
     // All three nodes have small disks: with one full node alone, others would take what it refuses.
-    let (mut cluster, room, disks) = on_small_disks().await?;
+    let (mut cluster, namespace, disks) = on_small_disks().await?;
     let nodes = cluster.clients();
     let kept = Image::random(&[LAYER]);
     ensure!(kept.push(&nodes[0], REPO, "kept").await?.status == 201, "the first push fails");
@@ -56,7 +56,7 @@ async fn run() -> Result<()> {
 
     // Somebody else fills most of each disk.
     for disk in &disks {
-        let filler = room.seen(&disk.mounted).join("filler");
+        let filler = namespace.seen(&disk.mounted).join("filler");
         fill(&filler, 60 << 20)?;
     }
     let refused = push_until_full(&nodes, &mut acked).await?;
@@ -65,7 +65,7 @@ async fn run() -> Result<()> {
 
     // Not even the headroom is left: consensus lives on what it set aside.
     for disk in &disks {
-        fill(&room.seen(&disk.mounted).join("filler2"), 0)?;
+        fill(&namespace.seen(&disk.mounted).join("filler2"), 0)?;
     }
     let content = Content::random(LAYER);
     let refused = nodes[1].push_blob(REPO, content, &content.digest()).await?;
@@ -83,17 +83,17 @@ async fn run() -> Result<()> {
 
     for disk in &disks {
         for filler in ["filler", "filler2"] {
-            std::fs::remove_file(room.seen(&disk.mounted).join(filler))?;
+            std::fs::remove_file(namespace.seen(&disk.mounted).join(filler))?;
         }
     }
     let until = Instant::now() + Duration::from_secs(30);
     loop {
         let image = Image::random(&[LAYER]);
-        let answer = image.push(&nodes[1], REPO, "after").await?;
-        if answer.status == 201 {
+        let response = image.push(&nodes[1], REPO, "after").await?;
+        if response.status == 201 {
             break;
         }
-        ensure!(Instant::now() < until, "pushes are answered {} 30 s after there is room", answer.status);
+        ensure!(Instant::now() < until, "pushes are answered {} 30 s after there is room", response.status);
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     cluster.settled(Duration::from_secs(120)).await?;
@@ -110,11 +110,11 @@ async fn a_node_without_a_free_byte_or_inode_restarts_and_collects_garbage() {
 }
 
 async fn nothing_free() -> Result<()> {
-    let (mut cluster, room) = (Cluster::prepare(Plan::of(1)).await?, Room::new()?);
+    let (mut cluster, namespace) = (Cluster::prepare(Plan::of(1)).await?, MountNamespace::new()?);
     let (image, node) = (cluster.root().join("disk.img"), &mut cluster.nodes[0]);
-    let disk = Disk::with_flags(&room, &image, 200 << 20, &node.data_dir, &["-N", "2048"])?;
-    node.command = [room.enter(), std::mem::take(&mut node.command)].concat();
-    node.data_dir = room.seen(&disk.mounted);
+    let disk = Disk::with_flags(&namespace, &image, 200 << 20, &node.data_dir, &["-N", "2048"])?;
+    node.command = [namespace.enter(), std::mem::take(&mut node.command)].concat();
+    node.data_dir = namespace.seen(&disk.mounted);
     cluster.start_all().await?;
     let mut fixture = TestCluster { nodes: cluster.clients(), cluster };
     let kept = fixture.push("kept", "1").await?;
@@ -134,9 +134,9 @@ async fn nothing_free() -> Result<()> {
         while rest.write_all(&[0; 512]).is_ok() {}
         drop(rest);
         node.start()?;
-        node.ready(SOON).await?;
-        fixture.ends(0, &format!("delete old{round}")).await?;
-        fixture.says(0, "gc run --now", "collected 2 blobs").await?;
+        node.ready(WAIT_LIMIT).await?;
+        fixture.expect_exit(0, &format!("delete old{round}")).await?;
+        fixture.expect_output(0, "gc run --now", "collected 2 blobs").await?;
         fixture.until_gone(image).await?;
         fixture.pulls("kept", "1", &kept).await?;
     }
@@ -163,13 +163,13 @@ fn fill(file: &std::path::Path, leave: u64) -> Result<()> {
 }
 
 /// Pushes blobs through each node in turn until one is refused; the refusal.
-async fn push_until_full(nodes: &[Client], acked: &mut Vec<Acked>) -> Result<chaos_tests::client::Answer> {
+async fn push_until_full(nodes: &[Client], acked: &mut Vec<Acked>) -> Result<chaos_tests::client::Response> {
     for turn in 0..200 {
         let content = Content::random(LAYER);
         let digest = content.digest();
-        let answer = nodes[turn % 3].push_blob(REPO, content, &digest).await?;
-        if answer.status != 201 {
-            return Ok(answer);
+        let response = nodes[turn % 3].push_blob(REPO, content, &digest).await?;
+        if response.status != 201 {
+            return Ok(response);
         }
         acked.push(Acked::Blob(REPO.to_owned(), digest));
     }

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::metrics;
 use chaos_tests::report::scenario;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use chaos_tests::wait::until;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
@@ -33,7 +33,7 @@ impl Receiver {
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 // A sender may be killed in the middle.
-                let _ = serving.answer(stream).await;
+                let _ = serving.response(stream).await;
             }
         });
         Ok((
@@ -42,7 +42,7 @@ impl Receiver {
         ))
     }
 
-    async fn answer(&self, stream: TcpStream) -> Result<()> {
+    async fn response(&self, stream: TcpStream) -> Result<()> {
         let (mut stream, mut head) = (BufReader::new(stream), String::new());
         while !head.ends_with("\r\n\r\n") {
             ensure!(stream.read_line(&mut head).await? > 0, "the request ends early");
@@ -71,7 +71,7 @@ impl Receiver {
     }
 
     async fn until_it_has(&self, tag: &str) -> Result<()> {
-        until("the event arrives", SOON, async || Ok(self.tags().iter().any(|has| has == tag)))
+        until("the event arrives", WAIT_LIMIT, async || Ok(self.tags().iter().any(|has| has == tag)))
             .await
             .map(drop)
     }
@@ -95,19 +95,21 @@ async fn run() -> Result<()> {
     fixture.push("app", "2").await?;
     fixture.push("app", "3").await?;
     steady.until_it_has("3").await?;
-    let leader = fixture.cluster.leader(SOON).await?;
+    let leader = fixture.cluster.leader(WAIT_LIMIT).await?;
     let read =
         async |name, labels: &[&str]| metrics::read(&fixture.cluster.nodes[leader], name, labels).await;
-    until("a failure is counted", SOON, async || {
+    until("a failure is counted", WAIT_LIMIT, async || {
         Ok(read("trow_events_failures_total", &["flaky"]).await? > 0.0)
     })
     .await?;
     ensure!(read("trow_events_waiting_since_timestamp_seconds", &["flaky"]).await? > 0.0, "nothing waits");
     // Once the blobs have their copies, the next entry is the one with the positions.
-    fixture.cluster.settled(SOON).await?;
+    fixture.cluster.settled(WAIT_LIMIT).await?;
     let applied = read("trow_raft_applied_index", &[]).await?;
-    until("positions are agreed", SOON, async || Ok(read("trow_raft_applied_index", &[]).await? > applied))
-        .await?;
+    until("positions are agreed", WAIT_LIMIT, async || {
+        Ok(read("trow_raft_applied_index", &[]).await? > applied)
+    })
+    .await?;
 
     fixture.cluster.nodes[leader].kill();
     flaky.is_failing.store(false, Relaxed);
@@ -126,7 +128,7 @@ async fn run() -> Result<()> {
         receiver.until_it_has("4").await?;
     }
     ensure!(late.tags() == ["4"], "a new receiver is sent what was before it: {:?}", late.tags());
-    let trail = fixture.ends(0, "audit --type image.pushed --output json").await?;
+    let trail = fixture.expect_exit(0, "audit --type image.pushed --output json").await?;
     for event in [&flaky, &steady].iter().flat_map(|receiver| receiver.taken.lock().unwrap().clone()) {
         ensure!(trail.contains(&event.to_string()), "{event} is not as in the trail");
     }
@@ -154,8 +156,8 @@ async fn set_aside() -> Result<()> {
         fixture.push("app", tag).await?;
     }
     sink.until_it_has("1").await?;
-    fixture.cluster.settled(SOON).await?;
-    let leader = fixture.cluster.leader(SOON).await?;
+    fixture.cluster.settled(WAIT_LIMIT).await?;
+    let leader = fixture.cluster.leader(WAIT_LIMIT).await?;
     let read =
         async |name, labels: &[&str]| metrics::read(&fixture.cluster.nodes[leader], name, labels).await;
     ensure!(read("trow_events_set_aside", &["picky"]).await? == 2.0, "the events are not counted");
@@ -164,7 +166,7 @@ async fn set_aside() -> Result<()> {
         let (_, last) = line.split_once("committed event delivery positions")?.1.split_once("last=")?;
         last.split_whitespace().next()?.parse::<u64>().ok()
     };
-    until("the position is committed", SOON, async || {
+    until("the position is committed", WAIT_LIMIT, async || {
         Ok(std::fs::read_to_string(&fixture.cluster.nodes[leader].log)?.lines().filter_map(position).max()
             >= accepted)
     })

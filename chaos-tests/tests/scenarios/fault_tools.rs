@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use chaos_tests::disk::{Disk, Room};
-use chaos_tests::fault::{Damage, damage};
+use chaos_tests::disk::{Disk, MountNamespace};
+use chaos_tests::fault::{Corruption, damage};
 use chaos_tests::require;
 use chaos_tests::strace::Strace;
 use rustix::process::Pid;
@@ -31,25 +31,26 @@ fn a_power_cut_keeps_what_was_synced_and_nothing_else() {
         return;
     }
     let scratch = tempfile::tempdir().unwrap();
-    let room = Room::new().unwrap();
+    let namespace = MountNamespace::new().unwrap();
     let disk =
-        Disk::new(&room, &scratch.path().join("disk.img"), 64 << 20, &scratch.path().join("disk")).unwrap();
-    let seen = room.seen(&disk.mounted);
+        Disk::new(&namespace, &scratch.path().join("disk.img"), 64 << 20, &scratch.path().join("disk"))
+            .unwrap();
+    let seen = namespace.seen(&disk.mounted);
 
     write(&seen.join("synced"), true);
     write(&seen.join("staged"), true);
     sync_directory(&seen);
     write(&seen.join("unsynced"), false);
     fs::rename(seen.join("staged"), seen.join("renamed")).unwrap();
-    disk.cut(&room).unwrap();
+    disk.cut(&namespace).unwrap();
     assert!(fs::write(seen.join("after"), b"x").is_err(), "the disk takes writes after the cut");
-    disk.power_on(&room).unwrap();
+    disk.power_on(&namespace).unwrap();
 
     assert_eq!(fs::read(seen.join("synced")).unwrap(), b"acknowledged");
     assert!(!seen.join("unsynced").exists(), "a file nobody synced is there");
     assert!(seen.join("staged").exists(), "a rename whose directory nobody synced is not undone");
     assert!(!seen.join("renamed").exists());
-    drop(room);
+    drop(namespace);
     let mounts = fs::read_to_string("/proc/mounts").unwrap();
     assert!(!mounts.contains(&scratch.path().display().to_string()), "a mount is left behind");
 }
@@ -60,10 +61,11 @@ fn a_small_disk_is_full_and_has_room_again() {
         return;
     }
     let scratch = tempfile::tempdir().unwrap();
-    let room = Room::new().unwrap();
+    let namespace = MountNamespace::new().unwrap();
     let disk =
-        Disk::new(&room, &scratch.path().join("disk.img"), 32 << 20, &scratch.path().join("disk")).unwrap();
-    let filler = room.seen(&disk.mounted).join("filler");
+        Disk::new(&namespace, &scratch.path().join("disk.img"), 32 << 20, &scratch.path().join("disk"))
+            .unwrap();
+    let filler = namespace.seen(&disk.mounted).join("filler");
     let full = fs::write(&filler, vec![0; 40 << 20]).and_then(|()| File::open(&filler)?.sync_all());
     assert_eq!(full.unwrap_err().kind(), std::io::ErrorKind::StorageFull);
     fs::remove_file(&filler).unwrap();
@@ -76,17 +78,19 @@ fn faults_are_rejected_on_a_disk_that_is_not_mounted() {
         return;
     }
     let scratch = tempfile::tempdir().unwrap();
-    let (room, dir) = (Room::new().unwrap(), scratch.path());
+    let (namespace, dir) = (MountNamespace::new().unwrap(), scratch.path());
     // If the check is broken, the faults hit this outer disk instead of the machine's.
-    let outer = Disk::new(&room, &dir.join("outer.img"), 16 << 20, &dir.join("outer")).unwrap();
-    let inner = Disk::new(&room, &dir.join("inner.img"), 16 << 20, &outer.mounted.join("inner")).unwrap();
-    inner.unmount(&room).unwrap();
+    let outer = Disk::new(&namespace, &dir.join("outer.img"), 16 << 20, &dir.join("outer")).unwrap();
+    let inner =
+        Disk::new(&namespace, &dir.join("inner.img"), 16 << 20, &outer.mounted.join("inner")).unwrap();
+    inner.unmount(&namespace).unwrap();
 
-    for result in [inner.stall(&room).map(drop), inner.turn_read_only(&room), inner.cut(&room)] {
+    for result in [inner.stall(&namespace).map(drop), inner.turn_read_only(&namespace), inner.cut(&namespace)]
+    {
         let error = result.unwrap_err().to_string();
         assert!(error.contains("is not a loop mount"), "{error}");
     }
-    write(&room.seen(&outer.mounted).join("intact"), true);
+    write(&namespace.seen(&outer.mounted).join("intact"), true);
 }
 
 /// Writes and syncs two files in turn, and notes in a third how each went.
@@ -184,7 +188,7 @@ fn a_damaged_file_has_one_bit_turned_or_a_part_gone() {
         damage(&file, how).unwrap();
         fs::read(&file).unwrap()
     };
-    assert_eq!(damaged(Damage::Flip(2)), [7, 7, 6, 7, 7, 7, 7, 7]);
-    assert_eq!(damaged(Damage::Truncate(3)), [7; 3]);
-    assert_eq!(damaged(Damage::Zero(1, 2)), [7, 0, 0, 7, 7, 7, 7, 7]);
+    assert_eq!(damaged(Corruption::Flip(2)), [7, 7, 6, 7, 7, 7, 7, 7]);
+    assert_eq!(damaged(Corruption::Truncate(3)), [7; 3]);
+    assert_eq!(damaged(Corruption::Zero(1, 2)), [7, 0, 0, 7, 7, 7, 7, 7]);
 }

@@ -146,14 +146,14 @@ async fn fails(cluster: &mut Cluster, sync: Sync, acked: &mut Vec<Acked>) -> Res
 
     let paths = paths(&node.data_dir, sync, &digest)?;
     let strace = Strace::fail(node.pid().context("it runs")?, &root.join(format!("{sync:?}")), &paths)?;
-    let answer = match sync {
+    let response = match sync {
         Sync::ManifestEntry => client.put_manifest(REPO, "never", MANIFEST, image.manifest.clone()).await,
         Sync::WriteBack => client.patch(&upload, content).await,
         _ => client.finish_upload(&upload, Content::empty(), &digest).await,
     };
     // The answer to a chunk promises nothing about the disk.
-    if let Some(answer) = answer.ok().filter(|_| sync != Sync::WriteBack) {
-        ensure!(!answer.ok(), "acknowledged with {} although {paths:?} was not synced", answer.status);
+    if let Some(response) = response.ok().filter(|_| sync != Sync::WriteBack) {
+        ensure!(!response.ok(), "acknowledged with {} although {paths:?} was not synced", response.status);
     }
     let status = node.wait(Duration::from_secs(20)).context("the node goes on after a failed fsync")?;
     ensure!(strace.injected() > 0, "nothing was made to fail");

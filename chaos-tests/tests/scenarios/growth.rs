@@ -20,8 +20,8 @@ async fn run() -> Result<()> {
     let mut acked = Vec::new();
     for index in 0..10 {
         let image = Image::random(&[50_000, 3_000]);
-        let answer = image.push(&first, "grown/image", &format!("v{index}")).await?;
-        ensure!(answer.status == 201, "push {index}: {}", answer);
+        let response = image.push(&first, "grown/image", &format!("v{index}")).await?;
+        ensure!(response.status == 201, "push {index}: {}", response);
         acked.extend(image.blobs.iter().map(|(digest, _)| Acked::Blob("grown/image".to_owned(), *digest)));
         acked.push(Acked::Manifest("grown/image".to_owned(), image));
     }
@@ -41,8 +41,8 @@ async fn run() -> Result<()> {
 
     cluster.nodes[0].kill();
     audit::everything(&nodes[1..], &acked).await.context("without the first node")?;
-    let answer = Image::random(&[1000]).push(&nodes[1], "grown/image", "after").await?;
-    ensure!(answer.status == 201, "a push without the first node: {}", answer);
+    let response = Image::random(&[1000]).push(&nodes[1], "grown/image", "after").await?;
+    ensure!(response.status == 201, "a push without the first node: {}", response);
     cluster.done();
     Ok(())
 }

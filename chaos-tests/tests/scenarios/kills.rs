@@ -10,7 +10,7 @@ use chaos_tests::client::Client;
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::image::Image;
 use chaos_tests::load::Load;
-use chaos_tests::report::{judge, median_and_worst, scenario_alone};
+use chaos_tests::report::{check_history, median_and_worst, scenario_alone};
 use chaos_tests::{audit, fault, timing};
 use futures::future::try_join_all;
 
@@ -56,7 +56,7 @@ async fn run(kills: u64) -> Result<()> {
         timing::check("the median failover", median, WRITES_BACK)?;
     }
     let expect = Expect { no_failed_reads: true, faults: 3 * kills as usize, acknowledged: 10 };
-    judge("kills", &shared.history, expect)?;
+    check_history("kills", &shared.history, expect)?;
     let acked = shared.acked();
     audit::everything(&nodes, &acked).await?;
     audit::tags(&nodes, &shared.history.events()).await?;
@@ -70,13 +70,13 @@ async fn run(kills: u64) -> Result<()> {
 async fn first_write(node: &Client, killed: Instant) -> Result<Duration> {
     let image = Image::random(&[1000]);
     loop {
-        let answer =
+        let response =
             image.push(&node.clone().within(Duration::from_secs(6)), "kills/probe", &node.node).await;
         let waited = killed.elapsed();
-        if answer.as_ref().is_ok_and(|answer| answer.status == 201) {
+        if response.as_ref().is_ok_and(|response| response.status == 201) {
             return Ok(waited);
         }
-        ensure!(waited <= WRITES_BACK_MAX, "no write through {} in {waited:.2?}: {answer:?}", node.node);
+        ensure!(waited <= WRITES_BACK_MAX, "no write through {} in {waited:.2?}: {response:?}", node.node);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

@@ -312,8 +312,8 @@ fn refuses(node: &mut Node, why: &str) -> Result<()> {
 
 async fn push(cluster: &Cluster, through: usize, acked: &mut Vec<Acked>) -> Result<()> {
     let (image, tag) = (Image::random(&[5_000]), format!("v{}", acked.len()));
-    let answer = image.push(&cluster.nodes[through].client(), REPO, &tag).await?;
-    ensure!(answer.status == 201, "push {tag} through {}: {answer}", cluster.nodes[through].name);
+    let response = image.push(&cluster.nodes[through].client(), REPO, &tag).await?;
+    ensure!(response.status == 201, "push {tag} through {}: {response}", cluster.nodes[through].name);
     acked.extend(image.blobs.iter().map(|(digest, _)| Acked::Blob(REPO.to_owned(), *digest)));
     acked.push(Acked::Manifest(REPO.to_owned(), image));
     Ok(())

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chaos_tests::load_balancer::{Front, strict};
+use chaos_tests::load_balancer::{LoadBalancer, strict};
 use chaos_tests::process::Node;
 use futures::{StreamExt, stream};
 use hyper::body::Incoming;
@@ -55,7 +55,7 @@ fn node(name: &str, address: String) -> Node {
 async fn requests_of_one_connection_go_to_different_nodes() {
     let dir = tempfile::tempdir().unwrap();
     let nodes = [server("a").await, server("b").await, server("c").await];
-    let front = Front::start(&nodes, &dir.path().join("front.jsonl")).await.unwrap();
+    let front = LoadBalancer::start(&nodes, &dir.path().join("front.jsonl")).await.unwrap();
     let mut connection = TcpStream::connect(&front.address).await.unwrap();
     let one = "GET /x?y=z HTTP/1.1\r\nHost: registry\r\n\r\n";
     let last = "GET /teapot HTTP/1.1\r\nHost: registry\r\nConnection: close\r\n\r\n";
@@ -79,7 +79,7 @@ async fn requests_of_one_connection_go_to_different_nodes() {
 async fn bodies_pass_piece_by_piece_in_both_directions() {
     let dir = tempfile::tempdir().unwrap();
     let nodes = [server("a").await, server("b").await];
-    let front = Front::start(&nodes, &dir.path().join("front.jsonl")).await.unwrap();
+    let front = LoadBalancer::start(&nodes, &dir.path().join("front.jsonl")).await.unwrap();
     for piece in ["the first piece", "another one"].map(Bytes::from) {
         let (send, receive) = tokio::sync::mpsc::channel::<Bytes>(1);
         let body = stream::unfold(receive, async |mut receive| {
@@ -107,7 +107,7 @@ async fn a_reply_to_head_keeps_its_length_and_a_dead_node_its_turn() {
     let nobody = node("nobody", gone.local_addr().unwrap().to_string());
     drop(gone);
     let nodes = [server("a").await, nobody];
-    let front = Front::start(&nodes, &dir.path().join("front.jsonl")).await.unwrap();
+    let front = LoadBalancer::start(&nodes, &dir.path().join("front.jsonl")).await.unwrap();
     let client = front.client();
     let head = client.send("HEAD", client.request(Method::HEAD, "/x")).await.unwrap();
     assert_eq!((head.status, head.header("content-length")), (200, Some("12345")));

@@ -57,8 +57,8 @@ fn blobs(count: usize, len: u64) -> Vec<(Content, Digest)> {
 
 async fn push(nodes: &[chaos_tests::client::Client], blobs: &[(Content, Digest)]) -> Result<()> {
     let pushes = blobs.iter().enumerate().map(async |(turn, (content, digest))| {
-        let answer = nodes[turn % nodes.len()].push_blob_by_patch(REPO, *content, digest).await?;
-        ensure!(answer.status == 201, "push {turn}: {}", answer);
+        let response = nodes[turn % nodes.len()].push_blob_by_patch(REPO, *content, digest).await?;
+        ensure!(response.status == 201, "push {turn}: {}", response);
         Ok(())
     });
     try_join_all(pushes).await.map(drop)

@@ -18,7 +18,7 @@ use anyhow::{Context, Result, ensure};
 use chaos_tests::audit;
 use chaos_tests::client::Client;
 use chaos_tests::cluster::{Cluster, Plan};
-use chaos_tests::load_balancer::{Front, strict};
+use chaos_tests::load_balancer::{LoadBalancer, strict};
 use chaos_tests::report::scenario;
 use futures::future::try_join_all;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestRng, TestRunner};
@@ -57,7 +57,7 @@ async fn check(nodes: usize) {
 
 async fn all(nodes: usize, runs: u32, seed: u64) -> Result<()> {
     let mut cluster = Cluster::start(Plan::of(nodes)).await?;
-    let front = Front::start(&cluster.nodes, &cluster.root().join("front.jsonl")).await?;
+    let front = LoadBalancer::start(&cluster.nodes, &cluster.root().join("front.jsonl")).await?;
     let token = std::fs::read_to_string(&cluster.admin.token_file).context("read the admin token")?;
     let clients = cluster.clients();
     let config = Config {

@@ -22,8 +22,8 @@ async fn run() -> Result<()> {
     let mut cluster = Cluster::start(Plan::of(3)).await?;
     let nodes = cluster.clients();
     let image = Image::random(&[300_000]);
-    let answer = image.push(&nodes[0], REPO, "v1").await?;
-    ensure!(answer.status == 201, "the push: {answer}");
+    let response = image.push(&nodes[0], REPO, "v1").await?;
+    ensure!(response.status == 201, "the push: {response}");
     cluster.settled(Duration::from_secs(120)).await?;
     cluster.nodes[0].kill();
     cluster.nodes[1].kill();
@@ -78,9 +78,9 @@ async fn run() -> Result<()> {
 }
 
 /// Answered 503, and when to come back.
-fn later(answer: &chaos_tests::client::Answer, what: &str) -> Result<()> {
-    ensure!(answer.status == 503, "{what} without a quorum: {answer}");
-    let seconds = answer.header("retry-after").and_then(|text| text.parse::<u64>().ok());
+fn later(response: &chaos_tests::client::Response, what: &str) -> Result<()> {
+    ensure!(response.status == 503, "{what} without a quorum: {response}");
+    let seconds = response.header("retry-after").and_then(|text| text.parse::<u64>().ok());
     ensure!(seconds.is_some(), "{what} without a quorum names no Retry-After");
     Ok(())
 }

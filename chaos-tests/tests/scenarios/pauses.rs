@@ -6,7 +6,7 @@ use anyhow::Result;
 use chaos_tests::check::Expect;
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::load::Load;
-use chaos_tests::report::{judge, scenario};
+use chaos_tests::report::{check_history, scenario};
 use chaos_tests::{audit, fault};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -29,7 +29,7 @@ async fn run() -> Result<()> {
     load.wait_for_more(10).await?;
     let shared = load.stop().await;
     cluster.settled(Duration::from_secs(90)).await?;
-    judge("pauses", &shared.history, Expect { no_failed_reads: true, faults: 4, acknowledged: 5 })?;
+    check_history("pauses", &shared.history, Expect { no_failed_reads: true, faults: 4, acknowledged: 5 })?;
     audit::everything(&nodes, &shared.acked()).await?;
     audit::tags(&nodes, &shared.history.events()).await?;
     audit::same_state(&cluster.admin, &nodes).await?;

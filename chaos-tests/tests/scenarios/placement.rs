@@ -34,8 +34,8 @@ async fn run() -> Result<()> {
         .try_for_each_concurrent(8, |(index, (digest, content))| {
             let node = &nodes[index % nodes.len()];
             async move {
-                let answer = node.push_blob_by_post(REPO, *content, digest).await?;
-                ensure!(answer.status == 201, "push through {}: {}", node.node, answer);
+                let response = node.push_blob_by_post(REPO, *content, digest).await?;
+                ensure!(response.status == 201, "push through {}: {}", node.node, response);
                 Ok(())
             }
         })

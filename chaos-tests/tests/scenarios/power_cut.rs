@@ -14,7 +14,7 @@ use chaos_tests::image::Image;
 use chaos_tests::load::{Acked, Load};
 use chaos_tests::powered::Powered;
 use chaos_tests::process::Node;
-use chaos_tests::report::{judge, scenario};
+use chaos_tests::report::{check_history, scenario};
 use chaos_tests::{audit, require};
 use trow_raft_types::Digest;
 
@@ -50,7 +50,7 @@ async fn under_load() -> Result<()> {
         powered.cluster.settled(Duration::from_secs(90)).await?;
         acked.extend(shared.acked());
         let name = format!("power-cut-{round}");
-        judge(&name, &shared.history, Expect { no_failed_reads: false, faults: 3, acknowledged: 1 })?;
+        check_history(&name, &shared.history, Expect { no_failed_reads: false, faults: 3, acknowledged: 1 })?;
         audit::everything(&nodes, &acked).await?;
         audit::tags(&nodes, &shared.history.events()).await?;
     }
@@ -103,8 +103,8 @@ async fn cut_after_the_last(plan: Plan) -> Result<()> {
     for turn in 0..6 {
         let content = Content::random(if turn % 2 == 0 { 4096 } else { 300_000 } + turn);
         let digest = content.digest();
-        let answer = nodes[turn as usize % 3].push_blob(REPO, content, &digest).await?;
-        ensure!(answer.status == 201, "push {turn}: {}", answer);
+        let response = nodes[turn as usize % 3].push_blob(REPO, content, &digest).await?;
+        ensure!(response.status == 201, "push {turn}: {}", response);
         acked.push(Acked::Blob(REPO.to_owned(), digest));
     }
     powered.cut_and_power_on()?;

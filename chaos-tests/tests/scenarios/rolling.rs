@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use chaos_tests::check::Expect;
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::mixed::Mixed;
-use chaos_tests::report::{judge, scenario_alone};
+use chaos_tests::report::{check_history, scenario_alone};
 use chaos_tests::{audit, fault};
 use rustix::process::Signal;
 
@@ -81,7 +81,7 @@ async fn run(nodes: usize) -> Result<()> {
     ensure!(tally.big > 0, "no blob of 64 MiB");
     cluster.healthy(Duration::from_secs(60)).await.context("after the last restart")?;
     cluster.settled(Duration::from_secs(120)).await?;
-    judge(&name, &shared.history, Expect { no_failed_reads: true, faults, acknowledged: 5 })?;
+    check_history(&name, &shared.history, Expect { no_failed_reads: true, faults, acknowledged: 5 })?;
     let nodes = cluster.clients();
     audit::everything(&nodes, &shared.acked()).await?;
     audit::tags(&nodes, &shared.history.events()).await?;

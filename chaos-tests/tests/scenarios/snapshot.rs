@@ -47,7 +47,7 @@ async fn run(many: usize) -> Result<()> {
     let began = Instant::now();
     fill(&cluster.clients(), many).await?;
     eprintln!("{many} manifests in {:.1} s", began.elapsed().as_secs_f64());
-    lagging_follower::until_cut(&mut cluster, follower).await?;
+    lagging_follower::until_compacted(&mut cluster, follower).await?;
 
     let clients = cluster.clients();
     let (stop, begun, over) = (AtomicBool::new(false), AtomicBool::new(false), AtomicBool::new(false));
@@ -111,9 +111,9 @@ async fn run(many: usize) -> Result<()> {
 async fn fill(clients: &[Client], many: usize) -> Result<()> {
     let pushes = stream::iter(0..many).map(|number| async move {
         let client = &clients[number % clients.len()];
-        let answer =
+        let response =
             client.put_manifest(&repo(number), &format!("t{number}"), INDEX, manifest(number)).await?;
-        ensure!(answer.status == 201, "manifest {number}: {answer}");
+        ensure!(response.status == 201, "manifest {number}: {response}");
         Ok(())
     });
     pushes.buffer_unordered(AT_ONCE).try_collect::<()>().await
@@ -137,9 +137,9 @@ async fn at_work(
         let (tag, bytes) = (format!("w{number}"), lagging_follower::index(&format!("while {number}"), 300));
         let began = Instant::now();
         let writer = &clients[number % clients.len()];
-        let answer = writer.put_manifest("while", &tag, INDEX, bytes.clone()).await?;
+        let response = writer.put_manifest("while", &tag, INDEX, bytes.clone()).await?;
         times.push(began.elapsed());
-        ensure!(answer.status == 201, "write {number}: {answer}");
+        ensure!(response.status == 201, "write {number}: {response}");
         written.push((tag, bytes));
         let began = Instant::now();
         let old = (number * 37) % many;
@@ -177,8 +177,8 @@ fn received(log: &str) -> Result<(u64, u64)> {
 }
 
 async fn same(client: &Client, repo: &str, reference: &str, expected: &bytes::Bytes) -> Result<()> {
-    let answer = client.manifest(repo, reference).await?;
-    ensure!(answer.status == 200 && !answer.stale(), "{repo}:{reference} of {}: {answer}", client.node);
-    ensure!(answer.body == *expected, "{repo}:{reference} of {} has other bytes", client.node);
+    let response = client.manifest(repo, reference).await?;
+    ensure!(response.status == 200 && !response.stale(), "{repo}:{reference} of {}: {response}", client.node);
+    ensure!(response.body == *expected, "{repo}:{reference} of {} has other bytes", client.node);
     Ok(())
 }

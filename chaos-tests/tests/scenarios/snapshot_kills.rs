@@ -51,7 +51,7 @@ async fn begun(cluster: &mut Cluster) -> Result<(usize, usize)> {
 /// Kills the follower and goes on without it until it cannot come back by the log.
 async fn left_behind(cluster: &mut Cluster, follower: usize) -> Result<()> {
     cluster.nodes[follower].kill();
-    lagging_follower::until_cut(cluster, follower).await
+    lagging_follower::until_compacted(cluster, follower).await
 }
 
 /// The follower, started again, has the state that the leader has.
@@ -142,7 +142,7 @@ async fn killed_after_another(
                 return Ok(Some(name));
             }
         }
-        let stopped = node.stands_still();
+        let stopped = node.is_stopped();
         node.resume();
         // It is over when the follower's log, which ended before the leader's began, begins no earlier than that.
         if !stopped && !names.files.is_empty() && purged(node).await.is_some_and(|purged| purged >= cut) {
@@ -159,7 +159,7 @@ async fn killed_after_another(
 /// Where the log of `node` begins; none when it stands still before it says so, and would for as long as it is asked.
 async fn purged(node: &Node) -> Option<u64> {
     let still = async {
-        while !node.stands_still() {
+        while !node.is_stopped() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };

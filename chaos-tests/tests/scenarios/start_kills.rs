@@ -34,19 +34,19 @@ async fn a_node_killed_soon_after_starts_that_cut_its_log_starts_again_with_ever
 
 async fn push(cluster: &Cluster, tag: &str, padding: usize) -> Result<()> {
     let client = cluster.nodes[0].client();
-    let answer = client
+    let response = client
         .put_manifest("some", tag, lagging_follower::INDEX, lagging_follower::index(tag, padding))
         .await?;
-    ensure!(answer.status == 201, "{tag}: {answer}");
+    ensure!(response.status == 201, "{tag}: {response}");
     Ok(())
 }
 
 async fn has(cluster: &Cluster, tags: &[String]) -> Result<()> {
     for tag in tags {
-        let answer = cluster.nodes[0].client().manifest("some", tag).await?;
+        let response = cluster.nodes[0].client().manifest("some", tag).await?;
         ensure!(
-            answer.status == 200 && answer.body == lagging_follower::index(tag, 1000),
-            "{tag} is lost: {answer}"
+            response.status == 200 && response.body == lagging_follower::index(tag, 1000),
+            "{tag} is lost: {response}"
         );
     }
     Ok(())
@@ -99,7 +99,7 @@ async fn killed_after_another(
                 return Ok(Some(name));
             }
         }
-        let stopped = node.stands_still();
+        let stopped = node.is_stopped();
         node.resume();
         if !stopped && has_started(node).await {
             return Ok(None);
@@ -111,7 +111,7 @@ async fn killed_after_another(
 /// Whether the node's consensus runs; no when it stands still before it says so.
 async fn has_started(node: &Node) -> bool {
     let still = async {
-        while !node.stands_still() {
+        while !node.is_stopped() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };

@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use chaos_tests::disk::{Disk, Room};
+use chaos_tests::disk::{Disk, MountNamespace};
 use chaos_tests::{binary, require};
 use serde_json::Value;
 
@@ -33,8 +33,14 @@ impl Drop for Probe {
 }
 
 impl Probe {
-    fn start(room: &Room, dir: &Path, step: &str, planted: &str, speak: &Path) -> Result<Self> {
-        let (enter, program) = (room.enter(), binary::storage_probe());
+    fn start(
+        namespace: &MountNamespace,
+        dir: &Path,
+        step: &str,
+        planted: &str,
+        speak: &Path,
+    ) -> Result<Self> {
+        let (enter, program) = (namespace.enter(), binary::storage_probe());
         let mut command = Command::new(&enter[0]);
         command.args(&enter[1..]).arg(program).arg(dir).arg(step).env("TROW_PLANTED", planted);
         let said = std::fs::File::create(speak).context("where the probe speaks")?;
@@ -67,23 +73,23 @@ fn said(file: &Path) -> Result<String> {
 /// Does `step` under `planted`, cuts the power when it is said to be done, and reads what is left.
 fn after_the_cut(step: &str, planted: &str) -> Result<Value> {
     let scratch = tempfile::tempdir()?;
-    let room = Room::new()?;
+    let namespace = MountNamespace::new()?;
     let at: PathBuf = scratch.path().join("disk");
-    let disk = Disk::new(&room, &scratch.path().join("disk.img"), 256 << 20, &at)?;
+    let disk = Disk::new(&namespace, &scratch.path().join("disk.img"), 256 << 20, &at)?;
     let speak = scratch.path().join("said");
-    drop(done(&room, &at, "prepare", "", &speak)?);
+    drop(done(&namespace, &at, "prepare", "", &speak)?);
     // What was prepared is on the disk for good, whatever is planted.
-    disk.power_on(&room)?;
-    let probe = done(&room, &at, step, planted, &speak)?;
-    disk.cut(&room)?;
+    disk.power_on(&namespace)?;
+    let probe = done(&namespace, &at, step, planted, &speak)?;
+    disk.cut(&namespace)?;
     drop(probe);
-    disk.power_on(&room)?;
-    let _probe = Probe::start(&room, &at, "read", "", &speak)?;
+    disk.power_on(&namespace)?;
+    let _probe = Probe::start(&namespace, &at, "read", "", &speak)?;
     Ok(serde_json::from_str(&said(&speak)?)?)
 }
 
-fn done(room: &Room, dir: &Path, step: &str, planted: &str, speak: &Path) -> Result<Probe> {
-    let probe = Probe::start(room, dir, step, planted, speak)?;
+fn done(namespace: &MountNamespace, dir: &Path, step: &str, planted: &str, speak: &Path) -> Result<Probe> {
+    let probe = Probe::start(namespace, dir, step, planted, speak)?;
     let line = said(speak)?;
     ensure!(line == "done", "{step} says {line}");
     Ok(probe)

@@ -24,8 +24,8 @@ async fn run() -> Result<()> {
     let bold = bold.timeout(Duration::from_secs(10)).build()?;
     for scheme in ["http", "https"] {
         let url = format!("{scheme}://{}/blob/{digest}", cluster.nodes[0].peer);
-        let answer = bold.get(&url).header("trow-cluster", "0000000000000000").send().await;
-        ensure!(answer.as_ref().is_err(), "{scheme} without a certificate is answered {answer:?}");
+        let response = bold.get(&url).header("trow-cluster", "0000000000000000").send().await;
+        ensure!(response.as_ref().is_err(), "{scheme} without a certificate is answered {response:?}");
     }
 
     // A node with another cluster directory, sent here to join.

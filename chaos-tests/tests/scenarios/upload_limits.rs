@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use chaos_tests::client::{Answer, Client, location};
+use chaos_tests::client::{Client, Response, location};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::content::Content;
 use chaos_tests::metrics;
@@ -40,16 +40,16 @@ async fn all_empty(cluster: &Cluster, limit: Duration) -> Result<()> {
     Ok(())
 }
 
-fn is(answer: &Answer, status: u16, code: &str) -> Result<()> {
-    let said = answer.code().unwrap_or_default();
-    ensure!(answer.status == status && said == code, "not {status} {code}: {answer}");
+fn is(response: &Response, status: u16, code: &str) -> Result<()> {
+    let said = response.code().unwrap_or_default();
+    ensure!(response.status == status && said == code, "not {status} {code}: {response}");
     Ok(())
 }
 
-fn is_too_many(answer: &Answer) -> Result<()> {
-    is(answer, 429, "TOOMANYREQUESTS")?;
-    let wait: Option<u64> = answer.header("retry-after").and_then(|text| text.parse().ok());
-    ensure!(wait.is_some_and(|seconds| seconds > 0), "no Retry-After: {:?}", answer.headers);
+fn is_too_many(response: &Response) -> Result<()> {
+    is(response, 429, "TOOMANYREQUESTS")?;
+    let wait: Option<u64> = response.header("retry-after").and_then(|text| text.parse().ok());
+    ensure!(wait.is_some_and(|seconds| seconds > 0), "no Retry-After: {:?}", response.headers);
     Ok(())
 }
 
@@ -102,8 +102,8 @@ async fn expiry() -> Result<()> {
     all_empty(&cluster, Duration::from_secs(10)).await?;
     for node in &nodes {
         for method in [Method::GET, Method::PATCH, Method::DELETE] {
-            let answer = node.send("expired", node.request(method, &idle.location)).await?;
-            is(&answer, 404, "BLOB_UPLOAD_UNKNOWN")?;
+            let response = node.send("expired", node.request(method, &idle.location)).await?;
+            is(&response, 404, "BLOB_UPLOAD_UNKNOWN")?;
         }
         is(&idle.put(node, true).await?, 404, "BLOB_UPLOAD_UNKNOWN")?;
     }
@@ -131,11 +131,11 @@ async fn limits() -> Result<()> {
     // Each is on two nodes, so that 30 fit in 3 nodes of 20; of hundreds the others are refused.
     let (mut open, mut refused) = (Vec::new(), 0);
     for turn in 0..300 {
-        let answer = nodes[turn % 3].start_upload(REPO).await?;
-        match answer.status {
-            202 => open.push(location(&answer).context("a Location")?),
+        let response = nodes[turn % 3].start_upload(REPO).await?;
+        match response.status {
+            202 => open.push(location(&response).context("a Location")?),
             _ => {
-                is_too_many(&answer)?;
+                is_too_many(&response)?;
                 refused += 1;
             }
         }
@@ -158,11 +158,11 @@ async fn limits() -> Result<()> {
         let begun = node.start_upload(REPO).await?;
         ensure!(begun.status == 202, "POST after the others are gone: {begun}");
         let at = location(&begun).context("a Location")?;
-        let answer = node.send("PATCH", node.request(Method::PATCH, &at).body(endless())).await;
+        let response = node.send("PATCH", node.request(Method::PATCH, &at).body(endless())).await;
         // Whether the answer is read before the connection closes is the client's luck; a second
         // chunk is answered for certain.
-        if let Ok(answer) = &answer {
-            is(answer, 413, "SIZE_INVALID")?;
+        if let Ok(response) = &response {
+            is(response, 413, "SIZE_INVALID")?;
         }
         let asked = node.send("GET", node.request(Method::GET, &at)).await?;
         ensure!(asked.status == 204, "GET of a full upload: {asked}");
@@ -233,8 +233,8 @@ async fn unknown(node: &Client, location: &str, upload: &Upload) -> Result<()> {
         if method == Method::PATCH || method == Method::PUT {
             request = request.body(vec![1; 10]);
         }
-        let answer = node.send("foreign", request).await?;
-        is(&answer, 404, "BLOB_UPLOAD_UNKNOWN").with_context(|| format!("{method} {path}"))?;
+        let response = node.send("foreign", request).await?;
+        is(&response, 404, "BLOB_UPLOAD_UNKNOWN").with_context(|| format!("{method} {path}"))?;
     }
     Ok(())
 }
@@ -277,11 +277,11 @@ async fn foreign() -> Result<()> {
             format!("{}-{}", MIB - 1, 2 * MIB - 2),
         ] {
             let request = node.request(Method::PATCH, &upload.location).header("content-range", &range);
-            let answer = node.send("PATCH", request.body(vec![0; MIB as usize])).await?;
-            is(&answer, 416, "BLOB_UPLOAD_INVALID").with_context(|| range.clone())?;
-            let told = answer.header("range").unwrap_or_default();
+            let response = node.send("PATCH", request.body(vec![0; MIB as usize])).await?;
+            is(&response, 416, "BLOB_UPLOAD_INVALID").with_context(|| range.clone())?;
+            let told = response.header("range").unwrap_or_default();
             ensure!(told == format!("0-{}", MIB - 1), "416 says {told}");
-            ensure!(location(&answer).is_some(), "416 without a Location");
+            ensure!(location(&response).is_some(), "416 without a Location");
         }
     }
     let all: Vec<&Client> = nodes.iter().collect();

@@ -10,7 +10,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::client::{Answer, Client, Unknown};
+use chaos_tests::client::{Client, Response, Unknown};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::content::Content;
 use chaos_tests::report::scenario;
@@ -31,16 +31,16 @@ enum Victim {
 
 /// Who is what in a row; each is another node.
 #[derive(Clone, Copy)]
-struct Cast {
+struct Roles {
     home: usize,
     mirror: usize,
     leader: usize,
 }
 
-impl Cast {
-    async fn of(cluster: &mut Cluster) -> Result<Cast> {
+impl Roles {
+    async fn of(cluster: &mut Cluster) -> Result<Roles> {
         let leader = cluster.leader(Duration::from_secs(20)).await?;
-        Ok(Cast { home: (leader + 1) % 3, mirror: (leader + 2) % 3, leader })
+        Ok(Roles { home: (leader + 1) % 3, mirror: (leader + 2) % 3, leader })
     }
 
     fn victim(self, victim: Victim) -> usize {
@@ -70,9 +70,9 @@ fn contents() -> [(Content, u64); 4] {
 }
 
 /// Uploads whose home and mirror are the cast's.
-async fn begin_all(cluster: &Cluster, nodes: &[Client], cast: Cast) -> Result<Vec<Upload>> {
+async fn begin_all(cluster: &Cluster, nodes: &[Client], roles: Roles) -> Result<Vec<Upload>> {
     let mut uploads = Vec::new();
-    let (home, mirror) = (&nodes[cast.home], &cluster.nodes[cast.mirror]);
+    let (home, mirror) = (&nodes[roles.home], &cluster.nodes[roles.mirror]);
     for (content, chunk) in contents() {
         uploads.push(Upload::begin_mirrored(home, mirror, REPO, content, chunk).await?);
     }
@@ -80,13 +80,13 @@ async fn begin_all(cluster: &Cluster, nodes: &[Client], cast: Cast) -> Result<Ve
 }
 
 /// A request that was under way when the victim was killed, and whether through the victim itself.
-type UnderWay = (bool, Result<Answer, Unknown>);
+type UnderWay = (bool, Result<Response, Unknown>);
 
 /// The requests through nodes that live were seen through.
 fn check_in_hand(row: &str, under_way: &[UnderWay], status: u16) -> Result<()> {
-    for (through_victim, answer) in under_way {
-        let seen_through = answer.as_ref().is_ok_and(|answer| answer.status == status);
-        ensure!(*through_victim || seen_through, "{row}: a request through a node that lives: {answer:?}");
+    for (through_victim, response) in under_way {
+        let seen_through = response.as_ref().is_ok_and(|response| response.status == status);
+        ensure!(*through_victim || seen_through, "{row}: a request through a node that lives: {response:?}");
     }
     Ok(())
 }
@@ -131,45 +131,45 @@ async fn row(
     cluster: &mut Cluster,
     victim: Victim,
     moment: &str,
-    run: impl AsyncFnOnce(&mut Cluster, &[Client], Cast) -> Result<()>,
+    run: impl AsyncFnOnce(&mut Cluster, &[Client], Roles) -> Result<()>,
 ) -> Result<()> {
     let began = Instant::now();
-    let cast = Cast::of(cluster).await?;
+    let roles = Roles::of(cluster).await?;
     let nodes = cluster.clients();
     ensure!(nodes.len() == 3, "{} nodes run", nodes.len());
-    run(cluster, &nodes, cast).await.with_context(|| format!("{victim:?} killed {moment}"))?;
+    run(cluster, &nodes, roles).await.with_context(|| format!("{victim:?} killed {moment}"))?;
     eprintln!("{victim:?} killed {moment}: {:.1} s", began.elapsed().as_secs_f64());
     Ok(())
 }
 
-async fn after_the_post(cluster: &mut Cluster, nodes: &[Client], cast: Cast, victim: Victim) -> Result<()> {
-    let mut uploads = begin_all(cluster, nodes, cast).await?;
-    cluster.nodes[cast.victim(victim)].kill();
-    conclude(cluster, nodes, cast.victim(victim), &mut uploads, |_| true).await
+async fn after_the_post(cluster: &mut Cluster, nodes: &[Client], roles: Roles, victim: Victim) -> Result<()> {
+    let mut uploads = begin_all(cluster, nodes, roles).await?;
+    cluster.nodes[roles.victim(victim)].kill();
+    conclude(cluster, nodes, roles.victim(victim), &mut uploads, |_| true).await
 }
 
-async fn in_mid_patch(cluster: &mut Cluster, nodes: &[Client], cast: Cast, victim: Victim) -> Result<()> {
-    let mut uploads = begin_all(cluster, nodes, cast).await?;
+async fn in_mid_patch(cluster: &mut Cluster, nodes: &[Client], roles: Roles, victim: Victim) -> Result<()> {
+    let mut uploads = begin_all(cluster, nodes, roles).await?;
     let all: Vec<&Client> = nodes.iter().collect();
     for upload in &mut uploads {
         upload.push(&all, upload.chunk).await?;
     }
     let gates: Vec<Gate> = uploads.iter().map(|_| Gate::closed()).collect();
     let half: u64 = uploads.iter().map(|upload| upload.middle() - upload.acked).sum();
-    let before = staged_bytes(cluster, cast.home).await?;
+    let before = staged_bytes(cluster, roles.home).await?;
     let requests = uploads.iter_mut().zip(&gates).enumerate().map(|(turn, (upload, gate))| {
-        let front = cast.front(victim, turn);
-        async move { Ok((front == cast.victim(victim), upload.patch(&nodes[front], Some(gate)).await?)) }
+        let front = roles.front(victim, turn);
+        async move { Ok((front == roles.victim(victim), upload.patch(&nodes[front], Some(gate)).await?)) }
     });
     let strike = async {
         join_all(gates.iter().map(Gate::reached)).await;
         // The home has the first half of each.
         let until = Instant::now() + Duration::from_secs(60);
-        while staged_bytes(cluster, cast.home).await? < before + half {
+        while staged_bytes(cluster, roles.home).await? < before + half {
             ensure!(Instant::now() < until, "the first halves do not arrive at the home");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        cluster.nodes[cast.victim(victim)].kill();
+        cluster.nodes[roles.victim(victim)].kill();
         gates.iter().for_each(Gate::open);
         Ok(())
     };
@@ -178,13 +178,14 @@ async fn in_mid_patch(cluster: &mut Cluster, nodes: &[Client], cast: Cast, victi
     match victim {
         // Bytes that only the home had are gone with it: the client must send them again.
         Victim::Home => {
-            let heard = |(_, answer): &UnderWay| answer.as_ref().is_ok_and(|answer| answer.status == 503);
+            let heard =
+                |(_, response): &UnderWay| response.as_ref().is_ok_and(|response| response.status == 503);
             let told = under_way.iter().all(|way| way.0 || heard(way));
             ensure!(told, "through a node that lives: {under_way:?}");
         }
         Victim::Mirror | Victim::Leader => check_in_hand("in mid-PATCH", &under_way, 202)?,
     }
-    conclude(cluster, nodes, cast.victim(victim), &mut uploads, |_| true).await
+    conclude(cluster, nodes, roles.victim(victim), &mut uploads, |_| true).await
 }
 
 /// `trow_upload_bytes` of a node.
@@ -195,12 +196,12 @@ async fn staged_bytes(cluster: &Cluster, node: usize) -> Result<u64> {
 /// The rows of one victim that need no help of the program.
 async fn rows(victim: Victim) -> Result<()> {
     let mut cluster = Cluster::start(Plan::of(3)).await?;
-    row(&mut cluster, victim, "after the POST", async |cluster, nodes, cast| {
-        after_the_post(cluster, nodes, cast, victim).await
+    row(&mut cluster, victim, "after the POST", async |cluster, nodes, roles| {
+        after_the_post(cluster, nodes, roles, victim).await
     })
     .await?;
-    row(&mut cluster, victim, "in mid-PATCH", async |cluster, nodes, cast| {
-        in_mid_patch(cluster, nodes, cast, victim).await
+    row(&mut cluster, victim, "in mid-PATCH", async |cluster, nodes, roles| {
+        in_mid_patch(cluster, nodes, roles, victim).await
     })
     .await?;
     cluster.done();
@@ -251,35 +252,35 @@ mod planted {
     async fn before_a_chunk_is_told(
         cluster: &mut Cluster,
         nodes: &[Client],
-        (cast, victim): (Cast, Victim),
+        (roles, victim): (Roles, Victim),
         stand: &Failpoints,
     ) -> Result<()> {
-        let mut uploads = begin_all(cluster, nodes, cast).await?;
+        let mut uploads = begin_all(cluster, nodes, roles).await?;
         let all: Vec<&Client> = nodes.iter().collect();
         for upload in &mut uploads {
             upload.push(&all, upload.chunk).await?;
         }
         let count = uploads.len();
         let requests = uploads.iter_mut().enumerate().map(|(turn, upload)| {
-            let front = cast.front(victim, turn);
-            async move { Ok((front == cast.victim(victim), upload.patch(&nodes[front], None).await?)) }
+            let front = roles.front(victim, turn);
+            async move { Ok((front == roles.victim(victim), upload.patch(&nodes[front], None).await?)) }
         });
-        let at_home = |node| node == cast.home;
+        let at_home = |node| node == roles.home;
         let armed = stand.arm("chunk-written")?;
-        let strike = strike(cluster, armed, count, cast.victim(victim), at_home);
+        let strike = strike(cluster, armed, count, roles.victim(victim), at_home);
         let (under_way, ()) = futures::future::try_join(try_join_all(requests), strike).await?;
         check_in_hand("before the acknowledgement", &under_way, 202)?;
-        conclude(cluster, nodes, cast.victim(victim), &mut uploads, |_| true).await
+        conclude(cluster, nodes, roles.victim(victim), &mut uploads, |_| true).await
     }
 
     async fn in_the_put(
         cluster: &mut Cluster,
         nodes: &[Client],
-        (cast, victim): (Cast, Victim),
+        (roles, victim): (Roles, Victim),
         stand: &Failpoints,
         point: &'static str,
     ) -> Result<()> {
-        let mut uploads = begin_all(cluster, nodes, cast).await?;
+        let mut uploads = begin_all(cluster, nodes, roles).await?;
         let all: Vec<&Client> = nodes.iter().collect();
         try_join_all(uploads.iter_mut().map(|upload| {
             let last = upload.content.len().saturating_sub(upload.chunk);
@@ -288,31 +289,32 @@ mod planted {
         .await?;
         let count = uploads.len();
         let requests = uploads.iter().enumerate().map(|(turn, upload)| {
-            let front = cast.front(victim, turn);
-            async move { Ok((front == cast.victim(victim), upload.put(&nodes[front], true).await)) }
+            let front = roles.front(victim, turn);
+            async move { Ok((front == roles.victim(victim), upload.put(&nodes[front], true).await)) }
         });
         // It is held by the home, and committed by the node that the client talks to.
-        let fronts = [cast.front(victim, 0), cast.front(victim, 1)];
-        let stands = |node| if point == "whole-written" { node == cast.home } else { fronts.contains(&node) };
+        let fronts = [roles.front(victim, 0), roles.front(victim, 1)];
+        let stands =
+            |node| if point == "whole-written" { node == roles.home } else { fronts.contains(&node) };
         let armed = stand.arm(point)?;
-        let strike = strike(cluster, armed, count, cast.victim(victim), stands);
+        let strike = strike(cluster, armed, count, roles.victim(victim), stands);
         let (under_way, ()) = futures::future::try_join(try_join_all(requests), strike).await?;
         check_in_hand(point, &under_way, 201)?;
         // Both nodes have the last chunk, so that it may be left out when the request is repeated.
-        conclude(cluster, nodes, cast.victim(victim), &mut uploads, |turn| turn < 2).await
+        conclude(cluster, nodes, roles.victim(victim), &mut uploads, |turn| turn < 2).await
     }
 
     async fn rows(victim: Victim) -> Result<()> {
         let stand = Failpoints::new()?;
         let plan = stand.plan(Plan::of(3).program(binary::planted()));
         let mut cluster = Cluster::start(plan).await?;
-        row(&mut cluster, victim, "before a chunk is told", async |cluster, nodes, cast| {
-            before_a_chunk_is_told(cluster, nodes, (cast, victim), &stand).await
+        row(&mut cluster, victim, "before a chunk is told", async |cluster, nodes, roles| {
+            before_a_chunk_is_told(cluster, nodes, (roles, victim), &stand).await
         })
         .await?;
         for point in ["whole-written", "before-commit", "after-commit"] {
-            row(&mut cluster, victim, point, async |cluster, nodes, cast| {
-                in_the_put(cluster, nodes, (cast, victim), &stand, point).await
+            row(&mut cluster, victim, point, async |cluster, nodes, roles| {
+                in_the_put(cluster, nodes, (roles, victim), &stand, point).await
             })
             .await?;
         }

@@ -50,9 +50,9 @@ impl Stage {
     /// The next chunk through the third node, which must be acknowledged in time.
     async fn patch_in_time(&self, what: &str, upload: &mut Upload) -> Result<()> {
         let began = Instant::now();
-        let answer = upload.patch(&self.nodes[self.third], None).await??;
+        let response = upload.patch(&self.nodes[self.third], None).await??;
         eprintln!("{what} stands still: a PATCH takes {:.2} s", began.elapsed().as_secs_f64());
-        ensure!(answer.status == 202, "{what} stands still, PATCH: {answer}");
+        ensure!(response.status == 202, "{what} stands still, PATCH: {response}");
         timing::check(&format!("PATCH while {what} is paused"), began.elapsed(), TAKEN_OVER)?;
         Ok(())
     }
@@ -81,14 +81,14 @@ async fn late(node: &Client, old: &Upload, method: &str) -> Result<()> {
             node.request(Method::PATCH, &old.location).header("content-range", range).body(body)
         }
     };
-    let answer = node.send(method, request).await?;
-    let code = answer.code();
-    let refused = match answer.status {
+    let response = node.send(method, request).await?;
+    let code = response.code();
+    let refused = match response.status {
         404 => code.as_deref() == Some("BLOB_UPLOAD_UNKNOWN"),
         416 => true,
         _ => false,
     };
-    ensure!(refused, "{method} with an old Location through {}: {answer}", node.node);
+    ensure!(refused, "{method} with an old Location through {}: {response}", node.node);
     Ok(())
 }
 
@@ -137,8 +137,8 @@ async fn a_home_sleeps_through_the_last_request() -> Result<()> {
     upload.push(&[&stage.nodes[stage.third]], 3 * CHUNK).await?;
     stage.cluster.nodes[stage.home].pause();
     let began = Instant::now();
-    let answer = upload.put(&stage.nodes[stage.third], true).await?;
-    ensure!(answer.status == 201, "PUT while the home stands still: {answer}");
+    let response = upload.put(&stage.nodes[stage.third], true).await?;
+    ensure!(response.status == 201, "PUT while the home stands still: {response}");
     timing::check("PUT", began.elapsed(), TAKEN_OVER)?;
     stage.cluster.nodes[stage.home].resume();
     for with_rest in [false, true] {
@@ -195,11 +195,11 @@ async fn a_home_stands_still_in_mid_patch() -> Result<()> {
         gate.open();
         Ok(Instant::now())
     };
-    let (answer, stopped) = tokio::join!(upload.patch(third, Some(&gate)), strike);
-    let (answer, took) = (answer??, stopped?.elapsed());
-    eprintln!("the home stands still in mid-PATCH: {} after {:.2} s", answer.status, took.as_secs_f64());
+    let (response, stopped) = tokio::join!(upload.patch(third, Some(&gate)), strike);
+    let (response, took) = (response??, stopped?.elapsed());
+    eprintln!("the home stands still in mid-PATCH: {} after {:.2} s", response.status, took.as_secs_f64());
     // What only the home has cannot be had from anybody else: the client sends it again.
-    ensure!(answer.status == 503, "PATCH: {answer}");
+    ensure!(response.status == 503, "PATCH: {response}");
     timing::check("PATCH", took, TAKEN_OVER)?;
     upload.ask(&[third]).await?;
     stage.cluster.nodes[stage.home].resume();

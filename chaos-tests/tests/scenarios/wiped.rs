@@ -22,8 +22,8 @@ async fn run() -> Result<()> {
     let mut acked = Vec::new();
     for index in 0..10 {
         let image = Image::random(&[20_000]);
-        let answer = image.push(&nodes[index % 3], REPO, &format!("v{index}")).await?;
-        ensure!(answer.status == 201, "push {index}: {answer}");
+        let response = image.push(&nodes[index % 3], REPO, &format!("v{index}")).await?;
+        ensure!(response.status == 201, "push {index}: {response}");
         acked.extend(image.blobs.iter().map(|(digest, _)| Acked::Blob(REPO.to_owned(), *digest)));
         acked.push(Acked::Manifest(REPO.to_owned(), image));
     }

@@ -7,15 +7,15 @@ use rand::Rng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use trow_raft_types::Digest;
 
-use super::{EFFECT, Hold, Strike, Struck, member};
+use super::{EFFECT, Hold, PlannedFault, Struck, member};
 use crate::content::Content;
-use crate::fault::{Damage, damage};
+use crate::fault::{Corruption, damage};
 use crate::process::Node;
-use crate::release::PATIENCE;
+use crate::release::WAIT_LIMIT;
 use crate::release::testbed::{KEPT, Testbed};
 use crate::wait::until_ok;
 
-impl Strike<'_> {
+impl PlannedFault<'_> {
     /// Two blobs of which a node that stays has a copy too. One is read at once; the other waits for whoever comes.
     pub(super) async fn damage_blobs(&mut self) -> Result<Struck> {
         let (testbed, node) = (&*self.testbed, &self.testbed.cluster.nodes[self.node]);
@@ -25,11 +25,11 @@ impl Strike<'_> {
             ensure!(blobs.len() >= 2, "it has {}", blobs.len());
             Ok(blobs)
         };
-        let mut blobs = until_ok("the node has two such blobs", PATIENCE, are_fit).await?;
+        let mut blobs = until_ok("the node has two such blobs", WAIT_LIMIT, are_fit).await?;
         blobs.shuffle(self.rng);
         let [(read, _), (unread, content)] = [blobs[0], blobs[1]];
         let at = self.rng.random_range(0..content.len() - 4096);
-        let how = *[Damage::Flip(at), Damage::Truncate(at), Damage::Zero(at, 4096)]
+        let how = *[Corruption::Flip(at), Corruption::Truncate(at), Corruption::Zero(at, 4096)]
             .choose(self.rng)
             .context("how")?;
         let put_aside = || {
@@ -73,17 +73,17 @@ impl Strike<'_> {
             std::fs::remove_file(&fetched)?;
         }
         testbed.start(node)?;
-        let evidence = until_ok("the damage shows", PATIENCE, async || {
+        let evidence = until_ok("the damage shows", WAIT_LIMIT, async || {
             if fetched.exists() {
                 return Ok("the node fetched its state anew");
             }
-            let answer = testbed.machines[node].client.manifest(KEPT, &digest).await?;
-            match answer.status {
-                200 if answer.body != manifest => Ok("the node has other bytes for the manifest"),
-                503 if answer.to_string().contains("metadata differs") => {
+            let response = testbed.machines[node].client.manifest(KEPT, &digest).await?;
+            match response.status {
+                200 if response.body != manifest => Ok("the node has other bytes for the manifest"),
+                503 if response.to_string().contains("metadata differs") => {
                     Ok("the node says that its metadata differs")
                 }
-                _ => bail!("the manifest is answered {answer}"),
+                _ => bail!("the manifest is answered {response}"),
             }
         });
         Ok((Hold::WrongState, Some(evidence.await?.to_owned())))
@@ -107,7 +107,7 @@ fn flip_each(file: &Path, bytes: &[u8], offset: usize) -> Result<()> {
     let places: Vec<usize> =
         (0..all.len()).filter(|at| all[*at] == bytes[0] && all[*at..].starts_with(bytes)).collect();
     ensure!(!places.is_empty(), "{} does not have the manifest", file.display());
-    places.into_iter().try_for_each(|at| damage(file, Damage::Flip((at + offset) as u64)))
+    places.into_iter().try_for_each(|at| damage(file, Corruption::Flip((at + offset) as u64)))
 }
 
 /// The file that says that the state was fetched anew.

@@ -9,8 +9,8 @@ use anyhow::{Context, Result, ensure};
 use rand::Rng;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
-use super::{EFFECT, Hold, Strike, Struck, member};
-use crate::client::{Answer, Client, Unknown};
+use super::{EFFECT, Hold, PlannedFault, Struck, member};
+use crate::client::{Client, Response, Unknown};
 use crate::content::Content;
 use crate::image::Image;
 use crate::process::Node;
@@ -19,7 +19,7 @@ use crate::release::testbed::{FILLER, KEPT, Testbed};
 use crate::strace::Strace;
 use crate::wait::until_ok;
 
-impl Strike<'_> {
+impl PlannedFault<'_> {
     /// Half of the time nothing at all is left, otherwise less than the node keeps free.
     pub(super) async fn fill(&mut self, class: Class) -> Result<Struck> {
         let (dir, leaves_some) =
@@ -33,8 +33,8 @@ impl Strike<'_> {
                 Class::DiskFull => use_bytes(&dir, if leaves_some { 4 << 20 } else { 0 })?,
                 _ => use_inodes(&dir, if leaves_some { 50 } else { 0 })?,
             }
-            let answer = poke(&machine.client).await?;
-            ensure!(answer.status == 507, "{answer}");
+            let response = poke(&machine.client).await?;
+            ensure!(response.status == 507, "{response}");
             Ok(statvfs(&dir)?)
         });
         let left = refused.await?;
@@ -96,7 +96,7 @@ impl Strike<'_> {
         ensure!(self.testbed.runs(self.node), "the node does not run");
         let machine = &mut self.testbed.machines[self.node];
         (machine.may_end, machine.is_off) = (true, true);
-        machine.disk.turn_read_only(&self.testbed.room)?;
+        machine.disk.turn_read_only(&self.testbed.namespace)?;
         self.ends_with_1().await?;
         Ok((Hold::Dead(vec![self.node]), Some("the node ended with 1".to_owned())))
     }
@@ -131,8 +131,8 @@ impl Strike<'_> {
     async fn ends_with_1(&mut self) -> Result<()> {
         let (testbed, node) = (&mut *self.testbed, self.node);
         until_ok("the node ends", EFFECT, async || {
-            let answer = poke(&testbed.machines[node].client).await.map(|answer| answer.status);
-            ensure!(!testbed.runs(node), "it goes on, and a push gets {answer:?}");
+            let response = poke(&testbed.machines[node].client).await.map(|response| response.status);
+            ensure!(!testbed.runs(node), "it goes on, and a push gets {response:?}");
             Ok(())
         })
         .await?;
@@ -143,7 +143,7 @@ impl Strike<'_> {
 }
 
 /// Pushes a blob that nothing will refer to.
-async fn poke(node: &Client) -> Result<Answer, Unknown> {
+async fn poke(node: &Client) -> Result<Response, Unknown> {
     let content = Content::random(20_000);
     node.push_blob("poked", content, &content.digest()).await
 }
@@ -192,7 +192,7 @@ pub(super) fn is_exhausted(node: &Node) -> bool {
     statvfs(&node.data_dir).is_ok_and(|stat| stat.f_favail < 128 || stat.f_bavail * stat.f_frsize < 8 << 20)
 }
 
-pub(super) fn make_room(testbed: &mut Testbed, node: usize) -> Result<()> {
+pub(super) fn free_space(testbed: &mut Testbed, node: usize) -> Result<()> {
     testbed.mount(node)?;
     // A loss of power may have taken it.
     let filler = Some(testbed.node(node).data_dir.join(FILLER)).filter(|dir| dir.exists());

@@ -12,9 +12,9 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 
-use super::{Hold, Strike, Struck, member};
+use super::{Hold, PlannedFault, Struck, member};
 use crate::image::MANIFEST;
-use crate::release::PATIENCE;
+use crate::release::WAIT_LIMIT;
 use crate::release::testbed::{CorruptLog, KEPT, Reaction, Remedy};
 use crate::wait::until_ok;
 
@@ -44,7 +44,7 @@ enum Target {
 const TARGETS: [Target; 5] =
     [Target::LastRecord, Target::Database, Target::RunningNode, Target::AnyRecord, Target::Anywhere];
 
-impl Strike<'_> {
+impl PlannedFault<'_> {
     pub(super) async fn flip_log_bits(&mut self) -> Result<Struck> {
         let target = TARGETS[self.nth as usize % TARGETS.len()];
         let raft = self.testbed.node(self.node).data_dir.join("raft");
@@ -101,10 +101,10 @@ impl Strike<'_> {
     /// Pushes a new tag until the newest records of `wal` have it, and returns it.
     async fn push_tag_into(&self, wal: &Path) -> Result<String> {
         let (client, manifest) = (&self.testbed.machines[self.node].client, &self.testbed.layers.manifest);
-        until_ok("log.wal has an acknowledged entry", PATIENCE, async || {
+        until_ok("log.wal has an acknowledged entry", WAIT_LIMIT, async || {
             let tag = format!("flip-{:016x}", rand::random::<u64>());
-            let answer = client.put_manifest(KEPT, &tag, MANIFEST, manifest.clone()).await?;
-            ensure!(answer.status == 201, "{answer}");
+            let response = client.put_manifest(KEPT, &tag, MANIFEST, manifest.clone()).await?;
+            ensure!(response.status == 201, "{response}");
             let bytes = fs::read(wal)?;
             let has_tag = |record: Range<usize>| !occurrences(&bytes[record], &tag).is_empty();
             ensure!(newest_records(&bytes).into_iter().any(has_tag), "it is not in the file");

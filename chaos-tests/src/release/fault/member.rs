@@ -10,12 +10,12 @@ use reqwest::Method;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::{Hold, Strike, Struck};
+use super::{Hold, PlannedFault, Struck};
 use crate::release::testbed::Testbed;
-use crate::release::{Class, PATIENCE};
+use crate::release::{Class, WAIT_LIMIT};
 use crate::{binary, metrics};
 
-impl Strike<'_> {
+impl PlannedFault<'_> {
     pub(super) fn start_empty(&mut self) -> Result<Struck> {
         self.testbed.wipe(self.node)?;
         self.testbed.start(self.node)?;
@@ -62,7 +62,7 @@ pub(super) fn stop_soon(testbed: &mut Testbed, node: usize) {
 pub(super) fn stop(testbed: &mut Testbed, node: usize) -> Result<()> {
     ensure!(testbed.runs(node), "the node does not run");
     testbed.node(node).signal(Signal::TERM);
-    let ended = testbed.node(node).wait(PATIENCE)?;
+    let ended = testbed.node(node).wait(WAIT_LIMIT)?;
     ensure!(ended.is_some_and(|status| status.success()), "on SIGTERM the node ends with {ended:?}");
     Ok(())
 }

@@ -8,12 +8,12 @@ use anyhow::{Result, ensure};
 use rand::Rng;
 use rand::seq::SliceRandom;
 
-use super::{EFFECT, Hold, Strike, Struck};
+use super::{EFFECT, Hold, PlannedFault, Struck};
 use crate::release::Class;
 use crate::release::testbed::Testbed;
 use crate::wait::until_ok;
 
-impl Strike<'_> {
+impl PlannedFault<'_> {
     pub(super) async fn hinder(&mut self, class: Class) -> Result<Struck> {
         let awake = self.testbed.awake();
         // The node may have been struck by now, and a link to a dead node carries nothing.

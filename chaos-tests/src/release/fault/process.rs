@@ -6,11 +6,11 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use rand::seq::IndexedRandom;
 
-use super::{EFFECT, Hold, Strike, Struck};
+use super::{EFFECT, Hold, PlannedFault, Struck};
 use crate::release::clock;
 use crate::wait::until_ok;
 
-impl Strike<'_> {
+impl PlannedFault<'_> {
     pub(super) fn kill(&mut self) -> Result<Struck> {
         ensure!(self.testbed.runs(self.node), "the node does not run");
         self.testbed.kill(self.node);
@@ -24,7 +24,7 @@ impl Strike<'_> {
         let node = self.testbed.node(self.node);
         node.pause();
         let stands = async || {
-            ensure!(node.stands_still(), "some thread goes on");
+            ensure!(node.is_stopped(), "some thread goes on");
             Ok(())
         };
         until_ok("it stands still", Duration::from_secs(5), stands).await?;
@@ -43,7 +43,7 @@ impl Strike<'_> {
         for node in &nodes {
             let machine = &mut testbed.machines[*node];
             (machine.may_end, machine.is_off) = (true, true);
-            machine.disk.cut(&testbed.room)?;
+            machine.disk.cut(&testbed.namespace)?;
         }
         for node in &nodes {
             testbed.kill(*node);

@@ -7,20 +7,20 @@ use anyhow::{Context, Result, ensure};
 use rand::seq::SliceRandom;
 use trow_raft_types::Digest;
 
-use super::{EFFECT, Hold, Strike, Struck};
-use crate::release::PATIENCE;
+use super::{EFFECT, Hold, PlannedFault, Struck};
+use crate::release::WAIT_LIMIT;
 use crate::release::testbed::KEPT;
 use crate::strace::Strace;
 use crate::wait::until_ok;
 
-impl Strike<'_> {
+impl PlannedFault<'_> {
     /// Only layers that no client reads are affected, so a failed read of one that was not pulled here is the scrub's.
     pub(super) async fn fail_reads(&mut self) -> Result<Struck> {
         let trace = self.trace("unreadable");
         self.testbed.machines[self.node].had_read_errors = true;
         let (testbed, node) = (&*self.testbed, &self.testbed.cluster.nodes[self.node]);
         let machine = &testbed.machines[self.node];
-        let mut layers = until_ok("the node has three layers", PATIENCE, async || {
+        let mut layers = until_ok("the node has three layers", WAIT_LIMIT, async || {
             let mut layers: Vec<Digest> =
                 testbed.layers.blobs[1..].iter().map(|(digest, _)| *digest).collect();
             layers.retain(|digest| node.file_of(digest).exists());
@@ -64,7 +64,7 @@ impl Strike<'_> {
         // The command joins a pass that is running. On a full disk, that pass first waits a minute for repairs.
         let scrubbed = tokio::select! {
             never = scrubs => never,
-            scrubbed = until_ok("a read fails during a scrub", PATIENCE, async || {
+            scrubbed = until_ok("a read fails during a scrub", WAIT_LIMIT, async || {
                 ensure!(has_failed(others), "it has read none of {} files", others.len());
                 Ok(())
             }) => scrubbed,

@@ -16,10 +16,10 @@ use crate::image::Image;
 use crate::load::Acked;
 use crate::release::backup::{self, Contents};
 use crate::release::fault::Fault;
+use crate::release::inventory::{self, Item, State};
 use crate::release::last_copy::LastCopies;
-use crate::release::shelf::{self, Item, State};
 use crate::release::testbed::{KEPT, MACHINES};
-use crate::release::{Class, PATIENCE};
+use crate::release::{Class, WAIT_LIMIT};
 use crate::wait::until_ok;
 
 /// The exit code of an incomplete backup.
@@ -52,9 +52,10 @@ impl Round<'_> {
         load.stop().await;
         drop(churn);
         let last = self.push_to_shelf(majority[0]).await?;
-        until_ok("the new member has every change", PATIENCE, async || {
-            let answer = self.testbed.machines[newcomer].client.manifest(shelf::REPO, &last.tag).await?;
-            ensure!(answer.ok(), "{answer}");
+        until_ok("the new member has every change", WAIT_LIMIT, async || {
+            let response =
+                self.testbed.machines[newcomer].client.manifest(inventory::REPO, &last.tag).await?;
+            ensure!(response.ok(), "{response}");
             Ok(())
         })
         .await?;
@@ -67,7 +68,7 @@ impl Round<'_> {
             self.testbed.node(stale).command.extend(["--join".to_owned(), address]);
         }
         self.testbed.start(stale)?;
-        until_ok("the stale member responds", PATIENCE, async || self.cluster_id(stale).await).await?;
+        until_ok("the stale member responds", WAIT_LIMIT, async || self.cluster_id(stale).await).await?;
         let (node, role) = if through_stale { (stale, "stale") } else { (newcomer, "new") };
         self.recover(Class::Recovery, node, majority, &format!("through the {role} member")).await?;
         self.lift_all()?;
@@ -102,16 +103,16 @@ impl Round<'_> {
         let node = minority[0];
         let how = format!("while {} running members were cut off", majority.len());
         let cluster = self.recover(Class::MistakenRecovery, node, majority, &how).await?;
-        until_ok("the recovered cluster lacks the majority's last push", PATIENCE, async || {
-            let answer = self.testbed.machines[node].client.manifest(shelf::REPO, &late.tag).await?;
-            ensure!(answer.status == 404, "{answer}");
+        until_ok("the recovered cluster lacks the majority's last push", WAIT_LIMIT, async || {
+            let response = self.testbed.machines[node].client.manifest(inventory::REPO, &late.tag).await?;
+            ensure!(response.status == 404, "{response}");
             Ok(())
         })
         .await?;
         cut.iter().for_each(|link| self.testbed.links[link].release());
         self.lift_all()?;
 
-        let rejoined = until_ok("the majority has joined the recovered cluster", PATIENCE, async || {
+        let rejoined = until_ok("the majority has joined the recovered cluster", WAIT_LIMIT, async || {
             for member in &members {
                 let has_joined =
                     self.cluster_id(*member).await? == cluster && self.testbed.is_ready(*member).await;
@@ -130,8 +131,9 @@ impl Round<'_> {
     async fn check_after_mistake(&mut self, node: usize) -> Result<()> {
         let blobs = self.testbed.layers.blobs.iter().map(|(digest, _)| Acked::Blob(KEPT.to_owned(), *digest));
         let (blobs, nodes) = (blobs.collect::<Vec<_>>(), self.testbed.clients());
-        let served =
-            until_ok("earlier images are served", PATIENCE, async || audit::everything(&nodes, &blobs).await);
+        let served = until_ok("earlier images are served", WAIT_LIMIT, async || {
+            audit::everything(&nodes, &blobs).await
+        });
         self.found
             .extend(served.await.err().map(|error| ("nothing acknowledged is lost", format!("{error:#}"))));
 
@@ -139,8 +141,9 @@ impl Round<'_> {
         self.testbed.command(node, &["gc", "run"], &[0]).await?;
         let (end, mut was_healthy) = (Instant::now() + WATCH, false);
         while Instant::now() < end {
-            let health =
-                until_ok("there is a status", PATIENCE, async || self.testbed.health(node, "healthy").await);
+            let health = until_ok("there is a status", WAIT_LIMIT, async || {
+                self.testbed.health(node, "healthy").await
+            });
             was_healthy |= health.await?["met"] == true;
             tokio::time::sleep(Duration::from_millis(250)).await;
         }
@@ -157,14 +160,14 @@ impl Round<'_> {
         let testbed = &mut *self.testbed;
         testbed.wipe(newcomer)?;
         testbed.start(newcomer)?;
-        until_ok("the new member is ready", PATIENCE, async || {
+        until_ok("the new member is ready", WAIT_LIMIT, async || {
             ensure!(testbed.is_ready(newcomer).await, "it is not");
             Ok(())
         })
         .await?;
         testbed.wipe(removed)?;
         testbed.change_member(removed, Method::DELETE, "", 0).await?;
-        testbed.members = until_ok("the membership has changed", PATIENCE, async || {
+        testbed.members = until_ok("the membership has changed", WAIT_LIMIT, async || {
             let members = testbed.members_of(&testbed.status(asked).await?)?;
             ensure!(members.contains_key(&newcomer) && !members.contains_key(&removed), "it is {members:?}");
             Ok(members)
@@ -177,10 +180,10 @@ impl Round<'_> {
     async fn recover(&mut self, class: Class, node: usize, lost: &[usize], how: &str) -> Result<Value> {
         self.before_procedure("trow recover");
         let (began, met) = (Instant::now(), self.in_force().await);
-        let old = until_ok("the node responds", PATIENCE, async || self.cluster_id(node).await).await?;
+        let old = until_ok("the node responds", WAIT_LIMIT, async || self.cluster_id(node).await).await?;
         let mut lost: BTreeSet<String> = lost.iter().map(|node| self.testbed.name(*node)).collect();
         let dead: Vec<usize> = (0..MACHINES).filter(|node| !self.testbed.runs(*node)).collect();
-        until_ok("trow recover succeeds", PATIENCE, async || {
+        until_ok("trow recover succeeds", WAIT_LIMIT, async || {
             let flags = lost.iter().flat_map(|name| ["--lost", name]);
             let arguments: Vec<&str> = ["recover"].into_iter().chain(flags).collect();
             let (code, output) = self.testbed.try_command(node, &arguments).await?;
@@ -191,7 +194,7 @@ impl Round<'_> {
             Ok(())
         })
         .await?;
-        let new = until_ok("the node responds", PATIENCE, async || self.cluster_id(node).await).await?;
+        let new = until_ok("the node responds", WAIT_LIMIT, async || self.cluster_id(node).await).await?;
         ensure!(new != old, "the cluster is still {old} after trow recover");
         let fault = Fault::completed(class, node, format!("a new cluster id, {how}"));
         self.add(Struck { fault, met, writes: self.load.acked().len(), lifted: None }, began);
@@ -221,8 +224,8 @@ impl Round<'_> {
     async fn push_to_shelf(&self, node: usize) -> Result<Item> {
         let image = Image::random(&[30_000]);
         let item = Item { tag: image.digest.hex()[..16].to_owned(), image, state: State::Present };
-        self.testbed.push(node, shelf::REPO, &item.tag, &item.image).await?;
-        self.testbed.shelf.lock().items.push(item.clone());
+        self.testbed.push(node, inventory::REPO, &item.tag, &item.image).await?;
+        self.testbed.inventory.lock().items.push(item.clone());
         Ok(item)
     }
 

@@ -11,9 +11,9 @@ use tokio::task::JoinSet;
 use super::{Round, Struck};
 use crate::client::Client;
 use crate::load::{Load, Shared};
-use crate::release::cast::{Cast, Nodes};
-use crate::release::fault::Strike;
-use crate::release::{Class, PATIENCE};
+use crate::release::fault::PlannedFault;
+use crate::release::roles::{Nodes, Roles};
+use crate::release::{Class, WAIT_LIMIT};
 use crate::wait::until_ok;
 
 /// Many, since at times most of them wait for a node that does not answer.
@@ -30,10 +30,10 @@ impl Round<'_> {
     pub(super) async fn storm(&mut self, classes: &[Class]) -> Result<()> {
         let members: Vec<usize> = self.testbed.members.keys().copied().collect();
         let spare = (0..self.testbed.machines.len()).find(|node| !members.contains(node));
-        let cast =
-            Cast::of(classes, Nodes { members: &members, old: self.testbed.old, spare }, &mut self.rng);
-        for (class, node) in &cast.early {
-            self.strike(*class, *node, &cast.doomed).await;
+        let roles =
+            Roles::of(classes, Nodes { members: &members, old: self.testbed.old, spare }, &mut self.rng);
+        for (class, node) in &roles.early {
+            self.strike(*class, *node, &roles.doomed).await;
         }
         let asked = members.iter().copied().chain(spare.filter(|_| classes.contains(&Class::Join)));
         let asked: Vec<usize> = asked.collect();
@@ -41,11 +41,11 @@ impl Round<'_> {
         let shared = &*load.shared;
 
         // Each chore begins before one of the steps, which are as many liftings as strikes and one at the end.
-        let steps = cast.later.len() + classes.len();
+        let steps = roles.later.len() + classes.len();
         let due = [(); 3].map(|()| self.rng.random_range(0..=steps));
-        for (step, (class, node)) in cast.later.iter().enumerate() {
-            self.begin_chores(due.map(|due| due == step), &cast, shared);
-            self.strike(*class, *node, &cast.doomed).await;
+        for (step, (class, node)) in roles.later.iter().enumerate() {
+            self.start_maintenance(due.map(|due| due == step), &roles, shared);
+            self.strike(*class, *node, &roles.doomed).await;
             // What goes on by itself is to be met by the next fault while it does.
             if !class.ends_member() && !matches!(class, Class::Join | Class::Upgrade) {
                 self.let_clients_work(shared).await;
@@ -56,13 +56,13 @@ impl Round<'_> {
         let mut order: Vec<usize> = (0..self.struck.len()).collect();
         order.shuffle(&mut self.rng);
         order.sort_by_key(|at| std::cmp::Reverse(self.struck[*at].fault.class.lift_rank()));
-        for (step, at) in (cast.later.len()..).zip(order) {
-            self.begin_chores(due.map(|due| due == step), &cast, shared);
+        for (step, at) in (roles.later.len()..).zip(order) {
+            self.start_maintenance(due.map(|due| due == step), &roles, shared);
             if self.lift(at)? {
                 self.let_clients_work(shared).await;
             }
         }
-        self.begin_chores(due.map(|due| due == steps), &cast, shared);
+        self.start_maintenance(due.map(|due| due == steps), &roles, shared);
         load.stop().await;
         Ok(())
     }
@@ -76,7 +76,7 @@ impl Round<'_> {
         let load = Load::paced(CLIENTS, &self.clients(nodes), PAUSE);
         self.load = Arc::clone(&load.shared);
         self.struck.iter().for_each(|early| self.record(early, ""));
-        until_ok("clients have done one of everything", PATIENCE, async || {
+        until_ok("clients have done one of everything", WAIT_LIMIT, async || {
             ensure!(load.shared.history.has_each_kind(), "they have not");
             Ok(())
         })
@@ -88,7 +88,10 @@ impl Round<'_> {
     pub(super) fn start_churn(&self, nodes: &[usize]) -> JoinSet<()> {
         let admins = self.clients(nodes).into_iter().map(|node| node.authorized(&self.testbed.authorization));
         let admins: Vec<Client> = admins.collect();
-        [0, 1, 3].into_iter().map(|first| self.testbed.shelf.clone().churn(admins.clone(), first)).collect()
+        [0, 1, 3]
+            .into_iter()
+            .map(|first| self.testbed.inventory.clone().churn(admins.clone(), first))
+            .collect()
     }
 
     /// The faults of the round that are still in force.
@@ -115,7 +118,7 @@ impl Round<'_> {
         let (began, writes) = (Instant::now(), self.load.acked().len());
         self.load.history.fault(&self.testbed.name(node), &format!("{class} begins"));
         let nth = self.progress.effective(class);
-        let strike = Strike { testbed: self.testbed, rng: &mut self.rng, node, doomed, nth };
+        let strike = PlannedFault { testbed: self.testbed, rng: &mut self.rng, node, doomed, nth };
         match strike.with(class).await {
             Ok(fault) => self.add(Struck { fault, met, writes, lifted: None }, began),
             Err(error) => {
@@ -147,27 +150,27 @@ impl Round<'_> {
             .fault(&self.testbed.name(struck.fault.node), &format!("{prefix}{}", struck.fault.class));
     }
 
-    fn begin_chores(&mut self, [reclaim, scrub, backup]: [bool; 3], cast: &Cast, load: &Shared) {
+    fn start_maintenance(&mut self, [reclaim, scrub, backup]: [bool; 3], roles: &Roles, load: &Shared) {
         let mut awake = self.testbed.awake();
         awake.retain(|node| self.testbed.members.contains_key(node));
         // Through a node that is spared, if there is one.
         awake.shuffle(&mut self.rng);
         awake.sort_by_key(|node| {
-            cast.doomed.contains(node)
-                || cast.later.iter().any(|(class, hit)| hit == node && class.takes_node())
+            roles.doomed.contains(node)
+                || roles.later.iter().any(|(class, hit)| hit == node && class.takes_node())
         });
         let node = awake.first().copied().unwrap_or(0);
         if reclaim {
             self.before_procedure("trow gc run");
-            self.chores.begin(self.testbed, node, "gc-run", &["gc", "run"]);
+            self.maintenance.begin(self.testbed, node, "gc-run", &["gc", "run"]);
         }
         if scrub {
             self.before_procedure("trow scrub");
-            self.chores.begin(self.testbed, node, "scrub", &["scrub"]);
+            self.maintenance.begin(self.testbed, node, "scrub", &["scrub"]);
         }
         if backup && self.progress.goal.restores > 0 {
             self.before_procedure("trow backup");
-            self.chores.begin_backup(self.testbed, node, load);
+            self.maintenance.begin_backup(self.testbed, node, load);
         }
     }
 

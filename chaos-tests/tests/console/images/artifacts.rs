@@ -7,7 +7,7 @@ use chaos_tests::report::scenario;
 use serde_json::{Value, json};
 
 use super::shop::{self, Pusher};
-use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
+use crate::fixture::{ConsoleFixture, PASSWORD, SCENARIO_LIMIT, STEP};
 use crate::policy::shows;
 
 const README: &str = "# Checkout\n\nDeploys the **checkout** service. See [the manual](https://docs.test/checkout).\n\n\
@@ -17,12 +17,12 @@ const README: &str = "# Checkout\n\nDeploys the **checkout** service. See [the m
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lists_and_pages_describe_signed_images_charts_models_and_sboms() {
-    scenario("console-artifacts", STORY, artifacts()).await;
+    scenario("console-artifacts", SCENARIO_LIMIT, artifacts()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn selected_tags_are_deleted_unless_they_have_moved() {
-    scenario("console-delete-tags", STORY, delete_tags()).await;
+    scenario("console-delete-tags", SCENARIO_LIMIT, delete_tags()).await;
 }
 
 async fn push_chart(fixture: &ConsoleFixture) -> Result<()> {

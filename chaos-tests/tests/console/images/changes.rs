@@ -6,7 +6,7 @@ use chaos_tests::report::scenario;
 use serde_json::{Value, json};
 
 use super::shop::{self, Pusher};
-use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
+use crate::fixture::{ConsoleFixture, PASSWORD, SCENARIO_LIMIT, STEP};
 
 /// More than a page has places for the focus.
 const TABS_MAX: usize = 60;
@@ -18,12 +18,12 @@ const FOCUS: &str =
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_keyboard_alone_leads_from_the_login_to_a_deleted_tag() {
-    scenario("console-keyboard", STORY, keyboard()).await;
+    scenario("console-keyboard", SCENARIO_LIMIT, keyboard()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_tag_is_changed_only_if_it_is_where_the_page_said() {
-    scenario("console-changes", STORY, changes()).await;
+    scenario("console-changes", SCENARIO_LIMIT, changes()).await;
 }
 
 async fn keyboard() -> Result<()> {

@@ -7,18 +7,18 @@ use chaos_tests::require;
 use chaos_tests::tool::Tool;
 
 use super::shop::{self, Pusher, SBOM};
-use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
+use crate::fixture::{ConsoleFixture, PASSWORD, SCENARIO_LIMIT, STEP};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_login_only_public_images_are_seen_and_the_copied_name_is_pulled() {
     if require::tools(&["skopeo"]) {
-        scenario("console-public", STORY, public()).await;
+        scenario("console-public", SCENARIO_LIMIT, public()).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_user_finds_an_image_in_four_ways_and_sees_no_button_that_would_be_refused() {
-    scenario("console-find", STORY, find()).await;
+    scenario("console-find", SCENARIO_LIMIT, find()).await;
 }
 
 async fn public() -> Result<()> {

@@ -1,7 +1,7 @@
 //! Markup in user-supplied content is rendered as text.
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::browser::{Browser, Look};
+use chaos_tests::browser::{Browser, Viewport};
 use chaos_tests::image::MANIFEST;
 use chaos_tests::report::scenario;
 use reqwest::{Method, Url};
@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
 use super::shop::{self, INDEX, Pusher};
-use crate::fixture::{ConsoleFixture, STEP, STORY};
+use crate::fixture::{ConsoleFixture, SCENARIO_LIMIT, STEP};
 
 /// It ends an attribute, a text area and a title, and then tries to run.
 const MARKUP: &str =
@@ -20,7 +20,7 @@ const HAS_RUN: &str = "return 'ran' in window || !!document.querySelector('[clas
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn markup_in_what_others_write_stays_text_and_stored_bytes_run_nothing() {
-    scenario("console-markup", STORY, run()).await;
+    scenario("console-markup", SCENARIO_LIMIT, run()).await;
 }
 
 async fn run() -> Result<()> {
@@ -67,8 +67,11 @@ async fn run() -> Result<()> {
         url.query_pairs_mut().extend_pairs(query);
         browser.open(url.as_str()).await?;
         browser.wait_for("main", shown, STEP).await?;
-        let complaints = browser.complaints().await?;
-        ensure!(browser.run(HAS_RUN).await? == false && complaints.is_empty(), "{url}: {complaints:?}");
+        let console_errors = browser.console_errors().await?;
+        ensure!(
+            browser.run(HAS_RUN).await? == false && console_errors.is_empty(),
+            "{url}: {console_errors:?}"
+        );
     }
     browser.open(&format!("{}cache/", fixture.url(0))).await?;
     browser.fill("form[action*=fetch] [name=image]", "registry.example/app:2").await?;
@@ -89,11 +92,11 @@ async fn run() -> Result<()> {
     ];
     browser.devtools("Browser.setDownloadBehavior", json!({ "behavior": "deny" })).await?;
     for path in stored {
-        let answer = fixture.ask(Method::GET, &path, &[], "").await?;
-        let is_inert = matches!(answer.header("content-type"), Some("application/octet-stream" | MANIFEST));
+        let response = fixture.ask(Method::GET, &path, &[], "").await?;
+        let is_inert = matches!(response.header("content-type"), Some("application/octet-stream" | MANIFEST));
         ensure!(
-            answer.ok() && is_inert && answer.header("x-content-type-options") == Some("nosniff"),
-            "{path}: {answer}"
+            response.ok() && is_inert && response.header("x-content-type-options") == Some("nosniff"),
+            "{path}: {response}"
         );
         browser.open(&format!("http://{}{path}", fixture.cluster.nodes[0].client)).await?;
         ensure!(browser.run(HAS_RUN).await? == false, "{path} ran");
@@ -112,7 +115,7 @@ async fn longest_names_fit(browser: &Browser, fixture: &ConsoleFixture) -> Resul
         return scrollWidth <= clientWidth ? '' : `${scrollWidth} ` + [...document.body.querySelectorAll('*')]
             .filter(it => it.getBoundingClientRect().right > clientWidth).map(it => it.cloneNode().outerHTML.slice(0, 40))";
     for width in [320, 1360] {
-        browser.look(Look { width, dark: false }).await?;
+        browser.look(Viewport { width, dark: false }).await?;
         let (by_tag, by_digest) = (format!("{repo}:{tag}"), format!("{repo}@{}", image.digest));
         let changes = [format!("{by_tag}?do=delete-tag"), format!("{by_digest}?do=delete-image")];
         for path in ["", "?q=www", repo, &by_tag, &changes[0], &changes[1]] {

@@ -5,13 +5,13 @@ use chaos_tests::browser::Browser;
 use chaos_tests::layout::Layout;
 use chaos_tests::report::scenario;
 
-use crate::fixture::{ConsoleFixture, STEP, STORY};
+use crate::fixture::{ConsoleFixture, SCENARIO_LIMIT, STEP};
 
 const STORED: &str = "f/imported_from/docker.io/library/nginx";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_administrator_sees_an_imported_image_with_its_upstream_name_and_its_pulls() {
-    scenario("console-imported", STORY, run()).await;
+    scenario("console-imported", SCENARIO_LIMIT, run()).await;
 }
 
 async fn run() -> Result<()> {

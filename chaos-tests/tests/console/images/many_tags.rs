@@ -8,14 +8,14 @@ use chaos_tests::report::scenario;
 use serde_json::{Value, json};
 
 use super::shop::{Pusher, each, get};
-use crate::fixture::{ConsoleFixture, STORY};
+use crate::fixture::{ConsoleFixture, SCENARIO_LIMIT};
 
 const IMAGES: usize = 1000;
 const TAGS_EACH: usize = 100;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hundred_thousand_tags_are_paged_newest_first_without_a_gap_or_a_repeat() {
-    scenario("console-many-tags", STORY, run()).await;
+    scenario("console-many-tags", SCENARIO_LIMIT, run()).await;
 }
 
 /// The number in the tags of the image that is pushed at this turn. Neither order of names is that of time.

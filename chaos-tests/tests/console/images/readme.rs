@@ -6,11 +6,11 @@ use base64::prelude::BASE64_STANDARD;
 use chaos_tests::browser::Browser;
 use chaos_tests::image::MANIFEST;
 use chaos_tests::report::{scenario, target_dir};
-use chaos_tests::webhook::{Verdict, Webhook};
+use chaos_tests::webhook::{Decision, Webhook};
 use serde_json::{Value, json};
 
 use super::shop::{Pusher, SBOM};
-use crate::fixture::{ConsoleFixture, STEP, STORY};
+use crate::fixture::{ConsoleFixture, SCENARIO_LIMIT, STEP};
 use crate::policy::{review, shows, webhook_address};
 
 const ACCESS: &str = "version: 1
@@ -41,7 +41,7 @@ const RELEASES: [(&str, &str); 3] = [("2.13.2", "7c41e09"), ("2.14.0", "b85d3fa"
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_console_shows_the_size_of_an_upgrade_a_rollback_and_why_a_pod_was_denied() {
-    scenario("console-readme", STORY, run()).await;
+    scenario("console-readme", SCENARIO_LIMIT, run()).await;
 }
 
 async fn run() -> Result<()> {
@@ -111,9 +111,9 @@ async fn admission_page(browser: &Browser, fixture: &ConsoleFixture) -> Result<(
     let bundle = fixture.trow(&["webhook", "ca"]).await?;
     let webhook = Webhook::new(&webhook_address(&fixture.cluster.nodes[0].client)?, &bundle)?;
     let latest = review(&webhook, "shop", "checkout", "trow.example.com/shop/checkout:latest").await?;
-    ensure!(latest != Verdict::Allowed, "a forbidden tag was allowed");
+    ensure!(latest != Decision::Allowed, "a forbidden tag was allowed");
     let ledger = review(&webhook, "payments", "ledger", "trow.example.com/payments/ledger:1.8.3").await?;
-    let Verdict::Denied(message) = ledger else { bail!("an image without a digest was allowed") };
+    let Decision::Denied(message) = ledger else { bail!("an image without a digest was allowed") };
 
     browser.press("Admission").await?;
     browser.fill("[name=image]", &message).await?;

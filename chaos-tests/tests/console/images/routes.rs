@@ -8,11 +8,11 @@ use chaos_tests::report::scenario;
 use serde_json::{Value, json};
 
 use super::shop::{self, BASE, OWN, Pushed, Pusher, ask, each, get};
-use crate::fixture::{ConsoleFixture, STEP, STORY};
+use crate::fixture::{ConsoleFixture, SCENARIO_LIMIT, STEP};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_routes_tell_each_caller_what_it_may_pull_and_nothing_of_the_rest() {
-    scenario("console-routes", STORY, run()).await;
+    scenario("console-routes", SCENARIO_LIMIT, run()).await;
 }
 
 async fn run() -> Result<()> {

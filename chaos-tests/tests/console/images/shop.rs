@@ -41,8 +41,11 @@ pub fn user(fixture: &ConsoleFixture, node: usize, name: &str) -> Client {
 
 /// The status and the document of a route of administration.
 pub async fn ask(client: &Client, route: &str) -> Result<(u16, Value)> {
-    let answer = client.send(route, client.request(Method::GET, &format!("/-/trow/v1/{route}"))).await?;
-    Ok((answer.status, serde_json::from_slice(&answer.body).with_context(|| format!("{route}: {answer}"))?))
+    let response = client.send(route, client.request(Method::GET, &format!("/-/trow/v1/{route}"))).await?;
+    Ok((
+        response.status,
+        serde_json::from_slice(&response.body).with_context(|| format!("{route}: {response}"))?,
+    ))
 }
 
 pub async fn get(client: &Client, route: &str) -> Result<Value> {
@@ -77,8 +80,8 @@ impl Pusher {
         let (digest, size) = (Digest::sha256(&bytes), bytes.len());
         let upload = location(&client.start_upload(self.repo).await?).context("an upload begins")?;
         let path = format!("{upload}{}digest={digest}", if upload.contains('?') { '&' } else { '?' });
-        let answer = client.send("a blob", client.request(Method::PUT, &path).body(bytes)).await?;
-        ensure!(answer.status == 201, "{answer}");
+        let response = client.send("a blob", client.request(Method::PUT, &path).body(bytes)).await?;
+        ensure!(response.status == 201, "{response}");
         Ok(json!({ "mediaType": media, "digest": digest, "size": size }))
     }
 
@@ -87,8 +90,8 @@ impl Pusher {
             (Bytes::from(manifest.to_string()), manifest["mediaType"].as_str().context("a type")?);
         let (digest, size) = (Digest::sha256(&bytes), bytes.len());
         let tags: String = tags.iter().map(|tag| format!("tag={tag}&")).collect();
-        let answer = self.client.put_manifest(self.repo, &format!("{digest}?{tags}"), media, bytes).await?;
-        ensure!(answer.status == 201, "{answer}");
+        let response = self.client.put_manifest(self.repo, &format!("{digest}?{tags}"), media, bytes).await?;
+        ensure!(response.status == 201, "{response}");
         Ok(Pushed {
             digest,
             descriptor: json!({ "mediaType": media, "digest": digest, "size": size }),

@@ -8,21 +8,21 @@ use reqwest::Method;
 use serde_json::json;
 
 use super::shop::{self, Pusher};
-use crate::fixture::{ConsoleFixture, PASSWORD, STEP, STORY};
+use crate::fixture::{ConsoleFixture, PASSWORD, SCENARIO_LIMIT, STEP};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_configuration_and_source_are_shown_only_to_callers_who_may_pull() {
-    scenario("console-config", STORY, configuration()).await;
+    scenario("console-config", SCENARIO_LIMIT, configuration()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_team_sees_its_quota_and_retention_and_restores_its_images() {
-    scenario("console-team", STORY, storage()).await;
+    scenario("console-team", SCENARIO_LIMIT, storage()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn quotas_and_deleted_images_need_permissions_on_the_repository() {
-    scenario("team-permissions", STORY, permissions()).await;
+    scenario("team-permissions", SCENARIO_LIMIT, permissions()).await;
 }
 
 async fn set(fixture: &ConsoleFixture, command: &str, fields: &str) -> Result<String> {
@@ -201,7 +201,7 @@ async fn permissions() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_team_cannot_get_around_its_quota_or_a_revoked_signature() {
-    scenario("team-limits", STORY, limits()).await;
+    scenario("team-limits", SCENARIO_LIMIT, limits()).await;
 }
 
 async fn limits() -> Result<()> {

@@ -4,7 +4,7 @@ use anyhow::{Result, bail, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use chaos_tests::browser::Browser;
-use chaos_tests::webhook::{Verdict, Webhook};
+use chaos_tests::webhook::{Decision, Webhook};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -23,7 +23,7 @@ pub(super) async fn is_explained(
     review(&webhooks[0], "dev-ann", MARKUP, MARKUP).await?;
     review(&webhooks[0], "shop", "seed", "trow.test/tools/seed:latest").await?;
     review(&webhooks[2], "payments", "ledger", CHECKOUT).await?;
-    let Verdict::Denied(message) = review(&webhooks[1], "payments", "ledger", CHECKOUT).await? else {
+    let Decision::Denied(message) = review(&webhooks[1], "payments", "ledger", CHECKOUT).await? else {
         bail!("the Pod may run without a digest")
     };
     let data =
@@ -60,7 +60,7 @@ pub(super) async fn is_explained(
     browser.check_page("policy").await?;
     let pinned = browser.text(".answer .copy code").await?;
     ensure!(pinned.starts_with(&format!("{CHECKOUT}@sha256:")), "{pinned}");
-    ensure!(review(&webhooks[1], "payments", "ledger", &pinned).await? == Verdict::Allowed);
+    ensure!(review(&webhooks[1], "payments", "ledger", &pinned).await? == Decision::Allowed);
     Ok(())
 }
 
@@ -72,20 +72,23 @@ pub(super) async fn tells_users_no_more_than_they_may_pull(
     let secret = "trow.test/shop/release/ledger:1";
     let explain = async |authorization: &str, question: Value| -> Result<(u16, Value)> {
         let headers = Vec::from_iter((!authorization.is_empty()).then_some(("authorization", authorization)));
-        let answer =
+        let response =
             fixture.ask(Method::POST, "/-/trow/v1/policy/explain", &headers, &question.to_string()).await?;
-        Ok((answer.status, serde_json::from_slice(&answer.body)?))
+        Ok((response.status, serde_json::from_slice(&response.body)?))
     };
     let bob = format!("Basic {}", BASE64_STANDARD.encode(format!("bob:{PASSWORD}")));
     let guessed = format!("{secret}@sha256:{}", "0".repeat(64));
-    let (status, answer) =
+    let (status, response) =
         explain(&bob, json!({ "images": [CHECKOUT, secret, guessed], "resolve": true })).await?;
-    let decisions = &answer["decisions"];
+    let decisions = &response["decisions"];
     ensure!(
         status == 200 && decisions[0]["resolved"].is_string() && decisions[1]["resolved"].is_null(),
-        "{answer}"
+        "{response}"
     );
-    ensure!(decisions[2]["verdict"] == "allow" && decisions[2]["unchecked"] == json!(["exists"]), "{answer}");
+    ensure!(
+        decisions[2]["verdict"] == "allow" && decisions[2]["unchecked"] == json!(["exists"]),
+        "{response}"
+    );
     ensure!(explain("", json!({ "images": [CHECKOUT] })).await?.0 == 401);
     ensure!(explain(&bob, json!({ "seen": true })).await?.0 == 403);
     ensure!(explain(&bob, json!({ "images": [CHECKOUT], "document": "version: 1" })).await?.0 == 403);

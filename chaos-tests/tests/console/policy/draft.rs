@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use chaos_tests::browser::Browser;
-use chaos_tests::webhook::{Verdict, Webhook};
+use chaos_tests::webhook::{Decision, Webhook};
 
 use super::{POLICY, document, review, shows};
 use crate::fixture::{ConsoleFixture, PASSWORD, STEP};
@@ -22,7 +22,7 @@ pub(super) async fn names_what_changes(
         (2, "payments", "trow.test/tools/gone:1"),
         (2, "ops", "trow.test/tools/backup:7"),
     ] {
-        ensure!(review(&webhooks[node], namespace, "job", image).await? == Verdict::Allowed);
+        ensure!(review(&webhooks[node], namespace, "job", image).await? == Decision::Allowed);
     }
     let draft =
         POLICY.replace("tools/**\n", "tools/**\n    require: [exists]\n  - image: trow.test/other/*\n");
@@ -55,7 +55,7 @@ pub(super) async fn names_what_changes(
     ensure!(document(fixture, "policy").await?["document"] == POLICY, "trying has set it");
     browser.click(SET).await?;
     shows(browser, "main", &["set by alice"]).await?;
-    ensure!(review(&webhooks[2], "ops", "job", "trow.test/tools/backup:7").await? != Verdict::Allowed);
+    ensure!(review(&webhooks[2], "ops", "job", "trow.test/tools/backup:7").await? != Decision::Allowed);
 
     browser.switch_to(&second).await?;
     let late = POLICY.replace("default: deny", "default: allow");

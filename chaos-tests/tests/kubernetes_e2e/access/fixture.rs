@@ -11,7 +11,7 @@ use chaos_tests::wait::until;
 
 use super::PRIVATE;
 
-pub const SOON: Duration = Duration::from_secs(90);
+pub const WAIT_LIMIT: Duration = Duration::from_secs(90);
 /// The machine with Trow's nodes and a kubelet as it comes.
 pub const PLAIN: &str = "node-1";
 pub const WITH_PLUGIN: &str = "node-2";
@@ -54,29 +54,30 @@ impl AccessFixture {
 
     /// Waits until all three nodes answer a pull of the private image with this status.
     pub async fn all_answer(&self, what: &str, token: &str, status: u16) -> Result<()> {
-        self.trow.has(3, SOON).await?;
-        self.answer(&self.trow.nodes().await?, what, token, status).await
+        self.trow.has(3, WAIT_LIMIT).await?;
+        self.response(&self.trow.nodes().await?, what, token, status).await
     }
 
     /// The same for these nodes, without asking the API server.
-    pub async fn answer(&self, nodes: &[Client], what: &str, token: &str, status: u16) -> Result<()> {
+    pub async fn response(&self, nodes: &[Client], what: &str, token: &str, status: u16) -> Result<()> {
         let all = async || {
             for node in nodes {
-                let answer = node.clone().authorized(token).manifest("team-a/app", "1").await?;
-                ensure!(answer.status == status, "{} answers {answer}", node.node);
+                let response = node.clone().authorized(token).manifest("team-a/app", "1").await?;
+                ensure!(response.status == status, "{} answers {response}", node.node);
             }
             Ok(true)
         };
-        let took = until(&format!("{what}: {status}"), SOON, all).await?;
-        self.kubernetes.saw(format_args!("{what}: {status} from {} nodes after {took:.1?}", nodes.len()));
+        let took = until(&format!("{what}: {status}"), WAIT_LIMIT, all).await?;
+        self.kubernetes
+            .log_step(format_args!("{what}: {status} from {} nodes after {took:.1?}", nodes.len()));
         Ok(())
     }
 
     /// The Pod `namespace/name` runs this image. `more` is a further line of its `spec`.
     pub async fn runs(&self, pod: &str, machine: &str, image: &str, more: &str) -> Result<()> {
         let (namespace, name) = self.make(pod, machine, image, more).await?;
-        let took = self.kubernetes.pod_is_ready(namespace, name, SOON).await?;
-        self.kubernetes.saw(format_args!("{pod} runs {image} on {machine} after {took:.1?}"));
+        let took = self.kubernetes.pod_is_ready(namespace, name, WAIT_LIMIT).await?;
+        self.kubernetes.log_step(format_args!("{pod} runs {image} on {machine} after {took:.1?}"));
         Ok(())
     }
 
@@ -87,10 +88,10 @@ impl AccessFixture {
         let told = async || {
             let events = self.kubernetes.kubectl(&events).await?;
             let line = events.lines().find(|line| line.contains("Failed to pull") && line.contains(reason));
-            self.kubernetes.saw(line.with_context(|| events.clone())?);
+            self.kubernetes.log_step(line.with_context(|| events.clone())?);
             Ok(true)
         };
-        until(&format!("{pod} is refused: {reason}"), SOON, told).await?;
+        until(&format!("{pod} is refused: {reason}"), WAIT_LIMIT, told).await?;
         self.kubernetes.kubectl(&format!("-n {namespace} delete pod {name} --wait=false")).await.map(drop)
     }
 

@@ -27,13 +27,13 @@ async fn immutable_tags_hold_against_races_and_older_commands_and_a_bad_document
 async fn run() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let fixture = TestCluster::start(with_users(3, dir.path(), "")?).await?;
-    fixture.says(0, "access get", "{ who: [users], can: [push]").await?;
+    fixture.expect_output(0, "access get", "{ who: [users], can: [push]").await?;
     // It has moved before it became immutable.
     let alice = logged_in(&fixture.nodes[0], "alice", PASSWORD);
     let (old, new) = (Image::random(&[100]), Image::random(&[100]));
     old.push(&alice, "shop/app", "v1").await?;
     let exported = dir.path().join("exported").display().to_string();
-    fixture.ends(0, &format!("export shop/app:v1 --to {exported}")).await?;
+    fixture.expect_exit(0, &format!("export shop/app:v1 --to {exported}")).await?;
     new.push(&alice, "shop/app", "v1").await?;
     set(&fixture, RULES).await?;
 
@@ -58,7 +58,7 @@ async fn races(fixture: &TestCluster) -> Result<()> {
             .map(|(client, image)| client.put_manifest("shop/race", &tag, MANIFEST, image.manifest.clone()));
         let answers = futures::future::try_join_all(puts).await?;
         let winners: Vec<_> =
-            images.iter().zip(&answers).filter(|(_, answer)| answer.status == 201).collect();
+            images.iter().zip(&answers).filter(|(_, response)| response.status == 201).collect();
         let [(winner, _)] = winners[..] else { anyhow::bail!("{} of three pushes set {tag}", winners.len()) };
         let stays = format!("shop/race:{tag} is immutable and points to {}", winner.digest);
         ensure!(
@@ -74,8 +74,8 @@ async fn older_commands(fixture: &TestCluster, exported: &str, image: &Image) ->
         (file(fixture, "alice", "alice:wonderland\n")?, file(fixture, "bob", "bob:wonderland\r\n")?);
     let client = logged_in(&fixture.nodes[1], "alice", PASSWORD);
     for reference in ["v1".to_owned(), image.digest.to_string()] {
-        let answer = ask(&client, Method::DELETE, &format!("/v2/shop/app/manifests/{reference}")).await?;
-        ensure!(answer.status == 403, "DELETE {reference}: {answer}");
+        let response = ask(&client, Method::DELETE, &format!("/v2/shop/app/manifests/{reference}")).await?;
+        ensure!(response.status == 403, "DELETE {reference}: {response}");
     }
     // Nor is a tag served as another type, which a manifest without `mediaType` could be pushed as.
     let mut untyped: serde_json::Value = serde_json::from_slice(&image.manifest)?;
@@ -83,52 +83,58 @@ async fn older_commands(fixture: &TestCluster, exported: &str, image: &Image) ->
     let (untyped, docker) =
         (bytes::Bytes::from(untyped.to_string()), "application/vnd.docker.distribution.manifest.v2+json");
     ensure!(client.put_manifest("shop/app", "v7", MANIFEST, untyped.clone()).await?.status == 201);
-    let answer = client.put_manifest("shop/app", "other", docker, untyped).await?;
-    ensure!(answer.status == 403, "as another type: {answer}");
+    let response = client.put_manifest("shop/app", "other", docker, untyped).await?;
+    ensure!(response.status == 403, "as another type: {response}");
     // An index is nothing without its parts.
     let part = Image::random(&[100]);
     part.push(&client, "shop/multi", &part.digest.to_string()).await?;
     client.put_manifest("shop/multi", "v1", INDEX, index(&[(&part, "amd64")])).await?;
-    let answer = ask(&client, Method::DELETE, &format!("/v2/shop/multi/manifests/{}", part.digest)).await?;
-    ensure!(answer.status == 403, "DELETE of a part: {answer}");
-    fixture.says(1, &format!("delete shop/multi@{}", part.digest), "shop/multi:v1 is immutable").await?;
+    let response = ask(&client, Method::DELETE, &format!("/v2/shop/multi/manifests/{}", part.digest)).await?;
+    ensure!(response.status == 403, "DELETE of a part: {response}");
+    fixture
+        .expect_output(1, &format!("delete shop/multi@{}", part.digest), "shop/multi:v1 is immutable")
+        .await?;
 
-    fixture.says(1, "tag restore shop/app:v1", "is immutable").await?;
-    fixture.says(1, &format!("import {exported}"), "shop/app:v1 is immutable").await?;
+    fixture.expect_output(1, "tag restore shop/app:v1", "is immutable").await?;
+    fixture.expect_output(1, &format!("import {exported}"), "shop/app:v1 is immutable").await?;
     for words in [
         "shop/app:v1",
         "shop/app",
         &format!("shop/app@{}", image.digest),
         "shop/app:v1 --purge --with-shared",
     ] {
-        fixture.says(1, &format!("delete {words}"), "is immutable").await?;
+        fixture.expect_output(1, &format!("delete {words}"), "is immutable").await?;
     }
-    fixture.ends(0, &format!("tag history shop/app:v1 --token-file {alice}")).await?;
+    fixture.expect_exit(0, &format!("tag history shop/app:v1 --token-file {alice}")).await?;
     for words in ["delete shop/app:v1 --force", "undelete shop/app", "robot list", "access log-out"] {
-        fixture.says(1, &format!("{words} --token-file {alice}"), "permission denied for alice").await?;
+        fixture
+            .expect_output(1, &format!("{words} --token-file {alice}"), "permission denied for alice")
+            .await?;
     }
-    fixture.says(1, &format!("tag restore shop/app:v1 --token-file {alice}"), "is immutable").await?;
+    fixture
+        .expect_output(1, &format!("tag restore shop/app:v1 --token-file {alice}"), "is immutable")
+        .await?;
     let bytes = format!("/-/trow/v1/blobs/{}/bytes", image.blobs[0].0);
     ensure!(ask(&client, Method::GET, &bytes).await?.status == 403, "view gives content");
     ensure!(client.manifest("shop/app", "v1").await?.body == image.manifest, "the tag has moved");
 
     // An administrator deletes it, under that name; undelete does not take the tag from what was pushed since.
-    fixture.ends(0, &format!("delete shop/app@{} --force --token-file {bob}", image.digest)).await?;
+    fixture.expect_exit(0, &format!("delete shop/app@{} --force --token-file {bob}", image.digest)).await?;
     ensure!(fixture.json("tag history shop/app:v1").await?[0]["ended_by"] == "bob");
     let later = Image::random(&[100]);
     ensure!(later.push(&client, "shop/app", "v1").await?.status == 201);
-    fixture.ends(0, "undelete shop/app").await?;
+    fixture.expect_exit(0, "undelete shop/app").await?;
     ensure!(client.manifest("shop/app", "v1").await?.body == later.manifest, "undelete has moved the tag");
     ensure!(ask(&admin(fixture, 2)?, Method::DELETE, "/v2/shop/app/manifests/v1").await?.status == 202);
     Ok(())
 }
 
 async fn questions(fixture: &TestCluster) -> Result<()> {
-    fixture.says(0, "access test alice push shop/app", "by rules[0], line 3").await?;
-    fixture.says(1, "access test alice pull other", "denied").await?;
-    fixture.says(1, "access test anyone pull shop/app", "denied").await?;
-    fixture.says(0, "access explain alcie shop/app", "user \"alcie\" not found").await?;
-    fixture.says(0, "access explain alice shop/app", "immutable tags: v*").await?;
+    fixture.expect_output(0, "access test alice push shop/app", "by rules[0], line 3").await?;
+    fixture.expect_output(1, "access test alice pull other", "denied").await?;
+    fixture.expect_output(1, "access test anyone pull shop/app", "denied").await?;
+    fixture.expect_output(0, "access explain alcie shop/app", "user \"alcie\" not found").await?;
+    fixture.expect_output(0, "access explain alice shop/app", "immutable tags: v*").await?;
     let who = fixture.json("access who shop/app").await?;
     let names: Vec<_> = who["holders"].as_array().into_iter().flatten().map(|it| &it["who"]).collect();
     ensure!(names == ["alice", "bob", "admin"], "{who}");
@@ -138,14 +144,14 @@ async fn questions(fixture: &TestCluster) -> Result<()> {
         &RULES.replace("shop/**] }\n  - { who: [alice]", "lab/**] }\n  - { who: [alice]"),
     )?;
     fixture
-        .says(
+        .expect_output(
             0,
             &format!("access diff {other}"),
             "+  - { who: [alice], can: [push, delete], repos: [lab/**] }",
         )
         .await?;
     fixture
-        .ends(0, &format!("access test --file {other} alice delete lab/x --server http://127.0.0.1:1"))
+        .expect_exit(0, &format!("access test --file {other} alice delete lab/x --server http://127.0.0.1:1"))
         .await
         .map(drop)
 }
@@ -169,18 +175,18 @@ async fn bad_documents(fixture: &TestCluster) -> Result<()> {
         (locks_out.clone(), format!(" --force --token-file {bob}"), "would be locked out"),
     ] {
         fixture
-            .says(1, &format!("access set {}{flags}", file(fixture, "bad.yaml", &document)?), said)
+            .expect_output(1, &format!("access set {}{flags}", file(fixture, "bad.yaml", &document)?), said)
             .await?;
     }
     ensure!(fixture.json("access get").await? == before, "a refused document is in force");
     fixture
-        .says(
+        .expect_output(
             0,
             &format!("access set {} --force", file(fixture, "bad.yaml", &locks_out)?),
             "user \"bbo\" not found",
         )
         .await?;
-    fixture.says(1, &format!("cluster status --token-file {bob}"), "permission denied for bob").await
+    fixture.expect_output(1, &format!("cluster status --token-file {bob}"), "permission denied for bob").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -190,11 +196,11 @@ async fn a_revocation_names_the_node_that_it_did_not_reach() {
         let mut fixture = TestCluster::start(with_users(3, dir.path(), "")?).await?;
         let rules = dir.path().join("rules.yaml");
         std::fs::write(&rules, RULES)?;
-        ensure!(!fixture.ends(0, "robot create ci --expires 1d").await?.contains("did not confirm"));
+        ensure!(!fixture.expect_exit(0, "robot create ci --expires 1d").await?.contains("did not confirm"));
         fixture.cluster.nodes[2].kill();
         let set = format!("access set {}", rules.display());
         for command in ["robot rotate ci --overlap 0s", "robot delete ci", "access log-out", &set] {
-            fixture.says(0, command, "n3 did not confirm").await?;
+            fixture.expect_output(0, command, "n3 did not confirm").await?;
         }
         fixture.done()
     })

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::report::scenario;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use chaos_tests::wait::until;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -26,7 +26,7 @@ async fn history() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let fixture = TestCluster::start(with_users(3, dir.path(), "")?).await?;
     set(&fixture, POLICY).await?;
-    let saved = file(&fixture, "saved.yaml", &fixture.ends(0, "access get").await?)?;
+    let saved = file(&fixture, "saved.yaml", &fixture.expect_exit(0, "access get").await?)?;
     set(&fixture, &POLICY.replace("- alice\n", "- alice\n    - bob\n")).await?;
     let reverted = fixture.json(&format!("access set {saved}")).await?;
     ensure!(
@@ -43,12 +43,16 @@ async fn history() -> Result<()> {
     ensure!(granted["by"] == "admin" && granted["at"].is_string(), "{history}");
     let (granted, first) = (&granted["revision"], &first["revision"]);
     fixture
-        .says(0, &format!("access diff --revision {granted}"), "   operators:\n     - alice\n+    - bob\n")
+        .expect_output(
+            0,
+            &format!("access diff --revision {granted}"),
+            "   operators:\n     - alice\n+    - bob\n",
+        )
         .await?;
-    fixture.says(0, &format!("access diff --from {granted}"), "-    - bob").await?;
-    fixture.says(0, &format!("access get --revision {granted}"), "- bob").await?;
+    fixture.expect_output(0, &format!("access diff --from {granted}"), "-    - bob").await?;
+    fixture.expect_output(0, &format!("access get --revision {granted}"), "- bob").await?;
     ensure!(fixture.json(&format!("access diff --from {first}")).await?["differs"] == false);
-    fixture.says(1, "access get --revision 1", "does not exist").await?;
+    fixture.expect_output(1, "access get --revision 1", "does not exist").await?;
     let bob = logged_in(&fixture.nodes[2], "bob", PASSWORD);
     for path in ["access/history".to_owned(), format!("access?revision={granted}")] {
         ensure!(get(&bob, &format!("/-/trow/v1/{path}")).await? == 401, "bob can read {path}");
@@ -56,10 +60,14 @@ async fn history() -> Result<()> {
 
     for (command, field) in [("policy", "default: allow"), ("retention", "mode: plan")] {
         for text in ["version: 1\n".to_owned(), format!("version: 1\n{field}\n")] {
-            fixture.ends(0, &format!("{command} set {}", file(&fixture, "policy.yaml", &text)?)).await?;
+            fixture
+                .expect_exit(0, &format!("{command} set {}", file(&fixture, "policy.yaml", &text)?))
+                .await?;
         }
         let revision = &fixture.json(&format!("{command} history")).await?["revisions"][0]["revision"];
-        fixture.says(0, &format!("{command} diff --revision {revision}"), &format!("+{field}")).await?;
+        fixture
+            .expect_output(0, &format!("{command} diff --revision {revision}"), &format!("+{field}"))
+            .await?;
     }
     fixture.done()
 }
@@ -72,8 +80,8 @@ async fn recorded(fixture: &TestCluster, filter: &str, subject: &str, details: V
             && details.as_object().into_iter().flatten().all(|(key, value)| record["data"][key] == *value)
     };
     let what = format!("{subject} is recorded with {details}");
-    until(&what, SOON, async || {
-        Ok(fixture.ends(0, &format!("audit {filter} --output json")).await?.lines().any(matches))
+    until(&what, WAIT_LIMIT, async || {
+        Ok(fixture.expect_exit(0, &format!("audit {filter} --output json")).await?.lines().any(matches))
     })
     .await
     .map(drop)
@@ -93,7 +101,7 @@ async fn actions() -> Result<()> {
         json!({ "action": "rotated", "groups": ["operators"] }),
     )
     .await?;
-    fixture.ends(0, "robot delete ci").await?;
+    fixture.expect_exit(0, "robot delete ci").await?;
     get(&logged_in(&fixture.nodes[1], "robot+ci", &leaked), "/v2/").await?;
     recorded(&fixture, "--type login.failed", "", json!({ "who": "robot+ci" })).await?;
 
@@ -111,13 +119,13 @@ async fn actions() -> Result<()> {
     for (user, action) in [("bob", "removed"), ("eve", "added")] {
         recorded(&fixture, "--type user.changed", user, json!({ "action": action })).await?;
     }
-    ensure!(!fixture.ends(0, "audit --type user.changed").await?.contains("alice"));
+    ensure!(!fixture.expect_exit(0, "audit --type user.changed").await?.contains("alice"));
 
-    fixture.ends(0, "gc run --now").await?;
-    fixture.ends(0, &format!("backup {}", dir.path().join("backup").display())).await?;
-    ensure!(!fixture.ends(0, "audit --type admin.action --until 1h").await?.contains("admin.action"));
+    fixture.expect_exit(0, "gc run --now").await?;
+    fixture.expect_exit(0, &format!("backup {}", dir.path().join("backup").display())).await?;
+    ensure!(!fixture.expect_exit(0, "audit --type admin.action --until 1h").await?.contains("admin.action"));
     // The records outlive the node that served the requests.
-    fixture.cluster.settled(SOON).await?;
+    fixture.cluster.settled(WAIT_LIMIT).await?;
     fixture.cluster.nodes[0].kill();
     let alice = logged_in(&fixture.nodes[1], "alice", PASSWORD);
     let records = ask(&alice, Method::GET, "/-/trow/v1/audit?type=admin.action").await?.body;

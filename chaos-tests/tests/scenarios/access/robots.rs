@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use chaos_tests::wait::until;
 use reqwest::Method;
 
@@ -23,15 +23,15 @@ async fn run() -> Result<()> {
     let ci = |node: usize, secret: &str| logged_in(&nodes[node], "robot+ci", secret);
     let token = async |secret: &str| with_token(&ci(0, secret), "repository:ci/app:pull", &nodes[2]).await;
     ensure!(get(&nodes[1], "/v2/").await? == 200, "nobody can log in yet");
-    fixture.says(2, "robot create ci", "--expires").await?;
-    fixture.says(1, "robot create ci --expires 6m", "such as 90d").await?;
+    fixture.expect_output(2, "robot create ci", "--expires").await?;
+    fixture.expect_output(1, "robot create ci --expires 6m", "such as 90d").await?;
     let first = secret(&fixture, "create ci --expires 90d --group builders").await?;
     ensure!(first.starts_with("trow_robot_") && get(&nodes[1], "/v2/").await? == 401);
-    fixture.says(1, "robot create ci --expires never", "robot+ci already exists").await?;
+    fixture.expect_output(1, "robot create ci --expires never", "robot+ci already exists").await?;
     set(&fixture, "version: 1\nrules: [{ who: [group:builders], can: [push], repos: [ci/**] }]").await?;
     let pushed = Image::random(&[100]).push(&ci(1, &first), "ci/app", "v1").await?;
     ensure!(pushed.status == 201 && pushed.header("warning").is_none(), "{pushed}");
-    ensure!(!fixture.ends(0, "robot list --output json").await?.contains(&first));
+    ensure!(!fixture.expect_exit(0, "robot list --output json").await?.contains(&first));
     ensure!(get(&logged_in(&nodes[0], "robot+other", &first), TAG).await? == 401);
 
     let of_first = token(&first).await?;
@@ -49,17 +49,17 @@ async fn run() -> Result<()> {
     for gone in [ci(2, &first), ci(1, &second), of_first] {
         ensure!(get(&gone, TAG).await? == 401, "a secret that has leaked is still valid");
     }
-    until("the secret has expired", SOON, async || Ok(get(&ci(1, &third), TAG).await? == 401)).await?;
+    until("the secret has expired", WAIT_LIMIT, async || Ok(get(&ci(1, &third), TAG).await? == 401)).await?;
     ensure!(ask(&ci(1, &third), Method::GET, TAG).await?.to_string().contains("expired at"));
-    fixture.says(0, "robot list", "(expired)").await?;
+    fixture.expect_output(0, "robot list", "(expired)").await?;
 
     let fourth = secret(&fixture, "rotate ci --expires never").await?;
     ensure!(get(&ci(0, &third), TAG).await? == 401, "the overlap brought an expired secret back");
     let before = token(&fourth).await?;
-    fixture.ends(0, "access log-out").await?;
+    fixture.expect_exit(0, "access log-out").await?;
     let after = token(&fourth).await?;
     ensure!([get(&before, TAG).await?, get(&after, TAG).await?] == [401, 200]);
-    fixture.ends(0, "robot delete ci").await?;
+    fixture.expect_exit(0, "robot delete ci").await?;
     ensure!([get(&ci(1, &fourth), TAG).await?, get(&after, TAG).await?] == [401; 2]);
 
     // Without a quorum the last node takes a token that another made, makes its own, and holds to the rules.

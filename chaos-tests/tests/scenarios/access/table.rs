@@ -1,11 +1,11 @@
 //! The responses under the manual's sample policy: through every node, after a restore, and after a recovery.
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::client::{Answer, Client};
+use chaos_tests::client::{Client, Response};
 use chaos_tests::image::Image;
 use chaos_tests::issuer::{Algorithm, Issuer};
 use chaos_tests::report::scenario;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use chaos_tests::upstream::Upstream;
 use reqwest::Method;
 use serde_json::json;
@@ -51,26 +51,26 @@ async fn run() -> Result<()> {
     }
 
     let backups = dir.path().join("backups").display().to_string();
-    old.ends(0, &format!("backup {backups}")).await?;
+    old.expect_exit(0, &format!("backup {backups}")).await?;
     let token =
         with_token(&logged_in(&old.nodes[0], "alice", PASSWORD), "repository:team-a/app:pull", &new.nodes[1])
             .await?;
     old.done()?;
-    new.ends(0, &format!("restore {backups}")).await?;
-    new.cluster.healthy(SOON).await?;
+    new.expect_exit(0, &format!("restore {backups}")).await?;
+    new.cluster.healthy(WAIT_LIMIT).await?;
     stage.table(&new.nodes[1], 3).await.context("after a restore")?;
     ensure!(get(&token, "/v2/team-a/app/manifests/v1").await? == 401, "a token of the old cluster counts");
 
-    new.cluster.settled(SOON).await?;
+    new.cluster.settled(WAIT_LIMIT).await?;
     new.cluster.nodes[1..].iter_mut().for_each(|node| node.kill());
-    new.ends(0, "recover --lost n2 --lost n3").await?;
+    new.expect_exit(0, "recover --lost n2 --lost n3").await?;
     stage.table(&new.nodes[0], 4).await.context("after a recovery")?;
     new.done()
 }
 
-fn expect(what: &str, status: u16, answer: Answer) -> Result<Answer> {
-    ensure!(answer.status == status, "{what}: expected {status}, got {answer}");
-    Ok(answer)
+fn expect(what: &str, status: u16, response: Response) -> Result<Response> {
+    ensure!(response.status == status, "{what}: expected {status}, got {response}");
+    Ok(response)
 }
 
 async fn pull(client: &Client, repo: &str, status: u16) -> Result<()> {

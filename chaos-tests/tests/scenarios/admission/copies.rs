@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
-use chaos_tests::webhook::{Verdict, Webhook};
+use chaos_tests::webhook::{Decision, Webhook};
 
 use super::fixture::{reviewed, set, webhooks};
 
@@ -17,7 +17,7 @@ const POLICY: &str = "version: 1\ndefault: deny\nallow:\n  - image: registry.tro
                       resolves]\n  - image: registry.trow.test/kept/**\n    require: [replicated]\n  - image: \
                       quay.io/tools/**\n  - image: ghcr.io/acme/**\n";
 /// Until nodes that were killed or started have noticed each other.
-const SOON: Duration = Duration::from_secs(90);
+const WAIT_LIMIT: Duration = Duration::from_secs(90);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_rules_require_is_known_while_nodes_are_dead_and_after_repair() {
@@ -31,14 +31,14 @@ async fn run() -> Result<()> {
     set(&cluster, 0, POLICY).await?;
     push(&mut cluster, "named/app").await?;
     let image = push(&mut cluster, "kept/app").await?;
-    cluster.settled(SOON).await?;
+    cluster.settled(WAIT_LIMIT).await?;
     for webhook in &webhooks {
         allowed(webhook, "named/app:v1").await?;
         allowed(webhook, "kept/app:v1").await?;
     }
 
     // What is agreed is known without the leader, at once and during the election.
-    let dead = cluster.leader(SOON).await?;
+    let dead = cluster.leader(WAIT_LIMIT).await?;
     cluster.nodes[dead].kill();
     let live = [(dead + 1) % 3, (dead + 2) % 3];
     let until = Instant::now() + Duration::from_secs(4);
@@ -50,7 +50,7 @@ async fn run() -> Result<()> {
         }
     }
     // A node that is down keeps no image out: neither what it has, nor what came since.
-    cluster.leader(SOON).await?;
+    cluster.leader(WAIT_LIMIT).await?;
     push(&mut cluster, "kept/later").await?;
     for at in live {
         soon(&webhooks[at], "kept/app:v1").await.context("with an owner dead")?;
@@ -67,7 +67,7 @@ async fn run() -> Result<()> {
         allowed(&webhooks[at], "kept/later:v1").await?;
     }
     cluster.nodes[dead].start()?;
-    cluster.healthy(SOON).await?;
+    cluster.healthy(WAIT_LIMIT).await?;
     for webhook in &webhooks {
         denied_without(&file, webhook, "kept/app:v1", &words).await.context("two hold it")?;
     }
@@ -76,7 +76,7 @@ async fn run() -> Result<()> {
     cluster.nodes[lacking].kill();
     take_away(&file)?;
     cluster.nodes[lacking].start()?;
-    cluster.healthy(SOON).await?;
+    cluster.healthy(WAIT_LIMIT).await?;
     for webhook in &webhooks {
         soon(webhook, "kept/app:v1").await.context("after repair")?;
     }
@@ -89,25 +89,25 @@ async fn run() -> Result<()> {
 async fn push(cluster: &mut Cluster, repo: &str) -> Result<Image> {
     let image = Image::random(&[10_000]);
     let client = cluster.clients().into_iter().next().context("no node lives")?;
-    let answer = image.push(&client, repo, "v1").await?;
-    ensure!(answer.status == 201, "{answer}");
+    let response = image.push(&client, repo, "v1").await?;
+    ensure!(response.status == 201, "{response}");
     Ok(image)
 }
 
-async fn verdict(webhook: &Webhook, image: &str) -> Result<Verdict> {
+async fn verdict(webhook: &Webhook, image: &str) -> Result<Decision> {
     webhook.validate(&reviewed(&format!("{OURS}/{image}"))?).await
 }
 
 async fn allowed(webhook: &Webhook, image: &str) -> Result<()> {
     let verdict = verdict(webhook, image).await?;
-    ensure!(verdict == Verdict::Allowed, "{image}: {verdict:?}");
+    ensure!(verdict == Decision::Allowed, "{image}: {verdict:?}");
     Ok(())
 }
 
 /// Denied, for a reason that has these words.
 async fn denied(webhook: &Webhook, image: &str, words: &str) -> Result<()> {
     match verdict(webhook, image).await? {
-        Verdict::Denied(why) if why.contains(words) => Ok(()),
+        Decision::Denied(why) if why.contains(words) => Ok(()),
         other => bail!("{image}: {other:?}, and not {words:?}"),
     }
 }
@@ -134,11 +134,11 @@ fn take_away(file: &Path) -> Result<()> {
 
 /// Allowed in a while: a node that just died or came back may be asked in vain before that is noticed.
 async fn soon(webhook: &Webhook, image: &str) -> Result<()> {
-    let until = Instant::now() + SOON;
+    let until = Instant::now() + WAIT_LIMIT;
     loop {
         match verdict(webhook, image).await? {
-            Verdict::Allowed => return Ok(()),
-            Verdict::Denied(why) => ensure!(Instant::now() < until, "{image} is denied still: {why}"),
+            Decision::Allowed => return Ok(()),
+            Decision::Denied(why) => ensure!(Instant::now() < until, "{image} is denied still: {why}"),
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }

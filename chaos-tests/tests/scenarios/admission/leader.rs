@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::report::scenario;
-use chaos_tests::webhook::{Verdict, Webhook};
+use chaos_tests::webhook::{Decision, Webhook};
 use futures::future::try_join_all;
 use serde_json::Value;
 
@@ -31,7 +31,7 @@ async fn run() -> Result<()> {
     let webhooks = webhooks(&cluster).await?;
     for webhook in &webhooks {
         let verdict = webhook.validate(&serde_json::from_str(REVIEW)?).await?;
-        ensure!(verdict == Verdict::Allowed, "denied before there is a policy");
+        ensure!(verdict == Decision::Allowed, "denied before there is a policy");
     }
     set_soon(&cluster, 0, &alternating(0)).await?;
     let reviews = [reviewed(IMAGES[0])?, reviewed(IMAGES[1])?];
@@ -172,9 +172,11 @@ impl Stream {
         let (verdict, unconfirmed) = self.webhooks[node].ask(&self.reviews[image]).await?;
         let last = self.told.begun.load(Ordering::SeqCst);
         let allowed = match verdict {
-            Verdict::Allowed => true,
-            Verdict::Denied(why) if why.contains(IMAGES[image]) && why.contains("denied by default") => false,
-            Verdict::Denied(why) => return Err(Wrong(format!("n{}: {why}", node + 1)).into()),
+            Decision::Allowed => true,
+            Decision::Denied(why) if why.contains(IMAGES[image]) && why.contains("denied by default") => {
+                false
+            }
+            Decision::Denied(why) => return Err(Wrong(format!("n{}: {why}", node + 1)).into()),
         };
         let gives = |changes: usize| (changes % 2 == image) == allowed;
         if (first..=last).any(gives) {

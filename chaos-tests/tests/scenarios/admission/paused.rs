@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::report::scenario;
-use chaos_tests::webhook::{Verdict, Webhook};
+use chaos_tests::webhook::{Decision, Webhook};
 
 use super::fixture::{IMAGES, alternating, reviewed, set_soon, webhooks};
 
@@ -58,7 +58,7 @@ fn asked(webhook: Webhook, changes: usize) -> tokio::task::JoinHandle<Result<boo
         let image = IMAGES[(changes + 1) % 2];
         match webhook.ask(&reviewed(image)?).await? {
             (_, true) => Ok(false),
-            (Verdict::Denied(why), false) if why.contains("denied by default") => Ok(true),
+            (Decision::Denied(why), false) if why.contains("denied by default") => Ok(true),
             (verdict, unconfirmed) => bail!("{image}: {verdict:?}, unconfirmed: {unconfirmed}"),
         }
     })
@@ -72,6 +72,6 @@ async fn decides_by(webhook: &Webhook, changes: usize) -> Result<()> {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let (verdict, unconfirmed) = webhook.ask(&reviewed(IMAGES[changes % 2])?).await?;
-    ensure!(verdict == Verdict::Allowed || unconfirmed, "{verdict:?} of what policy {changes} allows");
+    ensure!(verdict == Decision::Allowed || unconfirmed, "{verdict:?} of what policy {changes} allows");
     Ok(())
 }

@@ -12,7 +12,7 @@ use chaos_tests::registry::Registry;
 use chaos_tests::report::scenario;
 use chaos_tests::require;
 use chaos_tests::tool::Tool;
-use chaos_tests::webhook::{Verdict, Webhook};
+use chaos_tests::webhook::{Decision, Webhook};
 use serde_json::{Value, json};
 
 use super::fixture::{reviewed, set, webhooks};
@@ -25,7 +25,7 @@ const BY_TAG: &[&str] = &["--new-bundle-format=false"];
 const BY_BUNDLE: &[&str] = &[];
 const BY_REFERRER: &[&str] = &["--new-bundle-format=false", "--registry-referrers-mode=oci-1-1"];
 /// That an image is not signed may be believed for seconds.
-const SOON: Duration = Duration::from_secs(60);
+const WAIT_LIMIT: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_cosign_signed_is_let_in_by_every_node_and_nothing_else() {
@@ -145,19 +145,19 @@ fn policy(cosign: &Tool) -> Result<String> {
 
 async fn denied(webhook: &Webhook, review: &Value) -> Result<()> {
     match webhook.validate(review).await? {
-        Verdict::Denied(why) if why.contains("the image is not signed by") => Ok(()),
+        Decision::Denied(why) if why.contains("the image is not signed by") => Ok(()),
         other => bail!("{other:?}"),
     }
 }
 
 /// Let in soon.
 async fn allowed(webhook: &Webhook, review: &Value) -> Result<()> {
-    let until = Instant::now() + SOON;
+    let until = Instant::now() + WAIT_LIMIT;
     loop {
         match webhook.validate(review).await? {
-            Verdict::Allowed => return Ok(()),
-            Verdict::Denied(why) if Instant::now() > until => bail!("denied still: {why}"),
-            Verdict::Denied(_) => tokio::time::sleep(Duration::from_millis(100)).await,
+            Decision::Allowed => return Ok(()),
+            Decision::Denied(why) if Instant::now() > until => bail!("denied still: {why}"),
+            Decision::Denied(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
 }

@@ -131,7 +131,7 @@ async fn a_piped_archive_is_not_loaded_into_memory() {
     const MEMORY_MAX: u64 = 200_000_000;
     with_two_sites("air gap, memory", async |_, inside| {
         let seed = Layout::create(&inside.dir.join("seed"))?;
-        seed.tag("v1", &seed.image("amd64", &[seed.hollow_layer(2 * MEMORY_MAX)?])?)?;
+        seed.tag("v1", &seed.image("amd64", &[seed.sparse_layer(2 * MEMORY_MAX)?])?)?;
         let mut tar = tokio::process::Command::new("tar");
         let mut tar =
             tar.arg("-cC").arg(&seed.dir).arg(".").stdout(Stdio::piped()).kill_on_drop(true).spawn()?;

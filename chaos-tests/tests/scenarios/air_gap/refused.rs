@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::ensure;
-use chaos_tests::fault::{Damage, damage};
+use chaos_tests::fault::{Corruption, damage};
 use chaos_tests::image::Image;
 use chaos_tests::ports::Ports;
 
@@ -47,7 +47,7 @@ async fn bad_input_is_refused_before_anything_changes() {
         let hex = rotten.blobs[1].0.hex();
         damage(
             &outside.cluster.nodes[0].data_dir.join("blobs/sha256").join(&hex[..2]).join(&hex),
-            Damage::Flip(9),
+            Corruption::Flip(9),
         )?;
         outside.refuses("scrub", 1, "with no intact replica").await?;
         outside.refuses("scrub", 1, "1 blob was lost before").await?;

@@ -89,8 +89,8 @@ impl AirGapSite {
     }
 
     pub async fn push(&self, image: &Image, repo: &str, reference: &str) -> Result<()> {
-        let answer = image.push(&self.client, repo, reference).await?;
-        ensure!(answer.status == 201, "push to {repo}: {answer:?}");
+        let response = image.push(&self.client, repo, reference).await?;
+        ensure!(response.status == 201, "push to {repo}: {response:?}");
         Ok(())
     }
 

@@ -8,7 +8,7 @@ use chaos_tests::client::Client;
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use chaos_tests::upstream::{Guard, Upstream};
 use chaos_tests::wait::until;
 use rustix::process::Signal;
@@ -44,7 +44,9 @@ async fn export(dir: &Path) -> Result<(Image, Image)> {
         &list,
         format!("nginx:1@{} registry.example.com/team/app:1\r\ntrow.internal/shop:1", public.digest),
     )?;
-    outside.ends(0, &format!("export --images {} --to {}/stick", list.display(), dir.display())).await?;
+    outside
+        .expect_exit(0, &format!("export --images {} --to {}/stick", list.display(), dir.display()))
+        .await?;
     outside.done()?;
     Ok((public, private))
 }
@@ -88,20 +90,20 @@ async fn imported_upstream_images_survive_purge_loss_backup_and_salvage_and_stay
         );
         serves(&inside, alice(&inside), &images).await?;
         inside
-            .says(0, "audit --repo f/docker.io/** --type image.pulled", "f/imported_from/docker.io")
+            .expect_output(0, "audit --repo f/docker.io/** --type image.pulled", "f/imported_from/docker.io")
             .await?;
-        inside.ends(0, "warm --all-nodes nginx:1").await?;
+        inside.expect_exit(0, "warm --all-nodes nginx:1").await?;
 
-        inside.says(1, "cache purge nginx:1", "was imported").await?;
-        inside.ends(0, "cache purge --all").await?;
-        inside.ends(0, "gc run --now").await?;
-        inside.cluster.settled(SOON).await?;
+        inside.expect_output(1, "cache purge nginx:1", "was imported").await?;
+        inside.expect_exit(0, "cache purge --all").await?;
+        inside.expect_exit(0, "gc run --now").await?;
+        inside.cluster.settled(WAIT_LIMIT).await?;
         fs::remove_file(inside.cluster.nodes[0].file_of(&images.0.blobs[1].0))?;
-        inside.ends(0, "scrub").await?;
-        until("every node has a replica", SOON, async || Ok(inside.files(&images.0) == 3 * 2)).await?;
-        inside.ends(0, &format!("backup {dir}/backups")).await?;
+        inside.expect_exit(0, "scrub").await?;
+        until("every node has a replica", WAIT_LIMIT, async || Ok(inside.files(&images.0) == 3 * 2)).await?;
+        inside.expect_exit(0, &format!("backup {dir}/backups")).await?;
         inside.cluster.nodes[2].signal(Signal::TERM);
-        inside.cluster.nodes[2].wait(SOON)?;
+        inside.cluster.nodes[2].wait(WAIT_LIMIT)?;
         inside.nodes.truncate(2);
         serves(&inside, alice(&inside), &images).await?;
 
@@ -114,20 +116,20 @@ async fn imported_upstream_images_survive_purge_loss_backup_and_salvage_and_stay
         for (command, source) in [("restore", "backups"), ("import", "backups"), ("import", "salvaged")] {
             // Without users, only a recorded visibility keeps an image private.
             let rebuilt = TestCluster::start(Plan::of(1).config(OFFLINE)).await?;
-            rebuilt.ends(0, &format!("{command} {dir}/{source}")).await?;
+            rebuilt.expect_exit(0, &format!("{command} {dir}/{source}")).await?;
             serves(&rebuilt, as_admin(&rebuilt)?, &images).await?;
             rebuilt.done()?;
         }
 
         let stored = "f/imported_from/registry.example.com/team/app";
-        inside.ends(0, &format!("delete {stored}")).await?;
+        inside.expect_exit(0, &format!("delete {stored}")).await?;
         ensure!(alice(&inside).manifest(PRIVATE, "1").await?.status == 404);
-        inside.ends(0, &format!("undelete {stored}")).await?;
+        inside.expect_exit(0, &format!("undelete {stored}")).await?;
         serves(&inside, alice(&inside), &images).await?;
 
         // An update does not undo the administrator's decision.
-        inside.ends(0, &format!("import {dir}/stick --private")).await?;
-        inside.ends(0, &format!("import {dir}/stick")).await?;
+        inside.expect_exit(0, &format!("import {dir}/stick --private")).await?;
+        inside.expect_exit(0, &format!("import {dir}/stick")).await?;
         ensure!(inside.nodes[1].manifest(PUBLIC, "1").await?.status == 401);
 
         // Another tool's layout does not say whether an image was private.
@@ -142,7 +144,7 @@ async fn imported_upstream_images_survive_purge_loss_backup_and_salvage_and_stay
             (" --public", "are private", 401),
             (" --public --override-private", "need no login", 200),
         ] {
-            inside.says(0, &format!("{import}{flag}"), said).await?;
+            inside.expect_output(0, &format!("{import}{flag}"), said).await?;
             ensure!(
                 inside.nodes[1].manifest("f/docker.io/library/httpd", "1").await?.status == status,
                 "{flag}"

@@ -4,7 +4,7 @@ use anyhow::ensure;
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use chaos_tests::wait::until;
 
 use super::{file, held_up};
@@ -27,16 +27,20 @@ async fn what_a_backup_needs_is_not_reclaimed_before_it_has_ended() {
 
         let (mut backup, link) =
             held_up(&fixture, &format!("backup {}", dir.path().display()), HELD_AT).await?;
-        fixture.ends(0, "delete shop").await?;
-        fixture.says(1, "gc run --now", "a backup is running").await?;
-        until("all is due", SOON, async || Ok(fixture.json("gc status").await?["due"]["blobs"] == 33))
+        fixture.expect_exit(0, "delete shop").await?;
+        fixture.expect_output(1, "gc run --now", "a backup is running").await?;
+        until("all is due", WAIT_LIMIT, async || Ok(fixture.json("gc status").await?["due"]["blobs"] == 33))
             .await?;
-        fixture.says(0, "gc run", "nothing to collect").await?;
-        fixture.says(0, "gc status", "a backup is running").await?;
+        fixture.expect_output(0, "gc run", "nothing to collect").await?;
+        fixture.expect_output(0, "gc status", "a backup is running").await?;
         link.release();
         ensure!(backup.wait().await?.success());
         fixture
-            .says(0, &format!("restore {} --check", dir.path().display()), "1 tag, 1 manifest, 33 blobs")
+            .expect_output(
+                0,
+                &format!("restore {} --check", dir.path().display()),
+                "1 tag, 1 manifest, 33 blobs",
+            )
             .await?;
         fixture.until_gone(&image).await?;
         fixture.done()
@@ -52,7 +56,7 @@ async fn what_is_purged_while_a_backup_runs_is_not_in_it() {
         ensure!(secret.push(&fixture.nodes[0], "shop", "leak").await?.status == 201);
         let (mut backup, link) = held_up(&fixture, &format!("backup {}", dir.display()), HELD_AT).await?;
         ensure!(file(dir, &secret.digest).exists(), "the backup was held up too early");
-        fixture.ends(0, "delete shop:leak --purge").await?;
+        fixture.expect_exit(0, "delete shop:leak --purge").await?;
         link.release();
         ensure!(backup.wait().await?.success());
         let mut purged = secret.blobs.iter().map(|(digest, _)| digest).chain([&secret.digest]);

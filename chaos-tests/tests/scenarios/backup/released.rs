@@ -19,8 +19,8 @@ async fn restored(archive: &str) -> Result<()> {
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(archive);
     let mut tar = tokio::process::Command::new("tar");
     ensure!(tar.arg("-xzf").arg(archive).arg("--no-same-owner").current_dir(&dir).status().await?.success());
-    fixture.ends(0, &format!("restore {}", dir.path().display())).await?;
-    fixture.ends(0, "undelete gone").await?;
+    fixture.expect_exit(0, &format!("restore {}", dir.path().display())).await?;
+    fixture.expect_exit(0, "undelete gone").await?;
     for (repo, tag) in [("team/app", "1"), ("team/app", "latest"), ("gone", "1")] {
         let manifest: Value = serde_json::from_slice(&fixture.nodes[0].manifest(repo, tag).await?.body)?;
         for blob in manifest["layers"].as_array().context("no layers")?.iter().chain([&manifest["config"]]) {
@@ -31,8 +31,8 @@ async fn restored(archive: &str) -> Result<()> {
             );
         }
     }
-    fixture.says(0, "tag history team/app:latest", "moved").await?;
-    fixture.says(1, "policy test quay.io/a/b", "denied").await?;
-    fixture.says(0, "retention get", "untagged: true").await?;
+    fixture.expect_output(0, "tag history team/app:latest", "moved").await?;
+    fixture.expect_output(1, "policy test quay.io/a/b", "denied").await?;
+    fixture.expect_output(0, "retention get", "untagged: true").await?;
     fixture.done()
 }

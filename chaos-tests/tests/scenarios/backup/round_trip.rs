@@ -7,7 +7,7 @@ use chaos_tests::binary;
 use chaos_tests::cluster::Plan;
 use chaos_tests::report::scenario;
 use chaos_tests::require;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use chaos_tests::wait::until;
 use serde_json::json;
 
@@ -25,50 +25,50 @@ async fn round_trip() -> Result<()> {
     let (dir, policy) = (temp.path().join("backups"), temp.path().join("policy.yaml"));
     let (old, mut new) = tokio::try_join!(with_webhooks(1), with_webhooks(4))?;
     fs::write(&policy, POLICY)?;
-    old.ends(0, &format!("policy set {}", policy.display())).await?;
+    old.expect_exit(0, &format!("policy set {}", policy.display())).await?;
     let (moved, deleted) = (old.push("shop", "latest").await?, old.push("team/app", "1").await?);
     let first = old.json(&format!("backup {}", dir.display())).await?;
     ensure!(first["copied"]["blobs"] == 4 && first["tags"] == 2, "{first}");
 
     let latest = old.push("shop", "latest").await?;
-    old.ends(0, "delete team/app").await?;
+    old.expect_exit(0, "delete team/app").await?;
     let second = old.json(&format!("backup {}", dir.display())).await?;
     ensure!(second["copied"] == json!({"blobs": 2, "bytes": 10_064}) && second["blobs"] == 6, "{second}");
-    old.says(0, &format!("restore {} --check", dir.display()), "is intact").await?;
-    old.says(1, &format!("restore {}", dir.display()), "this cluster already has images").await?;
-    new.says(1, &format!("backup {}", dir.display()), "contains backups of another cluster").await?;
+    old.expect_output(0, &format!("restore {} --check", dir.display()), "is intact").await?;
+    old.expect_output(1, &format!("restore {}", dir.display()), "this cluster already has images").await?;
+    new.expect_output(1, &format!("backup {}", dir.display()), "contains backups of another cluster").await?;
 
-    let (empty, own_ca) = (new.json("cluster status").await?, new.ends(0, "webhook ca").await?);
+    let (empty, own_ca) = (new.json("cluster status").await?, new.expect_exit(0, "webhook ca").await?);
     let restored = new.json(&format!("restore {}", dir.display())).await?;
     ensure!(![&empty["cluster_id"], &second["cluster_id"]].contains(&&restored["cluster_id"]), "{restored}");
     new.pulls("shop", "latest", &latest).await?;
     for asked in ["policy get", "tag history shop:latest"] {
         ensure!(new.json(asked).await? == old.json(asked).await?, "{asked} differs");
     }
-    ensure!(new.ends(0, "webhook ca").await? == own_ca, "secrets came with the backup");
+    ensure!(new.expect_exit(0, "webhook ca").await? == own_ca, "secrets came with the backup");
     let token = std::fs::read_to_string(&new.cluster.admin.token_file)?;
     let admin = new.nodes[0].clone().authorized(&format!("Bearer {}", token.trim()));
     ensure!(admin.tags("trow-restore").await?.status == 404);
-    new.says(0, &format!("restore {}", dir.display()), "was already restored").await?;
+    new.expect_output(0, &format!("restore {}", dir.display()), "was already restored").await?;
 
-    new.cluster.settled(SOON).await?;
+    new.cluster.settled(WAIT_LIMIT).await?;
     ensure!(new.files(&latest) == 2 * 3, "the blobs do not have three copies each");
     new.cluster.nodes[3].kill();
     new.nodes.truncate(3);
-    until("undelete", SOON, async || Ok(new.ends(0, "undelete team/app").await.is_ok())).await?;
-    new.ends(0, "tag restore shop:latest").await?;
+    until("undelete", WAIT_LIMIT, async || Ok(new.expect_exit(0, "undelete team/app").await.is_ok())).await?;
+    new.expect_exit(0, "tag restore shop:latest").await?;
     new.pulls("team/app", "1", &deleted).await?;
     new.pulls("shop", "latest", &moved).await?;
 
     // The restored cluster goes on in the same directory. What no backup that is kept needs goes.
     new.cluster.nodes[3].start()?;
-    new.cluster.healthy(SOON).await?;
-    new.ends(0, &format!("delete shop@{} --purge", latest.digest)).await?;
+    new.cluster.healthy(WAIT_LIMIT).await?;
+    new.expect_exit(0, &format!("delete shop@{} --purge", latest.digest)).await?;
     let third = new.json(&format!("backup {} --keep 2", dir.display())).await?;
     ensure!(third["removed"] == json!([first["name"]]) && file(&dir, &latest.digest).exists(), "{third}");
-    new.ends(0, &format!("backup {} --keep 2", dir.display())).await?;
+    new.expect_exit(0, &format!("backup {} --keep 2", dir.display())).await?;
     ensure!(!file(&dir, &latest.digest).exists() && !file(&dir, &latest.blobs[1].0).exists());
-    new.says(0, &format!("restore {} --check --backup 3", dir.display()), "is intact").await?;
+    new.expect_output(0, &format!("restore {} --check --backup 3", dir.display()), "is intact").await?;
     old.done()?;
     new.done()
 }
@@ -83,7 +83,7 @@ async fn a_backup_is_read_without_trow() {
         let (dir, out) = (temp.path().join("backups"), temp.path().join("out"));
         let image = fixture.push("team/app", "1").await?;
         fixture.push("team/app", "2").await?;
-        fixture.ends(0, &format!("backup {}", dir.display())).await?;
+        fixture.expect_exit(0, &format!("backup {}", dir.display())).await?;
         let mut skopeo = tokio::process::Command::new("skopeo");
         skopeo.args(["--insecure-policy", "copy", "--quiet", "--preserve-digests"]);
         skopeo.arg(format!("oci:{}:team/app:1", dir.display())).arg(format!("dir:{}", out.display()));
@@ -101,10 +101,10 @@ async fn has_the_last_push(plan: Plan) -> Result<bool> {
     // A stop writes the state to the disk, so that there is an older one to take by mistake.
     fixture.push("shop", "first").await?;
     fixture.cluster.nodes[0].signal(rustix::process::Signal::TERM);
-    fixture.cluster.nodes[0].wait(SOON)?;
+    fixture.cluster.nodes[0].wait(WAIT_LIMIT)?;
     fixture.cluster.start_all().await?;
     let last = fixture.push("shop", "last").await?;
-    fixture.ends(0, &format!("backup {}", temp.path().display())).await?;
+    fixture.expect_exit(0, &format!("backup {}", temp.path().display())).await?;
     fixture.done()?;
     Ok(file(temp.path(), &last.digest).exists())
 }

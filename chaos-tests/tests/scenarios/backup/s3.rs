@@ -10,7 +10,7 @@ use chaos_tests::link::Link;
 use chaos_tests::report::scenario;
 use chaos_tests::require::size;
 use chaos_tests::s3::{self, S3, Server};
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use chaos_tests::wait::until;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::ObjectStoreExt as _;
@@ -103,7 +103,7 @@ async fn round_trip(server: Server) -> Result<()> {
     for bytes in [large / 8, large / 2] {
         blocked_backup(&old, &s3, bytes).await?.0.kill().await?;
         says(&mut trow(&old, &s3.address, &format!("{RESTORE} --check")), 1, "was interrupted").await?;
-        old.says(0, "gc release-hold", "to s3://backups/trow").await?;
+        old.expect_output(0, "gc release-hold", "to s3://backups/trow").await?;
     }
     let began = Instant::now();
     let (first, backup_peak) = report(&old, &s3.address, BACKUP).await?;
@@ -147,13 +147,13 @@ async fn locked() -> Result<()> {
     let mut second = trow(&fixture, &s3.address, "backup s3://backups/trow/").spawn()?;
     let mut notes = tokio::io::BufReader::new(second.stderr.take().context("no output")?);
     let mut line = String::new();
-    tokio::time::timeout(SOON, tokio::io::AsyncBufReadExt::read_line(&mut notes, &mut line)).await??;
+    tokio::time::timeout(WAIT_LIMIT, tokio::io::AsyncBufReadExt::read_line(&mut notes, &mut line)).await??;
     ensure!(line.contains("has locked s3://backups/trow;"), "{line}");
     says(&mut trow(&fixture, &s3.address, "backup s3://backups/other"), 0, "is complete").await?;
     link.release();
     ensure!(finish(first, 0).await?.0.contains("000001-") && finish(second, 0).await?.0.contains("000002-"));
 
-    fixture.ends(0, "delete purged --purge").await?;
+    fixture.expect_exit(0, "delete purged --purge").await?;
     let (pruned, _) = report(&fixture, &s3.address, &format!("{BACKUP} --keep 1")).await?;
     ensure!(pruned["removed"].as_array().is_some_and(|names| names.len() == 2), "{pruned}");
     ensure!(s3.bucket.head(&object(&kept.blobs[1].0)).await.is_ok());

@@ -47,7 +47,7 @@ async fn run(fixture: &mut ClientFixture) -> Result<()> {
 
     // The same nodes are mirrors of another name too, which is at an address where no registry is.
     let other = format!("{NOBODY}/{REPO}:v1");
-    let refused = ctr.refused(&[pull.as_slice(), &[&other]].concat()).await?;
+    let refused = ctr.expect_failure(&[pull.as_slice(), &[&other]].concat()).await?;
     ensure!(refused.contains("503") || refused.contains("502"), "{refused}");
     ctr.run(&[pull.as_slice(), &[&image]].concat()).await?;
     let held = containerd.blobs()?;

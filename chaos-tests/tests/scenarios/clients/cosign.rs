@@ -73,8 +73,8 @@ async fn check(cosign: &Tool, form: &[&str], image: &str, signed: bool) -> Resul
     if signed {
         cosign.run(&verify("cosign.pub")).await?;
     } else {
-        let refused = cosign.refused(&verify("cosign.pub")).await?;
+        let refused = cosign.expect_failure(&verify("cosign.pub")).await?;
         ensure!(refused.contains("no signatures found"), "{refused}");
     }
-    cosign.refused(&verify("other.pub")).await.map(drop)
+    cosign.expect_failure(&verify("other.pub")).await.map(drop)
 }

@@ -49,7 +49,7 @@ async fn run(fixture: &mut ClientFixture) -> Result<()> {
     same(&crane, &format!("{delete}/crane/mounted:v1"), "mounted", &layout).await?;
     ensure!(lines(&crane.run(&["catalog", "--insecure", &pull]).await?) == ["crane/mounted", REPO]);
 
-    let refused = crane.refused(&["delete", &format!("{delete}/{REPO}:v2")]).await?;
+    let refused = crane.expect_failure(&["delete", &format!("{delete}/{REPO}:v2")]).await?;
     ensure!(refused.contains("UNAUTHORIZED"), "{refused}");
     let login = ["auth", "login", &delete, "-u", "admin", "--password-stdin"];
     crane.run_with(&login, &fixture.token()?).await?;

@@ -42,7 +42,7 @@ async fn run(fixture: &mut ClientFixture) -> Result<()> {
         upgrade(fixture, &docker, &pushed).await?;
         docker.run(&["logout", &push]).await?;
     }
-    let refused = docker.refused(&["push", &pushed]).await?;
+    let refused = docker.expect_failure(&["push", &pushed]).await?;
     ensure!(refused.contains("unauthorized") || refused.contains("denied"), "{refused}");
     let login = ["login", "-u", "alice", "--password-stdin", &push];
     ensure!(docker.run_with(&login, "looking-glass").await.is_err(), "a wrong password is taken");
@@ -78,7 +78,7 @@ async fn upgrade(fixture: &mut ClientFixture, docker: &Tool, image: &str) -> Res
     for index in 1..3 {
         let greeting = greeting(fixture).await?;
         ensure!(greeting.0 == 200 && greeting.1.starts_with("Basic "), "beside an old node: {greeting:?}");
-        docker.refused(&["push", image]).await?;
+        docker.expect_failure(&["push", image]).await?;
         let node = &mut fixture.cluster.nodes[index];
         node.signal(Signal::TERM);
         node.wait(Duration::from_secs(30))?;
@@ -96,6 +96,6 @@ async fn upgrade(fixture: &mut ClientFixture, docker: &Tool, image: &str) -> Res
 /// What the node that was never replaced says to whoever asks first.
 async fn greeting(fixture: &ClientFixture) -> Result<(u16, String)> {
     let node = fixture.cluster.nodes[0].client();
-    let answer = node.send("GET /v2/", node.request(Method::GET, "/v2/")).await?;
-    Ok((answer.status, answer.header("www-authenticate").unwrap_or_default().to_owned()))
+    let response = node.send("GET /v2/", node.request(Method::GET, "/v2/")).await?;
+    Ok((response.status, response.header("www-authenticate").unwrap_or_default().to_owned()))
 }

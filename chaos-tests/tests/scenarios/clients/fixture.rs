@@ -91,16 +91,16 @@ impl ClientFixture {
     pub async fn manifest(&self, repo: &str, reference: &str, digest: Option<&Digest>) -> Result<Bytes> {
         let mut found = Bytes::new();
         for node in &self.cluster.nodes {
-            let answer = node.client().manifest(repo, reference).await?;
-            ensure!(answer.status == 200, "{repo}:{reference} through {}: {answer}", node.name);
-            let actual = Digest::sha256(&answer.body);
+            let response = node.client().manifest(repo, reference).await?;
+            ensure!(response.status == 200, "{repo}:{reference} through {}: {response}", node.name);
+            let actual = Digest::sha256(&response.body);
             ensure!(
-                answer.header("docker-content-digest") == Some(&actual.to_string())
+                response.header("docker-content-digest") == Some(&actual.to_string())
                     && digest.is_none_or(|digest| *digest == actual),
                 "{repo}:{reference} through {} is {actual} instead of {digest:?}",
                 node.name
             );
-            found = answer.body;
+            found = response.body;
         }
         Ok(found)
     }
@@ -108,12 +108,12 @@ impl ClientFixture {
     /// That no node has a manifest under `reference` any more.
     pub async fn gone(&self, repo: &str, reference: &str) -> Result<()> {
         for node in &self.cluster.nodes {
-            let answer = node.client().manifest(repo, reference).await?;
+            let response = node.client().manifest(repo, reference).await?;
             ensure!(
-                answer.status == 404 && answer.code().as_deref() == Some("MANIFEST_UNKNOWN"),
+                response.status == 404 && response.code().as_deref() == Some("MANIFEST_UNKNOWN"),
                 "{repo}:{reference} was deleted, and {} answers {}",
                 node.name,
-                answer.status
+                response.status
             );
         }
         Ok(())
@@ -123,8 +123,8 @@ impl ClientFixture {
     pub async fn remove(&self, repo: &str, digest: &Digest) -> Result<()> {
         let node = self.cluster.nodes[2].client();
         let request = node.request(Method::DELETE, &format!("/v2/{repo}/manifests/{digest}"));
-        let answer = node.send("DELETE manifest", request.basic_auth("admin", Some(self.token()?))).await?;
-        ensure!(answer.status == 202, "DELETE of {repo}@{digest}: {answer}");
+        let response = node.send("DELETE manifest", request.basic_auth("admin", Some(self.token()?))).await?;
+        ensure!(response.status == 202, "DELETE of {repo}@{digest}: {response}");
         self.gone(repo, &digest.to_string()).await
     }
 

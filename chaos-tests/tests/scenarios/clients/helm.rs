@@ -45,6 +45,6 @@ async fn run(fixture: &mut ClientFixture) -> Result<()> {
         );
         fixture.remove("charts/app", &Digest::sha256(&manifest)).await?;
     }
-    helm.refused(&["pull", PLAIN, &chart, "--version", "1.2.3"]).await?;
+    helm.expect_failure(&["pull", PLAIN, &chart, "--version", "1.2.3"]).await?;
     Ok(())
 }

@@ -86,7 +86,7 @@ async fn documented() -> Result<()> {
     let skopeo = Tool::new("skopeo", scratch.path())?.env("SSL_CERT_FILE", &file("trow.crt"));
     let (image, copy) = (format!("docker://{address}/team/app:v1"), ["copy", "--preserve-digests"]);
     let source = format!("oci:{}:v1", layout.dir.display());
-    skopeo.refused(&[&copy[..], &[&source, &image]].concat()).await?;
+    skopeo.expect_failure(&[&copy[..], &[&source, &image]].concat()).await?;
     let login = ["login", "-u", "alice", "--password-stdin", &address];
     skopeo.run_with(&login, PASSWORD).await?;
     skopeo.run(&[&copy[..], &[&source, &image]].concat()).await?;

@@ -51,7 +51,7 @@ async fn run(fixture: &mut ClientFixture) -> Result<()> {
     ensure!(lines(&oras.run(&["repo", "ls", PLAIN, &pull]).await?) == ["oras/copied", REPO]);
 
     let manifest = format!("{delete}/{REPO}@{referrer}");
-    oras.refused(&["manifest", "delete", "-f", PLAIN, &manifest]).await?;
+    oras.expect_failure(&["manifest", "delete", "-f", PLAIN, &manifest]).await?;
     oras.run_with(&["login", PLAIN, "-u", "admin", "--password-stdin", &delete], &fixture.token()?).await?;
     oras.run(&["manifest", "delete", "-f", PLAIN, &manifest]).await?;
     fixture.gone(REPO, &referrer.to_string()).await?;

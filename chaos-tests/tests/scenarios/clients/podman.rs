@@ -57,7 +57,7 @@ async fn run(fixture: &mut ClientFixture) -> Result<()> {
         pulled(&podman, &format!("{NAME}/{REPO}:{tag}"), pushed).await?;
         fixture.remove(REPO, pushed).await?;
     }
-    podman.refused(&["pull", &format!("{NAME}/{REPO}:oci")]).await?;
+    podman.expect_failure(&["pull", &format!("{NAME}/{REPO}:oci")]).await?;
     Ok(())
 }
 

@@ -60,7 +60,7 @@ async fn run(fixture: &mut ClientFixture) -> Result<()> {
     ensure!(lines(&regctl.run(&["repo", "ls", &pull]).await?) == ["regctl/copied", REPO]);
 
     let login = ["registry", "login", "-u", "admin", "--pass-stdin", &delete];
-    regctl.refused(&["manifest", "delete", &format!("{delete}/{REPO}@{referrer}")]).await?;
+    regctl.expect_failure(&["manifest", "delete", &format!("{delete}/{REPO}@{referrer}")]).await?;
     regctl.run_with(&login, &fixture.token()?).await?;
     regctl.run(&["tag", "delete", &format!("{delete}/{REPO}:v2")]).await?;
     fixture.gone(REPO, "v2").await?;

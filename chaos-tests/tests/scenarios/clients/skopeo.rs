@@ -51,7 +51,7 @@ async fn copies(fixture: &mut ClientFixture) -> Result<()> {
     ensure!(blobs(&layout.dir)? == blobs(&back)?, "what came back has other blobs");
 
     let delete = ["delete", "--tls-verify=false", &image(fixture.delete())];
-    let refused = skopeo.refused(&delete).await?;
+    let refused = skopeo.expect_failure(&delete).await?;
     ensure!(refused.contains("401") && refused.contains("admin token"), "{refused}");
     let login = ["login", "--tls-verify=false", "-u", "admin", "--password-stdin", &fixture.delete()];
     skopeo.run_with(&login, &fixture.token()?).await?;
@@ -95,7 +95,7 @@ async fn big(fixture: &mut ClientFixture) -> Result<()> {
     let mib: u64 = std::env::var("TROW_LAYER_MIB").ok().and_then(|text| text.parse().ok()).unwrap_or(16);
     let skopeo = fixture.tool("skopeo", &["--version"]).await?.within(Duration::from_secs(200));
     let layout = Layout::create(&fixture.dir().join("layout"))?;
-    let layer = layout.hollow_layer(mib << 20)?;
+    let layer = layout.sparse_layer(mib << 20)?;
     let image = layout.image("amd64", std::slice::from_ref(&layer))?;
     layout.tag("big", &image)?;
     let reference = |node: String| format!("docker://{node}/skopeo/big:v1");

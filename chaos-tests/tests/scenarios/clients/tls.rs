@@ -69,7 +69,7 @@ async fn containers(fixture: &ClientFixture, layout: &Layout, certs: &str) -> Re
     let skopeo = fixture.tool("skopeo", &["--version"]).await?;
     let copy = ["copy", "--all", "--preserve-digests"];
     let remote = format!("docker://{image}");
-    skopeo.refused(&[copy.as_slice(), &[&from, &remote]].concat()).await?;
+    skopeo.expect_failure(&[copy.as_slice(), &[&from, &remote]].concat()).await?;
     skopeo.run(&[copy.as_slice(), &["--dest-cert-dir", certs, &from, &remote]].concat()).await?;
     let back = fixture.dir().join("back");
     let to = format!("oci:{}:multi", back.display());
@@ -80,7 +80,7 @@ async fn containers(fixture: &ClientFixture, layout: &Layout, certs: &str) -> Re
         let (root, run) = (tool.home().join("root"), tool.home().join("run"));
         let (root, run) = (root.display().to_string(), run.display().to_string());
         let tool = tool.with(&["--root", &root, "--runroot", &run, "--storage-driver", "vfs"]);
-        tool.refused(&["pull", &image]).await?;
+        tool.expect_failure(&["pull", &image]).await?;
         let login = ["login", "--cert-dir", certs, "-u", "admin", "--password-stdin", &address];
         tool.run_with(&login, &fixture.token()?).await?;
         tool.run(&["pull", "--cert-dir", certs, &image]).await?;
@@ -113,7 +113,7 @@ async fn go(fixture: &ClientFixture, multi: &Digest, ca: &str) -> Result<()> {
     let (address, token) = (fixture.delete(), fixture.token()?);
     let image = format!("{address}/{REPO}:v1");
     let oras = fixture.tool("oras", &["version"]).await?;
-    oras.refused(&["resolve", &image]).await?;
+    oras.expect_failure(&["resolve", &image]).await?;
     ensure!(digest(&oras.run(&["resolve", "--ca-file", ca, &image]).await?)? == *multi);
     oras.run_with(&["login", "--ca-file", ca, "-u", "admin", "--password-stdin", &address], &token).await?;
 
@@ -142,11 +142,11 @@ async fn go(fixture: &ClientFixture, multi: &Digest, ca: &str) -> Result<()> {
 
     // crane has no flag; on loopback it would go on in plain HTTP, which this node does not speak.
     let crane = fixture.tool("crane", &["version"]).await?;
-    crane.refused(&["digest", &image]).await?;
+    crane.expect_failure(&["digest", &image]).await?;
     let crane = crane.env("SSL_CERT_FILE", ca);
     crane.run_with(&["auth", "login", &address, "-u", "admin", "--password-stdin"], &token).await?;
     crane.run(&["delete", &format!("{address}/{REPO}@{multi}")]).await?;
-    let refused = crane.refused(&["digest", &image]).await?;
+    let refused = crane.expect_failure(&["digest", &image]).await?;
     ensure!(refused.contains("404") || refused.contains("MANIFEST_UNKNOWN"), "{refused}");
     for node in &fixture.cluster.nodes[..2] {
         let found = node.client().manifest(REPO, "v1").await?;

@@ -14,7 +14,7 @@ use chaos_tests::content::Content;
 use chaos_tests::docker::Docker;
 use chaos_tests::issuer::{Algorithm, Issuer};
 use chaos_tests::layout::Layout;
-use chaos_tests::load_balancer::Front;
+use chaos_tests::load_balancer::LoadBalancer;
 use chaos_tests::proxies::Tls;
 use chaos_tests::report::scenario;
 use chaos_tests::tool::Tool;
@@ -189,7 +189,7 @@ async fn with_all(name: &str, setup: Setup) {
 
 /// An address at which clients reach the nodes, and who logs in there.
 #[derive(Clone)]
-struct Door {
+struct Endpoint {
     name: &'static str,
     at: String,
     speaks_tls: bool,
@@ -197,9 +197,9 @@ struct Door {
     password: String,
 }
 
-impl Door {
-    fn for_alice(name: &'static str, at: String, speaks_tls: bool) -> Door {
-        Door { name, at, speaks_tls, user: "alice", password: PASSWORD.to_owned() }
+impl Endpoint {
+    fn for_alice(name: &'static str, at: String, speaks_tls: bool) -> Endpoint {
+        Endpoint { name, at, speaks_tls, user: "alice", password: PASSWORD.to_owned() }
     }
 }
 
@@ -249,8 +249,8 @@ async fn run(setup: Setup) -> Result<()> {
         Setup::Rules => &fixture.cluster.nodes[1..2],
         _ => &fixture.cluster.nodes[..2],
     };
-    let front = Front::saying(headers, behind, &dir.join("front.log")).await?;
-    let mut doors = vec![Door::for_alice("by-turns", front.address.clone(), false)];
+    let front = LoadBalancer::saying(headers, behind, &dir.join("front.log")).await?;
+    let mut endpoints = vec![Endpoint::for_alice("by-turns", front.address.clone(), false)];
     let mut _proxy = None;
     if !mixed {
         let ca = own.path().join("ca.crt");
@@ -259,17 +259,17 @@ async fn run(setup: Setup) -> Result<()> {
         let all = dir.join("tls/ca.crt");
         std::fs::write(&all, [std::fs::read(&all)?, std::fs::read(&ca)?].concat())?;
         let (plain, speaks) = (&fixture.cluster.nodes[0].client, &fixture.cluster.nodes[2].client);
-        doors = vec![
-            Door::for_alice("plain", plain.clone(), false),
-            Door::for_alice("tls", speaks.clone(), true),
-            Door::for_alice("proxy", format!("127.0.0.1:{}", tls.port), true),
+        endpoints = vec![
+            Endpoint::for_alice("plain", plain.clone(), false),
+            Endpoint::for_alice("tls", speaks.clone(), true),
+            Endpoint::for_alice("proxy", format!("127.0.0.1:{}", tls.port), true),
         ];
         _proxy = Some(tls);
     }
 
     let issuer = Issuer::with(Algorithm::Es256).await?;
     if setup == Setup::Rules {
-        doors = with_rules(&fixture.cluster, &issuer, &doors).await?;
+        endpoints = with_rules(&fixture.cluster, &issuer, &endpoints).await?;
     }
 
     let mut tools = Vec::new();
@@ -296,26 +296,26 @@ async fn run(setup: Setup) -> Result<()> {
         // buildah wants the file to be there.
         std::fs::write(tool.home().join("auth.json"), "{}")?;
         for words in client.first {
-            tool.run(&as_str(&words_of(&fixture, client, &doors[0], words, false)?)).await?;
+            tool.run(&as_str(&words_of(&fixture, client, &endpoints[0], words, false)?)).await?;
         }
         tools.push(tool);
     }
-    for door in &doors {
+    for endpoint in &endpoints {
         for (client, tool) in CLIENTS.iter().zip(&tools) {
-            let done = at(&fixture, tool, client, door, setup).await;
-            done.with_context(|| format!("{} at {}", client.program, door.name))?;
+            let done = at(&fixture, tool, client, endpoint, setup).await;
+            done.with_context(|| format!("{} at {}", client.program, endpoint.name))?;
         }
         if setup == Setup::Rules && fixture.cluster.nodes[0].is_running() {
             fixture.cluster.nodes[0].kill();
         }
     }
-    alice_deletes_nothing(&fixture, doors[0].name).await?;
+    alice_deletes_nothing(&fixture, endpoints[0].name).await?;
     fixture.cluster.done();
     Ok(())
 }
 
 /// Sets the rules, and returns the doors that speak TLS: one for a robot, one for the token of an issuer.
-async fn with_rules(cluster: &Cluster, issuer: &Issuer, doors: &[Door]) -> Result<Vec<Door>> {
+async fn with_rules(cluster: &Cluster, issuer: &Issuer, endpoints: &[Endpoint]) -> Result<Vec<Endpoint>> {
     let (file, server) = (cluster.root().join("access.yaml"), &cluster.nodes[0].client);
     let rules = "[{ who: [alice], can: [push], repos: [users/**] }, \
                   { who: [robot+ci, 'github:repo:acme/*'], can: [push], repos: [users/**], except: [users/*-closed, users/*-closed/**] }]";
@@ -324,18 +324,19 @@ async fn with_rules(cluster: &Cluster, issuer: &Issuer, doors: &[Door]) -> Resul
     let (code, _, why) = cluster.admin.run(server, &["access", "set", &file.display().to_string()]).await?;
     ensure!(code == 0, "{why}");
     Ok(vec![
-        Door { user: "robot+ci", password: secret.trim().to_owned(), ..doors[1].clone() },
-        Door { user: "workflow", password: issuer.token(serde_json::json!({})), ..doors[2].clone() },
+        Endpoint { user: "robot+ci", password: secret.trim().to_owned(), ..endpoints[1].clone() },
+        Endpoint { user: "workflow", password: issuer.token(serde_json::json!({})), ..endpoints[2].clone() },
     ])
 }
 
-async fn alice_deletes_nothing(fixture: &AuthFixture, door: &str) -> Result<()> {
+async fn alice_deletes_nothing(fixture: &AuthFixture, endpoint: &str) -> Result<()> {
     let token = std::fs::read_to_string(&fixture.cluster.admin.token_file)?;
-    let (node, path) = (fixture.cluster.nodes[1].client(), format!("/v2/users/skopeo-{door}/manifests/v1"));
+    let (node, path) =
+        (fixture.cluster.nodes[1].client(), format!("/v2/users/skopeo-{endpoint}/manifests/v1"));
     for (user, password, expected) in [("alice", PASSWORD, 403), ("admin", token.trim(), 202)] {
         let delete = node.request(Method::DELETE, &path).basic_auth(user, Some(password));
-        let answer = node.send("DELETE manifest", delete).await?;
-        ensure!(answer.status == expected, "{user}: {answer}");
+        let response = node.send("DELETE manifest", delete).await?;
+        ensure!(response.status == expected, "{user}: {response}");
     }
     Ok(())
 }
@@ -345,33 +346,39 @@ fn as_str(words: &[String]) -> Vec<&str> {
 }
 
 /// One client at one door.
-async fn at(fixture: &AuthFixture, tool: &Tool, client: &Client, door: &Door, setup: Setup) -> Result<()> {
-    let words = |template, user| words_of(fixture, client, door, template, user);
-    let closed =
-        (setup == Setup::Rules && door.name == "tls").then(|| Door { name: "closed", ..door.clone() });
-    for door in closed.iter().chain([door]) {
+async fn at(
+    fixture: &AuthFixture,
+    tool: &Tool,
+    client: &Client,
+    endpoint: &Endpoint,
+    setup: Setup,
+) -> Result<()> {
+    let words = |template, user| words_of(fixture, client, endpoint, template, user);
+    let closed = (setup == Setup::Rules && endpoint.name == "tls")
+        .then(|| Endpoint { name: "closed", ..endpoint.clone() });
+    for endpoint in closed.iter().chain([endpoint]) {
         match client.program {
-            "cosign" => to_sign(fixture, door).await?,
-            "ctr" => write_hosts(fixture.cluster.root(), tool, door)?,
+            "cosign" => to_sign(fixture, endpoint).await?,
+            "ctr" => write_hosts(fixture.cluster.root(), tool, endpoint)?,
             _ => {}
         }
         for template in client.before {
-            tool.run(&as_str(&words_of(fixture, client, door, template, false)?)).await?;
+            tool.run(&as_str(&words_of(fixture, client, endpoint, template, false)?)).await?;
         }
     }
-    tool.refused(&as_str(&words(client.push, false)?)).await?;
+    tool.expect_failure(&as_str(&words(client.push, false)?)).await?;
     let login = words(client.login, false)?;
     if client.looks {
         ensure!(tool.run_with(&as_str(&login), "looking-glass").await.is_err(), "a wrong password is taken");
     }
     if !login.is_empty() {
-        tool.run_with(&as_str(&login), &door.password).await?;
+        tool.run_with(&as_str(&login), &endpoint.password).await?;
     }
     for template in [client.push, client.pull] {
         tool.run(&as_str(&words(template, true)?)).await?;
     }
     if let Some(closed) = &closed {
-        tool.refused(&as_str(&words_of(fixture, client, closed, client.push, true)?)).await?;
+        tool.expect_failure(&as_str(&words_of(fixture, client, closed, client.push, true)?)).await?;
     }
     match client.logout {
         // What it remembers is its home's.
@@ -381,7 +388,7 @@ async fn at(fixture: &AuthFixture, tool: &Tool, client: &Client, door: &Door, se
     let pull = words(client.pull, false)?;
     match setup == Setup::AnybodyPulls {
         true => tool.run(&as_str(&pull)).await.map(drop),
-        false => tool.refused(&as_str(&pull)).await.map(drop),
+        false => tool.expect_failure(&as_str(&pull)).await.map(drop),
     }
 }
 
@@ -389,7 +396,7 @@ async fn at(fixture: &AuthFixture, tool: &Tool, client: &Client, door: &Door, se
 fn words_of(
     fixture: &AuthFixture,
     client: &Client,
-    door: &Door,
+    endpoint: &Endpoint,
     template: &str,
     user: bool,
 ) -> Result<Vec<String>> {
@@ -397,9 +404,9 @@ fn words_of(
     let (certs, home) = (dir.join("tls"), dir.join(client.program));
     let ca = certs.join("ca.crt").display().to_string();
     let (certs, home) = (certs.display().to_string(), home.display().to_string());
-    let repo = format!("users/{}-{}", client.program, door.name);
+    let repo = format!("users/{}-{}", client.program, endpoint.name);
     let plain_or = |plain: &[&str], tls: &[&str]| {
-        let words = if door.speaks_tls { tls } else { plain };
+        let words = if endpoint.speaks_tls { tls } else { plain };
         words.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
     let mut words = Vec::new();
@@ -411,22 +418,22 @@ fn words_of(
             "{go}" => plain_or(&["--plain-http"], &["--ca-file", &ca]),
             "{ctr}" => plain_or(&["--plain-http"], &["--hosts-dir", &format!("{home}/hosts")]),
             "{cosign}" => plain_or(&["--allow-http-registry"], &[&format!("--registry-cacert={ca}")]),
-            "{regctl}" if door.speaks_tls => vec!["--cacert".to_owned(), std::fs::read_to_string(&ca)?],
+            "{regctl}" if endpoint.speaks_tls => vec!["--cacert".to_owned(), std::fs::read_to_string(&ca)?],
             "{regctl}" => vec!["--tls".to_owned(), "disabled".to_owned()],
-            "{user}" if user => vec!["--user".to_owned(), format!("{}:{}", door.user, door.password)],
+            "{user}" if user => vec!["--user".to_owned(), format!("{}:{}", endpoint.user, endpoint.password)],
             "{user}" => Vec::new(),
             _ => {
                 let path = |path: &Path| path.display().to_string();
                 let known = [
-                    ("{image}", format!("{}/{repo}:v1", door.at)),
-                    ("{signed}", format!("{}/{repo}@{}", door.at, Digest::sha256(&fixture.signed))),
-                    ("{name}", door.user.to_owned()),
-                    ("{at}", door.at.clone()),
+                    ("{image}", format!("{}/{repo}:v1", endpoint.at)),
+                    ("{signed}", format!("{}/{repo}@{}", endpoint.at, Digest::sha256(&fixture.signed))),
+                    ("{name}", endpoint.user.to_owned()),
+                    ("{at}", endpoint.at.clone()),
                     ("{repo}", repo.clone()),
                     ("{layout}", path(&fixture.layout.dir)),
                     ("{layer}", path(&fixture.layer)),
                     ("{archive}", path(&fixture.archive)),
-                    ("{back}", format!("{home}/back-{}", door.name)),
+                    ("{back}", format!("{home}/back-{}", endpoint.name)),
                     ("{home}", home.clone()),
                 ];
                 vec![known.iter().fold(word.to_owned(), |word, (name, value)| word.replace(name, value))]
@@ -438,8 +445,8 @@ fn words_of(
 }
 
 /// Tells ctr that TLS is spoken on loopback, where it takes plain HTTP for granted.
-fn write_hosts(dir: &Path, ctr: &Tool, door: &Door) -> Result<()> {
-    let (hosts, url) = (ctr.home().join("hosts").join(&door.at), format!("https://{}", door.at));
+fn write_hosts(dir: &Path, ctr: &Tool, endpoint: &Endpoint) -> Result<()> {
+    let (hosts, url) = (ctr.home().join("hosts").join(&endpoint.at), format!("https://{}", endpoint.at));
     let ca = dir.join("tls/ca.crt");
     let text = format!(
         "server = {url:?}\n[host.{url:?}]\ncapabilities = [\"pull\", \"resolve\", \"push\"]\nca = {ca:?}\n"
@@ -449,14 +456,14 @@ fn write_hosts(dir: &Path, ctr: &Tool, door: &Door) -> Result<()> {
 }
 
 /// Pushes what is to be signed, as alice.
-async fn to_sign(fixture: &AuthFixture, door: &Door) -> Result<()> {
+async fn to_sign(fixture: &AuthFixture, endpoint: &Endpoint) -> Result<()> {
     let (node, path) =
-        (fixture.cluster.nodes[1].client(), format!("/v2/users/cosign-{}/manifests/v1", door.name));
+        (fixture.cluster.nodes[1].client(), format!("/v2/users/cosign-{}/manifests/v1", endpoint.name));
     let put = node
         .request(Method::PUT, &path)
         .header("content-type", lagging_follower::INDEX)
         .body(fixture.signed.clone());
-    let answer = node.send("PUT manifest", put.basic_auth("alice", Some(PASSWORD))).await?;
-    ensure!(answer.status == 201, "{answer}");
+    let response = node.send("PUT manifest", put.basic_auth("alice", Some(PASSWORD))).await?;
+    ensure!(response.status == 201, "{response}");
     Ok(())
 }

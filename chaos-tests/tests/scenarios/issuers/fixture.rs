@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use chaos_tests::client::{Answer, Client};
+use chaos_tests::client::{Client, Response};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::image::Image;
 use chaos_tests::issuer::Issuer;
@@ -15,7 +15,7 @@ use chaos_tests::wait::until;
 use serde_json::json;
 
 pub const LIMIT: Duration = Duration::from_secs(120);
-pub const SOON: Duration = Duration::from_secs(30);
+pub const WAIT_LIMIT: Duration = Duration::from_secs(30);
 pub const REPO: &str = "acme/app";
 
 const RULES: &str = r#"
@@ -69,17 +69,17 @@ impl OidcFixture {
         Ok(file.display().to_string())
     }
 
-    pub async fn pull(&self, node: usize, password: &str) -> Result<Answer> {
+    pub async fn pull(&self, node: usize, password: &str) -> Result<Response> {
         Ok(with_password(self.cluster.nodes[node].client(), password).manifest(REPO, "v1").await?)
     }
 
     /// Every node answers a pull with this status, and with these words.
     pub async fn all_answer(&self, password: &str, status: u16, words: &str) -> Result<()> {
         for node in 0..self.cluster.nodes.len() {
-            let answer = self.pull(node, password).await?;
-            let body = String::from_utf8_lossy(&answer.body);
-            ensure!(answer.status == status && body.contains(words), "not {status} {words:?}: {answer}");
-            ensure!(!body.contains("127.0.0.1"), "a client is told an address: {answer}");
+            let response = self.pull(node, password).await?;
+            let body = String::from_utf8_lossy(&response.body);
+            ensure!(response.status == status && body.contains(words), "not {status} {words:?}: {response}");
+            ensure!(!body.contains("127.0.0.1"), "a client is told an address: {response}");
         }
         Ok(())
     }
@@ -87,8 +87,10 @@ impl OidcFixture {
     /// Waits until a metric of the issuer is so on every node.
     pub async fn until(&self, name: &str, is_so: fn(f64) -> bool) -> Result<()> {
         for node in &self.cluster.nodes {
-            until(name, SOON, async || Ok(is_so(metrics::read(node, name, &["issuer=\"github\""]).await?)))
-                .await?;
+            until(name, WAIT_LIMIT, async || {
+                Ok(is_so(metrics::read(node, name, &["issuer=\"github\""]).await?))
+            })
+            .await?;
         }
         Ok(())
     }

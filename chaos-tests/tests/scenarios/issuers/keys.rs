@@ -9,7 +9,7 @@ use chaos_tests::{metrics, require};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 
-use super::fixture::{LIMIT, OidcFixture, SOON};
+use super::fixture::{LIMIT, OidcFixture, WAIT_LIMIT};
 
 const DAY: u64 = 24 * 3600;
 
@@ -79,8 +79,8 @@ async fn outage() -> Result<()> {
     restart_with(&mut fixture, 1, |file| aged(file, 7 * DAY)).await?;
     restart_with(&mut fixture, 2, |file| Ok(file[..file.len() / 2].to_owned())).await?;
     for (node, status) in [(0, 200), (1, 503), (2, 503)] {
-        let answer = fixture.pull(node, &token).await?;
-        ensure!(answer.status == status, "node {node} with good, old and damaged keys in turn: {answer}");
+        let response = fixture.pull(node, &token).await?;
+        ensure!(response.status == status, "node {node} with good, old and damaged keys in turn: {response}");
     }
     let (lines, file) = (fixture.logged(2, "is corrupt")?, fixture.key_file(2)?.display().to_string());
     ensure!(matches!(&lines[..], [line] if line.contains(&file)), "of a damaged file the log says {lines:?}");
@@ -113,7 +113,7 @@ async fn html(fixture: &OidcFixture, token: &str, unknown: &str) -> Result<()> {
         let lines = fixture.logged(node, "returned HTML")?;
         ensure!(matches!(&lines[..], [line] if line.contains(&fixture.issuer.url)), "the log says {lines:?}");
     }
-    until("the file is back", SOON, async || fixture.key_file(0).map(|_| true)).await?;
+    until("the file is back", WAIT_LIMIT, async || fixture.key_file(0).map(|_| true)).await?;
     ensure!(fixture.logged(0, "is missing")?.len() == 1, "a file that vanished is not one line of the log");
     Ok(())
 }
@@ -128,7 +128,7 @@ async fn restart_with(
     let file = fixture.key_file(node)?;
     std::fs::write(&file, change(&std::fs::read_to_string(&file)?)?)?;
     fixture.cluster.nodes[node].start()?;
-    fixture.cluster.nodes[node].ready(SOON).await
+    fixture.cluster.nodes[node].ready(WAIT_LIMIT).await
 }
 
 fn aged(file: &str, seconds: u64) -> Result<String> {

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::client::Answer;
+use chaos_tests::client::Response;
 use chaos_tests::cluster::Plan;
 use chaos_tests::issuer::{Algorithm, Behaviour, Issuer, Key, SUBJECT, encode, now};
 use chaos_tests::report::scenario;
@@ -14,7 +14,7 @@ use reqwest::Method;
 use ring::hmac;
 use serde_json::{Value, json};
 
-use super::fixture::{LIMIT, OidcFixture, REPO, SOON};
+use super::fixture::{LIMIT, OidcFixture, REPO, WAIT_LIMIT};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_right_tokens_count_and_their_logins_end_with_login_life_or_log_out() {
@@ -124,7 +124,7 @@ async fn log_in(fixture: &OidcFixture, node: usize, changes: Value) -> Result<St
     Ok(serde_json::from_str::<Value>(&printed)?["password"].as_str().context("a password")?.to_owned())
 }
 
-async fn post(fixture: &OidcFixture, node: usize, form: &str) -> Result<(Answer, Value)> {
+async fn post(fixture: &OidcFixture, node: usize, form: &str) -> Result<(Response, Value)> {
     let client = fixture.cluster.nodes[node].client();
     let request = client.request(Method::POST, "/v2/token").body(format!("{form}&access_type=offline"));
     let answer =
@@ -144,7 +144,8 @@ async fn logins(fixture: &OidcFixture) -> Result<()> {
     let (token, password) =
         (fixture.issuer.token(last_moment.clone()), log_in(fixture, 0, last_moment).await?);
     fixture.issuer.behave(Behaviour::Down);
-    until("the token has expired", SOON, async || Ok(fixture.pull(0, &token).await?.status == 401)).await?;
+    until("the token has expired", WAIT_LIMIT, async || Ok(fixture.pull(0, &token).await?.status == 401))
+        .await?;
     fixture.all_answer(&password, 200, "").await?;
 
     // As Docker does it: one node gives the refresh token, the next a token for it, the third the image.
@@ -172,10 +173,11 @@ async fn login_life(fixture: &mut OidcFixture) -> Result<()> {
     node.kill();
     node.env.push(("TROW_AUTH_LOGIN_LIFE".to_owned(), "3s".to_owned()));
     node.start()?;
-    node.ready(SOON).await?;
+    node.ready(WAIT_LIMIT).await?;
     let began = Instant::now();
     let password = log_in(fixture, 2, json!({})).await?;
-    until("the login has ended", SOON, async || Ok(fixture.pull(0, &password).await?.status == 401)).await?;
+    until("the login has ended", WAIT_LIMIT, async || Ok(fixture.pull(0, &password).await?.status == 401))
+        .await?;
     ensure!(began.elapsed() >= Duration::from_secs(2), "a login of 3 s ended after {:?}", began.elapsed());
     fixture.all_answer(&password, 401, "log in again").await
 }

@@ -59,13 +59,13 @@ async fn push(node: Client, stop: Arc<AtomicBool>) -> Result<Vec<Acked>> {
     let mut acked = Vec::new();
     while !stop.load(Ordering::Relaxed) {
         let image = Image::random(&[3_000]);
-        let answer = image.push(&node, REPO, &image.digest.hex()[..12]).await;
-        if answer.as_ref().is_ok_and(|answer| answer.status == 201) {
+        let response = image.push(&node, REPO, &image.digest.hex()[..12]).await;
+        if response.as_ref().is_ok_and(|response| response.status == 201) {
             acked.extend(image.blobs.iter().map(|(digest, _)| Acked::Blob(REPO.to_owned(), *digest)));
             acked.push(Acked::Manifest(REPO.to_owned(), image));
             continue;
         }
-        ensure!(node.node != "n1", "a push through the node that stays: {answer:?}");
+        ensure!(node.node != "n1", "a push through the node that stays: {response:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     Ok(acked)

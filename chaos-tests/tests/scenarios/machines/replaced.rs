@@ -98,8 +98,8 @@ async fn push(nodes: &[Client], count: usize) -> Result<Vec<Digest>> {
     let pushes = stream::iter((0..count).map(|index| async move {
         let (node, content) = (&nodes[index % nodes.len()], Content::random(10_000));
         let digest = content.digest();
-        let answer = node.push_blob_by_post(REPO, content, &digest).await?;
-        ensure!(answer.status == 201, "push {index} through {}: {answer}", node.node);
+        let response = node.push_blob_by_post(REPO, content, &digest).await?;
+        ensure!(response.status == 201, "push {index} through {}: {response}", node.node);
         Ok(digest)
     }));
     pushes.buffer_unordered(8).try_collect().await

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use chaos_tests::client::{Answer, Client, location};
+use chaos_tests::client::{Client, Response, location};
 use reqwest::header::{CONTENT_RANGE, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
 use reqwest::{Method, RequestBuilder};
 use trow_raft_types::Digest;
@@ -21,15 +21,15 @@ pub struct Writer<'a> {
 }
 
 /// How many tags a push moved, in its answer.
-fn moved_tags(answer: &Answer) -> Vec<&str> {
+fn moved_tags(response: &Response) -> Vec<&str> {
     let mut tags: Vec<&str> =
-        answer.headers.get_all("oci-tag").iter().filter_map(|tag| tag.to_str().ok()).collect();
+        response.headers.get_all("oci-tag").iter().filter_map(|tag| tag.to_str().ok()).collect();
     tags.sort_unstable();
     tags
 }
 
 impl Writer<'_> {
-    async fn send(&self, request: RequestBuilder) -> Result<Answer> {
+    async fn send(&self, request: RequestBuilder) -> Result<Response> {
         Ok(self.client.send("a change", request).await?)
     }
 
@@ -37,7 +37,7 @@ impl Writer<'_> {
         self.client.request(method, path)
     }
 
-    async fn delete(&self, path: &str, condition: Condition) -> Result<Answer> {
+    async fn delete(&self, path: &str, condition: Condition) -> Result<Response> {
         let request = self.request(Method::DELETE, path).bearer_auth(self.token);
         self.send(self.on(request, condition)).await
     }
@@ -57,8 +57,8 @@ impl Writer<'_> {
     }
 
     /// Notes a change that took effect: no earlier one has its log id.
-    fn changed(&self, model: &mut Model, answer: &Answer) -> Result<u64> {
-        let index = answer.log_id().context("no Trow-Log-Id")?;
+    fn changed(&self, model: &mut Model, response: &Response) -> Result<u64> {
+        let index = response.log_id().context("no Trow-Log-Id")?;
         ensure!(index > model.last, "changed at {index}, after a change at {}", model.last);
         model.last = index;
         Ok(index)
@@ -66,7 +66,7 @@ impl Writer<'_> {
 
     pub async fn push(&self, model: &mut Model, repo: u8, blob: u8, form: Form) -> Result<()> {
         let (bytes, digest) = (self.content.blob(blob), self.content.blob_digest(blob));
-        let answer = match form {
+        let response = match form {
             Form::Post => {
                 let path = format!("{}?digest={digest}", self.uploads(repo));
                 self.send(self.request(Method::POST, &path).body(bytes)).await?
@@ -80,11 +80,11 @@ impl Writer<'_> {
             }
             Form::Chunks => self.chunks(&self.begin(repo).await?, bytes, &digest).await?,
         };
-        expect(&answer, 201, None)?;
+        expect(&response, 201, None)?;
         let at = format!("/v2/{}/blobs/{digest}", self.content.repo(repo));
-        ensure!(location(&answer).as_ref() == Some(&at), "{:?} is where blob {blob} is", answer.headers);
+        ensure!(location(&response).as_ref() == Some(&at), "{:?} is where blob {blob} is", response.headers);
         model.change(repo).blobs.insert(blob);
-        self.changed(model, &answer)?;
+        self.changed(model, &response)?;
         Ok(())
     }
 
@@ -94,7 +94,7 @@ impl Writer<'_> {
         location(&begun).context("no Location")
     }
 
-    async fn patch(&self, at: &str, bytes: Bytes, range: Option<(usize, usize)>) -> Result<Answer> {
+    async fn patch(&self, at: &str, bytes: Bytes, range: Option<(usize, usize)>) -> Result<Response> {
         let request = self.request(Method::PATCH, at).header(CONTENT_TYPE, "application/octet-stream");
         let request = match range {
             Some((from, to)) => request.header(CONTENT_RANGE, format!("{from}-{to}")),
@@ -103,14 +103,14 @@ impl Writer<'_> {
         self.send(request.body(bytes)).await
     }
 
-    async fn finish(&self, at: &str, bytes: Bytes, digest: &Digest) -> Result<Answer> {
+    async fn finish(&self, at: &str, bytes: Bytes, digest: &Digest) -> Result<Response> {
         let mark = if at.contains('?') { '&' } else { '?' };
         let request = self.request(Method::PUT, &format!("{at}{mark}digest={digest}"));
         self.send(request.header(CONTENT_TYPE, "application/octet-stream").body(bytes)).await
     }
 
     /// Two chunks, one that is refused between them, a look at how far it got, and the rest in the PUT.
-    async fn chunks(&self, at: &str, bytes: Bytes, digest: &Digest) -> Result<Answer> {
+    async fn chunks(&self, at: &str, bytes: Bytes, digest: &Digest) -> Result<Response> {
         let third = bytes.len() / 3;
         let mut at = at.to_owned();
         for from in [0, third] {
@@ -123,8 +123,8 @@ impl Writer<'_> {
             let looked = self.send(self.request(Method::GET, &at)).await?;
             expect(&looked, 204, None)?;
             let range = format!("0-{}", to - 1);
-            for answer in [&taken, &looked] {
-                ensure!(answer.header("range") == Some(&range), "{:?} is not {range}", answer.headers);
+            for response in [&taken, &looked] {
+                ensure!(response.header("range") == Some(&range), "{:?} is not {range}", response.headers);
             }
             at = location(&looked).context("no Location")?;
         }
@@ -133,8 +133,8 @@ impl Writer<'_> {
 
     pub async fn push_wrong(&self, repo: u8, blob: u8) -> Result<()> {
         let other = self.content.digest(0);
-        let answer = self.finish(&self.begin(repo).await?, self.content.blob(blob), &other).await?;
-        expect(&answer, 400, Some("DIGEST_INVALID"))
+        let response = self.finish(&self.begin(repo).await?, self.content.blob(blob), &other).await?;
+        expect(&response, 400, Some("DIGEST_INVALID"))
     }
 
     pub async fn cancel(&self, repo: u8, blob: u8) -> Result<()> {
@@ -151,33 +151,33 @@ impl Writer<'_> {
         let source = from.map(|from| format!("&from={}", self.content.repo(from))).unwrap_or_default();
         let digest = self.content.blob_digest(blob);
         let path = format!("{}?mount={digest}{source}", self.uploads(repo));
-        let answer = self.send(self.request(Method::POST, &path)).await?;
+        let response = self.send(self.request(Method::POST, &path)).await?;
         let there = match from {
             Some(from) => model.repo(from).blobs.contains(&blob),
             None => model.anywhere(blob),
         };
         if there {
-            expect(&answer, 201, None)?;
+            expect(&response, 201, None)?;
             model.change(repo).blobs.insert(blob);
-            self.changed(model, &answer)?;
+            self.changed(model, &response)?;
             return Ok(());
         }
-        expect(&answer, 202, None)?;
-        let at = location(&answer).context("no Location")?;
+        expect(&response, 202, None)?;
+        let at = location(&response).context("no Location")?;
         expect(&self.send(self.request(Method::DELETE, &at)).await?, 204, None)
     }
 
     pub async fn delete_blob(&self, model: &mut Model, repo: u8, blob: u8) -> Result<()> {
         let path = format!("/v2/{}/blobs/{}", self.content.repo(repo), self.content.blob_digest(blob));
-        let answer = self.delete(&path, Condition::None).await?;
+        let response = self.delete(&path, Condition::None).await?;
         if model.repo(repo).uses(blob) {
-            return expect(&answer, 405, Some("UNSUPPORTED"));
+            return expect(&response, 405, Some("UNSUPPORTED"));
         }
         if !model.change(repo).blobs.remove(&blob) {
-            return expect(&answer, 404, Some("BLOB_UNKNOWN"));
+            return expect(&response, 404, Some("BLOB_UNKNOWN"));
         }
-        expect(&answer, 202, None)?;
-        self.changed(model, &answer)?;
+        expect(&response, 202, None)?;
+        self.changed(model, &response)?;
         Ok(())
     }
 
@@ -191,14 +191,14 @@ impl Writer<'_> {
     ) -> Result<()> {
         let path = format!("/v2/{}/manifests/{}", self.content.repo(repo), content::tag(tag));
         let request = self.on(self.request(Method::PUT, &path), condition);
-        let answer = self.send_manifest(request, manifest).await?;
+        let response = self.send_manifest(request, manifest).await?;
         if !model.repo(repo).has_all_of(manifest) {
-            return expect(&answer, 404, Some("MANIFEST_BLOB_UNKNOWN"));
+            return expect(&response, 404, Some("MANIFEST_BLOB_UNKNOWN"));
         }
         if !condition.holds(model.repo(repo), tag) {
-            return expect(&answer, 412, Some("PRECONDITION_FAILED"));
+            return expect(&response, 412, Some("PRECONDITION_FAILED"));
         }
-        self.stored(model, repo, manifest, &[tag], &answer)
+        self.stored(model, repo, manifest, &[tag], &response)
     }
 
     pub async fn put_tags(&self, model: &mut Model, repo: u8, manifest: u8, tags: &[u8]) -> Result<()> {
@@ -206,26 +206,33 @@ impl Writer<'_> {
         let query: Vec<String> = names.iter().map(|name| format!("tag={name}")).collect();
         let digest = self.content.digest(manifest);
         let path = format!("/v2/{}/manifests/{digest}?{}", self.content.repo(repo), query.join("&"));
-        let answer = self.send_manifest(self.request(Method::PUT, &path), manifest).await?;
+        let response = self.send_manifest(self.request(Method::PUT, &path), manifest).await?;
         if !model.repo(repo).has_all_of(manifest) {
-            return expect(&answer, 404, Some("MANIFEST_BLOB_UNKNOWN"));
+            return expect(&response, 404, Some("MANIFEST_BLOB_UNKNOWN"));
         }
         names.sort();
-        ensure!(moved_tags(&answer) == names, "OCI-Tag: {:?}, not {names:?}", moved_tags(&answer));
-        self.stored(model, repo, manifest, tags, &answer)
+        ensure!(moved_tags(&response) == names, "OCI-Tag: {:?}, not {names:?}", moved_tags(&response));
+        self.stored(model, repo, manifest, tags, &response)
     }
 
-    async fn send_manifest(&self, request: RequestBuilder, manifest: u8) -> Result<Answer> {
+    async fn send_manifest(&self, request: RequestBuilder, manifest: u8) -> Result<Response> {
         let request = request.header(CONTENT_TYPE, content::media_type(manifest));
         self.send(request.body(self.content.manifest(manifest))).await
     }
 
     /// A push that was taken: what is so already keeps its log id.
-    fn stored(&self, model: &mut Model, repo: u8, manifest: u8, tags: &[u8], answer: &Answer) -> Result<()> {
-        expect(answer, 201, None)?;
+    fn stored(
+        &self,
+        model: &mut Model,
+        repo: u8,
+        manifest: u8,
+        tags: &[u8],
+        response: &Response,
+    ) -> Result<()> {
+        expect(response, 201, None)?;
         let subject = content::subject(manifest).map(|subject| self.content.digest(subject).to_string());
-        ensure!(answer.header("oci-subject") == subject.as_deref(), "{:?}", answer.headers);
-        let index = answer.log_id().context("no Trow-Log-Id")?;
+        ensure!(response.header("oci-subject") == subject.as_deref(), "{:?}", response.headers);
+        let index = response.log_id().context("no Trow-Log-Id")?;
         let old = model.repo(repo).clone();
         let stays = |tag: &&u8| old.tags.get(tag).is_some_and(|(there, _)| *there == manifest);
         let stay: Vec<u64> = tags.iter().filter(stays).filter_map(|tag| Some(old.tags.get(tag)?.1)).collect();
@@ -235,7 +242,7 @@ impl Writer<'_> {
             ensure!(Some(index) == so, "so since {so:?}, not {index}");
             return Ok(());
         }
-        self.changed(model, answer)?;
+        self.changed(model, response)?;
         let repo = model.change(repo);
         repo.manifests.entry(manifest).or_insert(index);
         for tag in tags.iter().filter(|tag| !stays(tag)) {
@@ -247,33 +254,33 @@ impl Writer<'_> {
     pub async fn put_wrong(&self, repo: u8, manifest: u8) -> Result<()> {
         let other = self.content.blob_digest(0);
         let path = format!("/v2/{}/manifests/{other}", self.content.repo(repo));
-        let answer = self.send_manifest(self.request(Method::PUT, &path), manifest).await?;
-        expect(&answer, 400, Some("DIGEST_INVALID"))
+        let response = self.send_manifest(self.request(Method::PUT, &path), manifest).await?;
+        expect(&response, 400, Some("DIGEST_INVALID"))
     }
 
     pub async fn delete_tag(&self, model: &mut Model, repo: u8, tag: u8, condition: Condition) -> Result<()> {
         let path = format!("/v2/{}/manifests/{}", self.content.repo(repo), content::tag(tag));
-        let answer = self.delete(&path, condition).await?;
+        let response = self.delete(&path, condition).await?;
         if !condition.holds(model.repo(repo), tag) {
-            return expect(&answer, 412, Some("PRECONDITION_FAILED"));
+            return expect(&response, 412, Some("PRECONDITION_FAILED"));
         }
         if model.change(repo).tags.remove(&tag).is_none() {
-            return expect(&answer, 404, Some("MANIFEST_UNKNOWN"));
+            return expect(&response, 404, Some("MANIFEST_UNKNOWN"));
         }
-        expect(&answer, 202, None)?;
-        self.changed(model, &answer)?;
+        expect(&response, 202, None)?;
+        self.changed(model, &response)?;
         Ok(())
     }
 
     pub async fn delete_manifest(&self, model: &mut Model, repo: u8, manifest: u8) -> Result<()> {
         let path = format!("/v2/{}/manifests/{}", self.content.repo(repo), self.content.digest(manifest));
-        let answer = self.delete(&path, Condition::None).await?;
+        let response = self.delete(&path, Condition::None).await?;
         if model.change(repo).manifests.remove(&manifest).is_none() {
-            return expect(&answer, 404, Some("MANIFEST_UNKNOWN"));
+            return expect(&response, 404, Some("MANIFEST_UNKNOWN"));
         }
         model.change(repo).tags.retain(|_, (there, _)| *there != manifest);
-        expect(&answer, 202, None)?;
-        self.changed(model, &answer)?;
+        expect(&response, 202, None)?;
+        self.changed(model, &response)?;
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! Every read that a client can make, checked against the model.
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::client::{Answer, Client};
+use chaos_tests::client::{Client, Response};
 use reqwest::Method;
 use reqwest::header::{ACCEPT, RANGE};
 use serde_json::{Value, json};
@@ -16,17 +16,17 @@ pub struct Reader<'a> {
 }
 
 /// The status and, of an error, the code.
-pub fn expect(answer: &Answer, status: u16, code: Option<&str>) -> Result<()> {
-    let node = answer.header("trow-node").unwrap_or("nobody");
-    ensure!(answer.status == status, "{node} answers {answer}, not {status}");
+pub fn expect(response: &Response, status: u16, code: Option<&str>) -> Result<()> {
+    let node = response.header("trow-node").unwrap_or("nobody");
+    ensure!(response.status == status, "{node} answers {response}, not {status}");
     if let Some(code) = code {
-        ensure!(answer.code().as_deref() == Some(code), "{node} answers {answer}, not {code}");
+        ensure!(response.code().as_deref() == Some(code), "{node} answers {response}, not {code}");
     }
     Ok(())
 }
 
 impl Reader<'_> {
-    async fn ask(&self, method: Method, path: &str) -> Result<Answer> {
+    async fn ask(&self, method: Method, path: &str) -> Result<Response> {
         let what = format!("{method} {path}");
         Ok(self.client.send(&what, self.client.request(method, path)).await?)
     }
@@ -74,12 +74,12 @@ impl Reader<'_> {
             return self.confirmed(model, &get);
         };
         let digest = self.content.digest(manifest).to_string();
-        for answer in [&head, &get] {
-            expect(answer, 200, None)?;
-            let found = answer.header("docker-content-digest");
+        for response in [&head, &get] {
+            expect(response, 200, None)?;
+            let found = response.header("docker-content-digest");
             ensure!(found == Some(&digest), "{name} is {found:?}, not manifest {manifest}");
-            ensure!(answer.header("content-type") == Some(content::media_type(manifest)), "{answer}");
-            let at = answer.log_id();
+            ensure!(response.header("content-type") == Some(content::media_type(manifest)), "{response}");
+            let at = response.log_id();
             ensure!(at == Some(index), "{name} became manifest {manifest} at {index}, not {at:?}");
         }
         ensure!(get.body == self.content.manifest(manifest), "manifest {manifest} has other bytes");
@@ -87,10 +87,10 @@ impl Reader<'_> {
     }
 
     /// The answer was read from a state with every change in it, and is not stale.
-    fn confirmed(&self, model: &Model, answer: &Answer) -> Result<()> {
-        let at = answer.log_id().context("no Trow-Log-Id")?;
+    fn confirmed(&self, model: &Model, response: &Response) -> Result<()> {
+        let at = response.log_id().context("no Trow-Log-Id")?;
         ensure!(at >= model.last, "read at {at}, after a change at {}", model.last);
-        ensure!(!answer.stale(), "stale with a quorum");
+        ensure!(!response.stale(), "stale with a quorum");
         Ok(())
     }
 
@@ -129,14 +129,14 @@ impl Reader<'_> {
     ) -> Result<Vec<String>> {
         let (mut next, mut all, mut read) = (Some(first), Vec::<String>::new(), 0);
         while let Some(path) = next {
-            let answer = self.ask(Method::GET, &path).await?;
-            expect(&answer, 200, None)?;
-            self.confirmed(model, &answer)?;
-            let mut body: Value = serde_json::from_slice(&answer.body)?;
+            let response = self.ask(Method::GET, &path).await?;
+            expect(&response, 200, None)?;
+            self.confirmed(model, &response)?;
+            let mut body: Value = serde_json::from_slice(&response.body)?;
             let listed: Vec<String> = serde_json::from_value(body[key].take())?;
             ensure!(listed.len() <= page, "{} entries in a page of {page}", listed.len());
             all.extend(listed);
-            let link = answer.header("link").and_then(|link| link.strip_prefix('<')?.split_once('>'));
+            let link = response.header("link").and_then(|link| link.strip_prefix('<')?.split_once('>'));
             next = link.map(|(path, _)| path.to_owned());
             read += 1;
             ensure!(read <= count.max(1), "more than {count} pages");
@@ -152,13 +152,13 @@ impl Reader<'_> {
         let kinds = (0..MANIFESTS).filter_map(content::artifact_type).map(Some);
         for wanted in kinds.chain([None]) {
             let query = wanted.map(|kind| format!("?artifactType={kind}")).unwrap_or_default();
-            let answer = self.ask(Method::GET, &format!("{path}{query}")).await?;
-            expect(&answer, 200, None)?;
-            self.confirmed(model, &answer)?;
-            ensure!(answer.header("content-type") == Some(INDEX), "{:?}", answer.headers);
-            let filtered = answer.header("oci-filters-applied") == Some("artifactType");
+            let response = self.ask(Method::GET, &format!("{path}{query}")).await?;
+            expect(&response, 200, None)?;
+            self.confirmed(model, &response)?;
+            ensure!(response.header("content-type") == Some(INDEX), "{:?}", response.headers);
+            let filtered = response.header("oci-filters-applied") == Some("artifactType");
             ensure!(filtered == wanted.is_some(), "filtered: {filtered}");
-            let body: Value = serde_json::from_slice(&answer.body)?;
+            let body: Value = serde_json::from_slice(&response.body)?;
             let mut listed = body["manifests"].as_array().context("manifests")?.clone();
             let by_digest = |entry: &Value| entry["digest"].as_str().map(str::to_owned);
             listed.sort_by_key(by_digest);

@@ -34,27 +34,27 @@ async fn run() -> Result<()> {
     for number in 0..CLIENTS * AT_ONCE {
         pushes.spawn(push(nodes[number % nodes.len()].clone(), acked.clone()));
     }
-    let so_far = || acked.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let summary = || acked.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let mut before = BTreeSet::new();
     for round in 0..3 {
         let until = Instant::now() + LIMIT;
-        while so_far().len() < before.len() + MORE {
-            ensure!(Instant::now() < until, "before round {round} {} blobs were pushed", so_far().len());
+        while summary().len() < before.len() + MORE {
+            ensure!(Instant::now() < until, "before round {round} {} blobs were pushed", summary().len());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        before = so_far();
+        before = summary();
         cluster.settled(Duration::from_secs(20)).await.with_context(|| format!("round {round}"))?;
         for node in &cluster.nodes {
             let held: BTreeSet<String> = node.held().into_iter().collect();
             let lacks = before.difference(&held).count();
             ensure!(lacks == 0, "{} lacks {lacks} of {} blobs in round {round}", node.name, before.len());
         }
-        ensure!(so_far().len() > before.len(), "nothing was pushed during round {round}");
+        ensure!(summary().len() > before.len(), "nothing was pushed during round {round}");
     }
     if let Some(ended) = pushes.try_join_next() {
         ended?.context("a client ended")?;
     }
-    eprintln!("{} blobs pushed meanwhile", so_far().len());
+    eprintln!("{} blobs pushed meanwhile", summary().len());
     pushes.shutdown().await;
     cluster.done();
     Ok(())

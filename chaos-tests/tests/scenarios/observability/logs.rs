@@ -81,9 +81,9 @@ async fn run() -> Result<()> {
 
 /// Sends with an id, which must come back; the status.
 async fn with_id(client: &Client, request: RequestBuilder, id: &str) -> Result<u16> {
-    let answer = client.send(id, request.header("x-request-id", id)).await?;
-    ensure!(answer.header("x-request-id") == Some(id), "{id}: another id came back");
-    Ok(answer.status)
+    let response = client.send(id, request.header("x-request-id", id)).await?;
+    ensure!(response.header("x-request-id") == Some(id), "{id}: another id came back");
+    Ok(response.status)
 }
 
 /// The lines of a node's log that were written for the request.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use chaos_tests::client::{Client, location};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::content::Content;
-use chaos_tests::fault::{Damage, damage};
+use chaos_tests::fault::{Corruption, damage};
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::issuer::UserAgent;
 use chaos_tests::issuer::{Algorithm, Behaviour, Issuer};
@@ -18,8 +18,8 @@ use chaos_tests::metric_catalog::METRICS;
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
 use chaos_tests::scan::{Artifact, LOG4SHELL, Scanner};
-use chaos_tests::upstream::{Hold, Kind, Rule, Twist, Upstream};
-use chaos_tests::webhook::{Verdict, Webhook};
+use chaos_tests::upstream::{Effect, Hold, Kind, Rule, Upstream};
+use chaos_tests::webhook::{Decision, Webhook};
 use rcgen::{CertificateParams, KeyPair};
 use reqwest::Method;
 use trow_raft_types::Digest;
@@ -121,9 +121,9 @@ async fn pull_through(upstream: &Upstream, client: &Client, watch: &Watch) -> Re
         let tag = format!("v{limit}");
         upstream.add("library/app", &tag, &image);
         upstream.behave();
-        upstream.rule(Rule::new(Twist::Header("ratelimit-limit", format!("{limit};w=21600"))));
-        upstream.rule(Rule::new(Twist::Header("ratelimit-remaining", format!("{left};w=21600"))));
-        upstream.rule(Rule::new(Twist::Half(1000, hold.clone())).kind(Kind::Blob));
+        upstream.rule(Rule::new(Effect::Header("ratelimit-limit", format!("{limit};w=21600"))));
+        upstream.rule(Rule::new(Effect::Header("ratelimit-remaining", format!("{left};w=21600"))));
+        upstream.rule(Rule::new(Effect::Half(1000, hold.clone())).kind(Kind::Blob));
         let repo = "f/docker.io/library/app";
         ensure!(client.manifest(repo, &tag).await?.body == image.manifest, "the manifest of {tag}");
         // One node fetches all manifests of a repository, and it must be scraped in both rounds. Any node may
@@ -215,7 +215,7 @@ async fn another_authority(cluster: &Cluster, watch: &Watch) -> Result<()> {
         },
     });
     let verdict = Webhook::new(&webhook.to_string(), &bundle)?.validate(&review).await?;
-    ensure!(verdict == Verdict::Allowed, "there is no policy, and yet: {verdict:?}");
+    ensure!(verdict == Decision::Allowed, "there is no policy, and yet: {verdict:?}");
     let (code, _, why) = cluster.admin.run(server, &["webhook", "ca", "--replace"]).await?;
     ensure!(code == 0, "another authority: {why}");
     Ok(())
@@ -266,14 +266,14 @@ async fn lose_the_leader(cluster: &mut Cluster, watch: &Watch) -> Result<()> {
         }
     }
     for index in 0..8 {
-        let answer = left[index % 2].put_manifest(REPO, &format!("x{index}"), INDEX, padded()).await?;
-        ensure!(answer.status == 201, "a large manifest: {answer}");
+        let response = left[index % 2].put_manifest(REPO, &format!("x{index}"), INDEX, padded()).await?;
+        ensure!(response.status == 201, "a large manifest: {response}");
     }
     for name in ["trow_away_blobs", "trow_repair_queue_blobs"] {
         watch.once(name).await?;
     }
     // What it lacks is in no log any more, so that it is sent the state.
-    lagging_follower::until_cut(cluster, leader).await?;
+    lagging_follower::until_compacted(cluster, leader).await?;
     watch.until("trow_raft_purged_index", "", |index| index > 0.0).await?;
     cluster.nodes[leader].start()?;
     cluster.healthy(LIMIT).await?;
@@ -295,7 +295,7 @@ async fn one_is_damaged(cluster: &Cluster, nodes: &[Client], image: &Image, watc
     let digest = &image.blobs[2].0;
     let held = |node: &Node| node.held().contains(&digest.hex());
     let at = cluster.nodes.iter().position(held).context("nobody holds the blob")?;
-    damage(&file(&cluster.nodes[at], digest), Damage::Flip(700_000))?;
+    damage(&file(&cluster.nodes[at], digest), Corruption::Flip(700_000))?;
     // The body may break off, or go on from another node.
     drop(nodes[at].pull_blob(REPO, digest).await);
     watch.until("trow_damaged_blobs_total", "", |damaged| damaged > 0.0).await?;

@@ -150,8 +150,8 @@ async fn run() -> Result<()> {
 
 async fn pull(client: &Client, digest: &Digest) -> Result<()> {
     let request = client.request(Method::GET, &format!("/v2/{REPO}/blobs/{digest}"));
-    let answer =
+    let response =
         client.send("GET blob", request.header("traceparent", format!("00-{TRACE}-{CLIENT}-01"))).await?;
-    ensure!(answer.status == 200, "the pull: {}", answer.status);
+    ensure!(response.status == 200, "the pull: {}", response.status);
     Ok(())
 }

@@ -25,7 +25,7 @@ struct Value {
 }
 
 #[derive(Default)]
-struct Seen {
+struct LoggedRequest {
     series: BTreeMap<Series, Value>,
     wrong: BTreeSet<String>,
 }
@@ -33,7 +33,7 @@ struct Seen {
 /// Scrapes until it is dropped.
 #[derive(Default)]
 pub struct Watch {
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<LoggedRequest>>,
     tasks: JoinSet<()>,
 }
 
@@ -98,7 +98,7 @@ impl Watch {
     }
 }
 
-impl Seen {
+impl LoggedRequest {
     fn page(&mut self, node: &str, page: &str) {
         match metrics::families(page) {
             Ok(families) => families.iter().for_each(|(name, family)| self.family(node, name, family)),

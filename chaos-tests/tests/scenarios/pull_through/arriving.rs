@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use chaos_tests::client::Client;
 use chaos_tests::content::Content;
 use chaos_tests::image::Image;
-use chaos_tests::upstream::{Hold, Kind, Rule, Twist};
+use chaos_tests::upstream::{Effect, Hold, Kind, Rule};
 use chaos_tests::wait::until_strict;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -81,7 +81,7 @@ async fn begin(fixture: &mut CacheFixture) -> Result<(Image, Digest, Hold)> {
     let image = Image::random(&[LEN]);
     fixture.upstream.add(REPO, "v1", &image);
     let (digest, hold) = (image.blobs[1].0, Hold::default());
-    let stops = Rule::new(Twist::Half(HALF, hold.clone())).method("GET").path(digest.to_string());
+    let stops = Rule::new(Effect::Half(HALF, hold.clone())).method("GET").path(digest.to_string());
     fixture.upstream.rule(stops.times(1));
     for client in fixture.clients() {
         ensure!(client.manifest(HERE, "v1").await?.status == 200, "the manifest");
@@ -128,7 +128,7 @@ async fn half(fixture: &mut CacheFixture) -> Result<()> {
 async fn broken(fixture: &mut CacheFixture) -> Result<()> {
     let content = Content::random(LEN);
     let digest = fixture.upstream.add_blob(REPO, content);
-    let breaks = Rule::new(Twist::Truncate(HALF)).method("GET").path(digest.to_string());
+    let breaks = Rule::new(Effect::Truncate(HALF)).method("GET").path(digest.to_string());
     fixture.upstream.rule(breaks.times(1));
     let pulled = fixture.clients()[2].pull_blob(HERE, &digest).await?;
     ensure!(pulled.digest == digest, "{pulled:?}");

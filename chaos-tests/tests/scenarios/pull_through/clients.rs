@@ -150,7 +150,7 @@ async fn containers(fixture: &mut CacheFixture) -> Result<()> {
     // The first mirror dies too.
     fixture.cluster.nodes[1].kill();
     copy("third").await?;
-    podman.refused(&["pull", "docker.io/library/other:v1"]).await.map(drop)
+    podman.expect_failure(&["pull", "docker.io/library/other:v1"]).await.map(drop)
 }
 
 async fn containerd(fixture: &mut CacheFixture) -> Result<()> {
@@ -203,7 +203,7 @@ async fn containerd(fixture: &mut CacheFixture) -> Result<()> {
     fixture.cluster.nodes[1].kill();
     pull(&tagged).await?;
     let refused =
-        ctr.refused(&["images", "pull", "--hosts-dir", &hosts, "docker.io/library/other:v1"]).await?;
+        ctr.expect_failure(&["images", "pull", "--hosts-dir", &hosts, "docker.io/library/other:v1"]).await?;
     ensure!(!refused.is_empty());
     parsed(Path::new(&hosts))
 }

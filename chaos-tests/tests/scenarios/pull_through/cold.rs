@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario_alone;
-use chaos_tests::upstream::{Kind, Rule, Twist};
+use chaos_tests::upstream::{Effect, Kind, Rule};
 use chaos_tests::wait::until_strict;
 use tokio::task::JoinSet;
 
@@ -24,8 +24,8 @@ async fn run(fixture: &mut CacheFixture) -> Result<()> {
     let image = Image::random(&[1 << 20, 300_000, 40_000]);
     fixture.upstream.add(REPO, "v1", &image);
     // Slow enough that all of them wait for the same bytes.
-    fixture.upstream.rule(Rule::new(Twist::Late(Duration::from_millis(200))).kind(Kind::Manifest));
-    fixture.upstream.rule(Rule::new(Twist::Slow(Duration::from_millis(50))).kind(Kind::Blob));
+    fixture.upstream.rule(Rule::new(Effect::Late(Duration::from_millis(200))).kind(Kind::Manifest));
+    fixture.upstream.rule(Rule::new(Effect::Slow(Duration::from_millis(50))).kind(Kind::Blob));
     let (clients, began) = (fixture.clients(), Instant::now());
     let mut pulls = JoinSet::new();
     for number in 0..PULLS {
@@ -75,8 +75,8 @@ async fn one_architecture(fixture: &mut CacheFixture) -> Result<()> {
         index(&[(&ours, "amd64"), (&others, "arm64")]),
     );
     let (here, client) = ("f/docker.io/library/multi", &fixture.clients()[1]);
-    let answer = super::fixture::head(client, here, "v1").await?;
-    ensure!(answer.status == 200, "HEAD of the index: {answer}");
+    let response = super::fixture::head(client, here, "v1").await?;
+    ensure!(response.status == 200, "HEAD of the index: {response}");
     ensure!(
         fixture.upstream.count("GET", Kind::Manifest) == 0
             && fixture.upstream.count("HEAD", Kind::Manifest) == 1,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use chaos_tests::client::{Answer, Client};
+use chaos_tests::client::{Client, Response};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::image::Image;
 use chaos_tests::process::Node;
@@ -84,28 +84,28 @@ impl CacheFixture {
 }
 
 /// HEAD of a manifest.
-pub async fn head(client: &Client, repo: &str, reference: &str) -> Result<Answer> {
+pub async fn head(client: &Client, repo: &str, reference: &str) -> Result<Response> {
     let request = client.request(Method::HEAD, &format!("/v2/{repo}/manifests/{reference}"));
     Ok(client.send("HEAD manifest", request).await?)
 }
 
 /// Pulls an image by its tag as containerd does: HEAD, the manifest by digest, each blob.
 pub async fn pull(client: &Client, repo: &str, tag: &str, image: &Image) -> Result<()> {
-    let answer = head(client, repo, tag).await?;
-    ensure!(answer.status == 200, "HEAD of {tag} through {}: {answer}", client.node);
-    let digest = answer.header("docker-content-digest").context("HEAD without a digest")?.to_owned();
+    let response = head(client, repo, tag).await?;
+    ensure!(response.status == 200, "HEAD of {tag} through {}: {response}", client.node);
+    let digest = response.header("docker-content-digest").context("HEAD without a digest")?.to_owned();
     ensure!(
         digest == image.digest.to_string(),
         "{tag} through {} is {digest}, not {}",
         client.node,
         image.digest
     );
-    let length = answer.header("content-length").context("HEAD without a length")?;
+    let length = response.header("content-length").context("HEAD without a length")?;
     ensure!(length == image.manifest.len().to_string(), "HEAD says {length} bytes");
-    let answer = client.manifest(repo, &digest).await?;
+    let response = client.manifest(repo, &digest).await?;
     ensure!(
-        answer.status == 200 && answer.body == image.manifest,
-        "GET of {digest} through {}: {answer}",
+        response.status == 200 && response.body == image.manifest,
+        "GET of {digest} through {}: {response}",
         client.node
     );
     for (digest, content) in &image.blobs {

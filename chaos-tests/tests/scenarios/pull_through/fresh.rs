@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::client::{Answer, Client};
+use chaos_tests::client::{Client, Response};
 use chaos_tests::image::Image;
-use chaos_tests::upstream::{Kind, Rule, Twist};
+use chaos_tests::upstream::{Effect, Kind, Rule};
 use chaos_tests::wait::until_strict;
 
 use super::fixture::{CacheFixture, HERE, LIMIT, REPO, head, pull, through_three_nodes};
@@ -49,8 +49,8 @@ async fn run(fixture: &mut CacheFixture) -> Result<()> {
     // By digest nothing is asked for again, what no tag names any more included.
     let seen = fixture.upstream.seen().len();
     for image in [&first, &second] {
-        let answer = clients[1].manifest(HERE, &image.digest.to_string()).await?;
-        ensure!(answer.status == 200 && answer.body == image.manifest && !answer.stale(), "{answer}");
+        let response = clients[1].manifest(HERE, &image.digest.to_string()).await?;
+        ensure!(response.status == 200 && response.body == image.manifest && !response.stale(), "{response}");
     }
     let asked = fixture.upstream.seen();
     let by_digest = asked[seen..].iter().filter(|seen| seen.target.contains("sha256:")).count();
@@ -70,7 +70,7 @@ async fn run(fixture: &mut CacheFixture) -> Result<()> {
 async fn unwell(fixture: &CacheFixture, clients: &[Client], image: &Image) -> Result<()> {
     for status in [429, 401, 503] {
         fixture.upstream.behave();
-        fixture.upstream.rule(Rule::new(Twist::Answer(status)));
+        fixture.upstream.rule(Rule::new(Effect::Response(status)));
         stale(&clients[1], "v1", image, |warning| warning.contains("upstream docker.io")).await?;
         fixture.upstream.behave();
         until_strict("it is well again", LIMIT, async || Ok(!clients[1].manifest(HERE, "v1").await?.stale()))
@@ -80,20 +80,20 @@ async fn unwell(fixture: &CacheFixture, clients: &[Client], image: &Image) -> Re
 }
 
 /// Waits until an answer is marked.
-async fn stale(client: &Client, tag: &str, image: &Image, says: impl Fn(&str) -> bool) -> Result<Answer> {
+async fn stale(client: &Client, tag: &str, image: &Image, says: impl Fn(&str) -> bool) -> Result<Response> {
     let mut last = None;
     until_strict("an answer says that it is stale", LIMIT, async || {
-        let answer = client.manifest(HERE, tag).await?;
-        ensure!(answer.status == 200 && answer.body == image.manifest, "{answer}");
-        let marked = answer.stale();
-        last = Some(answer);
+        let response = client.manifest(HERE, tag).await?;
+        ensure!(response.status == 200 && response.body == image.manifest, "{response}");
+        let marked = response.stale();
+        last = Some(response);
         Ok(marked)
     })
     .await?;
-    let answer = last.context("an answer")?;
-    let warning = answer.header("warning").unwrap_or_default();
+    let response = last.context("an answer")?;
+    let warning = response.header("warning").unwrap_or_default();
     ensure!(warning.starts_with("299 - \"stale: ") && says(warning), "{warning:?}");
-    Ok(answer)
+    Ok(response)
 }
 
 /// A registry that is gone.
@@ -107,9 +107,9 @@ async fn gone(fixture: &mut CacheFixture, clients: &[Client], image: &Image) -> 
         // A machine may have the layers that are not here.
         for tag in ["v1", "partial"] {
             until_strict("HEAD of what is here is answered, and marked", LIMIT, async || {
-                let answer = head(client, HERE, tag).await?;
-                ensure!(answer.status == 200, "HEAD of {tag}: {answer}");
-                Ok(answer.stale())
+                let response = head(client, HERE, tag).await?;
+                ensure!(response.status == 200, "HEAD of {tag}: {response}");
+                Ok(response.stale())
             })
             .await?;
         }

@@ -9,7 +9,7 @@ use chaos_tests::content::Content;
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
-use chaos_tests::upstream::{Guard, Kind, Rule, Twist, Upstream};
+use chaos_tests::upstream::{Effect, Guard, Kind, Rule, Upstream};
 use chaos_tests::wait::until_strict;
 use trow_raft_types::Digest;
 
@@ -25,14 +25,18 @@ async fn lies(fixture: &mut CacheFixture) -> Result<()> {
     fixture.upstream.add(REPO, "v1", &image);
     let clients = fixture.clients();
     ensure!(clients[0].manifest(HERE, "v1").await?.status == 200, "the manifest");
-    fixture.upstream.rule(Rule::new(Twist::Wrong(1000)).kind(Kind::Blob).method("GET"));
+    fixture.upstream.rule(Rule::new(Effect::Wrong(1000)).kind(Kind::Blob).method("GET"));
     for (digest, content) in &image.blobs {
         for client in &clients {
             let request = client.request(reqwest::Method::GET, &format!("/v2/{HERE}/blobs/{digest}"));
             match client.send("GET blob", request).await {
                 Err(_) => (),
-                Ok(answer) if content.len() > 1000 => ensure!(answer.status == 502, "wrong bytes: {answer}"),
-                Ok(answer) => ensure!(answer.body == content.bytes(), "{} bytes: {answer}", content.len()),
+                Ok(response) if content.len() > 1000 => {
+                    ensure!(response.status == 502, "wrong bytes: {response}")
+                }
+                Ok(response) => {
+                    ensure!(response.body == content.bytes(), "{} bytes: {response}", content.len())
+                }
             }
         }
         let kept = holders(&fixture.cluster.nodes, digest);
@@ -48,18 +52,18 @@ async fn lies(fixture: &mut CacheFixture) -> Result<()> {
     }
     // A manifest of other bytes than its digest says, and a HEAD that names another digest than the GET gives.
     fixture.upstream.behave();
-    let answer = {
+    let response = {
         let right = Image::random(&[2000]);
         fixture.upstream.add(REPO, "v2", &right);
-        fixture.upstream.rule(Rule::new(Twist::Wrong(20)).kind(Kind::Manifest).method("GET"));
+        fixture.upstream.rule(Rule::new(Effect::Wrong(20)).kind(Kind::Manifest).method("GET"));
         clients[1].manifest(HERE, &right.digest.to_string()).await?
     };
-    ensure!(answer.status == 502, "a manifest of other bytes: {answer}");
+    ensure!(response.status == 502, "a manifest of other bytes: {response}");
     fixture.upstream.behave();
     let other = Digest::sha256(b"other").to_string();
-    fixture.upstream.rule(Rule::new(Twist::Header("docker-content-digest", other)).kind(Kind::Manifest));
-    let answer = clients[2].manifest(HERE, "v2").await?;
-    ensure!(answer.status == 502 || answer.status == 404, "another digest than was named: {answer}");
+    fixture.upstream.rule(Rule::new(Effect::Header("docker-content-digest", other)).kind(Kind::Manifest));
+    let response = clients[2].manifest(HERE, "v2").await?;
+    ensure!(response.status == 502 || response.status == 404, "another digest than was named: {response}");
 
     // Once it is honest everything comes.
     fixture.upstream.behave();
@@ -111,14 +115,14 @@ async fn leads() -> Result<()> {
     let mut cluster = Cluster::start(Plan::of(1).config(&format!("{KEEPS}{config}"))).await?;
     let client = &cluster.clients()[0];
 
-    let answer = ask(client, "f/inner.example/library/app", "manifests/v1").await?;
-    ensure!((400..=503).contains(&answer.0), "a private address: {}", answer.0);
+    let response = ask(client, "f/inner.example/library/app", "manifests/v1").await?;
+    ensure!((400..=503).contains(&response.0), "a private address: {}", response.0);
     ensure!(inner.seen().is_empty(), "it was asked all the same: {:?}", inner.seen());
 
     // Blobs are redirected, as Docker Hub's are, to a host that must not see the credentials.
     hub.guard(Some(Guard::Basic { user: "alice".to_owned(), password: "wonderland".to_owned() }));
     let to = stranger.address.replace("127.0.0.1", "localhost");
-    hub.rule(Rule::new(Twist::Redirect(format!("http://{to}{{path}}"))).kind(Kind::Blob));
+    hub.rule(Rule::new(Effect::Redirect(format!("http://{to}{{path}}"))).kind(Kind::Blob));
     let (status, body) = ask(client, HERE, "manifests/v1").await?;
     ensure!(status == 200 && body == image.manifest, "the manifest: {status}");
     let (status, body) = ask(client, HERE, &format!("blobs/{}", image.blobs[1].0)).await?;
@@ -145,6 +149,6 @@ async fn leads() -> Result<()> {
 async fn ask(client: &Client, repo: &str, what: &str) -> Result<(u16, bytes::Bytes)> {
     let request = client.request(reqwest::Method::GET, &format!("/v2/{repo}/{what}"));
     let request = request.header("accept", MANIFEST).basic_auth("alice", Some("wonderland"));
-    let answer = client.send("GET", request).await?;
-    Ok((answer.status, answer.body))
+    let response = client.send("GET", request).await?;
+    Ok((response.status, response.body))
 }

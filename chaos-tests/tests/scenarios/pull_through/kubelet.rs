@@ -10,7 +10,7 @@ use chaos_tests::containerd::Containerd;
 use chaos_tests::layout::Layout;
 use chaos_tests::report::scenario;
 use chaos_tests::tool::Tool;
-use chaos_tests::upstream::{Guard, Kind, Seen, Upstream};
+use chaos_tests::upstream::{Guard, Kind, LoggedRequest, Upstream};
 use chaos_tests::wait::until_strict;
 use chaos_tests::{binary, require};
 use trow_raft_types::Digest;
@@ -101,7 +101,7 @@ impl Scene {
     }
 
     /// What containerd itself asked of the registry.
-    fn direct(&self) -> Vec<Seen> {
+    fn direct(&self) -> Vec<LoggedRequest> {
         self.registry.seen().into_iter().filter(is_containerd).collect()
     }
 
@@ -174,7 +174,7 @@ impl Scene {
         ensure!(self.cri.pull(&image, None).await.is_err(), "a private image without a secret");
         self.cri.pull(&image, Some(secret.clone())).await?;
         ensure!(!self.direct().is_empty(), "{}", self.asked());
-        let known = |seen: &Seen| seen.authorization.is_some();
+        let known = |seen: &LoggedRequest| seen.authorization.is_some();
         ensure!(
             !self.registry.seen().iter().any(|seen| known(seen) && !is_containerd(seen)),
             "{}",
@@ -256,6 +256,6 @@ impl Scene {
     }
 }
 
-fn is_containerd(seen: &Seen) -> bool {
+fn is_containerd(seen: &LoggedRequest) -> bool {
     seen.agent.as_deref().is_some_and(|agent| agent.starts_with("containerd/"))
 }

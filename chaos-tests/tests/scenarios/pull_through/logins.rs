@@ -4,11 +4,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
-use chaos_tests::client::{Answer, Client};
+use chaos_tests::client::{Client, Response};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::report::scenario;
-use chaos_tests::upstream::{Guard, Kind, Rule, Twist, Upstream};
+use chaos_tests::upstream::{Effect, Guard, Kind, Rule, Upstream};
 use chaos_tests::wait::until_strict;
 use reqwest::Method;
 
@@ -35,7 +35,7 @@ fn helper(dir: &Path, server: &str) -> Result<()> {
 }
 
 /// Asks as a user who is known.
-async fn ask(client: &Client, method: Method, path: &str) -> Result<Answer> {
+async fn ask(client: &Client, method: Method, path: &str) -> Result<Response> {
     let request = client.request(method, path).header("accept", MANIFEST);
     Ok(client.send("as alice", request.basic_auth("alice", Some("wonderland"))).await?)
 }
@@ -68,20 +68,24 @@ async fn run() -> Result<()> {
     // What the program knows is used, and counts as credentials: no stranger has what they bought.
     let tagged = format!("/v2/f/cloud.example/{REPO}/manifests/v1");
     for client in &clients {
-        let answer = ask(client, Method::GET, &tagged).await?;
-        ensure!(answer.status == 200 && answer.body == image.manifest, "with a helper: {answer}");
+        let response = ask(client, Method::GET, &tagged).await?;
+        ensure!(response.status == 200 && response.body == image.manifest, "with a helper: {response}");
         for (digest, content) in &image.blobs {
-            let answer =
+            let response =
                 ask(client, Method::GET, &format!("/v2/f/cloud.example/{REPO}/blobs/{digest}")).await?;
-            ensure!(answer.status == 200 && answer.body == content.bytes(), "{digest}: {}", answer.status);
+            ensure!(
+                response.status == 200 && response.body == content.bytes(),
+                "{digest}: {}",
+                response.status
+            );
         }
-        let answer = client.send("as nobody", client.request(Method::GET, &tagged)).await?;
-        ensure!(answer.status == 401, "as nobody: {answer}");
+        let response = client.send("as nobody", client.request(Method::GET, &tagged)).await?;
+        ensure!(response.status == 401, "as nobody: {response}");
     }
     // One that it does not know needs none; that there is a helper for it makes it no more private than is set.
     let open_path = |tag: &str| format!("/v2/f/open.example/{REPO}/manifests/{tag}");
-    let answer = clients[0].send("as nobody", clients[0].request(Method::GET, &open_path("v1"))).await?;
-    ensure!(answer.status == 200, "of a registry that the helper does not know: {answer}");
+    let response = clients[0].send("as nobody", clients[0].request(Method::GET, &open_path("v1"))).await?;
+    ensure!(response.status == 200, "of a registry that the helper does not know: {response}");
     let asked = std::fs::read_to_string(dir.path().join("asked"))?;
     let times = |line: &str| asked.lines().filter(|asked| *asked == line).count();
     let (known, unknown) = (times("get cloud.example"), times("get open.example"));
@@ -108,26 +112,26 @@ async fn failing(
         realm: realm.clone(),
         user: Some(("nobody".to_owned(), "x".to_owned())),
     }));
-    open.rule(Rule::new(Twist::Answer(401)).kind(Kind::Token));
+    open.rule(Rule::new(Effect::Response(401)).kind(Kind::Token));
     for client in clients {
         until_strict("the tag is older than is believed", LIMIT, async || {
-            let answer = client.send("GET", client.request(Method::GET, cached)).await?;
-            ensure!(answer.status == 200 && answer.body == image.manifest, "{answer}");
-            Ok(answer.stale())
+            let response = client.send("GET", client.request(Method::GET, cached)).await?;
+            ensure!(response.status == 200 && response.body == image.manifest, "{response}");
+            Ok(response.stale())
         })
         .await?;
-        let answer = client.send("GET", client.request(Method::GET, cold)).await?;
-        let retry = answer.header("retry-after").and_then(|seconds| seconds.parse::<u64>().ok());
-        ensure!(answer.status == 503 && retry.is_some_and(|seconds| seconds > 0), "a miss: {answer}");
+        let response = client.send("GET", client.request(Method::GET, cold)).await?;
+        let retry = response.header("retry-after").and_then(|seconds| seconds.parse::<u64>().ok());
+        ensure!(response.status == 503 && retry.is_some_and(|seconds| seconds > 0), "a miss: {response}");
     }
     ensure!(open.count("GET", Kind::Token) > 0, "{:?}", open.seen());
     open.behave();
     open.guard(Some(Guard::Bearer { realm, user: None }));
     for client in clients {
         until_strict("it works again", LIMIT, async || {
-            let answer = client.send("GET", client.request(Method::GET, cold)).await?;
-            ensure!(answer.status == 503 || answer.body == later.manifest, "{answer}");
-            Ok(answer.status == 200)
+            let response = client.send("GET", client.request(Method::GET, cold)).await?;
+            ensure!(response.status == 503 || response.body == later.manifest, "{response}");
+            Ok(response.status == 200)
         })
         .await?;
         until_strict("nothing is stale any more", LIMIT, async || {

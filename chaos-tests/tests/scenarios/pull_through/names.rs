@@ -34,14 +34,14 @@ async fn run(fixture: &mut CacheFixture) -> Result<()> {
         let blob = path.replace("manifests/v1", &format!("blobs/{}", image.blobs[1].0));
         let tags = path.replace("manifests/v1", "tags/list");
         for (path, bytes) in [(*path, &image.manifest), (&blob, &image.blobs[1].1.bytes())] {
-            let answer =
+            let response =
                 client.send("GET", client.request(Method::GET, path).header("accept", MANIFEST)).await?;
-            ensure!(answer.status == 200 && answer.body == *bytes, "{path}: {answer}");
-            ensure!(answer.header("oci-namespace") == Some("docker.io"), "{path}: {:?}", answer.headers);
+            ensure!(response.status == 200 && response.body == *bytes, "{path}: {response}");
+            ensure!(response.header("oci-namespace") == Some("docker.io"), "{path}: {:?}", response.headers);
         }
-        let answer = client.send("GET tags", client.request(Method::GET, &tags)).await?;
-        let list: serde_json::Value = serde_json::from_slice(&answer.body)?;
-        ensure!(list["tags"] == serde_json::json!(["v1"]), "{tags}: {answer}");
+        let response = client.send("GET tags", client.request(Method::GET, &tags)).await?;
+        let list: serde_json::Value = serde_json::from_slice(&response.body)?;
+        ensure!(list["tags"] == serde_json::json!(["v1"]), "{tags}: {response}");
     }
     let gets = (fixture.upstream.count("GET", Kind::Manifest), fixture.upstream.count("GET", Kind::Blob));
     ensure!(gets == (1, 1), "{gets:?}:\n{}", fixture.asked());
@@ -63,21 +63,21 @@ async fn refused(fixture: &mut CacheFixture, image: &Image) -> Result<()> {
         "/v2/hub/app/manifests/v1".to_owned(),
         "/v2/library/app/manifests/v1?ns=docker.io".to_owned(),
     ] {
-        let answer = put(&path).await?;
+        let response = put(&path).await?;
         ensure!(
-            answer.status == 405 && answer.code().as_deref() == Some("UNSUPPORTED"),
-            "PUT {path}: {answer}"
+            response.status == 405 && response.code().as_deref() == Some("UNSUPPORTED"),
+            "PUT {path}: {response}"
         );
     }
-    let answer = client.start_upload("hub/app").await?;
-    ensure!(answer.status == 405, "an upload to a prefix: {answer}");
+    let response = client.start_upload("hub/app").await?;
+    ensure!(response.status == 405, "an upload to a prefix: {response}");
     // A repository of our own, by a name of our own.
     fixture.upstream.forget();
     let own = Image::random(&[1000]);
     ensure!(own.push(client, "library/app", "own").await?.status == 201, "a push of our own");
     let path = "/v2/library/app/manifests/own?ns=registry.example";
-    let answer = client.send("GET", client.request(Method::GET, path)).await?;
-    ensure!(answer.status == 200 && answer.body == own.manifest, "{path}: {answer}");
+    let response = client.send("GET", client.request(Method::GET, path)).await?;
+    ensure!(response.status == 200 && response.body == own.manifest, "{path}: {response}");
     let strange =
         client.send("GET", client.request(Method::GET, "/v2/app/manifests/v1?ns=http://x/")).await?;
     ensure!(strange.status == 400 || strange.status == 404, "a namespace that is no host: {strange}");
@@ -104,8 +104,8 @@ async fn mounted(fixture: &mut CacheFixture, image: &Image) -> Result<()> {
     for (digest, content) in &image.blobs {
         let path = format!("/v2/our/app/blobs/uploads/?mount={digest}&from={HERE}");
         let request = clients[1].request(Method::POST, &path).header("content-length", "0");
-        let answer = clients[1].send("mount", request).await?;
-        ensure!(answer.status == 201, "mounting {digest}: {answer}");
+        let response = clients[1].send("mount", request).await?;
+        ensure!(response.status == 201, "mounting {digest}: {response}");
         let head = clients[2].head_blob("our/app", digest).await?;
         ensure!(head.header("content-length") == Some(&content.len().to_string()), "{head}");
     }
@@ -121,8 +121,8 @@ async fn mounted(fixture: &mut CacheFixture, image: &Image) -> Result<()> {
     let other = fixture.upstream.add_blob(REPO, Content::random(1000));
     let path = format!("/v2/our/app/blobs/uploads/?mount={other}&from={HERE}");
     let request = clients[1].request(Method::POST, &path).header("content-length", "0");
-    let answer = clients[1].send("mount", request).await?;
-    ensure!(answer.status == 202, "mounting what is not here: {answer}");
+    let response = clients[1].send("mount", request).await?;
+    ensure!(response.status == 202, "mounting what is not here: {response}");
     ensure!(fixture.upstream.count("GET", Kind::Blob) == fetched, "a mount fetched something");
     Ok(())
 }

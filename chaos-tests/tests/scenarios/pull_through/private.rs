@@ -48,32 +48,32 @@ async fn run() -> Result<()> {
     for turn in 0..2 {
         for (client, path) in clients.iter().cycle().zip(paths("docker.io")) {
             for method in [Method::GET, Method::HEAD] {
-                let answer = client.send("as nobody", client.request(method.clone(), &path)).await?;
-                let challenge = answer.header("www-authenticate").is_some();
-                ensure!(answer.status == 401 && challenge, "{turn} {method} {path} as nobody: {answer}");
+                let response = client.send("as nobody", client.request(method.clone(), &path)).await?;
+                let challenge = response.header("www-authenticate").is_some();
+                ensure!(response.status == 401 && challenge, "{turn} {method} {path} as nobody: {response}");
                 let request = client.request(method.clone(), &path).basic_auth("alice", Some("wrong"));
-                let answer = client.send("with a wrong password", request).await?;
-                ensure!(answer.status == 401, "{method} {path} with a wrong password: {answer}");
+                let response = client.send("with a wrong password", request).await?;
+                ensure!(response.status == 401, "{method} {path} with a wrong password: {response}");
                 let request = client.request(method.clone(), &path).basic_auth("alice", Some("wonderland"));
-                let answer = client.send("as alice", request).await?;
-                ensure!(answer.status == 200, "{turn} {method} {path} as alice: {answer}");
+                let response = client.send("as alice", request).await?;
+                ensure!(response.status == 200, "{turn} {method} {path} as alice: {response}");
             }
         }
     }
     // The same bytes by the name of a registry that gives them to everybody.
     for (client, path) in clients.iter().cycle().zip(paths("open.example")) {
-        let answer = client.send("of an open registry", client.request(Method::GET, &path)).await?;
-        ensure!(answer.status == 200, "{path}: {answer}");
+        let response = client.send("of an open registry", client.request(Method::GET, &path)).await?;
+        ensure!(response.status == 200, "{path}: {response}");
     }
     // A name of that registry under which it has no such blob gives none, cached or not.
     let layer = image.blobs[1].0;
-    let answer = clients[0]
+    let response = clients[0]
         .send(
             "another name",
             clients[0].request(Method::GET, &format!("/v2/f/open.example/library/other/blobs/{layer}")),
         )
         .await?;
-    ensure!(answer.status == 404, "bytes of one name under another: {answer}");
+    ensure!(response.status == 404, "bytes of one name under another: {response}");
     cluster.done();
     Ok(())
 }
@@ -117,13 +117,13 @@ async fn attack() -> Result<()> {
         let mut paths = vec![manifest("docker.io", &image)];
         paths.extend(image.blobs.iter().map(|(digest, _)| blob("docker.io", digest)));
         for path in paths {
-            let answer = client.send("as alice", alice(client.request(Method::GET, &path))).await?;
-            ensure!(answer.status == 200, "{path}: {answer}");
+            let response = client.send("as alice", alice(client.request(Method::GET, &path))).await?;
+            ensure!(response.status == 200, "{path}: {response}");
         }
         for listed in [&image, &nowhere] {
             let path = manifest("open.example", listed);
-            let answer = client.send("a hostile manifest", client.request(Method::GET, &path)).await?;
-            ensure!(answer.status == 200, "{path}: {answer}");
+            let response = client.send("a hostile manifest", client.request(Method::GET, &path)).await?;
+            ensure!(response.status == 200, "{path}: {response}");
         }
     }
     // While that registry answers, and while it does not: as little as of what is nowhere.
@@ -139,9 +139,9 @@ async fn attack() -> Result<()> {
                     // The upstream's last 404 is cached briefly. It must not expire between the compared requests.
                     if !is_up {
                         until_strict("the cached 404 expires", LIMIT, async || {
-                            let answer = client.send("a hostile blob", get()).await?;
-                            ensure!([404, 503].contains(&answer.status), "{path}: {answer}");
-                            Ok(answer.status == 503)
+                            let response = client.send("a hostile blob", get()).await?;
+                            ensure!([404, 503].contains(&response.status), "{path}: {response}");
+                            Ok(response.status == 503)
                         })
                         .await?;
                     }
@@ -160,13 +160,13 @@ async fn attack() -> Result<()> {
                 ensure!(answers[0] == answers[1], "cached and nowhere (up: {is_up}): {answers:?}");
                 ensure!(answers[0][..3].iter().all(|status| [404, 503].contains(status)), "{answers:?}");
                 let mount = format!("/v2/mine/blobs/uploads/?mount={cached}&from=f/open.example/{REPO}");
-                let answer = client.send("mount", alice(client.request(Method::POST, &mount))).await?;
-                ensure!(answer.status == 202, "mounted by the word of a hostile manifest: {answer}");
+                let response = client.send("mount", alice(client.request(Method::POST, &mount))).await?;
+                ensure!(response.status == 202, "mounted by the word of a hostile manifest: {response}");
             }
             let put = client.request(Method::PUT, "/v2/mine/manifests/v1").body(image.manifest.clone());
             let put = put.header("content-type", chaos_tests::image::MANIFEST);
-            let answer = client.send("push a manifest that lists them", alice(put)).await?;
-            ensure!(answer.status == 404, "{answer}");
+            let response = client.send("push a manifest that lists them", alice(put)).await?;
+            ensure!(response.status == 404, "{response}");
         }
     }
     // Once it has them it proves that it has, once for each, and gives them to everybody.
@@ -177,9 +177,9 @@ async fn attack() -> Result<()> {
         for client in clients.iter().chain(&clients) {
             let path = blob("open.example", digest);
             until_strict("it is asked again after it failed", LIMIT, async || {
-                let answer = client.send("proven", client.request(Method::GET, &path)).await?;
-                ensure!([200, 404, 503].contains(&answer.status), "{path}: {answer}");
-                Ok(answer.status == 200 && answer.body.len() as u64 == content.len())
+                let response = client.send("proven", client.request(Method::GET, &path)).await?;
+                ensure!([200, 404, 503].contains(&response.status), "{path}: {response}");
+                Ok(response.status == 200 && response.body.len() as u64 == content.len())
             })
             .await?;
         }
@@ -193,8 +193,8 @@ async fn attack() -> Result<()> {
     // Who may have them may mount them.
     let (digest, _) = image.blobs[0];
     let mount = format!("/v2/mine/blobs/uploads/?mount={digest}&from=f/docker.io/{REPO}");
-    let answer = clients[0].send("mount as alice", alice(clients[0].request(Method::POST, &mount))).await?;
-    ensure!(answer.status == 201, "{answer}");
+    let response = clients[0].send("mount as alice", alice(clients[0].request(Method::POST, &mount))).await?;
+    ensure!(response.status == 201, "{response}");
     cluster.done();
     Ok(())
 }

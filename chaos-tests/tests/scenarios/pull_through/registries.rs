@@ -45,9 +45,9 @@ async fn run() -> Result<()> {
     }
     for (host, image) in here {
         let repo = format!("{host}/{REPO}");
-        let answer = clients[2].tags(&repo).await?;
-        let list: serde_json::Value = serde_json::from_slice(&answer.body)?;
-        ensure!(list["tags"] == serde_json::json!(["v1"]), "{repo}: {answer}");
+        let response = clients[2].tags(&repo).await?;
+        let list: serde_json::Value = serde_json::from_slice(&response.body)?;
+        ensure!(list["tags"] == serde_json::json!(["v1"]), "{repo}: {response}");
         let part = clients[0].blob_range(&repo, &image.blobs[1].0, 1000, 1999).await?;
         ensure!(
             part.status == 206 && part.body == image.blobs[1].1.bytes().slice(1000..2000),

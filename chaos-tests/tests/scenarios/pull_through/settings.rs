@@ -9,7 +9,7 @@ use chaos_tests::content::Content;
 use chaos_tests::image::Image;
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
-use chaos_tests::upstream::{Hold, Kind, Rule, Twist, Upstream};
+use chaos_tests::upstream::{Effect, Hold, Kind, Rule, Upstream};
 use chaos_tests::wait::until_strict;
 use tokio::task::JoinSet;
 
@@ -127,7 +127,7 @@ async fn limits() -> Result<()> {
 /// Three of four requests may be for blobs, which leaves one for what is small.
 async fn at_once(narrow: &Upstream, client: &Client) -> Result<()> {
     let (hold, mut pulls) = (Hold::default(), JoinSet::new());
-    narrow.rule(Rule::new(Twist::Half(1000, hold.clone())).kind(Kind::Blob).method("GET"));
+    narrow.rule(Rule::new(Effect::Half(1000, hold.clone())).kind(Kind::Blob).method("GET"));
     narrow.add(REPO, "v1", &Image::random(&[10]));
     for _ in 0..12 {
         let (digest, client) = (narrow.add_blob(REPO, Content::random(20_000)), client.clone());
@@ -140,8 +140,8 @@ async fn at_once(narrow: &Upstream, client: &Client) -> Result<()> {
     hold.reached(3, LIMIT).await?;
     // Small things have their turn meanwhile, and each is a chance for a fourth blob.
     for tag in ["v1", "v2", "v3"] {
-        let answer = client.manifest(&format!("f/narrow.example/{REPO}"), tag).await?;
-        ensure!(answer.status == if tag == "v1" { 200 } else { 404 }, "{tag}: {answer}");
+        let response = client.manifest(&format!("f/narrow.example/{REPO}"), tag).await?;
+        ensure!(response.status == if tag == "v1" { 200 } else { 404 }, "{tag}: {response}");
         let bodies = narrow.count("GET", Kind::Blob);
         ensure!(bodies == 3, "{bodies} blobs at once where 3 may be");
     }
@@ -160,9 +160,9 @@ async fn rate(slow: &Upstream, client: &Client) -> Result<()> {
         let client = client.clone();
         asks.spawn(async move { client.manifest(&format!("f/slow.example/library/a{number}"), "v1").await });
     }
-    while let Some(answer) = asks.join_next().await {
-        let answer = answer??;
-        ensure!(answer.status == 404, "{answer}");
+    while let Some(response) = asks.join_next().await {
+        let response = response??;
+        ensure!(response.status == 404, "{response}");
     }
     let (took, requests) = (began.elapsed(), slow.seen().len());
     ensure!(requests >= TAGS, "{requests} requests for {TAGS} tags");

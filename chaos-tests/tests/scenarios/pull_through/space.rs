@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
-use chaos_tests::disk::{Disk, Room};
+use chaos_tests::disk::{Disk, MountNamespace};
 use chaos_tests::image::Image;
 use chaos_tests::metrics;
 use chaos_tests::report::scenario;
@@ -37,13 +37,14 @@ fn here(number: usize) -> String {
 async fn run() -> Result<()> {
     let upstream = Upstream::start().await?;
     let config = format!("{MARKS}{}", upstream.settings("docker.io"));
-    let (mut cluster, room) = (Cluster::prepare(Plan::of(1).config(&config)).await?, Room::new()?);
+    let (mut cluster, namespace) =
+        (Cluster::prepare(Plan::of(1).config(&config)).await?, MountNamespace::new()?);
     let image_file = cluster.root().join("n1.img");
     let node = &mut cluster.nodes[0];
     let data_dir = node.data_dir.clone();
-    let disk = Disk::new(&room, &image_file, DISK, &data_dir)?;
-    node.command = [room.enter(), std::mem::take(&mut node.command)].concat();
-    node.data_dir = room.seen(&data_dir);
+    let disk = Disk::new(&namespace, &image_file, DISK, &data_dir)?;
+    node.command = [namespace.enter(), std::mem::take(&mut node.command)].concat();
+    node.data_dir = namespace.seen(&data_dir);
     cluster.start_all().await?;
 
     let images: Vec<Image> = (0..16).map(|_| Image::random(&[LAYER])).collect();
@@ -62,7 +63,8 @@ async fn run() -> Result<()> {
             .await?;
         }
         // Room is made as the disk is looked at, once a second: images do not come faster than that.
-        until_strict("the disk is below the mark", LIMIT, async || Ok(used(&room, &disk)? <= 72)).await?;
+        until_strict("the disk is below the mark", LIMIT, async || Ok(used(&namespace, &disk)? <= 72))
+            .await?;
     }
     // The last byte leaves when the digest is known; then the file gets its name.
     until_strict("the last image is kept", LIMIT, async || Ok(cluster.nodes[0].held().contains(&layer(15))))
@@ -73,21 +75,21 @@ async fn run() -> Result<()> {
     eprintln!(
         "{evicted} blobs evicted of {} images; left are {left:?}, {} % used",
         images.len(),
-        used(&room, &disk)?
+        used(&namespace, &disk)?
     );
     ensure!(evicted > 0.0 && left.len() < images.len(), "nothing was evicted: {left:?}");
     ensure!(left.contains(&0) && left.contains(&15), "the pinned image or the last one is gone: {left:?}");
     ensure!(!left.contains(&1), "an old image is there, and newer ones are gone: {left:?}");
 
     // Somebody else fills the disk beyond the mark, as fast as room is made.
-    let filler = room.seen(&disk.mounted).join("filler");
+    let filler = namespace.seen(&disk.mounted).join("filler");
     let mut file = std::fs::File::create(&filler)?;
     until_strict("the disk is full beyond the mark, and nothing that may go is left", LIMIT, async || {
-        if used(&room, &disk)? < 80 {
+        if used(&namespace, &disk)? < 80 {
             file.write_all(&vec![b'x'; 20 << 20])?;
         }
         let held = cluster.nodes[0].held();
-        Ok(used(&room, &disk)? >= 75 && (1..16).all(|number| !held.contains(&layer(number))))
+        Ok(used(&namespace, &disk)? >= 75 && (1..16).all(|number| !held.contains(&layer(number))))
     })
     .await?;
     drop(file);
@@ -105,8 +107,8 @@ async fn run() -> Result<()> {
 }
 
 /// How full the disk is, in percent, as df says.
-fn used(room: &Room, disk: &Disk) -> Result<u64> {
-    let stat = rustix::fs::statvfs(room.seen(&disk.mounted))?;
+fn used(namespace: &MountNamespace, disk: &Disk) -> Result<u64> {
+    let stat = rustix::fs::statvfs(namespace.seen(&disk.mounted))?;
     let taken = stat.f_blocks - stat.f_bfree;
     Ok(taken * 100 / (taken + stat.f_bavail))
 }

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
-use chaos_tests::disk::Room;
+use chaos_tests::disk::MountNamespace;
 use chaos_tests::image::Image;
 use chaos_tests::proxies::{Proxy, Tls};
 use chaos_tests::report::scenario;
@@ -63,10 +63,10 @@ async fn run() -> Result<()> {
     let plan = plan.env("HTTP_PROXY", "http://127.0.0.1:1").env("NO_PROXY", "127.0.0.1,*.elsewhere.invalid");
     let mut cluster = Cluster::prepare(plan).await?;
     // No resolver of this machine is to hear of that name.
-    let room = Room::new()?;
-    room.without_resolver(dir.path())?;
+    let namespace = MountNamespace::new()?;
+    namespace.without_resolver(dir.path())?;
     for node in &mut cluster.nodes {
-        node.command.splice(..0, room.enter());
+        node.command.splice(..0, namespace.enter());
     }
     cluster.start_all().await?;
     let clients = cluster.clients();
@@ -84,9 +84,12 @@ async fn run() -> Result<()> {
 
     let refused = async |name: &str, why: &str| {
         for client in &clients {
-            let answer = client.manifest(&here(name), "v1").await?;
-            let said = String::from_utf8_lossy(&answer.body).to_lowercase();
-            ensure!(!answer.ok() && answer.status < 504 && said.contains(why), "{name}, for {why}: {answer}");
+            let response = client.manifest(&here(name), "v1").await?;
+            let said = String::from_utf8_lossy(&response.body).to_lowercase();
+            ensure!(
+                !response.ok() && response.status < 504 && said.contains(why),
+                "{name}, for {why}: {response}"
+            );
         }
         anyhow::Ok(())
     };

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use chaos_tests::image::Image;
-use chaos_tests::upstream::{Kind, Rule, Twist};
+use chaos_tests::upstream::{Effect, Kind, Rule};
 use serde_json::Value;
 
 use super::fixture::{CacheFixture, HERE, REPO, index, pull, through_three_nodes};
@@ -23,7 +23,7 @@ async fn run(fixture: &mut CacheFixture) -> Result<()> {
     }
     let multi = index(&[(&ours, "s390x"), (&others, "riscv64")]);
     let multi = fixture.upstream.add_manifest("library/multi", Some("v1"), multi);
-    fixture.upstream.rule(Rule::new(Twist::Wrong(0)).kind(Kind::Blob).path("library/broken"));
+    fixture.upstream.rule(Rule::new(Effect::Wrong(0)).kind(Kind::Blob).path("library/broken"));
     let warm = async |fixture: &CacheFixture, words: &[&str]| {
         let node = &fixture.cluster.nodes[2].client;
         let words = [&["warm", "--output", "json"][..], words].concat();

@@ -10,7 +10,7 @@ use chaos_tests::link::Link;
 use chaos_tests::metrics;
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use chaos_tests::wait::until;
 use tokio::time::{Instant, sleep_until};
 
@@ -45,9 +45,9 @@ async fn manifest() -> Result<()> {
     };
     ensure!(put(&fixture, "shop").await?.status == 201);
     // The leader keeps what it sent to a member for the next one.
-    let behind = if fixture.cluster.leader(SOON).await? == 1 { 2 } else { 1 };
+    let behind = if fixture.cluster.leader(WAIT_LIMIT).await? == 1 { 2 } else { 1 };
     fixture.cluster.nodes[behind].kill();
-    lagging_follower::until_cut(&mut fixture.cluster, behind).await?;
+    lagging_follower::until_compacted(&mut fixture.cluster, behind).await?;
     fixture.cluster.start_all().await?;
     ensure!(
         fixture.cluster.nodes.iter().any(|node| has_exported(node).is_ok_and(|has| has)),
@@ -57,9 +57,11 @@ async fn manifest() -> Result<()> {
     for (node, client) in fixture.cluster.nodes.iter().zip(&fixture.nodes) {
         ensure!(client.manifest("shop", "leak").await?.ok() && in_memory(node).await? > 0.0);
     }
-    fixture.says(1, "delete shop:leak --purge", "copy:leak").await?;
+    fixture.expect_output(1, "delete shop:leak --purge", "copy:leak").await?;
 
-    fixture.says(0, "delete shop:leak --purge --with-shared", "2 manifests and 0 blobs were purged").await?;
+    fixture
+        .expect_output(0, "delete shop:leak --purge --with-shared", "2 manifests and 0 blobs were purged")
+        .await?;
     for node in &fixture.cluster.nodes {
         ensure!(!has_exported(node)?, "{} has it in an export", node.name);
         ensure!(in_memory(node).await? == 0.0, "{} has it in memory", node.name);
@@ -80,7 +82,7 @@ async fn layer() -> Result<()> {
     ensure!(image.push(&fixture.nodes[0], "shop", "leak").await?.status == 201);
     fixture.pulls("shop", "leak", &image).await?;
     ensure!(cached(&fixture.cluster.nodes[0], "chunk").await? >= 600_000.0, "it was not kept");
-    fixture.ends(0, "delete shop:leak --purge").await?;
+    fixture.expect_exit(0, "delete shop:leak --purge").await?;
     for node in &fixture.cluster.nodes {
         ensure!(in_memory(node).await? == 0.0, "{} has it in memory", node.name);
     }
@@ -115,20 +117,20 @@ async fn with_links() -> Result<(TestCluster, Vec<Link>)> {
 async fn cut_off() -> Result<()> {
     let (fixture, links) = with_links().await?;
     let (secret, other) = (fixture.push("shop", "leak").await?, fixture.push("shop", "other").await?);
-    fixture.cluster.settled(SOON).await?;
+    fixture.cluster.settled(WAIT_LIMIT).await?;
     fixture.pulls("shop", "leak", &secret).await?;
     let (node, client) = (&fixture.cluster.nodes[2], &fixture.nodes[2]);
     let quorum = async |node| metrics::read(node, "trow_raft_quorum", &[]).await;
 
     links.iter().for_each(|link| link.hold_at(0));
-    until("it knows that it is alone", SOON, async || Ok(quorum(node).await? == 0.0)).await?;
+    until("it knows that it is alone", WAIT_LIMIT, async || Ok(quorum(node).await? == 0.0)).await?;
     let alone = Instant::now();
     let has_leader = async || Ok(fixture.nodes[0].tags("nothing").await?.status == 404);
-    until("the others have a leader", SOON, has_leader).await?;
-    fixture.says(1, "delete shop:leak --purge --timeout 1s", "n3").await?;
+    until("the others have a leader", WAIT_LIMIT, has_leader).await?;
+    fixture.expect_output(1, "delete shop:leak --purge --timeout 1s", "n3").await?;
     let only_there =
-        async || Ok(fixture.ends(1, "delete shop:leak --purge").await?.contains("still be on n3"));
-    until("the others have dropped it", SOON, only_there).await?;
+        async || Ok(fixture.expect_exit(1, "delete shop:leak --purge").await?.contains("still be on n3"));
+    until("the others have dropped it", WAIT_LIMIT, only_there).await?;
     ensure!(
         fixture.files(&secret) == 2 && client.manifest("shop", "leak").await?.stale(),
         "it was not cut off"
@@ -138,11 +140,11 @@ async fn cut_off() -> Result<()> {
     sleep_until(alone + Duration::from_secs(2)).await;
     links.iter().for_each(Link::release);
     let knows = async || Ok(client.manifest("shop", "leak").await?.status == 404);
-    until("it has heard of the purge", SOON, knows).await?;
+    until("it has heard of the purge", WAIT_LIMIT, knows).await?;
     let serves = async || Ok(client.head_blob("shop", &other.blobs[0].0).await?.status == 200);
-    until("it serves again", SOON, serves).await?;
+    until("it serves again", WAIT_LIMIT, serves).await?;
     ensure!(fixture.files(&secret) == 0, "it serves, and has the files");
     ensure!(in_memory(node).await? == 0.0, "it serves, and has the bytes in memory");
-    fixture.says(1, "delete shop:leak --purge", "erased from all nodes").await?;
+    fixture.expect_output(1, "delete shop:leak --purge", "erased from all nodes").await?;
     fixture.done()
 }

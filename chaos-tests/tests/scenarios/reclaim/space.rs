@@ -7,7 +7,7 @@ use chaos_tests::binary;
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::report::scenario;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use chaos_tests::wait::until;
 
 const GRACE: Duration = Duration::from_secs(6);
@@ -31,13 +31,13 @@ async fn by_itself() -> Result<()> {
     let mut fixture = TestCluster::start(Plan::of(3).config(QUICK)).await?;
     let (deleted, shared) = (fixture.push("old", "1").await?, fixture.push("old", "2").await?);
     shared.push(&fixture.nodes[0], "app", "1").await?;
-    fixture.cluster.settled(SOON).await?;
+    fixture.cluster.settled(WAIT_LIMIT).await?;
     let abandoned = blobs_only(&fixture).await?;
-    fixture.ends(0, "delete old").await?;
-    let leader = fixture.cluster.leader(SOON).await?;
+    fixture.expect_exit(0, "delete old").await?;
+    let leader = fixture.cluster.leader(WAIT_LIMIT).await?;
     fixture.cluster.nodes[leader].kill();
     fixture.nodes = fixture.cluster.clients();
-    fixture.cluster.leader(SOON).await?;
+    fixture.cluster.leader(WAIT_LIMIT).await?;
 
     // A slow push, which asks for its blobs now and then, outlasts the grace.
     let (slow, began) = (blobs_only(&fixture).await?, Instant::now());
@@ -47,7 +47,7 @@ async fn by_itself() -> Result<()> {
         }
         Ok(began.elapsed() > 2 * GRACE && fixture.files(&deleted) == 2)
     };
-    until("the nodes that run have removed the files", SOON, only_on_the_dead).await?;
+    until("the nodes that run have removed the files", WAIT_LIMIT, only_on_the_dead).await?;
     fixture.nodes[0].put_manifest("app", "slow", MANIFEST, slow.manifest.clone()).await?;
     fixture.cluster.nodes[leader].start()?;
     fixture.until_gone(&deleted).await?;
@@ -74,16 +74,16 @@ async fn after_an_upgrade() -> Result<()> {
     node.command[0] = binary::trow().display().to_string();
     node.env.push(("TROW_CLUSTER_LEVEL_DELAY".to_owned(), "1h".to_owned()));
     node.start()?;
-    node.ready(SOON).await?;
-    until("the level waits", SOON, async || {
+    node.ready(WAIT_LIMIT).await?;
+    until("the level waits", WAIT_LIMIT, async || {
         Ok(fixture.json("cluster status").await?["level_rise"].is_object())
     })
     .await?;
-    fixture.says(0, "gc status", "after the upgrade is finished").await?;
+    fixture.expect_output(0, "gc status", "after the upgrade is finished").await?;
     ensure!(fixture.json("gc status").await?["waiting"]["bytes"] == 10_064);
-    fixture.says(1, "gc run", "--finish").await?;
+    fixture.expect_output(1, "gc run", "--finish").await?;
     let began = Instant::now();
-    fixture.ends(0, "cluster upgrade --finish").await?;
+    fixture.expect_exit(0, "cluster upgrade --finish").await?;
     fixture.until_gone(&garbage).await?;
     ensure!(began.elapsed() >= GRACE, "it went after {:?}", began.elapsed());
     fixture.pulls("app", "1", &kept).await?;

@@ -4,7 +4,7 @@ use anyhow::ensure;
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -16,23 +16,23 @@ async fn images_that_a_mistaken_recovery_left_out_are_reported_and_salvaged() {
     scenario("recover-mistaken", LIMIT, async {
         let mut fixture = TestCluster::start(Plan::of(3)).await?;
         fixture.push("shop", "moved").await?;
-        fixture.cluster.settled(SOON).await?;
+        fixture.cluster.settled(WAIT_LIMIT).await?;
         // A killed node may lack entries that the other two have acknowledged.
         fixture.cluster.nodes[0].signal(Signal::TERM);
-        fixture.cluster.nodes[0].wait(SOON)?;
+        fixture.cluster.nodes[0].wait(WAIT_LIMIT)?;
         let late = push_through(&fixture, 1, "late").await?;
         fixture.cluster.nodes[1].kill();
         fixture.cluster.nodes[2].kill();
         start_alone(&mut fixture, 0).await?;
-        fixture.ends(0, "recover --lost n2 --lost n3").await?;
+        fixture.expect_exit(0, "recover --lost n2 --lost n3").await?;
         let moved = fixture.push("shop", "moved").await?;
 
         fixture.cluster.nodes[1].start()?;
         let status = status_says(&fixture, 0, "later log entries").await?;
         ensure!(status.contains("n2/raft.before") && status.contains("blobs are kept until"), "{status}");
-        fixture.ends(1, "cluster wait --for healthy --timeout 1s").await?;
+        fixture.expect_exit(1, "cluster wait --for healthy --timeout 1s").await?;
 
-        fixture.says(0, "gc run --now", "even with --now").await?;
+        fixture.expect_output(0, "gc run --now", "even with --now").await?;
         ensure!(fixture.files(&late) == 2 * late.blobs.len(), "unsalvaged files were deleted");
 
         lose_files(&fixture, 1, &late)?;
@@ -41,11 +41,11 @@ async fn images_that_a_mistaken_recovery_left_out_are_reported_and_salvaged() {
         let n3 = fixture.cluster.nodes[2].data_dir.display().to_string();
         let (code, salvaged, layout) = salvage(&fixture, 1, "raft.before", &["--blobs", &n3]).await?;
         ensure!(code == 0 && salvaged["images"] == json!(["shop:late"]), "{salvaged}");
-        fixture.ends(0, &format!("import {layout}")).await?;
+        fixture.expect_exit(0, &format!("import {layout}")).await?;
         let mut discard = tokio::process::Command::new(&fixture.cluster.admin.program);
         discard.arg("discard").arg(fixture.cluster.nodes[1].data_dir.join("raft.before"));
         ensure!(discard.status().await?.success());
-        fixture.cluster.healthy(SOON).await?;
+        fixture.cluster.healthy(WAIT_LIMIT).await?;
         fixture.nodes.truncate(2);
         fixture.pulls("shop", "late", &late).await?;
         fixture.pulls("shop", "moved", &moved).await?;
@@ -61,7 +61,7 @@ async fn salvaging_the_only_node_saves_its_policies() {
         let access = "rules: [{who: [anyone], can: [pull], repos: [public]}]";
         fixture.set_policy(0, "access", access).await?;
         fixture.set_rule("mode: copy").await?;
-        fixture.ends(0, "robot create ci --expires 1d").await?;
+        fixture.expect_exit(0, "robot create ci --expires 1d").await?;
         let token = std::fs::read_to_string(&fixture.cluster.admin.token_file)?;
         let admin = fixture.nodes[0].clone().authorized(&format!("Bearer {}", token.trim()));
         let pushed = Image::random(&[10]).push(&admin, "f/imported_from/example.com/app", "1").await?;

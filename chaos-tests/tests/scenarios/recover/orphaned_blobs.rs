@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use chaos_tests::cluster::Plan;
 use chaos_tests::report::scenario;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use chaos_tests::wait::until;
 
 const FLAG: &str = "--bootstrap-with-blobs";
@@ -19,7 +19,7 @@ async fn a_single_node_with_blobs_and_no_metadata_exits_and_starts_when_the_meta
         let (raft, aside) = (node.data_dir.join("raft"), node.data_dir.join("aside"));
         std::fs::rename(&raft, &aside)?;
         node.start()?;
-        ensure!(node.wait(SOON)?.and_then(|status| status.code()) == Some(1), "the node does not exit");
+        ensure!(node.wait(WAIT_LIMIT)?.and_then(|status| status.code()) == Some(1), "the node does not exit");
         ensure!(node.log_tail(3).contains(FLAG) && !raft.exists(), "{}", node.log_tail(3));
         std::fs::rename(&aside, &raft)?;
         fixture.cluster.start_all().await?;
@@ -34,13 +34,13 @@ async fn nodes_with_blobs_and_no_metadata_bootstrap_a_cluster_only_when_they_are
     scenario("orphaned-blobs", LIMIT, async {
         let mut fixture = TestCluster::start(Plan::of(2)).await?;
         fixture.push("shop", "v1").await?;
-        fixture.cluster.settled(SOON).await?;
+        fixture.cluster.settled(WAIT_LIMIT).await?;
         fixture.cluster.nodes.iter_mut().for_each(|node| node.kill());
         for node in &mut fixture.cluster.nodes {
             std::fs::remove_dir_all(node.data_dir.join("raft"))?;
             node.start()?;
         }
-        until("both say why they wait", SOON, async || {
+        until("both say why they wait", WAIT_LIMIT, async || {
             Ok(fixture.cluster.nodes.iter().all(|node| node.log_tail(20).contains(FLAG)))
         })
         .await?;

@@ -4,7 +4,7 @@ use anyhow::ensure;
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::MANIFEST;
 use chaos_tests::report::scenario;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use serde_json::json;
 
 use super::{cluster_id, push_through, salvage, start_alone, status_says, through};
@@ -14,7 +14,7 @@ async fn of_two_recovered_clusters_the_earlier_rejects_writes_and_is_merged_with
     scenario("recover-twice", LIMIT, async {
         let mut fixture = TestCluster::start(Plan::of(3)).await?;
         fixture.push("shop", "common").await?;
-        fixture.cluster.settled(SOON).await?;
+        fixture.cluster.settled(WAIT_LIMIT).await?;
         fixture.cluster.nodes[0].kill();
         fixture.cluster.nodes[2].kill();
         let (code, said) = through(&fixture, 1, "recover --lost n1 --lost n3").await?;
@@ -22,7 +22,7 @@ async fn of_two_recovered_clusters_the_earlier_rejects_writes_and_is_merged_with
         let (earlier, first) = (cluster_id(&fixture, 1).await?, push_through(&fixture, 1, "first").await?);
         fixture.cluster.nodes[1].kill();
         start_alone(&mut fixture, 0).await?;
-        fixture.ends(0, "recover --lost n2 --lost n3").await?;
+        fixture.expect_exit(0, "recover --lost n2 --lost n3").await?;
         let later = cluster_id(&fixture, 0).await?;
 
         // Without join addresses, n2 has only the addresses of the former members.
@@ -50,12 +50,12 @@ async fn of_two_recovered_clusters_the_earlier_rejects_writes_and_is_merged_with
         let has_first =
             salvaged["images"].as_array().is_some_and(|images| images.contains(&json!("shop:first")));
         ensure!(code == 0 && has_first, "{salvaged}");
-        fixture.ends(0, &format!("import {layout}")).await?;
+        fixture.expect_exit(0, &format!("import {layout}")).await?;
         let data_dir = &fixture.cluster.nodes[1].data_dir;
         ensure!(data_dir.join("raft.before.1/state").exists(), "the first changeover's metadata was deleted");
         std::fs::remove_dir_all(data_dir.join("raft.before"))?;
         std::fs::remove_dir_all(data_dir.join("raft.before.1"))?;
-        fixture.cluster.healthy(SOON).await?;
+        fixture.cluster.healthy(WAIT_LIMIT).await?;
         fixture.nodes.truncate(2);
         fixture.pulls("shop", "first", &first).await?;
         fixture.pulls("shop", "second", &second).await?;

@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use chaos_tests::cluster::Plan;
 use chaos_tests::report::scenario;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use rustix::process::Signal;
 
 use super::{push_through, salvage, status_says};
@@ -14,14 +14,14 @@ async fn the_node_that_is_ahead_reports_it_and_its_images_are_salvaged() {
         // Pausing the leader for its snapshot must not cause an election.
         let mut fixture = TestCluster::start(Plan::of(3).env("TROW_RAFT_ELECTION", "3s..4s")).await?;
         fixture.push("shop", "early").await?;
-        fixture.cluster.settled(SOON).await?;
+        fixture.cluster.settled(WAIT_LIMIT).await?;
         fixture.cluster.nodes[0].snapshot_volume()?;
         fixture.cluster.nodes[1].snapshot_volume()?;
         let late = push_through(&fixture, 2, "late").await?;
         fixture.cluster.nodes[0].restore_volume()?;
         fixture.cluster.nodes[1].restore_volume()?;
         fixture.cluster.nodes[2].signal(Signal::TERM);
-        fixture.cluster.nodes[2].wait(SOON)?;
+        fixture.cluster.nodes[2].wait(WAIT_LIMIT)?;
         fixture.cluster.nodes[0].start()?;
         fixture.cluster.nodes[1].start()?;
         push_through(&fixture, 0, "new").await?;
@@ -31,13 +31,13 @@ async fn the_node_that_is_ahead_reports_it_and_its_images_are_salvaged() {
             status_says(&fixture, node, "n3 has committed log entries that the leader lacks").await?;
         }
         ensure!(fixture.cluster.nodes[2].ready(std::time::Duration::ZERO).await.is_err());
-        fixture.ends(0, "cluster remove n3").await?;
+        fixture.expect_exit(0, "cluster remove n3").await?;
         status_says(&fixture, 0, "n3/raft.before").await?;
         let (code, salvaged, layout) = salvage(&fixture, 2, "raft.before", &[]).await?;
         ensure!(code == 0 && salvaged["images"] == serde_json::json!(["shop:late"]), "{salvaged}");
-        fixture.ends(0, &format!("import {layout}")).await?;
+        fixture.expect_exit(0, &format!("import {layout}")).await?;
         std::fs::remove_dir_all(fixture.cluster.nodes[2].data_dir.join("raft.before"))?;
-        fixture.cluster.healthy(SOON).await?;
+        fixture.cluster.healthy(WAIT_LIMIT).await?;
         fixture.pulls("shop", "late", &late).await?;
         fixture.done()
     })

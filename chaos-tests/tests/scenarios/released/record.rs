@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::client::{Answer, Client};
+use chaos_tests::client::{Client, Response};
 use chaos_tests::cluster::Cluster;
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,7 @@ pub struct Record {
     /// The feature level of the cluster.
     pub level: u64,
     /// What is answered with bytes, by path.
-    pub bytes: BTreeMap<String, Kept>,
+    pub bytes: BTreeMap<String, KeepAliveClient>,
     /// What is answered with JSON, by path.
     pub lists: BTreeMap<String, Value>,
     /// What was deleted, by path.
@@ -50,7 +50,7 @@ pub struct Record {
 
 /// Bytes that the cluster has.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Kept {
+pub struct KeepAliveClient {
     /// Their digest.
     pub digest: Digest,
     /// The type, of a manifest.
@@ -67,17 +67,17 @@ pub fn now() -> Result<u64> {
 }
 
 /// An answer, which must have this status.
-pub async fn get(client: &Client, path: &str, status: u16) -> Result<Answer> {
-    let answer = client.send(path, client.request(Method::GET, path)).await?;
-    ensure!(answer.status == status, "{path}: {answer}, not {status}");
-    Ok(answer)
+pub async fn get(client: &Client, path: &str, status: u16) -> Result<Response> {
+    let response = client.send(path, client.request(Method::GET, path)).await?;
+    ensure!(response.status == status, "{path}: {response}, not {status}");
+    Ok(response)
 }
 
 /// What lasts of an administrator's document.
 pub async fn administered(client: &Client, path: &str, token: &str) -> Result<Value> {
-    let answer = client.send(path, client.request(Method::GET, path).bearer_auth(token)).await?;
-    ensure!(answer.ok(), "{path}: {answer}");
-    let document: Value = serde_json::from_slice(&answer.body)?;
+    let response = client.send(path, client.request(Method::GET, path).bearer_auth(token)).await?;
+    ensure!(response.ok(), "{path}: {response}");
+    let document: Value = serde_json::from_slice(&response.body)?;
     if path.ends_with("replication/status") {
         return Ok(super::replication::progress(&document));
     }
@@ -106,15 +106,18 @@ impl Record {
 
     async fn through(&self, client: &Client, token: &str) -> Result<()> {
         for (path, kept) in &self.bytes {
-            let answer = get(client, path, 200).await?;
-            let found = Digest::of(kept.digest.algorithm(), &answer.body);
+            let response = get(client, path, 200).await?;
+            let found = Digest::of(kept.digest.algorithm(), &response.body);
             ensure!(found == kept.digest, "{path} has the bytes of {found}, not {}", kept.digest);
             let media_type = kept.media_type.as_deref();
             ensure!(
-                media_type.is_none() || media_type == answer.header("content-type"),
+                media_type.is_none() || media_type == response.header("content-type"),
                 "{path} is no {media_type:?}"
             );
-            ensure!(kept.moved.is_none() || kept.moved == answer.log_id(), "{path} was moved: {answer:?}");
+            ensure!(
+                kept.moved.is_none() || kept.moved == response.log_id(),
+                "{path} was moved: {response:?}"
+            );
         }
         for (path, list) in &self.lists {
             let found: Value = serde_json::from_slice(&get(client, path, 200).await?.body)?;

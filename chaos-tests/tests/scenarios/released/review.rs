@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::Cluster;
-use chaos_tests::webhook::{Verdict, Webhook};
+use chaos_tests::webhook::{Decision, Webhook};
 use serde_json::Value;
 
 /// As an API server sends it: a Pod with two more images besides the one in question.
 const REVIEW: &str = include_str!("../../../../api/admission/tests/http/reviews/pod-create.json");
 /// A node may have to look first.
-const SOON: Duration = Duration::from_secs(20);
+const WAIT_LIMIT: Duration = Duration::from_secs(20);
 
 /// What callers know.
 pub struct Hooks {
@@ -51,10 +51,10 @@ impl Hooks {
         for (image, allowed) in images {
             let review: Value = serde_json::from_str(&REVIEW.replace("docker.io/library/app:1", image))?;
             for node in &self.nodes {
-                let until = Instant::now() + SOON;
+                let until = Instant::now() + WAIT_LIMIT;
                 loop {
                     let said = node.validate(&review).await;
-                    if said.as_ref().is_ok_and(|verdict| (*verdict == Verdict::Allowed) == *allowed) {
+                    if said.as_ref().is_ok_and(|verdict| (*verdict == Decision::Allowed) == *allowed) {
                         break;
                     }
                     ensure!(Instant::now() < until, "{image} is to be let in: {allowed}; {said:?}");

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use chaos_tests::check::Expect;
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::mixed::{Mixed, Shared};
-use chaos_tests::report::{judge, scenario};
+use chaos_tests::report::{check_history, scenario};
 use chaos_tests::upstream::Upstream;
 use chaos_tests::{audit, binary, fault};
 use trow_raft_types::command::{RECORDS_LEVEL, SCAN_LEVEL, SYNTAX_LEVEL, TRUST_LEVEL};
@@ -177,13 +177,13 @@ async fn three(released: &Path, fixture: Option<&str>) -> Result<()> {
     more(&shared, 50).await?;
     let (shared, tally) = load.stop().await;
     for failure in tally.failures.iter().take(20) {
-        eprintln!("at {:.1?}: {}: {}", failure.at, failure.what, failure.saw);
+        eprintln!("at {:.1?}: {}: {}", failure.at, failure.what, failure.detail);
     }
     tally.ensure_no_failures()?;
     ensure!(tally.refused + tally.replaced > 0, "no client met a node that was stopped");
     cluster.healthy(LIMIT).await?;
     let name = format!("upgraded-from-level-{}", record.level);
-    judge(&name, &shared.history, Expect { no_failed_reads: true, faults: 9, acknowledged: 5 })?;
+    check_history(&name, &shared.history, Expect { no_failed_reads: true, faults: 9, acknowledged: 5 })?;
     audit::everything(&nodes, &shared.acked()).await?;
     audit::tags(&nodes, &shared.history.events()).await?;
     audit::same_state(&cluster.admin, &nodes).await?;

@@ -2,13 +2,13 @@
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use chaos_tests::client::{Answer, Client};
+use chaos_tests::client::{Client, Response};
 use chaos_tests::image::MANIFEST;
 use reqwest::Method;
 use serde_json::{Value, json};
 use trow_raft_types::{Algorithm, Digest};
 
-use super::record::{Kept, Record};
+use super::record::{KeepAliveClient, Record};
 
 /// It asks another node each time.
 pub struct Writer {
@@ -32,9 +32,9 @@ pub fn digest(descriptor: &Value) -> &str {
 }
 
 /// An answer, which must have this status.
-pub fn expect(answer: Answer, status: u16) -> Result<Answer> {
-    ensure!(answer.status == status, "{answer}, not {status}");
-    Ok(answer)
+pub fn expect(response: Response, status: u16) -> Result<Response> {
+    ensure!(response.status == status, "{response}, not {status}");
+    Ok(response)
 }
 
 impl Writer {
@@ -51,7 +51,9 @@ impl Writer {
 
     /// Notes that these bytes are to be there.
     pub fn keep(&mut self, path: String, digest: Digest, media_type: Option<&str>, moved: Option<u64>) {
-        self.record.bytes.insert(path, Kept { digest, media_type: media_type.map(str::to_owned), moved });
+        self.record
+            .bytes
+            .insert(path, KeepAliveClient { digest, media_type: media_type.map(str::to_owned), moved });
     }
 
     /// Pushes a blob; its descriptor.
@@ -77,8 +79,8 @@ impl Writer {
         let by_digest = [digest.to_string()];
         let by_digest = by_digest.each_ref().map(String::as_str);
         for reference in if tags.is_empty() { &by_digest } else { tags } {
-            let answer = self.next().put_manifest(repo, reference, media, bytes.clone()).await?;
-            let moved = expect(answer, 201)?.log_id().filter(|_| !tags.is_empty());
+            let response = self.next().put_manifest(repo, reference, media, bytes.clone()).await?;
+            let moved = expect(response, 201)?.log_id().filter(|_| !tags.is_empty());
             self.keep(format!("/v2/{repo}/manifests/{reference}"), digest, Some(media), moved);
         }
         self.keep(format!("/v2/{repo}/manifests/{digest}"), digest, Some(media), None);

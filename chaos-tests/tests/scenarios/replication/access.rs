@@ -5,8 +5,8 @@ use chaos_tests::client::Client;
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::report::scenario;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
-use chaos_tests::upstream::{Guard, Rule, Twist, Upstream};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
+use chaos_tests::upstream::{Effect, Guard, Rule, Upstream};
 use reqwest::Method;
 use serde_json::Value;
 
@@ -55,9 +55,12 @@ async fn run() -> Result<()> {
         (Method::POST, "/rules/move/verify"),
         (Method::POST, "/rules/move/finish"),
     ] {
-        let answer =
+        let response =
             alice.send(path, alice.request(method, &format!("/-/trow/v1/replication{path}"))).await?;
-        ensure!(answer.status == 401 && answer.to_string().contains("denied for alice"), "{path}: {answer}");
+        ensure!(
+            response.status == 401 && response.to_string().contains("denied for alice"),
+            "{path}: {response}"
+        );
     }
     fixture.done()
 }
@@ -69,10 +72,10 @@ async fn check(anonymous: &Client, secret: &Image) -> Result<()> {
     for path in paths.into_iter().chain(["tags/list".to_owned(), format!("referrers/{digest}")]) {
         for method in [Method::GET, Method::HEAD] {
             for (client, status) in [(&alice, 200), (anonymous, 401)] {
-                let answer = client
+                let response = client
                     .send(&path, client.request(method.clone(), &format!("/v2/private/app/{path}")))
                     .await?;
-                ensure!(answer.status == status, "{method} {path}: {answer}, not {status}");
+                ensure!(response.status == status, "{method} {path}: {response}, not {status}");
             }
         }
     }
@@ -106,14 +109,14 @@ async fn a_rejected_login_does_not_make_images_look_absent() {
         is_unavailable().await?;
         fixture.set_rule("mode: migrate").await?;
         let is_stalled = |text: &'static str| move |rule: &Value| rule["problem"].as_str().is_some_and(|why| why.contains(text));
-        fixture.until_rule(SOON, is_stalled("the login was rejected")).await?;
+        fixture.until_rule(WAIT_LIMIT, is_stalled("the login was rejected")).await?;
 
         // The login works, but the account has no permissions.
         for path in ["_catalog", "public/"] {
-            old.rule(Rule::new(Twist::Answer(403)).path(path));
+            old.rule(Rule::new(Effect::Response(403)).path(path));
         }
         old.guard(None);
-        fixture.until_rule(SOON, is_stalled("access to the catalog is denied")).await?;
+        fixture.until_rule(WAIT_LIMIT, is_stalled("access to the catalog is denied")).await?;
         is_unavailable().await?;
         fixture.done()
     })
@@ -127,7 +130,7 @@ async fn a_source_cannot_claim_a_blob_that_was_pushed_only_here() {
         let secret = fixture.push("private/app", "1").await?;
         // The source knows the digests and sizes, but not the content.
         old.add("public/app", "1", &secret);
-        old.rule(Rule::new(Twist::Wrong(0)).path("/blobs/"));
+        old.rule(Rule::new(Effect::Wrong(0)).path("/blobs/"));
         fixture.set_rule("mode: copy").await?;
         fixture.until_idle().await?;
         fixture.lacks("public/app", "1").await?;
@@ -135,7 +138,7 @@ async fn a_source_cannot_claim_a_blob_that_was_pushed_only_here() {
         fixture.pulls("private/app", "1", &secret).await?;
 
         old.behave();
-        fixture.ends(0, "replication finish move").await?;
+        fixture.expect_exit(0, "replication finish move").await?;
         fixture.pulls("public/app", "1", &secret).await?;
         fixture.done()
     })

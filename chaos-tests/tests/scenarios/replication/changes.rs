@@ -4,7 +4,7 @@ use anyhow::ensure;
 use chaos_tests::cluster::Plan;
 use chaos_tests::metrics;
 use chaos_tests::report::scenario;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use serde_json::{Value, json};
 
 use super::rules::{add, remote, signature_tag, with_mock};
@@ -23,7 +23,9 @@ async fn filters_select_the_highest_matching_tags_with_their_signatures() {
         let fields = "mode: copy, repos: [library/nginx], tags: ['1.*'], except: ['*-perl'], highest: 2, \
                       prefix: {source: library, target: base}";
         std::fs::write(&file, format!("version: 1\nrules: {{move: {{from: old, {fields}}}}}"))?;
-        fixture.says(1, &format!("replication verify move --file {}", file.display()), "4 missing").await?;
+        fixture
+            .expect_output(1, &format!("replication verify move --file {}", file.display()), "4 missing")
+            .await?;
         fixture.lacks("base/nginx", "1.9").await?;
 
         fixture.set_rule(fields).await?;
@@ -34,7 +36,7 @@ async fn filters_select_the_highest_matching_tags_with_their_signatures() {
         ensure!(list["tags"] == json!(expected), "{list}");
         fixture.lacks("base/redis", "1.9").await?;
         ensure!(fixture.findings(0).await?.is_empty() && old.asked("GET", "/v2/_catalog") == 0);
-        fixture.says(1, "replication run move library/redis", "does not belong to the rule").await?;
+        fixture.expect_output(1, "replication run move library/redis", "does not belong to the rule").await?;
         fixture.done()
     })
     .await;
@@ -51,22 +53,22 @@ async fn local_changes_win_until_an_administrator_approves_the_source() {
         fixture.until_idle().await?;
 
         let ours = fixture.push("app", "both").await?;
-        fixture.ends(0, "delete app:deleted").await?;
+        fixture.expect_exit(0, "delete app:deleted").await?;
         old.remove_tag("app", "removed");
         let [theirs, followed, _] = ["both", "followed", "v1"].map(|tag| add(&old, "app", tag));
-        fixture.until_rule(SOON, |rule| rule["conflicts"] == 2 && rule["copied_tags"] == 6).await?;
+        fixture.until_rule(WAIT_LIMIT, |rule| rule["conflicts"] == 2 && rule["copied_tags"] == 6).await?;
         for (tag, image) in [("both", &ours), ("followed", &followed), ("removed", &removed), ("v1", &fixed)] {
             fixture.pulls("app", tag, image).await?;
         }
         fixture.pulls("app", &theirs.digest.to_string(), &theirs).await?;
         fixture.lacks("app", "deleted").await?;
         ensure!(fixture.findings(0).await? == ["both", "deleted", "v1"].map(|tag| format!("app:{tag} changed_here")));
-        fixture.says(0, "audit --type replication.changed", "conflict").await?;
-        fixture.says(0, "audit --type image.pushed", "replication:move").await?;
+        fixture.expect_output(0, "audit --type replication.changed", "conflict").await?;
+        fixture.expect_output(0, "audit --type image.pushed", "replication:move").await?;
 
-        fixture.ends(0, "replication approve move app:both").await?;
+        fixture.expect_exit(0, "replication approve move app:both").await?;
         let returned = add(&old, "app", "deleted");
-        fixture.until_rule(SOON, |rule| rule["copied_tags"] == 8).await?;
+        fixture.until_rule(WAIT_LIMIT, |rule| rule["copied_tags"] == 8).await?;
         fixture.pulls("app", "both", &theirs).await?;
         fixture.pulls("app", "deleted", &returned).await?;
         fixture.done()
@@ -81,21 +83,21 @@ async fn a_restored_rule_is_held_and_remembers_what_was_deleted() {
         let [kept, _] = ["kept", "deleted"].map(|tag| add(&old, "app", tag));
         fixture.set_rule("mode: migrate").await?;
         fixture.until_idle().await?;
-        fixture.ends(0, "delete app:deleted").await?;
-        fixture.ends(0, &format!("backup {}", dir.path().display())).await?;
+        fixture.expect_exit(0, "delete app:deleted").await?;
+        fixture.expect_exit(0, &format!("backup {}", dir.path().display())).await?;
         fixture.done()?;
 
         let later = add(&old, "app", "later");
         let fixture = TestCluster::start(Plan::of(1).config(&remote(&old.address))).await?;
-        fixture.ends(0, &format!("restore {}", dir.path().display())).await?;
-        fixture.says(0, "replication status", "trow replication approve move").await?;
+        fixture.expect_exit(0, &format!("restore {}", dir.path().display())).await?;
+        fixture.expect_output(0, "replication status", "trow replication approve move").await?;
         ensure!(metrics::read(&fixture.cluster.nodes[0], "trow_replication_rule_held", &[]).await? == 1.0);
         fixture.pulls("app", "kept", &kept).await?;
         fixture.pulls("app", "later", &later).await?;
-        fixture.says(1, "replication finish move", "the rule is held").await?;
+        fixture.expect_output(1, "replication finish move", "the rule is held").await?;
         ensure!(fixture.rule().await?["copied_tags"] == 2);
-        fixture.ends(0, "replication approve move").await?;
-        fixture.ends(0, "replication finish move").await?;
+        fixture.expect_exit(0, "replication approve move").await?;
+        fixture.expect_exit(0, "replication finish move").await?;
         drop(old);
         fixture.pulls("app", "later", &later).await?;
         fixture.lacks("app", "deleted").await?;
@@ -115,9 +117,9 @@ async fn retention_skips_a_repository_until_its_migration_is_finished() {
         fixture
             .set_policy(0, "retention", "delete: [{repos: ['**'], tags: ['*'], unless: {newest: 1}}]")
             .await?;
-        let plan = async || fixture.ends(0, "retention plan").await;
+        let plan = async || fixture.expect_exit(0, "retention plan").await;
         ensure!(!plan().await?.contains("copied"), "{}", plan().await?);
-        fixture.ends(0, "replication finish move").await?;
+        fixture.expect_exit(0, "replication finish move").await?;
         ensure!(plan().await?.contains("copied"), "{}", plan().await?);
         fixture.done()
     })
@@ -133,7 +135,10 @@ async fn run_copies_untagged_images_and_reports_the_names_that_do_not_exist() {
         fixture.set_rule("mode: copy, catalog: false").await?;
         let (digest, pushed) = (untagged.digest, fixture.push("app", "pushed").await?.digest);
         let output = fixture
-            .ends(1, &format!("replication run move app@{digest} apq@{digest} app@{pushed} other otter"))
+            .expect_exit(
+                1,
+                &format!("replication run move app@{digest} apq@{digest} app@{pushed} other otter"),
+            )
             .await?;
         ensure!(
             output.contains(&format!("Not found: apq@{digest}\nNot found: otter\nQueued 3 names.")),
@@ -160,7 +165,7 @@ async fn a_copy_is_not_newer_for_arriving_in_a_later_pass() {
         fixture
             .set_policy(0, "retention", "delete: [{repos: ['**'], tags: ['*'], unless: {newest: 1}}]")
             .await?;
-        let plan = fixture.ends(0, "retention plan").await?;
+        let plan = fixture.expect_exit(0, "retention plan").await?;
         ensure!(!plan.contains("1.12"), "{plan}");
         fixture.done()
     })

@@ -6,8 +6,8 @@ use chaos_tests::image::Image;
 use chaos_tests::metrics;
 use chaos_tests::report::scenario;
 use chaos_tests::test_cluster::replication::is_idle;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
-use chaos_tests::upstream::{Guard, Hold, Kind, Rule, Twist, Upstream};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
+use chaos_tests::upstream::{Effect, Guard, Hold, Kind, Rule, Upstream};
 use chaos_tests::wait::until;
 use serde_json::Value;
 
@@ -26,18 +26,18 @@ async fn nothing_that_the_source_sends_changes_a_copied_image_or_passes_verifica
         fixture.until_idle().await?;
         let on = |kind, twist| Rule::new(twist).kind(kind);
         let faults = [
-            Rule::new(Twist::Answer(401)),
-            Rule::new(Twist::Answer(404)),
-            Rule::new(Twist::Answer(500)),
-            on(Kind::Catalog, Twist::Truncate(10)),
-            on(Kind::Tags, Twist::Truncate(20)),
-            on(Kind::Tags, Twist::Answer(200)),
-            on(Kind::Manifest, Twist::Wrong(50)),
-            on(Kind::Manifest, Twist::Answer(412)),
-            on(Kind::Blob, Twist::Wrong(50)),
-            on(Kind::Blob, Twist::Answer(404)),
-            on(Kind::Referrers, Twist::Answer(503)),
-            on(Kind::Manifest, Twist::Header("warning", "299 - \"stale: no quorum\"".to_owned())),
+            Rule::new(Effect::Response(401)),
+            Rule::new(Effect::Response(404)),
+            Rule::new(Effect::Response(500)),
+            on(Kind::Catalog, Effect::Truncate(10)),
+            on(Kind::Tags, Effect::Truncate(20)),
+            on(Kind::Tags, Effect::Response(200)),
+            on(Kind::Manifest, Effect::Wrong(50)),
+            on(Kind::Manifest, Effect::Response(412)),
+            on(Kind::Blob, Effect::Wrong(50)),
+            on(Kind::Blob, Effect::Response(404)),
+            on(Kind::Referrers, Effect::Response(503)),
+            on(Kind::Manifest, Effect::Header("warning", "299 - \"stale: no quorum\"".to_owned())),
         ];
         for (number, fault) in faults.into_iter().enumerate() {
             let what = format!("{fault:?}");
@@ -45,15 +45,15 @@ async fn nothing_that_the_source_sends_changes_a_copied_image_or_passes_verifica
             let next = add(&old, "app", "moving");
             let (new_tag, new) = (format!("new{number}"), Image::random(&[100]));
             old.add("app", &new_tag, &new);
-            fixture.ends(0, "replication run move").await?;
-            fixture.until_rule(SOON, has_trouble).await.context(what.clone())?;
+            fixture.expect_exit(0, "replication run move").await?;
+            fixture.until_rule(WAIT_LIMIT, has_trouble).await.context(what.clone())?;
             fixture.findings(1).await.context(what.clone())?;
             fixture.pulls("app", "kept", &kept).await.context(what.clone())?;
             fixture.pulls("app", "moving", &current).await.context(what.clone())?;
             old.behave();
-            fixture.ends(0, "replication run move").await?;
+            fixture.expect_exit(0, "replication run move").await?;
             fixture
-                .until_rule(SOON, |rule| is_idle(rule) && !has_trouble(rule))
+                .until_rule(WAIT_LIMIT, |rule| is_idle(rule) && !has_trouble(rule))
                 .await
                 .context(what.clone())?;
             fixture.pulls("app", &new_tag, &new).await.context(what.clone())?;
@@ -68,10 +68,10 @@ async fn nothing_that_the_source_sends_changes_a_copied_image_or_passes_verifica
         empty.address = old.address.clone();
         empty.up().await?;
         fixture.pass().await?;
-        fixture.ends(0, "gc run --now").await?;
+        fixture.expect_exit(0, "gc run --now").await?;
         fixture.pulls("app", "kept", &kept).await?;
         fixture.pulls("app", "moving", &current).await?;
-        fixture.says(1, "replication finish move", "The rule is not finished").await?;
+        fixture.expect_output(1, "replication finish move", "The rule is not finished").await?;
         fixture.done()
     })
     .await;
@@ -87,7 +87,7 @@ async fn a_broken_image_fails_alone_and_a_tag_waits_for_its_attachments() {
         for attachment in
             [add(&old, "app", &signature_tag(&signed.digest)), add_referrer(&old, "app", &attested)?]
         {
-            old.rule(Rule::new(Twist::Answer(500)).path(attachment.blobs[1].0.hex()));
+            old.rule(Rule::new(Effect::Response(500)).path(attachment.blobs[1].0.hex()));
         }
         fixture.set_rule("mode: copy").await?;
         fixture.until_idle().await?;
@@ -95,19 +95,23 @@ async fn a_broken_image_fails_alone_and_a_tag_waits_for_its_attachments() {
         for tag in ["broken", "signed", "attested"] {
             fixture.lacks("app", tag).await?;
         }
-        fixture.says(1, "replication verify move", "its copy failed: remote old: returned 500").await?;
-        fixture.says(0, "replication status", "Failed: app:broken: the source lacks the blob").await?;
+        fixture
+            .expect_output(1, "replication verify move", "its copy failed: remote old: returned 500")
+            .await?;
+        fixture
+            .expect_output(0, "replication status", "Failed: app:broken: the source lacks the blob")
+            .await?;
         ensure!(
             metrics::read(&fixture.cluster.nodes[0], "trow_replication_queue", &["state=\"failed\""]).await?
                 >= 3.0
         );
 
         old.behave();
-        fixture.until_rule(SOON, |rule| rule["failed"] == 1 && is_idle(rule)).await?;
+        fixture.until_rule(WAIT_LIMIT, |rule| rule["failed"] == 1 && is_idle(rule)).await?;
         fixture.pulls("app", "signed", &signed).await?;
         ensure!(fixture.findings(1).await? == ["app:broken broken_at_source"]);
-        fixture.says(1, "replication finish move", "--force").await?;
-        fixture.ends(0, "replication finish move --force").await?;
+        fixture.expect_output(1, "replication finish move", "--force").await?;
+        fixture.expect_exit(0, "replication finish move --force").await?;
         ensure!(fixture.rule().await?["phase"] == "finished");
         fixture.done()
     })
@@ -122,7 +126,7 @@ async fn a_cut_download_resumes_where_it_stopped() {
         let image = Image::random(&[48 << 20]);
         old.add("app", "1", &image);
         let layer = image.blobs[1].0.hex();
-        old.rule(Rule::new(Twist::Truncate(CUT)).method("GET").path(&*layer).times(2));
+        old.rule(Rule::new(Effect::Truncate(CUT)).method("GET").path(&*layer).times(2));
         fixture.set_rule("mode: copy").await?;
         fixture.until_idle().await?;
         fixture.pulls("app", "1", &image).await?;
@@ -144,26 +148,26 @@ async fn a_miss_is_503_while_the_source_is_down_until_the_rule_has_caught_up() {
         let (mut old, fixture) = with_mock(1).await?;
         let image = add(&old, "app", "1");
         let failed = add(&old, "app", "failed");
-        old.rule(Rule::new(Twist::Answer(403)).path(failed.blobs[1].0.hex()));
+        old.rule(Rule::new(Effect::Response(403)).path(failed.blobs[1].0.hex()));
         old.down().await;
         fixture.set_rule("mode: migrate").await?;
-        let answer = fixture.nodes[0].manifest("app", "1").await?;
-        ensure!(answer.status == 503 && answer.header("retry-after").is_some(), "{answer}");
-        fixture.until_rule(SOON, has_trouble).await?;
-        fixture.says(0, "replication status", "Stalled: ").await?;
+        let response = fixture.nodes[0].manifest("app", "1").await?;
+        ensure!(response.status == 503 && response.header("retry-after").is_some(), "{response}");
+        fixture.until_rule(WAIT_LIMIT, has_trouble).await?;
+        fixture.expect_output(0, "replication status", "Stalled: ").await?;
         let lag = async || {
             metrics::read(&fixture.cluster.nodes[0], "trow_replication_lag_seconds", &["rule=\"move\""]).await
         };
-        until("the lag grows", SOON, async || Ok(lag().await? >= 2.0)).await?;
+        until("the lag grows", WAIT_LIMIT, async || Ok(lag().await? >= 2.0)).await?;
 
         old.up().await?;
-        fixture.until_rule(SOON, |rule| rule["caught_up_at"].is_string()).await?;
+        fixture.until_rule(WAIT_LIMIT, |rule| rule["caught_up_at"].is_string()).await?;
         old.down().await;
         fixture.pulls("app", "1", &image).await?;
         ensure!(fixture.nodes[0].manifest("app", "failed").await?.status == 503);
         ensure!(fixture.nodes[0].tags("app").await?.to_string().contains(r#"["1","failed"]"#));
-        let answer = fixture.nodes[0].manifest("app", "2").await?;
-        ensure!(answer.status == 404 && answer.header("warning").is_some(), "{answer:?}");
+        let response = fixture.nodes[0].manifest("app", "2").await?;
+        ensure!(response.status == 404 && response.header("warning").is_some(), "{response:?}");
         fixture.done()
     })
     .await;
@@ -176,15 +180,15 @@ async fn a_small_image_is_copied_while_eight_large_downloads_are_stalled() {
         let large: Vec<Image> = (0..10).map(|_| Image::random(&[2 << 20])).collect();
         for (tag, image) in large.iter().enumerate() {
             old.add("large", &tag.to_string(), image);
-            old.rule(Rule::new(Twist::Half(1000, hold.clone())).path(image.blobs[1].0.hex()));
+            old.rule(Rule::new(Effect::Half(1000, hold.clone())).path(image.blobs[1].0.hex()));
         }
         fixture.set_rule("mode: copy").await?;
-        hold.reached(8, SOON).await?;
+        hold.reached(8, WAIT_LIMIT).await?;
 
         let small = add(&old, "small", "1");
-        fixture.ends(0, "replication run move").await?;
+        fixture.expect_exit(0, "replication run move").await?;
         let is_copied = async || fixture.pulls("small", "1", &small).await.map(|()| true);
-        until("the small image is copied", SOON, is_copied).await?;
+        until("the small image is copied", WAIT_LIMIT, is_copied).await?;
         let layers = large.iter().map(|image| format!("/v2/large/blobs/{}", image.blobs[1].0));
         let started = layers.filter(|path| old.asked("GET", path) > 0).count();
         ensure!(started == 8, "{started} large downloads have started");
@@ -203,10 +207,10 @@ async fn repositories_that_the_source_rejects_or_cannot_read_do_not_stall_the_ot
         let (dir, old) = (tempfile::tempdir()?, Upstream::start().await?);
         for (repo, status) in [("a400", 400), ("a401", 401), ("a403", 403), ("a405", 405), ("a500", 500)] {
             add(&old, repo, "1");
-            old.rule(Rule::new(Twist::Answer(status)).kind(Kind::Token).path(repo));
+            old.rule(Rule::new(Effect::Response(status)).kind(Kind::Token).path(repo));
         }
         add(&old, "broken", "1");
-        old.rule(Rule::new(Twist::Answer(503)).path("/v2/broken/"));
+        old.rule(Rule::new(Effect::Response(503)).path("/v2/broken/"));
         let (image, user) = (add(&old, "works", "1"), Some((ROBOT.0.to_owned(), ROBOT.1.to_owned())));
         old.guard(Some(Guard::Bearer { realm: format!("http://{HOST}{}", Guard::REALM), user }));
         let fixture =

@@ -9,7 +9,7 @@ use chaos_tests::registry::{Registry, TokenProxy};
 use chaos_tests::report::scenario;
 use chaos_tests::require::{self, size};
 use chaos_tests::test_cluster::replication::is_idle;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use chaos_tests::tool::Tool;
 use chaos_tests::upstream::Kind;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -37,8 +37,8 @@ struct Seeded {
 
 async fn push(old: &Client, repo: &str, tag: Option<&str>) -> Result<Image> {
     let image = Image::random(&[2_000]);
-    let answer = image.push(old, repo, tag.unwrap_or(&image.digest.to_string())).await?;
-    ensure!(answer.status == 201, "{answer}");
+    let response = image.push(old, repo, tag.unwrap_or(&image.digest.to_string())).await?;
+    ensure!(response.status == 201, "{response}");
     Ok(image)
 }
 
@@ -65,8 +65,8 @@ async fn seed(old: &Client, name: String, count: usize) -> Result<Seeded> {
 async fn has_everything(node: &Client, repo: &Seeded) -> Result<()> {
     let by_digest = repo.images.iter().map(|image| (image.digest.to_string(), image.digest));
     for (reference, digest) in repo.tags.iter().cloned().chain(by_digest) {
-        let answer = node.manifest(&repo.name, &reference).await?;
-        ensure!(Digest::sha256(&answer.body) == digest, "{} {reference}: {answer}", repo.name);
+        let response = node.manifest(&repo.name, &reference).await?;
+        ensure!(Digest::sha256(&response.body) == digest, "{} {reference}: {response}", repo.name);
     }
     for (digest, _) in repo.images.iter().flat_map(|image| &image.blobs) {
         chaos_tests::audit::blob(node, &repo.name, digest).await?;
@@ -107,7 +107,7 @@ async fn run() -> Result<()> {
             .until_rule(LIMIT * 2, |rule| rule["copied_tags"].as_u64() >= Some(total * sixths / 6))
             .await?;
         ensure!(!is_idle(&rule), "the copy ended before kill {sixths}");
-        let leader = fixture.cluster.leader(SOON).await?;
+        let leader = fixture.cluster.leader(WAIT_LIMIT).await?;
         fixture.cluster.nodes[leader].kill();
         fixture.cluster.start_all().await?;
     }
@@ -127,8 +127,8 @@ async fn run() -> Result<()> {
         cosign.run(&flags.split(' ').chain([form, &image]).collect::<Vec<_>>()).await?;
     }
 
-    fixture.ends(0, "delete team/app0:v2").await?;
-    fixture.ends(0, "replication run move").await?;
+    fixture.expect_exit(0, "delete team/app0:v2").await?;
+    fixture.expect_exit(0, "replication run move").await?;
     fixture.until_rule(LIMIT, is_idle).await?;
     let requests = proxy.take_requests();
     let count =
@@ -160,11 +160,11 @@ async fn planted_faults(fixture: &TestCluster, old: &Client, seeded: &[Seeded]) 
     let faults = ["team/app1:v1".to_owned(), format!("team/app2:{signature}"), "team/app3:v1".to_owned()];
     ensure!(findings[1..] == faults.map(|image| format!("{image} missing")), "{findings:?}");
 
-    fixture.says(1, "replication finish move", "run `trow scrub`").await?;
-    fixture.ends(1, "scrub").await?;
-    fixture.says(1, "replication verify move", "`trow replication approve move IMAGE`").await?;
-    fixture.ends(0, "replication approve move team/app3:v1").await?;
-    fixture.says(0, "replication finish move", "The rule move is finished").await?;
+    fixture.expect_output(1, "replication finish move", "run `trow scrub`").await?;
+    fixture.expect_exit(1, "scrub").await?;
+    fixture.expect_output(1, "replication verify move", "`trow replication approve move IMAGE`").await?;
+    fixture.expect_exit(0, "replication approve move team/app3:v1").await?;
+    fixture.expect_output(0, "replication finish move", "The rule move is finished").await?;
     fixture.pulls("team/app1", "v1", &moved).await?;
     fixture.pulls("team/app3", "v1", damaged).await?;
     fixture.lacks("team/app0", "v2").await

@@ -7,8 +7,8 @@ use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
 use chaos_tests::require::size;
 use chaos_tests::test_cluster::replication::is_idle;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
-use chaos_tests::upstream::{Kind, Rule, Twist, Upstream};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
+use chaos_tests::upstream::{Effect, Kind, Rule, Upstream};
 use chaos_tests::wait::until;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
@@ -89,7 +89,8 @@ impl Run<'_> {
         self.set_rules(&[("last", "migrate", "**")]).await?;
         self.pass().await?;
         // The rule may still be waiting out a 429.
-        until("the rule is idle", SOON, async || Ok(self.active_rules().await?.iter().all(is_idle))).await?;
+        until("the rule is idle", WAIT_LIMIT, async || Ok(self.active_rules().await?.iter().all(is_idle)))
+            .await?;
         ensure!(self.verify().await?, "the verification fails although the source works");
         self.check().await
     }
@@ -143,8 +144,8 @@ impl Run<'_> {
         let node = &self.fixture.nodes[0];
         let request = node.request(Method::HEAD, &format!("/v2/{repo}/manifests/{reference}"));
         let request = if is_local { request.header("trow-replication", "1") } else { request };
-        let answer = node.send("HEAD", request).await?;
-        Ok(answer.header("docker-content-digest").filter(|_| answer.ok()).map(str::parse).transpose()?)
+        let response = node.send("HEAD", request).await?;
+        Ok(response.header("docker-content-digest").filter(|_| response.ok()).map(str::parse).transpose()?)
     }
 
     fn push_to_source(&mut self, name: Name, image: Image) {
@@ -155,8 +156,8 @@ impl Run<'_> {
     async fn push(&mut self, name: Name) -> Result<()> {
         let image = Image::random(&[100]);
         match image.push(&self.fixture.nodes[0], &name.0, &name.1).await? {
-            answer if answer.status == 201 => self.promises.pushed(name, image.digest),
-            answer => ensure!(answer.to_string().contains("being migrated"), "{answer}"),
+            response if response.status == 201 => self.promises.pushed(name, image.digest),
+            response => ensure!(response.to_string().contains("being migrated"), "{response}"),
         }
         Ok(())
     }
@@ -166,15 +167,15 @@ impl Run<'_> {
         let node = &self.fixture.nodes[0];
         let request = node.request(Method::DELETE, &format!("/v2/{}/manifests/{}", name.0, name.1));
         match node.send("DELETE", request.header("if-match", format!("\"{digest}\""))).await? {
-            answer if answer.status == 202 => self.promises.deleted(name, digest),
-            answer => ensure!([409, 412].contains(&answer.status), "{answer}"),
+            response if response.status == 202 => self.promises.deleted(name, digest),
+            response => ensure!([409, 412].contains(&response.status), "{response}"),
         }
         Ok(())
     }
 
     async fn purge(&mut self, name: Name) -> Result<()> {
         let Some(digest) = self.resolve(&name.0, &name.1, true).await? else { return Ok(()) };
-        self.fixture.ends(0, &format!("delete {}@{digest} --purge", name.0)).await?;
+        self.fixture.expect_exit(0, &format!("delete {}@{digest} --purge", name.0)).await?;
         self.promises.purged(name.0, digest);
         Ok(())
     }
@@ -201,7 +202,7 @@ impl Run<'_> {
         let image = Image::random(&[100]);
         self.old.add(&repo, "untagged", &image);
         self.old.remove_tag(&repo, "untagged");
-        self.old.rule(Rule::new(Twist::Answer(403)).path(image.blobs[1].0.hex()));
+        self.old.rule(Rule::new(Effect::Response(403)).path(image.blobs[1].0.hex()));
         if self.on_owner("run", &format!("{repo}@{}", image.digest)).await? {
             self.promises.queued.insert((repo, image.digest));
         }
@@ -235,9 +236,9 @@ impl Run<'_> {
         let status = *[404, 404, 404, 403, 429, 503, 200].choose(&mut self.rng).unwrap();
         let twist = match status {
             200 => {
-                Twist::Omit(self.omitted.insert(if self.rng.random() { tag } else { repo.clone() }).clone())
+                Effect::Omit(self.omitted.insert(if self.rng.random() { tag } else { repo.clone() }).clone())
             }
-            status => Twist::Answer(status),
+            status => Effect::Response(status),
         };
         let fault = match self.rng.random_range(0..3) {
             _ if self.omitted.is_some() => Rule::new(twist),
@@ -248,7 +249,7 @@ impl Run<'_> {
         let fault = if status == 429 { fault.times(2) } else { fault };
         eprintln!("{fault:?}");
         self.old.rule(fault);
-        self.old.rule(Rule::new(Twist::Header("retry-after", "1".to_owned())));
+        self.old.rule(Rule::new(Effect::Header("retry-after", "1".to_owned())));
         self.pass().await?;
         if self.rng.random_ratio(1, 3) {
             self.verify().await?;
@@ -266,11 +267,11 @@ impl Run<'_> {
 
     async fn change_leader(&mut self) -> Result<()> {
         let cluster = &mut self.fixture.cluster;
-        let leader = cluster.leader(SOON).await?;
+        let leader = cluster.leader(WAIT_LIMIT).await?;
         cluster.nodes[leader].signal(Signal::TERM);
-        cluster.nodes[leader].wait(SOON)?;
+        cluster.nodes[leader].wait(WAIT_LIMIT)?;
         cluster.nodes[leader].start()?;
-        cluster.healthy(SOON).await
+        cluster.healthy(WAIT_LIMIT).await
     }
 
     async fn active_rules(&self) -> Result<Vec<Value>> {
@@ -282,11 +283,11 @@ impl Run<'_> {
     async fn pass(&self) -> Result<()> {
         for rule in self.active_rules().await? {
             self.fixture
-                .ends(0, &format!("replication run {}", rule["name"].as_str().unwrap_or_default()))
+                .expect_exit(0, &format!("replication run {}", rule["name"].as_str().unwrap_or_default()))
                 .await?;
         }
         let has_ended = |rule: &Value| is_idle(rule) || rule["problem"].is_string();
-        until("the passes end", SOON, async || Ok(self.active_rules().await?.iter().all(has_ended)))
+        until("the passes end", WAIT_LIMIT, async || Ok(self.active_rules().await?.iter().all(has_ended)))
             .await
             .map(drop)
     }

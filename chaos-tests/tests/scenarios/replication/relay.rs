@@ -6,7 +6,7 @@ use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::layout::INDEX;
 use chaos_tests::report::scenario;
 use chaos_tests::test_cluster::{LIMIT, TestCluster};
-use chaos_tests::upstream::{Kind, Rule, Twist, Upstream};
+use chaos_tests::upstream::{Effect, Kind, Rule, Upstream};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -27,17 +27,17 @@ async fn every_node_serves_uncopied_images_and_stores_nothing() {
         ensure!(list["tags"] == json!(["new", "old"]), "{list}");
         ensure!(fixture.files(&image) == 0 && fixture.rule().await?["last_relayed_at"].is_string());
 
-        old.rule(Rule::new(Twist::Wrong(50)));
+        old.rule(Rule::new(Effect::Wrong(50)));
         ensure!(node.pull_blob("app", &layer).await.is_err(), "a corrupt blob was sent to its end");
         ensure!(node.manifest("app", &image.digest.to_string()).await?.status == 503);
         ensure!(node.manifest("app", "old").await?.status == 503);
         old.behave();
 
-        fixture.says(1, "delete app:old", "is still being migrated").await?;
-        fixture.ends(0, "delete app:new --purge").await?;
+        fixture.expect_output(1, "delete app:old", "is still being migrated").await?;
+        fixture.expect_exit(0, "delete app:new --purge").await?;
         fixture.set_rule("mode: migrate").await?;
         fixture.until_idle().await?;
-        fixture.ends(0, &format!("delete app@{}", image.digest)).await?;
+        fixture.expect_exit(0, &format!("delete app@{}", image.digest)).await?;
         fixture.lacks("app", "old").await?;
         fixture.lacks("app", &image.digest.to_string()).await?;
         fixture.done()
@@ -50,28 +50,28 @@ async fn pushes_can_use_uncopied_parts_and_respect_uncopied_tags() {
     scenario("replication-pushes", LIMIT, async {
         let (old, fixture) = with_mock(3).await?;
         let [child, base, taken, _] = ["child", "base", "taken", "replaced"].map(|tag| add(&old, "app", tag));
-        old.rule(Rule::new(Twist::Answer(403)).kind(Kind::Tags));
+        old.rule(Rule::new(Effect::Response(403)).kind(Kind::Tags));
         fixture.set_rule("mode: migrate").await?;
         let node = &fixture.nodes[2];
 
-        let answer = node.put_manifest("app", "multi", INDEX, index(&[&child])).await?;
-        ensure!(answer.status == 201, "an index of an uncopied image: {answer}");
+        let response = node.put_manifest("app", "multi", INDEX, index(&[&child])).await?;
+        ensure!(response.status == 201, "an index of an uncopied image: {response}");
         let derived = Image::of(base.blobs.iter().rev().copied().collect());
-        let answer = node.put_manifest("app", "derived", MANIFEST, derived.manifest.clone()).await?;
-        ensure!(answer.status == 201, "an image with uncopied blobs: {answer}");
-        let answer = node.put_manifest("app", "absent", MANIFEST, Image::random(&[10]).manifest).await?;
+        let response = node.put_manifest("app", "derived", MANIFEST, derived.manifest.clone()).await?;
+        ensure!(response.status == 201, "an image with uncopied blobs: {response}");
+        let response = node.put_manifest("app", "absent", MANIFEST, Image::random(&[10]).manifest).await?;
         ensure!(
-            answer.code().as_deref() == Some("MANIFEST_BLOB_UNKNOWN"),
-            "an image with blobs that nobody has: {answer}"
+            response.code().as_deref() == Some("MANIFEST_BLOB_UNKNOWN"),
+            "an image with blobs that nobody has: {response}"
         );
         let request = node.request(Method::PUT, "/v2/app/manifests/taken").header("content-type", MANIFEST);
-        let answer =
+        let response =
             node.send("create", request.header("if-none-match", "*").body(derived.manifest.clone())).await?;
-        ensure!(answer.status == 412, "creating an uncopied tag: {answer}");
+        ensure!(response.status == 412, "creating an uncopied tag: {response}");
         let replacement = fixture.push("app", "replaced").await?;
 
         old.behave();
-        fixture.ends(0, "replication finish move").await?;
+        fixture.expect_exit(0, "replication finish move").await?;
         drop(old);
         for (tag, image) in
             [("child", &child), ("derived", &derived), ("taken", &taken), ("replaced", &replacement)]
@@ -92,12 +92,12 @@ async fn admission_finds_uncopied_images() {
         add(&old, "app", "1");
         fixture.set_rule("mode: migrate, paused: true").await?;
         fixture.set_policy(0, "policy", "allow: [{image: 'registry.test/**', require: [exists]}]").await?;
-        fixture.ends(0, "policy test registry.test/app:1").await?;
-        ensure!(fixture.ends(0, "policy test registry.test/app:2").await.is_err());
+        fixture.expect_exit(0, "policy test registry.test/app:1").await?;
+        ensure!(fixture.expect_exit(0, "policy test registry.test/app:2").await.is_err());
         fixture
             .set_policy(0, "policy", "allow: [{image: 'registry.test/**', require: [replicated]}]")
             .await?;
-        fixture.says(1, "policy test registry.test/app:1", "still being copied").await?;
+        fixture.expect_output(1, "policy test registry.test/app:1", "still being copied").await?;
         fixture.done()
     })
     .await;

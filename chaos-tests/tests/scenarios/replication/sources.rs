@@ -4,8 +4,8 @@ use anyhow::{Context as _, Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
-use chaos_tests::upstream::{Dialect, Guard, Rule, Twist, Upstream};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
+use chaos_tests::upstream::{Dialect, Effect, Guard, Rule, Upstream};
 use reqwest::Method;
 use serde_json::Value;
 
@@ -50,7 +50,7 @@ async fn migrate(dialect: Dialect) -> Result<()> {
     let bucket = Upstream::start().await?;
     images.iter().for_each(|(repo, _, image)| bucket.add(repo, "any", image));
     if matches!(dialect, Dialect::Distribution | Dialect::GitLab | Dialect::Ecr) {
-        old.rule(Rule::new(Twist::Redirect(format!("http://{}{{path}}", bucket.address))).path("/blobs/"));
+        old.rule(Rule::new(Effect::Redirect(format!("http://{}{{path}}", bucket.address))).path("/blobs/"));
     }
     let fixture =
         TestCluster::start(Plan::of(1).config(&remote_with_login(&old.address, dir.path(), ROBOT)?)).await?;
@@ -85,7 +85,7 @@ async fn migrate(dialect: Dialect) -> Result<()> {
             ensure!(requests == 1, "{requests} requests for referrers");
         }
     }
-    let report = fixture.ends(0, "replication finish move").await?;
+    let report = fixture.expect_exit(0, "replication finish move").await?;
     ensure!(report.contains("such as f/docker/library/nginx") == (dialect == Dialect::Trow0), "{report}");
     ensure!(report.contains("ignores the case of tags") == (dialect == Dialect::Gitea), "{report}");
     ensure!(
@@ -111,16 +111,18 @@ async fn a_denial_of_something_that_exists_fails_the_image_and_names_the_request
         let signature = signature_tag(&signed.digest);
         add(&old, "app", &signature);
         let requests = [format!("manifests/{signature}"), format!("referrers/{}", other.digest)];
-        requests.iter().for_each(|path| old.rule(Rule::new(Twist::Answer(403)).path(path)));
+        requests.iter().for_each(|path| old.rule(Rule::new(Effect::Response(403)).path(path)));
         let layer = format!("/blobs/{}", short.blobs[0].0);
-        old.rule(Rule::new(Twist::Header("content-length", "7".into())).method("HEAD").path(layer));
+        old.rule(Rule::new(Effect::Header("content-length", "7".into())).method("HEAD").path(layer));
         fixture.set_rule("mode: copy, paused: true").await?;
-        fixture.says(1, "replication verify move", "has 7 bytes, but its manifest says").await?;
+        fixture.expect_output(1, "replication verify move", "has 7 bytes, but its manifest says").await?;
         fixture.set_rule("mode: copy").await?;
         fixture.until_idle().await?;
         for (tag, request) in ["signed", "other"].into_iter().zip(requests) {
             fixture.lacks("app", tag).await?;
-            fixture.says(0, "replication status move", &format!("(request: /v2/app/{request})")).await?;
+            fixture
+                .expect_output(0, "replication status move", &format!("(request: /v2/app/{request})"))
+                .await?;
         }
         fixture.done()
     })
@@ -135,15 +137,15 @@ async fn one_odd_response_does_not_hide_attachments() {
         // The source reports other misses with 404, so this denial is no miss, although the list lacks the tag.
         let tag = signature_tag(&signed.digest);
         let signature = add(&old, "app", &tag);
-        old.rule(Rule::new(Twist::Omit(tag.clone())));
-        old.rule(Rule::new(Twist::Answer(403)).path(&tag).times(2));
+        old.rule(Rule::new(Effect::Omit(tag.clone())));
+        old.rule(Rule::new(Effect::Response(403)).path(&tag).times(2));
         fixture.set_rule("mode: copy").await?;
         fixture.until_idle().await?;
         fixture.pass().await?;
         fixture.pulls("app", &tag, &signature).await?;
 
         // A 404 for the referrers of a deleted manifest does not show that there is no such API.
-        old.rule(Rule::new(Twist::Answer(404)).path(gone.digest.to_string()));
+        old.rule(Rule::new(Effect::Response(404)).path(gone.digest.to_string()));
         let referrer = add_referrer(&old, "app", &signed)?;
         fixture.pass().await?;
         fixture.pulls("app", &referrer.digest.to_string(), &referrer).await?;
@@ -177,7 +179,7 @@ async fn another_trow_is_copied_with_the_repositories_that_its_anonymous_catalog
         fixture
             .set_rule("mode: copy, repos: ['shop/**'], prefix: {source: shop, target: from/paris}")
             .await?;
-        fixture.ends(0, "replication finish move").await?;
+        fixture.expect_exit(0, "replication finish move").await?;
         fixture.pulls("from/paris/app", "1", &image).await?;
         old.done().and(fixture.done())
     })
@@ -190,15 +192,15 @@ async fn a_remote_that_leads_to_this_cluster_is_an_error_and_not_an_empty_source
         let old = Upstream::start().await?;
         let fixture = TestCluster::start(Plan::of(1).config(&remote(&old.address))).await?;
         fixture.push("app", "1").await?;
-        old.rule(Rule::new(Twist::Redirect(format!("http://{}{{path}}", fixture.cluster.nodes[0].client))));
+        old.rule(Rule::new(Effect::Redirect(format!("http://{}{{path}}", fixture.cluster.nodes[0].client))));
         fixture.set_rule("mode: migrate").await?;
         fixture
-            .until_rule(SOON, |rule| {
+            .until_rule(WAIT_LIMIT, |rule| {
                 rule["problem"].as_str().is_some_and(|why| why.contains("set connect_to"))
             })
             .await?;
         ensure!(fixture.nodes[0].manifest("app", "2").await?.status == 503);
-        fixture.says(1, "replication verify move", "set connect_to").await?;
+        fixture.expect_output(1, "replication verify move", "set connect_to").await?;
         fixture.done()
     })
     .await;
@@ -222,16 +224,16 @@ async fn a_new_image_needs_one_manifest_request_unless_the_source_limits_pulls()
 
         // The retries of an unsupported image cost no pulls.
         let schema_1 = "application/vnd.docker.distribution.manifest.v1+prettyjws";
-        old.rule(Rule::new(Twist::Header("content-type", schema_1.into())).path("/manifests/legacy"));
+        old.rule(Rule::new(Effect::Header("content-type", schema_1.into())).path("/manifests/legacy"));
         old.add_manifest("app", Some("legacy"), r#"{"schemaVersion":1}"#.into());
         fixture.pass().await?;
         fixture.pass().await?;
-        fixture.says(0, "replication status", "it is a Docker schema 1 image").await?;
+        fixture.expect_output(0, "replication status", "it is a Docker schema 1 image").await?;
         let [heads, gets] = requests("legacy");
         ensure!(heads > 0 && gets == 1, "{heads} HEADs and {gets} GETs");
 
         // Another tag of a copied image now costs no pull.
-        old.rule(Rule::new(Twist::Header("ratelimit-remaining", "90;w=21600".into())));
+        old.rule(Rule::new(Effect::Header("ratelimit-remaining", "90;w=21600".into())));
         old.add("app", "alias", &image);
         fixture.pass().await?;
         fixture.pulls("app", "alias", &image).await?;
@@ -246,19 +248,19 @@ async fn a_new_image_needs_one_manifest_request_unless_the_source_limits_pulls()
 async fn a_manifest_without_a_digest_header_is_tagged_only_if_the_source_serves_it_by_digest() {
     scenario("replication-no-digest-header", LIMIT, async {
         let (old, fixture) = with_mock(1).await?;
-        old.rule(Rule::new(Twist::Without("docker-content-digest")));
+        old.rule(Rule::new(Effect::Without("docker-content-digest")));
         let current = add(&old, "app", "moving");
         fixture.set_rule("mode: copy").await?;
         fixture.until_idle().await?;
         // Like a body that was altered in transit, these have digests that the source does not know.
         for tag in ["moving", "new"] {
             let path = format!("/manifests/{}", add(&old, "app", tag).digest);
-            old.rule(Rule::new(Twist::Answer(404)).path(path));
+            old.rule(Rule::new(Effect::Response(404)).path(path));
         }
         fixture.pass().await?;
         fixture.pulls("app", "moving", &current).await?;
         fixture.lacks("app", "new").await?;
-        fixture.says(0, "replication status", "the source lacks the manifest").await?;
+        fixture.expect_output(0, "replication status", "the source lacks the manifest").await?;
         fixture.done()
     })
     .await;

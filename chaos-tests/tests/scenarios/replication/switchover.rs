@@ -142,7 +142,7 @@ async fn run() -> Result<()> {
         ensure!(overwritten.as_ref().is_err_and(|why| why.contains("is immutable")), "{overwritten:?}");
         fixture.set_rule("mode: migrate").await?;
         clients.until_more(size(30, 500), size(6, 40)).await?;
-        fixture.says(0, "replication finish move", "The rule move is finished").await?;
+        fixture.expect_output(0, "replication finish move", "The rule move is finished").await?;
         drop((proxy, old));
         clients.until_more(size(10, 100), size(2, 10)).await?;
         clients.is_stopped.store(true, SeqCst);

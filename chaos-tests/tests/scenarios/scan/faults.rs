@@ -5,7 +5,7 @@ use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
 use chaos_tests::require;
 use chaos_tests::scan::{Artifact, LOG4SHELL, Scanner};
-use chaos_tests::test_cluster::{LIMIT, SOON};
+use chaos_tests::test_cluster::{LIMIT, WAIT_LIMIT};
 use chaos_tests::wait::until;
 use futures::future::try_join_all;
 use rustix::process::Signal;
@@ -34,10 +34,10 @@ async fn kills() -> Result<()> {
     for tag in 1..scans {
         Artifact::image(&[])?.push(&nodes[tag % 3], "team-a/app", &tag.to_string()).await?;
     }
-    registry.fixture.says(1, "scan image team-a/app:1 --timeout 1s", "no scan result").await?;
+    registry.fixture.expect_output(1, "scan image team-a/app:1 --timeout 1s", "no scan result").await?;
     registry
         .fixture
-        .says(
+        .expect_output(
             0,
             "vulns CVE-2021-44228",
             &format!("Searched 1 of {scans} images; {} are not scanned", scans - 1),
@@ -59,8 +59,8 @@ async fn kills() -> Result<()> {
     let results = async |registry: &Registry| {
         anyhow::Ok(registry.fixture.json("scan status").await?["results"].as_u64())
     };
-    until("the worker continues", SOON, async || Ok(results(&registry).await? > Some(2))).await?;
-    let leader = registry.fixture.cluster.leader(SOON).await?;
+    until("the worker continues", WAIT_LIMIT, async || Ok(results(&registry).await? > Some(2))).await?;
+    let leader = registry.fixture.cluster.leader(WAIT_LIMIT).await?;
     registry.fixture.cluster.nodes[leader].kill();
     worker.kill();
     worker.start()?;
@@ -79,22 +79,25 @@ async fn failures() -> Result<()> {
     Artifact::image(&[("file", b"broken")])?.push(&fixture.nodes[0], "team-a/app", "bad").await?;
     let mut worker = registry.start_worker(&scanner, &[LOG4SHELL])?;
     registry.until_found(LOG4SHELL.id, 1).await?;
-    fixture.says(0, "ls team-a/app", "scan failed").await?;
-    fixture.says(0, "vulns", "Not scanned: team-a/app:bad.").await?;
-    fixture.says(1, "scan image team-a/app:bad", "FATAL <b>unreadable</b>").await?;
+    fixture.expect_output(0, "ls team-a/app", "scan failed").await?;
+    fixture.expect_output(0, "vulns", "Not scanned: team-a/app:bad.").await?;
+    fixture.expect_output(1, "scan image team-a/app:bad", "FATAL <b>unreadable</b>").await?;
 
     // The notes of two unfinished scans, as two deaths leave them.
     let heavy = Artifact::image(&[])?;
     worker.signal(Signal::TERM);
-    ensure!(worker.wait(SOON)?.is_some_and(|status| status.success()), "SIGTERM does not end the worker");
+    ensure!(
+        worker.wait(WAIT_LIMIT)?.is_some_and(|status| status.success()),
+        "SIGTERM does not end the worker"
+    );
     std::fs::write(
         worker.data_dir.join("trow-scan/unfinished.json"),
         format!(r#"{{"{}": 2}}"#, heavy.digest),
     )?;
     heavy.push(&fixture.nodes[0], "team-a/app", "heavy").await?;
     worker.start()?;
-    until("the image is given up", SOON, async || {
-        Ok(fixture.ends(0, "scan status").await?.contains("died twice"))
+    until("the image is given up", WAIT_LIMIT, async || {
+        Ok(fixture.expect_exit(0, "scan status").await?.contains("died twice"))
     })
     .await?;
     ensure!(registry.ids("team-a/app:heavy").await? == [LOG4SHELL.id], "a request does not retry the scan");

@@ -7,7 +7,7 @@ use chaos_tests::client::Client;
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::process::Node;
 use chaos_tests::scan::{Advisory, DATABASE, JAVA_DATABASE, Scanner};
-use chaos_tests::test_cluster::{SOON, TestCluster};
+use chaos_tests::test_cluster::{TestCluster, WAIT_LIMIT};
 use chaos_tests::upstream::Upstream;
 use chaos_tests::wait::until;
 use serde_json::Value;
@@ -65,7 +65,7 @@ impl Registry {
     pub async fn set(&self, command: &str, policy: &str, code: i32) -> Result<String> {
         let file = self.fixture.cluster.root().join("policy.yaml");
         std::fs::write(&file, policy)?;
-        self.fixture.ends(code, &format!("{command} set {}", file.display())).await
+        self.fixture.expect_exit(code, &format!("{command} set {}", file.display())).await
     }
 
     /// Publishes both databases, and starts a worker for the first node.
@@ -79,14 +79,14 @@ impl Registry {
     pub async fn import(&self, artifact: &chaos_tests::scan::Artifact, name: &str) -> Result<()> {
         let dir = tempfile::tempdir()?;
         artifact.write_layout(dir.path(), name)?;
-        self.fixture.ends(0, &format!("import {} --upstream", dir.path().display())).await.map(drop)
+        self.fixture.expect_exit(0, &format!("import {} --upstream", dir.path().display())).await.map(drop)
     }
 
     /// Waits until a search finds this many images.
     pub async fn until_found(&self, id: &str, count: usize) -> Result<std::time::Duration> {
         let matches =
             async || Ok(self.fixture.json(&format!("vulns {id}")).await?["coverage"]["matches"] == count);
-        until(&format!("{count} images have {id}"), 3 * SOON, matches).await
+        until(&format!("{count} images have {id}"), 3 * WAIT_LIMIT, matches).await
     }
 
     /// Returns the IDs that `trow scan image` lists.

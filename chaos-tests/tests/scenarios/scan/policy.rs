@@ -6,9 +6,9 @@ use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::report::scenario;
 use chaos_tests::scan::{Artifact, LOG4SHELL, Scanner, finding, submit};
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use chaos_tests::wait::until;
-use chaos_tests::webhook::Verdict;
+use chaos_tests::webhook::Decision;
 use chaos_tests::{require, timing};
 use serde_json::{Value, json};
 use trow_raft_types::clock;
@@ -33,16 +33,16 @@ async fn without_scanning_the_condition_and_the_commands_say_how_to_enable_it() 
         std::fs::write(&file, POLICY)?;
         for command in [&format!("policy set {}", file.display()), "scan image app:1", "scan status", "vulns"]
         {
-            fixture.says(1, command, "scan.enabled").await?;
+            fixture.expect_output(1, command, "scan.enabled").await?;
         }
         for command in ["ls app", "inspect app:1", "cluster status"] {
-            let output = fixture.ends(0, command).await?.to_lowercase();
+            let output = fixture.expect_exit(0, command).await?.to_lowercase();
             ensure!(!output.contains("vulnerab") && !output.contains("scan"), "{output}");
         }
         let test = format!("policy test --file {} nginx:1", file.display());
-        fixture.says(0, &test, "if vulnerabilities").await?;
-        fixture.ends(0, &format!("{test} --assume vulnerabilities")).await?;
-        fixture.ends(1, &format!("{test} --assume none")).await?;
+        fixture.expect_output(0, &test, "if vulnerabilities").await?;
+        fixture.expect_exit(0, &format!("{test} --assume vulnerabilities")).await?;
+        fixture.expect_exit(1, &format!("{test} --assume none")).await?;
         fixture.done()
     })
     .await;
@@ -69,8 +69,8 @@ async fn run() -> Result<()> {
     let (fixture, webhook) = (&registry.fixture, &hooks.nodes[1]);
     let denial = async |kind, user, image: &str| {
         anyhow::Ok(match webhook.validate(&review(kind, user, image)).await? {
-            Verdict::Allowed => None,
-            Verdict::Denied(why) => Some(why),
+            Decision::Allowed => None,
+            Decision::Denied(why) => Some(why),
         })
     };
     ensure!(registry.set("policy", POLICY, 0).await?.contains("requireDigest"));
@@ -86,12 +86,12 @@ async fn run() -> Result<()> {
     let is_vulnerable = async || {
         Ok(denial("Deployment", "dev", &upstream).await?.is_some_and(|why| why.contains(LOG4SHELL.id)))
     };
-    until("the requested scan denies the image", SOON, is_vulnerable).await?;
+    until("the requested scan denies the image", WAIT_LIMIT, is_vulnerable).await?;
     ensure!(
         denial("Pod", "dev", &upstream).await?.is_some()
             && denial("Pod", CONTROLLER, &upstream).await?.is_none()
     );
-    fixture.says(0, &format!("audit --who {CONTROLLER} --output json"), LOG4SHELL.id).await?;
+    fixture.expect_output(0, &format!("audit --who {CONTROLLER} --output json"), LOG4SHELL.id).await?;
     drop(worker);
 
     let (image, own) = (Artifact::image(&[])?, format!("{HOST}/team-a/app:1"));
@@ -107,7 +107,9 @@ async fn run() -> Result<()> {
     ensure!(registry.set("policy", &with_exception(0), 0).await?.contains("expired on"));
     let why = denial("Deployment", "dev", &own).await?.context("an expired exception applies")?;
     ensure!(why.contains("CVE-2021-44228 (critical, log4j-core 2.14.1, fixed in 2.15.0)"), "{why}");
-    fixture.says(0, "audit --type admission.denied --output json", r#""denial":"vulnerable""#).await?;
+    fixture
+        .expect_output(0, "audit --type admission.denied --output json", r#""denial":"vulnerable""#)
+        .await?;
     registry.set("policy", &with_exception(2), 0).await?;
     ensure!(denial("Deployment", "dev", &upstream).await?.is_some());
     // A member's address is another name of the same registry.
@@ -139,8 +141,8 @@ async fn run() -> Result<()> {
     ensure!(moved.is_some_and(|why| why.contains("tag absent not found")));
 
     registry.set("policy", &POLICY.replace("grace: 0s", "maxAge: 1ms"), 0).await?;
-    fixture.says(1, &format!("policy test {own}"), "from a database that is").await?;
+    fixture.expect_output(1, &format!("policy test {own}"), "from a database that is").await?;
     registry.set("policy", &POLICY.replace("grace: 0s", "maxAge: 1ms, unscanned: warn"), 0).await?;
-    fixture.says(0, &format!("policy test {own}"), "warning: the image's scan result").await?;
+    fixture.expect_output(0, &format!("policy test {own}"), "warning: the image's scan result").await?;
     registry.fixture.done()
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use chaos_tests::report::scenario;
 use chaos_tests::scan::{Artifact, DATABASE, LOG4SHELL, OPENSSL, Scanner};
-use chaos_tests::test_cluster::{LIMIT, SOON};
+use chaos_tests::test_cluster::{LIMIT, WAIT_LIMIT};
 use chaos_tests::wait::until;
 use chaos_tests::{metrics, require, timing};
 use serde_json::Value;
@@ -28,10 +28,10 @@ async fn findings() -> Result<()> {
     let registry = Registry::start(3).await?;
     let fixture = &registry.fixture;
     let Some(scanner) = Scanner::real(fixture.cluster.root())? else { return registry.fixture.done() };
-    fixture.says(0, "cluster status", "no scan worker has connected").await?;
+    fixture.expect_output(0, "cluster status", "no scan worker has connected").await?;
     let worker = registry.start_worker(&scanner, &[LOG4SHELL])?;
     let has_database = async || Ok(fixture.json("scan status").await?["worker"]["database"].is_u64());
-    until("the worker has its databases", SOON, has_database).await?;
+    until("the worker has its databases", WAIT_LIMIT, has_database).await?;
 
     Artifact::with_log4j()?.push(&fixture.nodes[1], "team-a/app", "1").await?;
     timing::within(
@@ -44,12 +44,14 @@ async fn findings() -> Result<()> {
     for image in [&format!("{HOST}/team-a/app:1"), "ghcr.io/acme/cached:1", "f/ghcr.io/acme/imported:1"] {
         ensure!(registry.ids(image).await? == [LOG4SHELL.id], "{image}");
     }
-    fixture.says(1, "scan image team-a/app:1 --severity high", "1 finding of severity high or above").await?;
-    fixture.says(0, "vulns --package LOG4J", "f/ghcr.io/acme/imported:1").await?;
-    fixture.says(0, "vulns cve-2021-44228", "Searched 3 of 3 images.").await?;
-    fixture.says(0, "ls team-a/app", "1 critical").await?;
-    fixture.says(0, "inspect team-a/app:1", "log4j-core 2.14.1  2.15.0").await?;
-    let sbom: Value = serde_json::from_str(&fixture.ends(0, "scan sbom team-a/app:1").await?)?;
+    fixture
+        .expect_output(1, "scan image team-a/app:1 --severity high", "1 finding of severity high or above")
+        .await?;
+    fixture.expect_output(0, "vulns --package LOG4J", "f/ghcr.io/acme/imported:1").await?;
+    fixture.expect_output(0, "vulns cve-2021-44228", "Searched 3 of 3 images.").await?;
+    fixture.expect_output(0, "ls team-a/app", "1 critical").await?;
+    fixture.expect_output(0, "inspect team-a/app:1", "log4j-core 2.14.1  2.15.0").await?;
+    let sbom: Value = serde_json::from_str(&fixture.expect_exit(0, "scan sbom team-a/app:1").await?)?;
     ensure!(
         sbom["bomFormat"] == "CycloneDX" && sbom["components"].to_string().contains("pkg:deb/debian/libssl3")
     );
@@ -69,12 +71,12 @@ async fn findings() -> Result<()> {
         image.push(&fixture.nodes[0], "team-a/odd", &tag.to_string()).await?;
     }
     for (tag, (_, gap)) in gaps.iter().enumerate() {
-        fixture.says(0, &format!("scan image team-a/odd:{tag} --severity low"), gap).await?;
+        fixture.expect_output(0, &format!("scan image team-a/odd:{tag} --severity low"), gap).await?;
     }
-    ensure!(!fixture.ends(0, "ls team-a/odd").await?.contains("none found"));
+    ensure!(!fixture.expect_exit(0, "ls team-a/odd").await?.contains("none found"));
     Artifact::image(&[npm])?.push(&fixture.nodes[0], "team-a/without-os", "1").await?;
-    fixture.says(0, "scan image team-a/without-os:1", "none found").await?;
-    fixture.says(0, "vulns CVE-2000-1", "5 could be checked only in part").await?;
+    fixture.expect_output(0, "scan image team-a/without-os:1", "none found").await?;
+    fixture.expect_output(0, "vulns CVE-2000-1", "5 could be checked only in part").await?;
     ensure!(scanner.images_read() == 9, "{} images were read", scanner.images_read());
     eprintln!(
         "peak memory: worker {} bytes, node {}",
@@ -101,9 +103,9 @@ async fn databases() -> Result<()> {
         [(scanner.database(&[])?, "it lacks CVE-2021-44228"), (older, "older than the one in use")]
     {
         database.publish(&registry.ghcr, DATABASE.0, DATABASE.1)?;
-        fixture.ends(0, &format!("cache purge {DATABASE_NAME}")).await?;
-        until("the database is rejected", SOON, async || {
-            Ok(fixture.ends(0, "scan status").await?.contains(why))
+        fixture.expect_exit(0, &format!("cache purge {DATABASE_NAME}")).await?;
+        until("the database is rejected", WAIT_LIMIT, async || {
+            Ok(fixture.expect_exit(0, "scan status").await?.contains(why))
         })
         .await?;
         ensure!(registry.ids("team-a/app:0").await? == [LOG4SHELL.id]);
@@ -130,7 +132,7 @@ async fn databases() -> Result<()> {
         anyhow::Ok(images.iter().filter(|image| image["last_pulled_at"].is_string()).count())
     };
     fixture.nodes[0].manifest("team-a/app", "0").await?;
-    until("a client's pull is recorded", SOON, async || Ok(pulled().await? > 0)).await?;
+    until("a client's pull is recorded", WAIT_LIMIT, async || Ok(pulled().await? > 0)).await?;
     ensure!(pulled().await? == 1, "a scan counts as a pull");
     eprintln!(
         "peak memory: worker {} bytes, node {}",

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::content::Content;
-use chaos_tests::fault::{Damage, damage};
+use chaos_tests::fault::{Corruption, damage};
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
 use chaos_tests::wait::until_strict;
@@ -19,7 +19,7 @@ async fn damaged_blobs_of_all_members_are_healed_and_reported() {
     scenario("scrub-blobs", WHOLE, async {
         let mut cluster = Cluster::start(Plan::of(3)).await?;
         let blobs = push(&cluster, 3, 600_000).await?;
-        let kinds = [Damage::Flip(599_999), Damage::Zero(300_000, 4096), Damage::Flip(0)];
+        let kinds = [Corruption::Flip(599_999), Corruption::Zero(300_000, 4096), Corruption::Flip(0)];
         for (node, how) in kinds.into_iter().enumerate() {
             damage(&file(&cluster.nodes[node], &blobs[node]), how)?;
         }
@@ -53,7 +53,7 @@ async fn a_pass_begins_by_itself_goes_on_after_a_kill_and_the_status_says_that_t
             large = Content::random(10_000_000);
         }
         push_one(&cluster, large).await?;
-        damage(&file(&cluster.nodes[0], &small[2]), Damage::Flip(3))?;
+        damage(&file(&cluster.nodes[0], &small[2]), Corruption::Flip(3))?;
         restart(&mut cluster, "1s", "10000B/s").await?;
         let path = cluster.nodes[0].data_dir.join("scrub.json");
         let noted =
@@ -82,7 +82,7 @@ async fn a_node_heals_from_the_released_version_which_then_opens_its_directory()
         }
         cluster.start_all().await?;
         let blob = push(&cluster, 1, 1000).await?[0];
-        damage(&file(&cluster.nodes[0], &blob), Damage::Flip(500))?;
+        damage(&file(&cluster.nodes[0], &blob), Corruption::Flip(500))?;
         let has_scrub =
             std::process::Command::new(&released).args(["scrub", "--help"]).output()?.status.success();
         let report = scrub(&cluster, i32::from(!has_scrub)).await?;
@@ -118,7 +118,7 @@ async fn push(cluster: &Cluster, count: usize, len: u64) -> Result<Vec<Content>>
 async fn push_one(cluster: &Cluster, blob: Content) -> Result<()> {
     let (client, digest) = (cluster.nodes[0].client(), blob.digest());
     until_strict("a push", LIMIT, async || {
-        Ok(client.push_blob(REPO, blob, &digest).await.is_ok_and(|answer| answer.status == 201))
+        Ok(client.push_blob(REPO, blob, &digest).await.is_ok_and(|response| response.status == 201))
     })
     .await
 }

@@ -129,7 +129,7 @@ async fn with_image() -> Result<(Cluster, Image)> {
     let (cluster, image) = (Cluster::start(Plan::of(3)).await?, Image::random(&[300_000]));
     let client = cluster.nodes[0].client();
     until_strict("the push", LIMIT, async || {
-        Ok(image.push(&client, REPO, TAG).await.is_ok_and(|answer| answer.status == 201))
+        Ok(image.push(&client, REPO, TAG).await.is_ok_and(|response| response.status == 201))
     })
     .await?;
     cluster.settled(LIMIT).await?;
@@ -164,15 +164,15 @@ async fn first_leads(cluster: &mut Cluster) -> Result<()> {
 async fn tag_until(client: &Client, image: &Image, is_over: &Cell<bool>) -> Vec<String> {
     let mut tags = Vec::new();
     for tag in (0..).map(|number| format!("v{number}")).take_while(|_| !is_over.get()) {
-        let answer = client.put_manifest(REPO, &tag, MANIFEST, image.manifest.clone()).await;
-        tags.extend(answer.is_ok_and(|answer| answer.status == 201).then_some(tag));
+        let response = client.put_manifest(REPO, &tag, MANIFEST, image.manifest.clone()).await;
+        tags.extend(response.is_ok_and(|response| response.status == 201).then_some(tag));
     }
     tags
 }
 
 async fn serves(client: &Client, reference: &str, image: &Image) -> Result<()> {
     until_strict(&format!("{reference} is served"), LIMIT, async || {
-        Ok(client.manifest(REPO, reference).await.is_ok_and(|answer| answer.body == image.manifest))
+        Ok(client.manifest(REPO, reference).await.is_ok_and(|response| response.body == image.manifest))
     })
     .await
 }

@@ -30,7 +30,7 @@ async fn clients() -> Result<()> {
     let (layer, image) =
         (layout.file(&layout.layer(Content::random(1000))?.digest), format!("{host}/team-a/web:v1"));
     docker.run(&["import", &layer.display().to_string(), &image]).await?;
-    docker.refused(&["push", &image]).await?;
+    docker.expect_failure(&["push", &image]).await?;
 
     let mut alice = registry.session("alice").await?;
     let output =
@@ -42,12 +42,12 @@ async fn clients() -> Result<()> {
     );
     docker.run(&["push", &image]).await?;
     run(&trow, "logout").await?;
-    docker.refused(&["push", &image]).await?;
+    docker.expect_failure(&["push", &image]).await?;
 
     let ((_, token), crane) = (registry.cli("alice").await?, Tool::new("crane", dir)?);
     crane.run_with(&["auth", "login", host, "--username", "anything", "--password-stdin"], &token).await?;
     crane.run(&["copy", &image, &format!("{host}/team-a/copy:v1")]).await?;
-    crane.refused(&["copy", &image, &format!("{host}/team-b/copy:v1")]).await?;
+    crane.expect_failure(&["copy", &image, &format!("{host}/team-b/copy:v1")]).await?;
     registry.fixture.done()
 }
 
@@ -66,7 +66,7 @@ async fn a_code_works_only_for_its_own_command_and_passwords_still_work() {
 
         let revoke_first = async |address: String| {
             let code = alice.post_for(&address, "", "trow_code_").await?;
-            registry.fixture.ends(0, "sso block alice@example.com").await.map(|_| code)
+            registry.fixture.expect_exit(0, "sso block alice@example.com").await.map(|_| code)
         };
         ensure!(!trow.converse(&["login", "--no-docker"], revoke_first).await?.status.success());
 

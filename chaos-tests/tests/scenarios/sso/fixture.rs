@@ -8,11 +8,11 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use chaos_tests::binary;
 use chaos_tests::browser::proxy::Proxy;
-use chaos_tests::client::{Answer, Client};
+use chaos_tests::client::{Client, Response};
 use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::issuer::{AUDIENCE, Algorithm, CLIENT_SECRET, Issuer, UserAgent};
-use chaos_tests::test_cluster::{SOON, TestCluster};
+use chaos_tests::test_cluster::{TestCluster, WAIT_LIMIT};
 use chaos_tests::tool::Tool;
 use chaos_tests::wait::until;
 use reqwest::Method;
@@ -107,7 +107,7 @@ impl Registry {
     pub async fn set(&self, policy: &str) -> Result<String> {
         let file = self.dir.path().join("access.yaml");
         std::fs::write(&file, policy)?;
-        self.fixture.ends(0, &format!("access set {}", file.display())).await
+        self.fixture.expect_exit(0, &format!("access set {}", file.display())).await
     }
 
     pub fn admin(&self) -> Result<Client> {
@@ -141,7 +141,7 @@ impl Registry {
     }
 
     /// Checks the status of a pull of `repo:v1` through every node.
-    pub async fn pull(&self, credentials: (&str, &str), repo: &str, status: u16) -> Result<Answer> {
+    pub async fn pull(&self, credentials: (&str, &str), repo: &str, status: u16) -> Result<Response> {
         let mut last = None;
         for node in 0..self.fixture.nodes.len() {
             let response = self.client(node, credentials).manifest(repo, "v1").await?;
@@ -153,7 +153,7 @@ impl Registry {
 
     /// Waits until [`Registry::pull`] passes, and returns how long that took.
     pub async fn until_pull(&self, credentials: (&str, &str), repo: &str, status: u16) -> Result<Duration> {
-        until("the pull's status changes", SOON, async || {
+        until("the pull's status changes", WAIT_LIMIT, async || {
             self.pull(credentials, repo, status).await.map(|_| true)
         })
         .await
@@ -169,7 +169,7 @@ impl Registry {
 
     /// Returns the subject and the action of each audit record of this type.
     pub async fn audit(&self, kind: &str) -> Result<Vec<String>> {
-        let lines = self.fixture.ends(0, &format!("audit --type {kind} --output json")).await?;
+        let lines = self.fixture.expect_exit(0, &format!("audit --type {kind} --output json")).await?;
         let records = lines.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
         Ok(records
             .filter_map(|it| Some(format!("{} {}", it["subject"].as_str()?, it["data"]["action"].as_str()?)))
@@ -177,7 +177,7 @@ impl Registry {
     }
 }
 
-pub async fn request(client: &Client, method: Method, path: &str, body: &str) -> Result<Answer> {
+pub async fn request(client: &Client, method: Method, path: &str, body: &str) -> Result<Response> {
     Ok(client.send(path, client.request(method, path).body(body.to_owned())).await?)
 }
 
@@ -197,11 +197,11 @@ pub async fn run(trow: &Tool, arguments: &str) -> Result<String> {
 
 /// Checks that the CLI fails with a message that contains `cause`.
 pub async fn fails(trow: &Tool, arguments: &str, cause: &str) -> Result<()> {
-    let message = trow.refused(&Vec::from_iter(arguments.split(' '))).await?;
+    let message = trow.expect_failure(&Vec::from_iter(arguments.split(' '))).await?;
     ensure!(message.contains(cause), "trow {arguments}: {message}");
     Ok(())
 }
 
-pub fn text(response: &Answer) -> String {
+pub fn text(response: &Response) -> String {
     String::from_utf8_lossy(&response.body).into_owned()
 }

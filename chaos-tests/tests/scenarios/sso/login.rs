@@ -1,7 +1,7 @@
 //! Console logins: through any node, with forged callbacks, and with the quirks of providers.
 
 use anyhow::{Result, ensure};
-use chaos_tests::client::Answer;
+use chaos_tests::client::Response;
 use chaos_tests::issuer::{AUDIENCE, Behaviour, UserAgent};
 use chaos_tests::report::scenario;
 use chaos_tests::test_cluster::LIMIT;
@@ -36,16 +36,19 @@ async fn a_hundred_logins_succeed_behind_a_round_robin_proxy_also_with_200_group
         ensure!(registry.proxy.passed() >= 300);
         registry
             .fixture
-            .says(0, "access explain corp:User1@example.com team-a/app", "groups: team-a")
+            .expect_output(0, "access explain corp:User1@example.com team-a/app", "groups: team-a")
             .await?;
-        registry.fixture.says(1, "access test corp:user1@example.com pull team-b/secret", "denied").await?;
+        registry
+            .fixture
+            .expect_output(1, "access test corp:user1@example.com pull team-b/secret", "denied")
+            .await?;
         ensure!(registry.audit("sso.changed").await?.len() == 50, "only a first login changes a user");
         registry.fixture.done()
     })
     .await;
 }
 
-fn rejected(response: &Answer, agent: &UserAgent, cause: &str) -> Result<()> {
+fn rejected(response: &Response, agent: &UserAgent, cause: &str) -> Result<()> {
     let is_rejected = response.status == 403 && text(response).contains(cause) && agent.cookies.is_empty();
     ensure!(
         is_rejected,
@@ -56,7 +59,7 @@ fn rejected(response: &Answer, agent: &UserAgent, cause: &str) -> Result<()> {
     Ok(())
 }
 
-async fn is_rejected(registry: &Registry, account: &str, cause: &str) -> Result<Answer> {
+async fn is_rejected(registry: &Registry, account: &str, cause: &str) -> Result<Response> {
     let mut agent = UserAgent::new(&registry.console)?;
     let response = agent.log_in(account).await?;
     rejected(&response, &agent, cause).map(|()| response)
@@ -85,7 +88,7 @@ async fn a_forged_or_replayed_callback_creates_no_session() {
             is_rejected(&registry, "alice", cause).await?;
         }
         registry.issuer.people(|people| people.forged.clear());
-        registry.fixture.says(0, "sso list", "no single sign-on users").await?;
+        registry.fixture.expect_output(0, "sso list", "no single sign-on users").await?;
 
         // Another person's callback must not log the victim in to that person's account.
         let (callback, mut replay, mut victim) =
@@ -118,14 +121,14 @@ async fn a_name_belongs_to_one_account_that_the_policy_knows() {
         let mut alice = registry.session("alice").await?;
         change("ann", "email", json!("Alice@example.com"));
         is_rejected(&registry, "ann", "belongs to another account").await?;
-        registry.fixture.says(0, "sso delete corp:alice@example.com", "deleted").await?;
+        registry.fixture.expect_output(0, "sso delete corp:alice@example.com", "deleted").await?;
         let mut ann = registry.session("ann").await?;
         ensure!(
             ann.has_session().await? && !alice.has_session().await?,
             "the old session belongs to the new user"
         );
 
-        registry.fixture.ends(0, "sso block alice@example.com").await?;
+        registry.fixture.expect_exit(0, "sso block alice@example.com").await?;
         change("ann", "email", json!("renamed@example.com"));
         is_rejected(&registry, "ann", "has blocked").await?;
 

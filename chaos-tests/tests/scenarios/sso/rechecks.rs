@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use chaos_tests::issuer::{Behaviour, UserAgent};
 use chaos_tests::report::scenario;
-use chaos_tests::test_cluster::{LIMIT, SOON};
+use chaos_tests::test_cluster::{LIMIT, WAIT_LIMIT};
 use chaos_tests::wait::until;
 use chaos_tests::{require, timing};
 use serde_json::json;
@@ -48,10 +48,13 @@ async fn offboarding() -> Result<()> {
         ensure!(bearer.manifest(APP, "v1").await?.status == 401);
     }
     ensure!(!session.has_session().await? && registry.state("ann").await? == "suspended");
-    registry.fixture.says(1, "access test corp:ann@example.com pull team-a/app", "is suspended").await?;
+    registry
+        .fixture
+        .expect_output(1, "access test corp:ann@example.com pull team-a/app", "is suspended")
+        .await?;
 
     // A new leader takes over the rechecks.
-    let leader = registry.fixture.cluster.leader(SOON).await?;
+    let leader = registry.fixture.cluster.leader(WAIT_LIMIT).await?;
     registry.fixture.cluster.nodes[leader].kill();
     registry.fixture.cluster.start_all().await?;
     registry.issuer.people(|people| people.put("ann", &["a"]));
@@ -59,7 +62,7 @@ async fn offboarding() -> Result<()> {
     ensure!(session.has_session().await? && registry.issuer.people(|people| people.reuses) == 0);
 
     let began = Instant::now();
-    registry.fixture.ends(0, "sso block ann@example.com").await?;
+    registry.fixture.expect_exit(0, "sso block ann@example.com").await?;
     timing::within("blocking", began.elapsed(), Duration::from_secs(1))?;
     ensure!(UserAgent::new(&registry.console)?.log_in("ann").await?.status == 403);
     for step in ["blocked", "unblocked and logged in"] {
@@ -70,7 +73,7 @@ async fn offboarding() -> Result<()> {
             !session.has_session().await? && bearers[0].manifest(APP, "v1").await?.status == 401,
             "{step}"
         );
-        registry.fixture.ends(0, "sso unblock ann@example.com").await?;
+        registry.fixture.expect_exit(0, "sso unblock ann@example.com").await?;
         registry.session("ann").await?;
     }
     let actions =
@@ -109,13 +112,13 @@ async fn outage() -> Result<()> {
         slowest,
         Duration::from_secs(1),
     )?;
-    until("the status warns", SOON, async || warns("did not respond").await).await?;
+    until("the status warns", WAIT_LIMIT, async || warns("did not respond").await).await?;
 
     registry.issuer.behave(Behaviour::Well);
     registry.issuer.close_connections();
     for error in [(429, "invalid_grant"), (500, "unknown_error"), (401, "invalid_client")] {
         registry.issuer.people(|people| people.refresh_error = Some(error));
-        until("the status names the error", SOON, async || warns(error.1).await).await?;
+        until("the status names the error", WAIT_LIMIT, async || warns(error.1).await).await?;
         registry.pull(("x", &pat), APP, 200).await?;
     }
     ensure!(registry.audit("sso.changed").await? == ["corp:alice@example.com created"]);
@@ -125,7 +128,7 @@ async fn outage() -> Result<()> {
     registry.until_pull(("x", &pat), APP, 401).await?;
     registry.issuer.people(|people| people.refresh_error = None);
     registry.until_pull(("x", &pat), APP, 200).await?;
-    until("the warning ends", SOON, async || Ok(!warns("sso_rechecks_failing").await?)).await?;
+    until("the warning ends", WAIT_LIMIT, async || Ok(!warns("sso_rechecks_failing").await?)).await?;
     registry.fixture.done()
 }
 
@@ -143,7 +146,7 @@ async fn access_ends_with_the_session_without_a_refresh_token_and_after_the_grac
         // The shorter times apply from the next login and the next recheck. A kill could lose a rotated token.
         let times = [("TROW_AUTH_SESSION_TTL", "3s"), ("TROW_AUTH_SSO_GRACE", "10s")];
         registry.issuer.behave(Behaviour::Down);
-        until("rechecks fail", SOON, async || {
+        until("rechecks fail", WAIT_LIMIT, async || {
             Ok(registry.fixture.json("cluster status").await?["warnings"][0].is_object())
         })
         .await?;
@@ -153,7 +156,7 @@ async fn access_ends_with_the_session_without_a_refresh_token_and_after_the_grac
         registry.fixture.cluster.nodes[0].kill();
         registry.issuer.behave(Behaviour::Well);
         registry.fixture.cluster.start_all().await?;
-        until("rechecks succeed", SOON, async || {
+        until("rechecks succeed", WAIT_LIMIT, async || {
             Ok(registry.fixture.json("cluster status").await?["warnings"][0].is_null())
         })
         .await?;
@@ -182,7 +185,7 @@ async fn a_late_response_does_not_lose_the_rotated_refresh_token() {
         let registry = Registry::start(1, "").await?;
         let (_, login) = registry.cli("alice").await?;
         registry.issuer.behave(Behaviour::Late(Duration::from_secs(15)));
-        until("the status warns", SOON, async || {
+        until("the status warns", WAIT_LIMIT, async || {
             Ok(registry.fixture.json("cluster status").await?["warnings"]
                 .to_string()
                 .contains("did not respond"))
@@ -216,14 +219,17 @@ async fn a_block_covers_every_name_of_a_person_and_an_unverified_address_suspend
         run(&ann, "robot create ci --can pull --repos team-a/app").await?;
         change("ann", "email", json!("new@example.com"));
         let (_, login) = registry.cli("ann").await?;
-        registry.fixture.says(0, "sso show new@example.com", "robot+team-a+ci").await?;
-        registry.fixture.says(0, "sso block ann@example.com", "also blocked corp:new@example.com").await?;
+        registry.fixture.expect_output(0, "sso show new@example.com", "robot+team-a+ci").await?;
+        registry
+            .fixture
+            .expect_output(0, "sso block ann@example.com", "also blocked corp:new@example.com")
+            .await?;
         registry.pull(("x", &login), APP, 401).await?;
         ensure!(is_blocked().await?);
 
         registry.set(&registry.policy().replace("corp", "keycloak")).await?;
         ensure!(is_blocked().await?, "renaming the provider lifts the block");
-        registry.fixture.ends(0, "sso unblock corp:new@example.com").await?;
+        registry.fixture.expect_exit(0, "sso unblock corp:new@example.com").await?;
         registry.session("ann").await?;
         registry.fixture.done()
     })

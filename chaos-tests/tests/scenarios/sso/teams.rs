@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
-use chaos_tests::test_cluster::{LIMIT, SOON};
+use chaos_tests::test_cluster::{LIMIT, WAIT_LIMIT};
 use chaos_tests::upstream::Upstream;
 use chaos_tests::wait::until;
 use futures::future::join_all;
@@ -22,7 +22,7 @@ async fn a_manager_reaches_only_the_accounts_and_repositories_of_the_team() {
 async fn boundaries() -> Result<()> {
     let registry = Registry::start(3, "").await?;
     let ((alice, login), (bob, _)) = (registry.cli("alice").await?, registry.cli("bob").await?);
-    registry.fixture.ends(0, "robot create ci --expires 1d").await?;
+    registry.fixture.expect_exit(0, "robot create ci --expires 1d").await?;
     let secret = run(&alice, "robot create ci --can push --repos team-a/app,team-a/web/**").await?;
     let other = run(&bob, "robot create ci --can pull --repos team-b/**").await?;
     for (repo, status) in [(APP, 201), ("team-a/web/x", 201), ("team-a/other", 403), ("team-b/secret", 403)] {
@@ -33,8 +33,11 @@ async fn boundaries() -> Result<()> {
     }
     registry.pull(("robot+team-b+ci", &other), "team-b/secret", 200).await?;
     registry.pull(("robot+team-b+ci", &secret), "public/base", 401).await?;
-    registry.fixture.says(0, "access who-can team-a/app", CI).await?;
-    registry.fixture.says(0, &format!("access test {CI} push team-a/app"), "own permissions").await?;
+    registry.fixture.expect_output(0, "access who-can team-a/app", CI).await?;
+    registry
+        .fixture
+        .expect_output(0, &format!("access test {CI} push team-a/app"), "own permissions")
+        .await?;
 
     for (arguments, cause) in [
         ("create x --can push --repos team-a/**", "does not manage team-a/release/**"),
@@ -109,12 +112,12 @@ async fn departures() -> Result<()> {
     );
 
     registry.issuer.people(|people| people.put("alice", &["staff"]));
-    until("the page asks for a rotation", SOON, async || {
+    until("the page asks for a rotation", WAIT_LIMIT, async || {
         Ok(text(&ann.get("teams/team-a").await?).contains("no longer manages"))
     })
     .await?;
-    registry.fixture.says(0, "sso show alice@example.com", CI).await?;
-    registry.fixture.says(0, "sso block alice@example.com", CI).await?;
+    registry.fixture.expect_output(0, "sso show alice@example.com", CI).await?;
+    registry.fixture.expect_output(0, "sso block alice@example.com", CI).await?;
     registry.pull((CI, &secret), APP, 200).await?;
     let rotate = format!("teams/team-a?do=rotate&account={}", CI.replace('+', "%2B"));
     ann.post_for(&rotate, "overlap=24h", "trow_robot_").await?;
@@ -130,7 +133,7 @@ async fn departures() -> Result<()> {
         .await?;
     ensure!(output.contains("lose their access") && output.contains(CI), "{output}");
     registry.pull((CI, &secret), APP, 403).await?;
-    registry.fixture.says(0, "robot list", "has no access").await?;
+    registry.fixture.expect_output(0, "robot list", "has no access").await?;
     registry.set(&registry.policy()).await?;
     registry.pull((CI, &secret), APP, 200).await?;
     registry.fixture.done()
@@ -157,8 +160,8 @@ async fn concurrent_requests_cannot_exceed_the_limit_of_a_scope() {
         }
         statuses.sort_unstable();
         ensure!(statuses == [[200; 100].as_slice(), &[409; 5]].concat(), "{statuses:?}");
-        registry.fixture.ends(0, "robot create ci --can pull --repos team-b/x").await?;
-        registry.fixture.ends(0, "robot delete team-a+ci0").await?;
+        registry.fixture.expect_exit(0, "robot create ci --can pull --repos team-b/x").await?;
+        registry.fixture.expect_exit(0, "robot delete team-a+ci0").await?;
         ensure!(create(200).await? == 200);
         registry.fixture.done()
     })

@@ -7,7 +7,7 @@ use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::issuer::{CLIENT_SECRET, UserAgent};
 use chaos_tests::report::scenario;
-use chaos_tests::test_cluster::{LIMIT, SOON, TestCluster};
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use chaos_tests::wait::until;
 use reqwest::Method;
 
@@ -64,7 +64,7 @@ async fn limits() -> Result<()> {
     registry.until_pull(("x", &brief), "team-a/app", 401).await?;
     ensure!(run(&alice, "token list").await?.contains("(expired)"));
 
-    registry.fixture.ends(0, "access revoke-sessions").await?;
+    registry.fixture.expect_exit(0, "access revoke-sessions").await?;
     registry.pull(("x", &login), "team-a/app", 401).await?;
     let bearer = with_bearer_token(&registry.client(2, ("x", &narrow)), "repository:team-a/app:pull").await?;
     ensure!(bearer.manifest("team-a/app", "v1").await?.status == 200);
@@ -106,12 +106,12 @@ async fn secrets() -> Result<()> {
     }
     // A secret that is pasted as the username must not be recorded either.
     old.pull((&pat, "wrong"), "team-a/app", 401).await?;
-    until("a recheck", SOON, async || Ok(old.issuer.people(|people| people.issued.len()) > 2)).await?;
+    until("a recheck", WAIT_LIMIT, async || Ok(old.issuer.people(|people| people.issued.len()) > 2)).await?;
     let backups = old.fixture.cluster.root().join("backups");
-    old.fixture.ends(0, &format!("backup {}", backups.display())).await?;
+    old.fixture.expect_exit(0, &format!("backup {}", backups.display())).await?;
     std::fs::write(
         old.fixture.cluster.root().join("audit.json"),
-        old.fixture.ends(0, "audit --output json").await?,
+        old.fixture.expect_exit(0, "audit --output json").await?,
     )?;
     let mut secrets = old.issuer.people(|people| people.issued.clone());
     secrets.extend([CLIENT_SECRET, &pat, &robot, &login].map(str::to_owned));
@@ -126,8 +126,8 @@ async fn secrets() -> Result<()> {
         ensure!(found.is_empty(), "{secret} is in {found:?}");
     }
 
-    new.ends(0, &format!("restore {}", backups.display())).await?;
-    new.cluster.healthy(SOON).await?;
+    new.expect_exit(0, &format!("restore {}", backups.display())).await?;
+    new.cluster.healthy(WAIT_LIMIT).await?;
     std::mem::replace(&mut old.fixture, new).done()?;
     for credentials in accounts {
         old.pull(credentials, "team-a/app", 200).await?;

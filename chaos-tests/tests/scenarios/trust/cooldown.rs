@@ -7,7 +7,7 @@ use axum::extract::Path;
 use axum::routing::get;
 use chaos_tests::report::scenario;
 use chaos_tests::scan::Artifact;
-use chaos_tests::test_cluster::{LIMIT, SOON};
+use chaos_tests::test_cluster::{LIMIT, WAIT_LIMIT};
 use chaos_tests::upstream::Upstream;
 use chaos_tests::wait::until;
 use serde_json::json;
@@ -43,10 +43,10 @@ async fn hub_api(digest: Digest) -> Result<String> {
 /// Checks that all running nodes serve `image` for the tag, and whether they warn of a cooldown.
 async fn serves(registry: &Registry, reference: &str, image: &Artifact, is_held: bool) -> Result<()> {
     for node in registry.running() {
-        let answer = registry.fixture.nodes[node].manifest(&format!("f/{REPO}"), reference).await?;
-        ensure!(answer.header("docker-content-digest") == Some(&image.digest.to_string()), "{answer:?}");
-        let warning = answer.header("warning").unwrap_or_default();
-        ensure!(warning.starts_with("299 - \"cooldown: sha256:") == is_held, "{answer:?}");
+        let response = registry.fixture.nodes[node].manifest(&format!("f/{REPO}"), reference).await?;
+        ensure!(response.header("docker-content-digest") == Some(&image.digest.to_string()), "{response:?}");
+        let warning = response.header("warning").unwrap_or_default();
+        ensure!(warning.starts_with("299 - \"cooldown: sha256:") == is_held, "{response:?}");
     }
     Ok(())
 }
@@ -76,15 +76,17 @@ async fn approvals(registry: &Registry, hub: &Upstream) -> Result<()> {
     // Docker Hub's date is for another digest.
     new.publish(hub, "acme/app", "2")?;
     for node in &fixture.nodes {
-        let answer = node.manifest(&format!("f/{REPO}"), "2").await?;
-        ensure!(answer.status == 403 && answer.code().as_deref() == Some("DENIED"), "{answer:?}");
+        let response = node.manifest(&format!("f/{REPO}"), "2").await?;
+        ensure!(response.status == 403 && response.code().as_deref() == Some("DENIED"), "{response:?}");
     }
     serves(registry, &new.digest.to_string(), &new, false).await?;
     for image in [&by_tag, &by_digest] {
         registry.expect("shop", image, Some(&format!("trow cooldown approve {by_digest}"))).await?;
         registry.expect("dev", image, None).await?;
     }
-    fixture.says(0, "audit --type admission.denied --output json", r#""denial":"in_cooldown""#).await?;
+    fixture
+        .expect_output(0, "audit --type admission.denied --output json", r#""denial":"in_cooldown""#)
+        .await?;
     let listed = fixture.json("cooldown list").await?;
     ensure!(
         listed["images"][0]["tag"] == "2" && listed["images"][0]["digest"] == json!(new.digest),
@@ -92,28 +94,32 @@ async fn approvals(registry: &Registry, hub: &Upstream) -> Result<()> {
     );
     registry.until_metric("trow_cooldown_digests").await?;
 
-    fixture.says(1, &format!("cooldown approve {by_tag} --reason fix"), "has no digest").await?;
-    fixture.ends(0, &format!("cooldown approve {by_digest} --reason SEC-7")).await?;
+    fixture.expect_output(1, &format!("cooldown approve {by_tag} --reason fix"), "has no digest").await?;
+    fixture.expect_exit(0, &format!("cooldown approve {by_digest} --reason SEC-7")).await?;
     serves(registry, "2", &new, false).await?;
     registry.expect("bank", &by_tag, None).await?;
-    fixture.says(0, "cooldown list", "SEC-7").await?;
-    fixture.says(0, "audit --type cooldown.changed --output json", "SEC-7").await?;
-    fixture.ends(0, &format!("cooldown revoke {by_digest}")).await?;
+    fixture.expect_output(0, "cooldown list", "SEC-7").await?;
+    fixture.expect_output(0, "audit --type cooldown.changed --output json", "SEC-7").await?;
+    fixture.expect_exit(0, &format!("cooldown revoke {by_digest}")).await?;
     registry.expect("shop", &by_tag, Some("minimumReleaseAge \"3d\"")).await?;
     registry.set_policy(&policy("5d")).await?;
     registry.expect("shop", &by_tag, Some("minimumReleaseAge \"5d\"")).await?;
     ensure!(registry.set_policy(&policy("4d")).await?.contains(&format!("such as {by_tag}")));
     fixture
-        .says(1, &format!("cooldown approve trow.test/f/{by_digest} --reason fix"), "upstream's name")
+        .expect_output(
+            1,
+            &format!("cooldown approve trow.test/f/{by_digest} --reason fix"),
+            "upstream's name",
+        )
         .await?;
-    fixture.says(1, &format!("cooldown revoke {by_digest}"), "is not approved").await?;
+    fixture.expect_output(1, &format!("cooldown revoke {by_digest}"), "is not approved").await?;
 
     // Pushed and imported images have no cooldown.
     new.push(&fixture.nodes[0], "own", "1").await?;
     registry.expect("bank", &format!("{}/own:1", fixture.cluster.nodes[0].client), None).await?;
     let dir = tempfile::tempdir()?;
     new.write_layout(dir.path(), "docker.io/acme/imported:1")?;
-    fixture.ends(0, &format!("import {} --upstream", dir.path().display())).await?;
+    fixture.expect_exit(0, &format!("import {} --upstream", dir.path().display())).await?;
     registry.expect("bank", "acme/imported:1", None).await
 }
 
@@ -129,27 +135,33 @@ async fn withdrawal_after_advancing(registry: &Registry, hub: &Upstream) -> Resu
     early.publish(hub, "acme/app", "3")?;
     serves(registry, "3", &early, false).await?;
     hub.remove_tag("acme/app", "3");
-    until("it is marked", SOON, async || Ok(registry.expect("bank", &by_tag, removed).await.is_ok())).await?;
-    registry.set_policy(&policy("1s")).await?;
-    until("it is old enough", SOON, async || Ok(is_admitted(&format!("{REPO}@{}", early.digest)).await))
+    until("it is marked", WAIT_LIMIT, async || Ok(registry.expect("bank", &by_tag, removed).await.is_ok()))
         .await?;
+    registry.set_policy(&policy("1s")).await?;
+    until(
+        "it is old enough",
+        WAIT_LIMIT,
+        async || Ok(is_admitted(&format!("{REPO}@{}", early.digest)).await),
+    )
+    .await?;
     registry.expect("bank", &format!("{by_tag}@{}", early.digest), removed).await?;
     registry.expect("shop", &by_tag, None).await?;
     serves(registry, "3", &early, false).await?;
     early.publish(hub, "acme/app", "3")?;
     let pinned = format!("{by_tag}@{}", early.digest);
-    until("the mark is removed", SOON, async || Ok(is_admitted(&pinned).await)).await.map(drop)
+    until("the mark is removed", WAIT_LIMIT, async || Ok(is_admitted(&pinned).await)).await.map(drop)
 }
 
 async fn withdrawal(registry: &mut Registry, hub: &Upstream, old: &Artifact) -> Result<()> {
     let (bad, fixed) = (release("bad")?, release("fixed")?);
     bad.publish(hub, "acme/app", "1")?;
-    until("the tag is held back", SOON, async || Ok(serves(registry, "1", old, true).await.is_ok())).await?;
-    registry.fixture.says(0, "cooldown list", &format!("{:.19}, ", old.digest.to_string())).await?;
+    until("the tag is held back", WAIT_LIMIT, async || Ok(serves(registry, "1", old, true).await.is_ok()))
+        .await?;
+    registry.fixture.expect_output(0, "cooldown list", &format!("{:.19}, ", old.digest.to_string())).await?;
     registry.expect("shop", &format!("{REPO}:1"), None).await?;
     registry
         .fixture
-        .says(0, &format!("policy explain {REPO}:1"), &format!("held back  {}", bad.digest))
+        .expect_output(0, &format!("policy explain {REPO}:1"), &format!("held back  {}", bad.digest))
         .await?;
     registry.expect("shop", &format!("{REPO}:1@{}", bad.digest), Some("minimumReleaseAge")).await?;
 
@@ -157,7 +169,7 @@ async fn withdrawal(registry: &mut Registry, hub: &Upstream, old: &Artifact) -> 
     registry.set_policy(&policy("2s")).await?;
     let has_ended =
         async || Ok(registry.denial(0, "shop", &format!("{REPO}@{}", bad.digest)).await?.is_none());
-    until("the withdrawn release's cooldown ends", SOON, has_ended).await?;
+    until("the withdrawn release's cooldown ends", WAIT_LIMIT, has_ended).await?;
     registry.fixture.cluster.nodes[2].kill();
     serves(registry, "1", old, false).await?;
     registry.fixture.cluster.nodes.iter_mut().for_each(|node| node.kill());
@@ -165,7 +177,8 @@ async fn withdrawal(registry: &mut Registry, hub: &Upstream, old: &Artifact) -> 
     serves(registry, "1", old, false).await?;
 
     fixed.publish(hub, "acme/app", "1")?;
-    until("the tag advances", SOON, async || Ok(serves(registry, "1", &fixed, false).await.is_ok())).await?;
+    until("the tag advances", WAIT_LIMIT, async || Ok(serves(registry, "1", &fixed, false).await.is_ok()))
+        .await?;
     registry.expect("shop", &format!("{REPO}:1"), None).await?;
     registry.expect("bank", &format!("{REPO}:1"), Some("minimumReleaseAge \"21d\"")).await
 }

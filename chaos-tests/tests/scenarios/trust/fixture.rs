@@ -2,9 +2,9 @@
 
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
-use chaos_tests::test_cluster::{SOON, TestCluster};
+use chaos_tests::test_cluster::{TestCluster, WAIT_LIMIT};
 use chaos_tests::wait::until;
-use chaos_tests::webhook::Verdict;
+use chaos_tests::webhook::Decision;
 use serde_json::json;
 
 use crate::released::review::{self, Hooks};
@@ -29,7 +29,7 @@ impl Registry {
     pub async fn set_policy(&self, policy: &str) -> Result<String> {
         let file = self.fixture.cluster.root().join("policy.yaml");
         std::fs::write(&file, policy)?;
-        self.fixture.ends(0, &format!("policy set {}", file.display())).await
+        self.fixture.expect_exit(0, &format!("policy set {}", file.display())).await
     }
 
     /// Returns why a node denies a Pod with this image, if it does.
@@ -41,8 +41,8 @@ impl Registry {
         let review =
             json!({ "apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": request });
         Ok(match self.hooks.nodes[node].validate(&review).await? {
-            Verdict::Allowed => None,
-            Verdict::Denied(why) => Some(why),
+            Decision::Allowed => None,
+            Decision::Denied(why) => Some(why),
         })
     }
 
@@ -62,14 +62,14 @@ impl Registry {
     /// Waits until a series is above zero on the first node.
     pub async fn until_metric(&self, series: &str) -> Result<()> {
         let (http, url) = (
-            chaos_tests::client::http(SOON),
+            chaos_tests::client::http(WAIT_LIMIT),
             format!("http://{}/metrics", self.fixture.cluster.nodes[0].ops),
         );
         let is_positive = async || {
             let page = http.get(&url).send().await?.text().await?;
             Ok(page.lines().any(|line| line.strip_prefix(series).is_some_and(|value| value != " 0")))
         };
-        until(series, SOON, is_positive).await.map(drop)
+        until(series, WAIT_LIMIT, is_positive).await.map(drop)
     }
 
     /// Returns the indexes of the running nodes.

@@ -6,9 +6,9 @@ use anyhow::{Result, ensure};
 use chaos_tests::report::scenario;
 use chaos_tests::scan::Artifact;
 use chaos_tests::sigstore::{self, Attachment, ISSUER, PROVENANCE, SIGNATURE, Signing, Sigstore, WORKFLOW};
-use chaos_tests::test_cluster::{LIMIT, SOON};
+use chaos_tests::test_cluster::{LIMIT, WAIT_LIMIT};
 use chaos_tests::tool::Tool;
-use chaos_tests::upstream::{Hold, Rule, Twist, Upstream};
+use chaos_tests::upstream::{Effect, Hold, Rule, Upstream};
 use chaos_tests::wait::until;
 use chaos_tests::{require, timing};
 use trow_raft_types::Digest;
@@ -28,7 +28,7 @@ fn policy(comment: &str, rest: &str) -> String {
 async fn import_root(registry: &Registry, sigstore: &Sigstore) -> Result<String> {
     let file = registry.fixture.cluster.root().join("trusted_root.json");
     std::fs::write(&file, sigstore.root().to_string())?;
-    registry.fixture.ends(0, &format!("trust-root import test {}", file.display())).await?;
+    registry.fixture.expect_exit(0, &format!("trust-root import test {}", file.display())).await?;
     Ok(file.display().to_string())
 }
 
@@ -76,31 +76,38 @@ async fn only_images_from_the_workflow_run_also_during_an_outage_and_in_an_air_g
         ensure!(registry.set_policy(&policy("first", "")).await?.contains("trust root test does not exist"));
         registry.expect("shop", &new, Some("trust root test does not exist")).await?;
         import_root(&registry, &sigstore).await?;
-        fixture.says(0, "audit --type trust-root.changed", "imported").await?;
+        fixture.expect_output(0, "audit --type trust-root.changed", "imported").await?;
         for (image, denied_with) in [(&new, None), (&old, None), (&other, NOT_SIGNED)] {
             registry.expect("shop", image, denied_with).await?;
         }
         let signer =
             format!("valid, but matches no identity: issuer=\"{ISSUER}\" subject=\"{}\"", branch.subject);
-        fixture.says(0, &format!("policy explain {other}"), &signer).await?;
+        fixture.expect_output(0, &format!("policy explain {other}"), &signer).await?;
         fixture
-            .says(0, &format!("policy explain {new}"), &format!("valid, by release: type=\"{PROVENANCE}\""))
+            .expect_output(
+                0,
+                &format!("policy explain {new}"),
+                &format!("valid, by release: type=\"{PROVENANCE}\""),
+            )
             .await?;
         registry.until_metric("trow_signature_verifications_total{result=\"signed\"}").await?;
 
         let (layout, root) =
             (fixture.cluster.root().join("layout"), fixture.cluster.root().join("exported.json"));
         fixture
-            .ends(0, &format!("export f/{REPO}:new f/{REPO}:old f/{REPO}:other --to {}", layout.display()))
+            .expect_exit(
+                0,
+                &format!("export f/{REPO}:new f/{REPO}:old f/{REPO}:other --to {}", layout.display()),
+            )
             .await?;
-        fixture.ends(0, &format!("trust-root export test {}", root.display())).await?;
+        fixture.expect_exit(0, &format!("trust-root export test {}", root.display())).await?;
 
-        ghcr.rule(Rule::new(Twist::Silent(Hold::default())));
+        ghcr.rule(Rule::new(Effect::Silent(Hold::default())));
         registry.set_policy(&policy("clears the results", "")).await?;
         let gap = async {
             let gap = Registry::start(1, &ghcr.settings("ghcr.io")).await?;
-            gap.fixture.ends(0, &format!("import {} --upstream", layout.display())).await?;
-            gap.fixture.ends(0, &format!("trust-root import test {}", root.display())).await?;
+            gap.fixture.expect_exit(0, &format!("import {} --upstream", layout.display())).await?;
+            gap.fixture.expect_exit(0, &format!("trust-root import test {}", root.display())).await?;
             gap.set_policy(&policy("gap", "")).await?;
             during_outage(&gap, [&new, &old], &other).await?;
             gap.fixture.done()
@@ -110,9 +117,9 @@ async fn only_images_from_the_workflow_run_also_during_an_outage_and_in_an_air_g
         registry.set_policy(&policy("", ", attestations: [{type: provenance, signedBy: [release]}]")).await?;
         registry.expect("shop", &new, None).await?;
         registry.until_metric("trow_trust_root_age_seconds{root=\"test\"}").await?;
-        fixture.says(0, "trust-root delete test", "the image policy uses test").await?;
-        fixture.says(0, "cluster status", "trust root test, which does not exist").await?;
-        fixture.says(1, "trust-root delete sigstore", "is built in").await?;
+        fixture.expect_output(0, "trust-root delete test", "the image policy uses test").await?;
+        fixture.expect_output(0, "cluster status", "trust root test, which does not exist").await?;
+        fixture.expect_output(1, "trust-root delete sigstore", "is built in").await?;
         registry.fixture.done()
     })
     .await;
@@ -208,8 +215,8 @@ async fn a_review_of_a_verified_image_is_fast_on_every_node() {
             images.push(image);
         }
         let last = format!("inspect {}", images[images.len() - 1].split_once('/').unwrap_or_default().1);
-        until("the result is stored", SOON, async || {
-            Ok(registry.fixture.says(0, &last, "release").await.is_ok())
+        until("the result is stored", WAIT_LIMIT, async || {
+            Ok(registry.fixture.expect_output(0, &last, "release").await.is_ok())
         })
         .await?;
         let mut times = Vec::new();

@@ -65,11 +65,11 @@ struct Repository {
 
 /// All repositories.
 #[derive(Debug, Default)]
-pub(super) struct Shelf {
+pub(super) struct Storage {
     repositories: BTreeMap<String, Repository>,
 }
 
-impl Shelf {
+impl Storage {
     fn repository(&mut self, repo: &str) -> &mut Repository {
         self.repositories.entry(repo.to_owned()).or_default()
     }

@@ -10,11 +10,11 @@ use super::{FOUNDERS, KEPT, MACHINES, Machine, Testbed};
 use crate::binary;
 use crate::client::Client;
 use crate::cluster::{Cluster, Plan};
-use crate::disk::{Disk, Room};
+use crate::disk::{Disk, MountNamespace};
 use crate::image::{Image, MANIFEST};
 use crate::link::Link;
-use crate::release::shelf::Shelf;
-use crate::release::{Class, PATIENCE, clock};
+use crate::release::inventory::Inventory;
+use crate::release::{Class, WAIT_LIMIT, clock};
 use crate::wait::until_ok;
 
 const DISK: u64 = 256 << 20;
@@ -55,7 +55,8 @@ impl Testbed {
     /// A settled cluster.
     pub(in crate::release) async fn found(setup: Setup) -> Result<Testbed> {
         let config = [CONFIG, if setup == Setup::DefaultGrace { "" } else { SHORT_GRACE }].concat();
-        let (mut cluster, room) = (Cluster::prepare(Plan::of(FOUNDERS).config(&config)).await?, Room::new()?);
+        let (mut cluster, namespace) =
+            (Cluster::prepare(Plan::of(FOUNDERS).config(&config)).await?, MountNamespace::new()?);
         for _ in FOUNDERS..MACHINES {
             cluster.add()?;
         }
@@ -82,9 +83,11 @@ impl Testbed {
             node.env.push(("TROW_CLUSTER_LEVEL_DELAY".to_owned(), "3s".to_owned()));
             let (image, clock) =
                 (root.join(format!("{}.img", node.name)), root.join(format!("{}.clock", node.name)));
-            let disk = Disk::with_flags(&room, &image, DISK, &node.data_dir, &["-b", "4096", "-N", "4096"])?;
-            node.command = [room.enter(), clock::prefix(&clock)?, std::mem::take(&mut node.command)].concat();
-            node.data_dir = room.seen(&node.data_dir);
+            let disk =
+                Disk::with_flags(&namespace, &image, DISK, &node.data_dir, &["-b", "4096", "-N", "4096"])?;
+            node.command =
+                [namespace.enter(), clock::prefix(&clock)?, std::mem::take(&mut node.command)].concat();
+            node.data_dir = namespace.seen(&node.data_dir);
             let (client, ops) =
                 (node.client().within(REQUEST), Client::new(&node.name, &node.ops).within(REQUEST));
             machines.push(Machine {
@@ -105,26 +108,26 @@ impl Testbed {
         let authorization = format!("Bearer {}", std::fs::read_to_string(&cluster.admin.token_file)?.trim());
         let mut testbed = Testbed {
             cluster,
-            room,
+            namespace,
             machines,
             links,
             members: BTreeMap::new(),
             old,
             layers: Image::random(&[270_000; 20]),
             canary: Image::random(&[]),
-            shelf: Shelf::default(),
+            inventory: Inventory::default(),
             authorization,
             surprises: Vec::new(),
         };
         (0..FOUNDERS).try_for_each(|node| testbed.start(node))?;
-        testbed.cluster.healthy(PATIENCE).await?;
+        testbed.cluster.healthy(WAIT_LIMIT).await?;
         tokio::try_join!(
             testbed.push(1, KEPT, "layers", &testbed.layers),
             testbed.push(1, KEPT, "canary", &testbed.canary)
         )?;
-        testbed.cluster.settled(PATIENCE).await?;
+        testbed.cluster.settled(WAIT_LIMIT).await?;
         testbed.members = testbed
-            .members_of(&until_ok("it has a status", PATIENCE, async || testbed.status(1).await).await?)?;
+            .members_of(&until_ok("it has a status", WAIT_LIMIT, async || testbed.status(1).await).await?)?;
         ensure!(testbed.members.len() == FOUNDERS, "it is settled with the members {:?}", testbed.members);
         Ok(testbed)
     }
@@ -137,13 +140,13 @@ impl Testbed {
         tag: &str,
         image: &Image,
     ) -> Result<()> {
-        let client = &self.cluster.nodes[node].client().within(PATIENCE / 4);
-        until_ok("a push is accepted", PATIENCE, async || {
+        let client = &self.cluster.nodes[node].client().within(WAIT_LIMIT / 4);
+        until_ok("a push is accepted", WAIT_LIMIT, async || {
             let blobs = image.blobs.iter().map(|(digest, content)| client.push_blob(repo, *content, digest));
             // If one of them was not taken, the manifest is not either.
             join_all(blobs).await;
-            let answer = client.put_manifest(repo, tag, MANIFEST, image.manifest.clone()).await?;
-            ensure!(answer.status == 201, "{answer}");
+            let response = client.put_manifest(repo, tag, MANIFEST, image.manifest.clone()).await?;
+            ensure!(response.status == 201, "{response}");
             Ok(())
         })
         .await

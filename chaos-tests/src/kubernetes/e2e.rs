@@ -10,45 +10,45 @@ use anyhow::{Context, Result, ensure};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::Kubernetes;
-use super::place::{Place, programs};
+use super::local_cluster::{LocalCluster, bin_dir};
 use crate::binary;
 use crate::report::{scenario, scenario_alone};
 use crate::require;
 
 /// In the second process, the cluster's folder.
-const PLACE: &str = "TROW_STORY_PLACE";
+const CLUSTER_DIR: &str = "TROW_E2E_CLUSTER_DIR";
 /// For starting the cluster, and for ending it.
-const AROUND: Duration = Duration::from_secs(120);
+const CLUSTER_OVERHEAD: Duration = Duration::from_secs(120);
 
 /// Tells a story about so many machines, which takes no longer than `limit`. Its name is that of the test that calls this.
 ///
 /// # Panics
 /// It does not end well.
-pub async fn story(machines: usize, limit: Duration, run: impl AsyncFnOnce(Kubernetes) -> Result<()>) {
+pub async fn e2e(machines: usize, limit: Duration, run: impl AsyncFnOnce(Kubernetes) -> Result<()>) {
     let test = std::thread::current().name().expect("a test has a thread of its name").to_owned();
     let name = test.rsplit("::").next().unwrap_or_default().to_owned();
-    if let Some(place) = env::var_os(PLACE).map(PathBuf::from) {
-        is_inside(&place).expect("this process must not reach anything but the cluster");
-        let told = async {
-            let kubernetes = Kubernetes::of(&place, &name)?;
-            kubernetes.services_by("node-1").await?;
+    if let Some(cluster) = env::var_os(CLUSTER_DIR).map(PathBuf::from) {
+        is_inside(&cluster).expect("this process must not reach anything but the cluster");
+        let result = async {
+            let kubernetes = Kubernetes::of(&cluster, &name)?;
+            kubernetes.route_services_via("node-1").await?;
             run(kubernetes).await
         };
-        return scenario(&name, limit, told).await;
+        return scenario(&name, limit, result).await;
     }
     if !can_run() {
         return;
     }
     let around = async {
-        let place = Place::start(machines).await?;
-        let told = begin(&place, &test).await;
-        if told.is_err() {
-            place.keep_logs(&name).await;
+        let cluster = LocalCluster::start(machines).await?;
+        let result = begin(&cluster, &test).await;
+        if result.is_err() {
+            cluster.keep_logs(&name).await;
         }
-        told
+        result
     };
     // All tests of a clone have one folder for their cluster.
-    scenario_alone(&format!("{name}, with its cluster"), limit + AROUND, around).await;
+    scenario_alone(&format!("{name}, with its cluster"), limit + CLUSTER_OVERHEAD, around).await;
 }
 
 /// Says `not run` where Kubernetes cannot be started.
@@ -60,7 +60,7 @@ fn can_run() -> bool {
     if !require::kubernetes_host() {
         return false;
     }
-    if !programs().join("built").is_file() {
+    if !bin_dir().join("built").is_file() {
         require::not_run("Kubernetes is not installed");
         return false;
     }
@@ -68,10 +68,10 @@ fn can_run() -> bool {
 }
 
 /// Runs this test again in the cluster's network, and passes on what it prints.
-async fn begin(place: &Place, test: &str) -> Result<()> {
-    let mut command = place.command(&env::current_exe()?)?;
+async fn begin(cluster: &LocalCluster, test: &str) -> Result<()> {
+    let mut command = cluster.command(&env::current_exe()?)?;
     command.args([test, "--exact", "--nocapture"]);
-    command.env(PLACE, &place.dir).env("TROW_BIN", binary::trow());
+    command.env(CLUSTER_DIR, &cluster.dir).env("TROW_BIN", binary::trow());
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = command
         .process_group(crate::cleanup::group())
@@ -91,7 +91,7 @@ async fn begin(place: &Place, test: &str) -> Result<()> {
     };
     let keep_logs = async {
         loop {
-            place.link_logs();
+            cluster.link_logs();
             tokio::time::sleep(Duration::from_secs(2)).await;
         }
     };
@@ -101,15 +101,15 @@ async fn begin(place: &Place, test: &str) -> Result<()> {
     }
     let status = child.wait().await?;
     ensure!(ran, "{test} was not found when this program was started again");
-    ensure!(status.success(), "the story failed, see above");
+    ensure!(status.success(), "the test failed, see above");
     Ok(())
 }
 
 /// That this process is in the network of the cluster.
-fn is_inside(place: &Path) -> Result<()> {
-    let pid = std::fs::read_to_string(place.join("pid"))?;
+fn is_inside(cluster: &Path) -> Result<()> {
+    let pid = std::fs::read_to_string(cluster.join("pid"))?;
     let network =
         |of: &str| Ok::<_, std::io::Error>(std::fs::metadata(format!("/proc/{of}/ns/net"))?.st_ino());
-    ensure!(network("self")? == network(pid.trim())?, "{PLACE} is set in another network");
+    ensure!(network("self")? == network(pid.trim())?, "{CLUSTER_DIR} is set in another network");
     Ok(())
 }

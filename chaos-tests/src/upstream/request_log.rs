@@ -25,7 +25,7 @@ pub enum Kind {
 
 /// One request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct LoggedRequest {
     /// `GET`, `HEAD`.
     pub method: String,
     /// What it is about.
@@ -44,14 +44,14 @@ pub struct Seen {
     pub status: Option<u16>,
 }
 
-impl Seen {
+impl LoggedRequest {
     /// The path, without the query.
     pub fn path(&self) -> &str {
         self.target.split('?').next().unwrap_or_default()
     }
 }
 
-impl fmt::Display for Seen {
+impl fmt::Display for LoggedRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.method, self.target)?;
         if let Some(range) = &self.range {
@@ -63,17 +63,17 @@ impl fmt::Display for Seen {
 
 /// All of them.
 #[derive(Debug, Default)]
-pub(super) struct Book {
-    pub(super) seen: Vec<Seen>,
+pub(super) struct RequestLog {
+    pub(super) seen: Vec<LoggedRequest>,
     /// Requests before the last time that everything was forgotten.
     forgotten: usize,
     now: usize,
     pub(super) most: usize,
 }
 
-impl Book {
+impl RequestLog {
     /// A request began; its number.
-    pub(super) fn begin(&mut self, seen: Seen) -> usize {
+    pub(super) fn begin(&mut self, seen: LoggedRequest) -> usize {
         self.seen.push(seen);
         self.now += 1;
         self.most = self.most.max(self.now);

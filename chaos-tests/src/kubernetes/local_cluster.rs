@@ -16,7 +16,7 @@ pub const IMAGE: &str = concat!("ghcr.io/trow-registry/trow:", env!("CARGO_PKG_V
 
 /// A running cluster. It ends when it is dropped or the test is killed.
 #[derive(Debug)]
-pub struct Place {
+pub struct LocalCluster {
     /// The folder with all that it writes.
     pub dir: PathBuf,
     _down: Cleanup,
@@ -27,7 +27,7 @@ fn scripts() -> PathBuf {
 }
 
 /// Where `build.sh` puts the programs of Kubernetes.
-pub fn programs() -> PathBuf {
+pub fn bin_dir() -> PathBuf {
     env::var_os("TROW_KUBERNETES_BIN").map_or_else(|| PathBuf::from("/tmp/k8s-bin"), PathBuf::from)
 }
 
@@ -58,7 +58,7 @@ pub async fn make_image(program: &Path, archive: &Path, name: &str) -> Result<()
     finished(Command::new(script).arg(program).arg(archive).arg(name)).await.map(drop)
 }
 
-impl Place {
+impl LocalCluster {
     /// Starts so many machines, which have Trow's image.
     ///
     /// # Errors
@@ -68,14 +68,15 @@ impl Place {
         let clone = hex(env!("CARGO_MANIFEST_DIR"));
         let dir = env::temp_dir().join(format!("trow-kubernetes-{clone}")).display().to_string();
         let down = scripts().join("down.sh").display().to_string();
-        let place = Place { dir: PathBuf::from(&dir), _down: Cleanup::new(r#""$1" "$2""#, &[&down, &dir])? };
+        let cluster =
+            LocalCluster { dir: PathBuf::from(&dir), _down: Cleanup::new(r#""$1" "$2""#, &[&down, &dir])? };
         script("down.sh", &[&dir]).await?;
-        let programs = programs().display().to_string();
-        script("up.sh", &["0", &dir, &programs]).await.context("start the control plane")?;
+        let bin_dir = bin_dir().display().to_string();
+        script("up.sh", &["0", &dir, &bin_dir]).await.context("start the control plane")?;
         // Machines take what lies there when they start.
-        make_image(&binary::trow(), &place.dir.join("images/trow.tar"), IMAGE).await?;
-        script("up.sh", &[&machines.to_string(), &dir, &programs]).await.context("start the machines")?;
-        Ok(place)
+        make_image(&binary::trow(), &cluster.dir.join("images/trow.tar"), IMAGE).await?;
+        script("up.sh", &[&machines.to_string(), &dir, &bin_dir]).await.context("start the machines")?;
+        Ok(cluster)
     }
 
     /// A program in the cluster's network, with all else as it is here.
@@ -88,7 +89,7 @@ impl Place {
         command.arg(format!("--net=/proc/{}/ns/net", pid.trim())).arg(program);
         command.env("KUBECONFIG", self.dir.join("etc/kubernetes/admin.conf"));
         let path = env::var_os("PATH").unwrap_or_default();
-        let path = std::iter::once(programs()).chain(env::split_paths(&path));
+        let path = std::iter::once(bin_dir()).chain(env::split_paths(&path));
         command.env("PATH", env::join_paths(path).context("PATH")?);
         Ok(command)
     }
@@ -110,9 +111,9 @@ impl Place {
     }
 
     /// Keeps the logs of machines and Pods, and says where.
-    pub async fn keep_logs(&self, story: &str) {
+    pub async fn keep_logs(&self, test_name: &str) {
         let reports = env::var_os("TROW_REPORT_DIR").map_or_else(env::temp_dir, PathBuf::from);
-        let kept = reports.join(format!("kubernetes-{story}"));
+        let kept = reports.join(format!("kubernetes-{test_name}"));
         let _ = std::fs::remove_dir_all(&kept);
         if std::fs::create_dir_all(&kept).is_err() {
             return;
@@ -125,7 +126,7 @@ impl Place {
             ("events", "get events -A --sort-by=.metadata.creationTimestamp"),
             ("pods", "describe pods -A"),
         ] {
-            let Ok(mut command) = self.command(&programs().join("kubectl")) else { continue };
+            let Ok(mut command) = self.command(&bin_dir().join("kubectl")) else { continue };
             let said = finished(command.args(words.split(' '))).await;
             let said = said.unwrap_or_else(|why| format!("{why:#}"));
             let _ = std::fs::write(kept.join(name).with_extension("txt"), said);
@@ -143,7 +144,7 @@ impl Place {
                 let _ = finished(Command::new("cp").arg("-r").arg(logs).arg(to)).await;
             }
         }
-        eprintln!("{story}: the logs of machines and Pods are kept in {}", kept.display());
+        eprintln!("{test_name}: the logs of machines and Pods are kept in {}", kept.display());
     }
 }
 

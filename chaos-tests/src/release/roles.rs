@@ -11,7 +11,7 @@ use super::Class;
 
 /// The faults of a round with their nodes.
 #[derive(Debug)]
-pub(super) struct Cast {
+pub(super) struct Roles {
     /// What strikes before the clients begin, in order.
     pub early: Vec<(Class, usize)>,
     /// What strikes while they work, in order.
@@ -30,8 +30,8 @@ pub(super) struct Nodes<'a> {
     pub spare: Option<usize>,
 }
 
-impl Cast {
-    pub(super) fn of(classes: &[Class], nodes: Nodes, rng: &mut StdRng) -> Cast {
+impl Roles {
+    pub(super) fn of(classes: &[Class], nodes: Nodes, rng: &mut StdRng) -> Roles {
         let mut order = classes.to_vec();
         order.shuffle(rng);
         order.sort_by_key(|class| class.rank());
@@ -39,29 +39,29 @@ impl Cast {
             nodes.members.iter().copied().filter(|node| Some(*node) != nodes.old).collect();
         let mut free = present.clone();
         free.shuffle(rng);
-        let mut cast: Vec<(Class, usize)> = Vec::new();
+        let mut roles: Vec<(Class, usize)> = Vec::new();
         for class in order.iter().copied().filter(|class| class.takes_node()) {
             let node = if class == Class::Upgrade { nodes.old } else { free.pop() };
-            cast.push((class, node.expect("the plan has a node for each")));
+            roles.push((class, node.expect("the plan has a node for each")));
         }
         let doomed: Vec<usize> =
-            cast.iter().filter(|(class, _)| class.ends_member()).map(|(_, node)| *node).collect();
+            roles.iter().filter(|(class, _)| class.ends_member()).map(|(_, node)| *node).collect();
         let staying: Vec<usize> = present.into_iter().filter(|node| !doomed.contains(node)).collect();
         let mut sharing: Vec<Class> = order.iter().copied().filter(|class| !class.takes_node()).collect();
         // It has the most rivals, so it chooses first.
         sharing.sort_by_key(|class| *class != Class::ReadErrors);
         for class in sharing {
             let is_free =
-                |node: &usize| !cast.iter().any(|(other, taken)| taken == node && are_rivals(class, *other));
+                |node: &usize| !roles.iter().any(|(other, taken)| taken == node && are_rivals(class, *other));
             let choice: Vec<usize> = staying.iter().copied().filter(is_free).collect();
             let node = if class == Class::Join { nodes.spare } else { choice.choose(rng).copied() };
-            cast.push((class, node.expect("two members stay, and the plan has a spare one")));
+            roles.push((class, node.expect("two members stay, and the plan has a spare one")));
         }
-        cast.sort_by_key(|(class, _)| order.iter().position(|other| other == class));
+        roles.sort_by_key(|(class, _)| order.iter().position(|other| other == class));
 
-        let losses: Vec<usize> = (0..cast.len()).filter(|at| cast[*at].0.loses_disk()).collect();
+        let losses: Vec<usize> = (0..roles.len()).filter(|at| roles[*at].0.loses_disk()).collect();
         // Corrupt metadata or a corrupt log may cost the disk long after the fault, when the clients have started.
-        let delay = |at: usize| match cast[at].0 {
+        let delay = |at: usize| match roles[at].0 {
             Class::DamagedState => 2,
             Class::LogBitFlip => 1,
             _ => 0,
@@ -71,12 +71,12 @@ impl Cast {
             [one, other] => Some(std::cmp::min_by_key(one, other, |at| delay(*at))),
             _ => None,
         };
-        let lost_early = early.map(|at| cast.remove(at));
+        let lost_early = early.map(|at| roles.remove(at));
         // `trow gc run --now` would interrupt pushes, and the backup of the round would block it.
         let (mut early, later): (Vec<_>, Vec<_>) =
-            cast.into_iter().partition(|(class, _)| *class == Class::ZeroFreeSpace);
+            roles.into_iter().partition(|(class, _)| *class == Class::ZeroFreeSpace);
         early.extend(lost_early);
-        Cast { early, later, doomed }
+        Roles { early, later, doomed }
     }
 }
 
@@ -99,9 +99,9 @@ mod tests {
         let nodes = Nodes { members: &[0, 1, 2, 3, 4], old: None, spare: Some(5) };
         for seed in 0..50 {
             let classes = [Class::Remove, Class::DamagedState, Class::Kill, Class::DamagedBlob];
-            let cast = Cast::of(&classes, nodes, &mut StdRng::seed_from_u64(seed));
-            assert!(matches!(cast.early[..], [(Class::Remove, _)]), "{cast:?}");
-            let on_doomed = cast.later.iter().filter(|(_, node)| cast.doomed.contains(node));
+            let roles = Roles::of(&classes, nodes, &mut StdRng::seed_from_u64(seed));
+            assert!(matches!(roles.early[..], [(Class::Remove, _)]), "{roles:?}");
+            let on_doomed = roles.later.iter().filter(|(_, node)| roles.doomed.contains(node));
             assert_eq!(on_doomed.map(|(class, _)| *class).collect::<Vec<_>>(), [Class::DamagedState]);
         }
     }
@@ -111,8 +111,8 @@ mod tests {
         let nodes = Nodes { members: &[0, 1, 2, 3, 4], old: None, spare: Some(5) };
         for other in [Class::EmptiedDisk, Class::Remove] {
             for seed in 0..50 {
-                let cast = Cast::of(&[Class::LogBitFlip, other], nodes, &mut StdRng::seed_from_u64(seed));
-                assert!(matches!(cast.early[..], [(class, _)] if class == other), "{cast:?}");
+                let roles = Roles::of(&[Class::LogBitFlip, other], nodes, &mut StdRng::seed_from_u64(seed));
+                assert!(matches!(roles.early[..], [(class, _)] if class == other), "{roles:?}");
             }
         }
     }

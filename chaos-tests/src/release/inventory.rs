@@ -12,7 +12,7 @@ use rand::Rng;
 use rand::seq::IteratorRandom;
 use reqwest::Method;
 
-use crate::client::{Answer, Client, Unknown};
+use crate::client::{Client, Response, Unknown};
 use crate::history::Kind;
 use crate::image::{Image, MANIFEST};
 
@@ -59,9 +59,9 @@ pub(super) struct Contents {
 
 /// Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Shelf(Arc<Mutex<Contents>>);
+pub(super) struct Inventory(Arc<Mutex<Contents>>);
 
-impl Shelf {
+impl Inventory {
     pub(super) fn lock(&self) -> MutexGuard<'_, Contents> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -84,8 +84,8 @@ impl Shelf {
         self.lock().items.iter().filter(|item| is_fit(item)).choose(&mut rand::rng()).cloned()
     }
 
-    fn note(&self, operation: &'static str, answer: &Result<Answer, Unknown>) -> bool {
-        let kind = match answer.as_ref().map(|answer| answer.status) {
+    fn note(&self, operation: &'static str, response: &Result<Response, Unknown>) -> bool {
+        let kind = match response.as_ref().map(|response| response.status) {
             Ok(200..300) => Kind::Ok,
             Ok(..500) => Kind::Fail,
             _ => Kind::Info,
@@ -102,9 +102,9 @@ impl Shelf {
         let push = async {
             for (digest, content) in &image.blobs {
                 if !node.head_blob(REPO, digest).await?.ok() {
-                    let answer = node.push_blob(REPO, *content, digest).await?;
-                    if !answer.ok() {
-                        return Ok(answer);
+                    let response = node.push_blob(REPO, *content, digest).await?;
+                    if !response.ok() {
+                        return Ok(response);
                     }
                 }
             }
@@ -120,11 +120,11 @@ impl Shelf {
         let Some(item) = doubtful.or_else(|| self.pick(|item| item.state == State::Present)) else { return };
         self.set(&item, State::Doubtful);
         let path = format!("/v2/{REPO}/manifests/{}", item.image.digest);
-        let answer = node.send("DELETE manifest", node.request(Method::DELETE, &path)).await;
+        let response = node.send("DELETE manifest", node.request(Method::DELETE, &path)).await;
         // A 404 is confirmed by a quorum: the attempt before took effect.
         let was_gone =
-            item.state == State::Doubtful && answer.as_ref().is_ok_and(|answer| answer.status == 404);
-        if self.note("delete", &answer) || was_gone {
+            item.state == State::Doubtful && response.as_ref().is_ok_and(|response| response.status == 404);
+        if self.note("delete", &response) || was_gone {
             self.set(&item, State::Gone);
         }
     }
@@ -141,9 +141,9 @@ impl Shelf {
     /// By tag, since a node that is cut off may serve a deleted digest.
     async fn look_for_deleted(&self, node: &Client) {
         let Some(item) = self.pick(Item::is_gone) else { return };
-        let answer = node.manifest(REPO, &item.tag).await;
-        self.note("get-deleted", &answer);
-        if answer.is_ok_and(|answer| answer.ok() && !answer.stale()) {
+        let response = node.manifest(REPO, &item.tag).await;
+        self.note("get-deleted", &response);
+        if response.is_ok_and(|response| response.ok() && !response.stale()) {
             self.lock().resurrected.push(format!("{REPO}:{} through {}", item.tag, node.node));
         }
     }

@@ -16,13 +16,13 @@ const LIMIT: Duration = Duration::from_secs(15);
 
 /// Commands that are under way.
 #[derive(Debug, Default)]
-pub(super) struct Chores {
+pub(super) struct Maintenance {
     /// Each gives its name and its outcome.
     others: JoinSet<(&'static str, Kind)>,
     backup: JoinSet<(Kind, Contents)>,
 }
 
-impl Chores {
+impl Maintenance {
     /// Runs `trow ARGUMENTS` through `node`.
     pub(super) fn begin(&mut self, testbed: &Testbed, node: usize, name: &'static str, arguments: &[&str]) {
         let command = run(testbed, node, arguments);
