@@ -47,7 +47,6 @@ mod rolling;
 mod rollout;
 mod scan;
 mod scrub;
-mod skopeo;
 mod slow_transfers;
 mod snapshot;
 mod snapshot_kills;

@@ -1,20 +1,20 @@
-//! A repository with 100,000 tags.
+//! A repository with 10,000 tags, or 100,000 at full size.
 
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use chaos_tests::browser::Browser;
 use chaos_tests::report::scenario;
+use chaos_tests::require;
 use serde_json::{Value, json};
 
 use super::shop::{Pusher, each, get};
 use crate::fixture::{ConsoleFixture, SCENARIO_LIMIT};
 
 const IMAGES: usize = 1000;
-const TAGS_EACH: usize = 100;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hundred_thousand_tags_are_paged_newest_first_without_a_gap_or_a_repeat() {
+async fn thousands_of_tags_are_paged_newest_first_without_a_gap_or_a_repeat() {
     scenario("console-many-tags", SCENARIO_LIMIT, run()).await;
 }
 
@@ -28,8 +28,9 @@ async fn run() -> Result<()> {
     let fixture = ConsoleFixture::start(1, "").await?;
     let ci = Pusher::admin(&fixture, "public/preview")?;
     let mut manifest = ci.image("amd64", "COPY . /", &[]).await?.manifest;
+    let tags_each = require::size(10, 100);
     for turn in 0..IMAGES {
-        let tags: Vec<String> = (0..TAGS_EACH).map(|tag| format!("pr-{}-{tag}", number(turn))).collect();
+        let tags: Vec<String> = (0..tags_each).map(|tag| format!("pr-{}-{tag}", number(turn))).collect();
         manifest["annotations"] = json!({ "turn": turn.to_string() });
         ci.manifest(manifest.clone(), &tags.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     }
@@ -40,8 +41,8 @@ async fn run() -> Result<()> {
     }
 
     browser.open(&format!("{}images/public/preview", fixture.url(0))).await?;
-    ensure!(browser.text("#totals").await? == "100,000 tags of 1,000 images.");
-    browser.screenshot("repository-100k").await?;
+    ensure!(browser.text("#totals").await? == format!("{tags_each},000 tags of 1,000 images."));
+    browser.screenshot("repository-many-tags").await?;
     let mut seen = browser.texts("tbody .tags .tag:first-child").await?;
     while browser.count("a[rel=next]").await? == 1 && seen.len() <= IMAGES {
         // What is pushed meanwhile moves no row to another page.

@@ -17,14 +17,24 @@ use trow_raft_types::Digest;
 use super::fixture::{ClientFixture, against_prepared_nodes};
 use super::users::{PASSWORD, USERS};
 
+const PROGRAMS: [&str; 3] = ["docker", "dockerd", "unshare"];
 const REPO: &str = "docker/app";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn docker_pushes_where_users_log_in_and_everybody_may_pull() {
-    let programs = ["docker", "dockerd", "unshare"];
-    // It may have to be built first.
-    binary::released();
-    against_prepared_nodes("docker", &programs, mixed, run).await;
+    against_prepared_nodes("docker", &PROGRAMS, add_users, run).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn docker_pushes_once_the_last_node_of_the_oldest_version_is_upgraded() {
+    let Some(oldest) = binary::released() else { return };
+    let two_old_nodes = |cluster: &mut Cluster| {
+        for node in &mut cluster.nodes[1..] {
+            node.command[0] = oldest.display().to_string();
+        }
+        add_users(cluster)
+    };
+    against_prepared_nodes("docker-mixed", &PROGRAMS, two_old_nodes, run).await;
 }
 
 async fn run(fixture: &mut ClientFixture) -> Result<()> {
@@ -58,16 +68,11 @@ async fn run(fixture: &mut ClientFixture) -> Result<()> {
     fixture.remove(REPO, &digest).await
 }
 
-/// There are users, and two of three nodes are of the released version, if there is one here.
-fn mixed(cluster: &mut Cluster) -> Result<()> {
+fn add_users(cluster: &mut Cluster) -> Result<()> {
     let users = cluster.root().join("users");
     std::fs::write(&users, USERS)?;
     for node in &mut cluster.nodes {
         node.env.push(("TROW_AUTH_HTPASSWD".to_owned(), users.display().to_string()));
-    }
-    let Some(released) = binary::released() else { return Ok(()) };
-    for node in &mut cluster.nodes[1..] {
-        node.command[0] = released.display().to_string();
     }
     Ok(())
 }

@@ -7,6 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::Cluster;
+use serde_json::Value;
 
 use super::record::Record;
 
@@ -14,18 +15,20 @@ fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("released")
 }
 
-/// The releases whose data is there.
+/// Returns the names of the fixtures, ordered by feature level.
 pub fn releases() -> Result<Vec<String>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(folder())? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
-            found.push(entry.file_name().into_string().ok().context("a name of text")?);
+            let record: Value = serde_json::from_slice(&std::fs::read(entry.path().join("one.json"))?)?;
+            let level = record["level"].as_u64().context("a fixture has no level")?;
+            found.push((level, entry.file_name().into_string().ok().context("a name of text")?));
         }
     }
     found.sort();
     ensure!(!found.is_empty(), "there is no data of any release");
-    Ok(found)
+    Ok(found.into_iter().map(|(_, name)| name).collect())
 }
 
 fn tar(arguments: &[&str], archive: &Path, root: &Path) -> Result<()> {

@@ -1,10 +1,13 @@
 //! The current version opens the data directories of every released version.
+//!
+//! Below full size, it opens only the oldest and the two newest.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::report::scenario;
+use chaos_tests::require;
 
 use super::{archive, review, write};
 
@@ -19,7 +22,11 @@ async fn data_of_three_released_nodes_is_read_back_whole() {
 }
 
 async fn opened(nodes: usize, name: &str) -> Result<()> {
-    for release in archive::releases()? {
+    let mut releases = archive::releases()?;
+    if require::size(true, false) {
+        releases.drain(1..releases.len() - 2);
+    }
+    for release in releases {
         of_release(nodes, &release, name).await.with_context(|| format!("what {release} wrote"))?;
     }
     Ok(())
