@@ -15,14 +15,14 @@ use crate::client::Client;
 /// The administrator's view of a cluster.
 #[derive(Clone, Debug)]
 pub struct Admin {
-    /// The program.
+    /// The `trow` binary.
     pub program: PathBuf,
     /// The file with the admin token.
     pub token_file: PathBuf,
 }
 
 impl Admin {
-    /// `GET status` of the node that `client` speaks to.
+    /// Fetches the cluster status from the node that `client` connects to.
     pub async fn status(&self, client: &Client) -> Result<Value> {
         let token = std::fs::read_to_string(&self.token_file).context("read the admin token")?;
         let request = client.request(Method::GET, "/-/trow/v1/status").bearer_auth(token.trim());
@@ -33,8 +33,7 @@ impl Admin {
         serde_json::from_slice(&response.body).context("status is JSON")
     }
 
-    /// Runs `trow ARGUMENTS` against the node whose client listener is `server`; the exit code, and what
-    /// it wrote to standard output and standard error.
+    /// Runs `trow ARGUMENTS` against the client listener `server`. Returns the exit code, stdout and stderr.
     pub async fn run(&self, server: &str, arguments: &[&str]) -> Result<(i32, String, String)> {
         let output = Command::new(&self.program)
             .args(arguments)
@@ -48,7 +47,7 @@ impl Admin {
         Ok((output.status.code().unwrap_or(-1), text(output.stdout), text(output.stderr)))
     }
 
-    /// `trow cluster wait --for STATE`.
+    /// Runs `trow cluster wait --for STATE`.
     pub async fn wait(&self, server: &str, state: &str, limit: Duration) -> Result<()> {
         let timeout = format!("{}s", limit.as_secs());
         let (code, out, err) =
@@ -60,7 +59,7 @@ impl Admin {
         Ok(())
     }
 
-    /// `trow blob locate DIGEST --output json`.
+    /// Runs `trow blob locate DIGEST --output json` and parses its output.
     pub async fn locate(&self, server: &str, digest: &str) -> Result<Value> {
         let (code, out, err) = self.run(server, &["blob", "locate", digest, "--output", "json"]).await?;
         if code != 0 {

@@ -12,13 +12,10 @@ use crate::client::Client;
 use crate::history::{Event, Kind, Op};
 use crate::load::Acked;
 
-/// Reads in flight at once.
+/// The maximum number of concurrent reads.
 const AT_ONCE: usize = 8;
 
-/// Reads every blob and manifest of `acked` through every one of `nodes`.
-///
-/// # Errors
-/// The first that is missing or wrong.
+/// Reads and verifies every blob and manifest in `acked` through each of `nodes`.
 pub async fn everything(nodes: &[Client], acked: &[Acked]) -> Result<()> {
     let reads = nodes.iter().flat_map(|node| acked.iter().map(move |acked| (node, acked)));
     stream::iter(reads.map(Ok)).try_for_each_concurrent(AT_ONCE, |(node, acked)| one(node, acked)).await
@@ -47,10 +44,7 @@ async fn one(node: &Client, acked: &Acked) -> Result<()> {
     }
 }
 
-/// Reads one blob through `node`.
-///
-/// # Errors
-/// It is missing, breaks off, or has other bytes.
+/// Reads one blob through `node` and verifies its digest.
 pub async fn blob(node: &Client, repo: &str, digest: &Digest) -> Result<()> {
     let pulled = node.pull_blob(repo, digest).await?;
     ensure!(pulled.status == 200, "{repo}@{digest} through {}: {}", node.node, pulled.status);
@@ -58,11 +52,7 @@ pub async fn blob(node: &Client, repo: &str, digest: &Digest) -> Result<()> {
     Ok(())
 }
 
-/// Reads every tag of a history through every node: all agree, and none is older than the last
-/// acknowledged move.
-///
-/// # Errors
-/// The first tag that is missing, old, or different.
+/// Checks that all nodes agree on every tag in a history, and that none is older than its last acknowledged write.
 pub async fn tags(nodes: &[Client], events: &[Event]) -> Result<()> {
     let mut moved: BTreeMap<(&str, &str), u64> = BTreeMap::new();
     for event in events.iter().filter(|event| event.f == Op::PutTag && event.kind == Kind::Ok) {
@@ -92,7 +82,7 @@ pub async fn tags(nodes: &[Client], events: &[Event]) -> Result<()> {
 /// Waits until every node reports the same state hash at the same index.
 ///
 /// # Errors
-/// Two nodes differ at one index, or they do not meet within 20 s.
+/// Two nodes differ at the same index, or the nodes do not reach a common index within 20 s.
 pub async fn same_state(admin: &Admin, nodes: &[Client]) -> Result<()> {
     let until = Instant::now() + Duration::from_secs(20);
     loop {

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::OnceLock;
 
-/// The program under test.
+/// Returns the binary under test: `TROW_BIN`, or a fresh build.
 ///
 /// # Panics
-/// It does not build.
+/// The build fails.
 pub fn trow() -> PathBuf {
     static BUILT: OnceLock<PathBuf> = OnceLock::new();
     BUILT
@@ -16,12 +16,13 @@ pub fn trow() -> PathBuf {
         .clone()
 }
 
-/// The debug build, which follows the wrong rule that `TROW_PLANTED` in its environment names, and can be held
-/// between two steps, and acts as a program of the next feature level with `TROW_NEXT_LEVEL=1`: `TROW_DEBUG_BIN`,
-/// or built.
+/// Returns the debug binary: `TROW_DEBUG_BIN`, or a fresh build.
+///
+/// It supports failpoints, enables the deliberate bug that `TROW_PLANTED` names, and simulates the next feature level
+/// with `TROW_NEXT_LEVEL=1`.
 ///
 /// # Panics
-/// It does not build.
+/// The build fails.
 pub fn planted() -> PathBuf {
     static BUILT: OnceLock<PathBuf> = OnceLock::new();
     BUILT
@@ -29,31 +30,32 @@ pub fn planted() -> PathBuf {
         .clone()
 }
 
-/// The example program of the raft crate that does one durable step and stands still: `TROW_STORAGE_PROBE`, or built.
+/// Returns the raft crate's example that performs one durable operation and then pauses: `TROW_STORAGE_PROBE`, or a
+/// fresh build.
 ///
 /// # Panics
-/// It does not build.
+/// The build fails.
 pub fn storage_probe() -> PathBuf {
     static BUILT: OnceLock<PathBuf> = OnceLock::new();
     let built = || build(&["--example", "storage_probe"]).join("examples/storage_probe");
     BUILT.get_or_init(|| from_env("TROW_STORAGE_PROBE").unwrap_or_else(built)).clone()
 }
 
-/// The oldest supported version, which `released/commit` names: `TROW_RELEASED_BIN`, or built from the history.
-/// Says `not run` if the clone lacks the commit.
+/// Returns the oldest supported version: `TROW_RELEASED_BIN`, or a build of the commit in `released/commit`. Reports
+/// `not run` if the clone lacks the commit.
 ///
 /// # Panics
-/// It does not build.
+/// The build fails.
 pub fn released() -> Option<PathBuf> {
     static BUILT: OnceLock<Option<PathBuf>> = OnceLock::new();
     BUILT.get_or_init(|| from_env("TROW_RELEASED_BIN").or_else(|| build_from_history("released"))).clone()
 }
 
-/// The previous version, which `released/previous` names: `TROW_PREVIOUS_BIN`, or built from the history.
-/// Says `not run` if the clone lacks the commit.
+/// Returns the previous version: `TROW_PREVIOUS_BIN`, or a build of the commit in `released/previous`. Reports
+/// `not run` if the clone lacks the commit.
 ///
 /// # Panics
-/// It does not build.
+/// The build fails.
 pub fn previous() -> Option<PathBuf> {
     static BUILT: OnceLock<Option<PathBuf>> = OnceLock::new();
     BUILT.get_or_init(|| from_env("TROW_PREVIOUS_BIN").or_else(|| build_from_history("previous"))).clone()
@@ -78,8 +80,8 @@ fn from_env(variable: &str) -> Option<PathBuf> {
     Some(std::path::absolute(path).expect("absolute path"))
 }
 
-/// Without what cargo tells a test about its package: ring's build script looks at that, and ring would be built
-/// again, with all that needs it.
+/// Removes the package variables that cargo sets for a test. ring's build script tracks them, so ring and all its
+/// dependents would be rebuilt.
 fn as_typed(mut command: Command) -> Command {
     for (name, _) in env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|of| name.to_string_lossy().starts_with(of)) {
@@ -89,8 +91,8 @@ fn as_typed(mut command: Command) -> Command {
     command
 }
 
-/// Runs `cargo build`, and returns the directory with the programs. The whole workspace is named so that
-/// dependencies have the features that they were built with for the tests.
+/// Runs `cargo build` and returns the output directory. `--workspace` gives dependencies the same features as in the
+/// test build.
 fn build(arguments: &[&str]) -> PathBuf {
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..");
     let target = env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);

@@ -15,18 +15,18 @@ use serde_json::{Value, json};
 pub use check::Viewport;
 use driver::Driver;
 
-/// How long a page may take to follow a click.
+/// The timeout for navigation after a click.
 const PAGE: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(100);
 
-/// A running browser with a new profile. It ends when it is dropped.
+/// A running browser with a fresh profile. It is killed on drop.
 pub struct Browser(Driver);
 
-/// One of its tabs.
+/// A handle to a browser tab.
 #[derive(Clone, Debug)]
 pub struct Tab(Value);
 
-/// Keys without a letter, for [`Browser::keys`].
+/// Special keys for [`Browser::keys`].
 pub struct Key;
 
 impl Key {
@@ -38,7 +38,7 @@ impl Key {
 }
 
 impl Browser {
-    /// Starts one, 1360 pixels wide and light. Says `not run` if there is none.
+    /// Starts a browser with a 1360-pixel viewport in light mode. Reports `not run` if Chromium is not installed.
     pub async fn start() -> Result<Option<Browser>> {
         if !crate::require::tools(&["chromium", "chromedriver"]) {
             return Ok(None);
@@ -53,12 +53,12 @@ impl Browser {
         self.0.post("url", json!({ "url": url })).await.map(drop).with_context(|| format!("open {url}"))
     }
 
-    /// Loads the page again.
+    /// Reloads the page.
     pub async fn reload(&self) -> Result<()> {
         self.0.post("refresh", json!({})).await.map(drop)
     }
 
-    /// The address of the page.
+    /// Returns the page's URL.
     pub async fn url(&self) -> Result<String> {
         text(self.0.get("url").await?)
     }
@@ -78,14 +78,14 @@ impl Browser {
         }
     }
 
-    /// Fills in the login form that is open, and sends it.
+    /// Fills in and submits the open login form.
     pub async fn send_login(&self, name: &str, password: &str) -> Result<()> {
         self.fill("[name=name]", name).await?;
         self.fill("[name=password]", password).await?;
         self.click(".login button").await
     }
 
-    /// Runs the body of a function in the page. It may return a promise.
+    /// Runs `script` as a function body in the page. It may return a promise.
     pub async fn run(&self, script: &str) -> Result<Value> {
         self.run_with(script, json!([])).await
     }
@@ -94,7 +94,7 @@ impl Browser {
         self.0.post("execute/sync", json!({ "script": script, "args": arguments })).await
     }
 
-    /// The text of the first element that matches.
+    /// Returns the text of the first matching element.
     pub async fn text(&self, css: &str) -> Result<String> {
         match self.texts(css).await?.into_iter().next() {
             Some(text) => Ok(text),
@@ -102,7 +102,7 @@ impl Browser {
         }
     }
 
-    /// The texts of all that match.
+    /// Returns the text of every matching element.
     pub async fn texts(&self, css: &str) -> Result<Vec<String>> {
         self.each(css, "(it.innerText ?? it.textContent).trim()").await
     }
@@ -112,12 +112,12 @@ impl Browser {
         Ok(self.each(css, "''").await?.len())
     }
 
-    /// An attribute of all that match, as it is written; empty where there is none.
+    /// Returns a raw attribute of every matching element, or an empty string where it is absent.
     pub async fn attributes(&self, css: &str, name: &str) -> Result<Vec<String>> {
         self.each(css, &format!("it.getAttribute({}) ?? ''", json!(name))).await
     }
 
-    /// What a field has in it.
+    /// Returns the value of a form field.
     pub async fn value(&self, css: &str) -> Result<String> {
         self.each(css, "it.value").await?.into_iter().next().with_context(|| format!("there is no {css}"))
     }
@@ -127,11 +127,11 @@ impl Browser {
         Ok(serde_json::from_value(self.run_with(&script, json!([css])).await?)?)
     }
 
-    /// Waits until an element that matches has this in its text, and gives the text. The page is not loaded again.
+    /// Waits, without reloading, until the text of a matching element contains `contains`. Returns that text.
     pub async fn wait_for(&self, css: &str, contains: &str, within: Duration) -> Result<String> {
         let began = Instant::now();
         loop {
-            // It fails while one page gives way to another.
+            // This fails during navigation.
             let texts = self.texts(css).await.unwrap_or_default();
             if let Some(text) = texts.iter().find(|text| text.contains(contains)) {
                 return Ok(text.clone());
@@ -146,12 +146,12 @@ impl Browser {
         }
     }
 
-    /// Clicks the first element that matches, and waits for the page that it leads to.
+    /// Clicks the first matching element and waits for any resulting navigation.
     pub async fn click(&self, css: &str) -> Result<()> {
         self.click_on(self.element(css).await?).await.with_context(|| format!("click {css}"))
     }
 
-    /// The same for the link or button with this text.
+    /// Like [`Self::click`], for the link or button with this text.
     pub async fn press(&self, text: &str) -> Result<()> {
         let script = "return [...document.querySelectorAll('a, button, summary')]
             .find(it => it.checkVisibility() && it.innerText.trim() === arguments[0])";
@@ -177,7 +177,7 @@ impl Browser {
         Ok(())
     }
 
-    /// Puts `text` into a field in place of what it has, as pasting does.
+    /// Replaces a field's content with `text`, as pasting does.
     pub async fn fill(&self, css: &str, text: &str) -> Result<()> {
         let script = "const [it, text] = arguments; it.focus();
             if (it.select) { it.select(); document.execCommand(text ? 'insertText' : 'delete', false, text); }
@@ -185,7 +185,7 @@ impl Browser {
         self.run_with(script, json!([self.element(css).await?, text])).await.map(drop)
     }
 
-    /// Types into whatever has the focus.
+    /// Types into the focused element.
     pub async fn keys(&self, keys: &str) -> Result<()> {
         let strokes = keys.chars().flat_map(|key| [("keyDown", key.to_string()), ("keyUp", key.to_string())]);
         self.strokes(strokes.collect()).await
@@ -198,7 +198,7 @@ impl Browser {
         self.0.post("actions", json!({ "actions": [keyboard] })).await.map(drop)
     }
 
-    /// What was copied. It is pasted, since a page that came over plain HTTP may not read it.
+    /// Returns the clipboard's content. It is pasted, because a page served over plain HTTP cannot read the clipboard.
     pub async fn clipboard(&self) -> Result<String> {
         let make = "const it = window.pasted = document.body.appendChild(document.createElement('textarea'));
             it.oninput = event => event.stopPropagation(); it.focus()";
@@ -208,12 +208,12 @@ impl Browser {
         text(self.run("pasted.remove(); return pasted.value").await?)
     }
 
-    /// The tab that is in front.
+    /// Returns the active tab.
     pub async fn tab(&self) -> Result<Tab> {
         self.0.get("window").await.map(Tab)
     }
 
-    /// Opens an empty tab, and goes to it.
+    /// Opens an empty tab and switches to it.
     pub async fn new_tab(&self) -> Result<Tab> {
         let tab = Tab(self.0.post("window/new", json!({ "type": "tab" })).await?["handle"].take());
         self.switch_to(&tab).await?;
@@ -221,12 +221,12 @@ impl Browser {
         Ok(tab)
     }
 
-    /// Goes to another tab.
+    /// Switches to another tab.
     pub async fn switch_to(&self, tab: &Tab) -> Result<()> {
         self.0.post("window", json!({ "handle": tab.0 })).await.map(drop)
     }
 
-    /// The cookies that the page is sent with, as WebDriver describes them.
+    /// Returns the page's cookies in WebDriver's format.
     pub async fn cookies(&self) -> Result<Vec<Value>> {
         Ok(serde_json::from_value(self.0.get("cookie").await?)?)
     }
@@ -243,7 +243,7 @@ impl Browser {
         }
     }
 
-    /// The page, for the message of a test that fails.
+    /// Returns the page's URL and text, for failure messages.
     async fn described(&self) -> String {
         let page = self.run("return `${location}:\\n${document.body.innerText.slice(0, 2000)}`").await;
         page.and_then(text).unwrap_or_else(|error| format!("a page that cannot be read: {error}"))

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use helm::Helm;
 
-/// Files, each with the content that it must have.
+/// Files and their expected contents.
 pub type Generated = Vec<(PathBuf, String)>;
 
 fn root() -> PathBuf {

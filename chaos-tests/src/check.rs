@@ -16,23 +16,23 @@ use std::fmt;
 
 use crate::history::{Event, Kind, Op};
 
-/// What a scenario may expect of its history.
+/// A scenario's expectations of its history.
 #[derive(Clone, Copy, Debug)]
 pub struct Expect {
-    /// A quorum and a holder of every acknowledged content lived all the time.
+    /// A quorum and a replica of all acknowledged content were always available, so no read by digest may fail.
     pub no_failed_reads: bool,
-    /// At least so many faults fired.
+    /// The minimum number of injected faults.
     pub faults: usize,
-    /// At least so many operations of each kind that occurs were acknowledged.
+    /// The minimum number of acknowledged operations, for each kind that was attempted.
     pub acknowledged: usize,
 }
 
-/// A promise that was broken, with the event that shows it.
+/// A violated guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The name of the violated rule.
     pub rule: &'static str,
-    /// What happened, in words.
+    /// A description of the violation.
     pub what: String,
 }
 
@@ -55,7 +55,7 @@ impl Operation<'_> {
     }
 }
 
-/// Every violation in `events`; none is what a scenario wants.
+/// Returns all violations in `events`.
 pub fn check(events: &[Event], expect: Expect) -> Vec<Violation> {
     let mut found = Vec::new();
     let operations = pair(events, &mut found);
@@ -73,7 +73,7 @@ pub fn check(events: &[Event], expect: Expect) -> Vec<Violation> {
     found
 }
 
-/// Matches completions with invocations; a completion without one is a broken harness.
+/// Pairs completions with invocations. An unmatched completion is a bug in the harness.
 fn pair<'a>(events: &'a [Event], found: &mut Vec<Violation>) -> Vec<Operation<'a>> {
     let mut open: BTreeMap<u64, usize> = BTreeMap::new();
     let mut operations: Vec<Operation> = Vec::new();
@@ -85,7 +85,7 @@ fn pair<'a>(events: &'a [Event], found: &mut Vec<Violation>) -> Vec<Operation<'a
             operations.push(Operation { invoke: event, end: None });
         } else if let Some(index) = open.get(&event.proc) {
             operations[*index].end = Some(event);
-            // A proc whose outcome is unknown keeps its operation open: it has retired.
+            // A write with an unknown outcome stays open: its proc has retired.
             if event.kind != Kind::Info || !mutates(event.f) {
                 open.remove(&event.proc);
             }
@@ -123,7 +123,7 @@ fn check_tag(name: &str, operations: &[Operation], found: &mut Vec<Violation>) {
         }
     }
 
-    // What is read was written by a write that had begun.
+    // A value that is read must come from a write that had already started.
     for end in operations.iter().filter(|op| op.invoke.f == Op::GetTag).filter_map(Operation::ok) {
         let written = operations.iter().any(|op| {
             op.invoke.f == Op::PutTag
@@ -142,7 +142,7 @@ fn check_tag(name: &str, operations: &[Operation], found: &mut Vec<Violation>) {
     real_time(operations, &mut complain);
 }
 
-/// In the order of beginnings, each operation sees at least what had ended before it began.
+/// Checks that each operation observes everything that completed before it started.
 fn real_time(operations: &[Operation], complain: &mut impl FnMut(&'static str, String)) {
     let mut ends: Vec<&Event> =
         operations.iter().filter_map(Operation::ok).filter(|end| !end.stale).collect();
@@ -169,7 +169,7 @@ fn real_time(operations: &[Operation], complain: &mut impl FnMut(&'static str, S
     }
 }
 
-/// When each node need not answer.
+/// The intervals in which each node may be unavailable.
 struct AllowedDowntime<'a>(BTreeMap<&'a str, Vec<(u64, u64)>>);
 
 impl<'a> AllowedDowntime<'a> {
@@ -192,7 +192,7 @@ impl<'a> AllowedDowntime<'a> {
     }
 }
 
-/// Reads by digest: right, found, and not failing.
+/// Checks that reads by digest find acknowledged content, return the correct bytes and do not fail.
 fn check_content(
     operations: &[Operation],
     excused: &AllowedDowntime,
@@ -231,7 +231,7 @@ fn check_content(
     }
 }
 
-/// A fault that never fired, or traffic that never was, proves nothing.
+/// Checks that enough faults and operations occurred for the history to be meaningful.
 fn check_coverage(events: &[Event], operations: &[Operation], expect: Expect, found: &mut Vec<Violation>) {
     let faults = events.iter().filter(|event| event.f == Op::Fault).count();
     if faults < expect.faults {

@@ -43,7 +43,7 @@ impl Drop for Cleanup {
     }
 }
 
-/// A process group that is killed when this process ends. Start nodes, daemons and clients in it.
+/// Returns a process group that is killed when this process exits. Start nodes, daemons and clients in it.
 ///
 /// # Panics
 /// The watchdog does not start.

@@ -1,6 +1,6 @@
 //! A distribution API client for one node, which behaves like Docker and containerd.
 //!
-//! It never retries, so that a history records what really happened. A response of any status is an [`Response`]. A
+//! It never retries, so that a history records what really happened. A response of any status is a [`Response`]. A
 //! broken connection or a timeout is an [`Unknown`].
 
 use std::fmt;
@@ -15,7 +15,7 @@ use trow_raft_types::Digest;
 
 use crate::content::{self, Content};
 
-/// What clients say they take.
+/// The `Accept` header of manifest requests.
 const ACCEPTED: &str = "application/vnd.oci.image.manifest.v1+json, application/vnd.oci.image.index.v1+json, \
     application/vnd.docker.distribution.manifest.v2+json, application/vnd.docker.distribution.manifest.list.v2+json";
 
@@ -23,15 +23,15 @@ const ACCEPTED: &str = "application/vnd.oci.image.manifest.v1+json, application/
 #[derive(Debug, thiserror::Error)]
 #[error("{node}: {what}: {cause}")]
 pub struct Unknown {
-    /// The node asked.
+    /// The node that the request was sent to.
     pub node: String,
     /// The request.
     pub what: String,
-    /// What went wrong, with its causes.
+    /// The error and its causes.
     pub cause: String,
 }
 
-/// What a node answered.
+/// A node's HTTP response.
 #[derive(Clone, Debug)]
 pub struct Response {
     /// The HTTP status.
@@ -48,22 +48,22 @@ impl Response {
         (200..300).contains(&self.status)
     }
 
-    /// A header's text.
+    /// Returns a header's value.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 
-    /// `Trow-Log-Id`.
+    /// Returns the `Trow-Log-Id` header.
     pub fn log_id(&self) -> Option<u64> {
         self.header("trow-log-id")?.parse().ok()
     }
 
-    /// Whether the answer says that it is stale.
+    /// Whether the response is marked as stale.
     pub fn stale(&self) -> bool {
         self.header("warning").is_some_and(|warning| warning.starts_with("299"))
     }
 
-    /// The OCI error code of the body.
+    /// Returns the OCI error code in the body.
     pub fn code(&self) -> Option<String> {
         let body: serde_json::Value = serde_json::from_slice(&self.body).ok()?;
         Some(body["errors"][0]["code"].as_str()?.to_owned())
@@ -77,14 +77,14 @@ impl fmt::Display for Response {
     }
 }
 
-/// A body that was read to its end and hashed on the way.
+/// The result of a blob download, which is hashed as it streams.
 #[derive(Clone, Debug)]
 pub struct Pulled {
     /// The HTTP status.
     pub status: u16,
-    /// Bytes read.
+    /// The number of bytes read.
     pub len: u64,
-    /// Their SHA-256.
+    /// The SHA-256 digest of the body.
     pub digest: Digest,
 }
 
@@ -98,7 +98,7 @@ pub struct Client {
     http: reqwest::Client,
 }
 
-/// Chooses the one TLS library that is built in. Clients need that first.
+/// Installs the rustls crypto provider. Call this before creating a client.
 pub(crate) fn crypto() {
     static CRYPTO: OnceLock<()> = OnceLock::new();
     CRYPTO.get_or_init(|| {
@@ -106,7 +106,7 @@ pub(crate) fn crypto() {
     });
 }
 
-/// A client for plain HTTP whose requests end within `limit`.
+/// Returns a plain HTTP client with the request timeout `limit`.
 pub fn http(limit: Duration) -> reqwest::Client {
     crypto();
     let builder =
@@ -118,7 +118,7 @@ pub fn http(limit: Duration) -> reqwest::Client {
 type Sent<T> = Result<T, Unknown>;
 
 impl Client {
-    /// A client of the node `name` whose client listener is `address`. Requests end within a minute.
+    /// Creates a client for the node `name`, whose client listener is `address`. Requests time out after a minute.
     pub fn new(name: &str, address: &str) -> Self {
         Client {
             node: name.to_owned(),
@@ -128,19 +128,19 @@ impl Client {
         }
     }
 
-    /// The same with another time limit for each request.
+    /// Sets the request timeout.
     pub fn within(mut self, limit: Duration) -> Self {
         self.http = http(limit);
         self
     }
 
-    /// The same with this header `Authorization` in each request.
+    /// Sets the `Authorization` header of every request.
     pub fn authorized(mut self, authorization: &str) -> Self {
         self.authorization = Some(authorization.to_owned());
         self
     }
 
-    /// Any request; `path` begins with a slash.
+    /// Starts building a request. `path` begins with a slash.
     pub fn request(&self, method: Method, path: &str) -> RequestBuilder {
         let request = self.http.request(method, format!("{}{path}", self.base));
         match &self.authorization {
@@ -149,7 +149,7 @@ impl Client {
         }
     }
 
-    /// Sends and reads the answer to its end.
+    /// Sends a request and reads the whole response.
     pub async fn send(&self, what: &str, request: RequestBuilder) -> Sent<Response> {
         let unknown = |error: reqwest::Error| self.unknown(what, &error);
         let reply = request.send().await.map_err(unknown)?;
@@ -168,7 +168,7 @@ impl Client {
         Unknown { node: self.node.clone(), what: what.to_owned(), cause }
     }
 
-    /// Opens an upload; the answer's `Location` is where to go on.
+    /// Starts an upload. The response's `Location` is the upload URL.
     pub async fn start_upload(&self, repo: &str) -> Sent<Response> {
         let path = format!("/v2/{repo}/blobs/uploads/");
         self.send("POST upload", self.request(Method::POST, &path).header("content-length", "0")).await
@@ -194,7 +194,7 @@ impl Client {
         self.finish_upload(&location, Content::empty(), digest).await
     }
 
-    /// The same, with the bytes sent evenly over `takes`, as on a slow line.
+    /// Like [`Self::push_blob_by_patch`], but spreads the bytes evenly over `takes` to simulate a slow link.
     pub async fn push_blob_slowly(
         &self,
         repo: &str,
@@ -237,7 +237,7 @@ impl Client {
         self.send("PATCH upload", request.body(body(content))).await
     }
 
-    /// Ends an upload with its last bytes.
+    /// Completes an upload with its final bytes.
     pub async fn finish_upload(&self, location: &str, content: Content, digest: &Digest) -> Sent<Response> {
         let mark = if location.contains('?') { '&' } else { '?' };
         let request = self.request(Method::PUT, &format!("{location}{mark}digest={digest}"));
@@ -246,13 +246,13 @@ impl Client {
         self.send("PUT upload", request.body(body(content))).await
     }
 
-    /// Reads a blob to its end. A body that breaks off is [`Unknown`].
+    /// Downloads a blob. An interrupted body is an [`Unknown`].
     pub async fn pull_blob(&self, repo: &str, digest: &Digest) -> Sent<Pulled> {
         self.pull_blob_watched(repo, digest, async |_| ()).await
     }
 
-    /// The same, telling `progress` the bytes read so far after each piece. Nothing more is read until it
-    /// returns, so a scenario can hold a transfer in mid-body.
+    /// Like [`Self::pull_blob`], but calls `progress` with the total bytes read after each chunk. Reading pauses until
+    /// it returns, so a scenario can stall a transfer mid-body.
     pub async fn pull_blob_watched(
         &self,
         repo: &str,
@@ -273,7 +273,7 @@ impl Client {
         Ok(Pulled { status, len, digest: hasher.finish() })
     }
 
-    /// The same for a blob of `len` bytes, read evenly over `takes`, as on a slow line.
+    /// Like [`Self::pull_blob`], but spreads the blob's `len` bytes evenly over `takes` to simulate a slow link.
     pub async fn pull_blob_slowly(
         &self,
         repo: &str,
@@ -303,7 +303,7 @@ impl Client {
         self.send("GET range", request.header(RANGE, format!("bytes={from}-{to}"))).await
     }
 
-    /// HEAD of a blob.
+    /// Sends a HEAD request for a blob.
     pub async fn head_blob(&self, repo: &str, digest: &Digest) -> Sent<Response> {
         self.send("HEAD blob", self.request(Method::HEAD, &format!("/v2/{repo}/blobs/{digest}"))).await
     }
@@ -332,7 +332,7 @@ impl Client {
     }
 }
 
-/// Where an upload goes on; relative, as the contract has it, or absolute as the spec allows.
+/// Returns the path in `Location`, which may be relative, as Trow sends it, or absolute, as the spec allows.
 pub fn location(response: &Response) -> Option<String> {
     let text = response.headers.get(LOCATION)?.to_str().ok()?;
     match text.split_once("://") {

@@ -20,23 +20,23 @@ use crate::client::Client;
 use crate::ports::Ports;
 use crate::process::{Node, PROXIES};
 
-/// What a cluster is made of.
+/// A cluster's configuration.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The number of nodes.
     pub nodes: usize,
-    /// The program.
+    /// The binary to run.
     pub program: PathBuf,
     /// Settings of every node, as TOML.
     pub config: String,
     /// Added to every node's environment.
     pub env: Vec<(String, String)>,
-    /// The directory below which the nodes have their files.
+    /// The parent directory of the cluster's files.
     pub below: PathBuf,
 }
 
 impl Plan {
-    /// `nodes` nodes with the default settings.
+    /// Creates a plan for `nodes` nodes with the default settings.
     pub fn of(nodes: usize) -> Self {
         Plan {
             nodes,
@@ -47,25 +47,25 @@ impl Plan {
         }
     }
 
-    /// With these settings.
+    /// Sets the nodes' settings, as TOML.
     pub fn config(mut self, toml: &str) -> Self {
         self.config = toml.to_owned();
         self
     }
 
-    /// With another program, such as [`binary::planted`].
+    /// Uses another binary, such as [`binary::planted`].
     pub fn program(mut self, program: PathBuf) -> Self {
         self.program = program;
         self
     }
 
-    /// With the nodes' files below another directory.
+    /// Sets the parent directory of the cluster's files.
     pub fn below(mut self, dir: PathBuf) -> Self {
         self.below = dir;
         self
     }
 
-    /// With a variable in every node's environment.
+    /// Adds a variable to every node's environment.
     pub fn env(mut self, key: &str, value: &str) -> Self {
         self.env.push((key.to_owned(), value.to_owned()));
         self
@@ -75,7 +75,7 @@ impl Plan {
 /// A running cluster.
 #[derive(Debug)]
 pub struct Cluster {
-    /// The nodes, `n1` first. Before the rest, so that they are dead when their files go.
+    /// The nodes, `n1` first. Declared first, so that they are killed before their files are removed.
     pub nodes: Vec<Node>,
     /// The admin client.
     pub admin: Admin,
@@ -87,7 +87,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Makes a cluster directory and as many nodes as the plan says, none of them running.
+    /// Creates the cluster directory and the planned nodes, without starting them.
     pub async fn prepare(plan: Plan) -> Result<Self> {
         let (root, ports) = (tempdir(&plan.below)?, Ports::take());
         let cluster_dir = root.path().join("cluster");
@@ -111,14 +111,14 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The same, started and healthy.
+    /// Creates and starts a cluster, and waits until it is healthy.
     pub async fn start(plan: Plan) -> Result<Self> {
         let mut cluster = Cluster::prepare(plan).await?;
         cluster.start_all().await?;
         Ok(cluster)
     }
 
-    /// Starts every node that does not run, and waits until the cluster is healthy.
+    /// Starts every stopped node, and waits until the cluster is healthy.
     pub async fn start_all(&mut self) -> Result<()> {
         for node in &mut self.nodes {
             if !node.is_running() {
@@ -128,7 +128,7 @@ impl Cluster {
         self.healthy(Duration::from_secs(120)).await
     }
 
-    /// A cluster run by `trow dev`; its nodes can be killed and started again one by one.
+    /// Starts a cluster with `trow dev`. Its nodes can be killed and restarted individually.
     pub async fn dev(plan: Plan) -> Result<Self> {
         let (root, ports) = (tempdir(&plan.below)?, Ports::take());
         let data_dir = root.path().join("dev");
@@ -155,7 +155,7 @@ impl Cluster {
         let mut lines = BufReader::new(dev.stdout.take().context("dev's output")?).lines();
         let line = tokio::time::timeout(Duration::from_secs(150), lines.next_line()).await;
         let line = line.context("trow dev is not ready after 150 s")??.context("trow dev ended")?;
-        // Whoever started dev must go on reading, or dev would block on a full pipe.
+        // Keep draining the output, or `trow dev` would block on a full pipe.
         tokio::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
         let table: Value = serde_json::from_str(&line).context("dev prints one line of JSON")?;
         let admin = Admin { program: plan.program.clone(), token_file: data_dir.join("cluster/admin.token") };
@@ -168,7 +168,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Adds a node that joins the cluster; it does not run yet.
+    /// Adds a joining node, without starting it.
     pub fn add(&mut self) -> Result<&mut Node> {
         let index = self.nodes.len();
         let node = self.node(index, None)?;
@@ -213,7 +213,7 @@ impl Cluster {
         self.root.as_ref().expect("kept until the cluster is dropped").path()
     }
 
-    /// A client of each node that runs.
+    /// Returns a client for each running node.
     pub fn clients(&mut self) -> Vec<Client> {
         self.nodes.iter_mut().filter_map(|node| node.is_running().then(|| node.client())).collect()
     }
@@ -235,7 +235,7 @@ impl Cluster {
         self.admin.wait(&asked.client, state, limit).await
     }
 
-    /// The index of the node that leads, as a majority of the running nodes sees it.
+    /// Returns the index of the running leader, as reported by a node that has a quorum.
     pub async fn leader(&mut self, limit: Duration) -> Result<usize> {
         let until = tokio::time::Instant::now() + limit;
         loop {
@@ -257,7 +257,7 @@ impl Cluster {
         }
     }
 
-    /// The node called `name`.
+    /// Returns the node called `name`.
     pub fn named(&mut self, name: &str) -> Result<&mut Node> {
         self.nodes
             .iter_mut()
@@ -265,12 +265,12 @@ impl Cluster {
             .with_context(|| format!("no node is called {name}"))
     }
 
-    /// The scenario is over and found nothing; the files may go.
+    /// Marks the scenario as passed, so that its files are removed.
     pub fn done(mut self) {
         self.done = true;
     }
 
-    /// The process of `trow dev`, when the cluster was made by it.
+    /// Returns the `trow dev` process, if that started the cluster.
     pub fn dev_process(&mut self) -> Option<&mut Child> {
         self.dev.as_mut()
     }
@@ -280,7 +280,7 @@ fn tempdir(below: &Path) -> Result<TempDir> {
     tempfile::Builder::new().prefix("trow-chaos-").tempdir_in(below).context("make a temporary directory")
 }
 
-/// A node that `trow dev` started, from its row.
+/// Adopts a node from its row in the output of `trow dev`.
 fn adopted(row: &Value, root: &Path) -> Result<Node> {
     let text = |key: &str| row[key].as_str().map(str::to_owned).with_context(|| format!("dev's {key}"));
     let words = row["serve_command"].as_array().context("dev's serve_command")?;
@@ -309,7 +309,7 @@ impl Drop for Cluster {
     }
 }
 
-/// What is kept of a failed scenario is for reading, so blobs too big to read are not.
+/// Deletes large blobs from a failed scenario's directory, which is only kept for inspection.
 fn drop_big_blobs(dir: &Path) {
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let big = entry.metadata().is_ok_and(|meta| meta.is_file() && meta.len() > (16 << 20));

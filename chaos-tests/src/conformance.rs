@@ -12,35 +12,35 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use tokio::process::Command;
 
-/// The version of the spec that is asked for: its HEAD.
+/// The spec version to test: its HEAD.
 const VERSION: &str = "dev";
-/// How many APIs and kinds of data it can be told to leave out.
+/// The number of switches that can disable an API or a kind of data.
 const SWITCHES: usize = 30;
 
-/// One run of the program.
+/// One run of the conformance tests.
 #[derive(Clone, Debug)]
 pub struct Run {
-    /// The program.
+    /// The conformance binary.
     pub program: PathBuf,
     /// `host:port` of the registry, plain HTTP.
     pub registry: String,
-    /// What deletes: the password of the Basic user `admin`.
+    /// The password of the Basic user `admin`, which deletions need.
     pub token: String,
-    /// Also manifests that name what was never pushed, which a registry may refuse.
+    /// Whether to test sparse manifests, which reference content that was never pushed. A registry may reject them.
     pub sparse: bool,
-    /// Where the reports go, and where the program works.
+    /// The directory for the reports and the output.
     pub results: PathBuf,
 }
 
 impl Run {
-    /// Runs it to its end.
+    /// Runs the tests and returns their report.
     ///
     /// # Errors
-    /// It takes longer than `limit`, or leaves no complete report.
+    /// The run takes longer than `limit`, or leaves no complete report.
     pub async fn report(&self, limit: Duration) -> Result<Report> {
         std::fs::create_dir_all(&self.results)?;
         let mut command = Command::new(&self.program);
-        // Settings of whoever runs the tests would change what is tested; so would a file here.
+        // Inherited variables or a configuration file would change what is tested.
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("OCI_") {
                 command.env_remove(name);
@@ -80,10 +80,10 @@ impl Run {
     }
 }
 
-/// What the program reports.
+/// The results of a conformance run.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// How many of each there were, as it states.
+    /// The totals that the report states.
     pub totals: Totals,
     /// Each test, in order.
     tests: Vec<Test>,
@@ -91,18 +91,18 @@ pub struct Report {
     settings: BTreeMap<String, String>,
 }
 
-/// How many tests ended in which way. A test that asks for several things counts for each.
+/// The number of tests by outcome. A test with several checks counts once for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Totals {
     /// The number of tests that passed.
     pub passed: usize,
     /// The number of tests that failed.
     pub failed: usize,
-    /// What went wrong in the program itself.
+    /// The number of errors in the conformance binary itself.
     pub errors: usize,
-    /// What it left out.
+    /// The number of skipped tests.
     pub skipped: usize,
-    /// What it was told to leave out.
+    /// The number of tests disabled by configuration.
     pub disabled: usize,
 }
 
@@ -124,9 +124,9 @@ impl Report {
     /// Reads the reports in `dir`.
     ///
     /// # Errors
-    /// One is missing or cut short.
+    /// A report is missing or truncated.
     pub fn read(dir: &Path) -> Result<Self> {
-        // The program writes down bodies as they are, and blobs of random bytes are no UTF-8.
+        // The reports contain raw bodies, and random blobs are not UTF-8.
         let text = |name: &str| -> Result<String> {
             let bytes =
                 std::fs::read(dir.join(name)).with_context(|| format!("the program left no {name}"))?;
@@ -137,8 +137,8 @@ impl Report {
         Ok(Report { totals: totals(&junit)?, tests: tests(&junit)?, settings: flat(&yaml) })
     }
 
-    /// What is not as it must be: whatever failed or went wrong, and the APIs and kinds of data that did
-    /// not pass, but for those that were `skipped` as a choice of the registry.
+    /// Returns the tests that failed or had an error, and the APIs and kinds of data that neither passed nor were
+    /// disabled. A test that was skipped because of a choice of the registry is not a fault.
     pub fn faults(&self) -> Vec<String> {
         let bad = |status: &str| status != "passed" && status != "skipped";
         let tests = self.tests.iter().filter(|test| bad(&test.status));
@@ -155,7 +155,7 @@ impl Report {
         faults
     }
 
-    /// That every switch was on, but sparse data unless it was asked for.
+    /// Checks that every switch was enabled, except for sparse data unless `sparse` is set.
     fn is_of(&self, sparse: bool) -> Result<()> {
         let version = self.settings.get("config.version");
         ensure!(version.is_some_and(|version| version == VERSION), "it ran as version {version:?}");
@@ -184,7 +184,7 @@ fn totals(junit: &str) -> Result<Totals> {
     let suite = tags(junit, "testsuite").next().context("junit.xml has no suite")?;
     let number = |name: &str| match attribute(suite, name) {
         Some(text) => text.parse::<usize>().with_context(|| format!("{name} in junit.xml")),
-        // Zero is left out, but of the numbers that matter.
+        // These two attributes are omitted when they are zero.
         None if matches!(name, "skipped" | "disabled") => Ok(0),
         None => bail!("junit.xml states no {name}"),
     };
@@ -209,7 +209,7 @@ fn tests(junit: &str) -> Result<Vec<Test>> {
     tests.collect()
 }
 
-/// The start tags of the elements `name`. Text that looks like one is escaped in a report.
+/// Returns the start tags of the `name` elements. Reports escape text that looks like a tag.
 fn tags<'x>(xml: &'x str, name: &'x str) -> impl Iterator<Item = &'x str> {
     let rest = xml.split('<').filter_map(move |piece| piece.strip_prefix(name));
     rest.filter(|tag| tag.starts_with(' ')).filter_map(|tag| Some(&tag[..tag.find('>')?]))
@@ -220,7 +220,7 @@ fn attribute<'x>(tag: &'x str, name: &str) -> Option<&'x str> {
     rest.split_once('"').map(|(value, _)| value)
 }
 
-/// Nested maps of plain YAML as one map of dotted paths. Lists are left out.
+/// Flattens nested YAML maps into a map of dotted paths. Lists are ignored.
 fn flat(yaml: &str) -> BTreeMap<String, String> {
     let (mut flat, mut path) = (BTreeMap::new(), Vec::<(usize, String)>::new());
     for line in yaml.lines() {

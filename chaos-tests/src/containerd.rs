@@ -14,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::layout::blobs;
 use crate::tool::{NOWHERE, Tool};
 
-/// A running containerd; it ends when this is dropped.
+/// A running containerd. It stops on drop.
 #[derive(Debug)]
 pub struct Containerd {
     root: PathBuf,
@@ -25,22 +25,16 @@ pub struct Containerd {
 }
 
 impl Containerd {
-    /// Starts one with its directories below `scratch`, for `ctr`.
-    ///
-    /// # Errors
-    /// It cannot be started.
+    /// Starts containerd for `ctr`, with its directories below `scratch`.
     pub fn start(scratch: &Path) -> Result<Self> {
         Containerd::run(scratch, "disabled_plugins = [\"io.containerd.grpc.v1.cri\"]\n", "")
     }
 
-    /// Starts one that pulls as the kubelet asks it to, by the files in `hosts`.
-    ///
-    /// # Errors
-    /// It cannot be started.
+    /// Starts containerd with the CRI plugin that the kubelet pulls through, and the registry configuration in `hosts`.
     pub fn for_kubelet(scratch: &Path, hosts: &Path) -> Result<Self> {
         let dir = Containerd::dir(scratch);
         let cri = "[plugins.\"io.containerd.grpc.v1.cri\"";
-        // It has no network for pods, and looks for none of the machine's.
+        // It has no Pod network, and does not read the host's CNI configuration.
         let config = format!(
             "{cri}]\ndisable_cgroup = true\n{cri}.containerd]\nsnapshotter = \"native\"\n\
              {cri}.cni]\nbin_dir = {:?}\nconf_dir = {:?}\n{cri}.registry]\nconfig_path = {hosts:?}\n",
@@ -73,10 +67,7 @@ impl Containerd {
         Ok(Containerd { root, socket, log, process })
     }
 
-    /// Waits until it answers.
-    ///
-    /// # Errors
-    /// It does not.
+    /// Waits up to 30 s until containerd responds.
     pub async fn ready(&self, ctr: &Tool) -> Result<()> {
         let until = Instant::now() + Duration::from_secs(30);
         while let Err(error) = ctr.run(&["version"]).await {
@@ -87,10 +78,7 @@ impl Containerd {
         Ok(())
     }
 
-    /// The blobs that it holds, each checked against its bytes.
-    ///
-    /// # Errors
-    /// One has other bytes.
+    /// Lists the stored blobs, and verifies each against its digest.
     pub fn blobs(&self) -> Result<Vec<String>> {
         blobs(&self.root.join("io.containerd.content.v1.content"))
     }

@@ -12,7 +12,7 @@ use trow_raft_types::{Algorithm, Digest, Hasher};
 
 const CHUNK: usize = 64 * 1024;
 
-/// `len` bytes that follow from `seed`.
+/// `len` bytes derived from `seed`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Content {
     seed: u64,
@@ -20,12 +20,12 @@ pub struct Content {
 }
 
 impl Content {
-    /// Bytes that no other content has.
+    /// Returns unique content of `len` bytes.
     pub fn random(len: u64) -> Self {
         Content { seed: rand::rng().next_u64(), len }
     }
 
-    /// No bytes.
+    /// Returns empty content.
     pub fn empty() -> Self {
         Content { seed: 0, len: 0 }
     }
@@ -35,12 +35,12 @@ impl Content {
         self.len
     }
 
-    /// Whether there are none.
+    /// Whether the content is empty.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The bytes in chunks of 64 KiB.
+    /// Returns the bytes in chunks of 64 KiB.
     pub fn chunks(self) -> impl Iterator<Item = Bytes> + Send + 'static {
         let count = self.len.div_ceil(CHUNK as u64);
         (0..count).map(move |index| self.chunk(index))
@@ -54,7 +54,7 @@ impl Content {
         Bytes::from(chunk)
     }
 
-    /// The bytes from `range.start` to `range.end`, in pieces of at most 64 KiB.
+    /// Returns the bytes in `range`, in chunks of at most 64 KiB.
     pub fn part(self, range: Range<u64>) -> impl Iterator<Item = Bytes> + Send + 'static {
         let (begin, end) = (range.start, range.end.min(self.len));
         let chunks = begin / CHUNK as u64..end.div_ceil(CHUNK as u64);
@@ -65,12 +65,12 @@ impl Content {
         })
     }
 
-    /// The bytes in one piece; for small contents.
+    /// Returns all bytes in one buffer. Use it only for small content.
     pub fn bytes(self) -> Bytes {
         self.chunks().collect::<Vec<_>>().concat().into()
     }
 
-    /// The SHA-256.
+    /// Computes the SHA-256 digest.
     pub fn digest(self) -> Digest {
         let mut hasher = hasher();
         self.chunks().for_each(|chunk| hasher.update(&chunk));
@@ -83,7 +83,7 @@ pub fn hasher() -> Hasher {
     Hasher::new(Algorithm::Sha256)
 }
 
-/// One chunk that does not compress, shared by all contents.
+/// Returns the incompressible chunk that all content is derived from.
 fn noise() -> &'static [u8; CHUNK] {
     static NOISE: OnceLock<Box<[u8; CHUNK]>> = OnceLock::new();
     NOISE.get_or_init(|| {

@@ -1,8 +1,8 @@
 //! Small ext4 file systems on loop devices, with simulated power loss.
 //!
-//! A [`MountNamespace`] is an idle process that keeps a mount namespace alive. Disks are mounted there, nodes enter it with
-//! `nsenter`, and the harness reads it through `/proc/<pid>/root`. The mounts and loop devices are released when that
-//! process exits.
+//! A [`MountNamespace`] is an idle process that keeps a mount namespace alive. Disks are mounted there, nodes enter it
+//! with `nsenter`, and the harness reads it through `/proc/<pid>/root`. The mounts and loop devices are released when
+//! that process exits.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -21,15 +21,15 @@ pub struct MountNamespace {
 }
 
 impl MountNamespace {
-    /// A new one; what is mounted in it is seen nowhere else.
+    /// Creates a namespace whose mounts are private.
     pub fn new() -> Result<Self> {
         let mut command = Command::new("unshare");
-        // `cat` ends when the harness does, since its input closes then, even after a kill -9.
+        // `cat` exits with the harness, even after `kill -9`, because its input closes.
         command.args(["--mount", "--propagation", "private", "cat"]);
         let holder = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().context("unshare")?;
         let namespace = MountNamespace { holder };
         let until = Instant::now() + Duration::from_secs(10);
-        // The namespace is there once unshare has become cat.
+        // The namespace exists once `unshare` has executed `cat`.
         while std::fs::read_to_string(format!("/proc/{}/comm", namespace.pid())).unwrap_or_default().trim()
             != "cat"
         {
@@ -45,7 +45,7 @@ impl MountNamespace {
         self.holder.id()
     }
 
-    /// The words to put before a command so that it runs in the room.
+    /// Returns the command prefix that runs a command in the namespace.
     pub fn enter(&self) -> Vec<String> {
         ["nsenter", "--mount", "--target"]
             .map(str::to_owned)
@@ -54,12 +54,12 @@ impl MountNamespace {
             .collect()
     }
 
-    /// Where the harness finds what is `path` in the room.
+    /// Translates `path` in the namespace to a path that the harness can open.
     pub fn seen(&self, path: &Path) -> PathBuf {
         PathBuf::from(format!("/proc/{}/root{}", self.pid(), path.display()))
     }
 
-    /// From now on names mean what `/etc/hosts` says, and no resolver is asked; `scratch` is a directory.
+    /// Disables DNS in the namespace, so that names resolve only through `/etc/hosts`. `scratch` is a directory.
     pub fn without_resolver(&self, scratch: &Path) -> Result<()> {
         let file = scratch.join("nsswitch.conf");
         std::fs::write(&file, "hosts: files\n")?;
@@ -83,24 +83,23 @@ impl Drop for MountNamespace {
     }
 }
 
-/// An ext4 file system in a file, mounted in a room.
+/// An ext4 file system in an image file, mounted in a [`MountNamespace`].
 #[derive(Debug)]
 pub struct Disk {
     image: PathBuf,
-    /// Where it is mounted, as seen in the room.
+    /// The mount point in the namespace.
     pub mounted: PathBuf,
 }
 
 impl Disk {
-    /// Makes a file system of `size` bytes in `image` and mounts it at `at`.
+    /// Creates a file system of `size` bytes in `image` and mounts it at `at`.
     ///
-    /// Nothing is written back on its own for minutes, so that what was not synced is not on the disk by
-    /// luck when the power goes.
+    /// Automatic commits are delayed for minutes, so that unsynced data does not survive a power loss by luck.
     pub fn new(namespace: &MountNamespace, image: &Path, size: u64, at: &Path) -> Result<Self> {
         Self::with_flags(namespace, image, size, at, &[])
     }
 
-    /// The same with more flags for `mkfs.ext4`.
+    /// Like [`Self::new`], with extra flags for `mkfs.ext4`.
     pub fn with_flags(
         namespace: &MountNamespace,
         image: &Path,
@@ -124,13 +123,13 @@ impl Disk {
         Ok(disk)
     }
 
-    /// Mounts it.
+    /// Mounts the disk.
     pub fn mount(&self, namespace: &MountNamespace) -> Result<()> {
         let (image, at) = (self.image.display().to_string(), self.mounted.display().to_string());
         namespace.run(&["mount", "-t", "ext4", "-o", "loop,commit=600,noauto_da_alloc", &image, &at])
     }
 
-    /// Unmounts it. Everybody who uses it must be gone; a process that was killed may take a moment.
+    /// Unmounts the disk. Retries for 20 s, because a killed process may take a moment to release it.
     pub fn unmount(&self, namespace: &MountNamespace) -> Result<()> {
         let at = self.mounted.display().to_string();
         let until = Instant::now() + Duration::from_secs(20);
@@ -143,25 +142,25 @@ impl Disk {
         }
     }
 
-    /// Cuts the power: from now on nothing reaches the disk, and what was not synced never will.
+    /// Simulates a power loss: further writes fail, and unsynced data is lost.
     pub fn cut(&self, namespace: &MountNamespace) -> Result<()> {
         self.check_mounted(namespace)?;
         shutdown::cut(&namespace.seen(&self.mounted)).context("cut the power")
     }
 
-    /// Makes it read-only under its users, as ext4 does when it meets an error. Mounting it anew ends that.
+    /// Makes the file system read-only while in use, as ext4 does after an error. It recovers when mounted again.
     pub fn turn_read_only(&self, namespace: &MountNamespace) -> Result<()> {
         self.check_mounted(namespace)?;
         namespace.run(&["mount", "-o", "remount,abort", &self.mounted.display().to_string()])
     }
 
-    /// Makes every write wait until the result is dropped.
+    /// Blocks all writes until the returned guard is dropped.
     pub fn stall(&self, namespace: &MountNamespace) -> Result<Cleanup> {
         self.check_mounted(namespace)?;
         let (enter, at) = (namespace.enter(), self.mounted.display().to_string());
         let mut shell = Command::new(&enter[0]);
         shell.args(&enter[1..]).arg("sh");
-        // Nothing can kill a process that waits for a frozen disk, so it must thaw however the harness ends.
+        // A process blocked on a frozen disk cannot be killed, so the disk must thaw however the harness exits.
         Ok(Cleanup::with_setup(shell, r#"fsfreeze --freeze "$1""#, r#"fsfreeze --unfreeze "$1""#, &[&at])?)
     }
 
@@ -179,7 +178,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Switches it on again, after a [`cut`](Self::cut) and the death of its users.
+    /// Remounts the disk after a [`cut`](Self::cut), once the processes that used it have exited.
     pub fn power_on(&self, namespace: &MountNamespace) -> Result<()> {
         self.unmount(namespace)?;
         self.mount(namespace)

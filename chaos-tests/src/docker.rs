@@ -13,24 +13,21 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::tool::{NOWHERE, Tool};
 
-/// A running daemon; it ends when this is dropped.
+/// A running Docker daemon. It stops on drop.
 #[derive(Debug)]
 pub struct Docker {
-    /// Where it listens, as clients are told.
+    /// The daemon's address, for `DOCKER_HOST`.
     pub host: String,
     log: PathBuf,
     process: Child,
 }
 
 impl Docker {
-    /// Starts one with its directories below `scratch`.
-    ///
-    /// # Errors
-    /// It cannot be started.
+    /// Starts a daemon with its directories below `scratch`.
     pub fn start(scratch: &Path) -> Result<Self> {
         let dir = scratch.join("dockerd");
         std::fs::create_dir_all(&dir)?;
-        // Without a file of its own it would read the machine's.
+        // Without its own configuration file, it would read the host's.
         let (config, log) = (dir.join("daemon.json"), dir.join("log"));
         std::fs::write(&config, "{}")?;
         let host = format!("unix://{}", dir.join("socket").display());
@@ -50,10 +47,7 @@ impl Docker {
         Ok(Docker { host, log, process })
     }
 
-    /// Waits until it answers.
-    ///
-    /// # Errors
-    /// It does not.
+    /// Waits up to 30 s until the daemon responds.
     pub async fn ready(&self, docker: &Tool) -> Result<()> {
         let until = Instant::now() + Duration::from_secs(30);
         while let Err(error) = docker.run(&["version"]).await {
@@ -70,7 +64,7 @@ impl Drop for Docker {
         if let Some(pid) = Pid::from_raw(self.process.id() as i32) {
             let _ = kill_process(pid, Signal::TERM);
         }
-        // It ends its own containerd first.
+        // It stops its own containerd first.
         let until = Instant::now() + Duration::from_secs(20);
         while matches!(self.process.try_wait(), Ok(None)) && Instant::now() < until {
             std::thread::sleep(Duration::from_millis(20));

@@ -8,13 +8,13 @@ use anyhow::{Result, ensure};
 
 use crate::cluster::{Cluster, Plan};
 
-/// The points of one cluster, armed one at a time.
+/// The failpoints of one cluster, armed one at a time.
 #[derive(Debug)]
 pub struct Failpoints {
     dir: tempfile::TempDir,
 }
 
-/// An armed point.
+/// An armed failpoint.
 #[derive(Debug)]
 pub struct Armed<'a> {
     stand: &'a Failpoints,
@@ -22,17 +22,17 @@ pub struct Armed<'a> {
 }
 
 impl Failpoints {
-    /// None armed.
+    /// Creates a set with no failpoint armed.
     pub fn new() -> Result<Self> {
         Ok(Failpoints { dir: tempfile::tempdir()? })
     }
 
-    /// `plan` with nodes that can be held here.
+    /// Enables these failpoints on the nodes of `plan`.
     pub fn plan(&self, plan: Plan) -> Plan {
         plan.env("TROW_FAILPOINTS", &self.dir.path().display().to_string())
     }
 
-    /// From now on whoever comes to `point` stands still.
+    /// Arms `point`, so that every request that reaches it pauses.
     pub fn arm(&self, point: &'static str) -> Result<Armed<'_>> {
         self.clear();
         std::fs::write(self.dir.path().join(point), "")?;
@@ -41,10 +41,7 @@ impl Failpoints {
 }
 
 impl Armed<'_> {
-    /// Waits until `count` requests stand still; the process of each.
-    ///
-    /// # Errors
-    /// It takes longer than `limit`: the point was not hit.
+    /// Waits up to `limit` until `count` requests are paused here, and returns the process ID of each.
     pub async fn reached(&self, count: usize, limit: Duration) -> Result<Vec<u32>> {
         let until = Instant::now() + limit;
         loop {
@@ -58,7 +55,7 @@ impl Armed<'_> {
         }
     }
 
-    /// The processes that came here.
+    /// Returns the IDs of the processes that reached this failpoint.
     fn here(&self) -> Result<Vec<u32>> {
         let mut found = Vec::new();
         for entry in std::fs::read_dir(self.stand.dir.path())? {
@@ -86,7 +83,7 @@ impl Drop for Armed<'_> {
     }
 }
 
-/// The index of the node that runs as `pid`.
+/// Returns the index of the node with the process ID `pid`.
 pub fn node_of(cluster: &Cluster, pid: u32) -> Option<usize> {
     let is_it = |found: rustix::process::Pid| found.as_raw_nonzero().get() as u32 == pid;
     cluster.nodes.iter().position(|node| node.pid().is_some_and(is_it))

@@ -9,54 +9,54 @@ use anyhow::Result;
 use crate::history::History;
 use crate::process::Node;
 
-/// How often a scenario that goes on and on kills a node: `TROW_KILLS`, or three times.
+/// Returns how often a repeating scenario kills a node: `TROW_KILLS`, or 3.
 pub fn kills() -> usize {
     std::env::var("TROW_KILLS").ok().and_then(|text| text.parse().ok()).unwrap_or(3)
 }
 
-/// kill -9; returns when the process is gone.
+/// Sends SIGKILL and waits for the process to exit.
 pub fn kill(node: &mut Node, history: &History) {
     history.fault(&node.name, "kill");
     node.kill();
 }
 
-/// Starts the node again, as it was.
+/// Restarts the node with the same configuration.
 pub fn restart(node: &mut Node, history: &History) -> Result<()> {
     history.fault(&node.name, "restart");
     node.start()
 }
 
-/// Waits until a node that was started again is ready: from then on it must answer.
+/// Waits until a restarted node is ready, and records that it must serve requests again.
 pub async fn ready(node: &mut Node, history: &History, limit: Duration) -> Result<()> {
     node.ready(limit).await?;
     history.fault(&node.name, "ready");
     Ok(())
 }
 
-/// Stops the node in its tracks; it keeps its connections and its ideas of time.
+/// Pauses the node with SIGSTOP. It keeps its connections and its timers.
 pub fn pause(node: &Node, history: &History) {
     history.fault(&node.name, "pause");
     node.pause();
 }
 
-/// Lets a paused node go on.
+/// Resumes a paused node.
 pub fn resume(node: &Node, history: &History) {
     node.resume();
     history.fault(&node.name, "resume");
 }
 
-/// How a file on disk goes bad.
+/// A kind of file corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Corruption {
-    /// One bit at this offset is the other way round.
+    /// Flips one bit at this offset.
     Flip(u64),
-    /// The file ends at this offset.
+    /// Truncates the file at this offset.
     Truncate(u64),
-    /// This many bytes from this offset on are zero.
+    /// Zeroes a range, given as offset and length.
     Zero(u64, u64),
 }
 
-/// Damages `file` behind the program's back.
+/// Corrupts `file` in place.
 pub fn damage(file: &Path, how: Corruption) -> Result<()> {
     let mut open = std::fs::File::options().read(true).write(true).open(file)?;
     match how {

@@ -1,8 +1,8 @@
 //! The operations of clients and their results, in the order in which one harness process recorded them.
 //!
-//! Each event is a line of JSON. An operation is an `invoke` and at most one completion by the same `proc`. A write that
-//! timed out, was reset or got 5xx completes as `info`: it may take effect then, later or never. A `proc` does nothing
-//! after an `info`.
+//! Each event is a line of JSON. An operation is an `invoke` and at most one completion by the same `proc`. A write
+//! that timed out, was reset or got 5xx completes as `info`: it may take effect then, later or never. A `proc` does
+//! nothing after an `info`.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -14,15 +14,15 @@ use std::time::Instant;
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
-/// How far an operation is.
+/// An operation's invocation or outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
-    /// Sent.
+    /// The request was sent.
     Invoke,
-    /// Answered as wished.
+    /// The operation succeeded.
     Ok,
-    /// Answered, and had no effect.
+    /// The operation failed and had no effect.
     Fail,
     /// The outcome is unknown.
     Info,
@@ -42,12 +42,12 @@ pub enum Op {
     GetTag,
     /// Read a manifest by digest.
     GetManifest,
-    /// Something done to the cluster.
+    /// A fault injected into the cluster.
     Fault,
 }
 
 impl Op {
-    /// Everything that clients do.
+    /// All client operations.
     pub const EACH: [Op; 5] = [Op::PushBlob, Op::PullBlob, Op::PutTag, Op::GetTag, Op::GetManifest];
 }
 
@@ -58,37 +58,37 @@ pub struct Event {
     pub t: u64,
     /// The client process.
     pub proc: u64,
-    /// Through which node, or to which.
+    /// The node that received the request or the fault.
     pub node: String,
     /// Whether the operation started, or how it completed.
     #[serde(rename = "type")]
     pub kind: Kind,
     /// The operation.
     pub f: Op,
-    /// In which repository; for a fault, which.
+    /// The repository, or the name of the fault.
     pub repo: String,
-    /// Under which tag.
+    /// The tag.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tag: Option<String>,
-    /// Which content: of a push what is pushed, of a read what came back.
+    /// The digest that was pushed, or that a read returned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<String>,
-    /// `Trow-Log-Id` of the answer.
+    /// The response's `Trow-Log-Id`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_id: Option<u64>,
-    /// The HTTP status of the answer.
+    /// The response's HTTP status.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status: Option<u16>,
     /// The OCI error code, or why the outcome is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
-    /// The answer said that it is stale.
+    /// Whether the response was marked as stale.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stale: bool,
 }
 
 impl Event {
-    /// An event with only the fields that each has.
+    /// Creates an event with only the required fields.
     pub fn new(proc: u64, node: &str, kind: Kind, f: Op, repo: &str) -> Self {
         Event {
             t: 0,
@@ -107,7 +107,7 @@ impl Event {
     }
 }
 
-/// Records events of many tasks at once.
+/// Records events from concurrent tasks.
 #[derive(Debug)]
 pub struct History {
     began: Instant,
@@ -122,19 +122,19 @@ impl Default for History {
 }
 
 impl History {
-    /// A number for a process that no other has.
+    /// Allocates a unique process number.
     pub fn proc(&self) -> u64 {
         self.procs.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Records `event` as of now.
+    /// Records `event` with the current time.
     pub fn record(&self, mut event: Event) {
         let mut events = self.events.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
         event.t = self.began.elapsed().as_nanos() as u64;
         events.push(event);
     }
 
-    /// Records something done to `node`.
+    /// Records a fault injected into `node`.
     pub fn fault(&self, node: &str, what: &str) {
         self.record(Event::new(0, node, Kind::Info, Op::Fault, what));
     }
@@ -150,7 +150,7 @@ impl History {
         Op::EACH.map(|op| events.iter().filter(|event| event.f == op && event.kind == Kind::Ok).count())
     }
 
-    /// All events so far.
+    /// Returns all events so far.
     pub fn events(&self) -> Vec<Event> {
         self.events.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).clone()
     }
@@ -166,7 +166,7 @@ impl History {
     }
 }
 
-/// Reads a history back from lines of JSON.
+/// Parses a history from lines of JSON.
 pub fn parse(text: &str) -> Result<Vec<Event>> {
     text.lines().filter(|line| !line.trim().is_empty()).map(|line| Ok(serde_json::from_str(line)?)).collect()
 }

@@ -10,35 +10,35 @@ use crate::content::Content;
 /// The media type of an OCI image manifest.
 pub const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 
-/// An image that no other is like.
+/// A unique test image.
 #[derive(Clone, Debug)]
 pub struct Image {
     /// The blobs, the configuration first.
     pub blobs: Vec<(Digest, Content)>,
     /// The manifest's exact bytes.
     pub manifest: Bytes,
-    /// Its digest.
+    /// The manifest's digest.
     pub digest: Digest,
 }
 
 impl Image {
-    /// An image with a layer of each of these lengths.
+    /// Creates an image with random layers of these lengths.
     pub fn random(layers: &[u64]) -> Self {
         let contents = std::iter::once(64).chain(layers.iter().copied()).map(Content::random);
         let blobs: Vec<(Digest, Content)> = contents.map(|content| (content.digest(), content)).collect();
         Image::of(blobs)
     }
 
-    /// The image of these blobs, the configuration first.
+    /// Creates an image from these blobs, the configuration first.
     pub fn of(blobs: Vec<(Digest, Content)>) -> Self {
         let manifest = Bytes::from(manifest(&blobs).to_string());
         Image { digest: Digest::sha256(&manifest), blobs, manifest }
     }
 
-    /// Pushes blobs and manifest, and stops at the first answer that is not 201.
+    /// Pushes the blobs and the manifest, and stops at the first response that is not 201.
     ///
     /// # Errors
-    /// A request whose outcome is not known.
+    /// The outcome of a request is unknown.
     pub async fn push(&self, client: &Client, repo: &str, reference: &str) -> Result<Response, Unknown> {
         for (digest, content) in &self.blobs {
             let response = client.push_blob(repo, *content, digest).await?;

@@ -25,27 +25,27 @@ pub use key::{Algorithm, Key, encode};
 pub use people::{CLIENT_SECRET, People};
 pub use user_agent::UserAgent;
 
-/// The `aud` of its tokens, unless they are given another.
+/// The default `aud` of tokens.
 pub const AUDIENCE: &str = "trow.example.com";
-/// Their `sub`, likewise.
+/// The default `sub` of tokens.
 pub const SUBJECT: &str = "repo:acme/app:ref:refs/heads/main";
 
-/// What it does with a request.
+/// How the provider handles requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Behaviour {
-    /// It answers as it should.
+    /// It responds normally.
     Well,
-    /// It closes every connection at once. The port stays its own.
+    /// It closes every connection immediately, but keeps its port.
     Down,
-    /// It takes connections and never answers.
+    /// It accepts connections and never responds.
     Silent,
     /// It processes each request immediately, but responds only after this delay.
     Late(Duration),
-    /// It answers 200 with a page for people, as a proxy does that wants a login.
+    /// It responds with 200 and an HTML login page, like a captive proxy.
     Html,
 }
 
-/// A running issuer. It ends when it is dropped.
+/// A running OIDC provider. It stops on drop.
 pub struct Issuer {
     /// Its `iss`, such as `http://127.0.0.1:4711`.
     pub url: String,
@@ -54,29 +54,23 @@ pub struct Issuer {
 }
 
 struct State {
-    /// The last one signs.
+    /// The published keys. The last one signs.
     keys: Vec<Arc<Key>>,
     behaviour: Behaviour,
     requests: usize,
     key_requests: usize,
     people: People,
-    /// The connections that were accepted while silent.
+    /// The connections accepted during [`Behaviour::Silent`].
     unanswered: Vec<TcpStream>,
 }
 
 impl Issuer {
-    /// Starts with one key, for RS256 as GitHub's are.
-    ///
-    /// # Errors
-    /// Without a port, or without `openssl`.
+    /// Starts a provider with one RS256 key, as GitHub uses. Needs `openssl`.
     pub async fn start() -> Result<Issuer> {
         Issuer::with(Algorithm::Rs256).await
     }
 
-    /// Starts with one key of this kind.
-    ///
-    /// # Errors
-    /// As [`Self::start`]; ES256 needs no `openssl`.
+    /// Starts a provider with one key for `algorithm`. Only RS256 needs `openssl`.
     pub async fn with(algorithm: Algorithm) -> Result<Issuer> {
         let listener = TcpListener::bind("127.0.0.1:0").await.context("listen")?;
         let url = format!("http://{}", listener.local_addr()?);
@@ -94,19 +88,19 @@ impl Issuer {
         Ok(Issuer { url, state, serving })
     }
 
-    /// What follows its name below `issuers` in an access document.
+    /// Returns the provider's entry under `issuers` in an access policy.
     pub fn entry(&self) -> String {
         format!("{{ url: \"{}\", audience: {AUDIENCE} }}", self.url)
     }
 
-    /// A token of a workflow of `acme/app` on the branch `main`, valid for five minutes from now.
+    /// Returns a token for a workflow of `acme/app` on the branch `main`, valid for five minutes.
     ///
-    /// The fields of the object `changes` replace its claims; `null` takes one out.
+    /// The fields of the object `changes` replace its claims; `null` removes one.
     pub fn token(&self, changes: Value) -> String {
         self.key().sign(&self.claims(changes))
     }
 
-    /// The claims of such a token.
+    /// Returns the claims that [`Self::token`] signs.
     pub fn claims(&self, changes: Value) -> Value {
         let mut claims = json!({
             "iss": self.url, "aud": AUDIENCE, "sub": SUBJECT,
@@ -121,53 +115,50 @@ impl Issuer {
         claims
     }
 
-    /// The key that signs now.
+    /// Returns the current signing key.
     pub fn key(&self) -> Arc<Key> {
         lock(&self.state).keys.last().expect("an issuer always has a key").clone()
     }
 
-    /// Publishes a new key beside the others, and signs with it from now on.
-    ///
-    /// # Errors
-    /// As [`Key::new`].
+    /// Publishes an additional key and makes it the signing key.
     pub fn add_key(&self, algorithm: Algorithm) -> Result<()> {
         let key = Arc::new(Key::new(algorithm)?);
         lock(&self.state).keys.push(key);
         Ok(())
     }
 
-    /// Publishes only the key that signs now.
+    /// Withdraws all keys except the current signing key.
     pub fn withdraw_old_keys(&self) {
         let key = self.key();
         lock(&self.state).keys = vec![key];
     }
 
-    /// What it publishes, in one line: for `keys` in an access document.
+    /// Returns the JWKS on one line, for `keys` in an access policy.
     pub fn key_set(&self) -> String {
         lock(&self.state).key_set()
     }
 
-    /// Reads or changes the people who can log in, and the provider's quirks.
+    /// Reads or changes the provider's users and quirks.
     pub fn people<T>(&self, change: impl FnOnce(&mut People) -> T) -> T {
         change(&mut lock(&self.state).people)
     }
 
-    /// Changes what it does with new connections.
+    /// Sets the behaviour for new connections.
     pub fn behave(&self, behaviour: Behaviour) {
         lock(&self.state).behaviour = behaviour;
     }
 
-    /// Closes the connections that were accepted while silent, as a restart does.
+    /// Closes the connections accepted during [`Behaviour::Silent`], as a restart does.
     pub fn close_connections(&self) {
         lock(&self.state).unanswered.clear();
     }
 
-    /// How often it was asked for anything, answered or not.
+    /// Returns the number of requests, including those that got no response.
     pub fn requests(&self) -> usize {
         lock(&self.state).requests
     }
 
-    /// How often it gave out its keys.
+    /// Returns how often the JWKS was served.
     pub fn key_requests(&self) -> usize {
         lock(&self.state).key_requests
     }
@@ -179,7 +170,7 @@ impl Drop for Issuer {
     }
 }
 
-/// Seconds since 1970, as in `iat` and `exp`.
+/// Returns the Unix time in seconds, as in `iat` and `exp`.
 pub fn now() -> u64 {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
@@ -218,7 +209,7 @@ impl State {
     }
 }
 
-/// One request on each connection, so that a change of behaviour holds for the next request.
+/// Serves one request per connection, so that a change of behaviour applies to the next request.
 async fn serve(listener: TcpListener, url: String, state: Arc<Mutex<State>>) {
     let mut connections = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {

@@ -33,23 +33,23 @@ use crate::content;
 use crate::process::Node;
 use idle::IdleClock;
 
-/// A request, its answer included, takes no longer.
+/// The timeout of a request, including its response.
 const LIMIT: Duration = Duration::from_secs(60);
-/// A server that stops closes no connection that was used within this time.
+/// A server that is shutting down closes no connection that was used within this time.
 const IDLE: Duration = Duration::from_millis(500);
-/// Between two rounds in which every node refused.
+/// The pause after every node has refused the connection.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Of a longer body only length and digest are kept.
+/// Of a longer body, only the start, the length and the digest are kept.
 const SHOWN: u64 = 4 << 20;
 
-/// Where requests may go.
+/// A server to send requests to.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// What it is called in a history.
+    /// Its name in a history.
     pub name: String,
-    /// The listener for clients, `host:port`.
+    /// The client listener, `host:port`.
     pub address: String,
-    /// The header `Authorization` of each request.
+    /// The `Authorization` header of every request.
     pub authorization: Option<String>,
 }
 
@@ -63,21 +63,21 @@ impl From<&Node> for Target {
 #[derive(Debug)]
 pub struct KeepAliveClient {
     nodes: Vec<Target>,
-    /// Where the next request goes.
+    /// The index of the node that gets the next request.
     pub at: usize,
     open: BTreeMap<usize, Connection>,
-    /// Connections that were refused.
+    /// The number of refused connections.
     pub refused: u64,
-    /// Kept connections that were found closed before a request.
+    /// The number of keep-alive connections found closed before a request.
     pub replaced: u64,
-    /// Requests that met the close of an idle connection half-way.
+    /// The number of requests that raced with the close of an idle connection.
     pub crossed: u64,
 }
 
 #[derive(Debug)]
 struct Connection {
     requests: SendRequest<Body>,
-    /// The same socket, to look at.
+    /// A duplicate of the socket, for peeking.
     socket: Socket,
     idle: IdleClock,
     /// Whether a response has arrived on it.
@@ -87,18 +87,18 @@ struct Connection {
 /// A response.
 #[derive(Clone, Debug)]
 pub struct Reply {
-    /// By which node.
+    /// The node that responded.
     pub node: String,
     /// Status, headers and, up to 4 MiB, body.
     pub response: Response,
-    /// How many bytes the body had.
+    /// The length of the body in bytes.
     pub len: u64,
-    /// Their SHA-256.
+    /// The SHA-256 digest of the body.
     pub digest: Digest,
 }
 
 impl KeepAliveClient {
-    /// A client of `nodes` that begins at the one with the index `at`.
+    /// Creates a client of `nodes` that starts with the node at index `at`.
     pub fn new(nodes: Vec<Target>, at: usize) -> Self {
         KeepAliveClient {
             at: at % nodes.len(),
@@ -110,20 +110,20 @@ impl KeepAliveClient {
         }
     }
 
-    /// The next request goes to the next node.
+    /// Switches to the next node.
     pub fn rotate(&mut self) {
         self.at = (self.at + 1) % self.nodes.len();
     }
 
-    /// The node to which the next request goes.
+    /// Returns the name of the node that gets the next request.
     pub fn node(&self) -> &str {
         &self.nodes[self.at].name
     }
 
-    /// Sends a request that `make` fills in and reads the answer to its end.
+    /// Sends the request that `make` builds, and reads the whole response.
     ///
     /// # Errors
-    /// Anything but an answer, unless it is known that nobody was there to take the request.
+    /// No complete response arrives, except in the cases that are retried.
     pub async fn send(
         &mut self,
         method: Method,
@@ -164,7 +164,7 @@ impl KeepAliveClient {
             let was_idle = || connection.idle.before_request(Instant::now()) >= IDLE;
             let reply = match connection.requests.try_send_request(request).await {
                 Ok(reply) => reply,
-                // Nothing of it was written.
+                // No part of the request was written.
                 Err(error) if error.message().is_some() && (connection.is_reused || was_idle()) => {
                     self.replaced += 1;
                     continue;
@@ -177,13 +177,13 @@ impl KeepAliveClient {
             };
             let reply = read(node, method, reply).await?;
             connection.is_reused = true;
-            // One that is to be closed is found closed when it is to be used.
+            // If the server closes it, that is detected before its next use.
             self.open.insert(self.at, connection);
             return Ok(reply);
         }
     }
 
-    /// A connection to the node at hand; none where nobody listens.
+    /// Returns a connection to the current node, or `None` if the connection is refused.
     async fn connection(&mut self) -> Result<Option<Connection>, String> {
         if let Some(mut kept) = self.open.remove(&self.at) {
             if kept.is_open() && kept.requests.ready().await.is_ok() {
@@ -199,7 +199,7 @@ impl KeepAliveClient {
         };
         let io = |error: std::io::Error| error.to_string();
         stream.set_nodelay(true).map_err(io)?;
-        // A duplicate of the descriptor: looking needs no turn of the task that owns the stream.
+        // Duplicate the descriptor, so that peeking does not depend on the task that owns the stream.
         let stream = stream.into_std().map_err(io)?;
         let socket = stream.try_clone().map_err(io)?;
         let stream = TcpStream::from_std(stream).map_err(io)?;
@@ -214,21 +214,21 @@ impl KeepAliveClient {
 }
 
 impl Connection {
-    /// Whether the server has neither closed it nor said anything unasked.
+    /// Whether the server has neither closed the connection nor sent unsolicited data.
     fn is_open(&self) -> bool {
         let looked = self.socket.peek(&mut [0]);
         looked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock) && !self.requests.is_closed()
     }
 }
 
-/// Whether the connection ended without a byte of an answer.
+/// Whether the connection closed before any of the response arrived.
 fn is_close(error: &hyper::Error) -> bool {
     let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<std::io::Error>());
     let ends = [ErrorKind::ConnectionReset, ErrorKind::BrokenPipe];
     error.is_incomplete_message() || cause.is_some_and(|cause| ends.contains(&cause.kind()))
 }
 
-/// Reads an answer to its end.
+/// Reads a whole response.
 async fn read(node: String, method: &Method, reply: hyper::Response<Incoming>) -> Result<Reply, String> {
     let (head, mut body) = reply.into_parts();
     let said: Option<u64> = head.headers.get(CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse().ok());

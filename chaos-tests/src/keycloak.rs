@@ -22,7 +22,7 @@ pub const CLIENT_SECRET: &str = "a-test-secret";
 const START_TIMEOUT: Duration = Duration::from_secs(420);
 const JAVA_OPTIONS: &str = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UseG1GC -Xmx512m";
 
-/// A running server. It ends when it is dropped.
+/// A running Keycloak server. It is killed on drop.
 pub struct Keycloak {
     base: String,
     http: reqwest::Client,
@@ -31,7 +31,7 @@ pub struct Keycloak {
 }
 
 impl Keycloak {
-    /// Returns whether Keycloak and Java are installed. Says `not run` if not.
+    /// Returns whether Keycloak and Java are installed. Reports `not run` if not.
     pub fn is_installed() -> bool {
         if !archive().exists() {
             require::not_run("Keycloak is not installed (cargo xtask setup)");

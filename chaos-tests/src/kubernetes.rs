@@ -1,7 +1,8 @@
 //! A real local Kubernetes cluster, with kubectl, Helm and failures of Kubernetes nodes.
 //!
 //! The scripts in `chaos-tests/kubernetes` start it. Each [`e2e()`] has its own cluster, and runs in that cluster's
-//! network, from which it reaches only Services, node ports and Pods. Every wait has a timeout, and names its condition.
+//! network, from which it reaches only Services, node ports and Pods. Every wait has a timeout, and names its
+//! condition.
 
 mod api;
 mod app;
@@ -31,15 +32,15 @@ pub use users::Users;
 use crate::tool::Tool;
 use crate::wait::until;
 
-/// The control plane's address, and that of a server which a story starts, as machines and Pods see it.
+/// The address of the control plane and of servers that a test starts, as seen from Kubernetes nodes and Pods.
 pub const OUTSIDE: &str = "172.30.0.10";
 
-/// The cluster of a story, seen from beside its machines.
+/// The Kubernetes cluster of an end-to-end test, accessed from its network.
 #[derive(Clone, Debug)]
 pub struct Kubernetes {
-    /// The folder with all that the cluster writes.
+    /// The directory with all of the cluster's files.
     pub dir: PathBuf,
-    /// The API server, without a program between.
+    /// A direct client of the API server.
     pub api: Api,
     test_name: String,
     began: Instant,
@@ -53,57 +54,42 @@ impl Kubernetes {
         Ok(Kubernetes { api: Api::of(&dir)?, dir, test_name, began: Instant::now(), kubectl })
     }
 
-    /// Writes down what was seen.
+    /// Logs a test step with the elapsed time.
     pub fn log_step(&self, what: impl Display) {
         eprintln!("at {:>3} s: {what}", self.began.elapsed().as_secs());
     }
 
-    /// The story's name.
+    /// Returns the test's name.
     pub fn test_name(&self) -> &str {
         &self.test_name
     }
 
-    /// Where files of the story's own may be put.
+    /// Returns the directory for the test's temporary files.
     pub fn scratch(&self) -> PathBuf {
         self.dir.join("scratch")
     }
 
-    /// Runs `kubectl` with words that have no space in them; what it prints.
-    ///
-    /// # Errors
-    /// It fails.
+    /// Runs `kubectl` with whitespace-separated arguments and returns its standard output.
     pub async fn kubectl(&self, words: &str) -> Result<String> {
         self.kubectl.run(&words.split_whitespace().collect::<Vec<_>>()).await
     }
 
-    /// The same with these words, and text at its standard input.
-    ///
-    /// # Errors
-    /// It fails.
+    /// Runs `kubectl` with these arguments and standard input, and returns its standard output.
     pub async fn kubectl_with(&self, words: &[&str], input: &str) -> Result<String> {
         self.kubectl.run_with(words, input).await
     }
 
-    /// Runs `kubectl`, which must fail; what it complains of.
-    ///
-    /// # Errors
-    /// It does not.
+    /// Runs `kubectl`, checks that it fails, and returns its error output.
     pub async fn expect_failure(&self, words: &str) -> Result<String> {
         self.kubectl.expect_failure(&words.split_whitespace().collect::<Vec<_>>()).await
     }
 
-    /// `kubectl apply` of these objects.
-    ///
-    /// # Errors
-    /// It fails.
+    /// Runs `kubectl apply` on these objects.
     pub async fn apply(&self, objects: &str) -> Result<String> {
         self.kubectl_with(&["apply", "-f", "-"], objects).await
     }
 
-    /// Does something to a machine, as `machine.sh` says: `machine("node-2", "stop wipe start")`.
-    ///
-    /// # Errors
-    /// It fails.
+    /// Runs `machine.sh` commands on a Kubernetes node, for example `machine("node-2", "stop wipe start")`.
     pub async fn machine(&self, name: &str, commands: &str) -> Result<()> {
         self.log_step(format_args!("{name}: {commands}"));
         let machine = self.dir.join(name).display().to_string();
@@ -111,10 +97,7 @@ impl Kubernetes {
         local_cluster::script("machine.sh", &words).await.map(drop)
     }
 
-    /// The machines that were made so far, whether they run or not.
-    ///
-    /// # Errors
-    /// The cluster's folder cannot be read.
+    /// Returns the names of all Kubernetes nodes created so far, including stopped ones.
     pub fn machines(&self) -> Result<Vec<String>> {
         let names = std::fs::read_dir(&self.dir)?.flatten().map(|entry| entry.file_name().into_string());
         let mut names: Vec<_> = names.flatten().filter(|name| name.starts_with("node-")).collect();
@@ -122,18 +105,12 @@ impl Kubernetes {
         Ok(names)
     }
 
-    /// Runs one of the cluster's scripts, which is told where the cluster is; what it prints.
-    ///
-    /// # Errors
-    /// It fails.
+    /// Runs a cluster script with the cluster's directory as its argument, and returns its standard output.
     pub async fn script(&self, name: &str) -> Result<String> {
         local_cluster::script(name, &[&self.dir.display().to_string()]).await
     }
 
-    /// Runs a program on a machine, or beside them all if it is called ``; what it prints.
-    ///
-    /// # Errors
-    /// It fails.
+    /// Runs a command on a Kubernetes node, or on the control plane if `machine` is empty. Returns its standard output.
     pub async fn on(&self, machine: &str, words: &[&str]) -> Result<String> {
         let output = Command::new(self.dir.join(machine).join("in")).args(words).output().await?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -147,10 +124,7 @@ impl Kubernetes {
         Ok(text(&output.stdout))
     }
 
-    /// Makes an image of a program and gives it to each machine under this name.
-    ///
-    /// # Errors
-    /// It cannot be made.
+    /// Builds the image `name` from a Trow binary, and loads it on every Kubernetes node.
     pub async fn load_trow(&self, program: &Path, name: &str) -> Result<()> {
         let archive = self.scratch().join("image.tar");
         local_cluster::make_image(program, &archive, name).await?;
@@ -159,10 +133,7 @@ impl Kubernetes {
         Ok(std::fs::remove_file(archive)?)
     }
 
-    /// Gives each Kubernetes node an image whose file system is the directory `root`.
-    ///
-    /// # Errors
-    /// It cannot be made.
+    /// Loads an image whose file system is the directory `root` on every Kubernetes node.
     pub async fn load_files(&self, root: &Path, name: &str) -> Result<()> {
         local_cluster::script(
             "load-image.sh",
@@ -172,10 +143,7 @@ impl Kubernetes {
         .map(drop)
     }
 
-    /// Sends what this process has for Services by way of a machine, which knows them. It is node-1 until another is named.
-    ///
-    /// # Errors
-    /// There is no such machine.
+    /// Routes this process's Service traffic through a Kubernetes node. Initially that is `node-1`.
     pub async fn route_services_via(&self, machine: &str) -> Result<()> {
         let number = machine.strip_prefix("node-").context("machines are called node-1 to node-9")?;
         let way = ["route", "replace", "10.96.0.0/16", "via", &format!("172.30.0.{number}")];
@@ -184,10 +152,7 @@ impl Kubernetes {
         Ok(())
     }
 
-    /// Waits until a Pod runs and is ready.
-    ///
-    /// # Errors
-    /// It is not.
+    /// Waits until a Pod is ready, and returns the time taken.
     pub async fn pod_is_ready(&self, namespace: &str, name: &str, limit: Duration) -> Result<Duration> {
         let ready = async || Ok(self.api.pod(namespace, name).await?.is_some_and(|pod| pod.ready));
         match until(&format!("{name} is ready"), limit, ready).await {
@@ -200,8 +165,8 @@ impl Kubernetes {
     }
 }
 
-/// A program of the cluster, which is told of no proxy.
+/// Returns one of the cluster's tools, configured to bypass proxies.
 fn tool(name: &str, scratch: &Path) -> Result<Tool> {
-    // Five minutes are Helm's own patience; an upgrade with slow transfers may take longer.
+    // Helm's default timeout is five minutes, but an upgrade with slow transfers may take longer.
     Ok(Tool::new(name, scratch)?.env("NO_PROXY", "*").within(Duration::from_secs(2400)))
 }

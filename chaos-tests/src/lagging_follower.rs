@@ -10,12 +10,12 @@ use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::metrics;
 
-/// Settings with which a log is cut after a few pushes.
+/// Settings that trigger log compaction after a few pushes.
 pub const SHORT_LOG: &str = "[raft]\nlog_limit = \"1MiB\"\n";
 /// The media type of an OCI image index.
 pub const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 
-/// An index that names nothing, and is like no other of another `name`.
+/// Returns an empty image index that is unique to `name`.
 pub fn index(name: &str, padding: usize) -> Bytes {
     let annotations = json!({ "org.example.name": name, "org.example.padding": "x".repeat(padding) });
     let index =
@@ -23,16 +23,16 @@ pub fn index(name: &str, padding: usize) -> Bytes {
     index.to_string().into()
 }
 
-/// The last entry that the node at `index` has applied.
+/// Returns the last applied log index of the node at `index`.
 pub async fn applied(cluster: &Cluster, index: usize) -> Result<u64> {
     Ok(metrics::read(&cluster.nodes[index], "trow_raft_applied_index", &[]).await? as u64)
 }
 
-/// Pushes one manifest again and again, which changes nothing, until every node but `away`, which
-/// is down, has cut its log beyond the first of these pushes.
+/// Pushes the same manifest repeatedly, until every node except `away`, which is down, has compacted its log past the
+/// first of these pushes.
 ///
-/// Not beyond what the node had applied: its log may go further than that, and up to its end it would come back
-/// without the state.
+/// Compacting past the applied index of `away` is not enough: its log may be longer, and it could then catch up without
+/// a snapshot.
 pub async fn until_compacted(cluster: &mut Cluster, away: usize) -> Result<()> {
     let others: Vec<usize> = (0..cluster.nodes.len()).filter(|index| *index != away).collect();
     let client = cluster.nodes[others[0]].client();
@@ -57,8 +57,8 @@ pub async fn until_compacted(cluster: &mut Cluster, away: usize) -> Result<()> {
     }
 }
 
-/// Waits until the node at `back` has applied what the node at `index` has now, and both report the same
-/// state hash at the same index, which is returned.
+/// Waits until the node at `back` has caught up with the node at `index`, and both report the same state hash at the
+/// same log index. Returns that log index.
 pub async fn agree(cluster: &Cluster, index: usize, back: usize, limit: Duration) -> Result<u64> {
     let until = Instant::now() + limit;
     let of = async |node: usize| -> Result<Value> {

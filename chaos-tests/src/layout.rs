@@ -20,7 +20,7 @@ const LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
 /// The sizes in a tar archive are multiples of this.
 const RECORD: u64 = 512;
 
-/// What names a blob of a layout.
+/// The descriptor of a blob in a layout.
 #[derive(Clone, Debug)]
 pub struct Descriptor {
     media: &'static str,
@@ -41,7 +41,7 @@ impl Descriptor {
     }
 }
 
-/// A directory that is written step by step, from the layers up.
+/// An image layout, which is built from the layers up.
 #[derive(Debug)]
 pub struct Layout {
     /// The directory.
@@ -49,21 +49,15 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// A layout that names nothing yet.
-    ///
-    /// # Errors
-    /// It cannot be written, as everywhere here.
+    /// Creates an empty layout.
     pub fn create(dir: &Path) -> Result<Self> {
         std::fs::create_dir_all(dir.join("blobs/sha256"))?;
         std::fs::write(dir.join("oci-layout"), r#"{"imageLayoutVersion":"1.0.0"}"#)?;
         Ok(Layout { dir: dir.to_owned() })
     }
 
-    /// A layout whose tag `name` is an index of three architectures, each with two layers of its own;
+    /// Creates a layout whose tag `name` is an index of three architectures, each with two unique layers. Also returns
     /// the index's bytes.
-    ///
-    /// # Errors
-    /// As [`Self::create`].
     pub fn multi(dir: &Path, name: &str) -> Result<(Self, Bytes)> {
         let layout = Layout::create(dir)?;
         let mut images = Vec::new();
@@ -78,9 +72,6 @@ impl Layout {
     }
 
     /// Adds a layer with one file of this content.
-    ///
-    /// # Errors
-    /// As [`Self::create`].
     pub fn layer(&self, content: Content) -> Result<Descriptor> {
         let mut archive = header(&content.digest(), content.len());
         archive.extend_from_slice(&content.bytes());
@@ -88,21 +79,14 @@ impl Layout {
         self.add(LAYER, &archive)
     }
 
-    /// Adds a layer that is a tar archive already.
-    ///
-    /// # Errors
-    /// As [`Self::create`].
+    /// Adds an existing tar archive as a layer.
     pub fn archive(&self, tar: &Path) -> Result<Descriptor> {
         let (digest, size) = hash(tar)?;
         std::fs::copy(tar, self.file(&digest))?;
         Ok(Descriptor { media: LAYER, digest, size, architecture: None })
     }
 
-    /// Adds a layer with one file of `len` zeros under a name that no other layer has; its own file takes
-    /// next to nothing of the disk.
-    ///
-    /// # Errors
-    /// As [`Self::create`].
+    /// Adds a layer with one uniquely named file of `len` zeros. The layer is stored as a sparse file.
     pub fn sparse_layer(&self, len: u64) -> Result<Descriptor> {
         let staged = self.dir.join("staged");
         let mut file = File::create(&staged)?;
@@ -113,10 +97,7 @@ impl Layout {
         Ok(Descriptor { media: LAYER, digest, size, architecture: None })
     }
 
-    /// Adds an image of these layers, its configuration included.
-    ///
-    /// # Errors
-    /// As [`Self::create`].
+    /// Adds an image with these layers, including its configuration.
     pub fn image(&self, architecture: &str, layers: &[Descriptor]) -> Result<Descriptor> {
         let diff_ids: Vec<String> = layers.iter().map(|layer| layer.digest.to_string()).collect();
         let config = json!({
@@ -133,19 +114,13 @@ impl Layout {
     }
 
     /// Adds an index of these images.
-    ///
-    /// # Errors
-    /// As [`Self::create`].
     pub fn index(&self, images: &[Descriptor]) -> Result<Descriptor> {
         let manifests: Vec<Value> = images.iter().map(Descriptor::json).collect();
         let index = json!({"schemaVersion": 2, "mediaType": INDEX, "manifests": manifests});
         self.add(INDEX, index.to_string().as_bytes())
     }
 
-    /// Names `top` in the layout; the only name it has then.
-    ///
-    /// # Errors
-    /// As [`Self::create`].
+    /// Tags `top` as `name`, replacing the layout's previous tag.
     pub fn tag(&self, name: &str, top: &Descriptor) -> Result<()> {
         let mut entry = top.json();
         entry["annotations"] = json!({"org.opencontainers.image.ref.name": name});
@@ -153,7 +128,7 @@ impl Layout {
         Ok(std::fs::write(self.dir.join("index.json"), top.to_string())?)
     }
 
-    /// Where a blob is.
+    /// Returns the path of a blob.
     pub fn file(&self, digest: &Digest) -> PathBuf {
         self.dir.join("blobs/sha256").join(digest.hex())
     }
@@ -165,10 +140,7 @@ impl Layout {
     }
 }
 
-/// The names of the blobs of a layout, each checked against its bytes.
-///
-/// # Errors
-/// A blob has other bytes than its name says.
+/// Lists the blobs of a layout, and verifies each against its digest.
 pub fn blobs(dir: &Path) -> Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(dir.join("blobs/sha256"))? {
@@ -181,10 +153,7 @@ pub fn blobs(dir: &Path) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// The SHA-256 of a file and its length, read in pieces.
-///
-/// # Errors
-/// It cannot be read.
+/// Streams a file, and returns its SHA-256 digest and length.
 pub fn hash(file: &Path) -> Result<(Digest, u64)> {
     let (mut file, mut hasher, mut len) = (File::open(file)?, content::hasher(), 0);
     let mut piece = vec![0; 1 << 20];
@@ -198,7 +167,7 @@ pub fn hash(file: &Path) -> Result<(Digest, u64)> {
     }
 }
 
-/// How long an archive with one file of `len` bytes is: its header, whole records, and two empty ones.
+/// Returns the size of a tar archive with one file of `len` bytes: a header, the padded data and two empty records.
 fn padded(len: u64) -> u64 {
     RECORD + len.next_multiple_of(RECORD) + 2 * RECORD
 }

@@ -11,8 +11,10 @@
 //! - [`tool`], [`layout`], [`registry`], [`containerd`], [`docker`], [`browser`]: third-party programs
 //! - [`upstream`], [`proxies`], [`issuer`]: a fake upstream registry, proxies in front of it, and a fake OIDC provider
 //! - [`metric_catalog`]: the list of all metrics
-//! - [`history`], [`check`], [`load`], [`keep_alive_client`], [`mixed`], [`audit`]: workloads, and checks of their results
-//! - [`fault`], [`failpoint`], [`disk`], [`powered`], [`strace`], [`steps`], [`link`], [`lagging_follower`]: fault injection
+//! - [`history`], [`check`], [`load`], [`keep_alive_client`], [`mixed`], [`audit`]: workloads, and checks of their
+//!   results
+//! - [`fault`], [`failpoint`], [`disk`], [`powered`], [`strace`], [`steps`], [`link`], [`lagging_follower`]: fault
+//!   injection
 //! - [`kubernetes`]: a real Kubernetes cluster with the chart installed
 //! - [`report`], [`timing`], [`wait`]: results, timing assertions and waiting for conditions
 //! - [`release`]: the release run, which combines all classes of faults

@@ -13,17 +13,17 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
-/// A running link; it ends when it is dropped.
+/// A running TCP proxy. It stops on drop.
 #[derive(Debug)]
 pub struct Link {
-    /// Where it is dialled, `host:port`.
+    /// The address that it listens on, `host:port`.
     pub address: String,
     flow: Arc<Flow>,
     most: watch::Sender<u64>,
     serving: JoinHandle<()>,
 }
 
-/// What all connections of a link share.
+/// The state shared by all connections of a link.
 #[derive(Debug, Default)]
 struct Flow {
     passed: AtomicU64,
@@ -32,10 +32,7 @@ struct Flow {
 }
 
 impl Link {
-    /// A link to `target`, `host:port`, which need not listen yet.
-    ///
-    /// # Errors
-    /// There is no port.
+    /// Starts a link to `target`, `host:port`, which does not need to be listening yet.
     pub async fn to(target: &str) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();
@@ -46,7 +43,7 @@ impl Link {
             while let Ok((stream, _)) = listener.accept().await {
                 let (target, flow, limit) = (target.clone(), Arc::clone(&shared), limit.clone());
                 connections.spawn(async move {
-                    // Whoever dialled sees a connection that is closed at once.
+                    // If this fails, the client sees its connection closed immediately.
                     let Ok(there) = TcpStream::connect(&target).await else { return };
                     let _ = (stream.set_nodelay(true), there.set_nodelay(true));
                     let (mut from, mut to) = stream.into_split();
@@ -62,27 +59,27 @@ impl Link {
         Ok(Link { address, flow, most, serving })
     }
 
-    /// Bytes passed towards the listener since the link began.
+    /// Returns the total number of bytes forwarded to the target.
     pub fn passed(&self) -> u64 {
         self.flow.passed.load(Ordering::SeqCst)
     }
 
-    /// How often bytes had to wait since the link began, because they were held or delayed.
+    /// Returns how often a chunk was stalled or delayed.
     pub fn hindered(&self) -> u64 {
         self.flow.hindered.load(Ordering::SeqCst)
     }
 
-    /// From now on each piece of at most 16 KiB takes so long towards the listener.
+    /// Delays each chunk to the target by `delay`. A chunk is at most 16 KiB.
     pub fn delay(&self, delay: Duration) {
         self.flow.delay_ms.store(delay.as_millis() as u64, Ordering::SeqCst);
     }
 
-    /// From now on passes only until it has passed `bytes` in all.
+    /// Stalls the link once it has forwarded `bytes` in total.
     pub fn hold_at(&self, bytes: u64) {
         self.most.send_replace(bytes);
     }
 
-    /// Passes everything again.
+    /// Resumes a stalled link.
     pub fn release(&self) {
         self.most.send_replace(u64::MAX);
     }
@@ -103,7 +100,7 @@ async fn pass(
             flow.hindered.fetch_add(1, Ordering::SeqCst);
             tokio::time::sleep(delay).await;
         }
-        // The end of a connection is held too. The link may be gone: then nothing more is passed.
+        // EOF is stalled too. If the link was dropped, nothing more is forwarded.
         if most.wait_for(is_open).await.is_err() || read == 0 || to.write_all(&buffer[..read]).await.is_err()
         {
             return;

@@ -18,7 +18,7 @@ use crate::content::Content;
 use crate::history::{Event, History, Kind, Op};
 use crate::image::{Image, MANIFEST};
 
-/// How many tags all clients move.
+/// The number of tags that the clients share.
 const TAGS: usize = 4;
 
 /// Content that the registry has acknowledged.
@@ -30,17 +30,17 @@ pub enum Acked {
     Manifest(String, Image),
 }
 
-/// What the clients share.
+/// The state that the clients share.
 #[derive(Debug, Default)]
 pub struct Shared {
-    /// What they did and saw.
+    /// The clients' operations and results.
     pub history: History,
     acked: Mutex<Vec<Acked>>,
     stop: AtomicBool,
 }
 
 impl Shared {
-    /// Everything acknowledged so far.
+    /// Returns all content acknowledged so far.
     pub fn acked(&self) -> Vec<Acked> {
         self.acked.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).clone()
     }
@@ -54,7 +54,7 @@ impl Shared {
     }
 }
 
-/// Clients that work until they are told to stop.
+/// Clients that run until they are stopped.
 #[derive(Debug)]
 pub struct Load {
     /// The state that the clients share.
@@ -63,16 +63,16 @@ pub struct Load {
 }
 
 impl Load {
-    /// `count` clients, spread over `nodes`, which may be dead at times.
+    /// Starts `count` clients, spread over `nodes`, which may be down at times.
     pub fn start(count: usize, nodes: &[Client]) -> Self {
         let nodes: Vec<Client> =
             nodes.iter().map(|node| node.clone().within(Duration::from_secs(20))).collect();
         Load::paced(count, &nodes, Duration::ZERO)
     }
 
-    /// The same with the time limits that `nodes` have, and a `pause` of each client after each operation.
+    /// Like [`Self::start`], but keeps the timeouts of `nodes`, and pauses for `pause` after each operation.
     pub fn paced(count: usize, nodes: &[Client], pause: Duration) -> Self {
-        // Names of its own, so that what an earlier load left under a tag is not taken for wrong.
+        // Use unique repositories, so that tags from an earlier workload are not reported as violations.
         let (shared, name) = (Arc::new(Shared::default()), format!("load-{:08x}", rand::random::<u32>()));
         let mut clients = JoinSet::new();
         for index in 0..count {
@@ -103,7 +103,7 @@ impl Load {
         }
     }
 
-    /// Lets each client finish what it is doing.
+    /// Stops the clients after their current operation.
     pub async fn stop(mut self) -> Arc<Shared> {
         self.shared.stop.store(true, Ordering::Relaxed);
         while self.clients.join_next().await.is_some() {}
@@ -111,7 +111,7 @@ impl Load {
     }
 }
 
-/// One client: pushes and reads, through each node in turn.
+/// Runs one client, which pushes and reads through each node in turn.
 async fn work(index: usize, name: String, nodes: Vec<Client>, pause: Duration, shared: Arc<Shared>) {
     let mut turn = index;
     let mut proc = shared.history.proc();
@@ -131,7 +131,7 @@ async fn work(index: usize, name: String, nodes: Vec<Client>, pause: Duration, s
         };
         if !known {
             proc = shared.history.proc();
-            // A node that is dead answers at once; do not spend the machine on asking it.
+            // Requests to a dead node fail immediately, so back off to save CPU.
             tokio::time::sleep(Duration::from_millis(50)).await;
         } else if !pause.is_zero() {
             tokio::time::sleep(pause).await;
@@ -152,7 +152,7 @@ impl Step<'_> {
         Event::new(self.proc, &self.node.node, kind, f, repo)
     }
 
-    /// Records the end of a mutation; false when the proc must retire.
+    /// Records the completion of a write. Returns false if the proc must retire.
     fn mutated(&self, f: Op, begun: &Event, response: &Result<Response, Unknown>) -> bool {
         let mut end = Event { kind: Kind::Info, ..begun.clone() };
         match response {
@@ -249,7 +249,7 @@ impl Step<'_> {
         self.read(begun, pulled)
     }
 
-    /// Records the end of a read; false when the proc must retire.
+    /// Records the completion of a read. Returns false if the proc must retire.
     fn read(&self, begun: Event, response: Result<(Digest, Response), Unknown>) -> bool {
         let mut end = begun;
         match response {

@@ -1,7 +1,7 @@
 //! A strict round-robin load balancer, which sends each HTTP request to the next node, even on one connection.
 //!
-//! It reveals state that only one node has in memory, because consecutive requests never reach the same node. Bodies are
-//! streamed in both directions. Headers, including `Location`, pass unchanged, except for hop-by-hop headers.
+//! It reveals state that only one node has in memory, because consecutive requests never reach the same node. Bodies
+//! are streamed in both directions. Headers, including `Location`, pass unchanged, except for hop-by-hop headers.
 //!
 //! Each request is logged, and [`strict`] checks the rotation in that log. There is no failover: a request to a failed
 //! node gets 502.
@@ -29,48 +29,42 @@ use tokio::task::{JoinHandle, JoinSet};
 use crate::client::Client;
 use crate::process::Node;
 
-/// Shorter than a node keeps an idle connection, so that none is used while the node closes it.
+/// Shorter than a node's idle timeout, so that no connection is reused while the node closes it.
 const IDLE: Duration = Duration::from_secs(20);
 
-/// What the log says of one request.
+/// An entry of the request log.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
 pub struct ForwardedRequest {
-    /// Its number, in the order of arrival, from 0.
+    /// The sequence number, in order of arrival, from 0.
     pub seq: usize,
-    /// The node that it was passed to.
+    /// The node that the request was forwarded to.
     pub node: String,
-    /// The node that says it answered, in `Trow-Node`.
+    /// The node named in the response's `Trow-Node` header.
     pub answered_by: Option<String>,
     /// The method.
     pub method: String,
     /// Path and query.
     pub path: String,
-    /// The status; 502 when the node could not be asked.
+    /// The status, or 502 if the node was unreachable.
     pub status: u16,
 }
 
-/// A running front. It ends when it is dropped.
+/// A running load balancer. It stops on drop.
 #[derive(Debug)]
 pub struct LoadBalancer {
-    /// Where it listens, `host:port`.
+    /// The address that it listens on, `host:port`.
     pub address: String,
     log: PathBuf,
     serving: JoinHandle<()>,
 }
 
 impl LoadBalancer {
-    /// Begins to pass requests to `nodes`, and to log them into the new file `log`.
-    ///
-    /// # Errors
-    /// Without nodes, a file or a port.
+    /// Starts forwarding requests to `nodes`, and logs them to the new file `log`.
     pub async fn start(nodes: &[Node], log: &Path) -> Result<Self> {
         LoadBalancer::saying(HeaderMap::new(), nodes, log).await
     }
 
-    /// The same, with headers of its own in every request, as a proxy has them that ends TLS.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
+    /// Like [`Self::start`], but adds `headers` to every request, as a TLS-terminating proxy does.
     pub async fn saying(headers: HeaderMap, nodes: &[Node], log: &Path) -> Result<Self> {
         ensure!(!nodes.is_empty(), "a front needs a node");
         let listener = TcpListener::bind("127.0.0.1:0").await.context("listen")?;
@@ -86,15 +80,12 @@ impl LoadBalancer {
         Ok(LoadBalancer { address, log: log.to_owned(), serving })
     }
 
-    /// A client whose every request goes to the next node.
+    /// Returns a client of the load balancer.
     pub fn client(&self) -> Client {
         Client::new("front", &self.address)
     }
 
-    /// What was passed on and answered so far, in the order of arrival.
-    ///
-    /// # Errors
-    /// The log cannot be read.
+    /// Returns the requests that have had a response, in order of arrival.
     pub fn passed(&self) -> Result<Vec<ForwardedRequest>> {
         let text = std::fs::read_to_string(&self.log).context("read the front's log")?;
         let lines = text.lines().map(|line| serde_json::from_str(line).context("a line of the front's log"));
@@ -110,10 +101,7 @@ impl Drop for LoadBalancer {
     }
 }
 
-/// That each request of `passed` went to the node after the previous one's, and was answered by it.
-///
-/// # Errors
-/// The first request that was not, or that is missing.
+/// Checks that the requests in `passed` have no gaps, and that the nodes served them in strict rotation.
 pub fn strict(passed: &[ForwardedRequest], nodes: &[Node]) -> Result<()> {
     for (index, request) in passed.iter().enumerate() {
         ensure!(request.seq == index, "request {index} is not in the log: {request:?} is in its place");
@@ -124,7 +112,7 @@ pub fn strict(passed: &[ForwardedRequest], nodes: &[Node]) -> Result<()> {
     Ok(())
 }
 
-/// Whose turn it is, and how to ask.
+/// The round-robin state and the HTTP client for the nodes.
 struct Rotation {
     nodes: Vec<(String, String)>,
     headers: HeaderMap,
@@ -152,12 +140,12 @@ async fn connection(stream: TcpStream, rotation: Arc<Rotation>) {
         let rotation = Arc::clone(&rotation);
         async move { rotation.pass(request).await }
     });
-    // A client that breaks off is its own business; what the node answered is in the log.
+    // Ignore client disconnects. The node's response is already logged.
     let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
 }
 
 impl Rotation {
-    /// Passes one request on. Fails only when it cannot be logged, which breaks the connection.
+    /// Forwards one request. Fails only if it cannot be logged, which closes the connection.
     async fn pass(&self, request: Request<Incoming>) -> Result<Response<Body>, anyhow::Error> {
         let seq = self.turn.fetch_add(1, Ordering::Relaxed);
         let (node, address) = &self.nodes[seq % self.nodes.len()];
@@ -189,7 +177,7 @@ impl Rotation {
         Ok(Response::from_parts(head, body))
     }
 
-    /// Written before the client reads the answer, so that a client that has read all has them logged.
+    /// Logs a request before its response is sent, so that every response that a client has read is in the log.
     fn record(&self, passed: &ForwardedRequest) -> Result<()> {
         let mut line = serde_json::to_vec(passed)?;
         line.push(b'\n');
@@ -198,7 +186,7 @@ impl Rotation {
     }
 }
 
-/// Removes what is about one connection: RFC 9110 section 7.6.1. How a body is framed is hyper's.
+/// Removes the hop-by-hop headers (RFC 9110, section 7.6.1). hyper handles body framing.
 fn drop_connection_headers(headers: &mut HeaderMap) {
     let named: Vec<HeaderName> = headers
         .get_all(CONNECTION)

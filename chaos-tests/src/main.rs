@@ -8,17 +8,17 @@ use chaos_tests::release::{self, Goal, Progress};
 use clap::Parser;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Real processes, real faults, recorded histories, checkers
+/// Long-running fault injection tests for Trow
 #[derive(Debug, Parser)]
 enum Command {
-    /// Have every class of fault happen with every other, until the counts are reached
+    /// Combine every class of fault with every other, until the target counts are reached
     ///
-    /// A run that was stopped goes on where it was. Exit code 0 if the counts are reached and nothing was found.
+    /// An interrupted run resumes where it stopped. Exits with 0 if the counts are reached without a failure.
     Release {
-        /// For progress, report, histories, and the logs of rounds that failed
+        /// Directory for the progress, the report, histories, and the logs of failed rounds
         #[arg(long, default_value = "target/release-run")]
         dir: PathBuf,
-        /// Decides which faults each round has, their order and their nodes [default: a new one, or that in DIR]
+        /// Seed for each round's faults, their order and their nodes [default: random, or the one saved in DIR]
         #[arg(long)]
         seed: Option<u64>,
         #[command(flatten)]
@@ -27,12 +27,12 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Print the report of a run as far as it is, also while it goes on
+    /// Print the report of a finished or ongoing run
     Report {
         /// The directory of the run
         #[arg(long, default_value = "target/release-run")]
         dir: PathBuf,
-        /// Print it as JSON
+        /// Print the report as JSON
         #[arg(long)]
         json: bool,
     },

@@ -5,26 +5,26 @@
 
 use std::collections::BTreeMap;
 
-/// What values a label has.
+/// The allowed values of a label.
 #[derive(Clone, Copy, Debug)]
 pub enum Values {
     /// One of these.
     OneOf(&'static [&'static str]),
     /// A number, such as a status or a bucket's bound.
     Number,
-    /// What the build says.
+    /// Build information.
     Build,
-    /// A registry: those that are configured, and a bounded number of others.
+    /// An upstream registry: the configured ones, and a bounded number of others.
     Host,
-    /// A receiver of events that the settings name.
+    /// The name of a configured webhook endpoint.
     Receiver,
-    /// A rule of a policy: one of few kinds, or a place in one of its two lists up to a bound.
+    /// A policy rule: one of a few kinds, or a bounded index into the allow or deny list.
     Rule,
-    /// The name of a robot, which only administrators choose.
+    /// The name of a robot account, which only administrators choose.
     Robot,
     /// The name of a replication rule, which only administrators choose.
     ReplicationRule,
-    /// The name of an issuer in the access document.
+    /// The name of an OIDC provider in the access policy.
     Issuer,
     /// The name of a trust root, which only administrators choose.
     TrustRoot,
@@ -32,12 +32,12 @@ pub enum Values {
     Zone,
 }
 
-/// Whether a metric must be seen to change.
+/// Whether the test must observe a metric change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Changes {
     /// The scenario makes it change.
     Here,
-    /// It says what this process is, and is constant by nature.
+    /// It describes the process, and is constant.
     Never,
     /// It changes only in a situation that the scenario does not create, such as a full disk. Another test sees it
     /// change.
@@ -47,13 +47,13 @@ pub enum Changes {
 /// One family of metrics.
 #[derive(Clone, Copy, Debug)]
 pub struct Metric {
-    /// The family's name: without `_total`, as the page describes it.
+    /// The family's name, without `_total`, as in the scrape's metadata.
     pub name: &'static str,
     /// `counter`, `gauge`, `histogram`, `info`.
     pub kind: &'static str,
     /// Its labels, apart from a histogram's `le`.
     pub labels: &'static [(&'static str, Values)],
-    /// Whether it must be seen to change.
+    /// Whether the test must observe it change.
     pub changes: Changes,
 }
 
@@ -107,7 +107,7 @@ const TRAILS: Values = OneOf(&["changes", "requests"]);
 const FATES: Values = OneOf(&["due", "undo", "waiting", "shared"]);
 const OUTCOMES: Values = OneOf(&["done", "refused", "too_large", "busy", "no_leader", "unknown"]);
 
-/// All of them, by what they are about.
+/// All metrics, grouped by subject.
 pub const METRICS: &[Metric] = &[
     metric(
         "counter",
@@ -316,7 +316,7 @@ pub const METRICS: &[Metric] = &[
 ];
 
 impl Metric {
-    /// The names of its samples, as a query writes them.
+    /// Returns the names of its samples, as used in queries.
     pub fn samples(&self) -> Vec<String> {
         let suffixes: &[&str] = match self.kind {
             "counter" => &["_total"],
@@ -327,7 +327,7 @@ impl Metric {
         suffixes.iter().map(|suffix| format!("{}{suffix}", self.name)).collect()
     }
 
-    /// What is wrong with the labels of one of its samples.
+    /// Validates the labels of a sample, and returns the first problem.
     pub fn judge(&self, labels: &BTreeMap<String, String>) -> Option<String> {
         let histogram = [("le", Number)];
         let more = if self.kind == "histogram" { &histogram[..] } else { &[] };
@@ -350,7 +350,7 @@ impl Metric {
     }
 }
 
-/// `allow[0]`, or a kind of rule that no list has.
+/// Whether `value` is a list entry such as `allow[0]`, or one of the other kinds of rule.
 fn is_rule(value: &str) -> bool {
     let kinds = ["default", "forbidTags", "requireDigest", "notSet", "unreadable", "noQuorum"];
     let place = ["allow[", "deny["].iter().find_map(|list| value.strip_prefix(list)?.strip_suffix(']'));

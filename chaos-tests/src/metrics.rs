@@ -7,44 +7,44 @@ use anyhow::{Context, Result, bail};
 
 use crate::process::Node;
 
-/// The sum of the samples of `name` whose labels contain each of `labels` (`key="value"`).
+/// Returns the sum of the samples of `name` that have all `labels` (`key="value"`).
 pub async fn read(node: &Node, name: &str, labels: &[&str]) -> Result<f64> {
     Ok(sum(&scrape(&node.ops).await?, name, labels))
 }
 
-/// The whole page of the ops listener at `address`.
+/// Fetches `/metrics` from the ops listener at `address`.
 pub async fn scrape(address: &str) -> Result<String> {
     let url = format!("http://{address}/metrics");
     let reply = crate::client::http(Duration::from_secs(5)).get(url).send().await?;
     Ok(reply.error_for_status()?.text().await?)
 }
 
-/// One number, and what it belongs to.
+/// A sample of a metric.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sample {
     /// The name with its suffix: `x_total`, `x_bucket`.
     pub name: String,
-    /// By key.
+    /// The labels, by name.
     pub labels: BTreeMap<String, String>,
-    /// The number.
+    /// The value.
     pub value: f64,
 }
 
-/// A family of metrics as the page describes it.
+/// A metric family in a scrape.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Family {
     /// `counter`, `gauge`, `histogram`, `info`.
     pub kind: String,
-    /// What it says of itself.
+    /// The help text.
     pub help: String,
     /// The samples.
     pub samples: Vec<Sample>,
 }
 
-/// The families of a page, by name.
+/// Parses a scrape into metric families, by name.
 ///
 /// # Errors
-/// It is not what OpenMetrics says: a sample belongs to the family described last.
+/// A sample is malformed, or does not belong to the preceding family as OpenMetrics requires.
 pub fn families(page: &str) -> Result<BTreeMap<String, Family>> {
     let mut families: BTreeMap<String, Family> = BTreeMap::new();
     let mut last = String::new();

@@ -1,8 +1,8 @@
 //! Clients that push and pull continuously, and retry only in the cases that [`crate::keep_alive_client`] lists.
 //!
-//! They upload blobs of a few KiB to 64 MiB in one, two or several requests, push images and move tags. All acknowledged
-//! content is read back by tag and by digest, and verified. Any incorrect response is a [`Failure`]. Operations on the
-//! shared tags are recorded in a history, which is checked for linearizability.
+//! They upload blobs of a few KiB to 64 MiB in one, two or several requests, push images and move tags. All
+//! acknowledged content is read back by tag and by digest, and verified. Any incorrect response is a [`Failure`].
+//! Operations on the shared tags are recorded in a history, which is checked for linearizability.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -24,54 +24,51 @@ use crate::image::{Image, MANIFEST};
 use crate::keep_alive_client::{KeepAliveClient, Reply, Target};
 use crate::load::Acked;
 
-/// How many tags all clients move.
+/// The number of tags that the clients share.
 const TAGS: usize = 12;
-/// What a big blob has.
+/// The size of a large blob.
 const BIG: u64 = 64 << 20;
-/// And a middling one.
+/// The size of a medium blob.
 const MIDDLE: u64 = 1 << 20;
 
-/// Something that a client must not see.
+/// A failed operation.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// When, since the load began.
+    /// The time since the workload started.
     pub at: Duration,
     /// The operation that failed.
     pub what: &'static str,
-    /// What was seen instead of the right answer.
+    /// The incorrect response or the error.
     pub detail: String,
     /// The status was 5xx.
     pub is_5xx: bool,
-    /// A body ended too early.
+    /// The body was truncated.
     pub is_short: bool,
 }
 
-/// What the clients did.
+/// The results of a workload.
 #[derive(Clone, Debug, Default)]
 pub struct Results {
-    /// Operations that ended well.
+    /// The number of successful operations.
     pub done: u64,
-    /// Of them, those with a 64 MiB blob.
+    /// The number of successful operations on a 64 MiB blob.
     pub big: u64,
-    /// Everything that did not.
+    /// The failed operations.
     pub failures: Vec<Failure>,
-    /// The operation that took longest: how long, when it began, which.
+    /// The duration, start time and name of the slowest operation.
     pub longest: Option<(Duration, Duration, &'static str)>,
     /// Refused connections.
     pub refused: u64,
-    /// Kept connections that were found closed.
+    /// Keep-alive connections that were found closed.
     pub replaced: u64,
-    /// Answers about tags that said that they are stale, as they may when no leader confirms them in time.
+    /// Tag responses marked as stale, which is allowed when no leader confirms them in time.
     pub stale: u64,
-    /// Requests that met the close of an idle connection half-way.
+    /// Requests that raced with the close of an idle connection.
     pub crossed: u64,
 }
 
 impl Results {
-    /// Checks that no operation failed.
-    ///
-    /// # Errors
-    /// The number of failures, and the first one.
+    /// Checks that no operation failed. The error has the number of failures and the first one.
     pub fn ensure_no_failures(&self) -> anyhow::Result<()> {
         let Some(Failure { at, what, detail, .. }) = self.failures.first() else { return Ok(()) };
         anyhow::bail!("failed operations: {}; the first at {at:.1?}: {what}: {detail}", self.failures.len())
@@ -115,10 +112,10 @@ pub struct PushLimit {
     pub per_second: u64,
 }
 
-/// What the clients share.
+/// The state that the clients share.
 #[derive(Debug)]
 pub struct Shared {
-    /// What was seen of tags.
+    /// The history of tag operations.
     pub history: History,
     repo: String,
     began: Instant,
@@ -133,7 +130,7 @@ pub struct Shared {
     stop: AtomicBool,
 }
 
-/// Clients at work until they are told to stop.
+/// Clients that run until they are stopped.
 #[derive(Debug)]
 pub struct Mixed {
     /// The state that the clients share.
@@ -146,7 +143,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Mixed {
-    /// `count` clients of all `nodes`, which push at most `big` blobs of 64 MiB.
+    /// Starts `count` clients of all `nodes`, which together push at most `big` blobs of 64 MiB.
     pub fn start(count: usize, nodes: impl IntoIterator<Item = impl Into<Target>>, big: usize) -> Self {
         let nodes: Vec<Target> = nodes.into_iter().map(Into::into).collect();
         let shared = Arc::new(Shared {
@@ -179,7 +176,7 @@ impl Mixed {
         self
     }
 
-    /// Lets each client finish what it is doing.
+    /// Stops the clients after their current operation.
     pub async fn stop(mut self) -> (Arc<Shared>, Results) {
         self.shared.stop.store(true, Ordering::Relaxed);
         while self.clients.join_next().await.is_some() {}
@@ -189,17 +186,17 @@ impl Mixed {
 }
 
 impl Shared {
-    /// Operations that ended well so far.
+    /// Returns the number of successful operations so far.
     pub fn done(&self) -> u64 {
         self.done.load(Ordering::Relaxed)
     }
 
-    /// Things so far that no client may see.
+    /// Returns the number of failures so far.
     pub fn failures(&self) -> usize {
         lock(&self.results).failures.len()
     }
 
-    /// The last of them, in words.
+    /// Describes the most recent failure.
     pub fn last_failure(&self) -> Option<String> {
         lock(&self.results).failures.last().map(|failure| format!("{}: {}", failure.what, failure.detail))
     }
@@ -209,7 +206,7 @@ impl Shared {
         self.began.elapsed()
     }
 
-    /// Everything acknowledged so far.
+    /// Returns all content acknowledged so far.
     pub fn acked(&self) -> Vec<Acked> {
         lock(&self.acked).clone()
     }
@@ -222,7 +219,7 @@ impl Shared {
     }
 }
 
-/// Why an operation failed, in words.
+/// The reason why an operation failed.
 struct OperationError {
     detail: String,
     status: u16,
@@ -311,12 +308,12 @@ impl Worker {
         left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok()
     }
 
-    /// The right answer has this status.
+    /// Checks that the response has this status.
     fn expect(&self, what: &str, reply: Reply, status: u16) -> Result<Reply, OperationError> {
         if reply.response.status == status { Ok(reply) } else { Err(OperationError::response(what, &reply)) }
     }
 
-    /// Sends a part of `content`, `from..to`, with a length or without.
+    /// Sends bytes `from..to` of `content`, with the headers `extra`, which may include a length.
     async fn body(
         &mut self,
         (method, path): (Method, &str),
@@ -354,7 +351,7 @@ impl Worker {
         Ok(())
     }
 
-    /// In a single POST.
+    /// Pushes a blob in a single POST.
     async fn push_at_once(&mut self, content: Content, digest: &Digest) -> OperationResult {
         let path = format!("/v2/{}/blobs/uploads/?digest={digest}", self.shared.repo);
         let length = [(CONTENT_LENGTH.as_str(), content.len().to_string())];
@@ -362,8 +359,8 @@ impl Worker {
         self.expect("POST blob", sent, 201).map(drop)
     }
 
-    /// By POST, so many PATCHes (the only one streamed as docker does), and a PUT with what is left. The
-    /// requests go through one node, or each through another.
+    /// Pushes a blob with a POST, `patches` PATCH requests and a PUT of the rest. A single PATCH is streamed, as Docker
+    /// does. The requests go either all to one node, or each to the next.
     async fn push_in_parts(&mut self, content: Content, digest: &Digest, patches: u64) -> OperationResult {
         let wander = rand::rng().random_range(0..3) == 0;
         let path = format!("/v2/{}/blobs/uploads/", self.shared.repo);
@@ -410,7 +407,7 @@ impl Worker {
         event
     }
 
-    /// Records the end of an operation on a tag; after one of unknown outcome this client is another.
+    /// Records the completion of a tag operation. After an unknown outcome, the client continues as a new proc.
     fn end(&mut self, begun: Event, sent: &Result<Reply, Unknown>) {
         let mut end = begun;
         match sent {
@@ -473,7 +470,7 @@ impl Worker {
                 lock(&self.shared.results).stale += u64::from(reply.response.stale());
                 Ok(())
             }
-            // Until somebody pushed it; the judge knows whether somebody had.
+            // Valid until the tag is first pushed, which the history checker verifies.
             Response { status: 404, .. } => Ok(()),
             _ => Err(OperationError::response("GET tag", &reply)),
         }
@@ -481,7 +478,7 @@ impl Worker {
 
     fn pick<T>(&self, which: impl Fn(&Acked) -> Option<T>) -> Option<T> {
         let acked = lock(&self.shared.acked);
-        // What was pushed last is the likeliest to be where it must be found.
+        // Favour recent pushes, which are the most likely to expose a bug.
         let recent = acked.len().saturating_sub(400);
         let from = if rand::rng().random_range(0..2) == 0 { recent } else { 0 };
         (0..8).find_map(|_| which(acked[from..].choose(&mut rand::rng())?))

@@ -1,4 +1,4 @@
-//! Ports on loopback that nobody else uses, for tests that run at once in many processes.
+//! Reserves loopback ports for tests that run concurrently in many processes.
 //!
 //! A [`Ports`] is a block of TCP ports below the kernel's ephemeral range. It stays reserved for as long as the value
 //! lives, so that a killed node finds its ports free when it restarts. The reservation is a UDP socket on the block's
@@ -10,12 +10,12 @@ use std::net::{TcpListener, UdpSocket};
 
 use rand::Rng;
 
-/// Ports in a block; room for ten nodes of ten ports each.
+/// The size of a block: ten ports for each of ten nodes.
 const BLOCK: u16 = 100;
 const FIRST: u16 = 10_000;
 const LAST: u16 = 32_000;
 
-/// A block of ports that are this value's alone among the processes that ask this way.
+/// A block of ports, exclusive among all processes that use this type.
 #[derive(Debug)]
 pub struct Ports {
     base: u16,
@@ -23,10 +23,10 @@ pub struct Ports {
 }
 
 impl Ports {
-    /// Takes a block.
+    /// Reserves a random free block.
     ///
     /// # Panics
-    /// None is free after many tries.
+    /// No free block is found in 500 attempts.
     pub fn take() -> Self {
         let random_base = || FIRST + BLOCK * rand::rng().random_range(0..(LAST - FIRST) / BLOCK);
         let found = (0..500).find_map(|_| Self::reserve(random_base()));
@@ -42,12 +42,12 @@ impl Ports {
         free.then_some(Ports { base, _reservation: reservation })
     }
 
-    /// The first port of the block.
+    /// Returns the first port of the block.
     pub fn base(&self) -> u16 {
         self.base
     }
 
-    /// Node `index`'s (from 0) port number `offset` (0 clients, 1 peers, 2 ops, 3 webhook).
+    /// Returns a port of the node at `index`. `offset` selects the listener: 0 client, 1 peer, 2 ops, 3 webhook.
     pub fn of(&self, index: usize, offset: u16) -> u16 {
         self.base + 10 * index as u16 + offset
     }

@@ -11,22 +11,22 @@ use anyhow::{Context, Result};
 use crate::cluster::{Cluster, Plan};
 use crate::disk::{Disk, MountNamespace};
 
-/// Where a node keeps consensus and state, below its data directory.
+/// The directory of the Raft log and the metadata store, below a node's data directory.
 pub const RAFT_DIR: &str = "raft";
 
-/// A cluster on disks that can be cut.
+/// A cluster on disks that can lose power.
 #[derive(Debug)]
 pub struct Powered {
-    /// The cluster. Before the rest, so that it is dead when its disks go.
+    /// The cluster. Declared first, so that its nodes are killed before their disks are removed.
     pub cluster: Cluster,
-    /// Where the disks are mounted and the nodes run.
+    /// The mount namespace of the disks and the nodes.
     pub namespace: MountNamespace,
     /// The disks, in the order in which they must be mounted.
     pub disks: Vec<Disk>,
 }
 
 impl Powered {
-    /// Makes the disks, of `size` bytes each, and the nodes, none of them running.
+    /// Creates the disks, of `size` bytes each, and the nodes, without starting them.
     pub async fn prepare(plan: Plan, size: u64) -> Result<Self> {
         let (mut cluster, namespace) = (Cluster::prepare(plan).await?, MountNamespace::new()?);
         let root = cluster.root().to_owned();
@@ -40,21 +40,21 @@ impl Powered {
             node.command = [namespace.enter(), std::mem::take(&mut node.command)].concat();
             node.data_dir = namespace.seen(&data_dir);
         }
-        // An empty directory on each, made durable, is what a freshly made disk of a machine looks like.
+        // Sync the empty directories, so that each disk starts out like a freshly formatted one.
         for disk in &disks {
             sync(&namespace.seen(&disk.mounted))?;
         }
         Ok(Powered { cluster, namespace, disks })
     }
 
-    /// The same, started and healthy.
+    /// Like [`Self::prepare`], but also starts the cluster and waits until it is healthy.
     pub async fn start(plan: Plan, size: u64) -> Result<Self> {
         let mut powered = Powered::prepare(plan, size).await?;
         powered.cluster.start_all().await?;
         Ok(powered)
     }
 
-    /// Cuts the power of every disk, ends every node, and switches the disks on again.
+    /// Cuts the power to every disk, kills every node, and remounts the disks.
     pub fn cut_and_power_on(&mut self) -> Result<()> {
         for disk in &self.disks {
             disk.cut(&self.namespace)?;
@@ -68,7 +68,7 @@ impl Powered {
         self.disks.iter().try_for_each(|disk| disk.mount(&self.namespace))
     }
 
-    /// Starts every node again after a power cut.
+    /// Restarts every node after a power loss, and waits until the cluster is healthy.
     pub async fn restart(&mut self, limit: Duration) -> Result<()> {
         for node in &mut self.cluster.nodes {
             node.start()?;

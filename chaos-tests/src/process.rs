@@ -14,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::client::Client;
 
-/// Variables that name the proxies of this machine, of which no program that is tested is to hear.
+/// The proxy variables, which binaries under test must not inherit from the host.
 pub(crate) const PROXIES: [&str; 8] = [
     "HTTP_PROXY",
     "http_proxy",
@@ -26,7 +26,7 @@ pub(crate) const PROXIES: [&str; 8] = [
     "no_proxy",
 ];
 
-/// A node: its addresses, its command, and the process when it runs.
+/// A node's addresses, command and process.
 #[derive(Debug)]
 pub struct Node {
     /// The name in the cluster.
@@ -37,13 +37,13 @@ pub struct Node {
     pub peer: String,
     /// The ops listener, `host:port`.
     pub ops: String,
-    /// As the harness sees it; a disk in another mount namespace is reached through `/proc`.
+    /// The data directory as the harness sees it. A disk in another mount namespace is reached through `/proc`.
     pub data_dir: PathBuf,
-    /// The whole command, program first.
+    /// The command line, starting with the binary.
     pub command: Vec<String>,
-    /// Added to the environment.
+    /// Extra environment variables.
     pub env: Vec<(String, String)>,
-    /// Where its output goes.
+    /// The file that receives its output.
     pub log: PathBuf,
     running: Running,
 }
@@ -58,7 +58,7 @@ enum Running {
 }
 
 impl Node {
-    /// A node that does not run yet.
+    /// Creates a node without starting it.
     pub fn new(
         name: &str,
         addresses: [String; 3],
@@ -71,12 +71,12 @@ impl Node {
         Node { name, client, peer, ops, data_dir, command, env: Vec::new(), log, running: Running::No }
     }
 
-    /// Says that the node already runs as `pid`, started by somebody else.
+    /// Adopts a process that something else started.
     pub fn adopt(&mut self, pid: u32) {
         self.running = Pid::from_raw(pid as i32).map_or(Running::No, Running::Other);
     }
 
-    /// Starts it. It need not be ready on return.
+    /// Starts the node, without waiting for it to be ready.
     pub fn start(&mut self) -> Result<()> {
         if self.is_running() {
             bail!("{} already runs", self.name);
@@ -100,7 +100,7 @@ impl Node {
         Ok(())
     }
 
-    /// The process, when it runs.
+    /// Returns the process ID, if the node was started.
     pub fn pid(&self) -> Option<Pid> {
         match &self.running {
             Running::No => None,
@@ -109,7 +109,7 @@ impl Node {
         }
     }
 
-    /// Whether the process is there.
+    /// Whether the process is running.
     pub fn is_running(&mut self) -> bool {
         match &mut self.running {
             Running::No => false,
@@ -125,7 +125,7 @@ impl Node {
         }
     }
 
-    /// SIGSTOP, and waits until every thread of the process stands still: a busy machine takes a while.
+    /// Sends SIGSTOP and waits until every thread has stopped, which can take a while on a busy machine.
     pub fn pause(&self) {
         self.signal(Signal::STOP);
         let until = Instant::now() + Duration::from_secs(10);
@@ -139,12 +139,12 @@ impl Node {
         self.pid().is_some_and(is_stopped)
     }
 
-    /// SIGCONT.
+    /// Sends SIGCONT.
     pub fn resume(&self) {
         self.signal(Signal::CONT);
     }
 
-    /// kill -9, and waits until the process is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) {
         self.signal(Signal::KILL);
         let _ = self.wait(Duration::from_secs(30));
@@ -172,7 +172,7 @@ impl Node {
         self.data_dir.with_extension("snapshot")
     }
 
-    /// Waits for the process to end by itself. The status is known only of the harness's own children.
+    /// Waits for the process to exit. The status is known only if the harness started the process.
     pub fn wait(&mut self, limit: Duration) -> Result<Option<ExitStatus>> {
         let until = Instant::now() + limit;
         loop {
@@ -192,12 +192,12 @@ impl Node {
         }
     }
 
-    /// A client of this node.
+    /// Returns a client of this node.
     pub fn client(&self) -> Client {
         Client::new(&self.name, &self.client)
     }
 
-    /// Waits until `/readyz` answers 200.
+    /// Waits until `/readyz` returns 200.
     pub async fn ready(&mut self, limit: Duration) -> Result<()> {
         let until = Instant::now() + limit;
         let url = format!("http://{}/readyz", self.ops);
@@ -218,12 +218,12 @@ impl Node {
         }
     }
 
-    /// The most resident memory the process has had, in bytes.
+    /// Returns the process's peak resident memory, in bytes.
     pub fn peak_memory(&self) -> Result<u64> {
         self.memory("VmHWM:")
     }
 
-    /// The resident memory of the process now, in bytes.
+    /// Returns the process's current resident memory, in bytes.
     pub fn resident_memory(&self) -> Result<u64> {
         self.memory("VmRSS:")
     }
@@ -236,25 +236,25 @@ impl Node {
         Ok(kib * 1024)
     }
 
-    /// Begins anew with [`Node::peak_memory`].
+    /// Resets [`Node::peak_memory`].
     pub fn forget_peak_memory(&self) -> Result<()> {
         let pid = self.pid().context("the node does not run")?;
         Ok(std::fs::write(format!("/proc/{pid}/clear_refs"), "5")?)
     }
 
-    /// The last `lines` lines of its output.
+    /// Returns the last `lines` lines of the node's output.
     pub fn log_tail(&self, lines: usize) -> String {
         let text = std::fs::read_to_string(&self.log).unwrap_or_default();
         let all: Vec<&str> = text.lines().collect();
         all[all.len().saturating_sub(lines)..].join("\n")
     }
 
-    /// The files under `staging/` of the data directory: uploads that are not finished.
+    /// Returns the files of unfinished uploads, under `staging/` in the data directory.
     pub fn staged(&self) -> Vec<PathBuf> {
         self.staging().1
     }
 
-    /// The files of the read cache, complete or not.
+    /// Returns the files of the read cache, including incomplete ones.
     pub fn copies(&self) -> Vec<PathBuf> {
         self.staging().0
     }
@@ -265,13 +265,13 @@ impl Node {
         entries(&self.data_dir.join("staging")).into_iter().partition(is_copy)
     }
 
-    /// Where the blob is, if the node has it.
+    /// Returns the path at which the node would store a blob.
     pub fn file_of(&self, digest: &trow_raft_types::Digest) -> PathBuf {
         let hex = digest.hex();
         self.data_dir.join("blobs").join(digest.algorithm().as_str()).join(&hex[..2]).join(hex)
     }
 
-    /// The files under `blobs/` of the data directory: the hex digest of each.
+    /// Returns the hex digests of the files under `blobs/` in the data directory.
     pub fn held(&self) -> Vec<String> {
         let mut found = Vec::new();
         for algorithm in entries(&self.data_dir.join("blobs")) {
@@ -291,7 +291,7 @@ fn entries(dir: &Path) -> Vec<PathBuf> {
     read.flatten().map(|entry| entry.path()).collect()
 }
 
-/// Whether `pid` is there and not a zombie.
+/// Whether `pid` exists and is not a zombie.
 fn alive(pid: Pid) -> bool {
     let Ok(stat) = std::fs::read_to_string(format!("/proc/{pid}/stat")) else { return false };
     !is_in(&stat, ['Z', 'X'])
@@ -300,7 +300,7 @@ fn alive(pid: Pid) -> bool {
 /// Whether every thread of `pid` is stopped.
 fn is_stopped(pid: Pid) -> bool {
     let threads = entries(Path::new(&format!("/proc/{pid}/task")));
-    // One that ended meanwhile stands still too.
+    // A thread that has exited in the meantime counts as stopped.
     threads
         .iter()
         .filter_map(|thread| std::fs::read_to_string(thread.join("stat")).ok())

@@ -12,22 +12,19 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 
-/// The longest head of a request that the proxy reads.
+/// The maximum size of a request head that the proxy reads.
 const HEAD_MAX: usize = 16 << 10;
 
-/// Speaks TLS for a registry that speaks none. It ends when it is dropped.
+/// A TLS-terminating proxy for a plain HTTP registry. It stops on drop.
 #[derive(Debug)]
 pub struct Tls {
-    /// Where it listens, on 127.0.0.1.
+    /// The port that it listens on, on 127.0.0.1.
     pub port: u16,
     serving: JoinHandle<()>,
 }
 
 impl Tls {
-    /// In front of `to`, with a certificate for `names` by an authority whose own is written to `ca`.
-    ///
-    /// # Errors
-    /// Without a port, or a file that can be written.
+    /// Starts a proxy for `to`, with a certificate for `names`. Writes the CA's certificate to `ca`.
     pub async fn before(to: &str, names: &[&str], ca: &Path) -> Result<Self> {
         let (ca_key, key) = (KeyPair::generate()?, KeyPair::generate()?);
         let mut authority = CertificateParams::default();
@@ -48,7 +45,7 @@ impl Tls {
             while let Ok((client, _)) = listener.accept().await {
                 let (acceptor, to) = (acceptor.clone(), to.clone());
                 tokio::spawn(async move {
-                    // Who does not trust the certificate is gone by now.
+                    // A client that does not trust the certificate aborts the handshake.
                     let Ok(mut client) = acceptor.accept(client).await else { return };
                     let Ok(mut server) = TcpStream::connect(to).await else { return };
                     let _ = copy_bidirectional(&mut client, &mut server).await;
@@ -65,20 +62,17 @@ impl Drop for Tls {
     }
 }
 
-/// A proxy for tunnels, which knows the way to one registry whatever its name. It ends when it is dropped.
+/// A CONNECT proxy that tunnels to one registry, whichever host is requested. It stops on drop.
 #[derive(Debug)]
 pub struct Proxy {
-    /// Where it listens, `host:port`.
+    /// The address that it listens on, `host:port`.
     pub address: String,
     asked: Arc<Mutex<Vec<String>>>,
     serving: JoinHandle<()>,
 }
 
 impl Proxy {
-    /// Leads to a port of this machine.
-    ///
-    /// # Errors
-    /// Without a port.
+    /// Starts a proxy that tunnels to a loopback port.
     pub async fn to(port: u16) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await.context("listen")?;
         let address = listener.local_addr()?.to_string();
@@ -92,7 +86,7 @@ impl Proxy {
         Ok(Proxy { address, asked, serving })
     }
 
-    /// The first line of every request so far.
+    /// Returns the request line of every request so far.
     pub fn asked(&self) -> Vec<String> {
         self.asked.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -13,19 +13,16 @@ use anyhow::{Context, Result, ensure};
 use crate::client::Client;
 pub use token_proxy::TokenProxy;
 
-/// A running docker-registry with an empty store; it ends when this is dropped.
+/// A running docker-registry, initially empty. It is killed on drop.
 #[derive(Debug)]
 pub struct Registry {
-    /// Where it listens, `host:port`.
+    /// The address that it listens on, `host:port`.
     pub address: String,
     process: Child,
 }
 
 impl Registry {
-    /// Starts one that keeps its data below `dir`, and waits until it answers.
-    ///
-    /// # Errors
-    /// It does not start.
+    /// Starts a registry with its data below `dir`, and waits until it responds.
     pub async fn start(dir: &Path) -> Result<Self> {
         std::fs::create_dir_all(dir)?;
         let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
@@ -49,7 +46,7 @@ impl Registry {
         Ok(registry)
     }
 
-    /// A client of it.
+    /// Returns a client of the registry.
     pub fn client(&self) -> Client {
         Client::new("registry", &self.address)
     }

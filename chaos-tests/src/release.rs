@@ -39,10 +39,10 @@ use progress::Failure;
 use round::Round;
 use testbed::{Setup, Testbed};
 
-/// How long anything may take that must happen. The run judges no speed, so this is only for what never does.
+/// The timeout of every wait. The run does not measure speed, so this only catches hangs.
 const WAIT_LIMIT: Duration = Duration::from_secs(120);
 
-/// Whether the machine has all that the run needs; says `not run` if it has not.
+/// Returns whether the run's prerequisites are met. Reports `not run` if not.
 pub fn can_run() -> bool {
     require::loop_disks()
         && require::tools(&["strace"])
@@ -50,10 +50,10 @@ pub fn can_run() -> bool {
         && binary::previous().is_some()
 }
 
-/// Does rounds until `goal` is reached, beginning with what `dir` has of an earlier run.
+/// Runs rounds until `goal` is reached, resuming any earlier run in `dir`.
 ///
 /// # Errors
-/// The run cannot be made or noted. What is wrong with the registry is in the result.
+/// The run cannot be started or saved. Failures of the registry are in the returned [`Progress`].
 pub async fn run(dir: &Path, seed: Option<u64>, goal: Goal) -> Result<Progress> {
     ensure!(can_run(), "this machine lacks something");
     std::fs::create_dir_all(dir.join("histories")).with_context(|| format!("make {}", dir.display()))?;

@@ -1,7 +1,7 @@
 //! The results of a scenario.
 //!
-//! Each scenario prints one line of counters to standard error, and writes its history below `TROW_REPORT_DIR` if that is
-//! set. It panics with a list of any violations.
+//! Each scenario prints one line of counters to standard error, and writes its history below `TROW_REPORT_DIR` if that
+//! is set. It panics with a list of any violations.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -11,30 +11,28 @@ use tokio::sync::Semaphore;
 use crate::check::{Expect, Violation, check};
 use crate::history::{History, Kind, Op};
 
-/// How many scenarios run at once in a process. They wait for most of their time; more on two cores would wait for
-/// each other.
+/// The number of concurrent scenarios in a process. They mostly wait, but more would contend for two cores.
 const AT_ONCE: u32 = 3;
 static PLACES: Semaphore = Semaphore::const_new(AT_ONCE as usize);
 
-/// Runs a scenario within `limit`, beside others. The time begins when it does.
+/// Runs a scenario concurrently with others. `limit` counts from when it starts.
 ///
 /// # Panics
-/// The scenario fails, or its time is up.
+/// The scenario fails or times out.
 pub async fn scenario(name: &str, limit: Duration, run: impl Future<Output = anyhow::Result<()>>) {
     run_in(1, name, limit, run).await;
 }
 
-/// As [`scenario`], with no other beside it: for those that claim how soon something is done while the nodes have all
-/// that they can do.
+/// Like [`scenario`], but runs exclusively. Use it for scenarios that assert timing while the nodes are fully loaded.
 ///
 /// # Panics
-/// The scenario fails, or its time is up.
+/// The scenario fails or times out.
 pub async fn scenario_alone(name: &str, limit: Duration, run: impl Future<Output = anyhow::Result<()>>) {
     run_in(AT_ONCE, name, limit, run).await;
 }
 
 async fn run_in(places: u32, name: &str, limit: Duration, run: impl Future<Output = anyhow::Result<()>>) {
-    // The first one of a process may build it, which takes minutes where nothing was built before.
+    // Build the binary before the timer starts, because a cold build takes minutes.
     crate::binary::trow();
     let _place = PLACES.acquire_many(places).await;
     let began = Instant::now();
@@ -45,10 +43,10 @@ async fn run_in(places: u32, name: &str, limit: Duration, run: impl Future<Outpu
     }
 }
 
-/// Judges a history and says what it was made of.
+/// Checks a history and prints its counts.
 ///
 /// # Errors
-/// Every violation, one a line.
+/// The history has violations. The error lists the first 20.
 pub fn check_history(name: &str, history: &History, expect: Expect) -> anyhow::Result<()> {
     let events = history.events();
     let count = |kind| events.iter().filter(|event| event.f != Op::Fault && event.kind == kind).count();
@@ -74,7 +72,7 @@ fn list(violations: &[Violation]) -> String {
     shown.join("\n")
 }
 
-/// The median and the worst of `times`.
+/// Returns the median and the maximum of `times`.
 pub fn median_and_worst(mut times: Vec<Duration>) -> Option<(Duration, Duration)> {
     times.sort();
     Some((*times.get(times.len() / 2)?, *times.last()?))

@@ -1,7 +1,7 @@
 //! Test prerequisites.
 //!
-//! A test that lacks a tool or a privilege prints `not run: <why>` and returns. With `TROW_REQUIRE_ALL` it fails instead,
-//! so that a full run cannot skip a test unnoticed.
+//! A test that lacks a tool or a privilege prints `not run: <why>` and returns. With `TROW_REQUIRE_ALL` it fails
+//! instead, so that a full run cannot skip a test unnoticed.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};
@@ -9,7 +9,7 @@ use std::{env, fs};
 use anyhow::{Context, Result, ensure};
 use rustix::fs::{Access, FsWord};
 
-/// Says that the calling test was not run, and why.
+/// Reports that the calling test was not run, and why.
 ///
 /// # Panics
 /// `TROW_REQUIRE_ALL` is set to something other than `0`.
@@ -20,20 +20,20 @@ pub fn not_run(why: &str) {
     }
 }
 
-/// Returns `full` if `TROW_FULL_SIZE` is set, as in the release suite, and otherwise `small`.
+/// Returns `full` if `TROW_FULL_SIZE` is 1, as in the release suite, and otherwise `small`.
 pub fn size<T>(small: T, full: T) -> T {
     if env::var_os("TROW_FULL_SIZE").is_some_and(|value| value == "1") { full } else { small }
 }
 
-/// Where `name` is in `PATH`.
+/// Finds `name` in `PATH`, `/usr/sbin` or `/sbin`.
 pub fn find(name: &str) -> Option<PathBuf> {
     let path = env::var_os("PATH")?;
     let system = ["/usr/sbin", "/sbin"].map(PathBuf::from);
     env::split_paths(&path).chain(system).map(|dir| dir.join(name)).find(|file| file.is_file())
 }
 
-/// Where the Go program `name` is: where `go install` puts it, or in `PATH`. Says `not run` when it is
-/// nowhere; `from` is what to install it from.
+/// Finds the Go binary `name` where `go install` puts it, or in `PATH`. If it is missing, reports `not run` and
+/// suggests installing the package `from`.
 pub fn go_tool(name: &str, from: &str) -> Option<PathBuf> {
     installed_tool(name, &format!("go install {from}"))
 }
@@ -50,7 +50,7 @@ pub fn installed_tool(name: &str, remedy: &str) -> Option<PathBuf> {
     found
 }
 
-/// Whether every one of `tools` is installed; says `not run` when one is missing.
+/// Returns whether all `tools` are installed. Reports `not run` if not.
 pub fn tools(tools: &[&str]) -> bool {
     match tools.iter().find(|tool| find(tool).is_none()) {
         Some(missing) => {
@@ -61,7 +61,7 @@ pub fn tools(tools: &[&str]) -> bool {
     }
 }
 
-/// Whether this is root on Linux with loop devices, which mounting a disk image takes.
+/// Returns whether disk images can be mounted, which needs root and loop devices. Reports `not run` if not.
 pub fn loop_disks() -> bool {
     if !rustix::process::geteuid().is_root() {
         not_run("mounting a disk image takes root");
@@ -74,12 +74,12 @@ pub fn loop_disks() -> bool {
     tools(&["unshare", "nsenter", "mkfs.ext4", "mount", "umount"])
 }
 
-/// Whether this host can run the Kubernetes harness, given root. Says `not run` otherwise.
+/// Whether this host can run the Kubernetes harness, given root. Reports `not run` if not.
 pub fn kubernetes_host() -> bool {
     is_met(check_kubelet_cgroups().and_then(|()| check_temp_dir()).and_then(|()| check_bridge_filter()))
 }
 
-/// Whether this host can boot systemd in an overlay of its root directory, given root. Says `not run` otherwise.
+/// Whether this host can boot systemd in an overlay of its root directory, given root. Reports `not run` if not.
 pub fn systemd_host() -> bool {
     is_met(check_cgroup2_mount().and_then(|()| check_temp_dir()))
 }

@@ -44,17 +44,11 @@ pub struct S3 {
 
 impl S3 {
     /// Starts a server with its data below `dir`. Returns `None` if it is not installed.
-    ///
-    /// # Errors
-    /// It does not start.
     pub async fn start(server: Server, dir: &Path) -> Result<Option<S3>> {
         S3::at("127.0.0.1", server, dir).await
     }
 
     /// Like [`S3::start`], but listens on the IP address `host`.
-    ///
-    /// # Errors
-    /// It does not start.
     pub async fn at(host: &str, server: Server, dir: &Path) -> Result<Option<S3>> {
         let name = format!("{server:?}").to_lowercase();
         let Some(program) = require::installed_tool(&name, "run .ci/tools") else { return Ok(None) };

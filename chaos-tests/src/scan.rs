@@ -41,10 +41,7 @@ pub struct Scanner {
 }
 
 impl Scanner {
-    /// Returns the real Trivy, confined to a network namespace without a route. Says `not run` if it is not installed.
-    ///
-    /// # Errors
-    /// The directory cannot be written.
+    /// Returns the real Trivy, confined to a network namespace without a route. Reports `not run` if it is missing.
     pub fn real(dir: &Path) -> Result<Option<Scanner>> {
         let find = |name| require::installed_tool(name, "cargo xtask setup");
         let Some((trivy, database_tool)) = find("trivy").zip(find("trivy-test-db")) else { return Ok(None) };
@@ -56,9 +53,6 @@ impl Scanner {
     }
 
     /// Returns a fast stand-in for Trivy.
-    ///
-    /// # Errors
-    /// The directory cannot be written.
     pub fn fake(dir: &Path) -> Result<Scanner> {
         Scanner::create(dir, FAKE, None)
     }
@@ -72,9 +66,6 @@ impl Scanner {
     }
 
     /// Makes the fake scanner hang, or continue.
-    ///
-    /// # Errors
-    /// The directory cannot be written.
     pub fn hang(&self, hangs: bool) -> Result<()> {
         let file = self.dir.join("hang");
         Ok(if hangs { std::fs::write(file, "") } else { std::fs::remove_file(file) }?)
@@ -86,9 +77,6 @@ impl Scanner {
     }
 
     /// Starts `trow scan worker` with this scanner.
-    ///
-    /// # Errors
-    /// It cannot be started.
     pub fn start_worker(&self, server: &str, token_file: &Path) -> Result<Node> {
         let (dir, token_file) = (self.dir.display(), token_file.display());
         let words = format!(
@@ -110,9 +98,6 @@ pub fn finding(id: &str, severity: &str, title: &str) -> Value {
 }
 
 /// Submits a result as a worker would. The report has `findings`, and this many packages without any.
-///
-/// # Errors
-/// The result is not accepted.
 pub async fn submit(
     client: &Client,
     (repo, digest): (&str, Digest),

@@ -14,7 +14,7 @@ const SHUTDOWN: Opcode = opcode::read::<u32>(b'X', 125);
 /// `EXT4_GOING_FLAGS_NOLOGFLUSH`: neither data nor journal are written first.
 const NO_LOG_FLUSH: u32 = 2;
 
-/// Cuts the power of the ext4 file system on which `directory` lies. It takes root.
+/// Simulates a power loss of the ext4 file system that contains `directory`. Requires root.
 pub(crate) fn cut(directory: &Path) -> std::io::Result<()> {
     let directory = File::open(directory)?;
     shutdown(&directory)?;
@@ -22,7 +22,7 @@ pub(crate) fn cut(directory: &Path) -> std::io::Result<()> {
 }
 
 fn shutdown(directory: &File) -> Result<()> {
-    // SAFETY: the kernel reads a u32 through the pointer that `Setter` passes, as this opcode asks, and
-    // writes nothing through it.
+    // SAFETY: the kernel reads a u32 through the pointer that `Setter` passes, as this opcode requires, and writes
+    // nothing through it.
     unsafe { ioctl(directory, Setter::<SHUTDOWN, u32>::new(NO_LOG_FLUSH)) }
 }

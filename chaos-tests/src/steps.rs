@@ -23,11 +23,11 @@ pub struct Steps {
 }
 
 impl Steps {
-    /// Starts `node`; what it does is written to the new file `log`.
+    /// Starts `node` under strace, which logs its steps to the new file `log`.
     pub fn start(node: &mut Node, log: &Path) -> Result<Self> {
         let calls = format!("{SYNC},{RENAME}");
         let mut traced: Vec<String> =
-            // With -D the node is our child, and strace nobody's.
+            // With -D, the node remains our child and strace is detached.
             ["strace", "-D", "-f", "-qq", "-y", "-e", "signal=none", "-o"].map(str::to_owned).to_vec();
         traced.push(log.display().to_string());
         for option in [format!("trace={calls}"), format!("inject={calls}:signal=STOP")] {
@@ -41,12 +41,12 @@ impl Steps {
         Ok(Steps { log: log.to_owned(), seen: 0 })
     }
 
-    /// The steps since the last call, once the node stands still after them; none when it has not by `until`.
+    /// Waits until the node pauses, and returns the steps since the last call. Returns none if `until` passes first.
     pub async fn next(&mut self, node: &mut Node, until: Instant) -> Result<Vec<String>> {
         loop {
             let steps = done(&std::fs::read_to_string(&self.log).unwrap_or_default());
             if steps.len() > self.seen && node.is_stopped() {
-                // Another thread may have come to the end of a step meanwhile.
+                // Another thread may have finished a step in the meantime.
                 let steps = done(&std::fs::read_to_string(&self.log)?);
                 let new = steps[self.seen..].to_vec();
                 self.seen = steps.len();
@@ -63,7 +63,7 @@ impl Steps {
     }
 }
 
-/// The calls of strace's log that came to their end, each with what it worked on.
+/// Returns the completed calls in strace's log, with their arguments.
 fn done(log: &str) -> Vec<String> {
     let (mut begun, mut done) = (HashMap::new(), Vec::new());
     for line in log.lines() {

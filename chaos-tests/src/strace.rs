@@ -16,7 +16,7 @@ pub const SYNC: &str = "fsync,fdatasync,syncfs,sync_file_range";
 /// Every call that reads a file.
 const READ: &str = "read,readv,pread64,preadv,preadv2,sendfile,splice";
 
-/// strace, attached.
+/// An attached strace process.
 #[derive(Debug)]
 pub struct Strace {
     tracer: Child,
@@ -29,7 +29,7 @@ impl Strace {
         Strace::attach(pid, log, &["-y".to_owned(), "-e".to_owned(), format!("trace={SYNC}")])
     }
 
-    /// Lets every sync call of process `pid` on one of `paths` fail with EIO, without being carried out.
+    /// Makes every sync call of process `pid` on one of `paths` fail with EIO, without executing it.
     pub fn fail(pid: Pid, log: &Path, paths: &[PathBuf]) -> Result<Self> {
         let mut options = vec!["-y".to_owned(), "-e".to_owned(), format!("inject={SYNC}:error=EIO")];
         for path in paths {
@@ -38,7 +38,7 @@ impl Strace {
         Strace::attach(pid, log, &options)
     }
 
-    /// Lets every read of one of `paths` by process `pid` fail with EIO, and records only those calls.
+    /// Makes every read of one of `paths` by process `pid` fail with EIO, and records only those calls.
     pub fn fail_blob_reads(pid: Pid, log: &Path, paths: &[PathBuf]) -> Result<Self> {
         let mut options =
             vec!["-y".to_owned(), format!("--trace={READ}"), format!("--inject={READ}:error=EIO")];
@@ -48,7 +48,7 @@ impl Strace {
         Strace::attach(pid, log, &options)
     }
 
-    /// Lets every sync call of process `pid` take `delay` longer before it is carried out.
+    /// Delays every sync call of process `pid` by `delay` before it executes.
     pub fn delay(pid: Pid, log: &Path, delay: Duration) -> Result<Self> {
         let inject = format!("inject={SYNC}:delay_enter={}us", delay.as_micros());
         Strace::attach(pid, log, &["-y".to_owned(), "-e".to_owned(), inject])
@@ -74,13 +74,13 @@ impl Strace {
         Ok(strace)
     }
 
-    /// The paths that were synced so far, in order; calls that failed are marked `true`.
+    /// Returns the paths synced so far, in order. Failed calls are marked `true`.
     pub fn synced(&self) -> Vec<(PathBuf, bool)> {
         let text = std::fs::read_to_string(&self.log).unwrap_or_default();
         text.lines().filter_map(parse).collect()
     }
 
-    /// How many calls were made to fail so far.
+    /// Returns the number of injected errors so far.
     pub fn injected(&self) -> usize {
         let text = std::fs::read_to_string(&self.log).unwrap_or_default();
         text.lines().filter(|line| line.contains("(INJECTED)")).count()
@@ -91,7 +91,7 @@ impl Strace {
         std::fs::read_to_string(&self.log).is_ok_and(|log| log.contains(text))
     }
 
-    /// How many calls were delayed so far.
+    /// Returns the number of delayed calls so far.
     pub fn delayed(&self) -> usize {
         let text = std::fs::read_to_string(&self.log).unwrap_or_default();
         text.lines().filter(|line| line.contains("(DELAYED)")).count()
@@ -108,8 +108,8 @@ fn traced(pid: Pid, tracer: u32) -> bool {
     })
 }
 
-/// A line such as `12 fdatasync(7</data/log.redb>) = 0`; the second half of a call that another thread
-/// interrupted names no path and is left out.
+/// Parses a line such as `12 fdatasync(7</data/log.redb>) = 0`. The resumed half of an interrupted call has no path,
+/// and is skipped.
 fn parse(line: &str) -> Option<(PathBuf, bool)> {
     let call = line.split_once('(')?.0.rsplit(' ').next()?;
     if !SYNC.split(',').any(|known| known == call) {
@@ -121,7 +121,7 @@ fn parse(line: &str) -> Option<(PathBuf, bool)> {
 
 impl Drop for Strace {
     fn drop(&mut self) {
-        // On SIGINT strace lets go of the process; killed, it would leave it stopped.
+        // strace detaches on SIGINT. SIGKILL would leave the process stopped.
         if let Some(pid) = Pid::from_raw(self.tracer.id() as i32) {
             let _ = kill_process(pid, Signal::INT);
         }

@@ -23,7 +23,7 @@ pub const WAIT_LIMIT: Duration = Duration::from_secs(60);
 pub struct TestCluster {
     /// The nodes.
     pub cluster: Cluster,
-    /// Commands and pushes go through the first.
+    /// A client of each node. Commands and pushes go through the first.
     pub nodes: Vec<Client>,
 }
 
@@ -34,7 +34,7 @@ impl TestCluster {
         Ok(TestCluster { nodes: cluster.clients(), cluster })
     }
 
-    /// Runs `trow`, which must end with `code`; all that it prints.
+    /// Runs `trow`, checks that it exits with `code`, and returns its standard error followed by its standard output.
     pub async fn expect_exit(&self, code: i32, words: &str) -> Result<String> {
         let arguments: Vec<&str> = words.split(' ').collect();
         let (ended, out, err) = self.cluster.admin.run(&self.cluster.nodes[0].client, &arguments).await?;
@@ -42,7 +42,7 @@ impl TestCluster {
         Ok(err + &out)
     }
 
-    /// The same, and it must say `text`.
+    /// Like [`Self::expect_exit`], and checks that the output contains `text`.
     pub async fn expect_output(&self, code: i32, words: &str, text: &str) -> Result<()> {
         let said = self.expect_exit(code, words).await?;
         eprintln!("$ trow {words}\n{said}");
@@ -52,7 +52,7 @@ impl TestCluster {
 
     /// Runs `trow` with `--output json`, and parses the output.
     pub async fn json(&self, words: &str) -> Result<Value> {
-        // It is one line, after whatever went to standard error.
+        // The JSON is the last line, after any standard error.
         let said = self.expect_exit(0, &format!("{words} --output json")).await?;
         Ok(serde_json::from_str(said.lines().last().unwrap_or_default())?)
     }
@@ -65,7 +65,7 @@ impl TestCluster {
         Ok(image)
     }
 
-    /// Pulls all of the image by its tag, through every node.
+    /// Pulls the whole image by its tag through every node, and verifies it.
     pub async fn pulls(&self, repo: &str, tag: &str, image: &Image) -> Result<()> {
         for node in &self.nodes {
             let response = node.manifest(repo, tag).await?;
@@ -76,7 +76,7 @@ impl TestCluster {
         audit::everything(&self.nodes, &blobs).await.map(drop)
     }
 
-    /// How many files of the image are on the disks of all nodes.
+    /// Returns the number of the image's blob files across all nodes.
     pub fn files(&self, image: &Image) -> usize {
         let held = self.cluster.nodes.iter().flat_map(|node| node.held());
         held.filter(|file| image.blobs.iter().any(|(digest, _)| file.ends_with(&digest.hex()))).count()

@@ -1,7 +1,7 @@
 //! Runs third-party programs.
 //!
-//! A [`Tool`] has its own temporary home directory, which isolates its credentials, and connects only to loopback. Every
-//! run has a timeout. A failure reports the arguments and the output.
+//! A [`Tool`] has its own temporary home directory, which isolates its credentials, and connects only to loopback.
+//! Every run has a timeout. A failure reports the arguments and the output.
 
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
@@ -11,10 +11,10 @@ use anyhow::{Context, Result, bail, ensure};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, Command};
 
-/// A proxy that is not there, for whatever is not on loopback: Go programs do not ask a proxy for that.
+/// An unreachable proxy that blocks all traffic except to loopback, for which Go programs bypass proxies.
 pub(crate) const NOWHERE: &str = "http://127.0.0.1:1";
 
-/// A program, and the environment that it is run in.
+/// A binary and its environment.
 #[derive(Clone, Debug)]
 pub struct Tool {
     name: String,
@@ -26,10 +26,7 @@ pub struct Tool {
 }
 
 impl Tool {
-    /// The program `name`, at home in a directory of that name below `scratch`.
-    ///
-    /// # Errors
-    /// The directory cannot be made.
+    /// Creates a tool for the binary `name`, with a home directory of that name below `scratch`.
     pub fn new(name: &str, scratch: &Path) -> Result<Self> {
         let home = scratch.join(name);
         std::fs::create_dir_all(&home).with_context(|| format!("make the home of {name}"))?;
@@ -43,39 +40,39 @@ impl Tool {
         })
     }
 
-    /// This file in place of the one that `PATH` leads to.
+    /// Uses this binary instead of the one in `PATH`.
     pub fn program(mut self, file: &Path) -> Self {
         self.program = file.to_owned();
         self
     }
 
-    /// With these words before those of each run.
+    /// Prepends these arguments to every run.
     pub fn with(mut self, words: &[&str]) -> Self {
         self.before.extend(words.iter().map(ToString::to_string));
         self
     }
 
-    /// With a variable in its environment.
+    /// Sets an environment variable.
     pub fn env(mut self, key: &str, value: &str) -> Self {
         self.env.push((key.to_owned(), value.to_owned()));
         self
     }
 
-    /// With another limit for each run.
+    /// Sets the timeout of each run.
     pub fn within(mut self, limit: Duration) -> Self {
         self.limit = limit;
         self
     }
 
-    /// Where it is at home, and where it is run.
+    /// Returns the home directory, which is also the working directory.
     pub fn home(&self) -> &Path {
         &self.home
     }
 
-    /// Says which version it is, as it answers to `words`.
+    /// Runs the tool with `words`, and logs the version that it prints.
     ///
     /// # Errors
-    /// As [`Self::run`], or it says none.
+    /// As [`Self::run`], or the output has no version.
     pub async fn version(&self, words: &[&str]) -> Result<()> {
         let said = self.run(words).await?;
         let line = said.lines().find(|line| line.contains(|c: char| c.is_ascii_digit()));
@@ -87,18 +84,15 @@ impl Tool {
         Ok(())
     }
 
-    /// Runs it; what it wrote to standard output.
+    /// Runs the tool and returns its standard output.
     ///
     /// # Errors
-    /// It does not start, does not end in time, or ends with another code than 0.
+    /// It fails to start, times out, or exits with a non-zero code.
     pub async fn run(&self, words: &[&str]) -> Result<String> {
         self.run_with(words, "").await
     }
 
-    /// The same with text at its standard input, such as a password.
-    ///
-    /// # Errors
-    /// As [`Self::run`].
+    /// Like [`Self::run`], with `input`, such as a password, on standard input.
     pub async fn run_with(&self, words: &[&str], input: &str) -> Result<String> {
         let output = self.output(words, input).await?;
         if !output.status.success() {
@@ -114,10 +108,10 @@ impl Tool {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Runs it and expects that it fails; what it wrote to standard error.
+    /// Runs the tool, checks that it fails, and returns its standard error.
     ///
     /// # Errors
-    /// It does not start, does not end in time, or ends with 0.
+    /// It fails to start, times out, or exits with 0.
     pub async fn expect_failure(&self, words: &[&str]) -> Result<String> {
         let output = self.output(words, "").await?;
         ensure!(!output.status.success(), "{} {} does not fail", self.name, words.join(" "));
@@ -184,7 +178,7 @@ impl Tool {
         let mut child = self.spawn(words)?;
         let mut stdin = child.stdin.take().context("its standard input")?;
         let work = async {
-            // A program that reads nothing may be gone before it was given anything.
+            // A program that does not read its input may already have exited.
             let _ = stdin.write_all(input.as_bytes()).await;
             drop(stdin);
             child.wait_with_output().await

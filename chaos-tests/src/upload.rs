@@ -17,29 +17,29 @@ use crate::content::Content;
 use crate::metrics;
 use crate::process::Node;
 
-/// An upload is not waited for any longer.
+/// The timeout of each retry loop.
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
-/// Between two questions that nobody could answer.
+/// The pause between retries.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// An upload that was begun.
+/// An upload in progress.
 #[derive(Clone, Debug)]
 pub struct Upload {
     /// The content to upload.
     pub content: Content,
     /// Its digest.
     pub digest: Digest,
-    /// To which repository.
+    /// The target repository.
     pub repo: String,
-    /// Where the upload goes on, as was last said.
+    /// The most recent upload URL.
     pub location: String,
-    /// Bytes that were acknowledged.
+    /// The number of acknowledged bytes.
     pub acked: u64,
-    /// Bytes of a chunk.
+    /// The chunk size in bytes.
     pub chunk: u64,
 }
 
-/// A body that stands still in its middle.
+/// Stalls a request body halfway.
 #[derive(Debug)]
 pub struct Gate {
     reached: watch::Sender<bool>,
@@ -47,24 +47,24 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// Closed.
+    /// Creates a closed gate.
     pub fn closed() -> Self {
         Gate { reached: watch::Sender::new(false), open: watch::Sender::new(false) }
     }
 
-    /// Resolves when the body stands still.
+    /// Waits until the body has stalled.
     pub async fn reached(&self) {
         let _ = self.reached.subscribe().wait_for(|reached| *reached).await;
     }
 
-    /// Lets the body go on.
+    /// Resumes the body.
     pub fn open(&self) {
         self.open.send_replace(true);
     }
 }
 
 impl Upload {
-    /// Begins one of `content` in chunks of `chunk` bytes through `node`.
+    /// Starts an upload of `content` through `node`, in chunks of `chunk` bytes.
     pub async fn begin(node: &Client, repo: &str, content: Content, chunk: u64) -> Result<Self> {
         let response = node.start_upload(repo).await?;
         ensure!(response.status == 202, "POST through {}: {response}", node.node);
@@ -73,9 +73,10 @@ impl Upload {
         Ok(Upload { content, digest, repo: repo.to_owned(), location, acked: 0, chunk })
     }
 
-    /// As [`Upload::begin`], mirrored by `mirror`: which node that is is seen in its metrics, and an
-    /// upload that has another is cancelled. A node that has just started may be silent to `node` for a
-    /// second, and is asked to mirror nothing until then.
+    /// Like [`Upload::begin`], but ensures that `mirror` is the upload replica, as shown by its metrics.
+    ///
+    /// Uploads with another replica are cancelled and retried. A node that has just started may seem unreachable to
+    /// `node` for a second, and is not chosen until then.
     pub async fn begin_mirrored(
         node: &Client,
         mirror: &Node,
@@ -99,17 +100,17 @@ impl Upload {
         bail!("no upload begun at {} had the mirror {} in {WAIT_LIMIT:?}", node.node, mirror.name)
     }
 
-    /// The end of the chunk that comes next.
+    /// Returns the end offset of the next chunk.
     pub fn next_end(&self) -> u64 {
         (self.acked + self.chunk).min(self.content.len())
     }
 
-    /// Where the body of the next chunk stands still at a gate.
+    /// Returns the offset at which a [`Gate`] stalls the next chunk.
     pub fn middle(&self) -> u64 {
         self.acked.midpoint(self.next_end())
     }
 
-    /// Sends the next chunk through `node`, standing still in its middle at `gate`.
+    /// Sends the next chunk through `node`. With a `gate`, it stalls halfway.
     pub async fn patch(&mut self, node: &Client, gate: Option<&Gate>) -> Result<Result<Response, Unknown>> {
         let (begin, end) = (self.acked, self.next_end());
         let request = node
@@ -135,7 +136,7 @@ impl Upload {
             let node = nodes[turn % nodes.len()];
             match self.patch(node, None).await? {
                 Ok(response) if response.status == 202 => {}
-                // The chunk was there already.
+                // The node already has the chunk.
                 Ok(response) if response.status == 416 => self.take_in(&response, 1)?,
                 Ok(response) if response.status != 503 => {
                     bail!("PATCH at {} through {}: {response}", self.acked, node.node)
@@ -146,7 +147,7 @@ impl Upload {
         Ok(())
     }
 
-    /// Asks `nodes` in turn how far the upload is, until one knows.
+    /// Queries `nodes` in turn for the upload's offset, until one returns it.
     pub async fn ask(&mut self, nodes: &[&Client]) -> Result<()> {
         let until = Instant::now() + WAIT_LIMIT;
         for node in nodes.iter().cycle() {
@@ -167,7 +168,7 @@ impl Upload {
         Ok(())
     }
 
-    /// The last request, once, through `node`; with what is left of the content if `with_rest`.
+    /// Sends the final PUT once through `node`, with the remaining content if `with_rest`.
     pub async fn put(&self, node: &Client, with_rest: bool) -> Result<Response, Unknown> {
         let (begin, end) = (self.acked, if with_rest { self.content.len() } else { self.acked });
         let mark = if self.location.contains('?') { '&' } else { '?' };
@@ -176,7 +177,7 @@ impl Upload {
         node.send("PUT upload", request.body(self.body(begin, end, None))).await
     }
 
-    /// The last request through each of `nodes` in turn until one says 201.
+    /// Sends the final PUT through each of `nodes` in turn, until one returns 201.
     pub async fn finish(&self, nodes: &[&Client], with_rest: bool) -> Result<()> {
         let until = Instant::now() + WAIT_LIMIT;
         for node in nodes.iter().cycle() {
@@ -191,12 +192,12 @@ impl Upload {
         Ok(())
     }
 
-    /// Takes in what a node says of the upload, which has at least `least` bytes.
+    /// Updates the location and the offset from a response. The upload has at least `least` bytes.
     fn take_in(&mut self, response: &Response, least: u64) -> Result<()> {
         self.location = location(response).context("a Location")?;
         let range = response.header("range").context("a Range")?;
         let last: u64 = range.strip_prefix("0-").and_then(|last| last.parse().ok()).context("0-<last>")?;
-        // An upload of nothing is told like one of a byte.
+        // `Range` is `0-0` for both an empty upload and one of a single byte.
         let said =
             if last == 0 && self.acked.max(least) == 0 && response.status != 202 { 0 } else { last + 1 };
         ensure!(said >= self.acked, "{} bytes were acknowledged, now there are {said}", self.acked);

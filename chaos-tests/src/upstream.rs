@@ -1,8 +1,8 @@
 //! A fake upstream registry, with a request log and fault injection.
 //!
-//! It serves the content of a `Storage` over plain HTTP on loopback, and logs every request ([`LoggedRequest`]). A [`Rule`] can stall
-//! or truncate a body, send wrong bytes, redirect, require credentials or return 429. Without rules, it is a conforming
-//! read-only registry with ranges, tags and referrers.
+//! It serves the content of a `Storage` over plain HTTP on loopback, and logs every request ([`LoggedRequest`]). A
+//! [`Rule`] can stall or truncate a body, send wrong bytes, redirect or return 429, and a [`Guard`] requires
+//! credentials. Without rules, it is a conforming read-only registry with ranges, tags and referrers.
 //!
 //! **Invariant:** a request is logged before its response is sent.
 
@@ -35,16 +35,16 @@ pub(crate) use guard::Tokens;
 use request_log::RequestLog;
 use storage::Storage;
 
-/// A running upstream. It ends when it is dropped.
+/// A running upstream registry. It stops on drop.
 #[derive(Debug)]
 pub struct Upstream {
-    /// Where it listens, `host:port`, and listens again after it was down.
+    /// The address that it listens on, `host:port`. It is the same after a restart.
     pub address: String,
     shared: Arc<Shared>,
     serving: Option<JoinHandle<()>>,
 }
 
-/// What its connections work with.
+/// The state shared by all connections.
 #[derive(Debug, Default)]
 struct Shared {
     storage: Mutex<Storage>,
@@ -60,18 +60,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Upstream {
-    /// An empty one on loopback.
-    ///
-    /// # Errors
-    /// Without a port.
+    /// Starts an empty registry on loopback.
     pub async fn start() -> Result<Self> {
         Upstream::at("127.0.0.1").await
     }
 
-    /// An empty one at an address of this machine.
-    ///
-    /// # Errors
-    /// Without a port.
+    /// Starts an empty registry on a local IP address.
     pub async fn at(address: &str) -> Result<Self> {
         let listener = TcpListener::bind((address, 0)).await.context("listen")?;
         let address = listener.local_addr()?.to_string();
@@ -80,7 +74,7 @@ impl Upstream {
         Ok(Upstream { address, shared, serving: Some(serving) })
     }
 
-    /// The settings of a node for which this is the registry `host`.
+    /// Returns the node settings that make this the upstream registry for `host`.
     pub fn settings(&self, host: &str) -> String {
         format!(
             "[upstream.\"{host}\"]\nendpoint = \"http://{}\"\ninsecure = true\nallow_private = true\n",
@@ -88,19 +82,19 @@ impl Upstream {
         )
     }
 
-    /// Goes away: connections break, new ones are refused.
+    /// Stops the registry: open connections break, and new ones are refused.
     pub async fn down(&mut self) {
         if let Some(serving) = self.serving.take() {
             serving.abort();
-            // The port is free once it is over.
+            // The port is free once the task has ended.
             let _ = serving.await;
         }
     }
 
-    /// Comes back.
+    /// Restarts the registry at the same address.
     ///
     /// # Errors
-    /// Somebody else has taken the port.
+    /// Another process has taken the port.
     pub async fn up(&mut self) -> Result<()> {
         if self.serving.is_none() {
             let listener = TcpListener::bind(&self.address).await.context("listen again")?;
@@ -130,35 +124,32 @@ impl Upstream {
         lock(&self.shared.storage).blob(repo, &Digest::sha256(&bytes), Object::Plain(bytes));
     }
 
-    /// Adds a manifest, whose media type is the one it names; under a tag or without.
+    /// Adds a manifest, optionally under a tag. Its media type is taken from its `mediaType` field.
     pub fn add_manifest(&self, repo: &str, tag: Option<&str>, bytes: Bytes) -> Digest {
         lock(&self.shared.storage).manifest(repo, tag, bytes)
     }
 
-    /// Adds all that an OCI layout has; `tag` names the manifest `top`.
-    ///
-    /// # Errors
-    /// It cannot be read.
+    /// Adds the content of an OCI layout, and tags the manifest `top` as `tag`.
     pub fn add_layout(&self, repo: &str, tag: &str, dir: &std::path::Path, top: &Digest) -> Result<()> {
         lock(&self.shared.storage).layout(repo, tag, dir, top)
     }
 
-    /// Forgets a tag.
+    /// Removes a tag.
     pub fn remove_tag(&self, repo: &str, tag: &str) {
         lock(&self.shared.storage).remove_tag(repo, tag);
     }
 
-    /// From now on this is done to requests that it matches, after what earlier rules do.
+    /// Adds a rule, which applies after the existing ones.
     pub fn rule(&self, rule: Rule) {
         lock(&self.shared.rules).push(rule);
     }
 
-    /// Nothing is done to requests any more. Bodies that are held stay so until released.
+    /// Removes all rules. Stalled bodies stay stalled until they are released.
     pub fn behave(&self) {
         lock(&self.shared.rules).clear();
     }
 
-    /// From now on credentials are demanded, or no longer. Tokens that were given are no good any more.
+    /// Enables or disables authentication, and invalidates all issued tokens.
     pub fn guard(&self, guard: Option<Guard>) {
         *lock(&self.shared.tokens) = Tokens::default();
         *lock(&self.shared.guard) = guard;
@@ -169,28 +160,28 @@ impl Upstream {
         *lock(&self.shared.dialect) = Some(dialect);
     }
 
-    /// Every request since the last [`Self::forget`], in the order of arrival.
+    /// Returns every request since the last [`Self::forget`], in order of arrival.
     pub fn seen(&self) -> Vec<LoggedRequest> {
         lock(&self.shared.log).seen.clone()
     }
 
-    /// How many of them there were.
+    /// Counts the logged requests with this method and kind.
     pub fn count(&self, method: &str, kind: Kind) -> usize {
         lock(&self.shared.log).seen.iter().filter(|seen| seen.method == method && seen.kind == kind).count()
     }
 
-    /// How many there were of one path, without what follows `?`.
+    /// Counts the logged requests with this method and path, ignoring the query.
     pub fn asked(&self, method: &str, path: &str) -> usize {
         let log = lock(&self.shared.log);
         log.seen.iter().filter(|seen| seen.method == method && seen.path() == path).count()
     }
 
-    /// The most requests that were answered at once.
+    /// Returns the highest number of concurrent requests.
     pub fn peak_concurrency(&self) -> usize {
         lock(&self.shared.log).most
     }
 
-    /// Begins to count anew.
+    /// Clears the request log and resets the peak concurrency.
     pub fn forget(&self) {
         lock(&self.shared.log).forget();
     }

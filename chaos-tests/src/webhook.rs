@@ -7,27 +7,27 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-/// The webhooks of one node.
+/// A client of one node's admission webhooks.
 #[derive(Clone, Debug)]
 pub struct Webhook {
     url: String,
     http: reqwest::Client,
 }
 
-/// What a node said of a review.
+/// The decision of an admission review.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// The object may be.
+    /// The object is admitted.
     Allowed,
-    /// It may not, and why.
+    /// The object is denied, with this message.
     Denied(String),
 }
 
 impl Webhook {
-    /// Those at `address`, by the certificates in `bundle` alone; connections are kept.
+    /// Creates a keep-alive client for `address` that trusts only the certificates in `bundle`.
     ///
     /// # Errors
-    /// The bundle has none.
+    /// The bundle has no certificate.
     pub fn new(address: &str, bundle: &str) -> Result<Webhook> {
         let trusted = reqwest::Certificate::from_pem_bundle(bundle.as_bytes()).context("read the bundle")?;
         ensure!(!trusted.is_empty(), "the bundle is empty");
@@ -37,18 +37,15 @@ impl Webhook {
         Ok(Webhook { url: format!("https://{address}"), http })
     }
 
-    /// Asks whether an object may be.
+    /// Sends a review to the validating webhook, and returns the decision.
     ///
     /// # Errors
-    /// There is no answer, or none to this review.
+    /// There is no valid response to this review.
     pub async fn validate(&self, review: &Value) -> Result<Decision> {
         Ok(self.ask(review).await?.0)
     }
 
-    /// As [`Webhook::validate`], and whether the node says that no quorum confirmed the policy.
-    ///
-    /// # Errors
-    /// As there.
+    /// Like [`Webhook::validate`], but also returns whether the node reports that no quorum confirmed the policy.
     pub async fn ask(&self, review: &Value) -> Result<(Decision, bool)> {
         let request = self.http.post(format!("{}/validate-image", self.url)).json(review);
         let reply = request.send().await.context("send a review")?;

@@ -10,17 +10,17 @@ use serde_json::{Value, json};
 use super::Browser;
 use crate::report::target_dir;
 
-/// The screen that a page is shown on.
+/// The emulated screen.
 #[derive(Clone, Copy, Debug)]
 pub struct Viewport {
-    /// In pixels.
+    /// The width in pixels.
     pub width: u32,
-    /// Whether the system is set to dark.
+    /// Whether the system prefers dark mode.
     pub dark: bool,
 }
 
 impl Viewport {
-    /// A desk's screen, light.
+    /// A desktop screen in light mode.
     pub const WIDE: Viewport = Viewport { width: 1360, dark: false };
 }
 
@@ -32,7 +32,7 @@ const TOO_WIDE: &str = "const width = document.documentElement.clientWidth;
 const FROM_ELSEWHERE: &str = "return performance.getEntriesByType('resource').map(it => it.name).filter(url => new URL(url).origin !== location.origin)";
 
 impl Browser {
-    /// Shows the pages of this tab on another screen.
+    /// Sets the viewport of the active tab.
     pub async fn look(&self, look: Viewport) -> Result<()> {
         let screen = json!({ "width": look.width, "height": 800, "deviceScaleFactor": 1, "mobile": false });
         self.devtools("Emulation.setDeviceMetricsOverride", screen).await?;
@@ -41,7 +41,7 @@ impl Browser {
         self.devtools("Emulation.setEmulatedMedia", json!({ "features": [scheme] })).await.map(drop)
     }
 
-    /// Violations of the page's policy and errors of its script since the last call. A reply with an error is neither.
+    /// Returns the CSP violations and script errors since the last call. HTTP error responses are ignored.
     pub async fn console_errors(&self) -> Result<Vec<String>> {
         let log = self.0.post("se/log", json!({ "type": "browser" })).await?;
         let lines =
@@ -49,7 +49,7 @@ impl Browser {
         Ok(lines.map(|line| line["message"].to_string()).collect())
     }
 
-    /// Keeps a picture of the whole page as `target/console/<name>.png`, unless `TROW_SCREENSHOTS` is 0.
+    /// Saves a full-page screenshot as `target/console/<name>.png`, unless `TROW_SCREENSHOTS` is 0.
     pub async fn screenshot(&self, name: &str) -> Result<()> {
         if std::env::var_os("TROW_SCREENSHOTS").is_some_and(|value| value == "0") {
             return Ok(());
@@ -61,14 +61,14 @@ impl Browser {
         self.picture(self.run(whole).await?, &file).await
     }
 
-    /// Writes a picture of a part of the page: its `x`, `y`, `width`, `height` and `scale`.
+    /// Saves a screenshot of the region `clip`, which has `x`, `y`, `width`, `height` and `scale`.
     pub async fn picture(&self, clip: Value, file: &Path) -> Result<()> {
         let wanted = json!({ "clip": clip, "captureBeyondViewport": true });
         let picture = self.devtools("Page.captureScreenshot", wanted).await?;
         Ok(std::fs::write(file, BASE64_STANDARD.decode(picture["data"].as_str().context("a picture")?)?)?)
     }
 
-    /// Checks the page that is open, light and dark, wide and narrow, and keeps a picture of each.
+    /// Checks the current page in light and dark mode, wide and narrow, and saves a screenshot of each.
     pub async fn check_page(&self, name: &str) -> Result<()> {
         let console_errors = self.console_errors().await?;
         ensure!(console_errors.is_empty(), "{name}: the browser complains: {console_errors:#?}");

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
-/// No command takes longer.
+/// The timeout of a command.
 const LIMIT: Duration = Duration::from_secs(90);
 
 const FLAGS: [&str; 12] = [
@@ -29,7 +29,7 @@ const FLAGS: [&str; 12] = [
     "--hide-scrollbars",
     "--no-proxy-server",
     "--host-resolver-rules=MAP *.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
-    // The browser ends when the pipe does, so also if the driver is killed.
+    // The browser exits when the pipe closes, even if the driver is killed.
     "--remote-debugging-pipe",
 ];
 
@@ -85,14 +85,14 @@ impl Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        // At once, or it would write into the profile while that is removed.
+        // Kill it first, or it would write to the profile while that is being removed.
         if let Some(browser) = self.browser {
             let _ = kill_process(browser, Signal::KILL);
         }
     }
 }
 
-/// The path of a command for an element that a script has returned.
+/// Returns the path of a WebDriver command for an element that a script returned.
 pub(super) fn at(element: &Value, command: &str) -> Result<String> {
     let id = element["element-6066-11e4-a52e-4f735466cecf"].as_str().context("this is no element")?;
     Ok(format!("element/{id}/{command}"))

@@ -16,9 +16,9 @@ use reqwest::Body;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
 
-/// A running proxy. It ends when it is dropped.
+/// A running proxy. It stops on drop.
 pub struct Proxy {
-    /// Its port on loopback.
+    /// The loopback port that it listens on.
     pub port: u16,
     way: Arc<Way>,
     serving: JoinHandle<()>,
@@ -32,7 +32,7 @@ struct Way {
 }
 
 impl Proxy {
-    /// Passes what is below `prefix`, such as `/registry`, to these addresses. All else is 404.
+    /// Starts a proxy that forwards paths below `prefix`, such as `/registry`, to `nodes`. Other paths get 404.
     pub async fn start(prefix: &str, nodes: &[&str]) -> Result<Proxy> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let way = Arc::new(Way {
@@ -48,7 +48,7 @@ impl Proxy {
         })
     }
 
-    /// How many requests it has passed on.
+    /// Returns the number of forwarded requests.
     pub fn passed(&self) -> usize {
         self.way.passed.load(Ordering::Relaxed)
     }

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-/// What means the same to Kubernetes.
+/// Keywords that have the same meaning in Kubernetes.
 const KEPT: [&str; 7] = ["maximum", "maxLength", "minimum", "minItems", "minLength", "pattern", "required"];
 const ANYTHING: &str = "x-kubernetes-preserve-unknown-fields";
 
-/// The schema of a whole document.
+/// Converts a JSON Schema document to a structural schema.
 pub fn structural(document: &Value) -> Value {
     convert(document, &document["$defs"])
 }
@@ -22,7 +22,7 @@ fn convert(schema: &Value, definitions: &Value) -> Value {
     let alternatives: Vec<&Value> =
         listed("anyOf").chain(listed("oneOf")).filter(|one| one["type"] != "null").collect();
     let is_word = |one: &&Value| one.get("const").is_some();
-    // A value that may be left out is one of a type and null.
+    // An optional value is a union of one type and null.
     let only = match alternatives.as_slice() {
         [one] if !is_word(one) => Some(*one),
         _ => schema["$ref"].as_str().map(|path| &definitions[path.trim_start_matches("#/$defs/")]),
@@ -38,7 +38,7 @@ fn convert(schema: &Value, definitions: &Value) -> Value {
 
     let mut converted = BTreeMap::new();
     if alternatives.iter().any(|one| !is_word(one)) {
-        // Kubernetes knows no value of several types, only one of any.
+        // Kubernetes has no union types, so accept any type.
         converted.insert(ANYTHING.to_owned(), json!(true));
     } else if !alternatives.is_empty() {
         converted.insert("type".to_owned(), json!("string"));
@@ -60,7 +60,7 @@ fn convert(schema: &Value, definitions: &Value) -> Value {
         converted.insert(ANYTHING.to_owned(), json!(true));
     }
     for key in ["items", "additionalProperties"] {
-        // That there are no others goes without saying.
+        // Skip `additionalProperties: false`, which is implied.
         let of = schema.get(key).filter(|of| of.is_object());
         converted.extend(of.map(|of| (key.to_owned(), convert(of, definitions))));
     }

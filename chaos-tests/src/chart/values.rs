@@ -28,7 +28,7 @@ pub fn sections(table: &str) -> String {
     format!("\n## Common values\n\n{HEADER}{}\n\n## All values\n\n{table}", COMMON.map(row).join("\n"))
 }
 
-/// One row for each value, in the order of the file.
+/// Returns a table with one row per value, in file order.
 ///
 /// # Panics
 /// A value has no comment, or is not on one line.

@@ -5,7 +5,7 @@ use crate::history::parse;
 
 const LENIENT: Expect = Expect { no_failed_reads: true, faults: 0, acknowledged: 0 };
 
-/// A history written as `t proc type f digest log_id status`, one event a line; `-` for none.
+/// Parses a history with one `t proc type f digest log_id status` event per line. `-` means none.
 fn history(text: &str) -> Vec<Event> {
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     let json = lines.map(|line| {

@@ -14,7 +14,7 @@ use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde_json::{Value, json};
 
-/// How a key signs.
+/// A signature algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Algorithm {
     /// RSA with 2048 bits.
@@ -23,7 +23,7 @@ pub enum Algorithm {
     Es256,
 }
 
-/// A private key with an id of its own.
+/// A private key with a unique ID.
 pub struct Key {
     /// Its `kid`.
     pub id: String,
@@ -36,10 +36,7 @@ enum Pair {
 }
 
 impl Key {
-    /// Makes one.
-    ///
-    /// # Errors
-    /// RSA needs `openssl`, since `ring` makes no such keys.
+    /// Generates a key. RSA needs `openssl`, because `ring` cannot generate RSA keys.
     pub fn new(algorithm: Algorithm) -> Result<Key> {
         let pair = match algorithm {
             Algorithm::Rs256 => {
@@ -60,7 +57,7 @@ impl Key {
         Ok(Key { id: format!("{:016x}", rand::random::<u64>()), pair })
     }
 
-    /// Its public half, as a JSON Web Key.
+    /// Returns the public key as a JSON Web Key.
     pub fn public(&self) -> Value {
         match &self.pair {
             Pair::Rsa(pair) => {
@@ -74,12 +71,12 @@ impl Key {
         }
     }
 
-    /// A token with these claims.
+    /// Signs a token with these claims.
     pub fn sign(&self, claims: &Value) -> String {
         self.sign_with(&json!({ "typ": "JWT", "alg": self.public()["alg"], "kid": self.id }), claims)
     }
 
-    /// A token with any header. The signature is this key's kind, whatever the header says.
+    /// Signs a token with an arbitrary header. It uses this key's algorithm, whatever the header specifies.
     pub fn sign_with(&self, header: &Value, claims: &Value) -> String {
         let signed = format!("{}.{}", encode(header.to_string()), encode(claims.to_string()));
         let random = SystemRandom::new();
@@ -94,7 +91,7 @@ impl Key {
     }
 }
 
-/// A part of a token.
+/// Encodes a token segment as unpadded base64url.
 pub fn encode(bytes: impl AsRef<[u8]>) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(bytes)
 }

@@ -1,7 +1,7 @@
 //! Measures how long a connection may have looked idle to the server.
 //!
-//! On a busy machine, a request can be written a second after it was queued, and a response can be read a second after it
-//! arrived. The clock therefore measures between writes to the socket.
+//! On a busy machine, a request can be written a second after it was queued, and a response can be read a second after
+//! it arrived. The clock therefore measures between writes to the socket.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

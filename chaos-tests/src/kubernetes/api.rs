@@ -9,30 +9,30 @@ use serde_json::Value;
 
 use super::OUTSIDE;
 
-/// A client with all rights.
+/// A client with cluster administrator permissions.
 #[derive(Clone, Debug)]
 pub struct Api {
     http: reqwest::Client,
 }
 
-/// What a Pod looks like from outside.
+/// A summary of a Pod's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pod {
     /// Its name.
     pub name: String,
-    /// Which of all Pods that had this name.
+    /// The UID, which distinguishes Pods with the same name.
     pub uid: String,
-    /// Its machine; empty until it has one.
+    /// Its Kubernetes node; empty until it is scheduled.
     pub machine: String,
     /// Its address; empty until it has one.
     pub address: String,
     /// Whether it is ready.
     pub ready: bool,
-    /// Whether it was told to go.
+    /// Whether it is terminating.
     pub ending: bool,
     /// `Pending`, `Running`, `Succeeded`, `Failed`.
     pub phase: String,
-    /// How often its containers started again.
+    /// The total restart count of its containers.
     pub restarts: u64,
 }
 
@@ -66,10 +66,7 @@ impl Api {
         Ok(Api { http: builder.timeout(Duration::from_secs(30)).build()? })
     }
 
-    /// Any request; the status and the object that is answered.
-    ///
-    /// # Errors
-    /// There is no answer.
+    /// Sends a request, and returns the response's status and JSON body.
     pub async fn ask(&self, method: Method, path: &str, body: Option<&Value>) -> Result<(u16, Value)> {
         let request = self.http.request(method, format!("https://{OUTSIDE}:6443{path}")).bearer_auth("admin");
         let request = match body {
@@ -80,28 +77,19 @@ impl Api {
         Ok((reply.status().as_u16(), reply.json().await.context("read what the API server answers")?))
     }
 
-    /// An object, if it is there.
-    ///
-    /// # Errors
-    /// That cannot be told.
+    /// Returns an object, or `None` if it does not exist.
     pub async fn find(&self, path: &str) -> Result<Option<Value>> {
         let (status, object) = self.ask(Method::GET, path, None).await?;
         ensure!([200, 404].contains(&status), "{path} is answered {status}: {object}");
         Ok((status == 200).then_some(object))
     }
 
-    /// An object that must be there.
-    ///
-    /// # Errors
-    /// It is not.
+    /// Returns an object that must exist.
     pub async fn get(&self, path: &str) -> Result<Value> {
         self.find(path).await?.with_context(|| format!("there is no {path}"))
     }
 
-    /// The Pods of a namespace with a label `key=value`, by name; all of them with ``.
-    ///
-    /// # Errors
-    /// They cannot be listed.
+    /// Lists a namespace's Pods with the label `key=value`, sorted by name. An empty `label` selects all.
     pub async fn pods(&self, namespace: &str, label: &str) -> Result<Vec<Pod>> {
         let label = label.replace('=', "%3D").replace('/', "%2F");
         let found = self.get(&format!("/api/v1/namespaces/{namespace}/pods?labelSelector={label}")).await?;
@@ -110,10 +98,7 @@ impl Api {
         Ok(pods)
     }
 
-    /// A Pod, if it is there.
-    ///
-    /// # Errors
-    /// That cannot be told.
+    /// Returns a Pod, or `None` if it does not exist.
     pub async fn pod(&self, namespace: &str, name: &str) -> Result<Option<Pod>> {
         let found = self.find(&format!("/api/v1/namespaces/{namespace}/pods/{name}")).await?;
         Ok(found.as_ref().map(Pod::of))

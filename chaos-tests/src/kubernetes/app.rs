@@ -13,7 +13,7 @@ use crate::upstream::Upstream;
 
 const TAG: &str = "1";
 
-/// busybox, and some bytes that are like no others.
+/// An image with busybox and a file of unique content.
 #[derive(Debug)]
 pub struct App {
     layout: PathBuf,
@@ -22,18 +22,12 @@ pub struct App {
 }
 
 impl App {
-    /// One with so many bytes.
-    ///
-    /// # Errors
-    /// It cannot be written.
+    /// Creates an image with `len` bytes of unique content.
     pub async fn new(kubernetes: &Kubernetes, len: u64) -> Result<Self> {
         Self::in_dir(&kubernetes.scratch(), len).await
     }
 
     /// Like [`Self::new`], for a test without Kubernetes.
-    ///
-    /// # Errors
-    /// The image cannot be written to `scratch`.
     pub async fn in_dir(scratch: &Path, len: u64) -> Result<Self> {
         let dir = scratch.join(format!("app-{:08x}", rand::random::<u32>()));
         let (root, archive) = (dir.join("root"), dir.join("layer.tar"));
@@ -49,27 +43,18 @@ impl App {
         Ok(App { layout: layout.dir, digest: image.digest })
     }
 
-    /// Pushes it as the administrator, with skopeo; machines know it as `trow.internal/REPO:1`.
-    ///
-    /// # Errors
-    /// It is refused.
+    /// Pushes the image with skopeo as the administrator. Kubernetes nodes pull it as `trow.internal/REPO:1`.
     pub async fn push(&self, release: &Release, repo: &str) -> Result<()> {
         let login = format!("admin:{}", release.password().await?);
         self.push_as(&login, &format!("{}/{repo}:{TAG}", release.address().await?)).await
     }
 
-    /// Pushes it as somebody, `name:password`, to an address and repository.
-    ///
-    /// # Errors
-    /// It is refused.
+    /// Pushes the image to the reference `to`, with `login` as `name:password`.
     pub async fn push_as(&self, login: &str, to: &str) -> Result<()> {
         self.push_with(&["--dest-tls-verify=false"], login, to).await
     }
 
-    /// The same with these flags of skopeo.
-    ///
-    /// # Errors
-    /// It is refused.
+    /// Like [`Self::push_as`], with these skopeo flags.
     pub async fn push_with(&self, flags: &[&str], login: &str, to: &str) -> Result<()> {
         let skopeo = tool("skopeo", self.layout.parent().unwrap_or(Path::new("/")))?;
         let (from, to) = (format!("oci:{}:{TAG}", self.layout.display()), format!("docker://{to}"));
@@ -77,10 +62,7 @@ impl App {
         skopeo.run(&[&copy, flags, &[&from, &to]].concat()).await.map(drop)
     }
 
-    /// Writes it under `name` to an archive in Docker's format, and returns the archive's path.
-    ///
-    /// # Errors
-    /// skopeo fails.
+    /// Writes the image under `name` to a Docker archive, and returns the archive's path.
     pub async fn save(&self, name: &str) -> Result<PathBuf> {
         let (dir, archive) =
             (self.layout.parent().unwrap_or(Path::new("/")), self.layout.with_extension("tar"));
@@ -90,28 +72,19 @@ impl App {
         Ok(archive)
     }
 
-    /// Gives it to a registry of the outside world, as `REPO:1`.
-    ///
-    /// # Errors
-    /// It cannot be read.
+    /// Adds the image to an upstream registry as `REPO:1`.
     pub fn publish(&self, registry: &Upstream, repo: &str) -> Result<()> {
         self.publish_as(registry, repo, TAG)
     }
 
     /// Like [`Self::publish`], with another tag.
-    ///
-    /// # Errors
-    /// The image cannot be read.
     pub fn publish_as(&self, registry: &Upstream, repo: &str, tag: &str) -> Result<()> {
         registry.add_layout(repo, tag, &self.layout, &self.digest)
     }
 }
 
 impl Kubernetes {
-    /// Makes a Pod in the namespace `default` that runs an [`App`], on a machine or wherever there is room.
-    ///
-    /// # Errors
-    /// It may not be.
+    /// Creates a Pod in the namespace `default` that runs an [`App`], optionally on a given Kubernetes node.
     pub async fn run_app(&self, name: &str, image: &str, machine: Option<&str>) -> Result<()> {
         let cluster = machine.map_or_else(String::new, |machine| format!("\n  nodeName: {machine}"));
         let pod = format!(

@@ -12,10 +12,7 @@ use crate::wait::until;
 const WAIT_LIMIT: Duration = Duration::from_secs(120);
 
 impl Release {
-    /// Deletes the claims and Pods of these nodes, and waits until Pods of their names run with empty volumes.
-    ///
-    /// # Errors
-    /// They do not.
+    /// Deletes these Pods and their PVCs, and waits until their replacements run with empty volumes.
     pub async fn lose_volumes(&self, pods: &[&str]) -> Result<()> {
         let before = self.pods().await?;
         let claims: Vec<String> = pods.iter().map(|pod| format!("data-{pod}")).collect();
@@ -32,10 +29,7 @@ impl Release {
         Ok(())
     }
 
-    /// The ids that the cluster's Secret has as `birth`.
-    ///
-    /// # Errors
-    /// It has none.
+    /// Returns the IDs of the bootstrap members, from `birth` in the cluster's Secret.
     pub async fn birth(&self) -> Result<Vec<String>> {
         let path = format!("/api/v1/namespaces/{0}/secrets/{0}-cluster", self.name);
         let secret = self.kubernetes().api.get(&path).await?;
@@ -43,10 +37,7 @@ impl Release {
         Ok(String::from_utf8(BASE64_STANDARD.decode(birth)?)?.split(',').map(str::to_owned).collect())
     }
 
-    /// Waits until `birth` is not what it was, and names only members of the cluster that runs now.
-    ///
-    /// # Errors
-    /// It does not come to that.
+    /// Waits until `birth` differs from `before`, and lists only members of the current cluster.
     pub async fn birth_is_replaced(&self, before: &[String]) -> Result<()> {
         let replaced = async || {
             let (birth, status) = (self.birth().await?, self.status().await?);

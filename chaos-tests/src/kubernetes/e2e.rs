@@ -15,15 +15,15 @@ use crate::binary;
 use crate::report::{scenario, scenario_alone};
 use crate::require;
 
-/// In the second process, the cluster's folder.
+/// The variable that passes the cluster's directory to the second process.
 const CLUSTER_DIR: &str = "TROW_E2E_CLUSTER_DIR";
-/// For starting the cluster, and for ending it.
+/// The time allowed for starting and stopping the cluster.
 const CLUSTER_OVERHEAD: Duration = Duration::from_secs(120);
 
-/// Tells a story about so many machines, which takes no longer than `limit`. Its name is that of the test that calls this.
+/// Runs an end-to-end test on a cluster with `machines` Kubernetes nodes. It is named after the calling test.
 ///
 /// # Panics
-/// It does not end well.
+/// The test fails or takes longer than `limit`.
 pub async fn e2e(machines: usize, limit: Duration, run: impl AsyncFnOnce(Kubernetes) -> Result<()>) {
     let test = std::thread::current().name().expect("a test has a thread of its name").to_owned();
     let name = test.rsplit("::").next().unwrap_or_default().to_owned();
@@ -47,11 +47,11 @@ pub async fn e2e(machines: usize, limit: Duration, run: impl AsyncFnOnce(Kuberne
         }
         result
     };
-    // All tests of a clone have one folder for their cluster.
+    // All tests of a checkout share one cluster directory.
     scenario_alone(&format!("{name}, with its cluster"), limit + CLUSTER_OVERHEAD, around).await;
 }
 
-/// Says `not run` where Kubernetes cannot be started.
+/// Returns whether Kubernetes can start here. Reports `not run` if not.
 fn can_run() -> bool {
     if !rustix::process::geteuid().is_root() {
         require::not_run("starting machines takes root");
@@ -67,7 +67,7 @@ fn can_run() -> bool {
     require::tools(&["buildah", "containerd", "ip", "iptables", "jq", "nsenter", "skopeo", "unshare"])
 }
 
-/// Runs this test again in the cluster's network, and passes on what it prints.
+/// Reruns this test in the cluster's network namespace, and forwards its standard error.
 async fn begin(cluster: &LocalCluster, test: &str) -> Result<()> {
     let mut command = cluster.command(&env::current_exe()?)?;
     command.args([test, "--exact", "--nocapture"]);
@@ -105,7 +105,7 @@ async fn begin(cluster: &LocalCluster, test: &str) -> Result<()> {
     Ok(())
 }
 
-/// That this process is in the network of the cluster.
+/// Checks that this process is in the cluster's network namespace.
 fn is_inside(cluster: &Path) -> Result<()> {
     let pid = std::fs::read_to_string(cluster.join("pid"))?;
     let network =

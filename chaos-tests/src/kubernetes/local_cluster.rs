@@ -11,13 +11,13 @@ use tokio::process::Command;
 use crate::binary;
 use crate::cleanup::{self, Cleanup};
 
-/// The image that the chart names where no value says another.
+/// The chart's default image.
 pub const IMAGE: &str = concat!("ghcr.io/trow-registry/trow:", env!("CARGO_PKG_VERSION"));
 
-/// A running cluster. It ends when it is dropped or the test is killed.
+/// A running cluster. It stops when it is dropped or the test is killed.
 #[derive(Debug)]
 pub struct LocalCluster {
-    /// The folder with all that it writes.
+    /// The directory with all of the cluster's files.
     pub dir: PathBuf,
     _down: Cleanup,
 }
@@ -26,15 +26,12 @@ fn scripts() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("kubernetes")
 }
 
-/// Where `build.sh` puts the programs of Kubernetes.
+/// Returns the directory where `build.sh` installs the Kubernetes binaries.
 pub fn bin_dir() -> PathBuf {
     env::var_os("TROW_KUBERNETES_BIN").map_or_else(|| PathBuf::from("/tmp/k8s-bin"), PathBuf::from)
 }
 
-/// Runs one of the scripts; what it prints.
-///
-/// # Errors
-/// It fails.
+/// Runs a script in `chaos-tests/kubernetes` and returns its standard output.
 pub async fn script(name: &str, words: &[&str]) -> Result<String> {
     finished(Command::new(scripts().join(name)).args(words)).await
 }
@@ -49,22 +46,16 @@ async fn finished(command: &mut Command) -> Result<String> {
     Ok(text(&output.stdout))
 }
 
-/// Makes the image `name` of a program, as people who build it get it.
-///
-/// # Errors
-/// It cannot be made.
+/// Builds the image `name` from a Trow binary into `archive`, with the same script that users run.
 pub async fn make_image(program: &Path, archive: &Path, name: &str) -> Result<()> {
     let script = scripts().join("../../node/image/archive.sh");
     finished(Command::new(script).arg(program).arg(archive).arg(name)).await.map(drop)
 }
 
 impl LocalCluster {
-    /// Starts so many machines, which have Trow's image.
-    ///
-    /// # Errors
-    /// They do not start.
+    /// Starts a cluster with `machines` Kubernetes nodes, each with Trow's image loaded.
     pub async fn start(machines: usize) -> Result<Self> {
-        // One for each clone of the repository, so that files that an earlier run left behind are removed.
+        // The directory is fixed per checkout, so that leftovers of an earlier run are removed.
         let clone = hex(env!("CARGO_MANIFEST_DIR"));
         let dir = env::temp_dir().join(format!("trow-kubernetes-{clone}")).display().to_string();
         let down = scripts().join("down.sh").display().to_string();
@@ -73,16 +64,13 @@ impl LocalCluster {
         script("down.sh", &[&dir]).await?;
         let bin_dir = bin_dir().display().to_string();
         script("up.sh", &["0", &dir, &bin_dir]).await.context("start the control plane")?;
-        // Machines take what lies there when they start.
+        // Kubernetes nodes import the images in that directory when they start.
         make_image(&binary::trow(), &cluster.dir.join("images/trow.tar"), IMAGE).await?;
         script("up.sh", &[&machines.to_string(), &dir, &bin_dir]).await.context("start the machines")?;
         Ok(cluster)
     }
 
-    /// A program in the cluster's network, with all else as it is here.
-    ///
-    /// # Errors
-    /// The cluster is gone.
+    /// Returns a command that runs `program` in the cluster's network namespace. It enters no other namespace.
     pub fn command(&self, program: &Path) -> Result<Command> {
         let pid = std::fs::read_to_string(self.dir.join("pid")).context("the cluster does not run")?;
         let mut command = Command::new("nsenter");
@@ -94,7 +82,7 @@ impl LocalCluster {
         Ok(command)
     }
 
-    /// Links the logs that Pods write now, so that they are there when the kubelet has removed them with their Pod.
+    /// Hard-links the current Pod logs, so that they survive when the kubelet deletes them with their Pod.
     pub fn link_logs(&self) {
         let links = self.dir.join("logs-of-pods");
         let _ = std::fs::create_dir_all(&links);
@@ -104,13 +92,13 @@ impl LocalCluster {
             for log in list(&pod.path()).into_iter().flat_map(|container| list(&container.path())) {
                 let Ok(meta) = log.metadata() else { continue };
                 let name = format!("{}-{}.log", pod.file_name().display(), meta.st_ino());
-                // Most are there already.
+                // Most links already exist.
                 let _ = std::fs::hard_link(log.path(), links.join(name));
             }
         }
     }
 
-    /// Keeps the logs of machines and Pods, and says where.
+    /// Saves the logs of Kubernetes nodes and Pods, and prints their location.
     pub async fn keep_logs(&self, test_name: &str) {
         let reports = env::var_os("TROW_REPORT_DIR").map_or_else(env::temp_dir, PathBuf::from);
         let kept = reports.join(format!("kubernetes-{test_name}"));
@@ -135,7 +123,7 @@ impl LocalCluster {
         let _ =
             finished(Command::new("cp").arg("-r").arg(self.dir.join("logs-of-pods")).arg(kept.join("pods")))
                 .await;
-        // The control plane's, and those of each machine.
+        // The logs of the control plane and of each Kubernetes node.
         for from in std::fs::read_dir(&self.dir).into_iter().flatten().flatten() {
             let (name, from) = (from.file_name(), from.path());
             let logs = if name == "var" { from.join("log") } else { from.join("var/log") };

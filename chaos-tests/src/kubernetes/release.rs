@@ -20,7 +20,7 @@ use crate::tool::Tool;
 use crate::wait::until;
 
 const HELM_4: &str = "helm.sh/helm/v4/cmd/helm@v4.3.1";
-/// By these labels the Pods of nodes are found.
+/// The label selector for the Pods of Trow nodes.
 const NODES: &str = "app.kubernetes.io/component=node";
 
 /// A release of the chart, and its namespace, which has the same name.
@@ -28,32 +28,23 @@ const NODES: &str = "app.kubernetes.io/component=node";
 pub struct Release {
     kubernetes: Kubernetes,
     helm: Tool,
-    /// What it is called.
+    /// The release's name.
     pub name: String,
 }
 
 impl Release {
-    /// The release `trow`, by the Helm 3 that comes with the cluster.
-    ///
-    /// # Errors
-    /// Helm has no home.
+    /// Returns a handle to the release `trow`, using the cluster's Helm 3.
     pub fn new(kubernetes: &Kubernetes) -> Result<Self> {
         Release::called(kubernetes, "trow")
     }
 
-    /// Another one.
-    ///
-    /// # Errors
-    /// As [`Self::new`].
+    /// Like [`Self::new`], for the release `name`.
     pub fn called(kubernetes: &Kubernetes, name: &str) -> Result<Self> {
         let helm = tool("helm", &kubernetes.scratch())?;
         Ok(Release { kubernetes: kubernetes.clone(), helm, name: name.to_owned() })
     }
 
-    /// The same by Helm 4. Says `not run` if that is not installed.
-    ///
-    /// # Errors
-    /// Helm does not say which version it is.
+    /// Switches to Helm 4. Reports `not run` if that is not installed.
     pub async fn with_helm_4(mut self) -> Result<Option<Self>> {
         let Some(program) = require::go_tool("helm", HELM_4) else { return Ok(None) };
         self.helm = self.helm.program(&program);
@@ -65,68 +56,47 @@ impl Release {
         Ok(Some(self))
     }
 
-    /// Where it is installed.
+    /// Returns the Kubernetes cluster.
     pub fn kubernetes(&self) -> &Kubernetes {
         &self.kubernetes
     }
 
-    /// Runs `helm` with words that have no space in them; what it prints. The namespace is said already.
-    ///
-    /// # Errors
-    /// It fails.
+    /// Runs `helm` in the release's namespace with whitespace-separated arguments, and returns its standard output.
     pub async fn helm(&self, words: &str) -> Result<String> {
         let words: Vec<&str> = words.split_whitespace().chain(["--namespace", &self.name]).collect();
         self.helm.run(&words).await
     }
 
-    /// `helm install` with these values, as YAML, and waits until all is ready.
-    ///
-    /// # Errors
-    /// It fails.
+    /// Runs `helm install` with these YAML values, and waits until the release is ready.
     pub async fn install(&self, values: &str) -> Result<String> {
         self.install_with(values, "--wait --timeout 3m").await
     }
 
-    /// The same with other flags.
-    ///
-    /// # Errors
-    /// It fails.
+    /// Like [`Self::install`], with `flags` instead of the flags that wait.
     pub async fn install_with(&self, values: &str, flags: &str) -> Result<String> {
         let (name, chart, values) = (&self.name, chart(), self.file(values)?);
         self.helm(&format!("install {name} {chart} --create-namespace --values {values} {flags}")).await
     }
 
-    /// The objects that the chart makes of these values, without hooks and tests.
-    ///
-    /// # Errors
-    /// It does not render.
+    /// Renders the chart with these values, without hooks and tests.
     pub async fn render(&self, values: &str) -> Result<String> {
         let (name, chart, values) = (&self.name, chart(), self.file(values)?);
         self.helm(&format!("template {name} {chart} --values {values} --no-hooks")).await
     }
 
-    /// `helm upgrade` with what was set before and these values, as YAML, and waits until all is ready.
-    ///
-    /// # Errors
-    /// It fails.
+    /// Runs `helm upgrade` with these YAML values on top of the previous ones, and waits until the release is ready.
     pub async fn upgrade(&self, values: &str) -> Result<String> {
         self.upgrade_with(values, "").await
     }
 
-    /// The same with further flags.
-    ///
-    /// # Errors
-    /// It fails.
+    /// Like [`Self::upgrade`], with extra flags.
     pub async fn upgrade_with(&self, values: &str, flags: &str) -> Result<String> {
         let (name, chart, values) = (&self.name, chart(), self.file(values)?);
         let keep = "--reset-then-reuse-values --wait --timeout 40m";
         self.helm(&format!("upgrade {name} {chart} --values {values} {keep} {flags}")).await
     }
 
-    /// `helm uninstall`, and waits until all of it is gone, the files on machines included.
-    ///
-    /// # Errors
-    /// Something stays that must not.
+    /// Runs `helm uninstall`, and checks that the webhooks and the files on Kubernetes nodes are removed.
     pub async fn uninstall(&self) -> Result<()> {
         self.helm(&format!("uninstall {} --wait --timeout 5m", self.name)).await?;
         let kubernetes = &self.kubernetes;
@@ -149,36 +119,24 @@ impl Release {
         Ok(file.display().to_string())
     }
 
-    /// `kubectl` in the release's namespace.
-    ///
-    /// # Errors
-    /// It fails.
+    /// Runs `kubectl` in the release's namespace.
     pub async fn kubectl(&self, words: &str) -> Result<String> {
         self.kubernetes.kubectl(&format!("--namespace {} {words}", self.name)).await
     }
 
-    /// Runs `trow` in the Pod of the first node, as the manual says; what it prints.
-    ///
-    /// # Errors
-    /// It fails.
+    /// Runs `trow` in the first Trow node's Pod, as the manual describes, and returns its standard output.
     pub async fn trow(&self, words: &str) -> Result<String> {
         self.kubectl(&format!("exec {}-0 -- trow {words}", self.name)).await
     }
 
-    /// Sets a policy as the manual says.
-    ///
-    /// # Errors
-    /// It is refused.
+    /// Sets the image policy, as the manual describes.
     pub async fn set_policy(&self, policy: &str) -> Result<String> {
         let pod = format!("{}-0", self.name);
         let words = ["--namespace", &self.name, "exec", "-i", &pod, "--", "trow", "policy", "set", "-"];
         self.kubernetes.kubectl_with(&words, policy).await
     }
 
-    /// Waits until `kubectl` with these words prints a line with `text` in it, and writes that line down.
-    ///
-    /// # Errors
-    /// It does not within a minute and a half.
+    /// Waits up to 90 s until `kubectl` with these arguments prints a line that contains `text`, and logs that line.
     pub async fn expect_output(&self, words: &str, text: &str) -> Result<()> {
         let said = async || {
             let printed = self.kubectl(words).await?;
@@ -189,18 +147,15 @@ impl Release {
         until(&format!("`kubectl {words}` says {text:?}"), Duration::from_secs(90), said).await.map(drop)
     }
 
-    /// The Pods of the nodes, by name.
-    ///
-    /// # Errors
-    /// They cannot be listed.
+    /// Returns the Pods of the Trow nodes, sorted by name.
     pub async fn pods(&self) -> Result<Vec<Pod>> {
         self.kubernetes.api.pods(&self.name, NODES).await
     }
 
-    /// The administrator's password.
+    /// Returns the administrator's password.
     ///
     /// # Errors
-    /// No node has made it yet.
+    /// No node has generated it yet.
     pub async fn password(&self) -> Result<String> {
         let path = format!("/api/v1/namespaces/{0}/secrets/{0}-cluster", self.name);
         let secret = self.kubernetes.api.get(&path).await?;
@@ -212,10 +167,7 @@ impl Release {
         Ok(format!("Basic {}", BASE64_STANDARD.encode(format!("admin:{}", self.password().await?))))
     }
 
-    /// The Service for clients, `host:port`.
-    ///
-    /// # Errors
-    /// There is none.
+    /// Returns the client Service's address, `host:port`.
     pub async fn address(&self) -> Result<String> {
         let service =
             self.kubernetes.api.get(&format!("/api/v1/namespaces/{0}/services/{0}", self.name)).await?;
@@ -224,18 +176,12 @@ impl Release {
         Ok(format!("{address}:{}", spec["ports"][0]["port"]))
     }
 
-    /// The administrator as a client of the Service.
-    ///
-    /// # Errors
-    /// There is no Service, or no password.
+    /// Returns a client of the Service, authenticated as the administrator.
     pub async fn client(&self) -> Result<Client> {
         Ok(Client::new("service", &self.address().await?).authorized(&self.authorization().await?))
     }
 
-    /// Pushes images of two layers, as the administrator.
-    ///
-    /// # Errors
-    /// One is not taken.
+    /// Pushes `count` images with two layers each, as the administrator.
     pub async fn push_images(&self, count: usize) -> Result<Vec<Acked>> {
         let (client, mut acked) = (self.client().await?, Vec::new());
         for tag in 0..count {
@@ -248,19 +194,13 @@ impl Release {
         Ok(acked)
     }
 
-    /// The administrator as one of the clients at work.
-    ///
-    /// # Errors
-    /// As [`Self::client`].
+    /// Returns the Service as a workload target, with the administrator's credentials.
     pub async fn target(&self) -> Result<Target> {
         let authorization = Some(self.authorization().await?);
         Ok(Target { name: "service".to_owned(), address: self.address().await?, authorization })
     }
 
-    /// The administrator as a client of each node that is ready.
-    ///
-    /// # Errors
-    /// They cannot be listed.
+    /// Returns a client for each ready Trow node, authenticated as the administrator.
     pub async fn nodes(&self) -> Result<Vec<Client>> {
         let authorization = self.authorization().await?;
         let ready = self.pods().await?.into_iter().filter(|pod| pod.ready);
@@ -268,28 +208,19 @@ impl Release {
         Ok(ready.map(|pod| client(pod).authorized(&authorization)).collect())
     }
 
-    /// The administrator with the program itself, beside the machines.
-    ///
-    /// # Errors
-    /// As [`Self::client`].
+    /// Returns an admin client that runs the CLI outside the Kubernetes nodes.
     pub async fn admin(&self) -> Result<Admin> {
         let token_file = self.kubernetes.scratch().join(format!("{}.token", self.name));
         std::fs::write(&token_file, self.password().await?)?;
         Ok(Admin { program: binary::trow(), token_file })
     }
 
-    /// What `trow cluster status` knows.
-    ///
-    /// # Errors
-    /// No node answers.
+    /// Returns the cluster status that `trow cluster status` shows.
     pub async fn status(&self) -> Result<Value> {
         self.admin().await?.status(&Client::new("service", &self.address().await?)).await
     }
 
-    /// Waits until the cluster has exactly so many members, and each is up and its Pod ready; how long that took.
-    ///
-    /// # Errors
-    /// It does not come to that.
+    /// Waits until the cluster has exactly `members` members, all up and with ready Pods. Returns the time taken.
     pub async fn has(&self, members: usize, limit: Duration) -> Result<Duration> {
         let so_many = async || {
             let (status, pods) = (self.status().await?, self.pods().await?);
@@ -301,10 +232,7 @@ impl Release {
         until(&format!("{members} nodes are up and ready"), limit, so_many).await
     }
 
-    /// The same, and every blob is where it belongs.
-    ///
-    /// # Errors
-    /// It does not come to that.
+    /// Like [`Self::has`], but also waits until the cluster is settled, with every blob on its assigned nodes.
     pub async fn settles(&self, members: usize, limit: Duration) -> Result<Duration> {
         let began = Instant::now();
         self.has(members, limit).await?;
@@ -312,10 +240,7 @@ impl Release {
         Ok(began.elapsed())
     }
 
-    /// That the nodes run which ran before, and never ended in between.
-    ///
-    /// # Errors
-    /// One of them is another Pod, or its program was started again.
+    /// Checks that no Pod in `before` was replaced or had a container restart.
     pub async fn expect_no_restarts(&self, before: &[Pod]) -> Result<()> {
         let now = self.pods().await?;
         for pod in before {
@@ -329,7 +254,7 @@ impl Release {
     }
 }
 
-/// The chart's folder.
+/// Returns the chart's directory.
 fn chart() -> String {
     let chart = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../charts/trow");
     chart.canonicalize().unwrap_or(chart).display().to_string()

@@ -13,10 +13,10 @@ use tokio::task::JoinSet;
 
 use super::Kubernetes;
 
-/// Between two Pods of one person.
+/// The pause between two requests of one client.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// People at work until they are told to stop.
+/// Clients that create Pods until they are stopped.
 #[derive(Debug)]
 pub struct Reviews {
     stop: Arc<AtomicBool>,
@@ -26,16 +26,16 @@ pub struct Reviews {
 /// The results of the reviews.
 #[derive(Clone, Debug, Default)]
 pub struct Reviewed {
-    /// Right verdicts.
+    /// The number of correct decisions.
     pub right: usize,
-    /// Everything else.
+    /// The incorrect decisions and the errors.
     pub wrong: Vec<String>,
-    /// The longest that one of them took.
+    /// The highest latency of a review.
     pub longest: Duration,
 }
 
 impl Reviews {
-    /// So many people in the namespace `default`, each by turns with an image that may run, and one that is denied.
+    /// Starts `people` clients in the namespace `default`. Each alternates between an allowed and a denied image.
     pub fn start(kubernetes: &Kubernetes, people: usize, allowed: &str, denied: &str) -> Self {
         let stop = Arc::<AtomicBool>::default();
         let mut at_work = JoinSet::new();
@@ -64,10 +64,7 @@ impl Reviews {
         Reviews { stop, people: at_work }
     }
 
-    /// Lets each of them see the last verdict.
-    ///
-    /// # Errors
-    /// One of them panicked.
+    /// Stops the clients after their current request, and returns the combined results.
     pub async fn stop(mut self) -> Result<Reviewed> {
         self.stop.store(true, Ordering::Relaxed);
         let mut all = Reviewed::default();
@@ -82,10 +79,10 @@ impl Reviews {
 }
 
 impl Kubernetes {
-    /// Whether a Pod with this image could be made now.
+    /// Returns whether a Pod with this image would be admitted.
     ///
     /// # Errors
-    /// Nobody decides about it.
+    /// The response is neither an admission nor a webhook's denial.
     pub async fn is_admitted(&self, image: &str) -> Result<bool> {
         let pod = json!({
             "apiVersion": "v1",

@@ -13,26 +13,26 @@ use crate::content::Content;
 const LEN: u64 = 24 << 20;
 const REPO: &str = "slow/layers";
 
-/// Transfers that go on until they are told to stop.
+/// Transfers that repeat until they are stopped.
 #[derive(Debug)]
 pub struct SlowLayers {
     stop: Arc<AtomicBool>,
     lines: JoinSet<Slow>,
 }
 
-/// What came of them.
+/// The results of the transfers.
 #[derive(Clone, Debug, Default)]
 pub struct Slow {
-    /// Layers that were pushed.
+    /// The number of pushed layers.
     pub pushed: usize,
-    /// Layers that were pulled.
+    /// The number of pulled layers.
     pub pulled: usize,
     /// The errors of the failed transfers.
     pub failed: Vec<String>,
 }
 
 impl SlowLayers {
-    /// So many slow lines for each direction. A layer takes `each`.
+    /// Starts `lines` concurrent transfers in each direction. A layer takes `each`.
     pub fn start(client: &Client, lines: usize, each: Duration) -> Self {
         let stop = Arc::<AtomicBool>::default();
         let mut busy = JoinSet::new();
@@ -51,7 +51,7 @@ impl SlowLayers {
                         Err(error) => {
                             let what = if is_push { "push" } else { "pull" };
                             seen.failed.push(format!("{what}, after {:.0?}: {error:#}", began.elapsed()));
-                            // Who is refused at once is not to ask all the time.
+                            // Back off, so that immediate failures do not cause a busy loop.
                             tokio::time::sleep(Duration::from_secs(1)).await;
                         }
                     }
@@ -62,10 +62,7 @@ impl SlowLayers {
         SlowLayers { stop, lines: busy }
     }
 
-    /// Lets the layers arrive that are on their way.
-    ///
-    /// # Errors
-    /// One of the lines panicked.
+    /// Waits for the transfers in progress, and returns the combined results.
     pub async fn stop(mut self) -> Result<Slow> {
         self.stop.store(true, Ordering::Relaxed);
         let mut all = Slow::default();

@@ -12,20 +12,20 @@ use crate::mixed::{Mixed, PushLimit};
 use crate::report::check_history;
 use crate::wait::until;
 
-/// Clients that push and pull at once.
+/// The number of concurrent clients that push and pull.
 const CLIENTS: usize = 4;
-/// Blobs of 64 MiB that they push.
+/// The number of 64 MiB blobs that they push.
 const BIG: usize = 2;
-/// Unlimited, the clients fill the volumes by more than 1 GiB a minute, and a story can take 40 minutes.
+/// Without a limit, the clients write more than 1 GiB a minute, and a test can take 40 minutes.
 const PUSH_LIMIT: PushLimit = PushLimit { burst: 512 << 20, per_second: 1 << 20 };
 /// The number of clients that create Pods.
 const PEOPLE: usize = 2;
-/// What the policy lets run, and what it does not.
+/// A policy that allows [`ALLOWED`] and denies [`DENIED`].
 const POLICY: &str = "version: 1\ndefault: allow\ndeny: [{ image: docker.io/library/evil }]\n";
 const ALLOWED: &str = "busybox:local";
 const DENIED: &str = "evil:1";
 
-/// Clients of the Service for images, and people who make Pods.
+/// Registry clients of the Service, and clients that create Pods.
 #[derive(Debug)]
 pub struct Users {
     trow: Release,
@@ -35,28 +35,22 @@ pub struct Users {
 }
 
 impl Users {
-    /// Clients push and pull from now on.
-    ///
-    /// # Errors
-    /// There is nobody to ask.
+    /// Starts the clients that push and pull.
     pub async fn begin(trow: &Release) -> Result<Self> {
         let clients = Mixed::start(CLIENTS, [trow.target().await?], BIG).with_push_limit(PUSH_LIMIT);
         Ok(Users { trow: trow.clone(), clients, people: None, lines: None })
     }
 
-    /// So do some whose line is slow, so that each layer takes them so long.
-    ///
-    /// # Errors
-    /// There is nobody to ask.
+    /// Adds slow clients, which take `each` to transfer a layer.
     pub async fn with_slow_layers(mut self, each: Duration) -> Result<Self> {
         self.lines = Some(SlowLayers::start(&self.trow.client().await?, 2, each));
         Ok(self)
     }
 
-    /// A policy is set, and people make Pods of images that it allows and denies.
+    /// Sets a policy, and adds clients that create Pods with allowed and denied images.
     ///
     /// # Errors
-    /// The policy is not enforced within half a minute.
+    /// The policy is not enforced within 30 s.
     pub async fn with_reviews(mut self) -> Result<Self> {
         self.trow.set_policy(POLICY).await?;
         let kubernetes = self.trow.kubernetes();
@@ -66,17 +60,18 @@ impl Users {
         Ok(self)
     }
 
-    /// Says what all of them saw so far, in a word.
+    /// Summarizes the registry clients' operations and failures so far.
     pub fn summary(&self) -> String {
         let shared = &self.clients.shared;
         let last = shared.last_failure().map_or_else(String::new, |last| format!(", the last one: {last}"));
         format!("{} operations, {} failed{last}", shared.done(), shared.failures())
     }
 
-    /// Lets each of them finish, says what they saw, and reads everything back through every node; what was acknowledged.
+    /// Stops all clients, logs their results, and verifies the acknowledged content through every node. Returns that
+    /// content.
     ///
     /// # Errors
-    /// Anything failed, or is lost.
+    /// An operation failed, or content was lost.
     pub async fn end(self) -> Result<Vec<Acked>> {
         let (kubernetes, trow) = (self.trow.kubernetes(), &self.trow);
         let (shared, tally) = self.clients.stop().await;

@@ -20,7 +20,7 @@ use crate::upstream::{Guard, Kind, Tokens, parts};
 
 /// A running proxy, which stops when it is dropped. Clients can also use it as their forward proxy.
 pub struct TokenProxy {
-    /// Where it listens, `host:port`.
+    /// The address that it listens on, `host:port`.
     pub address: String,
     state: Arc<State>,
     _server: AbortOnDropHandle<()>,
@@ -37,9 +37,6 @@ struct State {
 
 impl TokenProxy {
     /// Starts a proxy for the registry at this address, which clients know as `host`. It has one user.
-    ///
-    /// # Errors
-    /// Fails if there is no free port.
     pub async fn start(registry: &str, host: &str, (user, password): (&str, &str)) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();

@@ -16,12 +16,12 @@ use crate::history::{Event, Kind, Op};
 use crate::image::Image;
 use crate::load::{Acked, Shared};
 
-/// What was acknowledged up to some moment.
+/// The content that was acknowledged up to a point in time.
 #[derive(Debug)]
 pub(super) struct Contents {
-    /// With their repositories.
+    /// The images, with their repositories.
     images: Vec<(String, Image)>,
-    /// What the clients of the round had done.
+    /// The round's history up to that point.
     events: Vec<Event>,
     inventory: Vec<Item>,
 }
@@ -68,7 +68,7 @@ impl Contents {
         Ok(())
     }
 
-    /// Asks each of `nodes` for what was deleted, by digest, and one of them by tag.
+    /// Checks that deleted images return 404: by digest on each of `nodes`, and by tag on one of them.
     pub(super) async fn deleted_are_gone(&self, nodes: &[Client]) -> Result<()> {
         let gone = self.inventory.iter().filter(|item| item.is_gone()).zip(nodes.iter().cycle());
         let checks = gone.map(async |(item, one)| {
@@ -82,7 +82,7 @@ impl Contents {
         stream::iter(checks).buffer_unordered(8).try_collect().await
     }
 
-    /// No tag is further back than it was. A new cluster has other log ids, so `later`, the whole history, tells.
+    /// Checks that no tag has regressed. A new cluster has different log IDs, so this uses `later`, the full history.
     async fn tags_are_no_older(&self, node: &Client, later: &[Event]) -> Result<()> {
         let is_move = |event: &&Event| event.f == Op::PutTag && event.kind == Kind::Ok;
         let mut moves: Vec<&Event> = self.events.iter().filter(is_move).collect();
@@ -106,12 +106,12 @@ impl Contents {
     }
 }
 
-/// Where the backups of this cluster go.
+/// Returns the cluster's backup directory.
 pub(super) fn dir(testbed: &Testbed) -> String {
     testbed.cluster.root().join("backup").display().to_string()
 }
 
-/// Ends the holds of backups that were cut off, each of which would keep twenty rounds from reclaiming.
+/// Releases the holds of interrupted backups, each of which would block garbage collection for twenty rounds.
 pub(super) async fn end_holds(testbed: &Testbed) -> Result<()> {
     let logs: String =
         testbed.cluster.nodes.iter().filter_map(|node| std::fs::read_to_string(&node.log).ok()).collect();
@@ -128,7 +128,8 @@ pub(super) async fn end_holds(testbed: &Testbed) -> Result<()> {
     Ok(())
 }
 
-/// Restores the backup into a new cluster of `size` nodes, which must have `contents` but for what was deleted since.
+/// Restores the backup into a new cluster of `size` nodes, and checks that it has `contents`, except for what was
+/// deleted since.
 pub(super) async fn restore(
     testbed: &Testbed,
     mut contents: Contents,

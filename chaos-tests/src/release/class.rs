@@ -13,37 +13,37 @@ pub enum Class {
     Kill,
     /// SIGSTOP
     Pause,
-    /// One node loses its power, and its disk what was not synced
+    /// One node loses power, and its unsynced data is lost
     PowerOne,
-    /// All nodes do
+    /// All nodes lose power
     PowerAll,
-    /// A node cannot call some others, or they cannot call it
+    /// A one-way network partition between a node and some others
     CutOneWay,
-    /// Neither can call the other
+    /// A two-way network partition between a node and some others
     CutBothWays,
-    /// All that a node calls for, or is called for, is late
+    /// A node's incoming and outgoing calls are delayed
     SlowLink,
-    /// Somebody else fills a node's disk
+    /// Another process fills a node's disk
     DiskFull,
-    /// Its disk has zero bytes free, and must still allow garbage collection and a restart
+    /// A node's disk has zero bytes free, and must still allow garbage collection and a restart
     ZeroFreeSpace,
-    /// Somebody else uses up its inodes
+    /// Another process uses up a node's inodes
     NoInodes,
-    /// Its file system turns read-only
+    /// A node's file system becomes read-only
     ReadOnly,
-    /// Each of its syncs is late
+    /// A node's fsyncs are delayed
     SlowDisk,
-    /// Each of its syncs fails
+    /// A node's fsyncs fail
     FsyncError,
-    /// Reads of its blob files fail for a while, during a scrub and pulls
+    /// Reads of a node's blob files fail for a while, during a scrub and pulls
     ReadErrors,
-    /// Blob files go bad
+    /// Blob files are corrupted
     DamagedBlob,
     /// Bits flip anywhere in the log, under a dead or a running node
     #[value(alias = "damaged-log")]
     #[serde(alias = "damaged-log")]
     LogBitFlip,
-    /// A bit of the state file flips
+    /// A bit flips in the metadata store
     DamagedState,
     /// A node starts with an empty disk
     EmptiedDisk,
@@ -59,22 +59,22 @@ pub enum Class {
     Upgrade,
     /// The membership changes, the majority is lost, and `trow recover` runs through any survivor
     Recovery,
-    /// `trow recover` runs although the majority is only cut off, and the majority comes back
+    /// `trow recover` runs although the majority is only partitioned, and the majority comes back
     MistakenRecovery,
 }
 
 impl Class {
-    /// Whether all that a node has on its disk may be lost by it.
+    /// Whether the fault may lose all data on a node's disk.
     pub(super) fn loses_disk(self) -> bool {
         matches!(self, Class::LogBitFlip | Class::DamagedState | Class::EmptiedDisk | Class::Remove)
     }
 
-    /// Whether a node may lose its vote for good.
+    /// Whether the fault may permanently remove a member.
     pub(super) fn ends_member(self) -> bool {
         self.loses_disk() || self == Class::Drain
     }
 
-    /// Whether a member is silent until the fault is lifted, or until another has its place.
+    /// Whether a member is unresponsive until the fault is removed or the member is replaced.
     pub(super) fn silences(self) -> bool {
         use Class::{EmptiedDisk, FsyncError, Kill, LogBitFlip, Pause, PowerOne, ReadOnly};
         matches!(self, Kill | Pause | PowerOne | ReadOnly | FsyncError | LogBitFlip | EmptiedDisk)
@@ -99,7 +99,7 @@ impl Class {
     pub(super) fn pairs_with(self, other: Class) -> bool {
         use Class::{ClockMoved, SlowDisk, SlowLink, Upgrade, ZeroFreeSpace};
         let allows = |one: Class, other: Class| match one {
-            // A recovery decides by itself which nodes are lost, so it pairs only with faults that keep nodes running.
+            // A recovery determines which nodes are lost, so it pairs only with faults that keep nodes running.
             _ if one.replaces_cluster() => matches!(other, SlowLink | SlowDisk | ClockMoved),
             // Garbage collection waits until the upgrade is finished.
             ZeroFreeSpace => other != Upgrade,
@@ -108,7 +108,7 @@ impl Class {
         self != other && allows(self, other) && allows(other, self)
     }
 
-    /// How often it must take effect in a run with `--each` set to `each`. Classes that take long are needed less often.
+    /// How often it must take effect when `--each` is `each`. Slow classes are required less often.
     pub(super) fn required(self, each: u64) -> u64 {
         match self {
             Class::ZeroFreeSpace => each.div_ceil(3),
@@ -131,7 +131,7 @@ impl Class {
         })
     }
 
-    /// Faults strike by rank, because some can take effect only where the cluster still works.
+    /// The injection order, lowest first. Some faults can take effect only while the cluster still works.
     pub(super) fn rank(self) -> u8 {
         use Class::{
             ClockMoved, CutBothWays, CutOneWay, DamagedBlob, DamagedState, DiskFull, Drain, EmptiedDisk,
@@ -149,7 +149,7 @@ impl Class {
         }
     }
 
-    /// Faults are lifted from the highest of these ranks down: nodes come back first, and recover under the other faults.
+    /// The removal order, highest first: nodes come back first, and recover under the remaining faults.
     pub(super) fn lift_rank(self) -> u8 {
         match self {
             Class::PowerAll => 5,
@@ -163,7 +163,7 @@ impl Class {
         matches!(self, Class::CutOneWay | Class::CutBothWays)
     }
 
-    /// The name of a pair, whichever came first.
+    /// Returns the name of a pair of classes, independent of their order.
     pub(super) fn with(self, other: Class) -> String {
         format!("{} + {}", self.min(other), self.max(other))
     }

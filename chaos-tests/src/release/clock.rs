@@ -1,4 +1,4 @@
-//! A separate wall clock for each node, through libfaketime. The machine's clock and the monotonic clock are unchanged.
+//! A separate wall clock for each node, through libfaketime. The host's clock and the monotonic clock are unchanged.
 
 use std::path::{Path, PathBuf};
 
@@ -15,12 +15,12 @@ fn library() -> Option<PathBuf> {
     dirs.map(|dir| dir.join("faketime/libfaketimeMT.so.1")).find(|file| file.is_file())
 }
 
-/// Says `not run` if it is not.
+/// Returns whether libfaketime is installed. Reports `not run` if not.
 pub(super) fn is_installed() -> bool {
     library().ok_or_else(|| require::not_run("libfaketime is not installed")).is_ok()
 }
 
-/// The words to put before a command so that its clock is off by what `file` says.
+/// Returns the command prefix that shifts a command's clock by the offset in `file`.
 pub(super) fn prefix(file: &Path) -> Result<Vec<String>> {
     set(file, 0)?;
     Ok(vec![
@@ -34,14 +34,14 @@ pub(super) fn prefix(file: &Path) -> Result<Vec<String>> {
     ])
 }
 
-/// Within a second or two the clock is off by so many hours.
+/// Sets the clock's offset in hours. It takes effect within a second or two.
 pub(super) fn set(file: &Path, hours: i64) -> Result<()> {
     let fresh = file.with_extension("new");
     std::fs::write(&fresh, format!("{hours:+}h\n"))?;
     Ok(std::fs::rename(fresh, file)?)
 }
 
-/// By how many hours the time of the node's last line of log is off, from -12 to 11.
+/// Returns the clock offset of the node's last log line, in hours from -12 to 11.
 pub(super) fn read(node: &Node) -> Result<i64> {
     let line = node.log_tail(1);
     let time = line.get(11..19).with_context(|| format!("no time in {line:?}"))?;
@@ -50,7 +50,7 @@ pub(super) fn read(node: &Node) -> Result<i64> {
     Ok((off + 12 * 3600 + 1800).rem_euclid(24 * 3600) / 3600 - 12)
 }
 
-/// Removes the shared memory that the library leaves of a process that was killed.
+/// Removes the shared memory that libfaketime leaks when a process is killed.
 pub(super) fn clean_up_after(pid: Pid) {
     for name in ["faketime_shm", "sem.faketime_sem"] {
         let _ = std::fs::remove_file(format!("/dev/shm/{name}_{pid}"));

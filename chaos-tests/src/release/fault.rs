@@ -24,32 +24,32 @@ use crate::content::Content;
 use crate::strace::Strace;
 pub(super) use damage::differs;
 
-/// How long a fault may take to show.
+/// The time within which a fault must take effect.
 const EFFECT: Duration = Duration::from_secs(45);
 
-/// A fault that is about to strike.
+/// A fault that is about to be injected.
 #[derive(Debug)]
 pub(super) struct PlannedFault<'a> {
     pub testbed: &'a mut Testbed,
     pub rng: &'a mut StdRng,
     pub node: usize,
-    /// The nodes that may not be members after the round.
+    /// The nodes that might no longer be members after the round.
     pub doomed: &'a [usize],
     /// How many faults of this class took effect before. A class with variants takes them in turn.
     pub nth: u64,
 }
 
-/// A fault that has struck.
+/// An injected fault.
 #[derive(Debug)]
 pub(super) struct Fault {
     pub class: Class,
     pub node: usize,
-    /// What showed that it took effect. Of a change of the members that shows only when the cluster is settled.
+    /// The evidence that it took effect. For a membership change, it is available only once the cluster has settled.
     pub evidence: Option<String>,
     hold: Hold,
 }
 
-/// What lasts of a fault.
+/// The ongoing effect of a fault.
 #[derive(Debug)]
 enum Hold {
     /// These nodes are dead.
@@ -57,17 +57,17 @@ enum Hold {
     Paused,
     /// These links are cut.
     Cut(Vec<(usize, usize)>),
-    /// These are slow.
+    /// These links are slow.
     Slow(Vec<(usize, usize)>),
-    /// The disk has no room.
+    /// The disk is out of space or inodes.
     Filled,
     /// The syncs of this process are slow, or its reads fail.
     Traced(Pid, Strace),
-    /// The clock is off.
+    /// The clock is shifted.
     Clock,
-    /// This file has other bytes than these, until somebody reads it.
+    /// This file differs from this content until a read detects the corruption.
     Rotten(PathBuf, Content),
-    /// The state is wrong until it is fetched anew.
+    /// The metadata store is corrupt until the node fetches it again.
     WrongState,
     /// The log is corrupt. A node that still runs is restarted in the end, so that no later round finds the corruption.
     CorruptLog {
@@ -76,7 +76,7 @@ enum Hold {
     /// The node has started and is not ready yet.
     Starting,
     Draining,
-    /// The member is gone, and its partitions are on their way. Its node may start again with what it had.
+    /// The member was removed, and its partitions are moving. Its node may restart with its old data.
     Removed {
         comes_back: bool,
     },
@@ -85,8 +85,10 @@ enum Hold {
 type Struck = (Hold, Option<String>);
 
 impl PlannedFault<'_> {
+    /// Injects a fault of this class.
+    ///
     /// # Errors
-    /// It has no effect.
+    /// The fault has no effect.
     pub(super) async fn with(mut self, class: Class) -> Result<Fault> {
         let (hold, evidence) = match class {
             Class::Kill => self.kill(),
@@ -96,7 +98,7 @@ impl PlannedFault<'_> {
             Class::ClockMoved => self.move_clock().await,
             Class::CutOneWay | Class::CutBothWays | Class::SlowLink => self.hinder(class).await,
             Class::DiskFull | Class::NoInodes => self.fill(class).await,
-            // After a failure there is no fault to lift, and the full disk would keep the cluster from settling.
+            // After a failure there is no fault to remove, and the full disk would keep the cluster from settling.
             Class::ZeroFreeSpace => self
                 .fill_completely()
                 .await
@@ -119,12 +121,12 @@ impl PlannedFault<'_> {
 }
 
 impl Fault {
-    /// A fault that is over, and leaves nothing to lift.
+    /// Returns a fault that is already over and needs no removal.
     pub(super) fn completed(class: Class, node: usize, evidence: String) -> Fault {
         Fault { class, node, evidence: Some(evidence), hold: Hold::Dead(Vec::new()) }
     }
 
-    /// Whether it lasts now; it has not been lifted yet.
+    /// Whether the fault is still active. It must not have been removed yet.
     pub(super) async fn is_in_force(&self, testbed: &mut Testbed) -> bool {
         let node = self.node;
         match &self.hold {
@@ -140,7 +142,7 @@ impl Fault {
         }
     }
 
-    /// Ends it, as far as that is up to the harness; whether anything is.
+    /// Removes the fault, and returns whether the harness had anything to undo.
     pub(super) fn lift(&mut self, testbed: &mut Testbed) -> Result<bool> {
         let node = self.node;
         match std::mem::replace(&mut self.hold, Hold::Dead(Vec::new())) {
@@ -169,10 +171,10 @@ impl Fault {
         Ok(true)
     }
 
-    /// Takes the evidence that is still missing from the status of the settled cluster and the one before the round.
+    /// Derives any missing evidence by comparing the status before the round with the settled status.
     ///
     /// # Errors
-    /// It had no effect.
+    /// The fault had no effect.
     pub(super) fn confirm(&mut self, testbed: &mut Testbed, before: &Value, after: &Value) -> Result<()> {
         if let Some(log) =
             testbed.machines[self.node].corrupt_log.take_if(|_| self.class == Class::LogBitFlip)

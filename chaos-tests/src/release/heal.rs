@@ -11,17 +11,14 @@ use serde_json::Value;
 use super::WAIT_LIMIT;
 use super::testbed::{FOUNDERS, Testbed};
 
-/// A node is started so often at most.
+/// The maximum number of starts per node.
 const STARTS: usize = 3;
 /// The maximum number of repeated scrubs. The first may join a pass that has already had read errors.
 const SCRUBS: usize = 3;
 /// Where a node keeps the metadata of a cluster that was replaced.
 const PREVIOUS_METADATA: &str = "raft.before";
 
-/// Waits until the cluster is settled without the present ids of those that leave; its status then.
-///
-/// # Errors
-/// It does not settle.
+/// Waits until the cluster has settled without the current IDs of the leaving members, and returns its status.
 pub(super) async fn settle(testbed: &mut Testbed) -> Result<Value> {
     let leaving: Vec<usize> =
         (0..testbed.machines.len()).filter(|node| testbed.machines[*node].is_leaving).collect();
@@ -67,7 +64,7 @@ async fn step(
     let staying: Vec<usize> =
         testbed.members.keys().copied().filter(|node| !leaving.contains(node)).collect();
     staying.iter().try_for_each(|node| start(testbed, *node))?;
-    // Looked at before the status is, so that a node which has ended cannot have joined since.
+    // Check this before the status, so that a node that has exited cannot have joined since.
     let ended: Vec<usize> = all.clone().filter(|node| !testbed.runs(*node)).collect();
     let asked = staying[turn % staying.len()];
     let members = testbed.members_of(&testbed.status(asked).await?)?;
@@ -91,7 +88,8 @@ async fn step(
 
     let health = testbed.health(asked, "settled").await?;
     let status = testbed.status(asked).await?;
-    // A lost node may return from a recovery with later entries. None was acknowledged, so nothing needs to be salvaged.
+    // A lost node may return from a recovery with later entries. None was acknowledged, so nothing needs to be
+    // salvaged.
     if format!("{health}{status}").contains(PREVIOUS_METADATA) {
         for node in members.keys() {
             let _ = std::fs::remove_dir_all(testbed.node(*node).data_dir.join(PREVIOUS_METADATA));
@@ -104,7 +102,8 @@ async fn step(
         *scrubs += 1;
         testbed.try_command(asked, &["scrub"]).await?;
     }
-    // Copies that are too many may take a minute to go, and no promise rests on that. The end of a run waits for them.
+    // Surplus replicas may take a minute to be deleted, and no guarantee depends on that. The end of a run waits for
+    // it.
     let only_surplus = reports_surplus(&health)
         && ["under_replicated", "away", "lost"].iter().all(|wrong| status["blobs"][wrong] == 0)
         && status["blobs"]["counted"] == true;

@@ -1,7 +1,7 @@
 //! Images that exist for many rounds before they are deleted, and the clients that push and delete them.
 //!
-//! A new image may reuse a layer of a recently deleted one, and skips its upload if HEAD finds it. Pushes therefore race
-//! with the garbage collection of that layer.
+//! A new image may reuse a layer of a recently deleted one, and skips its upload if HEAD finds it. Pushes therefore
+//! race with the garbage collection of that layer.
 //!
 //! **Invariant:** an image is `Present` or `Gone` only after an acknowledgement, and is never pushed again.
 
@@ -17,23 +17,23 @@ use crate::history::Kind;
 use crate::image::{Image, MANIFEST};
 
 pub(super) const REPO: &str = "shelf";
-/// So many are present at most, about.
+/// The approximate maximum number of present images.
 const PRESENT: usize = 12;
-/// So many that are gone are remembered.
+/// The number of deleted images to remember.
 const GONE: usize = 40;
 
-/// What clients know of an image.
+/// The state of an image, as known to the clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     Present,
-    /// Its deletion was asked for, and not acknowledged.
+    /// Its deletion was requested, but not acknowledged.
     Doubtful,
     Gone,
-    /// Its configuration is on no disk either.
+    /// It is deleted, and its config blob was collected from every disk.
     Reclaimed,
 }
 
-/// An image, whose tag is that of no other.
+/// An image with a unique tag.
 #[derive(Clone, Debug)]
 pub(super) struct Item {
     pub image: Image,
@@ -49,7 +49,7 @@ impl Item {
 
 #[derive(Debug, Default)]
 pub(super) struct Contents {
-    /// The oldest first.
+    /// The images, oldest first.
     pub items: Vec<Item>,
     /// Operations that were not counted yet.
     pub done: Vec<(&'static str, Kind)>,
@@ -57,7 +57,7 @@ pub(super) struct Contents {
     pub resurrected: Vec<String>,
 }
 
-/// Clones share it.
+/// The long-lived images. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Inventory(Arc<Mutex<Contents>>);
 
@@ -66,7 +66,7 @@ impl Inventory {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Works through `nodes`, clients of the administrator, until it is dropped.
+    /// Pushes and deletes images through `nodes`, which have administrator credentials, until it is dropped.
     pub(super) async fn churn(self, nodes: Vec<Client>, first: usize) {
         for node in nodes.iter().cycle().skip(first) {
             let present = self.lock().items.iter().filter(|item| !item.is_gone()).count();
@@ -121,7 +121,7 @@ impl Inventory {
         self.set(&item, State::Doubtful);
         let path = format!("/v2/{REPO}/manifests/{}", item.image.digest);
         let response = node.send("DELETE manifest", node.request(Method::DELETE, &path)).await;
-        // A 404 is confirmed by a quorum: the attempt before took effect.
+        // A 404 is confirmed by a quorum, so the previous attempt took effect.
         let was_gone =
             item.state == State::Doubtful && response.as_ref().is_ok_and(|response| response.status == 404);
         if self.note("delete", &response) || was_gone {
@@ -138,7 +138,7 @@ impl Inventory {
         }
     }
 
-    /// By tag, since a node that is cut off may serve a deleted digest.
+    /// Checks that a deleted image stays deleted. Uses its tag, because a partitioned node may serve a deleted digest.
     async fn look_for_deleted(&self, node: &Client) {
         let Some(item) = self.pick(Item::is_gone) else { return };
         let response = node.manifest(REPO, &item.tag).await;

@@ -1,7 +1,7 @@
 //! The invariant that no procedure destroys the last copy.
 //!
-//! If an intact copy of a blob that an undeleted image needs existed on any disk or in any backup when the operator began a
-//! documented procedure, one still exists afterwards.
+//! If an intact copy of a blob that an undeleted image needs existed on any disk or in any backup when the operator
+//! began a documented procedure, one still exists afterwards.
 //!
 //! Only files are examined, never what the cluster reports. A copy is any file named after the blob that has its bytes,
 //! wherever it is: in `blobs/`, in quarantine or in a backup.
@@ -46,7 +46,7 @@ impl LastCopies {
     }
 }
 
-/// The files below `dir` that have the bytes which their name promises.
+/// Returns the files below `dir` whose content matches the digest in their name.
 pub(super) fn intact_files(dir: &Path) -> Vec<PathBuf> {
     blob_files(dir).into_iter().filter(|(hex, file)| has_digest(file, hex)).map(|(_, file)| file).collect()
 }
@@ -67,7 +67,8 @@ fn has_digest(file: &Path, hex: &str) -> bool {
     std::fs::read(file).is_ok_and(|bytes| Digest::sha256(&bytes).hex() == hex)
 }
 
-/// The files below `dir` whose names are long enough to start with a digest, with that part. Unreadable ones are skipped.
+/// Returns the files below `dir` whose names are long enough to start with a digest, each with that prefix. Unreadable
+/// directories are skipped.
 fn blob_files(dir: &Path) -> Vec<(String, PathBuf)> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {

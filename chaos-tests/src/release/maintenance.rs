@@ -11,13 +11,13 @@ use super::testbed::Testbed;
 use crate::history::Kind;
 use crate::load::Shared;
 
-/// A command that takes longer is killed, which each must bear.
+/// A command that takes longer is killed, which every command must tolerate.
 const LIMIT: Duration = Duration::from_secs(15);
 
-/// Commands that are under way.
+/// The maintenance commands in progress.
 #[derive(Debug, Default)]
 pub(super) struct Maintenance {
-    /// Each gives its name and its outcome.
+    /// Each task returns its name and its outcome.
     others: JoinSet<(&'static str, Kind)>,
     backup: JoinSet<(Kind, Contents)>,
 }
@@ -29,14 +29,14 @@ impl Maintenance {
         self.others.spawn(async move { (name, command.await) });
     }
 
-    /// Once in a round, since all backups of a cluster go to one directory.
+    /// Starts a backup. Call it once per round, because all backups of a cluster share one directory.
     pub(super) fn begin_backup(&mut self, testbed: &Testbed, node: usize, load: &Shared) {
         let contents = Contents::now(testbed, load);
         let command = run(testbed, node, &["backup", &backup::dir(testbed)]);
         self.backup.spawn(async move { (command.await, contents) });
     }
 
-    /// Waits for all; their outcomes, and what the backup must have if it succeeded.
+    /// Waits for all commands. Returns their outcomes, and the backup's required content if it succeeded.
     pub(super) async fn finish(self) -> (Vec<(&'static str, Kind)>, Option<Contents>) {
         let (mut outcomes, backup) = (self.others.join_all().await, self.backup.join_all().await.pop());
         outcomes.extend(backup.as_ref().map(|(kind, _)| ("backup", *kind)));

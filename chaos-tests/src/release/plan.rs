@@ -8,12 +8,13 @@ use rand::rngs::StdRng;
 use super::testbed::FOUNDERS;
 use super::{Class, Progress};
 
-/// The most faults in a round.
+/// The maximum number of faults in a round.
 const FAULTS: usize = 10;
-/// The most members that are silent at once. With three the quorum is gone, and two nodes are left to answer wrongly.
+/// The maximum number of unresponsive members. Three break the quorum, and leave two nodes that could respond
+/// incorrectly.
 const SILENT: usize = 3;
 
-/// The classes of the next round. A cluster that has no spare node is drained of one.
+/// Chooses the classes of the next round. If there is no spare node, a member is drained.
 pub(super) fn choose(progress: &Progress, has_spare: bool, rng: &mut StdRng) -> Vec<Class> {
     if !has_spare {
         return fill(vec![Class::Drain], progress, false, rng);
@@ -31,7 +32,7 @@ pub(super) fn choose(progress: &Progress, has_spare: bool, rng: &mut StdRng) -> 
 fn is_turn_of(recovery: Class, progress: &Progress) -> bool {
     let is_even = progress.rounds.is_multiple_of(2);
     match recovery {
-        // It takes a new cluster, as an upgrade does, so it comes early.
+        // It needs a new cluster, as an upgrade does, so it runs early.
         Class::MistakenRecovery => is_even,
         // These are spread over the run.
         _ => {
@@ -52,7 +53,7 @@ fn fill(mut chosen: Vec<Class>, progress: &Progress, has_spare: bool, rng: &mut 
                 others.iter().map(|other| progress.lacks_pair(class, *other)).sum()
             };
             let need = progress.lacks(class) + if chosen.is_empty() { with(&all) } else { with(&chosen) };
-            // Each upgrade takes a new cluster, so those come first and one cluster lives through the rest.
+            // Each upgrade needs a new cluster, so upgrades run first and one cluster serves the remaining rounds.
             let urge = match class {
                 Class::Upgrade => 4,
                 _ if class.ends_member() => 2,

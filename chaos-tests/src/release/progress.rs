@@ -12,7 +12,7 @@ use super::Class;
 use crate::history::Kind;
 
 const FILE: &str = "report.json";
-/// Each of these must have succeeded, or the faults have not met it.
+/// Each of these must succeed at least once, or the run has not tested it under faults.
 const OPERATIONS: [&str; 8] =
     ["push-blob", "put-tag", "pull-blob", "get-tag", "get-manifest", "delete", "reclaimed", "scrub"];
 
@@ -22,7 +22,7 @@ pub struct Goal {
     /// How often each class of fault must take effect; a third of it for zero-free-space, a sixth for the recoveries
     #[arg(long, default_value_t = 30)]
     pub each: u64,
-    /// How often each pair of compatible classes must be in force together
+    /// How often each pair of compatible classes must be active together
     #[arg(long, default_value_t = 3)]
     pub pairs: u64,
     /// How many backups must be restored; with 0 none is taken
@@ -31,7 +31,7 @@ pub struct Goal {
     /// Only these classes, separated by commas [default: all]
     #[arg(long, value_delimiter = ',')]
     pub only: Vec<Class>,
-    /// Give up after so many rounds
+    /// Give up after this many rounds
     #[arg(long, default_value_t = 300)]
     pub max_rounds: u64,
 }
@@ -43,26 +43,26 @@ impl Goal {
     }
 }
 
-/// What a run has done and found.
+/// The progress and the findings of a run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Progress {
-    /// What the rounds follow from.
+    /// The random seed of the rounds.
     pub seed: u64,
-    /// What it is to reach.
+    /// The target counts.
     pub goal: Goal,
-    /// The program under test, by the first round of each time that the run was started.
+    /// The binary under test, keyed by the first round after each start of the run.
     pub programs: BTreeMap<u64, String>,
-    /// How many rounds are over.
+    /// The number of finished rounds.
     pub rounds: u64,
-    /// How long they took.
+    /// The total duration of the rounds.
     pub seconds: f64,
-    /// By class.
+    /// The fault counts, by class.
     pub faults: BTreeMap<Class, Count>,
-    /// How often two classes were in force together.
+    /// How often each pair of classes was active together.
     pub pairs: BTreeMap<String, u64>,
-    /// By kind.
+    /// The operation counts, by kind.
     pub operations: Operations,
-    /// Broken promises, faults without effect, and rounds without a verdict.
+    /// Violated guarantees, faults without effect, and rounds whose checks did not finish.
     pub violations: Vec<Failure>,
 }
 
@@ -71,39 +71,39 @@ pub struct Progress {
 pub struct Count {
     /// How many took effect.
     pub effective: u64,
-    /// How many of those struck the node that led when the round began.
+    /// How many of those hit the node that was the leader at the start of the round.
     pub on_leader: u64,
-    /// Blobs and manifests that were acknowledged between their striking and their lifting.
+    /// The number of blobs and manifests acknowledged between their injection and their removal.
     pub acknowledged: u64,
     /// The evidence of the last one.
     pub evidence: String,
 }
 
-/// Something that must not have happened.
+/// A failure found by a run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Failure {
-    /// In which round.
+    /// The round's number.
     pub round: u64,
-    /// The faults that were planned for it.
+    /// The faults planned for the round.
     pub faults: Vec<Class>,
-    /// Which rule was broken.
+    /// The violated rule.
     pub rule: String,
     /// The description of the failure.
     pub what: String,
 }
 
-/// Operations by kind: how many succeeded, were refused, and have no known outcome.
+/// The outcomes of operations, by kind.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Operations(pub BTreeMap<String, Outcomes>);
 
-/// How the operations of one kind ended.
+/// The outcomes of one kind of operation.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Outcomes {
-    /// As wished.
+    /// Operations that succeeded.
     pub ok: u64,
-    /// Without effect.
+    /// Operations that were rejected, without effect.
     pub refused: u64,
-    /// With a timeout, a broken connection or a 5xx.
+    /// Operations that ended in a timeout, a broken connection or a 5xx.
     pub unknown: u64,
 }
 
@@ -128,10 +128,7 @@ impl Progress {
         Progress { seed, ..Progress::default() }
     }
 
-    /// That of the run in `dir`, if there is one.
-    ///
-    /// # Errors
-    /// It cannot be read.
+    /// Loads the progress of the run in `dir`, if there is one.
     pub fn load(dir: &Path) -> Result<Option<Self>> {
         let file = dir.join(FILE);
         match std::fs::read(&file) {
@@ -162,7 +159,7 @@ impl Progress {
         self.goal.classes().into_iter().map(|class| self.lacks(class)).max().unwrap_or(0)
     }
 
-    /// How many more times these two must be in force together.
+    /// How many more times these two classes must be active together.
     pub(super) fn lacks_pair(&self, one: Class, other: Class) -> u64 {
         if one.pairs_with(other) { self.goal.pairs.saturating_sub(self.together(one, other)) } else { 0 }
     }
@@ -174,12 +171,12 @@ impl Progress {
             && (self.lacks(class) > 0 || classes.iter().any(|other| self.lacks_pair(class, *other) > 0))
     }
 
-    /// How often these two were in force together.
+    /// How often these two classes were active together.
     pub(super) fn together(&self, one: Class, other: Class) -> u64 {
         self.pairs.get(&one.with(other)).copied().unwrap_or(0)
     }
 
-    /// The classes, the pairs and the operations of which there are too few.
+    /// Returns the classes, pairs and operations that are below their target counts.
     pub(super) fn missing(&self) -> [Vec<String>; 3] {
         let classes = self.goal.classes();
         let pairs = classes.iter().flat_map(|one| classes.iter().map(move |other| (*one, *other)));
@@ -193,7 +190,7 @@ impl Progress {
         ]
     }
 
-    /// Whether restores are behind the faults, each measured by its goal.
+    /// Whether restores lag behind faults, relative to their target counts.
     pub(super) fn is_restore_due(&self) -> bool {
         let lacking = self.goal.restores.saturating_sub(self.operations.ok("restore"));
         lacking > 0 && lacking * self.goal.each >= self.most_lacking() * self.goal.restores
@@ -204,7 +201,7 @@ impl Progress {
         self.missing().iter().all(Vec::is_empty)
     }
 
-    /// Whether all counts are reached and nothing was found.
+    /// Whether all counts are reached without a violation.
     pub fn has_passed(&self) -> bool {
         self.is_complete() && self.violations.is_empty()
     }

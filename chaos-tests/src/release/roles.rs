@@ -1,7 +1,7 @@
 //! Selects the target node and the order of each fault in a round.
 //!
-//! A blob has two replicas when it is acknowledged, and three when the cluster is settled. One disk may therefore be lost
-//! at any time, and a second one only before the clients start.
+//! A blob has two replicas when it is acknowledged, and three when the cluster is settled. One disk may therefore be
+//! lost at any time, and a second one only before the clients start.
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -12,15 +12,15 @@ use super::Class;
 /// The faults of a round with their nodes.
 #[derive(Debug)]
 pub(super) struct Roles {
-    /// What strikes before the clients begin, in order.
+    /// The faults to inject before the clients start, in order.
     pub early: Vec<(Class, usize)>,
-    /// What strikes while they work, in order.
+    /// The faults to inject while the clients run, in order.
     pub later: Vec<(Class, usize)>,
-    /// The nodes that may not be members afterwards.
+    /// The nodes that might no longer be members afterwards.
     pub doomed: Vec<usize>,
 }
 
-/// What there is to choose from.
+/// The candidate nodes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Nodes<'a> {
     pub members: &'a [usize],
@@ -48,7 +48,7 @@ impl Roles {
             roles.iter().filter(|(class, _)| class.ends_member()).map(|(_, node)| *node).collect();
         let staying: Vec<usize> = present.into_iter().filter(|node| !doomed.contains(node)).collect();
         let mut sharing: Vec<Class> = order.iter().copied().filter(|class| !class.takes_node()).collect();
-        // It has the most rivals, so it chooses first.
+        // It conflicts with the most classes, so it chooses first.
         sharing.sort_by_key(|class| *class != Class::ReadErrors);
         for class in sharing {
             let is_free =

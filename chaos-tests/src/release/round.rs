@@ -27,7 +27,7 @@ use crate::wait::until_ok;
 /// The rule of [`LastCopies`].
 const LAST_COPY: &str = "no procedure destroys the last copy";
 
-/// A round that is under way.
+/// A round in progress.
 #[derive(Debug)]
 pub(super) struct Round<'a> {
     testbed: &'a mut Testbed,
@@ -35,7 +35,7 @@ pub(super) struct Round<'a> {
     rng: StdRng,
     struck: Vec<Struck>,
     maintenance: Maintenance,
-    /// What the clients did and saw; empty until they begin.
+    /// The clients' history and acknowledged content; empty until they start.
     load: Arc<Shared>,
     copies: LastCopies,
     found: Vec<Finding>,
@@ -45,11 +45,11 @@ pub(super) struct Round<'a> {
 #[derive(Debug)]
 struct Struck {
     fault: Fault,
-    /// The earlier ones that were in force when it struck.
+    /// The earlier faults that were active when it was injected.
     met: Vec<usize>,
-    /// How many writes had been acknowledged when it struck.
+    /// The number of acknowledged writes when it was injected.
     writes: usize,
-    /// And when it was lifted.
+    /// The number of acknowledged writes when it was removed.
     lifted: Option<usize>,
 }
 
@@ -67,7 +67,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Does it, adds it to the counts, and writes its history to `file`. With any finding, the cluster is of no more use.
+    /// Runs the round, updates the counts, and writes the history to `file`. After any finding, the cluster must not be
+    /// reused.
     pub(super) async fn run(mut self, classes: &[Class], restores: bool, file: &Path) -> Vec<Finding> {
         let mut result = self.steps(classes, restores, file).await;
         // Also after a failure, which is when a copy is most likely lost.
@@ -108,7 +109,7 @@ impl<'a> Round<'a> {
         }
         self.found.extend(verdict::of_history(&load, self.struck.len()));
         if classes.contains(&Class::MistakenRecovery) {
-            // The cluster has rightly lost metadata and is not healthy, so the usual checks do not apply.
+            // The cluster has lost metadata, as expected, and is not healthy, so the usual checks do not apply.
             self.count(&before, &before);
             return Ok(());
         }
@@ -185,7 +186,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Restores the backup that was taken under the faults. If that failed, the next one must go on from it.
+    /// Restores the backup taken during the faults. If that backup failed, a new one must first resume from it.
     async fn restore(&mut self, backed_up: Option<Contents>, load: &Shared) -> Result<()> {
         let contents = match backed_up {
             Some(contents) => contents,

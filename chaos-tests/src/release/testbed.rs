@@ -27,20 +27,20 @@ use crate::wait::until_ok;
 pub(super) use bootstrap::Setup;
 pub(super) use corrupt_log::{CorruptLog, Reaction, Remedy};
 
-/// How many members a cluster has at least when a round begins.
+/// The minimum number of members at the start of a round.
 pub(super) const FOUNDERS: usize = 5;
-/// How many it may have.
+/// The maximum number of members.
 pub(super) const MACHINES: usize = 7;
-/// Where the images are that stay for as long as the cluster does.
+/// The repository of the images that last as long as the cluster.
 pub(super) const KEPT: &str = "kept";
 /// The directory on a node's disk with the files that fill it.
 pub(super) const FILLER: &str = "filler";
 
-/// What a node runs on.
+/// The simulated machine of a node.
 #[derive(Debug)]
 pub(super) struct Machine {
     pub disk: Disk,
-    /// The disk must be mounted anew before it is used.
+    /// The disk must be remounted before use.
     pub is_off: bool,
     /// The fault that has filled the disk, with files in [`FILLER`].
     pub filler: Option<Class>,
@@ -48,15 +48,15 @@ pub(super) struct Machine {
     pub corrupt_log: Option<CorruptLog>,
     /// Its blob reads failed in this round, which may have aborted a scrub.
     pub had_read_errors: bool,
-    /// A fault may end the process that runs now.
+    /// A fault may make the current process exit.
     pub may_end: bool,
-    /// It is drained or removed, and ends when it has left.
+    /// The node is being drained or removed, and exits once it has left.
     pub is_leaving: bool,
-    /// The process, until it is known to have ended.
+    /// The process ID, until the process is known to have exited.
     pub pid: Option<Pid>,
-    /// How the last process ended.
+    /// The exit status of the last process.
     pub ended: Option<ExitStatus>,
-    /// Its clock's file.
+    /// The file with its clock offset.
     pub clock: PathBuf,
     pub client: Client,
     /// A client of its ops listener.
@@ -72,22 +72,22 @@ impl Drop for Machine {
 /// A cluster and its machines.
 #[derive(Debug)]
 pub(super) struct Testbed {
-    /// Before the room, so that its nodes are dead when their disks go.
+    /// Declared before the mount namespace, so that the nodes are killed before their disks are removed.
     pub cluster: Cluster,
     pub namespace: MountNamespace,
     pub machines: Vec<Machine>,
-    /// By who calls, and who is called.
+    /// The links, keyed by caller and callee.
     pub links: BTreeMap<(usize, usize), Link>,
     /// The id of each member, as of the last time that the cluster was settled.
     pub members: BTreeMap<usize, String>,
     /// The member that runs the previous version.
     pub old: Option<usize>,
-    /// The image whose files are damaged. Its layers are too big to be answered without a look at their files.
+    /// The image whose blob files get corrupted. Its layers are too large to be served without accessing their files.
     pub layers: Image,
-    /// The image whose manifest is damaged. No client reads it, since a damaged row may be served until it is found.
+    /// The image whose manifest gets corrupted. No client reads it, because a corrupt row may be served until detected.
     pub canary: Image,
     pub inventory: Inventory,
-    /// The header by which the administrator is known.
+    /// The administrator's `Authorization` header.
     pub authorization: String,
     pub surprises: Vec<String>,
 }
@@ -105,7 +105,7 @@ impl Testbed {
         self.members.len() < MACHINES
     }
 
-    /// Whether the node's process is there.
+    /// Whether the node's process is running. Records an unexpected exit in `surprises`.
     pub(super) fn runs(&mut self, node: usize) -> bool {
         let (process, machine) = (&mut self.cluster.nodes[node], &mut self.machines[node]);
         if process.pid().is_none() {
@@ -135,7 +135,7 @@ impl Testbed {
         (0..MACHINES).filter(|node| self.runs(*node) && !self.node(*node).is_stopped()).collect()
     }
 
-    /// kill -9, if it runs.
+    /// Kills the node with SIGKILL, if it is running.
     pub(super) fn kill(&mut self, node: usize) {
         if self.runs(node) {
             self.node(node).signal(Signal::KILL);
@@ -144,7 +144,7 @@ impl Testbed {
         }
     }
 
-    /// Makes the disk work again, if it does not; that ends whoever uses it.
+    /// Remounts the disk if it has failed, which kills its node.
     pub(super) fn mount(&mut self, node: usize) -> Result<()> {
         if std::mem::take(&mut self.machines[node].is_off) {
             self.kill(node);
@@ -159,7 +159,7 @@ impl Testbed {
         if self.runs(node) {
             return Ok(());
         }
-        // Nothing promises a start on a disk without a free inode.
+        // A node is not guaranteed to start on a disk without a free inode.
         self.machines[node].may_end = self.machines[node].filler == Some(Class::NoInodes);
         let words = self.node(node).command.len();
         match self.machines[node].corrupt_log.as_mut().and_then(CorruptLog::take_due_remedy) {
@@ -173,7 +173,7 @@ impl Testbed {
         started
     }
 
-    /// Ends the node and empties its disk.
+    /// Kills the node and wipes its disk.
     pub(super) fn wipe(&mut self, node: usize) -> Result<()> {
         self.kill(node);
         self.mount(node)?;
@@ -182,11 +182,11 @@ impl Testbed {
             let path = entry?.path();
             if path.is_dir() { std::fs::remove_dir_all(path)? } else { std::fs::remove_file(path)? }
         }
-        // Or a loss of power would bring some of it back.
+        // Sync, or a power loss would bring some files back.
         Ok(rustix::fs::syncfs(std::fs::File::open(dir)?)?)
     }
 
-    /// The status as `node` has it, confirmed by a quorum.
+    /// Returns the status from `node`, which must be confirmed by a quorum.
     pub(super) async fn status(&self, node: usize) -> Result<Value> {
         let status = self.cluster.admin.status(&self.machines[node].client).await?;
         ensure!(status["quorum"] == true && status["stale"] == false, "{} has no quorum", self.name(node));
@@ -199,7 +199,7 @@ impl Testbed {
         ops.send("GET readyz", ops.request(Method::GET, "/readyz")).await.is_ok_and(|response| response.ok())
     }
 
-    /// The response of `node` to whether the cluster is `healthy` or `settled`.
+    /// Queries `node` whether the cluster is `healthy` or `settled`.
     pub(super) async fn health(&self, node: usize, condition: &str) -> Result<Value> {
         let client = self.machines[node].client.clone().authorized(&self.authorization);
         let request = client.request(Method::GET, &format!("/-/trow/v1/health?for={condition}"));
@@ -225,7 +225,7 @@ impl Testbed {
         Ok((code, err + &out))
     }
 
-    /// Drains or removes the member on `node`, trying one node after the other, from the `first`-th on.
+    /// Drains or removes the member on `node`. Sends the request to each member in turn, starting at index `first`.
     pub(super) async fn change_member(
         &self,
         node: usize,
@@ -262,12 +262,12 @@ impl Testbed {
         self.members.keys().map(|node| self.machines[*node].client.clone()).collect()
     }
 
-    /// Ends it; nothing of it stays.
+    /// Stops the cluster and deletes its files.
     pub(super) fn done(self) {
         self.cluster.done();
     }
 
-    /// Ends it; the nodes' logs stay, in `dir`.
+    /// Stops the cluster, and saves the nodes' logs in `dir`.
     pub(super) fn keep_logs(self, dir: &Path) -> Result<()> {
         std::fs::create_dir_all(dir)?;
         for node in self.cluster.nodes.iter().filter(|node| node.log.exists()) {

@@ -4,11 +4,11 @@ use std::fmt;
 
 use super::Progress;
 
-/// Of what is missing, so many are named.
+/// The maximum number of missing items to list.
 const NAMED: usize = 25;
 
 impl Progress {
-    /// How far the run is, in a line.
+    /// Summarizes the progress in one line.
     pub(super) fn summary(&self) -> String {
         let [classes, pairs, _] = self.missing();
         let faults: u64 = self.faults.values().map(|count| count.effective).sum();

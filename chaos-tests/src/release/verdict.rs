@@ -16,10 +16,10 @@ use crate::history::{Kind, Op};
 use crate::load::{Acked, Shared};
 use crate::wait::until_ok;
 
-/// The rule that was broken, and how.
+/// A violated rule and a description.
 pub(super) type Finding = (&'static str, String);
 
-/// What the checker says. A history with too little in it, or that is not well-formed, is among its findings.
+/// Returns the history checker's findings, which include insufficient coverage and a malformed history.
 pub(super) fn of_history(load: &Shared, faults: usize) -> Vec<Finding> {
     let mut used = BTreeSet::new();
     for acked in load.acked() {
@@ -27,17 +27,17 @@ pub(super) fn of_history(load: &Shared, faults: usize) -> Vec<Finding> {
             used.extend(image.blobs.iter().map(|(digest, _)| Some(digest.to_string())));
         }
     }
-    // A blob whose manifest never came is rightly reclaimed. What is read of it must still be right.
+    // A blob without a manifest may be garbage collected. Reads of it must still return the correct bytes.
     let mut events = load.history.events();
     events.retain(|event| event.f != Op::PushBlob || used.contains(&event.digest));
     let found = check(&events, Expect { no_failed_reads: false, faults, acknowledged: 1 });
     found.into_iter().take(10).map(|violation| (violation.rule, violation.what)).collect()
 }
 
-/// What is wrong with the settled cluster.
+/// Checks the settled cluster.
 pub(super) async fn of_cluster(testbed: &Testbed, load: &Shared) -> Vec<Finding> {
     let (nodes, contents, events) = (testbed.clients(), Contents::now(testbed, load), load.history.events());
-    // First, since a damaged row may be served until the scrub has found it.
+    // Scrub first, because a corrupt row may be served until the scrub has found it.
     let scrubbed = scrub(testbed).await;
     testbed.inventory.lock().done.extend(scrubbed.is_ok().then_some(("scrub", Kind::Ok)));
     let checks = [
@@ -57,7 +57,7 @@ pub(super) async fn of_cluster(testbed: &Testbed, load: &Shared) -> Vec<Finding>
     checks.into_iter().filter_map(|(rule, result)| Some((rule, format!("{:#}", result.err()?)))).collect()
 }
 
-/// Does a check again while it ends in a timeout or a 503, which say nothing. Any other answer stands.
+/// Retries a check while it ends in a timeout or a 503, which are inconclusive. Any other result is final.
 pub(super) async fn read(check: impl AsyncFn() -> Result<()>) -> Result<()> {
     let says_nothing = |error: &anyhow::Error| error.is::<Unknown>() || error.to_string().ends_with(": 503");
     until_ok("there is a verdict", WAIT_LIMIT, async || match check().await {
@@ -67,7 +67,8 @@ pub(super) async fn read(check: impl AsyncFn() -> Result<()>) -> Result<()> {
     .await?
 }
 
-/// A pass that began before the damage was done may be still under way, so only files tell whether all is found.
+/// Scrubs until no corrupt file is left. The files are checked directly, because the command may join a pass that
+/// started before the corruption.
 async fn scrub(testbed: &Testbed) -> Result<()> {
     let asked = &testbed.cluster.nodes[*testbed.members.keys().next().context("a member")?].client;
     until_ok("a scrub finds all whole", WAIT_LIMIT, async || {
@@ -99,7 +100,7 @@ fn copies(testbed: &Testbed) -> Result<()> {
     Ok(())
 }
 
-/// The intact files in any node's quarantine: a read error is not corruption.
+/// Reports intact files in any node's quarantine: a read error is not corruption.
 pub(super) fn of_quarantine(testbed: &Testbed) -> Option<Finding> {
     let dirs = testbed.cluster.nodes.iter().map(|node| node.data_dir.join("quarantine"));
     let intact: Vec<_> = dirs.flat_map(|dir| last_copy::intact_files(&dir)).collect();
@@ -108,7 +109,7 @@ pub(super) fn of_quarantine(testbed: &Testbed) -> Option<Finding> {
     Some(("only corrupt files are quarantined", what))
 }
 
-/// Counts the deleted images whose configuration has left every disk since the last look.
+/// Counts the deleted images whose config blob was collected from every disk since the last call.
 pub(super) fn count_reclaimed(testbed: &Testbed) {
     let items = testbed.inventory.lock().items.clone();
     for item in items.iter().filter(|item| item.state == State::Gone) {

@@ -55,9 +55,6 @@ impl Artifact {
     }
 
     /// Returns a new image with a file that names its OS release, and OpenSSL 3.0.11 from Debian.
-    ///
-    /// # Errors
-    /// As [`Artifact::image`].
     pub fn with_openssl(release: (&str, &str), more: &[(&str, &[u8])]) -> Result<Artifact> {
         let status = "Package: libssl3\nStatus: install ok installed\nArchitecture: amd64\nSource: openssl\nVersion: 3.0.11-1\n\n";
         Artifact::image(
@@ -66,10 +63,7 @@ impl Artifact {
         )
     }
 
-    /// Returns a new Debian image with OpenSSL and log4j-core 2.14.1.
-    ///
-    /// # Errors
-    /// Python fails.
+    /// Returns a new Debian image with OpenSSL and log4j-core 2.14.1. Needs `python3`.
     pub fn with_log4j() -> Result<Artifact> {
         Artifact::with_openssl(
             ("etc/debian_version", "12.5\n"),
@@ -86,10 +80,7 @@ impl Artifact {
         Artifact { blobs: [config.1.into(), layer.1.into()], digest: Digest::sha256(&manifest), manifest }
     }
 
-    /// Pushes it.
-    ///
-    /// # Errors
-    /// A request fails.
+    /// Pushes the artifact.
     pub async fn push(&self, client: &Client, repo: &str, tag: &str) -> Result<()> {
         for blob in &self.blobs {
             let path = format!("/v2/{repo}/blobs/uploads/?digest={}", Digest::sha256(blob));
@@ -101,20 +92,14 @@ impl Artifact {
         Ok(())
     }
 
-    /// Adds it to an upstream registry.
-    ///
-    /// # Errors
-    /// A temporary directory cannot be written.
+    /// Adds the artifact to an upstream registry.
     pub fn publish(&self, upstream: &Upstream, repo: &str, tag: &str) -> Result<()> {
         let dir = tempfile::tempdir()?;
         self.write_layout(dir.path(), tag)?;
         upstream.add_layout(repo, tag, dir.path(), &self.digest)
     }
 
-    /// Writes it as an OCI layout with the full image name `name`.
-    ///
-    /// # Errors
-    /// The directory cannot be written.
+    /// Writes the artifact as an OCI layout with the full image name `name`.
     pub fn write_layout(&self, dir: &Path, name: &str) -> Result<()> {
         let layout = Layout::create(dir)?;
         for bytes in self.blobs.iter().chain([&self.manifest]) {

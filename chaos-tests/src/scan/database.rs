@@ -50,9 +50,6 @@ pub const OPENSSL: Advisory = Advisory {
 
 impl Scanner {
     /// Returns a vulnerability database for this scanner, dated now.
-    ///
-    /// # Errors
-    /// It cannot be written.
     pub fn database(&self, advisories: &[Advisory]) -> Result<Artifact> {
         let media_type = "application/vnd.aquasec.trivy.db.layer.v1.tar+gzip";
         let Some(tool) = &self.database_tool else {
@@ -76,9 +73,6 @@ impl Scanner {
     }
 
     /// Returns an empty Java index.
-    ///
-    /// # Errors
-    /// It cannot be written.
     pub fn java_database(&self) -> Result<Artifact> {
         let dir = tempfile::tempdir()?;
         let file = dir.path().join("trivy-java.db");

@@ -1,4 +1,4 @@
-//! The ways in which other registries differ from the standard responses, according to their source and manuals.
+//! The ways in which third-party registries deviate from the standard responses, according to their source and docs.
 
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderName, LINK, WWW_AUTHENTICATE};

@@ -6,21 +6,21 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use rand::RngCore as _;
 
-/// What credentials are demanded.
+/// The authentication that the registry requires.
 #[derive(Clone, Debug)]
 pub enum Guard {
-    /// A user's name and password with each request.
+    /// Basic authentication on every request.
     Basic {
-        /// The name.
+        /// The user name.
         user: String,
         /// The password.
         password: String,
     },
-    /// A token for the repository, which the token service gives.
+    /// A bearer token for the repository, issued by the token service.
     Bearer {
-        /// Where clients are told to get one; of this upstream: [`Guard::REALM`] at its address.
+        /// The URL of the token service. For the built-in one, use [`Guard::REALM`] at the registry's address.
         realm: String,
-        /// Who gets one: anybody, or this user.
+        /// The user name and password that a token request needs, or `None` to allow anonymous requests.
         user: Option<(String, String)>,
     },
 }
@@ -29,10 +29,10 @@ impl Guard {
     /// The path of the token service.
     pub const REALM: &str = "/token";
 
-    /// Stands for the catalog in place of a repository's name.
+    /// The placeholder repository name for the catalog.
     pub(crate) const CATALOG: &str = "_catalog";
 
-    /// What is said to one who is not let in.
+    /// Returns the `WWW-Authenticate` challenge for `repo`.
     pub(crate) fn challenge(&self, repo: &str) -> String {
         match self {
             Guard::Basic { .. } => "Basic realm=\"upstream\"".to_owned(),
@@ -42,7 +42,7 @@ impl Guard {
         }
     }
 
-    /// Whether one with this `Authorization` may have what is in `repo`.
+    /// Whether this `Authorization` header grants access to `repo`.
     pub(crate) fn lets_in(&self, authorization: Option<&str>, repo: &str, tokens: &Tokens) -> bool {
         match self {
             Guard::Basic { user, password } => authorization == Some(&basic(user, password)),
@@ -53,7 +53,7 @@ impl Guard {
         }
     }
 
-    /// Whether one with this `Authorization` gets a token.
+    /// Whether a request with this `Authorization` header is issued a token.
     pub(crate) fn gives_token(&self, authorization: Option<&str>) -> bool {
         match self {
             Guard::Basic { .. } => false,
@@ -65,7 +65,7 @@ impl Guard {
     }
 }
 
-/// The tokens that were given, with the scope of each.
+/// The issued tokens and their scopes.
 #[derive(Debug, Default)]
 pub(crate) struct Tokens(BTreeMap<String, String>);
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// What a request is about.
+/// The endpoint of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
     /// `/v2/`.
@@ -26,26 +26,26 @@ pub enum Kind {
 /// One request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoggedRequest {
-    /// `GET`, `HEAD`.
+    /// The method, such as `GET` or `HEAD`.
     pub method: String,
-    /// What it is about.
+    /// The endpoint.
     pub kind: Kind,
     /// Path and query.
     pub target: String,
-    /// The header `Range`.
+    /// The `Range` header.
     pub range: Option<String>,
-    /// The header `Accept`.
+    /// The `Accept` header.
     pub accept: Option<String>,
-    /// The header `User-Agent`.
+    /// The `User-Agent` header.
     pub agent: Option<String>,
-    /// The header `Authorization`.
+    /// The `Authorization` header.
     pub authorization: Option<String>,
-    /// The status of the answer, once there is one.
+    /// The response's status, once it is known.
     pub status: Option<u16>,
 }
 
 impl LoggedRequest {
-    /// The path, without the query.
+    /// Returns the path, without the query.
     pub fn path(&self) -> &str {
         self.target.split('?').next().unwrap_or_default()
     }
@@ -61,18 +61,18 @@ impl fmt::Display for LoggedRequest {
     }
 }
 
-/// All of them.
+/// The logged requests, and counters of concurrent ones.
 #[derive(Debug, Default)]
 pub(super) struct RequestLog {
     pub(super) seen: Vec<LoggedRequest>,
-    /// Requests before the last time that everything was forgotten.
+    /// The number of requests that were cleared from the log.
     forgotten: usize,
     now: usize,
     pub(super) most: usize,
 }
 
 impl RequestLog {
-    /// A request began; its number.
+    /// Logs the start of a request, and returns its number.
     pub(super) fn begin(&mut self, seen: LoggedRequest) -> usize {
         self.seen.push(seen);
         self.now += 1;
@@ -87,7 +87,7 @@ impl RequestLog {
         }
     }
 
-    /// Its answer was sent to the end, or its connection broke.
+    /// Records that a response was sent completely, or that its connection broke.
     pub(super) fn end(&mut self) {
         self.now -= 1;
     }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::request_log::{Kind, LoggedRequest};
 
-/// Something that is waited for until the test lets go.
+/// Blocks requests until the test releases it.
 #[derive(Clone, Debug)]
 pub struct Hold {
     released: Arc<watch::Sender<bool>>,
@@ -24,15 +24,12 @@ impl Default for Hold {
 }
 
 impl Hold {
-    /// Lets go, of those that come later too.
+    /// Releases all current and future requests.
     pub fn release(&self) {
         self.released.send_replace(true);
     }
 
-    /// Waits until so many requests are held.
-    ///
-    /// # Errors
-    /// They are not within `limit`.
+    /// Waits up to `limit` until `count` requests are blocked.
     pub async fn reached(&self, count: usize, limit: Duration) -> Result<()> {
         let until = Instant::now() + limit;
         loop {
@@ -56,33 +53,33 @@ impl Hold {
 /// The effect of a rule.
 #[derive(Clone, Debug)]
 pub enum Effect {
-    /// Answers with this status, and nothing that was asked for.
+    /// Responds with an error of this status instead of the content.
     Response(u16),
-    /// Adds a header to the answer, or puts it in the place of one.
+    /// Adds or replaces a response header.
     Header(&'static str, String),
-    /// Leaves a header of the answer out.
+    /// Removes a response header.
     Without(&'static str),
     /// Redirects (307): `{path}` stands for path and query.
     Redirect(String),
-    /// Answers after so long.
+    /// Delays the response by this duration.
     Late(Duration),
-    /// Answers when released.
+    /// Responds only once released.
     Silent(Hold),
-    /// Sends so many bytes of the body; the rest when released.
+    /// Sends this many bytes of the body, and the rest once released.
     Half(u64, Hold),
-    /// Breaks the connection after so many bytes of the body.
+    /// Breaks the connection after this many bytes of the body.
     Truncate(u64),
-    /// Flips the bits of every byte from this one on.
+    /// Inverts every byte from this offset on.
     Wrong(u64),
     /// Waits this long before each 64 KiB.
     Slow(Duration),
-    /// Sends the whole, whatever range is asked for.
+    /// Ignores `Range` and sends the whole blob.
     NoRange,
     /// Omits this entry from the catalog or a tag list.
     Omit(String),
 }
 
-/// What is done to which requests.
+/// An effect, and the requests that it applies to.
 #[derive(Clone, Debug)]
 pub struct Rule {
     method: Option<&'static str>,
@@ -93,7 +90,7 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Does this to every request.
+    /// Creates a rule that applies an effect to every request.
     pub fn new(twist: Effect) -> Self {
         Rule {
             method: None,
@@ -104,31 +101,31 @@ impl Rule {
         }
     }
 
-    /// To those with this method alone.
+    /// Restricts the rule to this method.
     pub fn method(mut self, method: &'static str) -> Self {
         self.method = Some(method);
         self
     }
 
-    /// To those of this kind alone.
+    /// Restricts the rule to this kind of request.
     pub fn kind(mut self, kind: Kind) -> Self {
         self.kind = Some(kind);
         self
     }
 
-    /// To those whose path and query contain this alone.
+    /// Restricts the rule to requests whose path and query contain `part`.
     pub fn path(mut self, part: impl Into<String>) -> Self {
         self.part = part.into();
         self
     }
 
-    /// To the first so many that match.
+    /// Restricts the rule to the first `times` matching requests.
     pub fn times(self, times: u64) -> Self {
         self.left.store(times, Ordering::Relaxed);
         self
     }
 
-    /// Whether it is done to this one; each time counts.
+    /// Whether the rule applies to this request. A match uses up one of its remaining applications.
     pub(super) fn takes(&self, seen: &LoggedRequest) -> bool {
         let fits = self.method.is_none_or(|method| seen.method == method)
             && self.kind.is_none_or(|kind| seen.kind == kind)

@@ -47,11 +47,11 @@ async fn connection(stream: TcpStream, shared: Arc<Shared>) {
         let shared = Arc::clone(&shared);
         async move { Ok::<_, Infallible>(answer(request, shared).await) }
     });
-    // How a connection ends is the client's business, or what a rule asked for.
+    // Ignore connection errors, which the client or a rule causes.
     let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
 }
 
-/// A path below `/v2/`, read from its end.
+/// Splits a path into its kind, repository and reference, parsing from the end.
 pub(crate) fn parts(path: &str) -> (Kind, &str, &str) {
     let Some(below) = path.strip_prefix("/v2/") else {
         return (if path == Guard::REALM { Kind::Token } else { Kind::Other }, "", "");
@@ -75,7 +75,7 @@ pub(crate) fn parts(path: &str) -> (Kind, &str, &str) {
     }
 }
 
-/// Ends the request's line in the book, however its answer ends.
+/// Marks the request as finished in the request log, however its response ends.
 struct Answering(Arc<Shared>);
 
 impl Drop for Answering {
@@ -146,7 +146,7 @@ fn omit(reply: Reply, entry: &str) -> Reply {
     Reply::json(reply.status, &fields.into())
 }
 
-/// What a rule answers in the place of the registry.
+/// Returns the response of the first effect that replaces the registry's own.
 fn told(seen: &LoggedRequest, twists: &[Effect]) -> Option<Reply> {
     twists.iter().find_map(|twist| match twist {
         Effect::Response(status) => Some(Reply::error(*status, "UNKNOWN")),
@@ -158,7 +158,7 @@ fn told(seen: &LoggedRequest, twists: &[Effect]) -> Option<Reply> {
     })
 }
 
-/// What an honest registry answers.
+/// Returns the response of a conforming registry.
 fn reply(seen: &LoggedRequest, shared: &Shared, twists: &[Effect]) -> Reply {
     let url = Url::parse("http://upstream").and_then(|base| base.join(&seen.target)).expect("a target");
     let query =
@@ -225,7 +225,7 @@ fn reply(seen: &LoggedRequest, shared: &Shared, twists: &[Effect]) -> Reply {
     }
 }
 
-/// A blob, or the range of it that was asked for: one, from a byte on or between two.
+/// Returns a blob or the requested range of it. Supports a single range, `N-` or `N-M`.
 fn blob(object: Object, seen: &LoggedRequest, twists: &[Effect]) -> Reply {
     let size = object.len();
     let mut reply = Reply::of(StatusCode::OK, "application/octet-stream", object);
@@ -243,14 +243,15 @@ fn blob(object: Object, seen: &LoggedRequest, twists: &[Effect]) -> Reply {
     reply.with(CONTENT_RANGE, &format!("bytes {from}-{}/{size}", end - 1))
 }
 
-/// Where in a body something is done.
+/// An interruption of a body.
 #[derive(Clone)]
 enum Stop {
     Until(Hold),
     Break,
 }
 
-/// The bytes of the range, with what is done to them. What rules say counts from the start of this body.
+/// Streams the range with the effects applied. Offsets of stalls and truncations are relative to this body, and that of
+/// [`Effect::Wrong`] to the whole object.
 fn body(object: Object, range: Range<u64>, twists: Vec<Effect>, answering: Answering) -> Body {
     let stops: Vec<(u64, Stop)> = twists
         .iter()
@@ -264,7 +265,7 @@ fn body(object: Object, range: Range<u64>, twists: Vec<Effect>, answering: Answe
         twists.iter().find_map(|twist| if let Effect::Wrong(from) = twist { Some(*from) } else { None });
     let slow =
         twists.iter().find_map(|twist| if let Effect::Slow(time) = twist { Some(*time) } else { None });
-    // Pieces end where something is done.
+    // Split the chunks at the offsets of interruptions.
     let mut pieces: Vec<Range<u64>> = Vec::new();
     let (mut at, len) = (0, range.end - range.start);
     while at < len {
@@ -282,7 +283,7 @@ fn body(object: Object, range: Range<u64>, twists: Vec<Effect>, answering: Answe
                 match stops.remove(index).1 {
                     Stop::Until(hold) => hold.wait().await,
                     Stop::Break => {
-                        // What was written before is on its way first.
+                        // Let the earlier bytes be sent first.
                         tokio::time::sleep(Duration::from_millis(50)).await;
                         return Some((Err(io::Error::other("as the test wants it")), None));
                     }

@@ -24,7 +24,7 @@ fn blob(kind: Effect) -> Rule {
     Rule::new(kind).kind(Kind::Blob)
 }
 
-/// What clients see of a registry: statuses, headers, bytes.
+/// Records what a client sees of a registry: statuses, headers and bodies.
 async fn look(client: &Client, image: &Image) -> Vec<String> {
     let layer = image.blobs[1].0;
     let mut seen = Vec::new();

@@ -16,7 +16,8 @@ use crate::release::testbed::{KEPT, Testbed};
 use crate::wait::until_ok;
 
 impl PlannedFault<'_> {
-    /// Two blobs of which a node that stays has a copy too. One is read at once; the other waits for whoever comes.
+    /// Corrupts two blobs that also have a replica on a surviving node. One is read immediately; the other is left for
+    /// a later read or scrub to find.
     pub(super) async fn damage_blobs(&mut self) -> Result<Struck> {
         let (testbed, node) = (&*self.testbed, &self.testbed.cluster.nodes[self.node]);
         let are_fit = async || {
@@ -59,7 +60,7 @@ impl PlannedFault<'_> {
         found.map(|()| (hold, Some(format!("the file is in quarantine after {how:?}"))))
     }
 
-    /// The node is stopped, so that its state is in the file, and a manifest has another bit when it starts again.
+    /// Stops the node so that its metadata store is flushed, flips a bit of a manifest in it, and restarts the node.
     pub(super) async fn damage_state(&mut self) -> Result<Struck> {
         let (testbed, node) = (&mut *self.testbed, self.node);
         member::stop(testbed, node)?;
@@ -67,7 +68,7 @@ impl PlannedFault<'_> {
         let dir = testbed.node(node).data_dir.join("raft/state");
         let file = dir.join(std::fs::read_to_string(dir.join("CURRENT"))?.trim());
         flip_each(&file, &manifest, self.rng.random_range(0..manifest.len()))?;
-        // As the manual has it, for a node that is to fetch its state once more.
+        // The manual's procedure for letting a node fetch its metadata again.
         let fetched = fetched(testbed.node(node));
         if fetched.exists() {
             std::fs::remove_file(&fetched)?;
@@ -90,7 +91,7 @@ impl PlannedFault<'_> {
     }
 }
 
-/// Whether `node` has the blob, and another that stays. With four copies, any of them may go at any moment.
+/// Whether `node` and a surviving node store the blob. With four replicas, any of them may be deleted at any time.
 fn is_fit(testbed: &Testbed, node: usize, doomed: &[usize], digest: &Digest) -> bool {
     let has = |other: &usize| {
         !testbed.machines[*other].is_leaving && testbed.cluster.nodes[*other].file_of(digest).exists()
@@ -101,7 +102,7 @@ fn is_fit(testbed: &Testbed, node: usize, doomed: &[usize], digest: &Digest) -> 
         && holders.iter().any(|other| *other != node && !doomed.contains(other))
 }
 
-/// Flips a bit of the byte at `offset` in `bytes`, wherever the file has them: old pages have copies.
+/// Flips a bit at `offset` in every occurrence of `bytes` in the file, because old pages contain copies.
 fn flip_each(file: &Path, bytes: &[u8], offset: usize) -> Result<()> {
     let all = std::fs::read(file)?;
     let places: Vec<usize> =
@@ -110,12 +111,12 @@ fn flip_each(file: &Path, bytes: &[u8], offset: usize) -> Result<()> {
     places.into_iter().try_for_each(|at| damage(file, Corruption::Flip((at + offset) as u64)))
 }
 
-/// The file that says that the state was fetched anew.
+/// Returns the marker file that records that the metadata store was fetched again.
 pub(super) fn fetched(node: &Node) -> PathBuf {
     node.data_dir.join("raft/state-fetched")
 }
 
-/// Whether the file is there with other bytes.
+/// Whether the file exists and differs from `right`.
 pub(in crate::release) fn differs(file: &Path, right: Content) -> bool {
     std::fs::read(file).is_ok_and(|bytes| Digest::sha256(&bytes) != right.digest())
 }

@@ -20,14 +20,14 @@ use crate::strace::Strace;
 use crate::wait::until_ok;
 
 impl PlannedFault<'_> {
-    /// Half of the time nothing at all is left, otherwise less than the node keeps free.
+    /// Uses up space or inodes: half of the time completely, otherwise to below the node's reserve.
     pub(super) async fn fill(&mut self, class: Class) -> Result<Struck> {
         let (dir, leaves_some) =
             (self.testbed.node(self.node).data_dir.join(FILLER), self.rng.random::<bool>());
         fs::create_dir(&dir)?;
         let machine = &mut self.testbed.machines[self.node];
         machine.filler = Some(class);
-        // The node may free some meanwhile.
+        // Fill on every attempt, because the node may free some space in the meantime.
         let refused = until_ok("a push is answered 507", EFFECT, async || {
             match class {
                 Class::DiskFull => use_bytes(&dir, if leaves_some { 4 << 20 } else { 0 })?,
@@ -127,7 +127,7 @@ impl PlannedFault<'_> {
         self.testbed.cluster.root().join(format!("{name}.strace"))
     }
 
-    /// Gives the node something to write until it ends.
+    /// Makes the node write until it exits, and checks that the exit code is 1.
     async fn ends_with_1(&mut self) -> Result<()> {
         let (testbed, node) = (&mut *self.testbed, self.node);
         until_ok("the node ends", EFFECT, async || {
@@ -142,7 +142,7 @@ impl PlannedFault<'_> {
     }
 }
 
-/// Pushes a blob that nothing will refer to.
+/// Pushes an unreferenced blob.
 async fn poke(node: &Client) -> Result<Response, Unknown> {
     let content = Content::random(20_000);
     node.push_blob("poked", content, &content.digest()).await
@@ -187,14 +187,14 @@ fn use_inodes(dir: &Path, leave: u64) -> Result<()> {
     Ok(())
 }
 
-/// Whether the disk has less room than the node keeps free.
+/// Whether the free space or the free inodes are below the node's reserve.
 pub(super) fn is_exhausted(node: &Node) -> bool {
     statvfs(&node.data_dir).is_ok_and(|stat| stat.f_favail < 128 || stat.f_bavail * stat.f_frsize < 8 << 20)
 }
 
 pub(super) fn free_space(testbed: &mut Testbed, node: usize) -> Result<()> {
     testbed.mount(node)?;
-    // A loss of power may have taken it.
+    // A power loss may have removed it.
     let filler = Some(testbed.node(node).data_dir.join(FILLER)).filter(|dir| dir.exists());
     testbed.machines[node].filler = None;
     Ok(filler.into_iter().try_for_each(fs::remove_dir_all)?)

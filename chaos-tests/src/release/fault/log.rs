@@ -18,8 +18,8 @@ use crate::release::WAIT_LIMIT;
 use crate::release::testbed::{CorruptLog, KEPT, Reaction, Remedy};
 use crate::wait::until_ok;
 
-/// The format of `log.wal`: after the first page, each record starts a page with its turn (8 bytes) and length (4 bytes),
-/// and ends with a CRC.
+/// The format of `log.wal`: after the first page, each record starts a page with its turn (8 bytes) and length (4
+/// bytes), and ends with a CRC.
 const PAGE: usize = 4096;
 const HEADER: usize = 12;
 const CRC: usize = 8;

@@ -28,7 +28,7 @@ impl PlannedFault<'_> {
         Ok((Hold::Draining, None))
     }
 
-    /// The member is dead by then, or learns of it while it runs.
+    /// Removes the member, either after killing it or while it runs.
     pub(super) async fn remove(&mut self) -> Result<Struck> {
         self.testbed.machines[self.node].is_leaving = true;
         if self.rng.random() {
@@ -50,7 +50,7 @@ impl PlannedFault<'_> {
     }
 }
 
-/// SIGTERM, and SIGKILL after two seconds: without a quorum a node tries for ten to hand over.
+/// Sends SIGTERM, then SIGKILL after 2 s. Without a quorum, a node would try to hand over for 10 s.
 pub(super) fn stop_soon(testbed: &mut Testbed, node: usize) {
     testbed.node(node).signal(Signal::TERM);
     if testbed.node(node).wait(Duration::from_secs(2)).is_err() {
@@ -58,7 +58,7 @@ pub(super) fn stop_soon(testbed: &mut Testbed, node: usize) {
     }
 }
 
-/// SIGTERM, and waits for the end.
+/// Sends SIGTERM and waits for a clean exit.
 pub(super) fn stop(testbed: &mut Testbed, node: usize) -> Result<()> {
     ensure!(testbed.runs(node), "the node does not run");
     testbed.node(node).signal(Signal::TERM);
@@ -77,7 +77,7 @@ pub(super) async fn partitions_move(testbed: &mut Testbed) -> bool {
     false
 }
 
-/// What the status `after` the round has of a change.
+/// Derives the evidence of a membership change from the status `before` and `after` the round.
 pub(super) fn evidence(
     class: Class,
     node: usize,

@@ -16,14 +16,14 @@ use crate::wait::until_ok;
 impl PlannedFault<'_> {
     pub(super) async fn hinder(&mut self, class: Class) -> Result<Struck> {
         let awake = self.testbed.awake();
-        // The node may have been struck by now, and a link to a dead node carries nothing.
+        // Another fault may have hit the node by now, and a link to a dead node carries no traffic.
         let is_sound = |node: &usize| self.testbed.members.contains_key(node) && !self.doomed.contains(node);
         let mut nodes: Vec<usize> = (0..self.testbed.machines.len()).collect();
         nodes.shuffle(self.rng);
         nodes.sort_by_key(|node| (!awake.contains(node), !is_sound(node), *node != self.node));
         self.node = nodes.remove(0);
         let node = self.node;
-        // Half of the cuts leave some nodes that reach both sides. With too few nodes left, all are needed.
+        // Half of the partitions are partial, so some nodes reach both sides. With too few nodes left, cut all links.
         if class != Class::SlowLink && awake.len() > 3 && self.rng.random() {
             nodes.truncate(self.rng.random_range(2..awake.len() - 1));
         }
@@ -54,7 +54,7 @@ impl PlannedFault<'_> {
     }
 }
 
-/// What was held arrives now.
+/// Restores the links, which delivers the stalled bytes.
 pub(super) fn mend(testbed: &Testbed, links: &[(usize, usize)]) {
     links.iter().for_each(|link| testbed.links[link].release());
 }

@@ -36,7 +36,7 @@ impl PlannedFault<'_> {
         self.cut_power(running)
     }
 
-    /// All disks first and then the processes, so that nothing is written in between.
+    /// Cuts all disks before killing any process, so that nothing is written in between.
     pub(super) fn cut_power(&mut self, nodes: Vec<usize>) -> Result<Struck> {
         let testbed = &mut *self.testbed;
         ensure!(!nodes.is_empty(), "no node runs");
@@ -58,11 +58,11 @@ impl PlannedFault<'_> {
         Ok((Hold::Dead(nodes), Some(evidence)))
     }
 
-    /// By less than the day for which the nodes' certificates are valid before they are made.
+    /// Shifts the clock by less than a day, which is how far the nodes' certificates are backdated.
     pub(super) async fn move_clock(&mut self) -> Result<Struck> {
         let hours = *[-11, -1, 1, 11].choose(self.rng).expect("there are some");
         clock::set(&self.testbed.machines[self.node].clock, hours)?;
-        // The `Date` of its replies would not tell: that never goes back.
+        // The `Date` header cannot show this, because it never goes backwards.
         until_ok("the node logs another time", EFFECT, async || {
             let off = clock::read(self.testbed.node(self.node))?;
             ensure!(off == hours, "it is off by {off} h");

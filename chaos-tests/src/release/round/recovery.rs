@@ -28,10 +28,11 @@ const INCOMPLETE: i32 = 4;
 const WATCH: Duration = Duration::from_secs(6);
 
 impl Round<'_> {
-    /// While one member is down, a node joins and another is removed. Then all are lost but the stale member and the new one.
+    /// While one member is down, a node joins and another is removed. Then all are lost but the stale member and the
+    /// new one.
     ///
-    /// The new member has every acknowledged change, and the lost nodes come back with their disks when the cluster heals.
-    /// So nothing acknowledged may be missing in the end.
+    /// The new member has every acknowledged change, and the lost nodes come back with their disks when the cluster
+    /// heals, so no acknowledged content may be missing in the end.
     pub(super) async fn recovery(&mut self, others: &[Class]) -> Result<()> {
         let mut members: Vec<usize> = self.testbed.members.keys().copied().collect();
         let newcomer = (0..MACHINES).find(|node| !members.contains(node)).context("a spare node")?;
@@ -127,7 +128,8 @@ impl Round<'_> {
         self.check_after_mistake(node).await
     }
 
-    /// What was pushed before the cut is served, garbage collection runs, and the status never turns healthy.
+    /// Checks that content from before the partition is served, garbage collection runs, and the status stays
+    /// unhealthy.
     async fn check_after_mistake(&mut self, node: usize) -> Result<()> {
         let blobs = self.testbed.layers.blobs.iter().map(|(digest, _)| Acked::Blob(KEPT.to_owned(), *digest));
         let (blobs, nodes) = (blobs.collect::<Vec<_>>(), self.testbed.clients());
@@ -220,7 +222,7 @@ impl Round<'_> {
         Ok(status["cluster_id"].clone())
     }
 
-    /// Pushes an image that is expected from then on.
+    /// Pushes an image and adds it to the inventory, so that it is expected from then on.
     async fn push_to_shelf(&self, node: usize) -> Result<Item> {
         let image = Image::random(&[30_000]);
         let item = Item { tag: image.digest.hex()[..16].to_owned(), image, state: State::Present };

@@ -16,14 +16,14 @@ use crate::release::roles::{Nodes, Roles};
 use crate::release::{Class, WAIT_LIMIT};
 use crate::wait::until_ok;
 
-/// Many, since at times most of them wait for a node that does not answer.
+/// The number of clients. It is high, because at times most of them wait for an unresponsive node.
 const CLIENTS: usize = 12;
-/// Of each client after each operation, so that the nodes have most of a small machine.
+/// Each client's pause after an operation, which leaves most of a small machine's CPU to the nodes.
 const PAUSE: Duration = Duration::from_millis(400);
-/// The next step comes when so many writes were acknowledged, or after this time if the faults allow none;
-/// after half of it when they are being lifted.
+/// The next step starts after this many acknowledged writes, or after this time if the faults block writes. The time is
+/// halved while faults are being removed.
 const STEP: (usize, Duration) = (3, Duration::from_millis(2400));
-/// All faults are in force together for a time in this range, in ms: longer than an election takes.
+/// How long all faults are active together, in milliseconds. This is longer than an election.
 const PEAK: std::ops::Range<u64> = 1500..3000;
 
 impl Round<'_> {
@@ -40,13 +40,13 @@ impl Round<'_> {
         let (_churn, load) = (self.start_churn(&asked), self.start_load(&asked).await?);
         let shared = &*load.shared;
 
-        // Each chore begins before one of the steps, which are as many liftings as strikes and one at the end.
+        // Each maintenance task starts before a random step: an injection, a removal, or the end.
         let steps = roles.later.len() + classes.len();
         let due = [(); 3].map(|()| self.rng.random_range(0..=steps));
         for (step, (class, node)) in roles.later.iter().enumerate() {
             self.start_maintenance(due.map(|due| due == step), &roles, shared);
             self.strike(*class, *node, &roles.doomed).await;
-            // What goes on by itself is to be met by the next fault while it does.
+            // Inject the next fault without delay, while an asynchronous change is still in progress.
             if !class.ends_member() && !matches!(class, Class::Join | Class::Upgrade) {
                 self.let_clients_work(shared).await;
             }
@@ -84,7 +84,7 @@ impl Round<'_> {
         Ok(load)
     }
 
-    /// Starts the clients that push and delete on the shelf. They run until the result is dropped.
+    /// Starts the clients that push and delete the inventory's images. They run until the result is dropped.
     pub(super) fn start_churn(&self, nodes: &[usize]) -> JoinSet<()> {
         let admins = self.clients(nodes).into_iter().map(|node| node.authorized(&self.testbed.authorization));
         let admins: Vec<Client> = admins.collect();
@@ -94,7 +94,7 @@ impl Round<'_> {
             .collect()
     }
 
-    /// The faults of the round that are still in force.
+    /// Returns the indices of the round's faults that are still active.
     pub(super) async fn in_force(&mut self) -> Vec<usize> {
         let mut met = Vec::new();
         for (at, earlier) in self.struck.iter().enumerate() {
@@ -103,7 +103,7 @@ impl Round<'_> {
         met
     }
 
-    /// Lifts a fault, and returns whether the harness had anything to do for that.
+    /// Removes a fault, and returns whether the harness had anything to undo.
     pub(super) fn lift(&mut self, at: usize) -> Result<bool> {
         self.record(&self.struck[at], "end of ");
         self.struck[at].lifted = Some(self.load.acked().len());
@@ -130,7 +130,7 @@ impl Round<'_> {
         }
     }
 
-    /// Adds a fault that began to strike at `began`.
+    /// Records a fault whose injection started at `began`.
     pub(super) fn add(&mut self, struck: Struck, began: Instant) {
         let Struck { fault, .. } = &struck;
         let evidence = fault.evidence.as_deref().unwrap_or("begun");
@@ -153,7 +153,7 @@ impl Round<'_> {
     fn start_maintenance(&mut self, [reclaim, scrub, backup]: [bool; 3], roles: &Roles, load: &Shared) {
         let mut awake = self.testbed.awake();
         awake.retain(|node| self.testbed.members.contains_key(node));
-        // Through a node that is spared, if there is one.
+        // Prefer a node that no fault takes down.
         awake.shuffle(&mut self.rng);
         awake.sort_by_key(|node| {
             roles.doomed.contains(node)

@@ -18,9 +18,9 @@ use crate::release::{Class, WAIT_LIMIT, clock};
 use crate::wait::until_ok;
 
 const DISK: u64 = 256 << 20;
-/// A client gives up after so long, or all of them would soon wait for a node that is paused.
+/// The clients' request timeout. If it were longer, all of them would soon be blocked on a paused node.
 const REQUEST: Duration = Duration::from_millis(2500);
-/// What takes hours and days by default happens within a round, and the log is cut every few rounds.
+/// Shortens intervals of hours and days to fit into a round, and compacts the log every few rounds.
 const CONFIG: &str = r#"
 raft.log_limit = "1MiB"
 repair.grace = "10s"
@@ -52,7 +52,7 @@ impl Setup {
 }
 
 impl Testbed {
-    /// A settled cluster.
+    /// Bootstraps a cluster and waits until it has settled.
     pub(in crate::release) async fn found(setup: Setup) -> Result<Testbed> {
         let config = [CONFIG, if setup == Setup::DefaultGrace { "" } else { SHORT_GRACE }].concat();
         let (mut cluster, namespace) =
@@ -143,7 +143,7 @@ impl Testbed {
         let client = &self.cluster.nodes[node].client().within(WAIT_LIMIT / 4);
         until_ok("a push is accepted", WAIT_LIMIT, async || {
             let blobs = image.blobs.iter().map(|(digest, content)| client.push_blob(repo, *content, digest));
-            // If one of them was not taken, the manifest is not either.
+            // Ignore errors here: if a blob is missing, the manifest is rejected.
             join_all(blobs).await;
             let response = client.put_manifest(repo, tag, MANIFEST, image.manifest.clone()).await?;
             ensure!(response.status == 201, "{response}");
