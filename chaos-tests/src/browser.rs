@@ -44,7 +44,7 @@ impl Browser {
             return Ok(None);
         }
         let browser = Browser(Driver::start().await?);
-        browser.look(Viewport::WIDE).await?;
+        browser.set_viewport(Viewport::WIDE).await?;
         Ok(Some(browser))
     }
 
@@ -217,7 +217,7 @@ impl Browser {
     pub async fn new_tab(&self) -> Result<Tab> {
         let tab = Tab(self.0.post("window/new", json!({ "type": "tab" })).await?["handle"].take());
         self.switch_to(&tab).await?;
-        self.look(Viewport::WIDE).await?;
+        self.set_viewport(Viewport::WIDE).await?;
         Ok(tab)
     }
 

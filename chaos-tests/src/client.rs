@@ -129,7 +129,7 @@ impl Client {
     }
 
     /// Sets the request timeout.
-    pub fn within(mut self, limit: Duration) -> Self {
+    pub fn with_timeout(mut self, limit: Duration) -> Self {
         self.http = http(limit);
         self
     }

@@ -240,7 +240,7 @@ impl Cluster {
         let until = tokio::time::Instant::now() + limit;
         loop {
             for client in self.clients() {
-                let client = client.within(Duration::from_secs(2));
+                let client = client.with_timeout(Duration::from_secs(2));
                 let Ok(status) = self.admin.status(&client).await else { continue };
                 let leader = status["leader"].as_str().map(str::to_owned);
                 let index = leader.and_then(|name| self.nodes.iter().position(|node| node.name == name));

@@ -55,7 +55,7 @@ impl MountNamespace {
     }
 
     /// Translates `path` in the namespace to a path that the harness can open.
-    pub fn seen(&self, path: &Path) -> PathBuf {
+    pub fn host_path(&self, path: &Path) -> PathBuf {
         PathBuf::from(format!("/proc/{}/root{}", self.pid(), path.display()))
     }
 
@@ -117,7 +117,7 @@ impl Disk {
         if !made.status.success() {
             bail!("mkfs.ext4 fails: {}", String::from_utf8_lossy(&made.stderr));
         }
-        std::fs::create_dir_all(namespace.seen(at))?;
+        std::fs::create_dir_all(namespace.host_path(at))?;
         let disk = Disk { image: image.to_owned(), mounted: at.to_owned() };
         disk.mount(namespace)?;
         Ok(disk)
@@ -145,7 +145,7 @@ impl Disk {
     /// Simulates a power loss: further writes fail, and unsynced data is lost.
     pub fn cut(&self, namespace: &MountNamespace) -> Result<()> {
         self.check_mounted(namespace)?;
-        shutdown::cut(&namespace.seen(&self.mounted)).context("cut the power")
+        shutdown::cut(&namespace.host_path(&self.mounted)).context("cut the power")
     }
 
     /// Makes the file system read-only while in use, as ext4 does after an error. It recovers when mounted again.
@@ -166,7 +166,8 @@ impl Disk {
 
     /// Without the mount, a fault would hit the file system that contains the mount point, usually the root.
     fn check_mounted(&self, namespace: &MountNamespace) -> Result<()> {
-        let device = rustix::fs::stat(namespace.seen(&self.mounted)).context("find the mount point")?.st_dev;
+        let device =
+            rustix::fs::stat(namespace.host_path(&self.mounted)).context("find the mount point")?.st_dev;
         let backing_file = format!("/sys/dev/block/{}:{}/loop/backing_file", major(device), minor(device));
         let image = std::fs::read_to_string(backing_file).unwrap_or_default();
         ensure!(

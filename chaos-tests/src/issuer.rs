@@ -22,7 +22,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
 
 pub use key::{Algorithm, Key, encode};
-pub use people::{CLIENT_SECRET, People};
+pub use people::{Accounts, CLIENT_SECRET};
 pub use user_agent::UserAgent;
 
 /// The default `aud` of tokens.
@@ -34,13 +34,13 @@ pub const SUBJECT: &str = "repo:acme/app:ref:refs/heads/main";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Behaviour {
     /// It responds normally.
-    Well,
+    Normal,
     /// It closes every connection immediately, but keeps its port.
     Down,
     /// It accepts connections and never responds.
-    Silent,
+    Unresponsive,
     /// It processes each request immediately, but responds only after this delay.
-    Late(Duration),
+    Delayed(Duration),
     /// It responds with 200 and an HTML login page, like a captive proxy.
     Html,
 }
@@ -59,8 +59,8 @@ struct State {
     behaviour: Behaviour,
     requests: usize,
     key_requests: usize,
-    people: People,
-    /// The connections accepted during [`Behaviour::Silent`].
+    people: Accounts,
+    /// The connections accepted during [`Behaviour::Unresponsive`].
     unanswered: Vec<TcpStream>,
 }
 
@@ -75,7 +75,7 @@ impl Issuer {
         let listener = TcpListener::bind("127.0.0.1:0").await.context("listen")?;
         let url = format!("http://{}", listener.local_addr()?);
         let keys = vec![Arc::new(Key::new(algorithm)?)];
-        let (behaviour, people) = (Behaviour::Well, People::default());
+        let (behaviour, people) = (Behaviour::Normal, Accounts::default());
         let state = Arc::new(Mutex::new(State {
             keys,
             behaviour,
@@ -139,16 +139,16 @@ impl Issuer {
     }
 
     /// Reads or changes the provider's users and quirks.
-    pub fn people<T>(&self, change: impl FnOnce(&mut People) -> T) -> T {
+    pub fn people<T>(&self, change: impl FnOnce(&mut Accounts) -> T) -> T {
         change(&mut lock(&self.state).people)
     }
 
     /// Sets the behaviour for new connections.
-    pub fn behave(&self, behaviour: Behaviour) {
+    pub fn set_behaviour(&self, behaviour: Behaviour) {
         lock(&self.state).behaviour = behaviour;
     }
 
-    /// Closes the connections accepted during [`Behaviour::Silent`], as a restart does.
+    /// Closes the connections accepted during [`Behaviour::Unresponsive`], as a restart does.
     pub fn close_connections(&self) {
         lock(&self.state).unanswered.clear();
     }
@@ -217,8 +217,8 @@ async fn serve(listener: TcpListener, url: String, state: Arc<Mutex<State>>) {
         let behaviour = lock(&state).behaviour;
         match behaviour {
             Behaviour::Down => drop(stream),
-            Behaviour::Silent => lock(&state).unanswered.push(stream),
-            Behaviour::Well | Behaviour::Html | Behaviour::Late(_) => {
+            Behaviour::Unresponsive => lock(&state).unanswered.push(stream),
+            Behaviour::Normal | Behaviour::Html | Behaviour::Delayed(_) => {
                 let (url, state) = (url.clone(), state.clone());
                 let service = service_fn(move |request: Request<Incoming>| {
                     let (url, state) = (url.clone(), state.clone());
@@ -228,7 +228,7 @@ async fn serve(listener: TcpListener, url: String, state: Arc<Mutex<State>>) {
                             reqwest::Response::from(Response::new(reqwest::Body::wrap(body))).text().await;
                         let response =
                             lock(&state).answer(&url, &Request::from_parts(head, body.unwrap_or_default()));
-                        if let Behaviour::Late(delay) = behaviour {
+                        if let Behaviour::Delayed(delay) = behaviour {
                             tokio::time::sleep(delay).await;
                         }
                         Ok::<_, Infallible>(response)

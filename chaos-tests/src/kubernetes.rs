@@ -25,15 +25,15 @@ pub use api::{Api, Pod};
 pub use app::App;
 pub use e2e::e2e;
 pub use release::Release;
-pub use reviews::{Reviewed, Reviews};
-pub use slow::{Slow, SlowLayers};
-pub use users::Users;
+pub use reviews::{ReviewResults, Reviews};
+pub use slow::{SlowLayers, TransferResults};
+pub use users::Workloads;
 
 use crate::tool::Tool;
 use crate::wait::until;
 
 /// The address of the control plane and of servers that a test starts, as seen from Kubernetes nodes and Pods.
-pub const OUTSIDE: &str = "172.30.0.10";
+pub const CONTROL_PLANE_IP: &str = "172.30.0.10";
 
 /// The Kubernetes cluster of an end-to-end test, accessed from its network.
 #[derive(Clone, Debug)]
@@ -90,7 +90,7 @@ impl Kubernetes {
     }
 
     /// Runs `machine.sh` commands on a Kubernetes node, for example `machine("node-2", "stop wipe start")`.
-    pub async fn machine(&self, name: &str, commands: &str) -> Result<()> {
+    pub async fn control_node(&self, name: &str, commands: &str) -> Result<()> {
         self.log_step(format_args!("{name}: {commands}"));
         let machine = self.dir.join(name).display().to_string();
         let words: Vec<&str> = std::iter::once(machine.as_str()).chain(commands.split(' ')).collect();
@@ -98,7 +98,7 @@ impl Kubernetes {
     }
 
     /// Returns the names of all Kubernetes nodes created so far, including stopped ones.
-    pub fn machines(&self) -> Result<Vec<String>> {
+    pub fn node_names(&self) -> Result<Vec<String>> {
         let names = std::fs::read_dir(&self.dir)?.flatten().map(|entry| entry.file_name().into_string());
         let mut names: Vec<_> = names.flatten().filter(|name| name.starts_with("node-")).collect();
         names.sort();
@@ -111,7 +111,7 @@ impl Kubernetes {
     }
 
     /// Runs a command on a Kubernetes node, or on the control plane if `machine` is empty. Returns its standard output.
-    pub async fn on(&self, machine: &str, words: &[&str]) -> Result<String> {
+    pub async fn exec_on(&self, machine: &str, words: &[&str]) -> Result<String> {
         let output = Command::new(self.dir.join(machine).join("in")).args(words).output().await?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         ensure!(
@@ -168,5 +168,5 @@ impl Kubernetes {
 /// Returns one of the cluster's tools, configured to bypass proxies.
 fn tool(name: &str, scratch: &Path) -> Result<Tool> {
     // Helm's default timeout is five minutes, but an upgrade with slow transfers may take longer.
-    Ok(Tool::new(name, scratch)?.env("NO_PROXY", "*").within(Duration::from_secs(2400)))
+    Ok(Tool::new(name, scratch)?.env("NO_PROXY", "*").with_timeout(Duration::from_secs(2400)))
 }

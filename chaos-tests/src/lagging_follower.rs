@@ -62,7 +62,7 @@ pub async fn until_compacted(cluster: &mut Cluster, away: usize) -> Result<()> {
 pub async fn agree(cluster: &Cluster, index: usize, back: usize, limit: Duration) -> Result<u64> {
     let until = Instant::now() + limit;
     let of = async |node: usize| -> Result<Value> {
-        let client: Client = cluster.nodes[node].client().within(Duration::from_secs(5));
+        let client: Client = cluster.nodes[node].client().with_timeout(Duration::from_secs(5));
         cluster.admin.status(&client).await
     };
     let target = of(index).await?["applied"].as_u64().context("applied")?;

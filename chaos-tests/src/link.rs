@@ -65,7 +65,7 @@ impl Link {
     }
 
     /// Returns how often a chunk was stalled or delayed.
-    pub fn hindered(&self) -> u64 {
+    pub fn stalls(&self) -> u64 {
         self.flow.hindered.load(Ordering::SeqCst)
     }
 

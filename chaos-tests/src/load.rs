@@ -66,7 +66,7 @@ impl Load {
     /// Starts `count` clients, spread over `nodes`, which may be down at times.
     pub fn start(count: usize, nodes: &[Client]) -> Self {
         let nodes: Vec<Client> =
-            nodes.iter().map(|node| node.clone().within(Duration::from_secs(20))).collect();
+            nodes.iter().map(|node| node.clone().with_timeout(Duration::from_secs(20))).collect();
         Load::paced(count, &nodes, Duration::ZERO)
     }
 

@@ -61,11 +61,11 @@ pub struct LoadBalancer {
 impl LoadBalancer {
     /// Starts forwarding requests to `nodes`, and logs them to the new file `log`.
     pub async fn start(nodes: &[Node], log: &Path) -> Result<Self> {
-        LoadBalancer::saying(HeaderMap::new(), nodes, log).await
+        LoadBalancer::with_headers(HeaderMap::new(), nodes, log).await
     }
 
     /// Like [`Self::start`], but adds `headers` to every request, as a TLS-terminating proxy does.
-    pub async fn saying(headers: HeaderMap, nodes: &[Node], log: &Path) -> Result<Self> {
+    pub async fn with_headers(headers: HeaderMap, nodes: &[Node], log: &Path) -> Result<Self> {
         ensure!(!nodes.is_empty(), "a front needs a node");
         let listener = TcpListener::bind("127.0.0.1:0").await.context("listen")?;
         let address = listener.local_addr()?.to_string();

@@ -38,11 +38,11 @@ impl Powered {
                 disks.push(Disk::new(&namespace, &image, size, &at)?);
             }
             node.command = [namespace.enter(), std::mem::take(&mut node.command)].concat();
-            node.data_dir = namespace.seen(&data_dir);
+            node.data_dir = namespace.host_path(&data_dir);
         }
         // Sync the empty directories, so that each disk starts out like a freshly formatted one.
         for disk in &disks {
-            sync(&namespace.seen(&disk.mounted))?;
+            sync(&namespace.host_path(&disk.mounted))?;
         }
         Ok(Powered { cluster, namespace, disks })
     }

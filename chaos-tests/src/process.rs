@@ -237,7 +237,7 @@ impl Node {
     }
 
     /// Resets [`Node::peak_memory`].
-    pub fn forget_peak_memory(&self) -> Result<()> {
+    pub fn reset_peak_memory(&self) -> Result<()> {
         let pid = self.pid().context("the node does not run")?;
         Ok(std::fs::write(format!("/proc/{pid}/clear_refs"), "5")?)
     }
@@ -272,7 +272,7 @@ impl Node {
     }
 
     /// Returns the hex digests of the files under `blobs/` in the data directory.
-    pub fn held(&self) -> Vec<String> {
+    pub fn stored_blobs(&self) -> Vec<String> {
         let mut found = Vec::new();
         for algorithm in entries(&self.data_dir.join("blobs")) {
             for prefix in entries(&algorithm) {

@@ -78,7 +78,7 @@ impl TestCluster {
 
     /// Returns the number of the image's blob files across all nodes.
     pub fn files(&self, image: &Image) -> usize {
-        let held = self.cluster.nodes.iter().flat_map(|node| node.held());
+        let held = self.cluster.nodes.iter().flat_map(|node| node.stored_blobs());
         held.filter(|file| image.blobs.iter().any(|(digest, _)| file.ends_with(&digest.hex()))).count()
     }
 

@@ -1,6 +1,6 @@
 //! Assertions about elapsed time, which a busy machine can fail.
 //!
-//! The default and system suites turn them off with `TROW_CHECK_TIMES=0`. The release suite checks them.
+//! Only the release suite checks them. The others turn them off with `TROW_CHECK_TIMES=0`.
 
 use std::time::Duration;
 

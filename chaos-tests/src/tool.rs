@@ -59,7 +59,7 @@ impl Tool {
     }
 
     /// Sets the timeout of each run.
-    pub fn within(mut self, limit: Duration) -> Self {
+    pub fn with_timeout(mut self, limit: Duration) -> Self {
         self.limit = limit;
         self
     }

@@ -38,7 +38,7 @@ pub async fn follow(page: &str, bash: &Tool) -> Result<()> {
             "fails" => bash.expect_failure(&[&format!("exec >&2\n{script}")]).await?,
             "background" => {
                 let (shell, log) =
-                    (bash.clone().within(Duration::from_secs(900)), format!("step-{number}.log"));
+                    (bash.clone().with_timeout(Duration::from_secs(900)), format!("step-{number}.log"));
                 let script = format!("exec >{log} 2>&1 {script}");
                 background.spawn(async move { shell.run(&[&script]).await });
                 let read = || std::fs::read_to_string(bash.home().join(&log)).unwrap_or_default();

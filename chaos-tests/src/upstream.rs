@@ -107,7 +107,7 @@ impl Upstream {
     pub fn add(&self, repo: &str, tag: &str, image: &Image) {
         let mut storage = lock(&self.shared.storage);
         for (digest, content) in &image.blobs {
-            storage.blob(repo, digest, Object::Made(*content));
+            storage.blob(repo, digest, Object::Generated(*content));
         }
         storage.manifest(repo, Some(tag), image.manifest.clone());
     }
@@ -115,7 +115,7 @@ impl Upstream {
     /// Adds a blob.
     pub fn add_blob(&self, repo: &str, content: Content) -> Digest {
         let digest = content.digest();
-        lock(&self.shared.storage).blob(repo, &digest, Object::Made(content));
+        lock(&self.shared.storage).blob(repo, &digest, Object::Generated(content));
         digest
     }
 
@@ -145,7 +145,7 @@ impl Upstream {
     }
 
     /// Removes all rules. Stalled bodies stay stalled until they are released.
-    pub fn behave(&self) {
+    pub fn clear_rules(&self) {
         lock(&self.shared.rules).clear();
     }
 
@@ -160,8 +160,8 @@ impl Upstream {
         *lock(&self.shared.dialect) = Some(dialect);
     }
 
-    /// Returns every request since the last [`Self::forget`], in order of arrival.
-    pub fn seen(&self) -> Vec<LoggedRequest> {
+    /// Returns every request since the last [`Self::clear_log`], in order of arrival.
+    pub fn requests(&self) -> Vec<LoggedRequest> {
         lock(&self.shared.log).seen.clone()
     }
 
@@ -182,8 +182,8 @@ impl Upstream {
     }
 
     /// Clears the request log and resets the peak concurrency.
-    pub fn forget(&self) {
-        lock(&self.shared.log).forget();
+    pub fn clear_log(&self) {
+        lock(&self.shared.log).clear_log();
     }
 }
 

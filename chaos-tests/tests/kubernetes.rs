@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::kubernetes::{App, Kubernetes, Release, Users, e2e};
+use chaos_tests::kubernetes::{App, Kubernetes, Release, Workloads, e2e};
 
 /// The mirror's Pods write into a folder of the machine, which the level `restricted` does not allow.
 const UPGRADE: &str =
@@ -30,7 +30,7 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     let app = App::new(&kubernetes, 1 << 20).await?;
     app.push(&trow, "app").await?;
 
-    let users = Users::begin(&trow).await?.with_reviews().await?;
+    let users = Workloads::begin(&trow).await?.with_reviews().await?;
     let why = kubernetes.expect_failure("run evil --image=evil:1").await?;
     ensure!(why.contains("denied by deny[0]"), "{why}");
     kubernetes.log_step(format_args!("a Pod is denied: {}", why.trim()));
@@ -44,12 +44,12 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     let before = trow.pods().await?;
     for nodes in [4, 3] {
         trow.kubectl(&format!("scale statefulset/trow --replicas={nodes}")).await?;
-        let took = trow.has(nodes, Duration::from_secs(120)).await?;
+        let took = trow.wait_for_members(nodes, Duration::from_secs(120)).await?;
         kubernetes.log_step(format_args!("{nodes} nodes after {took:.0?}; {}", users.summary()));
     }
     trow.expect_no_restarts(&before).await?;
     users.end().await?;
-    trow.settles(3, Duration::from_secs(60)).await?;
+    trow.wait_until_settled(3, Duration::from_secs(60)).await?;
 
     trow.uninstall().await?;
     kubernetes.run_app("after", "busybox:local", None).await.context("nobody is asked any more")?;

@@ -33,7 +33,7 @@ const FROM_ELSEWHERE: &str = "return performance.getEntriesByType('resource').ma
 
 impl Browser {
     /// Sets the viewport of the active tab.
-    pub async fn look(&self, look: Viewport) -> Result<()> {
+    pub async fn set_viewport(&self, look: Viewport) -> Result<()> {
         let screen = json!({ "width": look.width, "height": 800, "deviceScaleFactor": 1, "mobile": false });
         self.devtools("Emulation.setDeviceMetricsOverride", screen).await?;
         let scheme =
@@ -58,11 +58,11 @@ impl Browser {
             return { x: 0, y: 0, width: clientWidth, height: Math.min(Math.max(offsetHeight, 500), 4000), scale: 1 }";
         let file = target_dir().join("console").join(format!("{name}.png"));
         std::fs::create_dir_all(target_dir().join("console"))?;
-        self.picture(self.run(whole).await?, &file).await
+        self.screenshot_region(self.run(whole).await?, &file).await
     }
 
     /// Saves a screenshot of the region `clip`, which has `x`, `y`, `width`, `height` and `scale`.
-    pub async fn picture(&self, clip: Value, file: &Path) -> Result<()> {
+    pub async fn screenshot_region(&self, clip: Value, file: &Path) -> Result<()> {
         let wanted = json!({ "clip": clip, "captureBeyondViewport": true });
         let picture = self.devtools("Page.captureScreenshot", wanted).await?;
         Ok(std::fs::write(file, BASE64_STANDARD.decode(picture["data"].as_str().context("a picture")?)?)?)
@@ -76,16 +76,16 @@ impl Browser {
         let has_axe = self.load_axe().await?;
         for (width, size) in [(1360, "wide"), (390, "narrow")] {
             for (dark, scheme) in [(false, "light"), (true, "dark")] {
-                self.look(Viewport { width, dark }).await?;
+                self.set_viewport(Viewport { width, dark }).await?;
                 self.screenshot(&format!("{name}-{size}-{scheme}")).await?;
                 if has_axe {
                     self.finds_nothing(AXE, &format!("{name}, {size} and {scheme}: axe-core finds")).await?;
                 }
             }
         }
-        self.look(Viewport { width: 320, dark: false }).await?;
+        self.set_viewport(Viewport { width: 320, dark: false }).await?;
         self.finds_nothing(TOO_WIDE, &format!("{name}: wider than 320 pixels is")).await?;
-        self.look(Viewport::WIDE).await
+        self.set_viewport(Viewport::WIDE).await
     }
 
     async fn finds_nothing(&self, script: &str, what: &str) -> Result<()> {

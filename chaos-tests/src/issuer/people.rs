@@ -24,7 +24,7 @@ type OauthError = (u16, &'static str);
 
 /// The accounts and settings of the provider.
 #[derive(Default)]
-pub struct People {
+pub struct Accounts {
     /// The claims of each enabled account. An account is disabled by removing it.
     pub accounts: BTreeMap<String, Value>,
     /// The account that is logged in at the provider, unless a request has the parameter `account`.
@@ -49,7 +49,7 @@ pub struct People {
     tokens: HashMap<String, String>,
 }
 
-impl People {
+impl Accounts {
     /// Creates or replaces the account `name`, whose address is `<name>@example.com`.
     pub fn put(&mut self, name: &str, groups: &[&str]) {
         let (sub, email) = (format!("id-of-{name}"), format!("{name}@example.com"));

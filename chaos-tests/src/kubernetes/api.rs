@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use reqwest::Method;
 use serde_json::Value;
 
-use super::OUTSIDE;
+use super::CONTROL_PLANE_IP;
 
 /// A client with cluster administrator permissions.
 #[derive(Clone, Debug)]
@@ -68,7 +68,8 @@ impl Api {
 
     /// Sends a request, and returns the response's status and JSON body.
     pub async fn ask(&self, method: Method, path: &str, body: Option<&Value>) -> Result<(u16, Value)> {
-        let request = self.http.request(method, format!("https://{OUTSIDE}:6443{path}")).bearer_auth("admin");
+        let request =
+            self.http.request(method, format!("https://{CONTROL_PLANE_IP}:6443{path}")).bearer_auth("admin");
         let request = match body {
             Some(body) => request.json(body),
             None => request,

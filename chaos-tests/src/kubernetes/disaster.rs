@@ -30,7 +30,7 @@ impl Release {
     }
 
     /// Returns the IDs of the bootstrap members, from `birth` in the cluster's Secret.
-    pub async fn birth(&self) -> Result<Vec<String>> {
+    pub async fn bootstrap_members(&self) -> Result<Vec<String>> {
         let path = format!("/api/v1/namespaces/{0}/secrets/{0}-cluster", self.name);
         let secret = self.kubernetes().api.get(&path).await?;
         let birth = secret["data"]["birth"].as_str().context("the Secret has no birth")?;
@@ -38,15 +38,16 @@ impl Release {
     }
 
     /// Waits until `birth` differs from `before`, and lists only members of the current cluster.
-    pub async fn birth_is_replaced(&self, before: &[String]) -> Result<()> {
+    pub async fn wait_for_new_bootstrap_members(&self, before: &[String]) -> Result<()> {
         let replaced = async || {
-            let (birth, status) = (self.birth().await?, self.status().await?);
+            let (birth, status) = (self.bootstrap_members().await?, self.status().await?);
             let members = status["members"].as_array().context("the status has members")?;
             let is_member = |id: &String| members.iter().any(|member| member["id"] == *id);
             Ok(birth != before && birth.iter().all(is_member))
         };
         until("birth names the members of the new cluster", WAIT_LIMIT, replaced).await?;
-        self.kubernetes().log_step(format_args!("birth was {before:?}, and is {:?}", self.birth().await?));
+        self.kubernetes()
+            .log_step(format_args!("birth was {before:?}, and is {:?}", self.bootstrap_members().await?));
         Ok(())
     }
 }

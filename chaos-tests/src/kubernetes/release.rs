@@ -35,11 +35,11 @@ pub struct Release {
 impl Release {
     /// Returns a handle to the release `trow`, using the cluster's Helm 3.
     pub fn new(kubernetes: &Kubernetes) -> Result<Self> {
-        Release::called(kubernetes, "trow")
+        Release::named(kubernetes, "trow")
     }
 
     /// Like [`Self::new`], for the release `name`.
-    pub fn called(kubernetes: &Kubernetes, name: &str) -> Result<Self> {
+    pub fn named(kubernetes: &Kubernetes, name: &str) -> Result<Self> {
         let helm = tool("helm", &kubernetes.scratch())?;
         Ok(Release { kubernetes: kubernetes.clone(), helm, name: name.to_owned() })
     }
@@ -104,9 +104,9 @@ impl Release {
             let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}/{0}.{0}", self.name);
             ensure!(kubernetes.api.find(&path).await?.is_none(), "{path} is left");
         }
-        for machine in kubernetes.machines()? {
+        for machine in kubernetes.node_names()? {
             let files = ["find", "/etc/containerd", "-path", "*/certs.d/*", "-type", "f"];
-            let none = async || Ok(kubernetes.on(&machine, &files).await?.is_empty());
+            let none = async || Ok(kubernetes.exec_on(&machine, &files).await?.is_empty());
             until(&format!("no hosts.toml is left on {machine}"), Duration::from_secs(60), none).await?;
         }
         kubernetes.log_step("uninstalled: no webhook and no hosts.toml is left");
@@ -221,7 +221,7 @@ impl Release {
     }
 
     /// Waits until the cluster has exactly `members` members, all up and with ready Pods. Returns the time taken.
-    pub async fn has(&self, members: usize, limit: Duration) -> Result<Duration> {
+    pub async fn wait_for_members(&self, members: usize, limit: Duration) -> Result<Duration> {
         let so_many = async || {
             let (status, pods) = (self.status().await?, self.pods().await?);
             let found = status["members"].as_array().context("the status has members")?;
@@ -232,10 +232,10 @@ impl Release {
         until(&format!("{members} nodes are up and ready"), limit, so_many).await
     }
 
-    /// Like [`Self::has`], but also waits until the cluster is settled, with every blob on its assigned nodes.
-    pub async fn settles(&self, members: usize, limit: Duration) -> Result<Duration> {
+    /// Like [`Self::wait_for_members`], but also waits until the cluster is settled, with every blob on its assigned nodes.
+    pub async fn wait_until_settled(&self, members: usize, limit: Duration) -> Result<Duration> {
         let began = Instant::now();
-        self.has(members, limit).await?;
+        self.wait_for_members(members, limit).await?;
         self.admin().await?.wait(&self.address().await?, "settled", limit).await?;
         Ok(began.elapsed())
     }

@@ -20,12 +20,12 @@ const PAUSE: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub struct Reviews {
     stop: Arc<AtomicBool>,
-    people: JoinSet<Reviewed>,
+    people: JoinSet<ReviewResults>,
 }
 
 /// The results of the reviews.
 #[derive(Clone, Debug, Default)]
-pub struct Reviewed {
+pub struct ReviewResults {
     /// The number of correct decisions.
     pub right: usize,
     /// The incorrect decisions and the errors.
@@ -43,7 +43,7 @@ impl Reviews {
             let (kubernetes, stop) = (kubernetes.clone(), stop.clone());
             let images = [(allowed.to_owned(), true), (denied.to_owned(), false)];
             at_work.spawn(async move {
-                let mut seen = Reviewed::default();
+                let mut seen = ReviewResults::default();
                 for (image, allowed) in images.iter().cycle() {
                     if stop.load(Ordering::Relaxed) {
                         break;
@@ -65,9 +65,9 @@ impl Reviews {
     }
 
     /// Stops the clients after their current request, and returns the combined results.
-    pub async fn stop(mut self) -> Result<Reviewed> {
+    pub async fn stop(mut self) -> Result<ReviewResults> {
         self.stop.store(true, Ordering::Relaxed);
-        let mut all = Reviewed::default();
+        let mut all = ReviewResults::default();
         while let Some(seen) = self.people.join_next().await {
             let seen = seen?;
             all.right += seen.right;

@@ -17,12 +17,12 @@ const REPO: &str = "slow/layers";
 #[derive(Debug)]
 pub struct SlowLayers {
     stop: Arc<AtomicBool>,
-    lines: JoinSet<Slow>,
+    lines: JoinSet<TransferResults>,
 }
 
 /// The results of the transfers.
 #[derive(Clone, Debug, Default)]
-pub struct Slow {
+pub struct TransferResults {
     /// The number of pushed layers.
     pub pushed: usize,
     /// The number of pulled layers.
@@ -37,10 +37,10 @@ impl SlowLayers {
         let stop = Arc::<AtomicBool>::default();
         let mut busy = JoinSet::new();
         for line in 0..2 * lines {
-            let client = client.clone().within(each * 2 + Duration::from_secs(60));
+            let client = client.clone().with_timeout(each * 2 + Duration::from_secs(60));
             let stop = stop.clone();
             busy.spawn(async move {
-                let mut seen = Slow::default();
+                let mut seen = TransferResults::default();
                 while !stop.load(Ordering::Relaxed) {
                     let is_push = line % 2 == 0;
                     let began = Instant::now();
@@ -63,9 +63,9 @@ impl SlowLayers {
     }
 
     /// Waits for the transfers in progress, and returns the combined results.
-    pub async fn stop(mut self) -> Result<Slow> {
+    pub async fn stop(mut self) -> Result<TransferResults> {
         self.stop.store(true, Ordering::Relaxed);
-        let mut all = Slow::default();
+        let mut all = TransferResults::default();
         while let Some(seen) = self.lines.join_next().await {
             let seen = seen?;
             all.pushed += seen.pushed;

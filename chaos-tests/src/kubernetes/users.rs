@@ -27,18 +27,18 @@ const DENIED: &str = "evil:1";
 
 /// Registry clients of the Service, and clients that create Pods.
 #[derive(Debug)]
-pub struct Users {
+pub struct Workloads {
     trow: Release,
     clients: Mixed,
     people: Option<Reviews>,
     lines: Option<SlowLayers>,
 }
 
-impl Users {
+impl Workloads {
     /// Starts the clients that push and pull.
     pub async fn begin(trow: &Release) -> Result<Self> {
         let clients = Mixed::start(CLIENTS, [trow.target().await?], BIG).with_push_limit(PUSH_LIMIT);
-        Ok(Users { trow: trow.clone(), clients, people: None, lines: None })
+        Ok(Workloads { trow: trow.clone(), clients, people: None, lines: None })
     }
 
     /// Adds slow clients, which take `each` to transfer a layer.

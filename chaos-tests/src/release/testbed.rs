@@ -237,7 +237,7 @@ impl Testbed {
         let nodes = self.clients();
         let mut nodes = nodes.iter().cycle().skip(first);
         until_ok("the change is accepted", WAIT_LIMIT, async || {
-            let node = nodes.next().context("a member")?.clone().within(WAIT_LIMIT / 3);
+            let node = nodes.next().context("a member")?.clone().with_timeout(WAIT_LIMIT / 3);
             let node = node.authorized(&self.authorization);
             let response = node.send("change a member", node.request(method.clone(), &path)).await?;
             // After a lost response, the member may be gone already.

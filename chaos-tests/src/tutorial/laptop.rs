@@ -6,7 +6,7 @@ use anyhow::Result;
 
 use crate::binary;
 use crate::docker::Docker;
-use crate::kubernetes::{App, OUTSIDE};
+use crate::kubernetes::{App, CONTROL_PLANE_IP};
 use crate::ports::Ports;
 use crate::tool::Tool;
 use crate::upstream::Upstream;
@@ -36,7 +36,7 @@ pub async fn follow(page: &str, ports: &Ports) -> Result<()> {
     let bash = Tool::new("bash", home.path())?
         .env("PATH", &format!("{}:{}", bin.display(), std::env::var("PATH")?))
         .env("DOCKER_HOST", &daemon.host)
-        .env("NO_PROXY", &format!("127.0.0.1,{OUTSIDE}"))
+        .env("NO_PROXY", &format!("127.0.0.1,{CONTROL_PLANE_IP}"))
         .env("TROW_SERVER", &format!("http://127.0.0.1:{}", ports.base()));
     // `trow dev` keeps an existing file, and the tutorial appends to it.
     std::fs::create_dir(bash.home().join("trow-dev"))?;

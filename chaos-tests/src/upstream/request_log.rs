@@ -92,7 +92,7 @@ impl RequestLog {
         self.now -= 1;
     }
 
-    pub(super) fn forget(&mut self) {
+    pub(super) fn clear_log(&mut self) {
         self.forgotten += self.seen.len();
         self.seen.clear();
         self.most = self.now;

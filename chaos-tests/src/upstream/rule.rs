@@ -58,19 +58,19 @@ pub enum Effect {
     /// Adds or replaces a response header.
     Header(&'static str, String),
     /// Removes a response header.
-    Without(&'static str),
+    RemoveHeader(&'static str),
     /// Redirects (307): `{path}` stands for path and query.
     Redirect(String),
     /// Delays the response by this duration.
-    Late(Duration),
+    Delayed(Duration),
     /// Responds only once released.
-    Silent(Hold),
+    Unresponsive(Hold),
     /// Sends this many bytes of the body, and the rest once released.
-    Half(u64, Hold),
+    StallAfter(u64, Hold),
     /// Breaks the connection after this many bytes of the body.
     Truncate(u64),
     /// Inverts every byte from this offset on.
-    Wrong(u64),
+    CorruptFrom(u64),
     /// Waits this long before each 64 KiB.
     Slow(Duration),
     /// Ignores `Range` and sends the whole blob.
@@ -86,18 +86,18 @@ pub struct Rule {
     kind: Option<Kind>,
     part: String,
     left: Arc<AtomicU64>,
-    pub(super) twist: Effect,
+    pub(super) effect: Effect,
 }
 
 impl Rule {
     /// Creates a rule that applies an effect to every request.
-    pub fn new(twist: Effect) -> Self {
+    pub fn new(effect: Effect) -> Self {
         Rule {
             method: None,
             kind: None,
             part: String::new(),
             left: Arc::new(AtomicU64::new(u64::MAX)),
-            twist,
+            effect,
         }
     }
 

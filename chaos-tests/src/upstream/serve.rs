@@ -99,37 +99,37 @@ async fn answer(request: Request<Incoming>, shared: Arc<Shared>) -> Response<Bod
     };
     let number = lock(&shared.log).begin(seen.clone());
     let answering = Answering(Arc::clone(&shared));
-    let twists: Vec<Effect> = {
+    let effects: Vec<Effect> = {
         let rules = lock(&shared.rules);
-        rules.iter().filter(|rule| rule.takes(&seen)).map(|rule| rule.twist.clone()).collect()
+        rules.iter().filter(|rule| rule.takes(&seen)).map(|rule| rule.effect.clone()).collect()
     };
-    for twist in &twists {
-        match twist {
-            Effect::Late(time) => tokio::time::sleep(*time).await,
-            Effect::Silent(hold) => hold.wait().await,
+    for effect in &effects {
+        match effect {
+            Effect::Delayed(time) => tokio::time::sleep(*time).await,
+            Effect::Unresponsive(hold) => hold.wait().await,
             _ => (),
         }
     }
-    let mut reply = told(&seen, &twists).unwrap_or_else(|| reply(&seen, &shared, &twists));
+    let mut reply = told(&seen, &effects).unwrap_or_else(|| reply(&seen, &shared, &effects));
     if let Some(dialect) = *lock(&shared.dialect) {
         reply = dialect.rewrite(&seen, &header(HOST).unwrap_or_default(), &lock(&shared.storage), reply);
     }
-    for twist in &twists {
-        match twist {
+    for effect in &effects {
+        match effect {
             Effect::Header(name, value) => {
                 reply.head.insert(*name, HeaderValue::from_str(value).expect("a header's value"));
             }
             Effect::Omit(entry) if matches!(seen.kind, Kind::Catalog | Kind::Tags) => {
                 reply = omit(reply, entry)
             }
-            Effect::Without(name) => drop(reply.head.remove(*name)),
+            Effect::RemoveHeader(name) => drop(reply.head.remove(*name)),
             _ => (),
         }
     }
     lock(&shared.log).answered(number, reply.status.as_u16());
     let mut response = match seen.method.as_str() {
         "HEAD" => Response::new(Body::from("")),
-        _ => Response::new(body(reply.object, reply.range, twists, answering)),
+        _ => Response::new(body(reply.object, reply.range, effects, answering)),
     };
     *response.status_mut() = reply.status;
     *response.headers_mut() = reply.head;
@@ -147,8 +147,8 @@ fn omit(reply: Reply, entry: &str) -> Reply {
 }
 
 /// Returns the response of the first effect that replaces the registry's own.
-fn told(seen: &LoggedRequest, twists: &[Effect]) -> Option<Reply> {
-    twists.iter().find_map(|twist| match twist {
+fn told(seen: &LoggedRequest, effects: &[Effect]) -> Option<Reply> {
+    effects.iter().find_map(|effect| match effect {
         Effect::Response(status) => Some(Reply::error(*status, "UNKNOWN")),
         Effect::Redirect(to) => {
             let to = to.replace("{path}", &seen.target);
@@ -159,7 +159,7 @@ fn told(seen: &LoggedRequest, twists: &[Effect]) -> Option<Reply> {
 }
 
 /// Returns the response of a conforming registry.
-fn reply(seen: &LoggedRequest, shared: &Shared, twists: &[Effect]) -> Reply {
+fn reply(seen: &LoggedRequest, shared: &Shared, effects: &[Effect]) -> Reply {
     let url = Url::parse("http://upstream").and_then(|base| base.join(&seen.target)).expect("a target");
     let query =
         |name: &str| url.query_pairs().find(|(key, _)| key == name).map(|(_, value)| value.into_owned());
@@ -191,7 +191,7 @@ fn reply(seen: &LoggedRequest, shared: &Shared, twists: &[Effect]) -> Reply {
             None => Reply::error(404, "MANIFEST_UNKNOWN"),
         },
         Kind::Blob => match storage.find_blob(repo, last) {
-            Some(object) => blob(object, seen, twists).with(digest, last),
+            Some(object) => blob(object, seen, effects).with(digest, last),
             None => Reply::error(404, "BLOB_UNKNOWN"),
         },
         Kind::Tags => {
@@ -226,10 +226,10 @@ fn reply(seen: &LoggedRequest, shared: &Shared, twists: &[Effect]) -> Reply {
 }
 
 /// Returns a blob or the requested range of it. Supports a single range, `N-` or `N-M`.
-fn blob(object: Object, seen: &LoggedRequest, twists: &[Effect]) -> Reply {
+fn blob(object: Object, seen: &LoggedRequest, effects: &[Effect]) -> Reply {
     let size = object.len();
     let mut reply = Reply::of(StatusCode::OK, "application/octet-stream", object);
-    let whole = twists.iter().any(|twist| matches!(twist, Effect::NoRange));
+    let whole = effects.iter().any(|effect| matches!(effect, Effect::NoRange));
     let asked = seen.range.as_deref().filter(|_| !whole).and_then(|range| range.strip_prefix("bytes="));
     let Some((from, to)) = asked.and_then(|range| range.split_once('-')) else { return reply };
     let Ok(from) = from.parse::<u64>() else { return reply };
@@ -251,20 +251,21 @@ enum Stop {
 }
 
 /// Streams the range with the effects applied. Offsets of stalls and truncations are relative to this body, and that of
-/// [`Effect::Wrong`] to the whole object.
-fn body(object: Object, range: Range<u64>, twists: Vec<Effect>, answering: Answering) -> Body {
-    let stops: Vec<(u64, Stop)> = twists
+/// [`Effect::CorruptFrom`] to the whole object.
+fn body(object: Object, range: Range<u64>, effects: Vec<Effect>, answering: Answering) -> Body {
+    let stops: Vec<(u64, Stop)> = effects
         .iter()
-        .filter_map(|twist| match twist {
-            Effect::Half(at, hold) => Some((*at, Stop::Until(hold.clone()))),
+        .filter_map(|effect| match effect {
+            Effect::StallAfter(at, hold) => Some((*at, Stop::Until(hold.clone()))),
             Effect::Truncate(at) => Some((*at, Stop::Break)),
             _ => None,
         })
         .collect();
-    let wrong =
-        twists.iter().find_map(|twist| if let Effect::Wrong(from) = twist { Some(*from) } else { None });
+    let wrong = effects
+        .iter()
+        .find_map(|effect| if let Effect::CorruptFrom(from) = effect { Some(*from) } else { None });
     let slow =
-        twists.iter().find_map(|twist| if let Effect::Slow(time) = twist { Some(*time) } else { None });
+        effects.iter().find_map(|effect| if let Effect::Slow(time) = effect { Some(*time) } else { None });
     // Split the chunks at the offsets of interruptions.
     let mut pieces: Vec<Range<u64>> = Vec::new();
     let (mut at, len) = (0, range.end - range.start);

@@ -16,7 +16,7 @@ use crate::image::MANIFEST;
 #[derive(Clone, Debug)]
 pub enum Object {
     /// Generated while it is sent.
-    Made(Content),
+    Generated(Content),
     /// Stored in memory.
     Plain(Bytes),
 }
@@ -25,7 +25,7 @@ impl Object {
     /// Returns the length in bytes.
     pub fn len(&self) -> u64 {
         match self {
-            Object::Made(content) => content.len(),
+            Object::Generated(content) => content.len(),
             Object::Plain(bytes) => bytes.len() as u64,
         }
     }
@@ -38,7 +38,7 @@ impl Object {
     /// Returns the bytes in the range, in chunks of at most 64 KiB.
     pub(super) fn part(&self, range: Range<u64>) -> Box<dyn Iterator<Item = Bytes> + Send> {
         match self {
-            Object::Made(content) => Box::new(content.part(range)),
+            Object::Generated(content) => Box::new(content.part(range)),
             Object::Plain(bytes) => {
                 let bytes = bytes.slice(range.start as usize..range.end as usize);
                 let steps = (0..bytes.len()).step_by(64 * 1024);

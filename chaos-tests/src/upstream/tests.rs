@@ -91,10 +91,10 @@ async fn requests_are_counted_by_what_they_are_about() {
     assert_eq!(upstream.count("GET", Kind::Manifest), 1);
     assert_eq!((upstream.count("GET", Kind::Blob), upstream.count("HEAD", Kind::Blob)), (4, 1));
     assert_eq!(upstream.asked("GET", &format!("/v2/{REPO}/blobs/{layer}")), 3);
-    let shown: Vec<String> = upstream.seen().iter().map(ToString::to_string).collect();
+    let shown: Vec<String> = upstream.requests().iter().map(ToString::to_string).collect();
     assert_eq!(shown[3], format!("GET /v2/{REPO}/blobs/{layer} (bytes=0-9) -> 206"));
-    upstream.forget();
-    assert_eq!(upstream.seen(), []);
+    upstream.clear_log();
+    assert_eq!(upstream.requests(), []);
 }
 
 #[tokio::test]
@@ -102,7 +102,7 @@ async fn a_body_is_held_truncated_and_falsified_where_the_rule_says() {
     let (upstream, image, client) = upstream().await;
     let (layer, content) = image.blobs[1];
     let hold = Hold::default();
-    upstream.rule(blob(Effect::Half(100_000, hold.clone())));
+    upstream.rule(blob(Effect::StallAfter(100_000, hold.clone())));
     let came = std::cell::Cell::new(0);
     let pulling = client.pull_blob_watched(REPO, &layer, async |len| came.set(len));
     let holding = async {
@@ -118,7 +118,7 @@ async fn a_body_is_held_truncated_and_falsified_where_the_rule_says() {
     let (pulled, ()) = tokio::join!(pulling, holding);
     assert_eq!(pulled.unwrap().digest, layer);
 
-    upstream.behave();
+    upstream.clear_rules();
     upstream.rule(blob(Effect::Truncate(100_001)).times(1));
     let mut came = 0;
     let broken = client.pull_blob_watched(REPO, &layer, async |len| came = len).await;
@@ -126,12 +126,12 @@ async fn a_body_is_held_truncated_and_falsified_where_the_rule_says() {
     assert_eq!(came, 100_001);
     assert_eq!(client.pull_blob(REPO, &layer).await.unwrap().digest, layer, "once only");
 
-    upstream.rule(blob(Effect::Wrong(150_000)));
+    upstream.rule(blob(Effect::CorruptFrom(150_000)));
     let wrong = client.blob_range(REPO, &layer, 149_999, 150_000).await.unwrap().body;
     let right: Vec<u8> = content.part(149_999..150_001).flatten().collect();
     assert_eq!(wrong[..], [right[0], !right[1]]);
     assert_ne!(client.pull_blob(REPO, &layer).await.unwrap().digest, layer);
-    upstream.behave();
+    upstream.clear_rules();
     upstream.rule(blob(Effect::NoRange));
     let whole = client.blob_range(REPO, &layer, 5, 9).await.unwrap();
     assert_eq!((whole.status, whole.body.len()), (200, 300_000));
@@ -142,15 +142,15 @@ async fn answers_are_replaced_and_changed_for_requests_that_match() -> Result<()
     let (upstream, image, client) = upstream().await;
     upstream.rule(Rule::new(Effect::Response(429)).method("HEAD").kind(Kind::Manifest));
     upstream.rule(Rule::new(Effect::Header("retry-after", "7".to_owned())).method("HEAD"));
-    upstream.rule(Rule::new(Effect::Without("docker-content-digest")).method("GET"));
+    upstream.rule(Rule::new(Effect::RemoveHeader("docker-content-digest")).method("GET"));
     upstream.rule(Rule::new(Effect::Redirect("http://127.0.0.1:1{path}".to_owned())).path("/elsewhere/"));
     let head = client.send("head", client.request(Method::HEAD, &format!("/v2/{REPO}/manifests/v1"))).await?;
     assert_eq!((head.status, head.header("retry-after")), (429, Some("7")));
     let get = client.manifest(REPO, "v1").await?;
     assert_eq!((get.status, get.body, get.headers.get("docker-content-digest")), (200, image.manifest, None));
     assert!(client.manifest("elsewhere/app", "v1").await.is_err(), "the redirect leads nowhere");
-    upstream.behave();
-    upstream.rule(Rule::new(Effect::Late(Duration::from_millis(300))));
+    upstream.clear_rules();
+    upstream.rule(Rule::new(Effect::Delayed(Duration::from_millis(300))));
     let began = Instant::now();
     client.manifest(REPO, "v1").await?;
     assert!(began.elapsed() >= Duration::from_millis(300));
@@ -190,7 +190,7 @@ async fn a_token_is_good_for_its_repository_alone() -> Result<(), Unknown> {
 async fn it_goes_and_comes_back_where_it_was() {
     let (mut upstream, _, client) = upstream().await;
     let hold = Hold::default();
-    upstream.rule(Rule::new(Effect::Silent(hold.clone())).times(1));
+    upstream.rule(Rule::new(Effect::Unresponsive(hold.clone())).times(1));
     let waits = tokio::spawn({
         let client = client.clone();
         async move { client.manifest(REPO, "v1").await }

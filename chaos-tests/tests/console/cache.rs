@@ -72,7 +72,7 @@ async fn savings(browser: &Browser, fixture: &ConsoleFixture, upstream: &Upstrea
     shows(browser, "main", &["1.0 MiB fetched, 3.0 MiB served.", "78 pulls left", "up.test/team/app:1"])
         .await?;
 
-    upstream.behave();
+    upstream.clear_rules();
     upstream.rule(Rule::new(Effect::Response(503)));
     for client in &clients {
         let response = client.manifest(APP, "1").await?;
@@ -82,7 +82,7 @@ async fn savings(browser: &Browser, fixture: &ConsoleFixture, upstream: &Upstrea
     shows(browser, ".lede", &["While up.test was unavailable", "3 pulls succeeded from the cache"]).await?;
     shows(browser, ".todo", &["up.test has been unavailable since", "returned 503"]).await?;
     browser.check_page("cache").await?;
-    upstream.behave();
+    upstream.clear_rules();
     Ok(())
 }
 

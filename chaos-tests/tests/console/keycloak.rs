@@ -106,7 +106,7 @@ async fn command_line(browser: &Browser, fixture: &ConsoleFixture, dir: &std::pa
         browser.press("Show the code").await?;
         browser.text("#code code").await
     };
-    let trow = Tool::new("trow", dir)?.program(&binary::trow()).within(STEP * 4);
+    let trow = Tool::new("trow", dir)?.program(&binary::trow()).with_timeout(STEP * 4);
     let output = trow
         .converse(&["login", &fixture.cluster.nodes[0].client, "--print", "--no-docker"], in_browser)
         .await?;

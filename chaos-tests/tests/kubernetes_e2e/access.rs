@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::{App, Kubernetes, OUTSIDE, Release, e2e};
+use chaos_tests::kubernetes::{App, CONTROL_PLANE_IP, Kubernetes, Release, e2e};
 use chaos_tests::upstream::Upstream;
 use chaos_tests::wait::until;
 
@@ -32,7 +32,7 @@ async fn pods_pull_by_their_service_accounts_as_roles_allow() {
 }
 
 async fn run(kubernetes: Kubernetes) -> Result<()> {
-    let (trow, registry) = (Release::new(&kubernetes)?, Upstream::at(OUTSIDE).await?);
+    let (trow, registry) = (Release::new(&kubernetes)?, Upstream::at(CONTROL_PLANE_IP).await?);
     // That machine is restarted, which is not to be Trow's concern.
     kubernetes.kubectl(&format!("cordon {WITH_PLUGIN}")).await?;
     trow.install(&format!("{}backup: {{ enabled: true, schedule: '@yearly' }}", mirrored(&registry))).await?;
@@ -152,17 +152,17 @@ async fn without_api(fixture: &AccessFixture) -> Result<()> {
     let id = trow
         .kubectl(&format!("get pod {leader} -o jsonpath={{.status.containerStatuses[0].containerID}}"))
         .await?;
-    let server = kubernetes.on("", &["pidof", "kube-apiserver"]).await?;
+    let server = kubernetes.exec_on("", &["pidof", "kube-apiserver"]).await?;
 
-    kubernetes.on("", &["kill", "-STOP", server.trim()]).await?;
+    kubernetes.exec_on("", &["kill", "-STOP", server.trim()]).await?;
     let meanwhile = async {
         let id = id.trim().trim_start_matches("containerd://");
-        kubernetes.on(PLAIN, &["ctr", "-n", "k8s.io", "tasks", "kill", "-s", "KILL", id]).await?;
+        kubernetes.exec_on(PLAIN, &["ctr", "-n", "k8s.io", "tasks", "kill", "-s", "KILL", id]).await?;
         kubernetes.log_step(format_args!("the API server stands still, and {leader} is killed"));
         let others: Vec<_> = nodes.iter().filter(|node| node.node != leader).cloned().collect();
         fixture.response(&others, "the other nodes", &own, 200).await?;
         let logs = "grep -rh 'failed to read Kubernetes Roles' /var/log/pods/trow_trow-[0-9]*";
-        let said = async || kubernetes.on(PLAIN, &["sh", "-c", logs]).await;
+        let said = async || kubernetes.exec_on(PLAIN, &["sh", "-c", logs]).await;
         until("the new leader says that it cannot read the Roles", WAIT_LIMIT, async || {
             Ok(said().await.is_ok())
         })
@@ -173,7 +173,7 @@ async fn without_api(fixture: &AccessFixture) -> Result<()> {
         Ok::<_, anyhow::Error>(())
     };
     let meanwhile = meanwhile.await;
-    kubernetes.on("", &["kill", "-CONT", server.trim()]).await?;
+    kubernetes.exec_on("", &["kill", "-CONT", server.trim()]).await?;
     meanwhile?;
 
     let restarted =

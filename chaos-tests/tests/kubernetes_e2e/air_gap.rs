@@ -17,10 +17,11 @@ async fn a_pod_runs_an_imported_image_under_its_unchanged_name() {
 async fn run(kubernetes: Kubernetes) -> Result<()> {
     let trow = Release::new(&kubernetes)?;
     trow.install(VALUES).await?;
-    for machine in kubernetes.machines()? {
+    for machine in kubernetes.node_names()? {
         let has_mirror = async || {
-            let files =
-                kubernetes.on(&machine, &["find", "/etc/containerd/certs.d", "-name", "hosts.toml"]).await?;
+            let files = kubernetes
+                .exec_on(&machine, &["find", "/etc/containerd/certs.d", "-name", "hosts.toml"])
+                .await?;
             Ok(files.contains("docker.io") || files.contains("_default"))
         };
         until(&format!("{machine} has its hosts.toml"), WAIT_LIMIT, has_mirror).await?;
@@ -29,7 +30,7 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
         let archive = App::new(&kubernetes, 4 << 20).await?.save(name).await?;
         let exec = format!("kubectl -n {0} exec -i {0}-0 -- trow import - --upstream {flags}", trow.name);
         let said =
-            kubernetes.on("", &["sh", "-c", &format!("gzip < {} | {exec}", archive.display())]).await?;
+            kubernetes.exec_on("", &["sh", "-c", &format!("gzip < {} | {exec}", archive.display())]).await?;
         kubernetes.log_step(format_args!("{exec}\n{said}"));
         anyhow::Ok(said)
     };
@@ -41,8 +42,9 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     let manual = include_str!("../../../docs/kubernetes/air-gap.md");
     let (_, rest) = manual.split_once("```sh\n").context("the manual's first command")?;
     let (list, _) = rest.split_once("```").context("the end of that command")?;
-    let listed =
-        kubernetes.on("", &["sh", "-ec", &format!("cd {}\n{list}", kubernetes.scratch().display())]).await?;
+    let listed = kubernetes
+        .exec_on("", &["sh", "-ec", &format!("cd {}\n{list}", kubernetes.scratch().display())])
+        .await?;
     ensure!(listed.lines().any(|line| line == "nginx:1"), "the manual's command lists {listed}");
 
     // A private image needs credentials that Trow accepts, in a pull secret for the image's own registry.

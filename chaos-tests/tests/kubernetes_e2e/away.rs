@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use chaos_tests::audit;
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::{Kubernetes, Pod, Release, Users, e2e};
+use chaos_tests::kubernetes::{Kubernetes, Pod, Release, Workloads, e2e};
 use chaos_tests::load::Acked;
 use chaos_tests::wait::until;
 use serde_json::Value;
@@ -86,7 +86,7 @@ async fn never_started(kubernetes: Kubernetes) -> Result<()> {
 
     trow.kubectl(&format!("delete pvc {} --wait=false", first.join(" "))).await?;
     trow.kubectl("delete pod trow-0 trow-1 trow-2").await?;
-    let took = trow.settles(6, SETTLES).await?;
+    let took = trow.wait_until_settled(6, SETTLES).await?;
     kubernetes.log_step(format_args!("the first three have volumes: one cluster of six after {took:.0?}"));
     Ok(())
 }
@@ -102,12 +102,12 @@ async fn without_power(kubernetes: Kubernetes) -> Result<()> {
     ensure!(pushed.status == 201, "a push is answered {pushed}");
     let before = trow.status().await?;
 
-    kubernetes.machine("node-1", "stop").await?;
+    kubernetes.control_node("node-1", "stop").await?;
     trow.kubectl("scale statefulset/trow --replicas=6").await?;
     only_wait(&trow, &["trow-3", "trow-4", "trow-5"]).await?;
 
-    kubernetes.machine("node-1", "start").await?;
-    let took = trow.settles(6, SETTLES).await?;
+    kubernetes.control_node("node-1", "start").await?;
+    let took = trow.wait_until_settled(6, SETTLES).await?;
     let after = trow.status().await?;
     ensure!(before["cluster_id"] == after["cluster_id"], "it is another cluster: {after}");
     audit::everything(&trow.nodes().await?, &[Acked::Manifest("data/app".to_owned(), image)]).await?;
@@ -130,14 +130,14 @@ async fn without_api(kubernetes: Kubernetes) -> Result<()> {
     let trow = Release::new(&kubernetes)?;
     trow.install("replicas: 5\nconfig: |\n  [repair]\n  grace = \"20s\"\n").await?;
     let acked = trow.push_images(20).await?;
-    trow.settles(5, SETTLES).await?;
+    trow.wait_until_settled(5, SETTLES).await?;
     let stay = &trow.pods().await?[..3];
-    let users = Users::begin(&trow).await?;
+    let users = Workloads::begin(&trow).await?;
 
     let rule = |change| {
         ["iptables", change, "INPUT", "-s", "10.244.0.0/16", "-p", "tcp", "--dport", "6443", "-j", "DROP"]
     };
-    kubernetes.on("", &rule("-I")).await?;
+    kubernetes.exec_on("", &rule("-I")).await?;
     trow.kubectl("scale statefulset/trow --replicas=3").await?;
     let gone = async || Ok(trow.pods().await?.len() == 3);
     let took = until("two Pods are gone", WAIT_LIMIT, gone).await?;
@@ -156,8 +156,8 @@ async fn without_api(kubernetes: Kubernetes) -> Result<()> {
     kubernetes.log_step(format_args!("{WATCHED:?} later all are members: {:?}", members(&trow).await?));
     audit::everything(&trow.nodes().await?, &acked).await.context("with two nodes down")?;
 
-    kubernetes.on("", &rule("-D")).await?;
-    let took = trow.settles(3, SETTLES).await?;
+    kubernetes.exec_on("", &rule("-D")).await?;
+    let took = trow.wait_until_settled(3, SETTLES).await?;
     trow.expect_no_restarts(stay).await?;
     audit::everything(&trow.nodes().await?, &acked).await?;
     kubernetes.log_step(format_args!("the API is back: three members, with all images after {took:.0?}"));

@@ -60,7 +60,7 @@ async fn all_volumes(kubernetes: Kubernetes) -> Result<()> {
     until("the policy counts", WAIT_LIMIT, denied).await?;
     App::new(&kubernetes, 1 << 20).await?.push(&trow, "app").await?;
     let mut acked = trow.push_images(3).await?;
-    let (before, birth) = (trow.status().await?, trow.birth().await?);
+    let (before, birth) = (trow.status().await?, trow.bootstrap_members().await?);
 
     let pods = trow.pods().await?;
     trow.upgrade("backup: { schedule: '* * * * *', verify: true }").await?;
@@ -86,11 +86,11 @@ async fn all_volumes(kubernetes: Kubernetes) -> Result<()> {
     kubernetes.log_step(format_args!("other Pods wait: {why:#}"));
 
     run_job(&trow, "restore", "trow-restore").await?;
-    trow.settles(3, WAIT_LIMIT).await?;
+    trow.wait_until_settled(3, WAIT_LIMIT).await?;
     trow.expect_no_restarts(&pods).await?;
     let after = trow.status().await?;
     ensure!(before["cluster_id"] != after["cluster_id"], "the cluster has its old id");
-    trow.birth_is_replaced(&birth).await?;
+    trow.wait_for_new_bootstrap_members(&birth).await?;
     let took = until("the policy counts again", WAIT_LIMIT, denied).await?;
     kubernetes.run_app("own", "trow.internal/app:1", None).await?;
     kubernetes.pod_is_ready("default", "own", WAIT_LIMIT).await?;
@@ -135,7 +135,7 @@ async fn next_release(kubernetes: Kubernetes) -> Result<()> {
 
     let keys = kubernetes.scratch().join("cluster").display().to_string();
     let program = chaos_tests::binary::trow().display().to_string();
-    kubernetes.on("", &[&program, "cluster", "init", "--out", &keys]).await?;
+    kubernetes.exec_on("", &[&program, "cluster", "init", "--out", &keys]).await?;
     trow.kubectl(&format!("create secret generic trow-cluster --from-file={keys}")).await?;
     let tls = certificates(&kubernetes.scratch(), &["trow.internal"])?;
     trow.kubectl(&format!("create secret tls trow-tls --cert={tls}/tls.crt --key={tls}/tls.key")).await?;
@@ -155,7 +155,7 @@ async fn next_release(kubernetes: Kubernetes) -> Result<()> {
 
     // The clients of these tests speak plain HTTP.
     trow.upgrade("tls: { existingSecret: '' }").await?;
-    trow.has(1, WAIT_LIMIT).await?;
+    trow.wait_for_members(1, WAIT_LIMIT).await?;
     audit::everything(&trow.nodes().await?, &acked).await?;
     let later = trow.client().await?.manifest("later", "1").await?;
     ensure!(later.status == 404, "what only the newer backup has is answered {later}");

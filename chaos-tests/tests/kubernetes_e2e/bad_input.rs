@@ -32,7 +32,7 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     trow.install_with(VALUES, "").await?;
     trow.expect_output("events --for pod/trow-0", "htpasswd").await?;
     trow.kubectl(&format!("patch secret users -p {{\"stringData\":{{\"htpasswd\":\"{USERS}\"}}}}")).await?;
-    trow.has(1, WAIT_LIMIT).await?;
+    trow.wait_for_members(1, WAIT_LIMIT).await?;
     App::new(&kubernetes, 1000).await?.push(&trow, "app").await?;
     kubernetes.run_app("own", "trow.internal/app:1", None).await?;
     kubernetes.pod_is_ready("default", "own", WAIT_LIMIT).await?;
@@ -46,7 +46,7 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     trow.expect_output("logs trow-0", "a cluster was already bootstrapped here").await?;
     trow.kubectl(r#"patch secret trow-cluster --type=json -p [{"op":"remove","path":"/data/birth"}]"#)
         .await?;
-    trow.has(1, WAIT_LIMIT).await?;
+    trow.wait_for_members(1, WAIT_LIMIT).await?;
 
     trow.kubectl("delete rolebinding trow").await?;
     trow.expect_output("logs trow-0", "cannot get resource \\\"statefulsets").await?;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::{Kubernetes, Release, Users, e2e};
+use chaos_tests::kubernetes::{Kubernetes, Release, Workloads, e2e};
 use chaos_tests::wait::until;
 
 const WAIT_LIMIT: Duration = Duration::from_secs(120);
@@ -74,7 +74,7 @@ async fn copies(kubernetes: Kubernetes) -> Result<()> {
         .log_step(format_args!("{second} is drained; trow-1 was evicted {took:.0?} after trow-2 was ready"));
     ensure!(missing == 0, "{missing} blobs lacked a copy when trow-1 was evicted");
     kubernetes.kubectl(&format!("uncordon {second}")).await?;
-    trow.settles(3, SETTLES).await.map(drop)
+    trow.wait_until_settled(3, SETTLES).await.map(drop)
 }
 
 /// How many of these blobs are not on all three nodes.
@@ -91,7 +91,7 @@ async fn under_load(kubernetes: Kubernetes) -> Result<()> {
     let trow = Release::new(&kubernetes)?;
     trow.install("").await?;
     let places = places(&trow).await?;
-    let users = Users::begin(&trow).await?.with_reviews().await?;
+    let users = Workloads::begin(&trow).await?.with_reviews().await?;
     let users = users.with_slow_layers(Duration::from_secs(120)).await?;
     for machine in &places {
         let began = Instant::now();

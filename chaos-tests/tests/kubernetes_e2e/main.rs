@@ -1,4 +1,4 @@
-//! End-to-end tests on a real Kubernetes cluster: `cargo xtask test release --test kubernetes_e2e`.
+//! End-to-end tests on a real Kubernetes cluster: `cargo xtask test kubernetes`.
 //!
 //! They take an hour or two, so `cargo test` runs them only by name. The target `kubernetes` is a short test.
 

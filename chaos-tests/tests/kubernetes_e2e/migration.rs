@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use chaos_tests::audit;
-use chaos_tests::kubernetes::{App, Kubernetes, OUTSIDE, Release, e2e};
+use chaos_tests::kubernetes::{App, CONTROL_PLANE_IP, Kubernetes, Release, e2e};
 use chaos_tests::s3::{self, BUCKET, S3, Server};
 use chaos_tests::upstream::{Guard, Upstream};
 use chaos_tests::wait::until;
@@ -55,8 +55,8 @@ async fn set_policy(trow: &Release, kind: &str, rules: &str) -> Result<String> {
 
 async fn run(kubernetes: Kubernetes) -> Result<()> {
     let (trow, dir) = (Release::new(&kubernetes)?, tempfile::tempdir()?);
-    let Some(bucket) = S3::at(OUTSIDE, Server::Minio, dir.path()).await? else { return Ok(()) };
-    let mut old = Upstream::at(OUTSIDE).await?;
+    let Some(bucket) = S3::at(CONTROL_PLANE_IP, Server::Minio, dir.path()).await? else { return Ok(()) };
+    let mut old = Upstream::at(CONTROL_PLANE_IP).await?;
     for repo in ["early", "late"] {
         App::new(&kubernetes, 1 << 16).await?.publish(&old, repo)?;
     }
@@ -89,7 +89,7 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
         trow.expect_output(&format!("logs {pod}"), "a cluster was already bootstrapped here").await?;
     }
     run_job(&trow, "restore", "trow-restore").await?;
-    trow.settles(3, WAIT_LIMIT).await?;
+    trow.wait_until_settled(3, WAIT_LIMIT).await?;
     start_pod("late").await?;
     audit::everything(&trow.nodes().await?, &acked).await?;
     run_job(&trow, "next-backup", "trow-backup").await

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::kubernetes::{App, Kubernetes, OUTSIDE, Release, e2e};
+use chaos_tests::kubernetes::{App, CONTROL_PLANE_IP, Kubernetes, Release, e2e};
 use chaos_tests::upstream::{Kind, Upstream};
 use chaos_tests::wait::until;
 
@@ -31,10 +31,11 @@ pub fn mirrored(registry: &Upstream) -> String {
 
 /// The mirror is set up on every machine.
 pub async fn is_set_up(kubernetes: &Kubernetes, registry: &Upstream) -> Result<()> {
-    for machine in kubernetes.machines()? {
+    for machine in kubernetes.node_names()? {
         let there = async || {
-            let files =
-                kubernetes.on(&machine, &["find", "/etc/containerd/certs.d", "-name", "hosts.toml"]).await?;
+            let files = kubernetes
+                .exec_on(&machine, &["find", "/etc/containerd/certs.d", "-name", "hosts.toml"])
+                .await?;
             Ok(files.contains(&registry.address) && files.contains("trow.internal"))
         };
         until(&format!("{machine} has its hosts.toml"), WAIT_LIMIT, there).await?;
@@ -43,7 +44,7 @@ pub async fn is_set_up(kubernetes: &Kubernetes, registry: &Upstream) -> Result<(
 }
 
 async fn through_trow(kubernetes: Kubernetes) -> Result<()> {
-    let (trow, registry) = (Release::new(&kubernetes)?, Upstream::at(OUTSIDE).await?);
+    let (trow, registry) = (Release::new(&kubernetes)?, Upstream::at(CONTROL_PLANE_IP).await?);
     trow.install(&mirrored(&registry)).await?;
     is_set_up(&kubernetes, &registry).await?;
     let (own, public) = (App::new(&kubernetes, 1 << 20).await?, App::new(&kubernetes, 4 << 20).await?);
@@ -65,7 +66,7 @@ async fn through_trow(kubernetes: Kubernetes) -> Result<()> {
     kubernetes.log_step(format_args!("trow cache list\n{listed}"));
 
     let mut asked: BTreeMap<String, usize> = BTreeMap::new();
-    for seen in registry.seen() {
+    for seen in registry.requests() {
         kubernetes.log_step(format_args!("the registry was asked {seen}"));
         let is_machine = seen.agent.as_deref().is_some_and(|agent| agent.starts_with("containerd"));
         ensure!(!is_machine, "a machine asked the registry itself");
@@ -78,7 +79,7 @@ async fn through_trow(kubernetes: Kubernetes) -> Result<()> {
 }
 
 async fn without_trow(kubernetes: Kubernetes) -> Result<()> {
-    let (trow, registry) = (Release::new(&kubernetes)?, Upstream::at(OUTSIDE).await?);
+    let (trow, registry) = (Release::new(&kubernetes)?, Upstream::at(CONTROL_PLANE_IP).await?);
     trow.install(&mirrored(&registry)).await?;
     is_set_up(&kubernetes, &registry).await?;
     trow.kubectl("scale statefulset/trow --replicas=0").await?;
@@ -98,7 +99,7 @@ async fn without_trow(kubernetes: Kubernetes) -> Result<()> {
             let name = format!("web-{turn}-{way}");
             App::new(&kubernetes, 4 << 20).await?.publish(&registry, &name)?;
             if way == 1 {
-                kubernetes.on("node-1", &["sh", "-c", &plain]).await?;
+                kubernetes.exec_on("node-1", &["sh", "-c", &plain]).await?;
             }
             let image = format!("{}/{name}:1", registry.address);
             let pulled = async {
@@ -108,7 +109,7 @@ async fn without_trow(kubernetes: Kubernetes) -> Result<()> {
             };
             let pulled = pulled.await;
             if way == 1 {
-                kubernetes.on("node-1", &["sh", "-c", back]).await?;
+                kubernetes.exec_on("node-1", &["sh", "-c", back]).await?;
             }
             times.push(pulled?);
         }

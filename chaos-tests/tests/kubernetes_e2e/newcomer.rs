@@ -31,7 +31,7 @@ async fn upgrade(kubernetes: Kubernetes) -> Result<()> {
     ensure!(before.iter().filter(|pod| !pod.ready).count() == 2, "the newcomers are ready: {before:?}");
 
     trow.upgrade("replicas: 3\npodAnnotations: { version: next }").await?;
-    trow.settles(3, SETTLES).await?;
+    trow.wait_until_settled(3, SETTLES).await?;
     let after = trow.pods().await?;
     ensure!(before.iter().zip(&after).all(|(old, new)| old.uid != new.uid), "not all were upgraded");
     audit::everything(&trow.nodes().await?, &acked).await?;
@@ -51,6 +51,6 @@ async fn uninstall(kubernetes: Kubernetes) -> Result<()> {
         until("no Pod is left", Duration::from_secs(90), async || Ok(trow.pods().await?.is_empty())).await?;
     kubernetes.log_step(format_args!("the node that was leaving has stopped {took:.0?} later"));
     trow.install("replicas: 4").await?;
-    trow.settles(4, SETTLES).await?;
+    trow.wait_until_settled(4, SETTLES).await?;
     audit::everything(&trow.nodes().await?, &acked).await.map(drop)
 }

@@ -64,9 +64,9 @@ async fn power_cut(kubernetes: Kubernetes) -> Result<()> {
     ensure!(pushed.status == 201, "a push is answered {pushed}");
     let before = trow.status().await?;
 
-    let machines = kubernetes.machines()?;
+    let machines = kubernetes.node_names()?;
     for machine in &machines {
-        kubernetes.machine(machine, "stop").await?;
+        kubernetes.control_node(machine, "stop").await?;
     }
     let unknown = async || {
         let nodes = kubernetes.api.get("/api/v1/nodes").await?;
@@ -77,7 +77,7 @@ async fn power_cut(kubernetes: Kubernetes) -> Result<()> {
 
     let began = Instant::now();
     for machine in &machines {
-        kubernetes.machine(machine, "start").await?;
+        kubernetes.control_node(machine, "start").await?;
     }
     let ready = async || {
         let pods = trow.pods().await?;
@@ -87,7 +87,7 @@ async fn power_cut(kubernetes: Kubernetes) -> Result<()> {
     kubernetes.log_step(format_args!("the nodes are ready after {:.0?}", began.elapsed()));
     has_ready(&kubernetes, "web", 4, LATE).await?;
     kubernetes.log_step(format_args!("and all other Pods after {:.0?}", began.elapsed()));
-    trow.settles(3, LATE).await?;
+    trow.wait_until_settled(3, LATE).await?;
     let after = trow.status().await?;
     ensure!(before["cluster_id"] == after["cluster_id"], "it is another cluster: {after}");
     let found = trow.client().await?.manifest("data/app", "1").await?;
@@ -117,7 +117,7 @@ async fn without_trow(kubernetes: Kubernetes) -> Result<()> {
     trow.set_policy(DENIES).await?;
     is_registered(&kubernetes, "Fail").await?;
     begin(&kubernetes, "denies").await?;
-    kubernetes.machine("node-1", "stop").await?;
+    kubernetes.control_node("node-1", "stop").await?;
     goes_on(&kubernetes, "denies").await?;
     let why =
         kubernetes.is_admitted("busybox:local").await.err().context("a Pod may run that nobody judged")?;
@@ -127,16 +127,16 @@ async fn without_trow(kubernetes: Kubernetes) -> Result<()> {
     let left = pods.iter().filter(|pod| !pod.ending).count();
     ensure!(left < 4, "the Deployment has new Pods that nobody judged: {pods:?}");
     kubernetes.log_step(format_args!("the Deployment has {left} of 4 Pods"));
-    kubernetes.machine("node-1", "start").await?;
+    kubernetes.control_node("node-1", "start").await?;
     let took = has_ready(&kubernetes, "denies", 4, LATE).await?;
     kubernetes.log_step(format_args!("Trow is back, and what waited runs {took:.0?} after its machine"));
     kubernetes.kubectl("uncordon node-3").await?;
-    trow.settles(3, LATE).await?;
+    trow.wait_until_settled(3, LATE).await?;
 
     trow.set_policy(OBSERVES).await?;
     is_registered(&kubernetes, "Ignore").await?;
     begin(&kubernetes, "observes").await?;
-    kubernetes.machine("node-1", "stop").await?;
+    kubernetes.control_node("node-1", "stop").await?;
     goes_on(&kubernetes, "observes").await?;
     let took = has_ready(&kubernetes, "observes", 4, LATE).await?;
     kubernetes.log_step(format_args!("with a policy that observes new Pods run too, after {took:.0?}"));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::kubernetes::{Kubernetes, Release, Users, e2e};
+use chaos_tests::kubernetes::{Kubernetes, Release, Workloads, e2e};
 use chaos_tests::wait::until;
 
 const SETTLES: Duration = Duration::from_secs(240);
@@ -16,7 +16,7 @@ async fn a_pod_comes_back_as_itself_and_one_without_its_volume_as_another() {
 async fn run(kubernetes: Kubernetes) -> Result<()> {
     let trow = Release::new(&kubernetes)?;
     trow.install("").await?;
-    let users = Users::begin(&trow).await?.with_reviews().await?;
+    let users = Workloads::begin(&trow).await?.with_reviews().await?;
     let users = users.with_slow_layers(Duration::from_secs(120)).await?;
     let first = ids(&trow).await?;
     kubernetes.log_step(format_args!("the nodes' ids: {first:?}"));
@@ -28,7 +28,7 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
 
     trow.kubectl("delete pvc data-trow-2 --wait=false").await?;
     replaced(&trow, "trow-2", "delete pod trow-2").await?;
-    let took = trow.settles(3, SETTLES).await?;
+    let took = trow.wait_until_settled(3, SETTLES).await?;
     let third = ids(&trow).await?;
     ensure!(first[..2] == third[..2] && first[2] != third[2], "without its volume: {third:?}");
     kubernetes.log_step(format_args!(

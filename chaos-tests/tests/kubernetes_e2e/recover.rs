@@ -21,8 +21,8 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     let denied = async || Ok(!kubernetes.is_admitted("evil:1").await?);
     until("the policy counts", WAIT_LIMIT, denied).await?;
     let mut acked = trow.push_images(3).await?;
-    trow.settles(3, WAIT_LIMIT).await?;
-    let (before, birth) = (trow.status().await?, trow.birth().await?);
+    trow.wait_until_settled(3, WAIT_LIMIT).await?;
+    let (before, birth) = (trow.status().await?, trow.bootstrap_members().await?);
 
     trow.lose_volumes(&["trow-1", "trow-2"]).await?;
     let status = async || {
@@ -38,16 +38,16 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     kubernetes.log_step(format_args!("trow recover\n{why}"));
     ensure!(why.contains("--lost trow-1 --lost trow-2"), "it does not say what to type");
     for words in ["recover --dry-run", "recover --lost trow-1 --lost trow-2"] {
-        ensure!(trow.birth().await? == birth, "birth changed before the recovery");
+        ensure!(trow.bootstrap_members().await? == birth, "birth changed before the recovery");
         kubernetes.log_step(format_args!("trow {words}\n{}", trow.trow(words).await?));
     }
 
-    let took = trow.settles(3, WAIT_LIMIT).await?;
+    let took = trow.wait_until_settled(3, WAIT_LIMIT).await?;
     kubernetes.log_step(format_args!("the two Pods have joined and have their copies after {took:.0?}"));
     trow.expect_no_restarts(&pods).await?;
     let after = trow.status().await?;
     ensure!(before["cluster_id"] != after["cluster_id"], "the cluster has its old id");
-    trow.birth_is_replaced(&birth).await?;
+    trow.wait_for_new_bootstrap_members(&birth).await?;
     acked.extend(trow.push_images(1).await?);
     audit::everything(&trow.nodes().await?, &acked).await?;
     until("the policy counts again", WAIT_LIMIT, denied).await?;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::kubernetes::{Kubernetes, Release, Users, e2e};
+use chaos_tests::kubernetes::{Kubernetes, Release, Workloads, e2e};
 
 /// The chart cannot know what is a time, and the program refuses this.
 const BROKEN: &str = "config: |\n  [upstream]\n  freshness = \"soon\"\n";
@@ -17,7 +17,7 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     let trow = Release::new(&kubernetes)?;
     trow.install("").await?;
     let before = trow.pods().await?;
-    let users = Users::begin(&trow).await?.with_reviews().await?;
+    let users = Workloads::begin(&trow).await?.with_reviews().await?;
 
     let checked = trow.upgrade_with(BROKEN, "--timeout 90s").await;
     let why = checked.err().context("the check accepted the broken configuration")?.to_string();
@@ -45,7 +45,7 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     let pods = trow.pods().await?;
     ensure!(pods.len() == 3 && pods.iter().all(|pod| pod.ready), "after the rollback: {pods:?}");
     trow.expect_no_restarts(&before[..2]).await?;
-    let took = trow.settles(3, Duration::from_secs(240)).await?;
+    let took = trow.wait_until_settled(3, Duration::from_secs(240)).await?;
     kubernetes
         .log_step(format_args!("rolled back: trow-2 is back by itself, and all settled {took:.0?} later"));
     users.end().await.map(drop)
@@ -72,5 +72,5 @@ async fn with_a_node_down(kubernetes: Kubernetes) -> Result<()> {
     trow.kubectl("delete pod trow-0").await?;
     trow.kubectl("rollout status statefulset/trow --timeout=240s").await?;
     trow.kubectl(&patch("null")).await?;
-    trow.settles(3, Duration::from_secs(120)).await.map(drop)
+    trow.wait_until_settled(3, Duration::from_secs(120)).await.map(drop)
 }

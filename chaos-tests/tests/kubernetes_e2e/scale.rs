@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use chaos_tests::audit;
-use chaos_tests::kubernetes::{Kubernetes, Release, Users, e2e};
+use chaos_tests::kubernetes::{Kubernetes, Release, Workloads, e2e};
 
 const SETTLES: Duration = Duration::from_secs(240);
 
@@ -35,7 +35,7 @@ async fn one_and_three(kubernetes: Kubernetes) -> Result<()> {
     for nodes in [3, 1, 3] {
         let first = &trow.pods().await?[..1];
         trow.upgrade(&format!("replicas: {nodes}")).await?;
-        let took = trow.settles(nodes, SETTLES).await?;
+        let took = trow.wait_until_settled(nodes, SETTLES).await?;
         trow.expect_no_restarts(first).await?;
         audit::everything(&trow.nodes().await?, &acked).await?;
         kubernetes.log_step(format_args!(
@@ -53,7 +53,7 @@ async fn by_both(trow: Release, conflicts: &str) -> Result<()> {
     let kubernetes = trow.kubernetes();
     trow.install("").await?;
     let before = trow.pods().await?;
-    let users = Users::begin(&trow).await?.with_reviews().await?;
+    let users = Workloads::begin(&trow).await?.with_reviews().await?;
     let users = users.with_slow_layers(Duration::from_secs(120)).await?;
     for (nodes, by_helm) in [(5, false), (3, false), (5, true), (3, true), (5, false)] {
         if by_helm {
@@ -61,7 +61,7 @@ async fn by_both(trow: Release, conflicts: &str) -> Result<()> {
         } else {
             trow.kubectl(&format!("scale statefulset/trow --replicas={nodes}")).await?;
         }
-        let took = trow.settles(nodes, SETTLES).await?;
+        let took = trow.wait_until_settled(nodes, SETTLES).await?;
         trow.expect_no_restarts(&before).await?;
         let by = if by_helm { "helm upgrade" } else { "kubectl scale" };
         kubernetes

@@ -29,7 +29,7 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
 
 /// Installs a release whose policy denies the image of its own name.
 async fn another(kubernetes: &Kubernetes, name: &str) -> Result<Release> {
-    let release = Release::called(kubernetes, name)?;
+    let release = Release::named(kubernetes, name)?;
     let values = format!("replicas: 1\nfullnameOverride: {name}\n");
     let why = release.install(&values).await.err().context("it takes the definition over")?.to_string();
     ensure!(why.contains("imagepolicies.trow.io"), "{why}");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use chaos_tests::kubernetes::{App, Kubernetes, OUTSIDE, e2e};
+use chaos_tests::kubernetes::{App, CONTROL_PLANE_IP, Kubernetes, e2e};
 use chaos_tests::ports::Ports;
 use chaos_tests::tool::Tool;
 use chaos_tests::tutorial::laptop;
@@ -22,12 +22,12 @@ async fn the_kubernetes_tutorial_works_as_written() {
 
 async fn with_helm(kubernetes: Kubernetes) -> Result<()> {
     kubernetes.load_trow(&binary::trow(), "trow:local").await?;
-    let hub = Upstream::at(OUTSIDE).await?;
+    let hub = Upstream::at(CONTROL_PLANE_IP).await?;
     for (repo, tag) in [("library/busybox", "1.37"), ("library/alpine", "3.22")] {
         App::new(&kubernetes, 1024).await?.publish_as(&hub, repo, tag)?;
     }
     let bash =
-        Tool::new("bash", &kubernetes.scratch())?.env("NO_PROXY", "*").within(Duration::from_secs(300));
+        Tool::new("bash", &kubernetes.scratch())?.env("NO_PROXY", "*").with_timeout(Duration::from_secs(300));
     std::os::unix::fs::symlink(CHARTS, bash.home().join("charts"))?;
     std::fs::write(bash.home().join("hub.toml"), hub.settings("docker.io"))?;
 
@@ -59,14 +59,14 @@ async fn with_trow_dev(kubernetes: Kubernetes) -> Result<()> {
 /// and the control plane share one loopback interface.
 async fn share_loopback_port(kubernetes: &Kubernetes, port: u16) -> Result<()> {
     for (machine, rule) in [
-        ("node-1", format!("OUTPUT -d 127.0.0.1 -j DNAT --to-destination {OUTSIDE}")),
+        ("node-1", format!("OUTPUT -d 127.0.0.1 -j DNAT --to-destination {CONTROL_PLANE_IP}")),
         ("node-1", "POSTROUTING -s 127.0.0.1 -j MASQUERADE".to_owned()),
-        ("", format!("PREROUTING -d {OUTSIDE} -j DNAT --to-destination 127.0.0.1")),
+        ("", format!("PREROUTING -d {CONTROL_PLANE_IP} -j DNAT --to-destination 127.0.0.1")),
     ] {
         let script = format!(
             "sysctl -w net.ipv4.conf.eth0.route_localnet=1 && iptables -w -t nat -A {rule} -p tcp --dport {port}"
         );
-        kubernetes.on(machine, &["sh", "-c", &script]).await?;
+        kubernetes.exec_on(machine, &["sh", "-c", &script]).await?;
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::kubernetes::{App, Kubernetes, Release, Users, e2e};
+use chaos_tests::kubernetes::{App, Kubernetes, Release, Workloads, e2e};
 use chaos_tests::wait::until;
 
 const LIMIT: Duration = Duration::from_secs(600);
@@ -35,7 +35,7 @@ async fn gone_and_back(trow: Release) -> Result<()> {
     trow.install(values).await?;
     let app = App::new(kubernetes, 1 << 20).await?;
     app.push(&trow, "app").await?;
-    let users = Users::begin(&trow).await?.with_reviews().await?;
+    let users = Workloads::begin(&trow).await?.with_reviews().await?;
     tokio::time::sleep(Duration::from_secs(10)).await;
     let acked = users.end().await?;
     let before = trow.status().await?;
@@ -94,7 +94,7 @@ async fn run_documented_commands(kubernetes: &Kubernetes, heading: &str) -> Resu
 }
 
 async fn mirror_files(kubernetes: &Kubernetes) -> Result<String> {
-    kubernetes.on("node-1", &["find", "/etc/containerd", "-path", "*/certs.d/*", "-type", "f"]).await
+    kubernetes.exec_on("node-1", &["find", "/etc/containerd", "-path", "*/certs.d/*", "-type", "f"]).await
 }
 
 /// Finds the objects by name, so that one without the documented labels is noticed.

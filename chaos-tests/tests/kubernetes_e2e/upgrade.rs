@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::binary;
-use chaos_tests::kubernetes::{Release, Users, e2e};
+use chaos_tests::kubernetes::{Release, Workloads, e2e};
 
 /// A build that acts as a program of the next feature level, which only a debug build can.
 const NEXT: &str = "ghcr.io/trow-registry/trow:next";
@@ -33,7 +33,7 @@ async fn there_and_back(trow: Release, layer: Duration) -> Result<()> {
     kubernetes.load_trow(&binary::planted(), NEXT).await?;
     trow.install("").await?;
     let level = level(&trow).await?;
-    let users = Users::begin(&trow).await?.with_reviews().await?.with_slow_layers(layer).await?;
+    let users = Workloads::begin(&trow).await?.with_reviews().await?.with_slow_layers(layer).await?;
 
     trow.upgrade(UPGRADE).await?;
     kubernetes.log_step(format_args!("upgraded; {}", users.summary()));

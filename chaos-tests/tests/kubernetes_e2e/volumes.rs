@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::kubernetes::{Kubernetes, Release, Users, e2e};
+use chaos_tests::kubernetes::{Kubernetes, Release, Workloads, e2e};
 use chaos_tests::tool::Tool;
 
 const PAGE: &str = include_str!("../../../docs/kubernetes/volumes.md");
@@ -24,7 +24,7 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     let trow = Release::new(&kubernetes)?;
     trow.install("").await?;
     let before = trow.pods().await?;
-    let users = Users::begin(&trow).await?.with_reviews().await?;
+    let users = Workloads::begin(&trow).await?.with_reviews().await?;
 
     let typed = typed();
     ensure!(typed.len() == 3, "the page has other commands: {typed:?}");

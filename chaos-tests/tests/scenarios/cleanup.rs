@@ -89,7 +89,7 @@ fn a_frozen_disk_is_thawed_when_its_test_is_killed() -> Result<()> {
         let namespace = MountNamespace::new()?;
         let disk = Disk::new(&namespace, &scratch.join("disk.img"), 16 << 20, &scratch.join("disk"))?;
         let _frozen = disk.stall(&namespace)?;
-        return report_and_wait(&scratch, &namespace.seen(&disk.mounted).display().to_string());
+        return report_and_wait(&scratch, &namespace.host_path(&disk.mounted).display().to_string());
     }
     let mut victim = Victim::start()?;
     // The descriptor keeps the disk reachable after the victim's mount namespace is gone.

@@ -42,7 +42,7 @@ async fn no_inodes() -> Result<()> {
     // First only the headroom is left, then somebody else takes that too.
     for leave in [50, 0] {
         for disk in &disks {
-            use_inodes(&namespace.seen(&disk.mounted).join(format!("filler{leave}")), leave)?;
+            use_inodes(&namespace.host_path(&disk.mounted).join(format!("filler{leave}")), leave)?;
         }
         for node in &nodes {
             let status = Image::random(&[100_000]).push(node, REPO, "refused").await?.status;
@@ -60,7 +60,7 @@ async fn no_inodes() -> Result<()> {
         }
     }
     for disk in &disks {
-        fs::remove_dir_all(namespace.seen(&disk.mounted).join("filler50"))?;
+        fs::remove_dir_all(namespace.host_path(&disk.mounted).join("filler50"))?;
     }
     push_until_taken(&nodes[1], &mut acked).await?;
     has_everything(cluster, &acked).await
@@ -80,7 +80,7 @@ async fn damage_without_inodes() -> Result<()> {
     ensure!(client.push_blob(REPO, content, &digest).await?.status == 201, "the push fails");
     cluster.settled(WAIT).await?;
     let (file, filler) =
-        (cluster.nodes[0].file_of(&digest), namespace.seen(&disks[0].mounted).join("filler"));
+        (cluster.nodes[0].file_of(&digest), namespace.host_path(&disks[0].mounted).join("filler"));
     use_inodes(&filler, 0)?;
 
     damage(&file, Corruption::Flip(0))?;
@@ -144,7 +144,7 @@ async fn stalled() -> Result<()> {
         let ended = others[0].finish_upload(&open, rest, &rest.digest()).await?;
         ensure!(ended.status == 201, "an upload whose mirror is {role} is answered {ended}");
         acked.push(Acked::Blob(REPO.to_owned(), rest.digest()));
-        let holders = cluster.nodes.iter().filter(|node| node.held().contains(&rest.digest().hex()));
+        let holders = cluster.nodes.iter().filter(|node| node.stored_blobs().contains(&rest.digest().hex()));
         ensure!(holders.count() == 2, "it was acknowledged without its second copy");
 
         status_says(&cluster, other, &format!("the disk of {} has stalled", cluster.nodes[slow].name))

@@ -38,7 +38,7 @@ pub async fn on_small_disks() -> Result<(Cluster, MountNamespace, Vec<Disk>)> {
         let image = root.join(format!("{}.img", node.name));
         disks.push(Disk::with_flags(&namespace, &image, DISK, &data_dir, &["-N", "4096"])?);
         node.command = [namespace.enter(), std::mem::take(&mut node.command)].concat();
-        node.data_dir = namespace.seen(&data_dir);
+        node.data_dir = namespace.host_path(&data_dir);
     }
     cluster.start_all().await?;
     Ok((cluster, namespace, disks))
@@ -56,7 +56,7 @@ async fn run() -> Result<()> {
 
     // Somebody else fills most of each disk.
     for disk in &disks {
-        let filler = namespace.seen(&disk.mounted).join("filler");
+        let filler = namespace.host_path(&disk.mounted).join("filler");
         fill(&filler, 60 << 20)?;
     }
     let refused = push_until_full(&nodes, &mut acked).await?;
@@ -65,7 +65,7 @@ async fn run() -> Result<()> {
 
     // Not even the headroom is left: consensus lives on what it set aside.
     for disk in &disks {
-        fill(&namespace.seen(&disk.mounted).join("filler2"), 0)?;
+        fill(&namespace.host_path(&disk.mounted).join("filler2"), 0)?;
     }
     let content = Content::random(LAYER);
     let refused = nodes[1].push_blob(REPO, content, &content.digest()).await?;
@@ -83,7 +83,7 @@ async fn run() -> Result<()> {
 
     for disk in &disks {
         for filler in ["filler", "filler2"] {
-            std::fs::remove_file(namespace.seen(&disk.mounted).join(filler))?;
+            std::fs::remove_file(namespace.host_path(&disk.mounted).join(filler))?;
         }
     }
     let until = Instant::now() + Duration::from_secs(30);
@@ -114,7 +114,7 @@ async fn nothing_free() -> Result<()> {
     let (image, node) = (cluster.root().join("disk.img"), &mut cluster.nodes[0]);
     let disk = Disk::with_flags(&namespace, &image, 200 << 20, &node.data_dir, &["-N", "2048"])?;
     node.command = [namespace.enter(), std::mem::take(&mut node.command)].concat();
-    node.data_dir = namespace.seen(&disk.mounted);
+    node.data_dir = namespace.host_path(&disk.mounted);
     cluster.start_all().await?;
     let mut fixture = TestCluster { nodes: cluster.clients(), cluster };
     let kept = fixture.push("kept", "1").await?;

@@ -35,7 +35,7 @@ fn a_power_cut_keeps_what_was_synced_and_nothing_else() {
     let disk =
         Disk::new(&namespace, &scratch.path().join("disk.img"), 64 << 20, &scratch.path().join("disk"))
             .unwrap();
-    let seen = namespace.seen(&disk.mounted);
+    let seen = namespace.host_path(&disk.mounted);
 
     write(&seen.join("synced"), true);
     write(&seen.join("staged"), true);
@@ -65,7 +65,7 @@ fn a_small_disk_is_full_and_has_room_again() {
     let disk =
         Disk::new(&namespace, &scratch.path().join("disk.img"), 32 << 20, &scratch.path().join("disk"))
             .unwrap();
-    let filler = namespace.seen(&disk.mounted).join("filler");
+    let filler = namespace.host_path(&disk.mounted).join("filler");
     let full = fs::write(&filler, vec![0; 40 << 20]).and_then(|()| File::open(&filler)?.sync_all());
     assert_eq!(full.unwrap_err().kind(), std::io::ErrorKind::StorageFull);
     fs::remove_file(&filler).unwrap();
@@ -90,7 +90,7 @@ fn faults_are_rejected_on_a_disk_that_is_not_mounted() {
         let error = result.unwrap_err().to_string();
         assert!(error.contains("is not a loop mount"), "{error}");
     }
-    write(&namespace.seen(&outer.mounted).join("intact"), true);
+    write(&namespace.host_path(&outer.mounted).join("intact"), true);
 }
 
 /// Writes and syncs two files in turn, and notes in a third how each went.

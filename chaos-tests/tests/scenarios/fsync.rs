@@ -119,7 +119,7 @@ async fn trace_push(cluster: &Cluster) -> Result<BTreeSet<PathBuf>> {
 async fn fails(cluster: &mut Cluster, sync: Sync, acked: &mut Vec<Acked>) -> Result<()> {
     let root = cluster.root().to_owned();
     let node = &mut cluster.nodes[0];
-    let client = node.client().within(Duration::from_secs(20));
+    let client = node.client().with_timeout(Duration::from_secs(20));
     let size = match sync {
         Sync::SmallBlob | Sync::SmallBlobDirectory => 4096,
         Sync::WriteBack => 24 << 20,

@@ -36,7 +36,12 @@ async fn run() -> Result<()> {
     let members = status["members"].as_array().context("members")?;
     ensure!(members.len() == 3 && members.iter().all(|member| member["role"] == "voter"), "{members:?}");
     for node in &cluster.nodes {
-        ensure!(node.held().len() == 30, "{} holds {} of 30 blobs", node.name, node.held().len());
+        ensure!(
+            node.stored_blobs().len() == 30,
+            "{} holds {} of 30 blobs",
+            node.name,
+            node.stored_blobs().len()
+        );
     }
 
     cluster.nodes[0].kill();

@@ -71,7 +71,7 @@ async fn first_write(node: &Client, killed: Instant) -> Result<Duration> {
     let image = Image::random(&[1000]);
     loop {
         let response =
-            image.push(&node.clone().within(Duration::from_secs(6)), "kills/probe", &node.node).await;
+            image.push(&node.clone().with_timeout(Duration::from_secs(6)), "kills/probe", &node.node).await;
         let waited = killed.elapsed();
         if response.as_ref().is_ok_and(|response| response.status == 201) {
             return Ok(waited);

@@ -26,7 +26,7 @@ async fn run(len: u64) -> Result<()> {
     let (first, second) = (blobs(AT_ONCE / 2, len), blobs(AT_ONCE, len));
     let mut cluster = Cluster::start(Plan::of(3)).await?;
     let nodes: Vec<_> =
-        cluster.clients().into_iter().map(|node| node.within(Duration::from_secs(900))).collect();
+        cluster.clients().into_iter().map(|node| node.with_timeout(Duration::from_secs(900))).collect();
     for node in &cluster.nodes {
         eprintln!("{} idle: {} MB resident", node.name, node.resident_memory()? / 1_000_000);
     }

@@ -85,7 +85,7 @@ fn one_in_each_partition() -> Vec<(Digest, Content)> {
 fn placed(cluster: &Cluster, blobs: &[(Digest, Content)]) -> Result<BTreeSet<(String, usize)>> {
     let mut copies = BTreeSet::new();
     for (index, node) in cluster.nodes.iter().enumerate() {
-        copies.extend(node.held().into_iter().map(|hex| (hex, index)));
+        copies.extend(node.stored_blobs().into_iter().map(|hex| (hex, index)));
     }
     for (digest, _) in blobs {
         let hex = digest.hex();

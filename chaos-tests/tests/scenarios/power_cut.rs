@@ -63,7 +63,7 @@ async fn under_load() -> Result<()> {
 /// its bytes, and unless it is small its checksums, which were synced before it.
 fn check_disks(nodes: &[Node]) -> Result<()> {
     for node in nodes {
-        for hex in node.held() {
+        for hex in node.stored_blobs() {
             let file = node.data_dir.join("blobs/sha256").join(&hex[..2]).join(&hex);
             let bytes = std::fs::read(&file).with_context(|| format!("read {}", file.display()))?;
             ensure!(
@@ -116,8 +116,12 @@ async fn cut_after_the_last(plan: Plan) -> Result<()> {
 async fn judge_cut(powered: &mut Powered, acked: &[Acked]) -> Result<()> {
     check_disks(&powered.cluster.nodes)?;
     powered.restart(Duration::from_secs(30)).await?;
-    let nodes: Vec<_> =
-        powered.cluster.clients().into_iter().map(|node| node.within(Duration::from_secs(15))).collect();
+    let nodes: Vec<_> = powered
+        .cluster
+        .clients()
+        .into_iter()
+        .map(|node| node.with_timeout(Duration::from_secs(15)))
+        .collect();
     audit::everything(&nodes, acked).await
 }
 

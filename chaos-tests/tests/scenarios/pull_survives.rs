@@ -24,10 +24,10 @@ async fn run() -> Result<()> {
     ensure!(pushed.status == 201, "the push is answered {}", pushed.status);
     cluster.settled(Duration::from_secs(90)).await?;
 
-    let without = cluster.nodes.iter().position(|node| !node.held().contains(&digest.hex()));
+    let without = cluster.nodes.iter().position(|node| !node.stored_blobs().contains(&digest.hex()));
     let without = without.context("at four nodes and factor 3 one node holds no copy")?;
     let before = sent(&cluster).await?;
-    let reader = nodes[without].clone().within(Duration::from_secs(120));
+    let reader = nodes[without].clone().with_timeout(Duration::from_secs(120));
     let (mut killed, sources) = (None, &mut cluster);
     let pulled = reader
         .pull_blob_watched("big/one", &digest, async |read| {
@@ -56,7 +56,7 @@ async fn run() -> Result<()> {
         "{pulled:?} instead of {digest}"
     );
     ensure!(
-        !cluster.nodes[without].held().contains(&digest.hex()),
+        !cluster.nodes[without].stored_blobs().contains(&digest.hex()),
         "the pull left a copy on a node that owns none"
     );
     cluster.done();

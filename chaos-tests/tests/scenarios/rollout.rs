@@ -82,7 +82,7 @@ async fn rollback(oldest: std::path::PathBuf) -> Result<()> {
     let index = cluster
         .nodes
         .iter()
-        .position(|node| !node.held().contains(&hex))
+        .position(|node| !node.stored_blobs().contains(&hex))
         .context("all nodes have the layer")?;
     for (program, copies) in [(binary::trow(), 1), (oldest, 0)] {
         let node = &mut cluster.nodes[index];
@@ -97,7 +97,7 @@ async fn rollback(oldest: std::path::PathBuf) -> Result<()> {
             Ok(node.copies().len() == copies)
         })
         .await?;
-        ensure!(!node.held().contains(&hex), "the copy became a replica");
+        ensure!(!node.stored_blobs().contains(&hex), "the copy became a replica");
     }
     cluster.done();
     Ok(())

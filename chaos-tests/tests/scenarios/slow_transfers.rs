@@ -19,7 +19,7 @@ async fn a_node_that_stops_lets_a_slow_pull_finish() {
 
 async fn run() -> Result<()> {
     let mut cluster = Cluster::start(Plan::of(1).env("TROW_SERVER_STOP_WITHIN", "2m")).await?;
-    let client = cluster.nodes[0].client().within(Duration::from_secs(120));
+    let client = cluster.nodes[0].client().with_timeout(Duration::from_secs(120));
     let content = Content::random(LEN);
     let digest = content.digest();
     let pushed = client.push_blob("slow/one", content, &digest).await?;

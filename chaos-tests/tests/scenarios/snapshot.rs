@@ -51,7 +51,7 @@ async fn run(many: usize) -> Result<()> {
 
     let clients = cluster.clients();
     let (stop, begun, over) = (AtomicBool::new(false), AtomicBool::new(false), AtomicBool::new(false));
-    cluster.nodes[leader].forget_peak_memory()?;
+    cluster.nodes[leader].reset_peak_memory()?;
     let back = async {
         // Some of the writes come before the state is sent, some while, some after.
         tokio::time::sleep(Duration::from_millis(300)).await;

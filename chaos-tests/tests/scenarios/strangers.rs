@@ -43,7 +43,7 @@ async fn run() -> Result<()> {
         "a stranger joined: {status}"
     );
     ensure!(stranger.is_running(), "a node that is refused waits: {}", stranger.log_tail(20));
-    ensure!(stranger.held().is_empty(), "a stranger was given blobs");
+    ensure!(stranger.stored_blobs().is_empty(), "a stranger was given blobs");
 
     let log = cluster.nodes[0].log_tail(1000);
     ensure!(

@@ -1,4 +1,4 @@
-//! The laptop tutorial, and the container steps of the install guide. The `release` suite adds the k3s steps.
+//! The laptop tutorial, and the container steps of the install guide. The `kubernetes` suite adds the k3s steps.
 
 use std::time::Duration;
 
@@ -35,8 +35,9 @@ async fn in_a_container() -> Result<()> {
     let daemon = Docker::start(scratch.path())?;
     let docker = Tool::new("docker", scratch.path())?.env("DOCKER_HOST", &daemon.host);
     daemon.ready(&docker).await?;
-    let bash =
-        Tool::new("bash", scratch.path())?.env("DOCKER_HOST", &daemon.host).within(Duration::from_secs(240));
+    let bash = Tool::new("bash", scratch.path())?
+        .env("DOCKER_HOST", &daemon.host)
+        .with_timeout(Duration::from_secs(240));
 
     let (_, section) = INSTALL_PAGE.split_once("## Run in a container").context("the section is missing")?;
     let section = section.split_once("\n## ").map_or(section, |(section, _)| section);

@@ -49,7 +49,11 @@ async fn run() -> Result<()> {
     let ((_, _, old), (members, named, new)) = (id(&before), id(&after));
     ensure!(members == 3 && named == 1, "the members are {}", after["members"]);
     ensure!(old != new, "an emptied node has its old id");
-    ensure!(cluster.nodes[2].held().len() == 20, "it holds {} of 20 blobs", cluster.nodes[2].held().len());
+    ensure!(
+        cluster.nodes[2].stored_blobs().len() == 20,
+        "it holds {} of 20 blobs",
+        cluster.nodes[2].stored_blobs().len()
+    );
     audit::everything(&nodes, &acked).await?;
 
     // Its copies count: the two others may go.

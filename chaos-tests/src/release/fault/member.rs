@@ -86,7 +86,7 @@ pub(super) fn evidence(
     after: &Value,
 ) -> Result<String> {
     let (was, is) = (testbed.members_of(before)?.remove(&node), testbed.members_of(after)?.remove(&node));
-    let blobs = testbed.cluster.nodes[node].held().len();
+    let blobs = testbed.cluster.nodes[node].stored_blobs().len();
     let (from, to) = (before["level"].as_u64(), after["level"].as_u64());
     Ok(match (class, was, is) {
         (Class::Join, None, Some(id)) if blobs > 0 => format!("{id} is a member, with {blobs} blobs"),

@@ -35,7 +35,7 @@ impl PlannedFault<'_> {
         };
         let delay = Duration::from_millis(self.rng.random_range(20..200));
         let all = &self.testbed.links;
-        let hindered = || links.iter().map(|link| all[link].hindered()).sum::<u64>();
+        let hindered = || links.iter().map(|link| all[link].stalls()).sum::<u64>();
         let before = hindered();
         for link in &links {
             if class == Class::SlowLink { all[link].delay(delay) } else { all[link].hold_at(0) }

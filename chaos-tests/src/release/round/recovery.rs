@@ -52,7 +52,7 @@ impl Round<'_> {
         }
         load.stop().await;
         drop(churn);
-        let last = self.push_to_shelf(majority[0]).await?;
+        let last = self.push_to_inventory(majority[0]).await?;
         until_ok("the new member has every change", WAIT_LIMIT, async || {
             let response =
                 self.testbed.machines[newcomer].client.manifest(inventory::REPO, &last.tag).await?;
@@ -74,7 +74,7 @@ impl Round<'_> {
         self.recover(Class::Recovery, node, majority, &format!("through the {role} member")).await?;
         self.lift_all()?;
 
-        self.push_to_shelf(node).await?;
+        self.push_to_inventory(node).await?;
         if takes_backups {
             self.prune_backups(&[stale, newcomer]).await?;
         }
@@ -98,7 +98,7 @@ impl Round<'_> {
             .filter(|(from, to)| minority.contains(from) != minority.contains(to))
             .collect();
         cut.iter().for_each(|link| self.testbed.links[link].hold_at(0));
-        let late = self.push_to_shelf(majority[0]).await?;
+        let late = self.push_to_inventory(majority[0]).await?;
         load.stop().await;
 
         let node = minority[0];
@@ -223,7 +223,7 @@ impl Round<'_> {
     }
 
     /// Pushes an image and adds it to the inventory, so that it is expected from then on.
-    async fn push_to_shelf(&self, node: usize) -> Result<Item> {
+    async fn push_to_inventory(&self, node: usize) -> Result<Item> {
         let image = Image::random(&[30_000]);
         let item = Item { tag: image.digest.hex()[..16].to_owned(), image, state: State::Present };
         self.testbed.push(node, inventory::REPO, &item.tag, &item.image).await?;

@@ -87,9 +87,11 @@ impl Testbed {
                 Disk::with_flags(&namespace, &image, DISK, &node.data_dir, &["-b", "4096", "-N", "4096"])?;
             node.command =
                 [namespace.enter(), clock::prefix(&clock)?, std::mem::take(&mut node.command)].concat();
-            node.data_dir = namespace.seen(&node.data_dir);
-            let (client, ops) =
-                (node.client().within(REQUEST), Client::new(&node.name, &node.ops).within(REQUEST));
+            node.data_dir = namespace.host_path(&node.data_dir);
+            let (client, ops) = (
+                node.client().with_timeout(REQUEST),
+                Client::new(&node.name, &node.ops).with_timeout(REQUEST),
+            );
             machines.push(Machine {
                 disk,
                 is_off: false,
@@ -140,7 +142,7 @@ impl Testbed {
         tag: &str,
         image: &Image,
     ) -> Result<()> {
-        let client = &self.cluster.nodes[node].client().within(WAIT_LIMIT / 4);
+        let client = &self.cluster.nodes[node].client().with_timeout(WAIT_LIMIT / 4);
         until_ok("a push is accepted", WAIT_LIMIT, async || {
             let blobs = image.blobs.iter().map(|(digest, content)| client.push_blob(repo, *content, digest));
             // Ignore errors here: if a blob is missing, the manifest is rejected.

@@ -115,7 +115,7 @@ async fn longest_names_fit(browser: &Browser, fixture: &ConsoleFixture) -> Resul
         return scrollWidth <= clientWidth ? '' : `${scrollWidth} ` + [...document.body.querySelectorAll('*')]
             .filter(it => it.getBoundingClientRect().right > clientWidth).map(it => it.cloneNode().outerHTML.slice(0, 40))";
     for width in [320, 1360] {
-        browser.look(Viewport { width, dark: false }).await?;
+        browser.set_viewport(Viewport { width, dark: false }).await?;
         let (by_tag, by_digest) = (format!("{repo}:{tag}"), format!("{repo}@{}", image.digest));
         let changes = [format!("{by_tag}?do=delete-tag"), format!("{by_digest}?do=delete-image")];
         for path in ["", "?q=www", repo, &by_tag, &changes[0], &changes[1]] {

@@ -133,5 +133,5 @@ async fn screenshot(browser: &Browser, last: &str, name: &str) -> Result<()> {
     let clip = json!({ "x": 0, "y": 0, "width": 1360, "height": height, "scale": 1 });
     let dir = target_dir().join("console");
     std::fs::create_dir_all(&dir)?;
-    browser.picture(clip, &dir.join(format!("{name}.png"))).await
+    browser.screenshot_region(clip, &dir.join(format!("{name}.png"))).await
 }

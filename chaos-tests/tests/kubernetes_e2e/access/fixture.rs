@@ -40,7 +40,7 @@ impl AccessFixture {
             login.display()
         );
         fs::write(etc.join("kubelet.flags"), flags)?;
-        self.kubernetes.machine(WITH_PLUGIN, "stop start").await
+        self.kubernetes.control_node(WITH_PLUGIN, "stop start").await
     }
 
     /// A token that the API server signs, as the value of `Authorization`.
@@ -54,7 +54,7 @@ impl AccessFixture {
 
     /// Waits until all three nodes answer a pull of the private image with this status.
     pub async fn all_answer(&self, what: &str, token: &str, status: u16) -> Result<()> {
-        self.trow.has(3, WAIT_LIMIT).await?;
+        self.trow.wait_for_members(3, WAIT_LIMIT).await?;
         self.response(&self.trow.nodes().await?, what, token, status).await
     }
 

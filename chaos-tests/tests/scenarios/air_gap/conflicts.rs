@@ -18,14 +18,14 @@ async fn all_conflicts_are_named_before_anything_is_written_and_can_be_skipped()
         }
         outside.trow("export --all --to stick").await?;
         inside.make_immutable("v*").await?;
-        let files = inside.cluster.nodes[0].held().len();
+        let files = inside.cluster.nodes[0].stored_blobs().len();
 
         for tag in ["m:v1", "z:v1"] {
             inside
                 .refuses("import stick", 1, &format!("{tag} is immutable and points to {}", local.digest))
                 .await?;
         }
-        ensure!(inside.cluster.nodes[0].held().len() == files, "blobs were pushed");
+        ensure!(inside.cluster.nodes[0].stored_blobs().len() == files, "blobs were pushed");
         inside.lacks("a", "v1").await?;
 
         inside.trow("import stick --skip-conflicts").await?;

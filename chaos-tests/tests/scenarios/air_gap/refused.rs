@@ -68,7 +68,7 @@ async fn bad_input_is_refused_before_anything_changes() {
                 "no response from",
             )
             .await?;
-        ensure!(inside.cluster.nodes[0].held().is_empty(), "a refused import has pushed blobs");
+        ensure!(inside.cluster.nodes[0].stored_blobs().is_empty(), "a refused import has pushed blobs");
         inside.lacks("a", "v1").await?;
 
         fs::copy(&inside.cluster.admin.token_file, inside.dir.join("password"))?;

@@ -27,7 +27,7 @@ async fn older_backups_are_deleted_for_space_only_if_the_new_one_then_fits() {
         let (fixture, namespace) = (TestCluster::start(Plan::of(1)).await?, MountNamespace::new()?);
         let at = fixture.cluster.root().join("backups");
         let _disk = Disk::new(&namespace, &fixture.cluster.root().join("backups.img"), 32 * MIB, &at)?;
-        let dir = namespace.seen(&at).join("trow");
+        let dir = namespace.host_path(&at).join("trow");
         let backup = format!("backup {}", dir.display());
         let has_first = async || {
             fixture.expect_exit(0, &format!("restore {} --check --backup 1", dir.display())).await.is_ok()
@@ -41,7 +41,7 @@ async fn older_backups_are_deleted_for_space_only_if_the_new_one_then_fits() {
         fixture.expect_output(1, &format!("{backup} --keep 1"), "Add at least").await?;
         ensure!(has_first().await, "a backup was deleted in vain");
         // Now not even the metadata fits.
-        let filler = namespace.seen(&at).join("filler");
+        let filler = namespace.host_path(&at).join("filler");
         let mut file = std::fs::File::create(&filler)?;
         for _ in 0..2 {
             ensure!((0..32 * 1024).any(|_| file.write_all(&[1; 1024]).is_err()));

@@ -93,7 +93,7 @@ async fn round_trip(server: Server) -> Result<()> {
     let large = size(40 << 20, 1 << 30);
     let mut images: Vec<Image> = (0..size(5, 333)).map(|_| Image::random(&[50_000; 5])).collect();
     images.push(Image::random(&[large]));
-    let client = old.nodes[0].clone().within(LIMIT);
+    let client = old.nodes[0].clone().with_timeout(LIMIT);
     let push = async |(number, image): (usize, &Image)| {
         ensure!(image.push(&client, "app", &number.to_string()).await?.status == 201);
         Ok(())

@@ -93,7 +93,7 @@ async fn syncs(fixture: &mut ClientFixture) -> Result<()> {
 
 async fn big(fixture: &mut ClientFixture) -> Result<()> {
     let mib: u64 = std::env::var("TROW_LAYER_MIB").ok().and_then(|text| text.parse().ok()).unwrap_or(16);
-    let skopeo = fixture.tool("skopeo", &["--version"]).await?.within(Duration::from_secs(200));
+    let skopeo = fixture.tool("skopeo", &["--version"]).await?.with_timeout(Duration::from_secs(200));
     let layout = Layout::create(&fixture.dir().join("layout"))?;
     let layer = layout.sparse_layer(mib << 20)?;
     let image = layout.image("amd64", std::slice::from_ref(&layer))?;

@@ -249,7 +249,7 @@ async fn run(setup: Setup) -> Result<()> {
         Setup::Rules => &fixture.cluster.nodes[1..2],
         _ => &fixture.cluster.nodes[..2],
     };
-    let front = LoadBalancer::saying(headers, behind, &dir.join("front.log")).await?;
+    let front = LoadBalancer::with_headers(headers, behind, &dir.join("front.log")).await?;
     let mut endpoints = vec![Endpoint::for_alice("by-turns", front.address.clone(), false)];
     let mut _proxy = None;
     if !mixed {

@@ -68,7 +68,7 @@ async fn outage() -> Result<()> {
     let unknown = Key::new(Algorithm::Es256)?.sign(&fixture.issuer.claims(json!({})));
     html(&fixture, &token, &unknown).await?;
 
-    fixture.issuer.behave(Behaviour::Down);
+    fixture.issuer.set_behaviour(Behaviour::Down);
     ensure!(fixture.set(&fixture.issuer.entry(), 0).await?.contains("is unreachable"), "no warning");
     restart_with(&mut fixture, 1, |file| aged(file, DAY)).await?;
     fixture.all_answer(&token, 200, "").await?;
@@ -86,7 +86,7 @@ async fn outage() -> Result<()> {
     ensure!(matches!(&lines[..], [line] if line.contains(&file)), "of a damaged file the log says {lines:?}");
 
     // Nodes try again by themselves.
-    fixture.issuer.behave(Behaviour::Well);
+    fixture.issuer.set_behaviour(Behaviour::Normal);
     fixture.until("trow_issuer_keys", |keys| keys == 1.0).await?;
     fixture.all_answer(&token, 200, "").await?;
     fixture.cluster.done();
@@ -95,11 +95,11 @@ async fn outage() -> Result<()> {
 
 async fn html(fixture: &OidcFixture, token: &str, unknown: &str) -> Result<()> {
     let stranger = Issuer::with(Algorithm::Es256).await?;
-    stranger.behave(Behaviour::Html);
+    stranger.set_behaviour(Behaviour::Html);
     let said = fixture.set(&stranger.entry(), 1).await?;
     ensure!(said.contains(&stranger.url) && said.contains("returned HTML"), "a new issuer's HTML");
 
-    fixture.issuer.behave(Behaviour::Html);
+    fixture.issuer.set_behaviour(Behaviour::Html);
     std::fs::remove_file(fixture.key_file(0)?)?;
     let said = fixture.set(&fixture.issuer.entry(), 0).await?;
     ensure!(

@@ -143,7 +143,7 @@ async fn logins(fixture: &OidcFixture) -> Result<()> {
     let last_moment = json!({ "iat": now() - 300, "exp": now() - 25 });
     let (token, password) =
         (fixture.issuer.token(last_moment.clone()), log_in(fixture, 0, last_moment).await?);
-    fixture.issuer.behave(Behaviour::Down);
+    fixture.issuer.set_behaviour(Behaviour::Down);
     until("the token has expired", WAIT_LIMIT, async || Ok(fixture.pull(0, &token).await?.status == 401))
         .await?;
     fixture.all_answer(&password, 200, "").await?;

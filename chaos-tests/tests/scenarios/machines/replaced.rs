@@ -48,7 +48,7 @@ async fn one_by_one() -> Result<()> {
         empty(node)?;
         node.start()?;
         node.ready(Duration::from_secs(300)).await?;
-        let held = node.held();
+        let held = node.stored_blobs();
         let lacks = digests.iter().filter(|digest| !held.contains(&digest.hex())).count();
         ensure!(lacks == 0, "{} is ready without {lacks} of {count} blobs", node.name);
         pulls.serving[at].store(true, Ordering::Relaxed);
@@ -70,7 +70,7 @@ async fn only_holder_restarts() -> Result<()> {
     let digests = push(&cluster.clients(), 60).await?;
     cluster.add()?.start()?;
     let until = Instant::now() + Duration::from_secs(60);
-    while cluster.nodes[1].held().len() < 5 {
+    while cluster.nodes[1].stored_blobs().len() < 5 {
         ensure!(Instant::now() < until, "nothing is copied: {}", cluster.nodes[1].log_tail(20));
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -78,7 +78,11 @@ async fn only_holder_restarts() -> Result<()> {
     let until = Instant::now() + Duration::from_secs(4);
     while Instant::now() < until {
         let (status, body) = readyz(&cluster.nodes[1]).await?;
-        ensure!(status == 503, "it is ready with {} of 60 blobs: {body}", cluster.nodes[1].held().len());
+        ensure!(
+            status == 503,
+            "it is ready with {} of 60 blobs: {body}",
+            cluster.nodes[1].stored_blobs().len()
+        );
         let reason = body["reason"].as_str().context("a reason")?;
         ensure!(reason.starts_with("joining: waiting for"), "the reason is {reason:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -86,7 +90,7 @@ async fn only_holder_restarts() -> Result<()> {
     // As it was before, a newcomer that restarts is one still.
     cluster.nodes[1].kill();
     cluster.start_all().await?;
-    ensure!(cluster.nodes[1].held().len() == digests.len(), "it is ready too early");
+    ensure!(cluster.nodes[1].stored_blobs().len() == digests.len(), "it is ready too early");
     // What it has counts: the first may go.
     cluster.nodes[0].kill();
     everything(&cluster.nodes[1].client(), &digests).await?;

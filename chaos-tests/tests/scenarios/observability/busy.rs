@@ -45,7 +45,7 @@ async fn run() -> Result<()> {
         before = summary();
         cluster.settled(Duration::from_secs(20)).await.with_context(|| format!("round {round}"))?;
         for node in &cluster.nodes {
-            let held: BTreeSet<String> = node.held().into_iter().collect();
+            let held: BTreeSet<String> = node.stored_blobs().into_iter().collect();
             let lacks = before.difference(&held).count();
             ensure!(lacks == 0, "{} lacks {lacks} of {} blobs in round {round}", node.name, before.len());
         }

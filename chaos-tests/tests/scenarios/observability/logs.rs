@@ -31,7 +31,7 @@ async fn run() -> Result<()> {
     cluster.settled(LIMIT).await?;
 
     // A pull through a node that has to ask the one that holds the blob.
-    let holds = |node: &Node| node.held().contains(&digest.hex());
+    let holds = |node: &Node| node.stored_blobs().contains(&digest.hex());
     let holder = cluster.nodes.iter().position(holds).context("nobody holds the blob")?;
     let asked = (holder + 1) % 3;
     let pull = nodes[asked].request(Method::GET, &format!("/v2/{REPO}/blobs/{digest}"));

@@ -120,10 +120,10 @@ async fn pull_through(upstream: &Upstream, client: &Client, watch: &Watch) -> Re
         let (image, hold) = (Image::random(&[1_000_000]), Hold::default());
         let tag = format!("v{limit}");
         upstream.add("library/app", &tag, &image);
-        upstream.behave();
+        upstream.clear_rules();
         upstream.rule(Rule::new(Effect::Header("ratelimit-limit", format!("{limit};w=21600"))));
         upstream.rule(Rule::new(Effect::Header("ratelimit-remaining", format!("{left};w=21600"))));
-        upstream.rule(Rule::new(Effect::Half(1000, hold.clone())).kind(Kind::Blob));
+        upstream.rule(Rule::new(Effect::StallAfter(1000, hold.clone())).kind(Kind::Blob));
         let repo = "f/docker.io/library/app";
         ensure!(client.manifest(repo, &tag).await?.body == image.manifest, "the manifest of {tag}");
         // One node fetches all manifests of a repository, and it must be scraped in both rounds. Any node may
@@ -293,7 +293,7 @@ fn padded() -> Bytes {
 /// A file goes bad, is noticed by a reader, and healed.
 async fn one_is_damaged(cluster: &Cluster, nodes: &[Client], image: &Image, watch: &Watch) -> Result<()> {
     let digest = &image.blobs[2].0;
-    let held = |node: &Node| node.held().contains(&digest.hex());
+    let held = |node: &Node| node.stored_blobs().contains(&digest.hex());
     let at = cluster.nodes.iter().position(held).context("nobody holds the blob")?;
     damage(&file(&cluster.nodes[at], digest), Corruption::Flip(700_000))?;
     // The body may break off, or go on from another node.
@@ -351,7 +351,7 @@ async fn issuer_comes_back(watch: &mut Watch) -> Result<()> {
     let plan = Plan::of(1).config(&sso::settings(dir.path(), "recheck_interval = '1s'")?);
     let (cluster, issuer) = (Cluster::start(plan).await?, Issuer::with(Algorithm::Es256).await?);
     watch.nodes_of(&cluster);
-    issuer.behave(Behaviour::Down);
+    issuer.set_behaviour(Behaviour::Down);
     let file = cluster.root().join("access.yaml");
     let console = format!("http://{}/ui/", cluster.nodes[0].client);
     std::fs::write(&file, sso::policy(&issuer, &console, ""))?;
@@ -359,12 +359,12 @@ async fn issuer_comes_back(watch: &mut Watch) -> Result<()> {
     let (code, _, said) = cluster.admin.run(&cluster.nodes[0].client, &set).await?;
     ensure!(code == 0, "{said}");
     watch.until("trow_issuer_fetch_failures_total", "", |failures| failures > 1.0).await?;
-    issuer.behave(Behaviour::Well);
+    issuer.set_behaviour(Behaviour::Normal);
     watch.until("trow_issuer_keys_age_seconds", "", |age| age > 1.0).await?;
     issuer.people(|people| people.put("alice", &["a"]));
     let mut alice = UserAgent::logged_in(&console, "alice").await?;
     alice.post_for("teams/team-a?do=create", "name=ci&can=pull&repos=team-a/app", "trow_robot_").await?;
-    issuer.behave(Behaviour::Down);
+    issuer.set_behaviour(Behaviour::Down);
     watch.until("trow_sso_rechecks_failing", "", |users| users > 0.0).await?;
     cluster.done();
     Ok(())

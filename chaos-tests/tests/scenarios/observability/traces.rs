@@ -122,7 +122,7 @@ async fn run() -> Result<()> {
     let digest = content.digest();
     ensure!(nodes[0].push_blob(REPO, content, &digest).await?.status == 201, "the push");
     cluster.settled(LIMIT).await?;
-    let holds = |node: &Node| node.held().contains(&digest.hex());
+    let holds = |node: &Node| node.stored_blobs().contains(&digest.hex());
     let holder = cluster.nodes.iter().position(holds).context("nobody holds the blob")?;
     let asked = (holder + 1) % 3;
     let (asks, holds) = (&cluster.nodes[asked].name, &cluster.nodes[holder].name);

@@ -81,7 +81,7 @@ async fn begin(fixture: &mut CacheFixture) -> Result<(Image, Digest, Hold)> {
     let image = Image::random(&[LEN]);
     fixture.upstream.add(REPO, "v1", &image);
     let (digest, hold) = (image.blobs[1].0, Hold::default());
-    let stops = Rule::new(Effect::Half(HALF, hold.clone())).method("GET").path(digest.to_string());
+    let stops = Rule::new(Effect::StallAfter(HALF, hold.clone())).method("GET").path(digest.to_string());
     fixture.upstream.rule(stops.times(1));
     for client in fixture.clients() {
         ensure!(client.manifest(HERE, "v1").await?.status == 200, "the manifest");
@@ -132,7 +132,7 @@ async fn broken(fixture: &mut CacheFixture) -> Result<()> {
     fixture.upstream.rule(breaks.times(1));
     let pulled = fixture.clients()[2].pull_blob(HERE, &digest).await?;
     ensure!(pulled.digest == digest, "{pulled:?}");
-    let seen = fixture.upstream.seen();
+    let seen = fixture.upstream.requests();
     let of_blob =
         seen.iter().filter(|seen| seen.method == "GET" && seen.target.contains(&digest.to_string()));
     let ranges: Vec<Option<&str>> = of_blob.map(|seen| seen.range.as_deref()).collect();
@@ -172,7 +172,8 @@ async fn killed(fixture: &mut CacheFixture) -> Result<()> {
     until_strict("the two that are left have it", LIMIT, async || {
         let seen = fixture.upstream.count("GET", Kind::Blob);
         for client in &served {
-            let pulled = client.clone().within(Duration::from_secs(30)).pull_blob(HERE, &digest).await?;
+            let pulled =
+                client.clone().with_timeout(Duration::from_secs(30)).pull_blob(HERE, &digest).await?;
             ensure!(pulled.digest == image.blobs[1].0, "{pulled:?}");
         }
         Ok(fixture.upstream.count("GET", Kind::Blob) == seen)

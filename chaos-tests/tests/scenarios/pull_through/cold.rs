@@ -24,7 +24,7 @@ async fn run(fixture: &mut CacheFixture) -> Result<()> {
     let image = Image::random(&[1 << 20, 300_000, 40_000]);
     fixture.upstream.add(REPO, "v1", &image);
     // Slow enough that all of them wait for the same bytes.
-    fixture.upstream.rule(Rule::new(Effect::Late(Duration::from_millis(200))).kind(Kind::Manifest));
+    fixture.upstream.rule(Rule::new(Effect::Delayed(Duration::from_millis(200))).kind(Kind::Manifest));
     fixture.upstream.rule(Rule::new(Effect::Slow(Duration::from_millis(50))).kind(Kind::Blob));
     let (clients, began) = (fixture.clients(), Instant::now());
     let mut pulls = JoinSet::new();
@@ -63,8 +63,8 @@ async fn run(fixture: &mut CacheFixture) -> Result<()> {
 
 /// Of an index nothing is fetched that nobody asks for.
 async fn one_architecture(fixture: &mut CacheFixture) -> Result<()> {
-    fixture.upstream.behave();
-    fixture.upstream.forget();
+    fixture.upstream.clear_rules();
+    fixture.upstream.clear_log();
     let (ours, others) = (Image::random(&[50_000]), Image::random(&[60_000]));
     for (tag, image) in [("ours", &ours), ("others", &others)] {
         fixture.upstream.add("library/multi", tag, image);

@@ -78,7 +78,7 @@ impl CacheFixture {
 
     /// Every request that the upstream got, a line each.
     pub fn asked(&self) -> String {
-        let lines: Vec<String> = self.upstream.seen().iter().map(ToString::to_string).collect();
+        let lines: Vec<String> = self.upstream.requests().iter().map(ToString::to_string).collect();
         lines.join("\n")
     }
 }
@@ -122,7 +122,7 @@ pub async fn pull(client: &Client, repo: &str, tag: &str, image: &Image) -> Resu
 /// The nodes that hold a blob as a file.
 pub fn holders(nodes: &[Node], digest: &Digest) -> Vec<String> {
     let hex = digest.hex();
-    nodes.iter().filter(|node| node.held().contains(&hex)).map(|node| node.name.clone()).collect()
+    nodes.iter().filter(|node| node.stored_blobs().contains(&hex)).map(|node| node.name.clone()).collect()
 }
 
 /// An index of images that has these platforms.

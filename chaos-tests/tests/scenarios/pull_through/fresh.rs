@@ -47,12 +47,12 @@ async fn run(fixture: &mut CacheFixture) -> Result<()> {
     let moved = format!("/v2/{REPO}/manifests/{}", second.digest);
     ensure!(fixture.upstream.asked("GET", &moved) == 1, "{}", fixture.asked());
     // By digest nothing is asked for again, what no tag names any more included.
-    let seen = fixture.upstream.seen().len();
+    let seen = fixture.upstream.requests().len();
     for image in [&first, &second] {
         let response = clients[1].manifest(HERE, &image.digest.to_string()).await?;
         ensure!(response.status == 200 && response.body == image.manifest && !response.stale(), "{response}");
     }
-    let asked = fixture.upstream.seen();
+    let asked = fixture.upstream.requests();
     let by_digest = asked[seen..].iter().filter(|seen| seen.target.contains("sha256:")).count();
     ensure!(by_digest == 0, "digests were asked for again:\n{}", fixture.asked());
 
@@ -69,10 +69,10 @@ async fn run(fixture: &mut CacheFixture) -> Result<()> {
 /// A registry that is there but will not do: what is cached is the answer, and says so.
 async fn unwell(fixture: &CacheFixture, clients: &[Client], image: &Image) -> Result<()> {
     for status in [429, 401, 503] {
-        fixture.upstream.behave();
+        fixture.upstream.clear_rules();
         fixture.upstream.rule(Rule::new(Effect::Response(status)));
         stale(&clients[1], "v1", image, |warning| warning.contains("upstream docker.io")).await?;
-        fixture.upstream.behave();
+        fixture.upstream.clear_rules();
         until_strict("it is well again", LIMIT, async || Ok(!clients[1].manifest(HERE, "v1").await?.stale()))
             .await?;
     }
@@ -140,7 +140,7 @@ async fn offline(fixture: &mut CacheFixture, image: &Image) -> Result<()> {
         node.kill();
     }
     fixture.cluster.start_all().await?;
-    fixture.upstream.forget();
+    fixture.upstream.clear_log();
     for client in fixture.clients() {
         pull(&client, HERE, "v1", image).await?;
         let miss = client.manifest(HERE, "never").await?;
@@ -148,6 +148,6 @@ async fn offline(fixture: &mut CacheFixture, image: &Image) -> Result<()> {
         let miss = client.manifest("f/elsewhere.example/app", "v1").await?;
         ensure!(miss.status == 404, "an offline miss of another registry: {miss}");
     }
-    ensure!(fixture.upstream.seen().is_empty(), "somebody was asked:\n{}", fixture.asked());
+    ensure!(fixture.upstream.requests().is_empty(), "somebody was asked:\n{}", fixture.asked());
     Ok(())
 }

@@ -25,7 +25,7 @@ async fn lies(fixture: &mut CacheFixture) -> Result<()> {
     fixture.upstream.add(REPO, "v1", &image);
     let clients = fixture.clients();
     ensure!(clients[0].manifest(HERE, "v1").await?.status == 200, "the manifest");
-    fixture.upstream.rule(Rule::new(Effect::Wrong(1000)).kind(Kind::Blob).method("GET"));
+    fixture.upstream.rule(Rule::new(Effect::CorruptFrom(1000)).kind(Kind::Blob).method("GET"));
     for (digest, content) in &image.blobs {
         for client in &clients {
             let request = client.request(reqwest::Method::GET, &format!("/v2/{HERE}/blobs/{digest}"));
@@ -51,22 +51,22 @@ async fn lies(fixture: &mut CacheFixture) -> Result<()> {
         every_file_is_what_it_is_called(node)?;
     }
     // A manifest of other bytes than its digest says, and a HEAD that names another digest than the GET gives.
-    fixture.upstream.behave();
+    fixture.upstream.clear_rules();
     let response = {
         let right = Image::random(&[2000]);
         fixture.upstream.add(REPO, "v2", &right);
-        fixture.upstream.rule(Rule::new(Effect::Wrong(20)).kind(Kind::Manifest).method("GET"));
+        fixture.upstream.rule(Rule::new(Effect::CorruptFrom(20)).kind(Kind::Manifest).method("GET"));
         clients[1].manifest(HERE, &right.digest.to_string()).await?
     };
     ensure!(response.status == 502, "a manifest of other bytes: {response}");
-    fixture.upstream.behave();
+    fixture.upstream.clear_rules();
     let other = Digest::sha256(b"other").to_string();
     fixture.upstream.rule(Rule::new(Effect::Header("docker-content-digest", other)).kind(Kind::Manifest));
     let response = clients[2].manifest(HERE, "v2").await?;
     ensure!(response.status == 502 || response.status == 404, "another digest than was named: {response}");
 
     // Once it is honest everything comes.
-    fixture.upstream.behave();
+    fixture.upstream.clear_rules();
     // A registry that lied is left alone for a moment.
     until_strict("the image is pulled", LIMIT, async || {
         for client in &clients {
@@ -81,7 +81,7 @@ async fn lies(fixture: &mut CacheFixture) -> Result<()> {
 
 /// Reads every blob on a node's disk.
 fn every_file_is_what_it_is_called(node: &Node) -> Result<()> {
-    for hex in node.held() {
+    for hex in node.stored_blobs() {
         let file = node.data_dir.join("blobs/sha256").join(&hex[..2]).join(&hex);
         let (digest, _) = chaos_tests::layout::hash(&file)?;
         ensure!(digest.hex() == hex, "{} keeps other bytes in {}", node.name, Path::new(&file).display());
@@ -117,7 +117,7 @@ async fn leads() -> Result<()> {
 
     let response = ask(client, "f/inner.example/library/app", "manifests/v1").await?;
     ensure!((400..=503).contains(&response.0), "a private address: {}", response.0);
-    ensure!(inner.seen().is_empty(), "it was asked all the same: {:?}", inner.seen());
+    ensure!(inner.requests().is_empty(), "it was asked all the same: {:?}", inner.requests());
 
     // Blobs are redirected, as Docker Hub's are, to a host that must not see the credentials.
     hub.guard(Some(Guard::Basic { user: "alice".to_owned(), password: "wonderland".to_owned() }));
@@ -127,20 +127,20 @@ async fn leads() -> Result<()> {
     ensure!(status == 200 && body == image.manifest, "the manifest: {status}");
     let (status, body) = ask(client, HERE, &format!("blobs/{}", image.blobs[1].0)).await?;
     ensure!(status == 200 && Digest::sha256(&body) == image.blobs[1].0, "a redirected blob: {status}");
-    let there = stranger.seen();
+    let there = stranger.requests();
     ensure!(!there.is_empty() && there.iter().all(|seen| seen.authorization.is_none()), "{there:?}");
 
     // A realm that lies elsewhere gets no password.
     let content = Content::random(10_000);
     let digest = hub.add_blob(REPO, content);
-    hub.behave();
+    hub.clear_rules();
     let realm = format!("http://{to}{}", Guard::REALM);
     hub.guard(Some(Guard::Bearer { realm, user: Some(("alice".to_owned(), "wonderland".to_owned())) }));
-    stranger.forget();
+    stranger.clear_log();
     let (status, _) = ask(client, HERE, &format!("blobs/{digest}")).await?;
     ensure!(status >= 400, "a realm elsewhere: {status}");
-    let leaked = stranger.seen().iter().any(|seen| seen.authorization.is_some());
-    ensure!(!leaked, "the password went elsewhere: {:?}", stranger.seen());
+    let leaked = stranger.requests().iter().any(|seen| seen.authorization.is_some());
+    ensure!(!leaked, "the password went elsewhere: {:?}", stranger.requests());
     cluster.done();
     Ok(())
 }

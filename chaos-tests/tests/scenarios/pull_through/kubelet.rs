@@ -102,11 +102,11 @@ impl Scene {
 
     /// What containerd itself asked of the registry.
     fn direct(&self) -> Vec<LoggedRequest> {
-        self.registry.seen().into_iter().filter(is_containerd).collect()
+        self.registry.requests().into_iter().filter(is_containerd).collect()
     }
 
     fn asked(&self) -> String {
-        let lines = self.registry.seen().into_iter().map(|seen| format!("{seen} by {:?}", seen.agent));
+        let lines = self.registry.requests().into_iter().map(|seen| format!("{seen} by {:?}", seen.agent));
         lines.collect::<Vec<_>>().join("\n")
     }
 
@@ -133,7 +133,7 @@ impl Scene {
         ensure!(fetched == (2, 3) && self.direct().is_empty(), "{fetched:?}\n{}", self.asked());
 
         // What every mirror is asked: for which registry, and for every type there is.
-        let seen = self.empty.seen();
+        let seen = self.empty.requests();
         let host = self.registry.address.replace(':', "%3A");
         let first = seen.first().context("the second mirror was not asked")?;
         ensure!((first.method.as_str(), first.path()) == ("HEAD", "/v2/library/app/manifests/v1"), "{first}");
@@ -169,30 +169,30 @@ impl Scene {
         };
         self.registry.guard(basic("robot", "secret"));
         let (image, secret) = (self.image(PRIVATE), Auth::new("robot", "secret"));
-        self.registry.forget();
-        self.empty.forget();
+        self.registry.clear_log();
+        self.empty.clear_log();
         ensure!(self.cri.pull(&image, None).await.is_err(), "a private image without a secret");
         self.cri.pull(&image, Some(secret.clone())).await?;
         ensure!(!self.direct().is_empty(), "{}", self.asked());
         let known = |seen: &LoggedRequest| seen.authorization.is_some();
         ensure!(
-            !self.registry.seen().iter().any(|seen| known(seen) && !is_containerd(seen)),
+            !self.registry.requests().iter().any(|seen| known(seen) && !is_containerd(seen)),
             "{}",
             self.asked()
         );
         ensure!(
-            !self.empty.seen().iter().any(known),
+            !self.empty.requests().iter().any(known),
             "a mirror that did not ask was told: {:?}",
-            self.empty.seen()
+            self.empty.requests()
         );
         // A mirror that asks is told.
         self.forget(&image).await?;
         self.empty.guard(basic("alice", "wonderland"));
         self.cri.pull(&image, Some(secret.clone())).await?;
         ensure!(
-            self.empty.seen().iter().any(known),
+            self.empty.requests().iter().any(known),
             "containerd tells a mirror nothing: {:?}",
-            self.empty.seen()
+            self.empty.requests()
         );
         self.forget(&image).await?;
 
@@ -210,13 +210,13 @@ impl Scene {
             .await?;
         }
         ensure!(self.cri.pull(&image, None).await.is_err(), "a private image for nobody");
-        self.registry.forget();
+        self.registry.clear_log();
         self.cri.pull(&image, Some(secret)).await?;
         ensure!(!self.direct().is_empty(), "the nodes do not know robot:\n{}", self.asked());
         self.forget(&image).await?;
         std::fs::write(password, "wonderland\n")?;
         write(&["--user", "alice", "--password-file", &password.display().to_string()])?;
-        self.registry.forget();
+        self.registry.clear_log();
         self.cri.pull(&image, None).await?;
         ensure!(self.direct().is_empty(), "{}", self.asked());
         self.forget(&image).await
@@ -243,10 +243,10 @@ impl Scene {
         }
         self.registry.guard(None);
         self.registry.up().await?;
-        self.registry.forget();
+        self.registry.clear_log();
         let image = self.image(REPO);
         self.cri.pull(&image, None).await?;
-        ensure!(self.direct().len() == self.registry.seen().len(), "{}", self.asked());
+        ensure!(self.direct().len() == self.registry.requests().len(), "{}", self.asked());
         self.forget(&image).await?;
         self.registry.down().await;
         let refused = self.cri.pull(&image, None).await.err().context("an image that nobody has")?;

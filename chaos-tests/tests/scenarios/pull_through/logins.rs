@@ -124,8 +124,8 @@ async fn failing(
         let retry = response.header("retry-after").and_then(|seconds| seconds.parse::<u64>().ok());
         ensure!(response.status == 503 && retry.is_some_and(|seconds| seconds > 0), "a miss: {response}");
     }
-    ensure!(open.count("GET", Kind::Token) > 0, "{:?}", open.seen());
-    open.behave();
+    ensure!(open.count("GET", Kind::Token) > 0, "{:?}", open.requests());
+    open.clear_rules();
     open.guard(Some(Guard::Bearer { realm, user: None }));
     for client in clients {
         until_strict("it works again", LIMIT, async || {

@@ -72,7 +72,7 @@ async fn refused(fixture: &mut CacheFixture, image: &Image) -> Result<()> {
     let response = client.start_upload("hub/app").await?;
     ensure!(response.status == 405, "an upload to a prefix: {response}");
     // A repository of our own, by a name of our own.
-    fixture.upstream.forget();
+    fixture.upstream.clear_log();
     let own = Image::random(&[1000]);
     ensure!(own.push(client, "library/app", "own").await?.status == 201, "a push of our own");
     let path = "/v2/library/app/manifests/own?ns=registry.example";
@@ -81,7 +81,7 @@ async fn refused(fixture: &mut CacheFixture, image: &Image) -> Result<()> {
     let strange =
         client.send("GET", client.request(Method::GET, "/v2/app/manifests/v1?ns=http://x/")).await?;
     ensure!(strange.status == 400 || strange.status == 404, "a namespace that is no host: {strange}");
-    ensure!(fixture.upstream.seen().is_empty(), "{}", fixture.asked());
+    ensure!(fixture.upstream.requests().is_empty(), "{}", fixture.asked());
     Ok(())
 }
 

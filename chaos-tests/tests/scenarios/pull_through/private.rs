@@ -171,7 +171,7 @@ async fn attack() -> Result<()> {
     }
     // Once it has them it proves that it has, once for each, and gives them to everybody.
     evil.up().await?;
-    evil.forget();
+    evil.clear_log();
     evil.add(REPO, "v1", &image);
     for (digest, content) in &image.blobs {
         for client in clients.iter().chain(&clients) {
@@ -184,7 +184,7 @@ async fn attack() -> Result<()> {
             .await?;
         }
         let gets = evil
-            .seen()
+            .requests()
             .iter()
             .filter(|seen| seen.method == "GET" && seen.target.contains(&digest.to_string()))
             .count();

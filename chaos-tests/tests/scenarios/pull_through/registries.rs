@@ -62,8 +62,13 @@ async fn run() -> Result<()> {
     drop(registry);
     for (host, image) in here {
         for client in &clients {
-            pull(&client.clone().within(Duration::from_secs(30)), &format!("{host}/{REPO}"), "v1", image)
-                .await?;
+            pull(
+                &client.clone().with_timeout(Duration::from_secs(30)),
+                &format!("{host}/{REPO}"),
+                "v1",
+                image,
+            )
+            .await?;
         }
     }
     trow.done();

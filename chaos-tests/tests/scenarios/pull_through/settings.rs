@@ -100,8 +100,8 @@ async fn changes() -> Result<()> {
     becomes("a miss", &app, "v2", &[404]).await?;
     becomes("what is cached", team, "v1", &[200]).await?;
     // What was on its way before may still arrive; nobody had asked for this one.
-    let asked = hub.seen().iter().filter(|seen| seen.path().ends_with("/manifests/v2")).count();
-    ensure!(asked == 0, "it was asked: {:?}", hub.seen());
+    let asked = hub.requests().iter().filter(|seen| seen.path().ends_with("/manifests/v2")).count();
+    ensure!(asked == 0, "it was asked: {:?}", hub.requests());
     set("", "", "")?;
     becomes("it is asked again", &app, "v2", &[200]).await?;
     cluster.done();
@@ -127,7 +127,7 @@ async fn limits() -> Result<()> {
 /// Three of four requests may be for blobs, which leaves one for what is small.
 async fn at_once(narrow: &Upstream, client: &Client) -> Result<()> {
     let (hold, mut pulls) = (Hold::default(), JoinSet::new());
-    narrow.rule(Rule::new(Effect::Half(1000, hold.clone())).kind(Kind::Blob).method("GET"));
+    narrow.rule(Rule::new(Effect::StallAfter(1000, hold.clone())).kind(Kind::Blob).method("GET"));
     narrow.add(REPO, "v1", &Image::random(&[10]));
     for _ in 0..12 {
         let (digest, client) = (narrow.add_blob(REPO, Content::random(20_000)), client.clone());
@@ -164,7 +164,7 @@ async fn rate(slow: &Upstream, client: &Client) -> Result<()> {
         let response = response??;
         ensure!(response.status == 404, "{response}");
     }
-    let (took, requests) = (began.elapsed(), slow.seen().len());
+    let (took, requests) = (began.elapsed(), slow.requests().len());
     ensure!(requests >= TAGS, "{requests} requests for {TAGS} tags");
     // However fast the machine is; how slow it may be is nobody's promise.
     let least = Duration::from_secs(1) * (requests as u32 - 5) / 5 - Duration::from_millis(500);

@@ -44,7 +44,7 @@ async fn run() -> Result<()> {
     let data_dir = node.data_dir.clone();
     let disk = Disk::new(&namespace, &image_file, DISK, &data_dir)?;
     node.command = [namespace.enter(), std::mem::take(&mut node.command)].concat();
-    node.data_dir = namespace.seen(&data_dir);
+    node.data_dir = namespace.host_path(&data_dir);
     cluster.start_all().await?;
 
     let images: Vec<Image> = (0..16).map(|_| Image::random(&[LAYER])).collect();
@@ -67,10 +67,12 @@ async fn run() -> Result<()> {
             .await?;
     }
     // The last byte leaves when the digest is known; then the file gets its name.
-    until_strict("the last image is kept", LIMIT, async || Ok(cluster.nodes[0].held().contains(&layer(15))))
-        .await?;
+    until_strict("the last image is kept", LIMIT, async || {
+        Ok(cluster.nodes[0].stored_blobs().contains(&layer(15)))
+    })
+    .await?;
     let evicted = metrics::read(&cluster.nodes[0], "trow_cache_evicted_blobs_total", &[]).await?;
-    let held = cluster.nodes[0].held();
+    let held = cluster.nodes[0].stored_blobs();
     let left: Vec<usize> = (0..images.len()).filter(|number| held.contains(&layer(*number))).collect();
     eprintln!(
         "{evicted} blobs evicted of {} images; left are {left:?}, {} % used",
@@ -82,24 +84,24 @@ async fn run() -> Result<()> {
     ensure!(!left.contains(&1), "an old image is there, and newer ones are gone: {left:?}");
 
     // Somebody else fills the disk beyond the mark, as fast as room is made.
-    let filler = namespace.seen(&disk.mounted).join("filler");
+    let filler = namespace.host_path(&disk.mounted).join("filler");
     let mut file = std::fs::File::create(&filler)?;
     until_strict("the disk is full beyond the mark, and nothing that may go is left", LIMIT, async || {
         if used(&namespace, &disk)? < 80 {
             file.write_all(&vec![b'x'; 20 << 20])?;
         }
-        let held = cluster.nodes[0].held();
+        let held = cluster.nodes[0].stored_blobs();
         Ok(used(&namespace, &disk)? >= 75 && (1..16).all(|number| !held.contains(&layer(number))))
     })
     .await?;
     drop(file);
     pull(&client, &here(3), "v1", &images[3]).await?;
-    let held = cluster.nodes[0].held();
+    let held = cluster.nodes[0].stored_blobs();
     ensure!(held.contains(&layer(0)) && !held.contains(&layer(3)), "it was kept without room");
     std::fs::remove_file(filler)?;
     until_strict("it is kept when there is room", LIMIT, async || {
         pull(&client, &here(3), "v1", &images[3]).await?;
-        Ok(cluster.nodes[0].held().contains(&layer(3)))
+        Ok(cluster.nodes[0].stored_blobs().contains(&layer(3)))
     })
     .await?;
     cluster.done();
@@ -108,7 +110,7 @@ async fn run() -> Result<()> {
 
 /// How full the disk is, in percent, as df says.
 fn used(namespace: &MountNamespace, disk: &Disk) -> Result<u64> {
-    let stat = rustix::fs::statvfs(namespace.seen(&disk.mounted))?;
+    let stat = rustix::fs::statvfs(namespace.host_path(&disk.mounted))?;
     let taken = stat.f_blocks - stat.f_bfree;
     Ok(taken * 100 / (taken + stat.f_bavail))
 }

@@ -96,12 +96,12 @@ async fn run() -> Result<()> {
     for name in ["unnamed", "changing", "strange"] {
         refused(name, "certificate").await?;
     }
-    let (tunnels, requests) = (proxy.asked().len(), upstream.seen().len());
+    let (tunnels, requests) = (proxy.asked().len(), upstream.requests().len());
     for name in ["private", "near-private", "far-public"] {
         refused(name, "").await?;
     }
     ensure!(proxy.asked().len() == tunnels, "the proxy was asked for what may not be: {:?}", proxy.asked());
-    ensure!(upstream.seen().len() == requests, "{:?}", upstream.seen());
+    ensure!(upstream.requests().len() == requests, "{:?}", upstream.requests());
 
     // The file of authorities changes while the nodes run.
     std::fs::copy(&ca, &trusted)?;

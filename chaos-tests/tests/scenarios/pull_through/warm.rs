@@ -23,7 +23,7 @@ async fn run(fixture: &mut CacheFixture) -> Result<()> {
     }
     let multi = index(&[(&ours, "s390x"), (&others, "riscv64")]);
     let multi = fixture.upstream.add_manifest("library/multi", Some("v1"), multi);
-    fixture.upstream.rule(Rule::new(Effect::Wrong(0)).kind(Kind::Blob).path("library/broken"));
+    fixture.upstream.rule(Rule::new(Effect::CorruptFrom(0)).kind(Kind::Blob).path("library/broken"));
     let warm = async |fixture: &CacheFixture, words: &[&str]| {
         let node = &fixture.cluster.nodes[2].client;
         let words = [&["warm", "--output", "json"][..], words].concat();

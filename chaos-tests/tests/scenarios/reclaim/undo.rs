@@ -82,10 +82,10 @@ async fn purge() -> Result<()> {
     fixture.cluster.leader(WAIT_LIMIT).await?;
     fixture.expect_exit(0, "delete shop:other").await?;
     fixture.expect_output(1, "delete shop:other --purge --timeout 1s", "n3").await?;
-    ensure!(fixture.cluster.nodes[2].held().len() == 2);
+    ensure!(fixture.cluster.nodes[2].stored_blobs().len() == 2);
     fixture.cluster.nodes[2].start()?;
     fixture.cluster.nodes[2].ready(WAIT_LIMIT).await?;
-    ensure!(fixture.cluster.nodes[2].held().is_empty(), "it is ready with purged files");
+    ensure!(fixture.cluster.nodes[2].stored_blobs().is_empty(), "it is ready with purged files");
     fixture.until_gone(&other).await?;
     fixture.done()
 }

@@ -36,7 +36,7 @@ async fn run() -> Result<()> {
     let fixture = TestCluster::start(Plan::of(3).config(&settings)).await?;
 
     let rejected = fixture.set_policy(1, "replication", "rules: {move: {mode: migrate, from: old}}").await?;
-    ensure!(rejected.contains("trow access set") && old.seen().is_empty(), "{rejected}");
+    ensure!(rejected.contains("trow access set") && old.requests().is_empty(), "{rejected}");
     fixture.set_policy(0, "access", ACCESS).await?;
     let warned = fixture
         .set_policy(0, "replication", "rules: {move: {mode: migrate, from: old, paused: true}}")
@@ -130,14 +130,14 @@ async fn a_source_cannot_claim_a_blob_that_was_pushed_only_here() {
         let secret = fixture.push("private/app", "1").await?;
         // The source knows the digests and sizes, but not the content.
         old.add("public/app", "1", &secret);
-        old.rule(Rule::new(Effect::Wrong(0)).path("/blobs/"));
+        old.rule(Rule::new(Effect::CorruptFrom(0)).path("/blobs/"));
         fixture.set_rule("mode: copy").await?;
         fixture.until_idle().await?;
         fixture.lacks("public/app", "1").await?;
         ensure!(fixture.nodes[0].pull_blob("public/app", &secret.blobs[1].0).await?.status == 404);
         fixture.pulls("private/app", "1", &secret).await?;
 
-        old.behave();
+        old.clear_rules();
         fixture.expect_exit(0, "replication finish move").await?;
         fixture.pulls("public/app", "1", &secret).await?;
         fixture.done()

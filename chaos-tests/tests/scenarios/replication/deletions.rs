@@ -28,7 +28,7 @@ async fn a_404_neither_drops_a_queued_image_nor_undoes_a_deletion() {
         ensure!(fixture.findings(1).await? == ["app failed", &queued, "hidden failed"]);
         ensure!(fixture.nodes[0].manifest("app", &untagged.digest.to_string()).await?.status == 503);
 
-        old.behave();
+        old.clear_rules();
         fixture.expect_output(0, "replication finish move", "trow export").await?;
         fixture.pulls("app", &untagged.digest.to_string(), &untagged).await?;
         fixture.lacks("app", "deleted").await?;
@@ -111,7 +111,7 @@ async fn a_waiting_approval_does_not_apply_to_a_later_push_or_deletion() {
         fixture.until_rule(WAIT_LIMIT, |rule| rule["problem"].is_string()).await?;
         let fix = fixture.push("app", "pushed").await?;
         fixture.expect_exit(0, "delete app:deleted").await?;
-        old.behave();
+        old.clear_rules();
         fixture.pass().await?;
         fixture.pulls("app", "pushed", &fix).await?;
         fixture.lacks("app", "deleted").await?;
@@ -156,7 +156,7 @@ async fn a_deletion_outlasts_its_rule_until_no_rule_of_the_remote_covers_the_rep
         old.rule(Rule::new(Effect::Response(503)));
         set(all).await?;
         ensure!(fixture.nodes[0].manifest("shop/web", "deleted").await?.status == 503);
-        old.behave();
+        old.clear_rules();
         fixture.pass().await?;
         fixture.pulls("shop/web", "deleted", &image).await?;
         fixture.done()

@@ -24,7 +24,7 @@ async fn nothing_that_the_source_sends_changes_a_copied_image_or_passes_verifica
         let (kept, mut current) = (add(&old, "app", "kept"), add(&old, "app", "moving"));
         fixture.set_rule("mode: migrate").await?;
         fixture.until_idle().await?;
-        let on = |kind, twist| Rule::new(twist).kind(kind);
+        let on = |kind, effect| Rule::new(effect).kind(kind);
         let faults = [
             Rule::new(Effect::Response(401)),
             Rule::new(Effect::Response(404)),
@@ -32,9 +32,9 @@ async fn nothing_that_the_source_sends_changes_a_copied_image_or_passes_verifica
             on(Kind::Catalog, Effect::Truncate(10)),
             on(Kind::Tags, Effect::Truncate(20)),
             on(Kind::Tags, Effect::Response(200)),
-            on(Kind::Manifest, Effect::Wrong(50)),
+            on(Kind::Manifest, Effect::CorruptFrom(50)),
             on(Kind::Manifest, Effect::Response(412)),
-            on(Kind::Blob, Effect::Wrong(50)),
+            on(Kind::Blob, Effect::CorruptFrom(50)),
             on(Kind::Blob, Effect::Response(404)),
             on(Kind::Referrers, Effect::Response(503)),
             on(Kind::Manifest, Effect::Header("warning", "299 - \"stale: no quorum\"".to_owned())),
@@ -50,7 +50,7 @@ async fn nothing_that_the_source_sends_changes_a_copied_image_or_passes_verifica
             fixture.findings(1).await.context(what.clone())?;
             fixture.pulls("app", "kept", &kept).await.context(what.clone())?;
             fixture.pulls("app", "moving", &current).await.context(what.clone())?;
-            old.behave();
+            old.clear_rules();
             fixture.expect_exit(0, "replication run move").await?;
             fixture
                 .until_rule(WAIT_LIMIT, |rule| is_idle(rule) && !has_trouble(rule))
@@ -106,7 +106,7 @@ async fn a_broken_image_fails_alone_and_a_tag_waits_for_its_attachments() {
                 >= 3.0
         );
 
-        old.behave();
+        old.clear_rules();
         fixture.until_rule(WAIT_LIMIT, |rule| rule["failed"] == 1 && is_idle(rule)).await?;
         fixture.pulls("app", "signed", &signed).await?;
         ensure!(fixture.findings(1).await? == ["app:broken broken_at_source"]);
@@ -131,7 +131,7 @@ async fn a_cut_download_resumes_where_it_stopped() {
         fixture.until_idle().await?;
         fixture.pulls("app", "1", &image).await?;
         let start = |range: Option<String>| range?.strip_prefix("bytes=")?.strip_suffix('-')?.parse().ok();
-        let downloads = old.seen().into_iter().filter(|request| request.target.contains(&*layer));
+        let downloads = old.requests().into_iter().filter(|request| request.target.contains(&*layer));
         let starts: Vec<u64> = downloads.map(|request| start(request.range).unwrap_or(0)).collect();
         ensure!(starts.len() == 3, "{starts:?}");
         let repeated: Vec<u64> = starts.windows(2).map(|pair| pair[0] + CUT - pair[1]).collect();
@@ -180,7 +180,7 @@ async fn a_small_image_is_copied_while_eight_large_downloads_are_stalled() {
         let large: Vec<Image> = (0..10).map(|_| Image::random(&[2 << 20])).collect();
         for (tag, image) in large.iter().enumerate() {
             old.add("large", &tag.to_string(), image);
-            old.rule(Rule::new(Effect::Half(1000, hold.clone())).path(image.blobs[1].0.hex()));
+            old.rule(Rule::new(Effect::StallAfter(1000, hold.clone())).path(image.blobs[1].0.hex()));
         }
         fixture.set_rule("mode: copy").await?;
         hold.reached(8, WAIT_LIMIT).await?;

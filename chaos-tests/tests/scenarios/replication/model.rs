@@ -234,16 +234,16 @@ impl Run<'_> {
     async fn fail_for_a_moment(&mut self, (repo, tag): Name) -> Result<()> {
         self.heal();
         let status = *[404, 404, 404, 403, 429, 503, 200].choose(&mut self.rng).unwrap();
-        let twist = match status {
+        let effect = match status {
             200 => {
                 Effect::Omit(self.omitted.insert(if self.rng.random() { tag } else { repo.clone() }).clone())
             }
             status => Effect::Response(status),
         };
         let fault = match self.rng.random_range(0..3) {
-            _ if self.omitted.is_some() => Rule::new(twist),
-            0 => Rule::new(twist).kind(Kind::Manifest),
-            _ => Rule::new(twist).path(repo),
+            _ if self.omitted.is_some() => Rule::new(effect),
+            0 => Rule::new(effect).kind(Kind::Manifest),
+            _ => Rule::new(effect).path(repo),
         };
         // A pass would wait for minutes at a rate limit that does not end.
         let fault = if status == 429 { fault.times(2) } else { fault };
@@ -261,7 +261,7 @@ impl Run<'_> {
     }
 
     fn heal(&mut self) {
-        self.old.behave();
+        self.old.clear_rules();
         self.omitted = None;
     }
 

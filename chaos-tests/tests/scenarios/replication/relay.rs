@@ -27,11 +27,11 @@ async fn every_node_serves_uncopied_images_and_stores_nothing() {
         ensure!(list["tags"] == json!(["new", "old"]), "{list}");
         ensure!(fixture.files(&image) == 0 && fixture.rule().await?["last_relayed_at"].is_string());
 
-        old.rule(Rule::new(Effect::Wrong(50)));
+        old.rule(Rule::new(Effect::CorruptFrom(50)));
         ensure!(node.pull_blob("app", &layer).await.is_err(), "a corrupt blob was sent to its end");
         ensure!(node.manifest("app", &image.digest.to_string()).await?.status == 503);
         ensure!(node.manifest("app", "old").await?.status == 503);
-        old.behave();
+        old.clear_rules();
 
         fixture.expect_output(1, "delete app:old", "is still being migrated").await?;
         fixture.expect_exit(0, "delete app:new --purge").await?;
@@ -70,7 +70,7 @@ async fn pushes_can_use_uncopied_parts_and_respect_uncopied_tags() {
         ensure!(response.status == 412, "creating an uncopied tag: {response}");
         let replacement = fixture.push("app", "replaced").await?;
 
-        old.behave();
+        old.clear_rules();
         fixture.expect_exit(0, "replication finish move").await?;
         drop(old);
         for (tag, image) in

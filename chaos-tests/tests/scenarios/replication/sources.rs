@@ -73,7 +73,7 @@ async fn migrate(dialect: Dialect) -> Result<()> {
     // A pass finds a new referrer through the API, and sends one request per repository if there is none.
     let late = add_referrer(&old, "shop/b", &images[4].2)?;
     bucket.add("shop/b", "late", &late);
-    old.forget();
+    old.clear_log();
     fixture.pass().await?;
     match dialect {
         Dialect::Zot | Dialect::Ecr | Dialect::Quay | Dialect::Artifactory => {
@@ -81,7 +81,7 @@ async fn migrate(dialect: Dialect) -> Result<()> {
         }
         _ => {
             let requests =
-                old.seen().iter().filter(|seen| seen.target.contains("/shop/a/referrers/")).count();
+                old.requests().iter().filter(|seen| seen.target.contains("/shop/a/referrers/")).count();
             ensure!(requests == 1, "{requests} requests for referrers");
         }
     }
@@ -89,7 +89,7 @@ async fn migrate(dialect: Dialect) -> Result<()> {
     ensure!(report.contains("such as f/docker/library/nginx") == (dialect == Dialect::Trow0), "{report}");
     ensure!(report.contains("ignores the case of tags") == (dialect == Dialect::Gitea), "{report}");
     ensure!(
-        bucket.seen().iter().all(|request| request.authorization.is_none()),
+        bucket.requests().iter().all(|request| request.authorization.is_none()),
         "the bucket got credentials"
     );
     drop((old, bucket));
@@ -248,7 +248,7 @@ async fn a_new_image_needs_one_manifest_request_unless_the_source_limits_pulls()
 async fn a_manifest_without_a_digest_header_is_tagged_only_if_the_source_serves_it_by_digest() {
     scenario("replication-no-digest-header", LIMIT, async {
         let (old, fixture) = with_mock(1).await?;
-        old.rule(Rule::new(Effect::Without("docker-content-digest")));
+        old.rule(Rule::new(Effect::RemoveHeader("docker-content-digest")));
         let current = add(&old, "app", "moving");
         fixture.set_rule("mode: copy").await?;
         fixture.until_idle().await?;

@@ -147,10 +147,10 @@ async fn a_name_belongs_to_one_account_that_the_policy_knows() {
 async fn a_provider_may_need_userinfo_and_the_secret_in_the_form() {
     scenario("sso-quirks", LIMIT, async {
         let registry = Registry::start(1, "").await?;
-        registry.issuer.behave(Behaviour::Down);
+        registry.issuer.set_behaviour(Behaviour::Down);
         let response = UserAgent::new(&registry.console)?.get("sso").await?;
         ensure!(response.status == 503 && !text(&response).contains(&registry.issuer.url), "{response}");
-        registry.issuer.behave(Behaviour::Well);
+        registry.issuer.set_behaviour(Behaviour::Normal);
         registry.issuer.people(|people| (people.needs_userinfo, people.wants_secret_in_form) = (true, true));
         registry
             .set(&policy(&registry.issuer, &registry.console, "userinfo: true, params: { prompt: consent }"))

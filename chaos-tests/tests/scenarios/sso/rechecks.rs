@@ -96,7 +96,7 @@ async fn outage() -> Result<()> {
         Ok(registry.fixture.json("cluster status").await?["warnings"].to_string().contains(cause))
     };
 
-    registry.issuer.behave(Behaviour::Silent);
+    registry.issuer.set_behaviour(Behaviour::Unresponsive);
     let (began, mut slowest, mut rounds) = (Instant::now(), Duration::ZERO, 0);
     while began.elapsed() < Duration::from_secs(require::size(12, 60)) {
         let round = Instant::now();
@@ -114,7 +114,7 @@ async fn outage() -> Result<()> {
     )?;
     until("the status warns", WAIT_LIMIT, async || warns("did not respond").await).await?;
 
-    registry.issuer.behave(Behaviour::Well);
+    registry.issuer.set_behaviour(Behaviour::Normal);
     registry.issuer.close_connections();
     for error in [(429, "invalid_grant"), (500, "unknown_error"), (401, "invalid_client")] {
         registry.issuer.people(|people| people.refresh_error = Some(error));
@@ -145,7 +145,7 @@ async fn access_ends_with_the_session_without_a_refresh_token_and_after_the_grac
 
         // The shorter times apply from the next login and the next recheck. A kill could lose a rotated token.
         let times = [("TROW_AUTH_SESSION_TTL", "3s"), ("TROW_AUTH_SSO_GRACE", "10s")];
-        registry.issuer.behave(Behaviour::Down);
+        registry.issuer.set_behaviour(Behaviour::Down);
         until("rechecks fail", WAIT_LIMIT, async || {
             Ok(registry.fixture.json("cluster status").await?["warnings"][0].is_object())
         })
@@ -154,7 +154,7 @@ async fn access_ends_with_the_session_without_a_refresh_token_and_after_the_grac
             .env
             .extend(times.map(|(name, value)| (name.to_owned(), value.to_owned())));
         registry.fixture.cluster.nodes[0].kill();
-        registry.issuer.behave(Behaviour::Well);
+        registry.issuer.set_behaviour(Behaviour::Normal);
         registry.fixture.cluster.start_all().await?;
         until("rechecks succeed", WAIT_LIMIT, async || {
             Ok(registry.fixture.json("cluster status").await?["warnings"][0].is_null())
@@ -163,13 +163,13 @@ async fn access_ends_with_the_session_without_a_refresh_token_and_after_the_grac
 
         registry.issuer.people(|people| people.without_refresh_tokens = true);
         registry.session("ann").await?;
-        registry.issuer.behave(Behaviour::Down);
+        registry.issuer.set_behaviour(Behaviour::Down);
         for (account, token) in [("ann", &unchecked), ("alice", &rechecked)] {
             registry.until_pull(("x", token), APP, 401).await?;
             ensure!(registry.state(account).await? == "expired");
         }
         registry.issuer.people(|people| people.without_refresh_tokens = false);
-        registry.issuer.behave(Behaviour::Well);
+        registry.issuer.set_behaviour(Behaviour::Normal);
         registry.until_pull(("x", &rechecked), APP, 200).await?;
         registry.pull(("x", &unchecked), APP, 401).await?;
         registry.session("ann").await?;
@@ -184,14 +184,14 @@ async fn a_late_response_does_not_lose_the_rotated_refresh_token() {
     scenario("sso-late", LIMIT, async {
         let registry = Registry::start(1, "").await?;
         let (_, login) = registry.cli("alice").await?;
-        registry.issuer.behave(Behaviour::Late(Duration::from_secs(15)));
+        registry.issuer.set_behaviour(Behaviour::Delayed(Duration::from_secs(15)));
         until("the status warns", WAIT_LIMIT, async || {
             Ok(registry.fixture.json("cluster status").await?["warnings"]
                 .to_string()
                 .contains("did not respond"))
         })
         .await?;
-        registry.issuer.behave(Behaviour::Well);
+        registry.issuer.set_behaviour(Behaviour::Normal);
         registry.issuer.people(|people| people.put("alice", &["b"]));
         registry.until_pull(("x", &login), "team-b/secret", 200).await?;
         ensure!(registry.issuer.people(|people| people.reuses) == 0);

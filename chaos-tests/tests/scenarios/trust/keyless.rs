@@ -102,7 +102,7 @@ async fn only_images_from_the_workflow_run_also_during_an_outage_and_in_an_air_g
             .await?;
         fixture.expect_exit(0, &format!("trust-root export test {}", root.display())).await?;
 
-        ghcr.rule(Rule::new(Effect::Silent(Hold::default())));
+        ghcr.rule(Rule::new(Effect::Unresponsive(Hold::default())));
         registry.set_policy(&policy("clears the results", "")).await?;
         let gap = async {
             let gap = Registry::start(1, &ghcr.settings("ghcr.io")).await?;
