@@ -85,9 +85,13 @@ fn rejection(words: &[String]) -> Option<String> {
 #[test]
 fn every_command_in_the_documents_is_one_that_the_program_takes() {
     let (mut seen, mut rejected) = (BTreeSet::new(), Vec::new());
+    let mut checked = BTreeSet::new();
     for document in manuals() {
         for words in document.commands() {
-            if let Some(why) = rejection(&words) {
+            // Each check starts the binary, and many commands appear on several pages.
+            if checked.insert(words.clone())
+                && let Some(why) = rejection(&words)
+            {
                 rejected.push(format!("{}: trow {}: {why}", document.path.display(), words.join(" ")));
             }
             seen.insert(words.into_iter().take_while(|word| !word.starts_with('-')).collect::<Vec<_>>());

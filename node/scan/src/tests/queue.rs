@@ -69,7 +69,8 @@ async fn an_image_whose_artifact_is_lost_is_not_scanned_and_is_queued_again() {
     node.scanned(digest, &[]).await;
     let view = node.metadata.local();
     let report = ScanResult::of(&view, &digest).unwrap().scan.unwrap().report;
-    node.commit(Command::SetLost { digests: vec![report], seen: view.applied().unwrap() }).await;
+    // With the view's index, the report would be ignored if the leader assigned the partition's owners in between.
+    node.commit(Command::SetLost { digests: vec![report], seen: u64::MAX }).await;
     assert!(!node.image("alice", "a/app:1", false).await.unwrap().summary.is_scanned);
     assert_eq!(node.queue().await, [digest]);
     cleanup::run(&node.metadata).await.unwrap();
