@@ -107,11 +107,18 @@ async fn run_once(
     let mut api = settings::api(config, &health.problems, &closing)?;
 
     // The cluster: the blob store, the peers and the replicated metadata.
-    let store = disk.open_store(planted).await?;
+    let (store, store_opening) = disk.open_store(planted).await?;
     let me = settings::member(config, disk.identity.id(), &addresses, &store);
     tracing::info!(node = %me.id, name = me.name, client = me.client, peer = me.peer, ops = %addresses.ops, webhook = addresses.webhook.map(tracing::field::display), data = %disk.data.path().display(), "starting");
     let trail = audit::open(config, &disk).await?;
-    let cluster = cluster::open(config, &disk, me, &api.auth, trail, &health, planted).await?;
+    let cluster = match cluster::open(config, &disk, me, &api.auth, trail, &health, planted).await {
+        Ok(cluster) => cluster,
+        Err(error) => {
+            // An exit while the blob index is opening looks like a crash, and the next start would discard the index.
+            let _ = store_opening.await;
+            return Err(error);
+        }
+    };
     let registries = upstreams::open(config, sources, &closing, &mut tasks);
     api.prefixes = registries.prefixes();
     let namespaces = kubernetes::namespaces(kubernetes);
