@@ -128,7 +128,7 @@ impl Client {
         }
     }
 
-    /// Sets the request timeout.
+    /// Sets the request timeout, and starts a new connection pool.
     pub fn with_timeout(mut self, limit: Duration) -> Self {
         self.http = http(limit);
         self

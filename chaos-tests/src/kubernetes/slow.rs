@@ -37,11 +37,14 @@ impl SlowLayers {
         let stop = Arc::<AtomicBool>::default();
         let mut busy = JoinSet::new();
         for line in 0..2 * lines {
-            let client = client.clone().with_timeout(each * 2 + Duration::from_secs(60));
+            let client = client.clone();
             let stop = stop.clone();
             busy.spawn(async move {
                 let mut seen = TransferResults::default();
                 while !stop.load(Ordering::Relaxed) {
+                    // New connections for each transfer. While this client reads the end of a slow pull from its
+                    // buffers, a node that shuts down sees an idle connection and closes it.
+                    let client = client.clone().with_timeout(each * 2 + Duration::from_secs(60));
                     let is_push = line % 2 == 0;
                     let began = Instant::now();
                     let moved = if is_push { push(&client, each).await } else { pull(&client, each).await };

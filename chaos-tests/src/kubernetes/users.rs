@@ -98,10 +98,10 @@ impl Workloads {
                 seen.wrong.len(),
                 seen.longest
             ));
-            ensure!(seen.right > 0, "nobody made a Pod");
+            ensure!(seen.right > 0, "no Pod was reviewed");
             failed += seen.wrong.len();
         }
-        ensure!(failed == 0, "{failed} things that nobody may see");
+        ensure!(failed == 0, "{failed} operations or reviews failed");
         let expect = Expect { no_failed_reads: true, faults: 0, acknowledged: 5 };
         check_history(kubernetes.test_name(), &shared.history, expect)?;
         let (nodes, acked) = (trow.nodes().await?, shared.acked());

@@ -9,15 +9,19 @@ use anyhow::{Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::content::Content;
 use chaos_tests::report::scenario_alone;
+use chaos_tests::require;
 use futures::future::try_join_all;
 use trow_raft_types::Digest;
 
 const REPO: &str = "big/blobs";
+/// The limit for the release build, which the full size uses.
 const LIMIT: u64 = 150_000_000;
+/// A debug build's code takes most of that, so the small size limits the growth instead, to less than one blob.
+const GROWTH_LIMIT: u64 = 60_000_000;
 const AT_ONCE: usize = 8;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn eight_big_pushes_and_pulls_at_once_stay_below_150_mb() {
+async fn eight_big_pushes_and_pulls_at_once_use_bounded_memory() {
     let mib: u64 = std::env::var("TROW_MEMORY_MIB").ok().and_then(|text| text.parse().ok()).unwrap_or(64);
     scenario_alone("memory", Duration::from_secs(120 + 2 * mib), run(mib << 20)).await;
 }
@@ -27,8 +31,11 @@ async fn run(len: u64) -> Result<()> {
     let mut cluster = Cluster::start(Plan::of(3)).await?;
     let nodes: Vec<_> =
         cluster.clients().into_iter().map(|node| node.with_timeout(Duration::from_secs(900))).collect();
+    let mut limits = Vec::new();
     for node in &cluster.nodes {
-        eprintln!("{} idle: {} MB resident", node.name, node.resident_memory()? / 1_000_000);
+        let idle = node.resident_memory()?;
+        eprintln!("{} idle: {} MB resident", node.name, idle / 1_000_000);
+        limits.push(require::size(idle + GROWTH_LIMIT, LIMIT));
     }
     push(&nodes, &first).await?;
     let pulls = first.iter().chain(&first).enumerate().map(async |(turn, (_, digest))| {
@@ -37,10 +44,10 @@ async fn run(len: u64) -> Result<()> {
         Ok(())
     });
     futures::future::try_join(push(&nodes, &second), try_join_all(pulls)).await?;
-    for node in &cluster.nodes {
+    for (node, limit) in cluster.nodes.iter().zip(limits) {
         let peak = node.peak_memory()?;
         eprintln!("{} under load: {} MB resident at most", node.name, peak / 1_000_000);
-        ensure!(peak <= LIMIT, "{} used {} MB", node.name, peak / 1_000_000);
+        ensure!(peak <= limit, "{} used {} of {} MB", node.name, peak / 1_000_000, limit / 1_000_000);
     }
     cluster.done();
     Ok(())
