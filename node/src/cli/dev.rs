@@ -70,6 +70,9 @@ impl Dev {
         let stop_within = plan.check_initial_config()?;
         plan.check_ports()?;
         let _lock = plan.prepare()?;
+        if cfg!(debug_assertions) {
+            note(&"This is a debug build. For benchmarks and real data, build with `--release`.");
+        }
         // The kernel signals the nodes when the thread that spawned them exits, so spawn them from this one.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::Failed(format!("start the runtime: {error}")))?;

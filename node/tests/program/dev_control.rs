@@ -46,6 +46,15 @@ fn a_stopped_or_killed_node_starts_again_and_stops_with_the_cluster() {
 }
 
 #[test]
+fn only_a_debug_build_says_that_real_data_needs_a_release_build() {
+    let dir = tempfile::tempdir().unwrap();
+    let _dev = Dev::start(dir.path(), 1);
+    let printed = std::fs::read_to_string(dir.path().join("dev.log")).unwrap();
+    let notices = printed.lines().filter(|line| line.contains("real data") && line.contains("--release"));
+    assert_eq!(notices.count(), usize::from(cfg!(debug_assertions)), "{printed}");
+}
+
+#[test]
 fn control_commands_name_what_prevents_them() {
     let dir = tempfile::tempdir().unwrap();
     let absent = trow(&["dev", "stop", "--data-dir", dir.path().to_str().unwrap()]).expect(3);
