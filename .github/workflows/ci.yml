@@ -37,8 +37,30 @@ jobs:
           name: logs-default
           path: target/ci
 
-  system:
-    name: System suite
+  shards:
+    name: ${{ matrix.shard }}
+    strategy:
+      fail-fast: false
+      matrix:
+        shard:
+          - system 1/2
+          - system 2/2
+          - kubernetes 1/16
+          - kubernetes 2/16
+          - kubernetes 3/16
+          - kubernetes 4/16
+          - kubernetes 5/16
+          - kubernetes 6/16
+          - kubernetes 7/16
+          - kubernetes 8/16
+          - kubernetes 9/16
+          - kubernetes 10/16
+          - kubernetes 11/16
+          - kubernetes 12/16
+          - kubernetes 13/16
+          - kubernetes 14/16
+          - kubernetes 15/16
+          - kubernetes 16/16
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95.0-bookworm
@@ -77,12 +99,12 @@ jobs:
           apt-get update
           apt-get install -y --no-install-recommends kmod
           modprobe br_netfilter
-      - run: .ci/run system
+      - run: .ci/run ${{ matrix.shard }}
       - name: Show the disk usage
         if: always()
         run: df -h
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
-          name: logs-system
+          name: logs-shard-${{ strategy.job-index }}
           path: target/ci

@@ -5,6 +5,7 @@ mod generate;
 mod nextest;
 mod report;
 mod runner;
+mod shard;
 mod suite;
 mod workspace;
 
@@ -16,8 +17,9 @@ use suite::Suite;
 
 const USAGE: &str = "\
 Usage:
-  cargo xtask test [SUITE] [FILTER]... [NEXTEST OPTIONS]   build and run tests
-  cargo xtask list [SUITE] [FILTER]... [NEXTEST OPTIONS]   list tests
+  cargo xtask test [SUITE] [FILTER]... [OPTIONS]           build and run tests
+  cargo xtask list [SUITE] [FILTER]... [OPTIONS]           list tests
+  cargo xtask shards                                       print the shards that CI runs for this commit
   cargo xtask lint                                         run all lints
   cargo xtask docs                                         build the manual and check its links
   cargo xtask generate                                     write the reference pages and the chart's files
@@ -27,15 +29,23 @@ Usage:
   cargo xtask setup                                        install test tools and linters (root, Debian)
 
 Suites:
-  default   unit and HTTP tests, checks of the docs, a few three-node scenarios
-  system    real clients, faults, upgrades, browser, Kubernetes; needs root and `setup`
-  release   all scenarios at full size, and the Kubernetes end-to-end tests; needs the same
+  default      unit and HTTP tests, three-node CLI tests, checks of the docs
+  system       real clients, faults, upgrades, the browser, the chart; needs root and `setup`
+  core         the part of `system` that CI runs for every commit
+  kubernetes   end-to-end tests on a real Kubernetes cluster; needs root and `setup`
+  release      all scenarios at full size against the release build; needs the same
+
+Options:
+  --shard K/N   split the suite into N shards, and select shard K
+  --skip-core   leave out the tests of `core`
+  Other options are passed to nextest.
 
 Examples:
-  cargo xtask test                        the default suite
-  cargo xtask test retention              its tests with `retention` in their names
-  cargo xtask test system --test chart    build and run one test binary
-  cargo xtask test kills:: --no-capture   show the output while a test runs";
+  cargo xtask test                              the default suite
+  cargo xtask test retention                    its tests with `retention` in their names
+  cargo xtask test system --test chart          build and run one test binary
+  cargo xtask test system kills:: --no-capture  show the output while a test runs
+  cargo xtask list kubernetes --shard 7/16      list the tests of a shard";
 
 const USAGE_ERROR: u8 = 2;
 
@@ -57,7 +67,10 @@ fn main() -> ExitCode {
         ("docs" | "lint" | "setup", []) => {
             workspace::exit_code(&mut workspace::script(&task)).map(ExitCode::from)
         }
-        ("docs" | "lint" | "setup", _) => return usage_error(&format!("`{task}` takes no arguments")),
+        ("shards", []) => shard::print().map(|()| ExitCode::SUCCESS),
+        ("docs" | "lint" | "setup" | "shards", _) => {
+            return usage_error(&format!("`{task}` takes no arguments"));
+        }
         ("generate", []) => generate::docs().map(|()| ExitCode::SUCCESS),
         ("generate", [what]) if what == "screenshot" => generate::screenshot().map(|()| ExitCode::SUCCESS),
         ("generate", [what, name]) if what == "fixture" => {

@@ -8,7 +8,8 @@ use std::{env, fs, iter};
 use anyhow::{Context, Result};
 
 use crate::report::Report;
-use crate::suite::Suite;
+use crate::shard::Shard;
+use crate::suite::{NEED_OLDEST, Suite};
 use crate::{nextest, workspace};
 
 /// nextest's exit code when the filters select no test.
@@ -57,31 +58,53 @@ pub fn list(suite: Suite, options: &[OsString]) -> Result<ExitCode> {
 
 fn command(subcommand: &str, suite: Suite, options: &[OsString]) -> Result<Command> {
     let (root, target_dir, name) = (workspace::root(), workspace::target_dir()?, suite.name());
+    let mut filter = suite.filter();
+    let mut arguments = Vec::new();
+    let mut options = options.iter();
+    while let Some(option) = options.next() {
+        if option == "--shard" {
+            let shard: Shard =
+                options.next().context("--shard needs a value, such as 1/2")?.to_string_lossy().parse()?;
+            arguments.extend(["--partition".into(), suite.partition(shard).into()]);
+        } else if option == "--skip-core" {
+            filter = format!("({filter}) - ({})", Suite::Core.filter());
+        } else {
+            arguments.push(option.clone());
+        }
+    }
+
     let mut command = workspace::command(nextest::find_or_install(&target_dir)?);
     command.args(["nextest", subcommand, "--workspace", "--profile", name]);
-    command.arg("--config-file").arg(write_config(suite, &target_dir)?);
-    // Cargo builds the end-to-end tests only on request.
-    if suite == Suite::Release && !options.iter().any(|option| option == "--test" || option == "--lib") {
-        command.args(["--lib", "--test", "*"]);
-    }
+    command.arg("--config-file").arg(write_config(suite, &filter, &target_dir)?);
+    let names_targets = arguments.iter().any(|option| option == "--test" || option == "--lib");
+    match suite {
+        Suite::Default => command.args(["--exclude", "chaos-tests"]),
+        // Cargo builds the end-to-end tests only on request.
+        Suite::Kubernetes if !names_targets => {
+            command.args(["--test", "kubernetes", "--test", "kubernetes_e2e"])
+        }
+        Suite::Release if !names_targets => command.args(["--lib", "--test", "*"]),
+        _ => &mut command,
+    };
     let (tools, path) = (root.join("target/go"), env::var_os("PATH").unwrap_or_default());
     command
         .env("GOBIN", &tools)
         .env("PATH", env::join_paths(iter::once(tools).chain(env::split_paths(&path)))?);
-    command.args(options);
+    command.args(arguments);
     Ok(command)
 }
 
-/// Copies `.ci/nextest.toml` with the suite's filter added to its profile.
+/// Copies `.ci/nextest.toml` with `filter` added to the suite's profile, and the rule that builds the oldest version.
 ///
 /// The user's `--filterset` narrows such a default filter, but would be added to a `--filterset` of ours.
-fn write_config(suite: Suite, target_dir: &Path) -> Result<PathBuf> {
+fn write_config(suite: Suite, filter: &str, target_dir: &Path) -> Result<PathBuf> {
     let header = format!("[profile.{}]\n", suite.name());
     let (before, after) = include_str!("../../nextest.toml")
         .split_once(&header)
         .with_context(|| format!(".ci/nextest.toml lacks {header}"))?;
     let file = target_dir.join(format!("nextest-{}.toml", suite.name()));
-    fs::write(&file, format!("{before}{header}default-filter = '''{}'''\n{after}", suite.filter()))
+    let oldest = format!("[[profile.default.scripts]]\nfilter = '''{NEED_OLDEST}'''\nsetup = 'released'\n");
+    fs::write(&file, format!("{before}{header}default-filter = '''{filter}'''\n{after}\n{oldest}"))
         .with_context(|| format!("failed to write {}", file.display()))?;
     Ok(file)
 }

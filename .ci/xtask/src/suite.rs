@@ -1,23 +1,27 @@
-//! The three test suites: which tests they contain, and at what size.
+//! The test suites: which tests they contain, and at what size.
 //!
 //! The constants are [nextest filtersets](https://nexte.st/docs/filtersets/).
 
 use std::ffi::OsStr;
 use std::thread;
 
-/// The integration tests of `chaos-tests`.
-const SCENARIOS: &str = "package(chaos-tests) & kind(test)";
+use crate::shard::Shard;
 
-/// The scenarios in the default suite: checks of the docs, and a few with three nodes.
-const QUICK_SCENARIOS: &str = "
-    test(/^(clients::documented|observability::pages)::/)
-    | test(=the_table_of_values_is_made_from_their_comments)
-    | test(=alerts_and_dashboard_are_those_of_the_documentation)
-    | test(=the_kubernetes_object_takes_the_language_of_policies)
-    | test(=the_version_is_that_of_the_program)
-    | test(/^(growth|kills|pull_through::names|pull_through::warm|admission::copies|replication::model)::/)";
+/// The tests that start a Kubernetes cluster.
+const KUBERNETES: &str = "binary(kubernetes) | binary(kubernetes_e2e)";
 
-/// Other tests that need root, strace or docker-registry.
+/// The system tests that CI runs for every commit: the harness's unit tests, the chart, checks of the docs, and
+/// scenarios for the main guarantees.
+const CORE: &str = "
+    package(chaos-tests) & (
+        kind(lib) | binary(chart)
+        | test(/^(clients::documented|observability::pages)::/)
+        | test(/^(admission::copies|pull_through::names|pull_through::warm|replication::model)::/)
+        | test(/^(conformance|fsync|growth|kills|no_quorum|pauses)::/)
+        | test(=power_cut::a_power_cut_of_all_nodes_under_load_loses_nothing_acknowledged)
+    )";
+
+/// Tests outside `chaos-tests` that need root, strace or docker-registry.
 const NEED_TOOLS: &str = "
     package(trow-raft-consensus) & test(/^tests::full_disk::/)
     | package(trow-blobs) & test(/^store::tests::crash::/)
@@ -26,61 +30,101 @@ const NEED_TOOLS: &str = "
     | test(=close::tests::nobody_is_connected_who_is_not_accepted)
     | test(=upstream::tests::without_rules_it_answers_as_docker_registry_does)";
 
-/// Other tests that are too slow for the default suite.
+/// Tests outside `chaos-tests` that are too slow for the default suite.
 const SLOW: &str = "
     package(trow-blobs) & test(/^(simulation|store::tests::large)::/) | test(/^schedules::c7_/)
     | test(=run::tests::pods_found_a_cluster_and_those_that_are_scaled_away_leave_it)
     | binary_id(trow::blobs)
     | binary_id(trow::program) & test(/^(moved|webhook)::/)";
 
-/// The Kubernetes end-to-end tests, the rehearsal of the release run, and unit tests whose subject is elapsed time.
-const RELEASE_ONLY: &str = "
-    binary(kubernetes_e2e)
-    | package(chaos-tests) & test(/^release_run::/)
-    | test(=replica_counts::tests::asking_takes_less_than_a_second_whatever_there_is)
-    | test(=tests::takeover::a_node_that_hangs_is_waited_for_two_seconds)";
+/// The scenarios that run the oldest supported version, which takes minutes to build.
+pub const NEED_OLDEST: &str = "
+    test(=failover::a_page_stays_right_while_a_node_without_a_console_answers_in_turn)
+    | test(=clients::docker::docker_pushes_once_the_last_node_of_the_oldest_version_is_upgraded)
+    | test(=clients::users::every_client_logs_in_while_most_nodes_are_of_the_released_version)
+    | test(=reclaim::space::garbage_of_the_released_version_gets_a_full_grace_after_the_upgrade)
+    | test(=released::upgraded::a_single_node_is_upgraded_with_all_that_it_has)
+    | test(=released::upgraded::three_nodes_are_upgraded_one_by_one_under_load_and_lose_nothing)
+    | test(=rollout::a_node_caches_beside_the_oldest_version_which_deletes_its_copies_on_rollback)
+    | test(=scrub::blobs::a_node_heals_from_the_released_version_which_then_opens_its_directory)";
+
+/// Slow scenarios whose behavior other tests cover, and the rehearsal of the release run.
+const REDUNDANT: &str = "
+    package(chaos-tests) & test(/^(placement|release_run)::/)
+    | test(=clients::users::every_client_logs_in_to_pull_where_nobody_else_may)
+    | test(/^clients::users::every_client_is_held_to_the_rules_/)
+    | test(=rolling::planned_stops_of_five_nodes_are_silent)";
+
+/// Tests whose subject is elapsed time.
+const TIMED: &str = "
+    test(=replica_counts::tests::asking_takes_less_than_a_second_whatever_there_is)
+    | test(=tests::takeover::a_node_that_hangs_is_waited_for_two_seconds)
+    | test(=trust::keyless::a_review_of_a_verified_image_is_fast_on_every_node)";
 
 /// A test suite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Suite {
     /// Quick tests that need neither root nor optional tools.
     Default,
-    /// All other tests that CI runs.
+    /// The part of [`Suite::System`] that CI runs for every commit.
+    Core,
+    /// The scenarios, and other tests that are slow or need tools.
     System,
-    /// Every scenario at full size, and the tests that CI does not run.
+    /// The tests on a Kubernetes cluster.
+    Kubernetes,
+    /// Every scenario at full size against the release build, and the tests that CI does not run.
     Release,
 }
 
 impl Suite {
     /// The suite with this name.
     pub fn named(name: &OsStr) -> Option<Self> {
-        [Suite::Default, Suite::System, Suite::Release].into_iter().find(|suite| name == suite.name())
+        [Suite::Default, Suite::Core, Suite::System, Suite::Kubernetes, Suite::Release]
+            .into_iter()
+            .find(|suite| name == suite.name())
     }
 
     /// Its name, which is also the name of its profile in `.ci/nextest.toml`.
     pub fn name(self) -> &'static str {
         match self {
             Suite::Default => "default",
+            Suite::Core => "core",
             Suite::System => "system",
+            Suite::Kubernetes => "kubernetes",
             Suite::Release => "release",
         }
     }
 
-    /// Its tests. The first two filters are complements, so every test is in a suite.
+    /// Its tests. Each test is in exactly one of the default, system and Kubernetes suites, or only in the release suite.
     pub fn filter(self) -> String {
-        let system = format!("(({SCENARIOS}) - ({QUICK_SCENARIOS})) | ({NEED_TOOLS}) | ({SLOW})");
+        let release_only = format!("({NEED_OLDEST}) | ({REDUNDANT}) | ({TIMED})");
+        let slow = format!("package(chaos-tests) | ({NEED_TOOLS}) | ({SLOW})");
         match self {
-            Suite::Default => format!("all() - ({system}) - ({RELEASE_ONLY})"),
-            Suite::System => format!("({system}) - ({RELEASE_ONLY})"),
-            Suite::Release => format!("({SCENARIOS}) | ({RELEASE_ONLY})"),
+            Suite::Default => format!("all() - ({slow}) - ({release_only})"),
+            Suite::Core => format!("({}) & ({CORE})", Suite::System.filter()),
+            Suite::System => format!("({slow}) - ({KUBERNETES}) - ({release_only})"),
+            Suite::Kubernetes => format!("({KUBERNETES}) - ({release_only})"),
+            Suite::Release => format!("(package(chaos-tests) & kind(test)) | ({release_only})"),
+        }
+    }
+
+    /// The value of nextest's `--partition` for one of its shards.
+    pub fn partition(self, shard: Shard) -> String {
+        match self {
+            // There are too few of these tests for a hash to spread them evenly.
+            Suite::Kubernetes => format!("slice:{shard}"),
+            // A test stays in its shard when others are added, removed or filtered out.
+            _ => format!("hash:{shard}"),
         }
     }
 
     /// Environment variables that size the scenarios. `chaos-tests/README.md` describes them.
     pub fn variables(self) -> &'static [(&'static str, &'static str)] {
         match self {
-            Suite::Default => &[("TROW_CHECK_TIMES", "0")],
-            Suite::System => &[("TROW_CHECK_TIMES", "0"), ("TROW_KILLS", "1"), ("TROW_UPLOAD_MIB", "2")],
+            Suite::Default | Suite::Kubernetes => &[("TROW_CHECK_TIMES", "0")],
+            Suite::Core | Suite::System => {
+                &[("TROW_CHECK_TIMES", "0"), ("TROW_KILLS", "1"), ("TROW_UPLOAD_MIB", "2")]
+            }
             Suite::Release => &[
                 ("TROW_CONFORMANCE", "all"),
                 ("TROW_FULL_SIZE", "1"),
@@ -101,8 +145,8 @@ impl Suite {
         let cores = thread::available_parallelism().map_or(1, usize::from);
         match self {
             Suite::Default => cores + 4,
-            Suite::System => cores / 2 + 2,
-            Suite::Release => 1,
+            Suite::Core | Suite::System => cores / 2 + 2,
+            Suite::Kubernetes | Suite::Release => 1,
         }
     }
 }
