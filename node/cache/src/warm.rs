@@ -175,7 +175,7 @@ impl Warmer {
             image: image.label.clone(),
             digest: digest.to_string(),
             blobs: blobs.len() as u64,
-            bytes: blobs.values().sum(),
+            bytes: blobs.values().copied().fold(0, u64::saturating_add),
         };
         let _ = events.send(found).await;
         let count = blobs.len() as u64;

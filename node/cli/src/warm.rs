@@ -109,10 +109,8 @@ impl Progress {
             WarmEvent::Done { image, bytes, .. } => drop(self.images.insert(image.clone(), (*bytes, *bytes))),
             WarmEvent::Failed { image, .. } => drop(self.images.remove(image)),
         }
-        let (came, all) =
-            self.images.values().fold((0, 0), |(came, all), image| (came + image.0, all + image.1));
-        self.bar.set_length(all);
-        self.bar.set_position(came);
+        self.bar.set_length(self.images.values().map(|image| image.1).fold(0, u64::saturating_add));
+        self.bar.set_position(self.images.values().map(|image| image.0).fold(0, u64::saturating_add));
         self.bar.set_message(pluralize(self.images.len() as u64, "image"));
     }
 }

@@ -3,13 +3,40 @@
 use anyhow::{Result, ensure};
 use chaos_tests::image::Image;
 use chaos_tests::upstream::{Effect, Kind, Rule};
+use chaos_tests::wait::until_strict;
 use serde_json::Value;
 
-use super::fixture::{CacheFixture, HERE, REPO, index, pull, through_three_nodes};
+use super::fixture::{CacheFixture, HERE, LIMIT, REPO, index, pull, through_three_nodes};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn warmed_images_are_here_without_the_registry() {
     through_three_nodes("warm", "", run).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn layer_sizes_whose_sum_overflows_crash_neither_a_node_nor_the_cli() {
+    through_three_nodes("warm_huge_sizes", "", async |fixture| {
+        for tag in ["v1", "v2"] {
+            let mut manifest: Value = serde_json::from_slice(&Image::random(&[100, 100, 100]).manifest)?;
+            for layer in 0..3 {
+                manifest["layers"][layer]["size"] = i64::MAX.into();
+            }
+            fixture.upstream.add_manifest(REPO, Some(tag), manifest.to_string().into());
+        }
+        let admin = &fixture.cluster.admin;
+        let node = &fixture.cluster.nodes[0].client;
+
+        // The upstream has none of the layers.
+        let (code, _, err) = admin.run(node, &["warm", "app:v1", "app:v2"]).await?;
+        ensure!(code == 1 && err.contains("2 of 2 images failed"), "exit code {code}: {err}");
+        until_strict("both images are listed with the largest size", LIMIT, async || {
+            let (code, out, err) = admin.run(node, &["cache", "list", "--output", "json"]).await?;
+            ensure!(code == 0, "exit code {code}: {err}");
+            Ok(out.matches(&u64::MAX.to_string()).count() == 2)
+        })
+        .await
+    })
+    .await;
 }
 
 async fn run(fixture: &mut CacheFixture) -> Result<()> {

@@ -145,7 +145,7 @@ fn finish_page(
 
 fn document(one: &CachedManifest, held: &[(NodeId, BTreeSet<Digest>)], page: &Page) -> CachedImage {
     let bytes = |has: &dyn Fn(&Digest) -> bool| -> u64 {
-        one.blobs.iter().filter(|(blob, _)| has(blob)).map(|(_, size)| size).sum()
+        one.blobs.iter().filter(|(blob, _)| has(blob)).map(|(_, size)| *size).fold(0, u64::saturating_add)
     };
     let name =
         |node: NodeId| page.members.iter().find(|member| member.id == node).map(|member| member.name.clone());
