@@ -20,6 +20,7 @@ mod corruption;
 mod disk_faults;
 mod disk_full;
 mod events;
+mod failed_start;
 mod fault_tools;
 mod fsync;
 mod growth;

@@ -59,6 +59,10 @@ use grace_period::Deadlines;
 use ready::Startup;
 use stop::Running;
 
+/// How long a failed node waits for its blocking tasks. One of them may still be opening the blob index. An exit at
+/// that point looks like a crash, and the next start would discard the index.
+const WAIT_AFTER_FAILURE: Duration = Duration::from_secs(10);
+
 /// Runs a node until SIGTERM or SIGINT. `config` must have been read from `sources`.
 ///
 /// # Errors
@@ -74,7 +78,7 @@ pub fn run(config: Config, sources: &Sources) -> anyhow::Result<()> {
             let kubernetes = Kubernetes::open(&config.kubernetes, crate::config::host_name()).await?;
             run_once(&config, sources, planted, signals, kubernetes.as_ref()).await
         });
-        runtime.shutdown_timeout(Duration::from_secs(1));
+        runtime.shutdown_timeout(if ended.is_ok() { Duration::from_secs(1) } else { WAIT_AFTER_FAILURE });
         match ended? {
             ExitReason::Stopped => return Ok(()),
             ExitReason::Removed => end::prepare_rejoin(&config)?,
@@ -107,18 +111,11 @@ async fn run_once(
     let mut api = settings::api(config, &health.problems, &closing)?;
 
     // The cluster: the blob store, the peers and the replicated metadata.
-    let (store, store_opening) = disk.open_store(planted).await?;
+    let store = disk.open_store(planted).await?;
     let me = settings::member(config, disk.identity.id(), &addresses, &store);
     tracing::info!(node = %me.id, name = me.name, client = me.client, peer = me.peer, ops = %addresses.ops, webhook = addresses.webhook.map(tracing::field::display), data = %disk.data.path().display(), "starting");
     let trail = audit::open(config, &disk).await?;
-    let cluster = match cluster::open(config, &disk, me, &api.auth, trail, &health, planted).await {
-        Ok(cluster) => cluster,
-        Err(error) => {
-            // An exit while the blob index is opening looks like a crash, and the next start would discard the index.
-            let _ = store_opening.await;
-            return Err(error);
-        }
-    };
+    let cluster = cluster::open(config, &disk, me, &api.auth, trail, &health, planted).await?;
     let registries = upstreams::open(config, sources, &closing, &mut tasks);
     api.prefixes = registries.prefixes();
     let namespaces = kubernetes::namespaces(kubernetes);

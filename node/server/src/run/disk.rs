@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::task::JoinHandle;
 use trow_api_admin::text::human_bytes;
 use trow_blobs::store::Store;
 use trow_cluster::directory::{self, ClusterDir};
@@ -54,8 +53,8 @@ pub(super) async fn open(config: &Config, kubernetes: Option<&Kubernetes>) -> an
 }
 
 impl OnDisk {
-    /// Opens the blob store. The work that scales with the number of blobs continues in the returned task.
-    pub(super) async fn open_store(&self, planted: Planted) -> anyhow::Result<(Store, JoinHandle<()>)> {
+    /// Opens the blob store. The work that scales with the number of blobs continues in the background.
+    pub(super) async fn open_store(&self, planted: Planted) -> anyhow::Result<Store> {
         let dir = self.data.path().to_owned();
         let store = tokio::task::spawn_blocking(move || Store::begin_opening(&dir, planted)).await??;
         let total = store.disk().total;
@@ -67,7 +66,8 @@ impl OnDisk {
             );
         }
         let rest = store.clone();
-        Ok((store, tokio::task::spawn_blocking(move || rest.finish_opening())))
+        tokio::task::spawn_blocking(move || rest.finish_opening());
+        Ok(store)
     }
 }
 
