@@ -22,7 +22,8 @@ const WRITES_BACK_MAX: Duration = Duration::from_secs(15);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kills_in_a_stream_of_pushes_and_pulls_lose_nothing_acknowledged() {
-    let kills = fault::kills() as u64;
+    // At least the leader, a follower and the next leader.
+    let kills = fault::kills().max(3) as u64;
     scenario_alone("kills", Duration::from_secs(180 + 30 * kills), run(kills)).await;
 }
 
