@@ -7,7 +7,7 @@ use std::process::Command;
 use chaos_tests::binary;
 use chaos_tests::chart::helm::{finished, text_of};
 
-/// Makes the folders of a node's Pod below `machine`: the rendered configuration, and Secrets such as users have.
+/// Creates a Pod's volumes under `machine`, with the rendered configuration and typical Secrets.
 pub fn lay_out(rendering: &str, machine: &Path) {
     let keys = machine.join("cluster");
     let made = Command::new(binary::trow()).args(["cluster", "init", "--out"]).arg(&keys).output().unwrap();
@@ -57,7 +57,7 @@ pub fn block(rendering: &str, key: &str) -> String {
     lines.map_while(|line| line.strip_prefix(indent)).flat_map(|line| [line, "\n"]).collect()
 }
 
-/// What a node says of the settings, if they are wrong.
+/// Runs `trow serve --check` on those volumes, and returns its output or error.
 pub fn check(machine: &Path) -> Result<String, String> {
     let mut command = Command::new(binary::trow());
     command.env("TROW_CLUSTER_PEER_ADVERTISE", "trow-0.trow-peers:5001");

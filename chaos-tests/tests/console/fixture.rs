@@ -9,7 +9,7 @@ use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::image::Image;
 use reqwest::Method;
 
-/// Of alice, who administers, of vera, who may look at the cluster, and of bob.
+/// The password of alice (an administrator), vera (a cluster viewer) and bob.
 pub const PASSWORD: &str = "wonderland";
 const HASH: &str = "$2y$04$VvDsMnW0.oBqz.3G9rj.cuKX4PVTlKJJUH3EaYgHislgv61kOEmU.";
 
@@ -22,7 +22,7 @@ rules:
   - { who: [alice], cluster: [admin] }
 ";
 
-/// How long a story may take, and a step of it, on a busy machine.
+/// The time limits of a scenario and of one step, on a busy host.
 pub const SCENARIO_LIMIT: Duration = Duration::from_secs(600);
 pub const STEP: Duration = Duration::from_secs(60);
 
@@ -35,7 +35,7 @@ impl ConsoleFixture {
         ConsoleFixture::prepare(nodes, settings).await?.started().await
     }
 
-    /// Starts the nodes, and gives the users their rights.
+    /// Starts the nodes, and grants the users their permissions.
     pub async fn started(mut self) -> Result<ConsoleFixture> {
         self.cluster.start_all().await?;
         let access = self.cluster.root().join("access.yaml");
@@ -44,7 +44,7 @@ impl ConsoleFixture {
         Ok(self)
     }
 
-    /// Its nodes do not run yet.
+    /// Creates the fixture without starting its nodes.
     pub async fn prepare(nodes: usize, settings: &str) -> Result<ConsoleFixture> {
         let mut cluster = Cluster::prepare(Plan::of(nodes).config(settings).below(roomy_disk()?)).await?;
         let users = cluster.root().join("users");
@@ -55,7 +55,7 @@ impl ConsoleFixture {
         Ok(ConsoleFixture { cluster })
     }
 
-    /// The console at a node's own address.
+    /// Returns the console's URL on one node.
     pub fn url(&self, node: usize) -> String {
         format!("http://{}/ui/", self.cluster.nodes[node].client)
     }
@@ -68,12 +68,12 @@ impl ConsoleFixture {
         Ok(std::fs::read_to_string(&self.cluster.admin.token_file)?.trim().to_owned())
     }
 
-    /// The administrator's client of the first node.
+    /// Returns an admin client for the first node.
     pub fn admin(&self) -> Result<Client> {
         Ok(self.cluster.nodes[0].client().authorized(&format!("Bearer {}", self.admin_token()?)))
     }
 
-    /// Runs a command against the first node, and gives what it prints.
+    /// Runs a command against the first node, and returns its output.
     pub async fn trow(&self, words: &[&str]) -> Result<String> {
         let (code, out, err) = self.cluster.admin.run(&self.cluster.nodes[0].client, words).await?;
         ensure!(code == 0, "trow {words:?} ends with {code}: {out}{err}");
@@ -86,7 +86,7 @@ impl ConsoleFixture {
         Ok(())
     }
 
-    /// Sends a request to the first node, and follows no redirect.
+    /// Sends a request to the first node, without following redirects.
     pub async fn ask(
         &self,
         method: Method,
@@ -102,12 +102,12 @@ impl ConsoleFixture {
         Ok(client.send(path, request.body(body.to_owned())).await?)
     }
 
-    /// The cookie of a user, as `name=value`.
+    /// Logs a user in, and returns the session cookie as `name=value`.
     pub async fn cookie(&self, name: &str) -> Result<String> {
         self.cookie_for(name, PASSWORD).await
     }
 
-    /// The same for anybody. Both are given as a form has them.
+    /// Like [`Self::cookie`], with any username and password. Both must be form-encoded.
     pub async fn cookie_for(&self, name: &str, password: &str) -> Result<String> {
         let response =
             self.ask(Method::POST, "/ui/login", &[], &format!("name={name}&password={password}")).await?;

@@ -52,13 +52,13 @@ async fn run() -> Result<()> {
     Ok(())
 }
 
-/// The port that is kept free for a node's webhooks.
+/// Returns the address reserved for the webhook of the node with this client address.
 pub fn webhook_address(client: &str) -> Result<String> {
     let (host, port) = client.rsplit_once(':').context("an address")?;
     Ok(format!("{host}:{}", port.parse::<u16>()? + 3))
 }
 
-/// Asks as an API server does about a Pod with one image.
+/// Sends an admission review for a Pod with one image.
 pub async fn review(webhook: &Webhook, namespace: &str, pod: &str, image: &str) -> Result<Decision> {
     let object = json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": { "name": pod, "namespace": namespace },
@@ -77,7 +77,7 @@ pub async fn review(webhook: &Webhook, namespace: &str, pod: &str, image: &str) 
         .await
 }
 
-/// The administrator's document at a route.
+/// Returns the JSON body of an admin API route.
 pub async fn document(fixture: &ConsoleFixture, route: &str) -> Result<Value> {
     let admin = fixture.admin()?;
     let response = admin.send(route, admin.request(Method::GET, &format!("/-/trow/v1/{route}"))).await?;
@@ -85,7 +85,7 @@ pub async fn document(fixture: &ConsoleFixture, route: &str) -> Result<Value> {
     Ok(serde_json::from_slice(&response.body)?)
 }
 
-/// Fails unless what `css` selects has all of these words.
+/// Checks that the element selected by `css` contains all of `words`.
 pub async fn shows(browser: &Browser, css: &str, words: &[&str]) -> Result<()> {
     let text = browser.text(css).await?.replace('\u{a0}', " ");
     ensure!(words.iter().all(|words| text.contains(words)), "{css} lacks some of {words:?}:\n{text}");

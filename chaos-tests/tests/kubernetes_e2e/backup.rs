@@ -11,7 +11,7 @@ use chaos_tests::wait::until;
 use crate::ingress::certificates;
 
 pub const WAIT_LIMIT: Duration = Duration::from_secs(180);
-/// It does not allow Trow's own image either.
+/// An image policy that denies even Trow's own image.
 pub const DENIES: &str = "version: 1\ndefault: deny\nallow: [{ image: docker.io/library/busybox }, { image: 'trow.internal/**' }]\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -38,7 +38,7 @@ async fn ended(trow: &Release, job: &str) -> Result<(bool, String)> {
     Ok((pod.phase == "Succeeded", log))
 }
 
-/// Makes a Job from a CronJob, which must succeed at its first attempt.
+/// Creates a Job from a CronJob, and checks that its first attempt succeeds.
 pub async fn run_job(trow: &Release, job: &str, from: &str) -> Result<()> {
     trow.kubectl(&format!("create job {job} --from=cronjob/{from}")).await?;
     ensure!(ended(trow, job).await?.0, "the Job {job} failed");

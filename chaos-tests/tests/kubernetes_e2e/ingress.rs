@@ -74,7 +74,7 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     Ok(())
 }
 
-/// An authority, `trusted/ca.crt`, and what it signed for these names, in a folder of their own.
+/// Creates a directory with a CA in `trusted/ca.crt`, and a certificate for `names`.
 pub fn certificates(scratch: &Path, names: &[&str]) -> Result<String> {
     let dir = scratch.join("certificates");
     std::fs::create_dir_all(dir.join("trusted"))?;

@@ -20,7 +20,7 @@ async fn a_pull_while_no_node_runs_takes_at_most_a_second_longer() {
     e2e(1, Duration::from_secs(400), without_trow).await;
 }
 
-/// Values with which machines pull the images of a registry through Trow.
+/// Returns chart values that configure Trow as a mirror of `registry` on the Kubernetes nodes.
 pub fn mirrored(registry: &Upstream) -> String {
     let settings = registry.settings(&registry.address).replace('\n', "\n  ");
     format!(
@@ -29,7 +29,7 @@ pub fn mirrored(registry: &Upstream) -> String {
     )
 }
 
-/// The mirror is set up on every machine.
+/// Waits until the mirror is configured on every Kubernetes node.
 pub async fn is_set_up(kubernetes: &Kubernetes, registry: &Upstream) -> Result<()> {
     for machine in kubernetes.node_names()? {
         let there = async || {

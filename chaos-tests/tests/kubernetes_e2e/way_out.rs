@@ -8,7 +8,7 @@ use chaos_tests::wait::until;
 
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
 const OBJECT: &str = "validatingwebhookconfiguration trow.trow";
-/// It denies everything in namespaces with a label.
+/// An image policy that denies all images in namespaces labeled `closed=yes`.
 pub const BY_LABELS: &str =
     "{version: 1, default: allow, namespaces: [{match: {labels: {closed: 'yes'}}, default: deny}]}";
 

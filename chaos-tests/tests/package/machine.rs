@@ -21,7 +21,7 @@ const REMOVE_CGROUP: &str = r#"
     done
     exit 1"#;
 
-/// The machine. It ends when this is dropped or the test is killed.
+/// A running test machine. It stops when it is dropped or the test is killed.
 pub struct Machine {
     dir: PathBuf,
     process: Child,
@@ -30,10 +30,10 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Starts one that keeps everything in `dir`, and sees `dir/given` as `/mnt`.
+    /// Starts a machine that stores its files in `dir`, and mounts `dir/given` at `/mnt`.
     ///
     /// # Errors
-    /// It does not start.
+    /// The machine does not start.
     pub async fn start(dir: &Path) -> Result<Self> {
         let log = fs::File::create(dir.join("log"))?;
         let cgroup = Cleanup::new(REMOVE_CGROUP, &[&dir.display().to_string()])?;
@@ -59,18 +59,18 @@ impl Machine {
         fs::read_to_string(self.dir.join("log")).unwrap_or_default()
     }
 
-    /// Runs a command; what it says.
+    /// Runs a command, and returns its output.
     ///
     /// # Errors
-    /// It fails.
+    /// The command fails.
     pub async fn run(&self, line: &str) -> Result<String> {
         self.inside.run(&line.split(' ').collect::<Vec<_>>()).await
     }
 
-    /// Runs a command until it succeeds; what it says then.
+    /// Retries a command until it succeeds, and returns its output.
     ///
     /// # Errors
-    /// It still fails after half a minute.
+    /// The command still fails after 30 seconds.
     pub async fn works(&self, line: &str) -> Result<String> {
         until_ok(line, Duration::from_secs(30), async || self.run(line).await).await
     }

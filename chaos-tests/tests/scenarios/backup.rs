@@ -24,7 +24,7 @@ fn file(dir: &Path, digest: &Digest) -> PathBuf {
     dir.join("blobs/sha256").join(digest.hex())
 }
 
-/// A cluster that has a sealed secret, the CA of its webhook.
+/// Returns a cluster with webhooks, so that it stores a sealed secret: their CA.
 pub async fn with_webhooks(nodes: usize) -> Result<TestCluster> {
     let mut cluster = Cluster::prepare(Plan::of(nodes)).await?;
     crate::released::review::listen(&mut cluster)?;

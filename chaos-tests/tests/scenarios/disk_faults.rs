@@ -183,7 +183,7 @@ async fn status_says(cluster: &Cluster, node: usize, words: &str) -> Result<()> 
     until(words, WAIT, async || Ok(status().await?.1.contains(words))).await.map(drop)
 }
 
-/// Makes empty files in `dir` until `leave` inodes are free.
+/// Creates empty files in `dir` until only `leave` inodes are free.
 pub fn use_inodes(dir: &Path, leave: u64) -> Result<()> {
     fs::create_dir(dir)?;
     for name in leave..rustix::fs::statvfs(dir)?.f_favail {

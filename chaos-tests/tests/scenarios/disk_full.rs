@@ -28,7 +28,7 @@ async fn a_full_disk_answers_507_and_recovers_by_itself() {
     }
 }
 
-/// Three nodes that have a disk each, with few inodes.
+/// Returns three nodes, each on its own small disk with few inodes.
 pub async fn on_small_disks() -> Result<(Cluster, MountNamespace, Vec<Disk>)> {
     let (mut cluster, namespace) = (Cluster::prepare(Plan::of(3)).await?, MountNamespace::new()?);
     let root = cluster.root().to_owned();

@@ -14,9 +14,9 @@ use crate::fixture::{ConsoleFixture, PASSWORD};
 
 pub const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 pub const SBOM: &str = r#"{"spdxVersion":"SPDX-2.3"}"#;
-/// The size of the layer that all images have.
+/// The size of the layer that all images share.
 pub const BASE: usize = 300_000;
-/// The size of the layer that is their own.
+/// The size of each image's unique layer.
 pub const OWN: usize = 40_000;
 
 /// A manifest that was pushed.
@@ -33,13 +33,13 @@ pub struct Pusher {
     pub repo: &'static str,
 }
 
-/// The client of a user at a node.
+/// Returns a user's client for one node.
 pub fn user(fixture: &ConsoleFixture, node: usize, name: &str) -> Client {
     let basic = BASE64_STANDARD.encode(format!("{name}:{PASSWORD}"));
     fixture.cluster.nodes[node].client().authorized(&format!("Basic {basic}"))
 }
 
-/// The status and the document of a route of administration.
+/// Returns the status and the JSON body of an admin API route.
 pub async fn ask(client: &Client, route: &str) -> Result<(u16, Value)> {
     let response = client.send(route, client.request(Method::GET, &format!("/-/trow/v1/{route}"))).await?;
     Ok((
@@ -54,13 +54,13 @@ pub async fn get(client: &Client, route: &str) -> Result<Value> {
     Ok(document)
 }
 
-/// One field of each element of a list.
+/// Returns one field of each element of a list.
 pub fn each(list: &Value, field: &str) -> Value {
     list.as_array().into_iter().flatten().map(|one| one[field].clone()).collect()
 }
 
-/// `shop/checkout` has 2.14.1, and then 2.14.2, which is also 2.14 and stable and has an SBOM. Returns the two indexes, and
-/// the image of the second for amd64.
+/// Pushes `shop/checkout:2.14.1`, and then 2.14.2, which has an SBOM and is also tagged 2.14 and stable. Returns both
+/// indexes, and the amd64 image of the second.
 pub async fn checkout(fixture: &ConsoleFixture) -> Result<[Pushed; 3]> {
     let shop = Pusher { client: user(fixture, 0, "bob"), repo: "shop/checkout" };
     let (old, _) = shop.index("2.14.1", &["2.14"]).await?;
@@ -74,7 +74,7 @@ impl Pusher {
         Ok(Pusher { client: fixture.admin()?, repo })
     }
 
-    /// Returns its descriptor.
+    /// Pushes a blob, and returns its descriptor.
     pub async fn blob(&self, media: &str, bytes: impl Into<Bytes>) -> Result<Value> {
         let (bytes, client): (Bytes, _) = (bytes.into(), &self.client);
         let (digest, size) = (Digest::sha256(&bytes), bytes.len());
@@ -99,7 +99,7 @@ impl Pusher {
         })
     }
 
-    /// An image of the common layer and one of its own, which `step` has made.
+    /// Pushes an image with the shared layer, and a unique layer created by the build step `step`.
     pub async fn image(&self, architecture: &str, step: &str, tags: &[&str]) -> Result<Pushed> {
         let own: Vec<u8> = format!("{} {architecture} {step}", self.repo).bytes().cycle().take(OWN).collect();
         let layer = "application/vnd.oci.image.layer.v1.tar";
@@ -121,7 +121,7 @@ impl Pusher {
         .await
     }
 
-    /// An index for two platforms, and its image for amd64.
+    /// Pushes an index for two platforms. Returns the index and its amd64 image.
     pub async fn index(&self, version: &str, more_tags: &[&str]) -> Result<(Pushed, Pushed)> {
         let mut images = Vec::new();
         for architecture in ["amd64", "arm64"] {
@@ -137,7 +137,7 @@ impl Pusher {
         Ok((self.manifest(index, &[&[version], more_tags].concat()).await?, images.remove(0)))
     }
 
-    /// An artifact of one file that refers to `subject`.
+    /// Pushes a single-file artifact that refers to `subject`.
     pub async fn artifact(&self, subject: &Pushed, kind: &str, file: &str, text: &str) -> Result<Pushed> {
         let mut layer = self.blob(kind, text.to_owned()).await?;
         layer["annotations"] = json!({ "org.opencontainers.image.title": file });
@@ -150,7 +150,7 @@ impl Pusher {
 }
 
 impl Pushed {
-    /// The hex digits of its configuration.
+    /// Returns the hex digits of the config's digest.
     pub fn image_id(&self) -> &str {
         self.manifest["config"]["digest"].as_str().unwrap_or_default().trim_start_matches("sha256:")
     }

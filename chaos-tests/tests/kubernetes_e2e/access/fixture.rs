@@ -12,7 +12,7 @@ use chaos_tests::wait::until;
 use super::PRIVATE;
 
 pub const WAIT_LIMIT: Duration = Duration::from_secs(90);
-/// The machine with Trow's nodes and a kubelet as it comes.
+/// The Kubernetes node that runs Trow. Its kubelet has no credential provider.
 pub const PLAIN: &str = "node-1";
 pub const WITH_PLUGIN: &str = "node-2";
 
@@ -22,7 +22,8 @@ pub struct AccessFixture {
 }
 
 impl AccessFixture {
-    /// As the manual says. That kubelet also stops being the administrator, who may ask for any token.
+    /// Installs the credential provider as documented. Also replaces that kubelet's admin credentials, with which it
+    /// could request any token.
     pub async fn install_plugin(&self) -> Result<()> {
         let (control, machine) =
             (self.kubernetes.dir.join("etc/kubernetes"), self.kubernetes.dir.join(WITH_PLUGIN));
@@ -43,7 +44,7 @@ impl AccessFixture {
         self.kubernetes.control_node(WITH_PLUGIN, "stop start").await
     }
 
-    /// A token that the API server signs, as the value of `Authorization`.
+    /// Returns an `Authorization` header value with a service account token from the API server.
     pub async fn token(&self, namespace: &str, audience: &str) -> Result<String> {
         let token = self
             .kubernetes
@@ -52,13 +53,13 @@ impl AccessFixture {
         Ok(format!("Bearer {}", token.trim()))
     }
 
-    /// Waits until all three nodes answer a pull of the private image with this status.
+    /// Waits until a pull of the private image returns `status` on all three nodes.
     pub async fn all_answer(&self, what: &str, token: &str, status: u16) -> Result<()> {
         self.trow.wait_for_members(3, WAIT_LIMIT).await?;
         self.response(&self.trow.nodes().await?, what, token, status).await
     }
 
-    /// The same for these nodes, without asking the API server.
+    /// Waits until that pull returns `status` on `nodes`, without contacting the API server.
     pub async fn response(&self, nodes: &[Client], what: &str, token: &str, status: u16) -> Result<()> {
         let all = async || {
             for node in nodes {
@@ -73,7 +74,7 @@ impl AccessFixture {
         Ok(())
     }
 
-    /// The Pod `namespace/name` runs this image. `more` is a further line of its `spec`.
+    /// Checks that the Pod `namespace/name` runs with this image. `more` is an extra line of its `spec`.
     pub async fn runs(&self, pod: &str, machine: &str, image: &str, more: &str) -> Result<()> {
         let (namespace, name) = self.make(pod, machine, image, more).await?;
         let took = self.kubernetes.pod_is_ready(namespace, name, WAIT_LIMIT).await?;
@@ -81,7 +82,7 @@ impl AccessFixture {
         Ok(())
     }
 
-    /// The Pod does not get the private image, and the kubelet gives this reason.
+    /// Checks that the Pod fails to pull the private image, and that the kubelet reports `reason`.
     pub async fn is_refused(&self, pod: &str, machine: &str, reason: &str) -> Result<()> {
         let (namespace, name) = self.make(pod, machine, PRIVATE, "").await?;
         let events = format!("-n {namespace} events --for pod/{name}");

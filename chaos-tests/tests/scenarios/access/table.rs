@@ -15,7 +15,7 @@ use super::{PASSWORD, admin, ask, get, logged_in, secret, set, with_token, with_
 /// What the table needs beside a node.
 struct Stage {
     github: Issuer,
-    /// It signs for service accounts. A real API server does so in the story about access.
+    /// Signs service account tokens. The Kubernetes `access` test uses a real API server instead.
     kubernetes: Issuer,
     image: Image,
     robot: String,

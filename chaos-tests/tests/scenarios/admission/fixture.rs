@@ -7,10 +7,10 @@ use chaos_tests::cluster::Cluster;
 use chaos_tests::webhook::Webhook;
 use serde_json::Value;
 
-/// As an API server sends it: a Pod with a container, an init container and a volume of an image.
+/// An API server's admission review of a Pod with a container, an init container and an image volume.
 pub const REVIEW: &str = include_str!("../../../../api/admission/tests/http/reviews/pod-create.json");
 
-/// The webhooks of each node of `trow dev`, in order.
+/// Returns a webhook client for each node of `trow dev`, in order.
 pub async fn webhooks(cluster: &Cluster) -> Result<Vec<Webhook>> {
     let (code, bundle, error) = cluster.admin.run(&cluster.nodes[0].client, &["webhook", "ca"]).await?;
     ensure!(code == 0, "trow webhook ca: exit {code}, {error}");
@@ -27,7 +27,7 @@ pub async fn set(cluster: &Cluster, node: usize, policy: &str) -> Result<()> {
     Ok(())
 }
 
-/// Sets the policy, again while there is no leader.
+/// Sets the policy, retrying while there is no leader.
 pub async fn set_soon(cluster: &Cluster, node: usize, policy: &str) -> Result<()> {
     let until = Instant::now() + Duration::from_secs(60);
     while let Err(error) = set(cluster, node, policy).await {
@@ -43,15 +43,15 @@ fn webhook_address(client: &str) -> Result<String> {
     Ok(format!("{host}:{}", port.parse::<u16>()? + 3))
 }
 
-/// That Pod with another image in its container.
+/// Returns [`REVIEW`] with `image` in its container.
 pub fn reviewed(image: &str) -> Result<Value> {
     Ok(serde_json::from_str(&REVIEW.replace("docker.io/library/app:1", image))?)
 }
 
-/// Two images, of which each policy lets one run.
+/// Two images. Each policy from [`alternating`] allows exactly one of them.
 pub const IMAGES: [&str; 2] = ["docker.io/library/one:1", "docker.io/library/two:1"];
 
-/// The policy after so many changes, which lets `IMAGES[changes % 2]` run and not the other one.
+/// Returns a policy that allows `IMAGES[changes % 2]`, and denies the other image.
 pub fn alternating(changes: usize) -> String {
     let one = ["one", "two"][changes % 2];
     format!(

@@ -8,7 +8,7 @@ use trow_raft_types::{Algorithm, Digest};
 
 use super::sites::with_two_sites;
 
-/// A new image of one layer, with a change to its manifest.
+/// Returns a new single-layer image, with `change` applied to its manifest.
 pub fn image_with(change: impl FnOnce(&mut Value)) -> Result<Image> {
     let image = Image::random(&[100]);
     let mut manifest = serde_json::from_slice(&image.manifest)?;

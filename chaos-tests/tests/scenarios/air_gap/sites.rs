@@ -12,16 +12,16 @@ use chaos_tests::tool::Tool;
 use serde_json::Value;
 use tokio::process::Command;
 
-/// A registry of one node.
+/// A single-node registry.
 pub struct AirGapSite {
     pub cluster: Cluster,
     pub address: String,
     pub client: Client,
-    /// Where commands run; the same for both sites.
+    /// The working directory of commands, shared by both sites.
     pub dir: PathBuf,
 }
 
-/// Runs a scenario with the site outside the gap and the one inside.
+/// Runs a scenario with a connected site and an air-gapped one.
 pub async fn with_two_sites(name: &str, run: impl AsyncFnOnce(&AirGapSite, &AirGapSite) -> Result<()>) {
     scenario(name, Duration::from_secs(300), async {
         let dir = tempfile::tempdir()?;
@@ -42,7 +42,7 @@ impl AirGapSite {
         Ok(AirGapSite { cluster, address, client, dir: dir.to_owned() })
     }
 
-    /// `trow` with the words of `line`, as this site's administrator.
+    /// Returns a `trow` command with the arguments in `line`, authenticated as this site's administrator.
     pub fn command(&self, line: &str) -> Command {
         let mut command = Command::new(&self.cluster.admin.program);
         command.args(line.split(' ')).current_dir(&self.dir).kill_on_drop(true);
@@ -58,7 +58,7 @@ impl AirGapSite {
         Ok(serde_json::from_slice(&output.stdout)?)
     }
 
-    /// Runs a command that must end with `code` and say `why`.
+    /// Runs a command that must exit with `code` and print `why`.
     pub async fn refuses(&self, line: &str, code: i32, why: &str) -> Result<()> {
         let output = self.command(line).output().await?;
         let said = String::from_utf8_lossy(&output.stderr);

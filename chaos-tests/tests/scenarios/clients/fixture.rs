@@ -12,7 +12,7 @@ use chaos_tests::{metrics, require};
 use reqwest::Method;
 use trow_raft_types::Digest;
 
-/// A name under which the registry is itself, for clients that are told of it as a mirror.
+/// The registry's own host name, for clients that use it as a mirror.
 pub const NAME: &str = "registry.example";
 
 /// The running nodes.
@@ -20,7 +20,7 @@ pub struct ClientFixture {
     pub cluster: Cluster,
 }
 
-/// Runs a client's test against three nodes, if the programs it takes are installed.
+/// Runs a client's test against three nodes, if the required tools are installed.
 pub async fn against_three_nodes(
     name: &str,
     programs: &[&str],
@@ -29,7 +29,7 @@ pub async fn against_three_nodes(
     against_prepared_nodes(name, programs, |_| Ok(()), run).await;
 }
 
-/// The same with something done to the nodes before they start.
+/// Like [`against_three_nodes`], with a step that configures the nodes before they start.
 pub async fn against_prepared_nodes(
     name: &str,
     programs: &[&str],
@@ -68,12 +68,12 @@ impl ClientFixture {
         self.cluster.nodes[2].client.clone()
     }
 
-    /// Where clients are at home and files may be put.
+    /// The directory for the clients' home directories and for temporary files.
     pub fn dir(&self) -> &Path {
         self.cluster.root()
     }
 
-    /// A client, which says its version.
+    /// Returns a client tool, and prints its version.
     pub async fn tool(&self, name: &str, version: &[&str]) -> Result<Tool> {
         let tool = Tool::new(name, self.dir())?;
         tool.version(version).await?;
@@ -87,7 +87,7 @@ impl ClientFixture {
         Ok(token.trim().to_owned())
     }
 
-    /// The bytes that every node has under `reference`: those of `digest`, if one is expected.
+    /// Returns the manifest that every node serves for `reference`. Checks it against `digest`, if there is one.
     pub async fn manifest(&self, repo: &str, reference: &str, digest: Option<&Digest>) -> Result<Bytes> {
         let mut found = Bytes::new();
         for node in &self.cluster.nodes {
@@ -105,7 +105,7 @@ impl ClientFixture {
         Ok(found)
     }
 
-    /// That no node has a manifest under `reference` any more.
+    /// Checks that no node serves a manifest for `reference`.
     pub async fn gone(&self, repo: &str, reference: &str) -> Result<()> {
         for node in &self.cluster.nodes {
             let response = node.client().manifest(repo, reference).await?;
@@ -119,7 +119,7 @@ impl ClientFixture {
         Ok(())
     }
 
-    /// Deletes a manifest, for clients that cannot, and sees that it is gone.
+    /// Deletes a manifest for a client that has no delete command, and verifies the deletion.
     pub async fn remove(&self, repo: &str, digest: &Digest) -> Result<()> {
         let node = self.cluster.nodes[2].client();
         let request = node.request(Method::DELETE, &format!("/v2/{repo}/manifests/{digest}"));
@@ -128,8 +128,7 @@ impl ClientFixture {
         self.gone(repo, &digest.to_string()).await
     }
 
-    /// How many blobs were mounted through the node to pull through, and how many requests of uploads it
-    /// answered in any other way.
+    /// Returns the number of blob mounts, and of all other upload requests, on the node to pull through.
     pub async fn mounted(&self) -> Result<(f64, f64)> {
         let node = &self.cluster.nodes[1];
         let count = async |labels: &[&str]| metrics::read(node, "trow_http_requests_total", labels).await;
@@ -138,12 +137,12 @@ impl ClientFixture {
     }
 }
 
-/// A digest as a client printed it, white space around it or not.
+/// Parses a digest from a client's output, ignoring surrounding whitespace.
 pub fn digest(text: &str) -> Result<Digest> {
     text.trim().parse().with_context(|| format!("{text:?} is no digest"))
 }
 
-/// The words of a list, sorted, one a line.
+/// Returns the non-empty lines of `text`, trimmed and sorted.
 pub fn lines(text: &str) -> Vec<&str> {
     let mut lines: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     lines.sort_unstable();

@@ -32,7 +32,7 @@ async fn every_client_speaks_tls_with_a_ca_of_ones_own() {
     against_prepared_nodes("clients over TLS", &PROGRAMS, third_speaks_tls, run).await;
 }
 
-/// The third node gets a certificate for its address; the others stay plain.
+/// Enables TLS on the third node. The others keep serving plain HTTP.
 pub fn third_speaks_tls(cluster: &mut Cluster) -> Result<()> {
     let dir = cluster.root().join("tls");
     std::fs::create_dir(&dir)?;

@@ -35,7 +35,7 @@ pub struct OidcFixture {
 }
 
 impl OidcFixture {
-    /// Returns when every node has the issuer's keys, which no token has asked for.
+    /// Starts the nodes, and waits until each has prefetched the OIDC provider's keys.
     pub async fn start(plan: Plan) -> Result<OidcFixture> {
         let fixture = OidcFixture { cluster: Cluster::start(plan).await?, issuer: Issuer::start().await? };
         fixture.set(&fixture.issuer.entry(), 0).await?;
@@ -46,7 +46,8 @@ impl OidcFixture {
         Ok(fixture)
     }
 
-    /// Sets the document with this entry for the issuer `github`. The command must end with `code`; all that it prints.
+    /// Sets the access policy with `entry` for the provider `github`. Expects the exit code `code`, and returns the
+    /// output.
     pub async fn set(&self, entry: &str, code: i32) -> Result<String> {
         // The same text again would be no new revision.
         let comment = rand::random::<u64>();
@@ -62,7 +63,7 @@ impl OidcFixture {
         Ok(err + &out)
     }
 
-    /// Returns the file's path.
+    /// Writes a file, and returns its path.
     pub fn write(&self, name: &str, text: &str) -> Result<String> {
         let file = self.cluster.root().join(name);
         std::fs::write(&file, text)?;
@@ -73,7 +74,7 @@ impl OidcFixture {
         Ok(with_password(self.cluster.nodes[node].client(), password).manifest(REPO, "v1").await?)
     }
 
-    /// Every node answers a pull with this status, and with these words.
+    /// Checks that a pull returns `status` and a body containing `words` on every node.
     pub async fn all_answer(&self, password: &str, status: u16, words: &str) -> Result<()> {
         for node in 0..self.cluster.nodes.len() {
             let response = self.pull(node, password).await?;
@@ -84,7 +85,7 @@ impl OidcFixture {
         Ok(())
     }
 
-    /// Waits until a metric of the issuer is so on every node.
+    /// Waits until one of the provider's metrics meets a condition on every node.
     pub async fn until(&self, name: &str, is_so: fn(f64) -> bool) -> Result<()> {
         for node in &self.cluster.nodes {
             until(name, WAIT_LIMIT, async || {
@@ -95,14 +96,14 @@ impl OidcFixture {
         Ok(())
     }
 
-    /// The file in which a node keeps the issuer's keys.
+    /// Returns the file in which a node caches the provider's keys.
     pub fn key_file(&self, node: usize) -> Result<PathBuf> {
         let files = std::fs::read_dir(self.cluster.nodes[node].data_dir.join("issuers"))?;
         let mut paths = files.flatten().map(|file| file.path());
         paths.find(|path| path.extension() == Some("json".as_ref())).context("the node keeps no keys")
     }
 
-    /// The lines of a node's log that have these words.
+    /// Returns the lines of a node's log that contain `words`.
     pub fn logged(&self, node: usize, words: &str) -> Result<Vec<String>> {
         let log = std::fs::read_to_string(&self.cluster.nodes[node].log)?;
         Ok(log.lines().filter(|line| line.contains(words)).map(str::to_owned).collect())

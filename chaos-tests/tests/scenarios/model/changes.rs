@@ -12,10 +12,10 @@ use super::reads::expect;
 use super::state::{Condition, Model};
 use super::step::Form;
 
-/// Who makes the changes, and of what.
+/// The client and the content for a run's writes.
 pub struct Writer<'a> {
     pub client: &'a Client,
-    /// What deletes.
+    /// The token that authorizes deletions.
     pub token: &'a str,
     pub content: &'a Content,
 }

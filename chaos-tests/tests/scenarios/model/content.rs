@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use trow_raft_types::{Algorithm, Digest};
 
-/// How many of each there are.
+/// The numbers of repositories, blobs, manifests and tags in a run.
 pub const REPOS: u8 = 2;
 pub const BLOBS: u8 = 4;
 pub const MANIFESTS: u8 = 6;
@@ -47,7 +47,7 @@ impl Content {
         content
     }
 
-    /// Above all repositories of earlier runs and below those of this one.
+    /// Returns the prefix of this run's repositories. It sorts after all repositories of earlier runs.
     pub fn prefix(&self) -> String {
         format!("run{:05}/", self.run)
     }
@@ -103,7 +103,7 @@ impl Content {
     }
 }
 
-/// The blobs that a manifest names, the configuration first.
+/// Returns the blobs that a manifest references, starting with its config.
 pub fn blobs(manifest: u8) -> &'static [u8] {
     match manifest {
         0 => &[CONFIG, 1],
@@ -114,7 +114,7 @@ pub fn blobs(manifest: u8) -> &'static [u8] {
     }
 }
 
-/// The manifests that a manifest names: those of an index.
+/// Returns the child manifests of an index.
 pub fn children(manifest: u8) -> &'static [u8] {
     match manifest {
         3 => &[0, 1],
@@ -123,7 +123,7 @@ pub fn children(manifest: u8) -> &'static [u8] {
     }
 }
 
-/// The manifest that a manifest refers to, which need not be there.
+/// Returns a manifest's subject, which may not exist.
 pub fn subject(manifest: u8) -> Option<u8> {
     matches!(manifest, 4 | 5).then_some(0)
 }

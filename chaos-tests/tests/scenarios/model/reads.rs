@@ -9,13 +9,13 @@ use serde_json::{Value, json};
 use super::content::{self, BLOBS, Content, INDEX, MANIFESTS, REPOS, TAGS};
 use super::state::Model;
 
-/// Whom to ask, about what.
+/// The client and the content for a run's reads.
 pub struct Reader<'a> {
     pub client: &'a Client,
     pub content: &'a Content,
 }
 
-/// The status and, of an error, the code.
+/// Checks a response's status, and its error code if there is one.
 pub fn expect(response: &Response, status: u16, code: Option<&str>) -> Result<()> {
     let node = response.header("trow-node").unwrap_or("nobody");
     ensure!(response.status == status, "{node} answers {response}, not {status}");
@@ -31,7 +31,7 @@ impl Reader<'_> {
         Ok(self.client.send(&what, self.client.request(method, path)).await?)
     }
 
-    /// HEAD, GET and a range.
+    /// Checks HEAD, GET and range requests for a blob against the model.
     pub async fn blob(&self, model: &Model, repo: u8, blob: u8) -> Result<()> {
         let path = format!("/v2/{}/blobs/{}", self.content.repo(repo), self.content.blob_digest(blob));
         let (head, get) = (self.ask(Method::HEAD, &path).await?, self.ask(Method::GET, &path).await?);
@@ -94,7 +94,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// The tags, page by page.
+    /// Checks the paginated tag list against the model.
     pub async fn tags(&self, model: &Model, repo: u8, page: usize) -> Result<()> {
         let name = self.content.repo(repo);
         let first = format!("/v2/{name}/tags/list?n={page}");
@@ -108,7 +108,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// The repositories of the run, page by page.
+    /// Checks this run's part of the paginated catalog against the model.
     pub async fn catalog(&self, model: &Model, page: usize) -> Result<()> {
         let first = format!("/v2/_catalog?n={page}&last={}", self.content.prefix());
         let exists = (0..REPOS).filter(|repo| model.repo(*repo).exists());
@@ -145,7 +145,7 @@ impl Reader<'_> {
         Ok(all)
     }
 
-    /// What refers to a manifest, with each kind as a filter and without one.
+    /// Checks a manifest's referrers against the model, unfiltered and filtered by each artifact type.
     pub async fn referrers(&self, model: &Model, repo: u8, subject: u8) -> Result<()> {
         let digest = self.content.digest(subject);
         let path = format!("/v2/{}/referrers/{digest}", self.content.repo(repo));
@@ -184,7 +184,7 @@ impl Reader<'_> {
         })
     }
 
-    /// All of the above.
+    /// Runs all checks.
     pub async fn everything(&self, model: &Model) -> Result<()> {
         for repo in 0..REPOS {
             for blob in 0..BLOBS {

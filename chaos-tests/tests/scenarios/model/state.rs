@@ -4,23 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::content::{self, REPOS};
 
-/// What a repository has.
+/// The expected contents of a repository.
 #[derive(Clone, Debug, Default)]
 pub struct Repo {
     pub blobs: BTreeSet<u8>,
-    /// Each with the log id of its push.
+    /// The manifests, each with the log ID of its push.
     pub manifests: BTreeMap<u8, u64>,
-    /// Each with where it points and the log id of its last move.
+    /// The tags, each with its manifest and the log ID of its last update.
     pub tags: BTreeMap<u8, (u8, u64)>,
 }
 
 impl Repo {
-    /// Whether it shows in the catalog.
+    /// Returns whether the catalog lists the repository.
     pub fn exists(&self) -> bool {
         !self.blobs.is_empty() || !self.manifests.is_empty()
     }
 
-    /// Whether a manifest may be pushed: what it names is here, but for its subject.
+    /// Returns whether everything that a manifest references exists, apart from its subject.
     pub fn has_all_of(&self, manifest: u8) -> bool {
         content::blobs(manifest).iter().all(|blob| self.blobs.contains(blob))
             && content::children(manifest).iter().all(|child| self.manifests.contains_key(child))
@@ -41,7 +41,7 @@ impl Repo {
 #[derive(Clone, Debug)]
 pub struct Model {
     repos: Vec<Repo>,
-    /// The log id of the last change.
+    /// The log ID of the last change.
     pub last: u64,
 }
 
@@ -64,7 +64,7 @@ impl Model {
     }
 }
 
-/// A condition of a request on a tag.
+/// The precondition of a request for a tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
     None,

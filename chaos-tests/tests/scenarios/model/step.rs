@@ -18,7 +18,7 @@ pub enum Form {
     Chunks,
 }
 
-/// What a request on a tag supposes.
+/// The state of a tag that a conditional request expects.
 #[derive(Clone, Copy, Debug)]
 pub enum Guess {
     Nothing,
@@ -41,7 +41,7 @@ impl Guess {
     }
 }
 
-/// One call of a client, of one request or a few. Numbers name what [`super::content`] has.
+/// One client operation, which may take several requests. Numbers are indexes into [`super::content`].
 #[derive(Clone, Debug)]
 pub enum Step {
     Push {
@@ -165,12 +165,12 @@ fn read() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The calls of one run.
+/// Generates the operations of one run.
 pub fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(prop_oneof![3 => change(), 1 => read()], 1..100)
 }
 
-/// The calls that every run begins with: without them most pushes of manifests would be refused.
+/// Returns the operations that start every run. Without them, most manifest pushes would be rejected.
 pub fn first() -> impl Iterator<Item = Step> {
     let forms = [Form::Post, Form::Put, Form::Stream, Form::Chunks];
     let pushes = (0..REPOS).flat_map(|repo| [(repo, 0), (repo, 1)]);

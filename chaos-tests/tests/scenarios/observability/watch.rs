@@ -30,7 +30,7 @@ struct LoggedRequest {
     wrong: BTreeSet<String>,
 }
 
-/// Scrapes until it is dropped.
+/// Scrapes the nodes' metrics until it is dropped.
 #[derive(Default)]
 pub struct Watch {
     seen: Arc<Mutex<LoggedRequest>>,
@@ -38,7 +38,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Begins with the nodes of `cluster`; those that do not answer yet, or any more, are skipped.
+    /// Starts scraping the nodes of `cluster`, skipping those that are unreachable.
     pub fn nodes_of(&mut self, cluster: &Cluster) {
         for node in &cluster.nodes {
             let (name, ops, seen) = (node.name.clone(), node.ops.clone(), self.seen.clone());
@@ -54,12 +54,12 @@ impl Watch {
         }
     }
 
-    /// Waits until a sample of `name` was more than 0 once, on any node.
+    /// Waits until a sample of `name` has been above zero on any node.
     pub async fn once(&self, name: &str) -> Result<()> {
         self.found(name, "", |value| value.most > 0.0).await
     }
 
-    /// Waits until a sample of `name` with these labels has a value that `holds`, on any node.
+    /// Waits until a sample of `name` with these labels satisfies `holds` on any node.
     pub async fn until(&self, name: &str, labels: &str, holds: impl Fn(f64) -> bool) -> Result<()> {
         self.found(name, labels, |value| holds(value.last)).await
     }
@@ -80,7 +80,7 @@ impl Watch {
         }
     }
 
-    /// Compares what was seen with the list of what there is.
+    /// Checks the scraped series against the metric catalog.
     pub fn judge(self) -> Result<()> {
         let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let mut wrong = seen.wrong.clone();

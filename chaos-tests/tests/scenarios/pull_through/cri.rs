@@ -12,10 +12,10 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 use tonic_prost::ProstCodec;
 
-/// Asks a container runtime.
+/// A CRI client.
 pub struct Cri(Grpc<Channel>);
 
-/// What a Pod's pull secret says.
+/// The credentials from a Pod's pull secret.
 #[derive(Clone, PartialEq, Message)]
 pub struct Auth {
     #[prost(string, tag = "1")]
@@ -78,19 +78,19 @@ pub struct Image {
 struct Nothing {}
 
 impl Cri {
-    /// The runtime that listens at a socket.
+    /// Connects to the container runtime at `socket`.
     pub async fn connect(socket: &Path) -> Result<Self> {
         let endpoint = Endpoint::from_shared(format!("unix://{}", socket.display()))?;
         Ok(Cri(Grpc::new(endpoint.connect().await.context("connect to the runtime")?)))
     }
 
-    /// Pulls an image; what it is called from then on.
+    /// Pulls an image, and returns the runtime's reference to it.
     pub async fn pull(&mut self, image: &str, auth: Option<Auth>) -> Result<String, Status> {
         let pulled: Pulled = self.call("PullImage", Pull { image: spec(image), auth }).await?;
         Ok(pulled.image_ref)
     }
 
-    /// The image, if it is there.
+    /// Returns the image, if the runtime has it.
     pub async fn status(&mut self, image: &str) -> Result<Option<Image>, Status> {
         let shown: Shown = self.call("ImageStatus", Of { image: spec(image) }).await?;
         Ok(shown.image)

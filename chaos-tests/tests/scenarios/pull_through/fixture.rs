@@ -13,25 +13,25 @@ use chaos_tests::upstream::Upstream;
 use reqwest::Method;
 use trow_raft_types::Digest;
 
-/// Nothing here takes longer, however busy the machine is.
+/// The time limit of one step, on a busy host.
 pub const LIMIT: Duration = Duration::from_secs(60);
 /// The time limit of a whole scenario.
 pub const SCENARIO_LIMIT: Duration = Duration::from_secs(240);
 /// A repository of the upstream.
 pub const REPO: &str = "library/app";
-/// What it is called here.
+/// The name of [`REPO`] in the cache.
 pub const HERE: &str = "f/docker.io/library/app";
 
-/// Whatever else is on the machine's disk, what is pulled through is kept.
+/// Settings that prevent cache eviction, even if the host's disk is nearly full.
 pub const KEEPS: &str = "cache.high = \"100%\"\ncache.low = \"99%\"\n";
 
-/// Three nodes for which the upstream is docker.io.
+/// Three nodes, with a mock upstream in place of docker.io.
 pub struct CacheFixture {
     pub cluster: Cluster,
     pub upstream: Upstream,
 }
 
-/// Runs a scenario; `config` goes on after the settings of docker.io.
+/// Runs a scenario. `config` is appended to the settings of docker.io.
 pub async fn through_three_nodes(
     name: &str,
     config: &str,
@@ -55,12 +55,12 @@ pub async fn with_fixture(
 }
 
 impl CacheFixture {
-    /// A client of each node.
+    /// Returns a client for each node.
     pub fn clients(&mut self) -> Vec<Client> {
         self.cluster.clients()
     }
 
-    /// How often the upstream was asked for what an image is made of, by the path of each.
+    /// Returns the paths of an image's manifest and blobs, each with its number of upstream GET requests.
     pub fn fetched(&self, repo: &str, image: &Image) -> Vec<(String, usize)> {
         let manifest = format!("/v2/{repo}/manifests/{}", image.digest);
         let blobs = image.blobs.iter().map(|(digest, _)| format!("/v2/{repo}/blobs/{digest}"));
@@ -68,7 +68,7 @@ impl CacheFixture {
         paths.map(|path| (path.clone(), self.upstream.asked("GET", &path))).collect()
     }
 
-    /// That the upstream was asked for each part of the image exactly once.
+    /// Checks that the image's manifest and each of its blobs were fetched exactly once.
     pub fn fetched_once(&self, repo: &str, image: &Image) -> Result<()> {
         for (path, times) in self.fetched(repo, image) {
             ensure!(times == 1, "GET {path} came {times} times:\n{}", self.asked());
@@ -76,14 +76,14 @@ impl CacheFixture {
         Ok(())
     }
 
-    /// Every request that the upstream got, a line each.
+    /// Returns the upstream's request log, one request per line.
     pub fn asked(&self) -> String {
         let lines: Vec<String> = self.upstream.requests().iter().map(ToString::to_string).collect();
         lines.join("\n")
     }
 }
 
-/// HEAD of a manifest.
+/// Sends a HEAD request for a manifest.
 pub async fn head(client: &Client, repo: &str, reference: &str) -> Result<Response> {
     let request = client.request(Method::HEAD, &format!("/v2/{repo}/manifests/{reference}"));
     Ok(client.send("HEAD manifest", request).await?)
@@ -119,13 +119,13 @@ pub async fn pull(client: &Client, repo: &str, tag: &str, image: &Image) -> Resu
     Ok(())
 }
 
-/// The nodes that hold a blob as a file.
+/// Returns the nodes that store a blob on disk.
 pub fn holders(nodes: &[Node], digest: &Digest) -> Vec<String> {
     let hex = digest.hex();
     nodes.iter().filter(|node| node.stored_blobs().contains(&hex)).map(|node| node.name.clone()).collect()
 }
 
-/// An index of images that has these platforms.
+/// Builds an index from images and their architectures.
 pub fn index(images: &[(&Image, &str)]) -> Bytes {
     let entry = |(image, architecture): &(&Image, &str)| {
         serde_json::json!({

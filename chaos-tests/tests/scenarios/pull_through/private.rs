@@ -78,8 +78,7 @@ async fn run() -> Result<()> {
     Ok(())
 }
 
-/// Settings by which `hub` is docker.io and fetched from with credentials, `open` is open.example, and alice is a
-/// user.
+/// Returns settings with `hub` as docker.io with credentials, `open` as open.example, and the user alice.
 pub fn with_a_login(dir: &Path, open: &Upstream, hub: &Upstream) -> Result<String> {
     let file = |name: &str, text: &str| -> Result<String> {
         let path = dir.join(name);

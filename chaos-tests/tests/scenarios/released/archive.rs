@@ -63,7 +63,7 @@ pub fn pack(cluster: &Cluster, name: &str, record: &Record) -> Result<()> {
     Ok(())
 }
 
-/// Puts the archived directories in the place of those of a cluster that never ran; what is in them.
+/// Extracts a fixture into the directories of a cluster that has not started, and returns its expected contents.
 pub fn unpack(cluster: &Cluster, release: &str, name: &str) -> Result<Record> {
     let folder = folder().join(release);
     let made = cluster.root().join("cluster");

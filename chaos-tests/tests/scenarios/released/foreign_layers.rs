@@ -43,7 +43,7 @@ fn short_grace() -> String {
 }
 
 impl Writer {
-    /// A tagged and a deleted image with such layers, and a blob for garbage collection.
+    /// Writes a tagged and a deleted image with foreign layers, and a blob for garbage collection.
     pub async fn foreign_layers(&mut self) -> Result<()> {
         self.blob(TAGGED, Algorithm::Sha256, garbage()).await?;
         self.foreign_image(TAGGED).await?;

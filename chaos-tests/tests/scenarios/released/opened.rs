@@ -55,7 +55,7 @@ async fn of_release(nodes: usize, release: &str, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Makes the only node keep its cluster directory itself, as it does without any settings.
+/// Makes a single node use the default cluster directory, inside its data directory.
 pub fn alone(cluster: &mut Cluster) -> Result<()> {
     std::fs::remove_dir_all(cluster.root().join("cluster"))?;
     let node = &mut cluster.nodes[0];
@@ -68,7 +68,7 @@ pub fn alone(cluster: &mut Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Waits until the cluster is at the highest level of the present version.
+/// Waits until the cluster reaches the current version's highest feature level.
 pub async fn risen(cluster: &mut Cluster) -> Result<()> {
     let until = Instant::now() + Duration::from_secs(30);
     let client = cluster.clients().remove(0);

@@ -21,18 +21,18 @@ const AUTHORITY: Duration = Duration::from_secs(365 * 24 * 3600);
 /// What of an administrator's documents stays as it is until somebody changes it.
 const LASTING: [&str; 7] = ["approvals", "revisions", "revision", "document", "pins", "summary", "findings"];
 
-/// All of it.
+/// The expected contents of a cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Record {
-    /// When, in seconds since 1970.
+    /// The creation time, in Unix seconds.
     pub made: u64,
     /// The feature level of the cluster.
     pub level: u64,
-    /// What is answered with bytes, by path.
+    /// The blobs and manifests, by path.
     pub bytes: BTreeMap<String, KeepAliveClient>,
-    /// What is answered with JSON, by path.
+    /// The JSON responses, by path.
     pub lists: BTreeMap<String, Value>,
-    /// What was deleted, by path.
+    /// The paths of deleted content.
     pub gone: Vec<String>,
     /// The paths that require a login.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -40,40 +40,40 @@ pub struct Record {
     /// The identity that each username and password has.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub identities: BTreeMap<String, Value>,
-    /// Documents of administration, by path.
+    /// The admin API's responses, by path.
     pub administered: BTreeMap<String, Value>,
-    /// Images, and whether the webhook lets them run.
+    /// Images, and whether the webhook admits them.
     pub images: BTreeMap<String, bool>,
-    /// The certificate authority of the webhook, PEM.
+    /// The webhook's CA certificate, in PEM format.
     pub authority: String,
 }
 
-/// Bytes that the cluster has.
+/// A stored blob or manifest.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct KeepAliveClient {
-    /// Their digest.
+    /// The content's digest.
     pub digest: Digest,
-    /// The type, of a manifest.
+    /// For a manifest, its media type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub media_type: Option<String>,
-    /// The log entry that moved the tag last, of a tag.
+    /// For a tag, the log entry that last updated it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved: Option<u64>,
 }
 
-/// Seconds since 1970.
+/// Returns the current time in Unix seconds.
 pub fn now() -> Result<u64> {
     Ok(SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs())
 }
 
-/// An answer, which must have this status.
+/// Sends a GET request, and checks the response's status.
 pub async fn get(client: &Client, path: &str, status: u16) -> Result<Response> {
     let response = client.send(path, client.request(Method::GET, path)).await?;
     ensure!(response.status == status, "{path}: {response}, not {status}");
     Ok(response)
 }
 
-/// What lasts of an administrator's document.
+/// Returns the fields of an admin API response that do not change over time.
 pub async fn administered(client: &Client, path: &str, token: &str) -> Result<Value> {
     let response = client.send(path, client.request(Method::GET, path).bearer_auth(token)).await?;
     ensure!(response.ok(), "{path}: {response}");
@@ -87,10 +87,10 @@ pub async fn administered(client: &Client, path: &str, token: &str) -> Result<Va
 }
 
 impl Record {
-    /// Asks every running node for all of it.
+    /// Verifies the record against every running node.
     ///
     /// # Errors
-    /// The first that is not as it was written.
+    /// The first response that differs from the record.
     pub async fn read_back(&self, cluster: &mut Cluster) -> Result<()> {
         let token = std::fs::read_to_string(&cluster.admin.token_file)?;
         for client in cluster.clients() {

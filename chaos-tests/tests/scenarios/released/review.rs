@@ -13,9 +13,9 @@ const REVIEW: &str = include_str!("../../../../api/admission/tests/http/reviews/
 /// A node may have to look first.
 const WAIT_LIMIT: Duration = Duration::from_secs(20);
 
-/// What callers know.
+/// Clients for the nodes' webhooks.
 pub struct Hooks {
-    /// The certificates that they trust.
+    /// The CA bundle that the clients trust.
     pub bundle: String,
     pub nodes: Vec<Webhook>,
 }
@@ -26,7 +26,7 @@ fn address(ops: &str) -> Result<String> {
     Ok(format!("{host}:{}", port.parse::<u16>()? + 1))
 }
 
-/// Gives a webhook to nodes that do not run yet.
+/// Enables the webhook on nodes that have not started.
 pub fn listen(cluster: &mut Cluster) -> Result<()> {
     for node in &mut cluster.nodes {
         node.command.extend(["--webhook-listen".to_owned(), address(&node.ops)?]);
@@ -35,7 +35,7 @@ pub fn listen(cluster: &mut Cluster) -> Result<()> {
 }
 
 impl Hooks {
-    /// Those of the nodes that run.
+    /// Returns clients for the running nodes.
     pub async fn of(cluster: &mut Cluster) -> Result<Hooks> {
         let running: Vec<_> = cluster.nodes.iter().filter(|node| node.pid().is_some()).collect();
         let first = running.first().context("no node runs")?;
@@ -46,7 +46,7 @@ impl Hooks {
         Ok(Hooks { bundle, nodes })
     }
 
-    /// Each node says soon of each image what is expected.
+    /// Waits until every node returns the expected decision for each image.
     pub async fn judge(&self, images: &BTreeMap<String, bool>) -> Result<()> {
         for (image, allowed) in images {
             let review: Value = serde_json::from_str(&REVIEW.replace("docker.io/library/app:1", image))?;

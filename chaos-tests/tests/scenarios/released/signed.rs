@@ -15,7 +15,7 @@ use super::write::OURS;
 use super::writer::{Writer, digest, text};
 
 impl Writer {
-    /// A policy, and an image whose signature was seen and is gone.
+    /// Writes an image policy, and an image whose signature is verified and then deleted.
     pub async fn admission(&mut self, cluster: &mut Cluster) -> Result<()> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let mut policy = json!({

@@ -15,28 +15,28 @@ use super::record::{Record, administered, get, now};
 use super::review::Hooks;
 use super::writer::{Writer, digest, expect, text};
 
-/// The registry behind the cluster.
+/// The upstream registry's host name.
 pub const THEIRS: &str = "registry.example";
-/// The cluster itself.
+/// The cluster's own host name.
 pub const OURS: &str = "registry.trow.test";
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// What nodes must know for all of it: their own name, and that nothing goes for want of room.
+/// Returns settings that set the cluster's host name and prevent cache eviction.
 pub fn settings(more: &str) -> String {
     format!("cache.high = \"100%\"\ncache.low = \"99%\"\n[server]\nhostnames = [\"{OURS}\"]\n{more}")
 }
 
-/// The same, with the registry behind the cluster.
+/// Like [`settings`], with an upstream registry.
 pub fn with_upstream(upstream: &Upstream) -> String {
     settings(&upstream.settings(THEIRS))
 }
 
-/// The same, where nothing is asked of other registries.
+/// Like [`settings`], without requests to upstream registries.
 pub fn offline() -> String {
     settings("[upstream]\noffline = true\n")
 }
 
-/// Writes everything, and ends the nodes: one of three knows the least, one ended as planned.
+/// Writes all fixture data, and stops the nodes. Of three nodes, one misses the last push, and one stops gracefully.
 pub async fn everything(cluster: &mut Cluster, upstream: &Upstream) -> Result<Record> {
     cluster.start_all().await?;
     let token = std::fs::read_to_string(&cluster.admin.token_file)?.trim().to_owned();
@@ -70,7 +70,7 @@ pub async fn everything(cluster: &mut Cluster, upstream: &Upstream) -> Result<Re
     Ok(writer.record)
 }
 
-/// Ends a node as planned.
+/// Stops a node gracefully.
 pub fn stop(cluster: &mut Cluster, index: usize) -> Result<()> {
     let node = &mut cluster.nodes[index];
     node.signal(Signal::TERM);

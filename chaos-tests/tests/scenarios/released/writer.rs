@@ -10,35 +10,35 @@ use trow_raft_types::{Algorithm, Digest};
 
 use super::record::{KeepAliveClient, Record};
 
-/// It asks another node each time.
+/// Writes through the nodes in turn, and records the results.
 pub struct Writer {
-    /// Those that run.
+    /// Clients for the running nodes.
     pub nodes: Vec<Client>,
-    /// The administrator's.
+    /// The admin token.
     pub token: String,
-    /// What it was told so far.
+    /// The writes acknowledged so far.
     pub record: Record,
     turn: usize,
 }
 
-/// Text that compresses well and is no other's.
+/// Returns compressible text that is unique to `name`.
 pub fn text(name: &str, len: usize) -> Bytes {
     format!("{name}\n").into_bytes().into_iter().cycle().take(len).collect()
 }
 
-/// The digest that a descriptor names.
+/// Returns a descriptor's digest.
 pub fn digest(descriptor: &Value) -> &str {
     descriptor["digest"].as_str().expect("made here")
 }
 
-/// An answer, which must have this status.
+/// Checks a response's status, and returns the response.
 pub fn expect(response: Response, status: u16) -> Result<Response> {
     ensure!(response.status == status, "{response}, not {status}");
     Ok(response)
 }
 
 impl Writer {
-    /// One that was told nothing.
+    /// Creates a writer with an empty record.
     pub fn new(nodes: Vec<Client>, token: String, made: u64) -> Writer {
         Writer { nodes, token, record: Record { made, ..Record::default() }, turn: 0 }
     }
@@ -49,14 +49,14 @@ impl Writer {
         self.nodes[self.turn % self.nodes.len()].clone()
     }
 
-    /// Notes that these bytes are to be there.
+    /// Records the content expected at `path`.
     pub fn keep(&mut self, path: String, digest: Digest, media_type: Option<&str>, moved: Option<u64>) {
         self.record
             .bytes
             .insert(path, KeepAliveClient { digest, media_type: media_type.map(str::to_owned), moved });
     }
 
-    /// Pushes a blob; its descriptor.
+    /// Pushes a blob, and returns its descriptor.
     pub async fn blob(&mut self, repo: &str, algorithm: Algorithm, bytes: Bytes) -> Result<Value> {
         let (client, digest, size) = (self.next(), Digest::of(algorithm, &bytes), bytes.len());
         let path = format!("/v2/{repo}/blobs/uploads/?digest={digest}");
@@ -66,7 +66,7 @@ impl Writer {
         Ok(json!({ "mediaType": "application/octet-stream", "digest": digest, "size": size }))
     }
 
-    /// Pushes a manifest, by its digest or under tags; its descriptor.
+    /// Pushes a manifest by digest or with tags, and returns its descriptor.
     pub async fn manifest(
         &mut self,
         repo: &str,
@@ -87,7 +87,7 @@ impl Writer {
         Ok(json!({ "mediaType": media, "digest": digest, "size": size }))
     }
 
-    /// Pushes an image with one layer; its descriptor.
+    /// Pushes a single-layer image, and returns its descriptor.
     pub async fn image(&mut self, repo: &str, name: &str, layer: usize, tags: &[&str]) -> Result<Value> {
         let config = self.blob(repo, Algorithm::Sha256, text(&format!("{{\"{name}\": 1}}"), 100)).await?;
         let layer = self.blob(repo, Algorithm::Sha256, text(name, layer)).await?;
