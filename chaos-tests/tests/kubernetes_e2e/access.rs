@@ -70,12 +70,12 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
 async fn bindings(fixture: &AccessFixture) -> Result<()> {
     let (kubernetes, trow) = (&fixture.kubernetes, &fixture.trow);
     let (own, other) = (fixture.token("team-a", "trow").await?, fixture.token("team-b", "trow").await?);
-    fixture.all_answer("an account without a binding", &own, 403).await?;
+    fixture.until_status("an account without a binding", &own, 403).await?;
     kubernetes.kubectl(BIND).await?;
-    fixture.all_answer("with a binding", &own, 200).await?;
-    fixture.all_answer("an account of another namespace", &other, 403).await?;
+    fixture.until_status("with a binding", &own, 200).await?;
+    fixture.until_status("an account of another namespace", &other, 403).await?;
     let for_api = fixture.token("team-a", "https://kubernetes.default.svc").await?;
-    fixture.all_answer("a token for the API server", &for_api, 401).await?;
+    fixture.until_status("a token for the API server", &for_api, 401).await?;
     let explained = trow.trow("access explain k8s:team-a/web team-a/app").await?;
     kubernetes.log_step(format_args!("trow access explain\n{explained}"));
     ensure!(explained.contains("RoleBinding team-a/pullers"), "explain does not name the binding");
@@ -96,20 +96,20 @@ async fn bindings(fixture: &AccessFixture) -> Result<()> {
     kubernetes.kubectl("-n team-a delete rolebinding build").await?;
 
     kubernetes.kubectl(UNBIND).await?;
-    fixture.all_answer("after the binding is deleted", &own, 403).await?;
-    fixture.is_refused("team-a/unbound", WITH_PLUGIN, "403").await?;
+    fixture.until_status("after the binding is deleted", &own, 403).await?;
+    fixture.expect_pull_failure("team-a/unbound", WITH_PLUGIN, "403").await?;
     kubernetes.kubectl(BIND).await?;
-    fixture.all_answer("with the binding again", &own, 200).await
+    fixture.until_status("with the binding again", &own, 200).await
 }
 
 async fn plugin(fixture: &AccessFixture) -> Result<()> {
     fixture.runs("team-a/private", WITH_PLUGIN, PRIVATE, "").await?;
-    fixture.is_refused("team-b/private", WITH_PLUGIN, "403").await?;
+    fixture.expect_pull_failure("team-b/private", WITH_PLUGIN, "403").await?;
     fixture.runs("team-b/public", WITH_PLUGIN, "trow.internal/public/app:1", "").await
 }
 
 async fn pull_secret(fixture: &AccessFixture, secret: &str) -> Result<()> {
-    fixture.is_refused("team-a/no-secret", PLAIN, "authorization failed").await?;
+    fixture.expect_pull_failure("team-a/no-secret", PLAIN, "authorization failed").await?;
     let login =
         format!("--docker-server=trow.internal --docker-username=robot+machines --docker-password={secret}");
     fixture.kubernetes.kubectl(&format!("-n team-a create secret docker-registry machines {login}")).await?;
@@ -139,7 +139,7 @@ async fn without_rights(fixture: &AccessFixture) -> Result<()> {
         Ok(fixture.kubernetes.kubectl(ask).await.is_err())
     })
     .await?;
-    fixture.is_refused("team-a/no-token", WITH_PLUGIN, "authorization failed").await
+    fixture.expect_pull_failure("team-a/no-token", WITH_PLUGIN, "authorization failed").await
 }
 
 /// The API server stands still, and the leader is killed: its successor has never read the Roles.
@@ -160,15 +160,15 @@ async fn without_api(fixture: &AccessFixture) -> Result<()> {
         kubernetes.exec_on(PLAIN, &["ctr", "-n", "k8s.io", "tasks", "kill", "-s", "KILL", id]).await?;
         kubernetes.log_step(format_args!("the API server stands still, and {leader} is killed"));
         let others: Vec<_> = nodes.iter().filter(|node| node.node != leader).cloned().collect();
-        fixture.response(&others, "the other nodes", &own, 200).await?;
+        fixture.until_status_on(&others, "the other nodes", &own, 200).await?;
         let logs = "grep -rh 'failed to read Kubernetes Roles' /var/log/pods/trow_trow-[0-9]*";
         let said = async || kubernetes.exec_on(PLAIN, &["sh", "-c", logs]).await;
         until("the new leader says that it cannot read the Roles", WAIT_LIMIT, async || {
             Ok(said().await.is_ok())
         })
         .await?;
-        fixture.response(&nodes, "all nodes, the one that was killed too", &own, 200).await?;
-        fixture.response(&nodes, "an account of another namespace", &other, 403).await?;
+        fixture.until_status_on(&nodes, "all nodes, the one that was killed too", &own, 200).await?;
+        fixture.until_status_on(&nodes, "an account of another namespace", &other, 403).await?;
         kubernetes.log_step(said().await?);
         Ok::<_, anyhow::Error>(())
     };
@@ -180,5 +180,5 @@ async fn without_api(fixture: &AccessFixture) -> Result<()> {
         async || Ok(trow.pods().await?.iter().zip(&pods).any(|(now, was)| now.restarts > was.restarts));
     until("Kubernetes tells of the kill", WAIT_LIMIT, restarted).await?;
     kubernetes.kubectl(UNBIND).await?;
-    fixture.all_answer("the API server is back, and the binding deleted", &own, 403).await
+    fixture.until_status("the API server is back, and the binding deleted", &own, 403).await
 }

@@ -33,7 +33,7 @@ impl Receiver {
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 // A sender may be killed in the middle.
-                let _ = serving.response(stream).await;
+                let _ = serving.respond(stream).await;
             }
         });
         Ok((
@@ -42,7 +42,7 @@ impl Receiver {
         ))
     }
 
-    async fn response(&self, stream: TcpStream) -> Result<()> {
+    async fn respond(&self, stream: TcpStream) -> Result<()> {
         let (mut stream, mut head) = (BufReader::new(stream), String::new());
         while !head.ends_with("\r\n\r\n") {
             ensure!(stream.read_line(&mut head).await? > 0, "the request ends early");

@@ -75,7 +75,7 @@ async fn upgraded_one_by_one() -> Result<()> {
         push(&cluster, index, &mut acked).await?;
     }
     for index in [0, 1] {
-        says(&cluster.nodes[index], REFUSED).await?;
+        until_logged(&cluster.nodes[index], REFUSED).await?;
     }
     let nodes = cluster.clients();
     audit::same_state(&cluster.admin, &nodes).await.context("old and new builds apply alike")?;
@@ -100,7 +100,7 @@ async fn upgraded_one_by_one() -> Result<()> {
     run_by(&mut cluster.nodes[2], Version::Next);
     cluster.start_all().await?;
     level(&cluster, 0, NEXT, [NEXT, NEXT, NEXT]).await?;
-    says(&cluster.nodes[2], TAKEN).await?;
+    until_logged(&cluster.nodes[2], TAKEN).await?;
     audit::same_state(&cluster.admin, &nodes).await.context("an old log on a new build")?;
     audit::everything(&nodes, &acked).await?;
 
@@ -151,7 +151,7 @@ async fn unknown_command() -> Result<()> {
         node.env.push(("TROW_PLANTED".to_owned(), "h9-above-level".to_owned()));
         node.start()?;
     }
-    says(&cluster.nodes[0], TAKEN).await?;
+    until_logged(&cluster.nodes[0], TAKEN).await?;
     let leader = cluster.leader(LIMIT).await?;
     // Whatever else happens in the cluster, and at every start again.
     for _ in 0..2 {
@@ -181,8 +181,9 @@ async fn taken_back() -> Result<()> {
     // The command of the next level is tried again in each term.
     let leader = cluster.leader(LIMIT).await?;
     cluster.nodes[leader].kill();
-    says(&cluster.nodes[(leader + 1) % 3], &format!("it rises to {NEXT} in ")).await?;
-    says(&cluster.nodes[(leader + 2) % 3], "or immediately with `trow cluster upgrade --finish`").await?;
+    until_logged(&cluster.nodes[(leader + 1) % 3], &format!("it rises to {NEXT} in ")).await?;
+    until_logged(&cluster.nodes[(leader + 2) % 3], "or immediately with `trow cluster upgrade --finish`")
+        .await?;
     cluster.start_all().await?;
 
     for index in 0..3 {
@@ -206,7 +207,7 @@ async fn taken_back() -> Result<()> {
         "exit {code}: {said}{wrong}"
     );
     level(&cluster, 2, NEXT, [NEXT, NEXT, NEXT]).await?;
-    says(&cluster.nodes[2], TAKEN).await?;
+    until_logged(&cluster.nodes[2], TAKEN).await?;
     audit::same_state(&cluster.admin, &nodes).await?;
     audit::everything(&nodes, &acked).await?;
     cluster.done();
@@ -341,7 +342,7 @@ async fn level(cluster: &Cluster, asked: usize, expected: u64, supported: [u64; 
 }
 
 /// Waits until the node's log has a line with `text`.
-async fn says(node: &Node, text: &str) -> Result<()> {
+async fn until_logged(node: &Node, text: &str) -> Result<()> {
     let until = Instant::now() + LIMIT;
     while !std::fs::read_to_string(&node.log).unwrap_or_default().contains(text) {
         ensure!(Instant::now() < until, "{} does not say {text:?}: {}", node.name, node.log_tail(30));

@@ -54,13 +54,19 @@ impl AccessFixture {
     }
 
     /// Waits until a pull of the private image returns `status` on all three nodes.
-    pub async fn all_answer(&self, what: &str, token: &str, status: u16) -> Result<()> {
+    pub async fn until_status(&self, what: &str, token: &str, status: u16) -> Result<()> {
         self.trow.wait_for_members(3, WAIT_LIMIT).await?;
-        self.response(&self.trow.nodes().await?, what, token, status).await
+        self.until_status_on(&self.trow.nodes().await?, what, token, status).await
     }
 
     /// Waits until that pull returns `status` on `nodes`, without contacting the API server.
-    pub async fn response(&self, nodes: &[Client], what: &str, token: &str, status: u16) -> Result<()> {
+    pub async fn until_status_on(
+        &self,
+        nodes: &[Client],
+        what: &str,
+        token: &str,
+        status: u16,
+    ) -> Result<()> {
         let all = async || {
             for node in nodes {
                 let response = node.clone().authorized(token).manifest("team-a/app", "1").await?;
@@ -83,7 +89,7 @@ impl AccessFixture {
     }
 
     /// Checks that the Pod fails to pull the private image, and that the kubelet reports `reason`.
-    pub async fn is_refused(&self, pod: &str, machine: &str, reason: &str) -> Result<()> {
+    pub async fn expect_pull_failure(&self, pod: &str, machine: &str, reason: &str) -> Result<()> {
         let (namespace, name) = self.make(pod, machine, PRIVATE, "").await?;
         let events = format!("-n {namespace} events --for pod/{name}");
         let told = async || {

@@ -157,7 +157,7 @@ impl Stream {
                 Ok(()) => {
                     self.told.answers[node].fetch_add(1, Ordering::SeqCst);
                 }
-                Err(error) if error.is::<CorruptFrom>() => return Err(error),
+                Err(error) if error.is::<WrongDecision>() => return Err(error),
                 Err(_) if self.told.life(node) != life => lost += 1,
                 Err(error) => return Err(error.context(format!("n{}, alive, refused a review", node + 1))),
             }
@@ -176,7 +176,7 @@ impl Stream {
             Decision::Denied(why) if why.contains(IMAGES[image]) && why.contains("denied by default") => {
                 false
             }
-            Decision::Denied(why) => return Err(CorruptFrom(format!("n{}: {why}", node + 1)).into()),
+            Decision::Denied(why) => return Err(WrongDecision(format!("n{}: {why}", node + 1)).into()),
         };
         let gives = |changes: usize| (changes % 2 == image) == allowed;
         if (first..=last).any(gives) {
@@ -187,11 +187,11 @@ impl Stream {
             return Ok(());
         }
         let text = format!("n{}: {} allowed: {allowed}, policy {first}", node + 1, IMAGES[image]);
-        Err(CorruptFrom(text).into())
+        Err(WrongDecision(text).into())
     }
 }
 
 /// A verdict that no policy gives that held while the review was out.
 #[derive(Debug, thiserror::Error)]
-#[error("a wrong verdict: {0}")]
-struct CorruptFrom(String);
+#[error("wrong decision: {0}")]
+struct WrongDecision(String);

@@ -63,8 +63,8 @@ async fn archives_of_skopeo_crane_regctl_and_oras_are_imported_from_files_and_pi
             .shell(&format!("{regctl} {image} saved; head -c 3000 saved > cut; gzip < saved > saved.gz"))
             .await?;
         inside.shell("truncate --size=-20 saved.gz").await?;
-        inside.refuses("import cut", 1, "cut is truncated").await?;
-        inside.refuses("import saved.gz", 1, "saved.gz is truncated").await?;
+        inside.expect_failure("import cut", 1, "cut is truncated").await?;
+        inside.expect_failure("import saved.gz", 1, "saved.gz is truncated").await?;
         inside.lacks("team/app", "v1").await
     })
     .await;

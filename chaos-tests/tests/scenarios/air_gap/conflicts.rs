@@ -22,7 +22,11 @@ async fn all_conflicts_are_named_before_anything_is_written_and_can_be_skipped()
 
         for tag in ["m:v1", "z:v1"] {
             inside
-                .refuses("import stick", 1, &format!("{tag} is immutable and points to {}", local.digest))
+                .expect_failure(
+                    "import stick",
+                    1,
+                    &format!("{tag} is immutable and points to {}", local.digest),
+                )
                 .await?;
         }
         ensure!(inside.cluster.nodes[0].stored_blobs().len() == files, "blobs were pushed");
@@ -53,12 +57,16 @@ async fn a_missing_permission_is_found_before_anything_is_written() {
         std::fs::write(inside.dir.join("password"), robot["secret"].as_str().unwrap_or_default())?;
 
         let import = "import stick --user robot+ci --password-file password";
-        inside.refuses(import, 1, "may not push to read-only").await?;
+        inside.expect_failure(import, 1, "may not push to read-only").await?;
         inside
-            .refuses(&format!("{import} --only a --only create-only"), 1, "requires the push permission")
+            .expect_failure(
+                &format!("{import} --only a --only create-only"),
+                1,
+                "requires the push permission",
+            )
             .await?;
         inside
-            .refuses(&format!("{import} --only a --into f/quay.io/team/a"), 1, "only an administrator")
+            .expect_failure(&format!("{import} --only a --into f/quay.io/team/a"), 1, "only an administrator")
             .await?;
 
         // The only change to the second repository is an untagged manifest.
@@ -66,7 +74,7 @@ async fn a_missing_permission_is_found_before_anything_is_written() {
         outside.push(&untagged, "read-only", &untagged.digest.to_string()).await?;
         inside.trow("import stick --only read-only").await?;
         outside.trow(&format!("export a read-only read-only@{} --to update", untagged.digest)).await?;
-        inside.refuses(&import.replace("stick", "update"), 1, "may not push to read-only").await?;
+        inside.expect_failure(&import.replace("stick", "update"), 1, "may not push to read-only").await?;
         inside.lacks("a", &carried.digest.to_string()).await
     })
     .await;

@@ -47,7 +47,7 @@ async fn killed_runs_go_on_and_leave_no_tag_without_content() {
         let counting = Link::to(&outside.address).await?;
         outside.trow(&format!("export app --to whole --server http://{}", counting.address)).await?;
         cut_off(outside, "export app --to stick", counting.passed() * 4 / 5).await?;
-        inside.refuses("import stick", 1, "is incomplete").await?;
+        inside.expect_failure("import stick", 1, "is incomplete").await?;
         goes_on(outside, "export app --to stick").await?;
 
         // As after a power cut within two blobs: the beginning of one is right, that of the other is not.

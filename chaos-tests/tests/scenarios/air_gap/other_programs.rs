@@ -35,7 +35,7 @@ async fn exchange(outside: &AirGapSite, inside: &AirGapSite) -> Result<()> {
     outside.trow("export team/app --to attached").await?;
 
     run(format!("{SKOPEO_COPY} --src-tls-verify=false docker://{source} oci:../by-skopeo:v1")).await?;
-    inside.refuses("import by-skopeo", 2, "--into").await?;
+    inside.expect_failure("import by-skopeo", 2, "--into").await?;
     inside.trow("import by-skopeo --into from-skopeo").await?;
     run(format!("oras cp -r --from-plain-http {source} --to-oci-layout ../by-oras:v1")).await?;
     inside.trow("import by-oras --into from-oras").await?;

@@ -13,11 +13,11 @@ use super::sites::with_two_sites;
 async fn bad_input_is_refused_before_anything_changes() {
     with_two_sites("air gap, refused", async |outside, inside| {
         let (first, last) = (Image::random(&[1000]), Image::random(&[1000]));
-        outside.refuses("export --all --to stick", 1, "the registry has no tags").await?;
+        outside.expect_failure("export --all --to stick", 1, "the registry has no tags").await?;
         outside.push(&first, "a", "v1").await?;
         outside.push(&last, "z", "v1").await?;
-        outside.refuses("export a z:v2 --to stick", 1, "has no z:v2").await?;
-        outside.refuses("export a --exclude-blobs nothing --to stick", 2, "--exclude-blobs").await?;
+        outside.expect_failure("export a z:v2 --to stick", 1, "has no z:v2").await?;
+        outside.expect_failure("export a --exclude-blobs nothing --to stick", 2, "--exclude-blobs").await?;
         ensure!(!outside.dir.join("stick").exists());
         outside.trow("export a z --to stick").await?;
 
@@ -26,18 +26,18 @@ async fn bad_input_is_refused_before_anything_changes() {
             let file = outside.dir.join(&name);
             let mut bytes = fs::read(&file)?;
             fs::remove_file(&file)?;
-            inside.refuses("import stick", 1, &format!("{name} is missing")).await?;
+            inside.expect_failure("import stick", 1, &format!("{name} is missing")).await?;
             fs::write(&file, &bytes[..10])?;
-            inside.refuses("import stick", 1, &format!("{name} is corrupt, it has 10 bytes")).await?;
+            inside.expect_failure("import stick", 1, &format!("{name} is corrupt, it has 10 bytes")).await?;
             bytes[10] ^= 1;
             fs::write(&file, bytes)?;
-            inside.refuses("import stick", 1, &format!("{name} is corrupt, its digest is")).await?;
+            inside.expect_failure("import stick", 1, &format!("{name} is corrupt, its digest is")).await?;
             // Mends the file.
             outside.trow("export a z --to stick").await?;
         }
         fs::write(outside.dir.join("stick/index.json"), "{")?;
-        inside.refuses("import stick", 1, "index.json is not valid").await?;
-        outside.refuses("export a z --to stick", 1, "delete this file").await?;
+        inside.expect_failure("import stick", 1, "index.json is not valid").await?;
+        outside.expect_failure("export a z --to stick", 1, "delete this file").await?;
         fs::remove_file(outside.dir.join("stick/index.json"))?;
         outside.trow("export a z --to stick").await?;
 
@@ -49,20 +49,24 @@ async fn bad_input_is_refused_before_anything_changes() {
             &outside.cluster.nodes[0].data_dir.join("blobs/sha256").join(&hex[..2]).join(&hex),
             Corruption::Flip(9),
         )?;
-        outside.refuses("scrub", 1, "with no intact replica").await?;
-        outside.refuses("scrub", 1, "1 blob was lost before").await?;
+        outside.expect_failure("scrub", 1, "with no intact replica").await?;
+        outside.expect_failure("scrub", 1, "1 blob was lost before").await?;
         outside
-            .refuses("export rots --to stick", 1, &format!("rots:v1 refers to the missing blob sha256:{hex}"))
+            .expect_failure(
+                "export rots --to stick",
+                1,
+                &format!("rots:v1 refers to the missing blob sha256:{hex}"),
+            )
             .await?;
 
         outside.trow("export z --list wrong-side.txt").await?;
         outside.trow("export a z --without wrong-side.txt --to thin").await?;
-        inside.refuses("import thin", 1, "is missing from this registry").await?;
+        inside.expect_failure("import thin", 1, "is missing from this registry").await?;
         fs::write(inside.dir.join("wrong"), "wrong")?;
-        inside.refuses("import stick --token-file wrong", 1, "401").await?;
+        inside.expect_failure("import stick --token-file wrong", 1, "401").await?;
         let unused = Ports::take();
         inside
-            .refuses(
+            .expect_failure(
                 &format!("import stick --server http://127.0.0.1:{}", unused.base()),
                 3,
                 "no response from",
@@ -84,7 +88,7 @@ async fn an_export_into_a_backup_directory_is_rejected() {
         outside.push(&Image::random(&[100]), "app", "v1").await?;
         inside.trow("backup backups").await?;
         let index = fs::read(inside.dir.join("backups/index.json"))?;
-        outside.refuses("export app --to backups", 1, "is a backup directory").await?;
+        outside.expect_failure("export app --to backups", 1, "is a backup directory").await?;
         ensure!(fs::read(inside.dir.join("backups/index.json"))? == index);
         Ok(())
     })

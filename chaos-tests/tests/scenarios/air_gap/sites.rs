@@ -59,7 +59,7 @@ impl AirGapSite {
     }
 
     /// Runs a command that must exit with `code` and print `why`.
-    pub async fn refuses(&self, line: &str, code: i32, why: &str) -> Result<()> {
+    pub async fn expect_failure(&self, line: &str, code: i32, why: &str) -> Result<()> {
         let output = self.command(line).output().await?;
         let said = String::from_utf8_lossy(&output.stderr);
         ensure!(

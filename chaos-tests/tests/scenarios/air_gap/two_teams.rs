@@ -82,8 +82,10 @@ async fn a_denied_signature_repository_is_kept_by_an_export_and_skipped_by_an_im
         outside.trow(&format!("export app --to stick {}", team_login(outside).await?)).await?;
 
         let import = format!("import stick --only app {}", team_login(inside).await?);
-        inside.refuses(&import, 0, "skipping the signatures and other attachments in signatures").await?;
-        inside.refuses(&format!("{import} --only signatures"), 1, "403").await?;
+        inside
+            .expect_failure(&import, 0, "skipping the signatures and other attachments in signatures")
+            .await?;
+        inside.expect_failure(&format!("{import} --only signatures"), 1, "403").await?;
         let rest = inside.trow("import stick").await?;
         ensure!(rest["tags_set"][0]["repository"] == "signatures", "{rest}");
         Ok(())

@@ -48,7 +48,7 @@ async fn finish(mut process: Child, code: i32) -> Result<(String, u64)> {
     Ok((text, peak >> 10))
 }
 
-async fn says(command: &mut Command, code: i32, expected: &str) -> Result<()> {
+async fn expect_output(command: &mut Command, code: i32, expected: &str) -> Result<()> {
     let (text, _) = finish(command.spawn()?, code).await?;
     ensure!(text.contains(expected), "expected {expected:?}: {text}");
     Ok(())
@@ -102,7 +102,8 @@ async fn round_trip(server: Server) -> Result<()> {
 
     for bytes in [large / 8, large / 2] {
         blocked_backup(&old, &s3, bytes).await?.0.kill().await?;
-        says(&mut trow(&old, &s3.address, &format!("{RESTORE} --check")), 1, "was interrupted").await?;
+        expect_output(&mut trow(&old, &s3.address, &format!("{RESTORE} --check")), 1, "was interrupted")
+            .await?;
         old.expect_output(0, "gc release-hold", "to s3://backups/trow").await?;
     }
     let began = Instant::now();
@@ -149,7 +150,7 @@ async fn locked() -> Result<()> {
     let mut line = String::new();
     tokio::time::timeout(WAIT_LIMIT, tokio::io::AsyncBufReadExt::read_line(&mut notes, &mut line)).await??;
     ensure!(line.contains("has locked s3://backups/trow;"), "{line}");
-    says(&mut trow(&fixture, &s3.address, "backup s3://backups/other"), 0, "is complete").await?;
+    expect_output(&mut trow(&fixture, &s3.address, "backup s3://backups/other"), 0, "is complete").await?;
     link.release();
     ensure!(finish(first, 0).await?.0.contains("000001-") && finish(second, 0).await?.0.contains("000002-"));
 
@@ -158,7 +159,7 @@ async fn locked() -> Result<()> {
     ensure!(pruned["removed"].as_array().is_some_and(|names| names.len() == 2), "{pruned}");
     ensure!(s3.bucket.head(&object(&kept.blobs[1].0)).await.is_ok());
     ensure!(s3.bucket.head(&object(&purged.blobs[1].0)).await.is_err());
-    says(&mut trow(&fixture, &s3.address, &format!("{RESTORE} --check")), 0, "is intact").await?;
+    expect_output(&mut trow(&fixture, &s3.address, &format!("{RESTORE} --check")), 0, "is intact").await?;
     fixture.done()
 }
 
@@ -173,22 +174,23 @@ async fn corrupt() -> Result<()> {
     let (old, new) = tokio::try_join!(TestCluster::start(Plan::of(1)), TestCluster::start(Plan::of(1)))?;
     let (intact, hit) = (old.push("intact", "1").await?, old.push("hit", "1").await?);
     let on = |fixture, line: &str| trow(fixture, &s3.address, line);
-    says(on(&old, BACKUP).env_remove("AWS_ACCESS_KEY_ID"), 2, "no S3 credentials").await?;
-    says(on(&old, BACKUP).env("AWS_SECRET_ACCESS_KEY", "wrong"), 1, "check AWS_SECRET_ACCESS_KEY").await?;
-    says(&mut on(&old, "backup s3://absent/trow"), 1, "create the bucket").await?;
-    says(&mut on(&old, "backup s3://backups"), 1, "is neither empty").await?;
-    says(on(&old, BACKUP).env("AWS_CHECKSUM_ALGORITHM", "sha256"), 0, "is complete").await?;
-    says(&mut on(&new, BACKUP), 1, "contains backups of another cluster").await?;
+    expect_output(on(&old, BACKUP).env_remove("AWS_ACCESS_KEY_ID"), 2, "no S3 credentials").await?;
+    expect_output(on(&old, BACKUP).env("AWS_SECRET_ACCESS_KEY", "wrong"), 1, "check AWS_SECRET_ACCESS_KEY")
+        .await?;
+    expect_output(&mut on(&old, "backup s3://absent/trow"), 1, "create the bucket").await?;
+    expect_output(&mut on(&old, "backup s3://backups"), 1, "is neither empty").await?;
+    expect_output(on(&old, BACKUP).env("AWS_CHECKSUM_ALGORITHM", "sha256"), 0, "is complete").await?;
+    expect_output(&mut on(&new, BACKUP), 1, "contains backups of another cluster").await?;
 
     s3.bucket.put(&object(&hit.blobs[1].0), vec![0; 10_000].into()).await?;
-    says(&mut on(&new, &format!("{RESTORE} --check")), 1, "is corrupt").await?;
-    says(&mut on(&new, RESTORE), 1, "The restore is unfinished").await?;
+    expect_output(&mut on(&new, &format!("{RESTORE} --check")), 1, "is corrupt").await?;
+    expect_output(&mut on(&new, RESTORE), 1, "The restore is unfinished").await?;
     ensure!(new.nodes[0].manifest("intact", "1").await?.status == 404);
-    says(&mut on(&new, &format!("{RESTORE} --skip-corrupt")), 4, "without 1 corrupt blob").await?;
+    expect_output(&mut on(&new, &format!("{RESTORE} --skip-corrupt")), 4, "without 1 corrupt blob").await?;
     new.pulls("intact", "1", &intact).await?;
 
-    says(&mut on(&old, &format!("{BACKUP} --verify")), 0, "Copied 1 blob").await?;
-    says(&mut on(&new, "lost repair s3://backups/trow"), 0, "Repaired 1 blob").await?;
+    expect_output(&mut on(&old, &format!("{BACKUP} --verify")), 0, "Copied 1 blob").await?;
+    expect_output(&mut on(&new, "lost repair s3://backups/trow"), 0, "Repaired 1 blob").await?;
     new.pulls("hit", "1", &hit).await?;
     old.done().and(new.done())
 }

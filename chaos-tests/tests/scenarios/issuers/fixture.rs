@@ -75,7 +75,7 @@ impl OidcFixture {
     }
 
     /// Checks that a pull returns `status` and a body containing `words` on every node.
-    pub async fn all_answer(&self, password: &str, status: u16, words: &str) -> Result<()> {
+    pub async fn expect_status(&self, password: &str, status: u16, words: &str) -> Result<()> {
         for node in 0..self.cluster.nodes.len() {
             let response = self.pull(node, password).await?;
             let body = String::from_utf8_lossy(&response.body);

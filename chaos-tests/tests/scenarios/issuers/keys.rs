@@ -31,16 +31,16 @@ async fn keys_change() -> Result<()> {
     let fixture = OidcFixture::start(Plan::of(3)).await?;
     let (issuer, asked) = (&fixture.issuer, fixture.issuer.key_requests());
     let old = issuer.token(json!({}));
-    fixture.all_answer(&old, 200, "").await?;
+    fixture.expect_status(&old, 200, "").await?;
     ensure!(issuer.key_requests() == asked, "a pull with a known key asked the issuer");
 
     issuer.add_key(Algorithm::Es256)?;
     let new = issuer.token(json!({}));
-    try_join_all((0..10).map(|_| fixture.all_answer(&new, 200, ""))).await?;
-    fixture.all_answer(&old, 200, "").await?;
+    try_join_all((0..10).map(|_| fixture.expect_status(&new, 200, ""))).await?;
+    fixture.expect_status(&old, 200, "").await?;
     for _ in 0..5 {
         let foreign = Key::new(Algorithm::Es256)?.sign(&issuer.claims(json!({})));
-        fixture.all_answer(&foreign, 401, "does not publish").await?;
+        fixture.expect_status(&foreign, 401, "does not publish").await?;
     }
     let fetches = issuer.key_requests() - asked;
     ensure!(fetches == 3, "three nodes fetched {fetches} times within a minute");
@@ -49,14 +49,14 @@ async fn keys_change() -> Result<()> {
     issuer.withdraw_old_keys();
     fixture.set(&issuer.entry(), 0).await?;
     fixture.until("trow_issuer_keys", |keys| keys == 1.0).await?;
-    fixture.all_answer(&old, 401, "does not publish").await?;
-    fixture.all_answer(&new, 200, "").await?;
+    fixture.expect_status(&old, 401, "does not publish").await?;
+    fixture.expect_status(&new, 200, "").await?;
 
     let elsewhere = Issuer::with(Algorithm::Es256).await?;
     let with_keys = elsewhere.entry().replace(" }", &format!(", keys: {} }}", elsewhere.key_set()));
     fixture.set(&with_keys, 0).await?;
-    fixture.all_answer(&elsewhere.token(json!({})), 200, "").await?;
-    fixture.all_answer(&new, 401, "unknown issuer").await?;
+    fixture.expect_status(&elsewhere.token(json!({})), 200, "").await?;
+    fixture.expect_status(&new, 401, "unknown issuer").await?;
     ensure!(elsewhere.requests() == 0, "an issuer whose keys are in the document was asked");
     fixture.cluster.done();
     Ok(())
@@ -71,8 +71,8 @@ async fn outage() -> Result<()> {
     fixture.issuer.set_behaviour(Behaviour::Down);
     ensure!(fixture.set(&fixture.issuer.entry(), 0).await?.contains("is unreachable"), "no warning");
     restart_with(&mut fixture, 1, |file| aged(file, DAY)).await?;
-    fixture.all_answer(&token, 200, "").await?;
-    fixture.all_answer(&unknown, 503, "try again").await?;
+    fixture.expect_status(&token, 200, "").await?;
+    fixture.expect_status(&unknown, 503, "try again").await?;
     let age = metrics::read(&fixture.cluster.nodes[1], "trow_issuer_keys_age_seconds", &[]).await?;
     ensure!(age >= DAY as f64, "keys of yesterday are {age} s old");
 
@@ -88,7 +88,7 @@ async fn outage() -> Result<()> {
     // Nodes try again by themselves.
     fixture.issuer.set_behaviour(Behaviour::Normal);
     fixture.until("trow_issuer_keys", |keys| keys == 1.0).await?;
-    fixture.all_answer(&token, 200, "").await?;
+    fixture.expect_status(&token, 200, "").await?;
     fixture.cluster.done();
     Ok(())
 }
@@ -106,8 +106,8 @@ async fn html(fixture: &OidcFixture, token: &str, unknown: &str) -> Result<()> {
         said.contains("returned HTML") && said.contains("cached keys are valid"),
         "a known issuer's HTML"
     );
-    fixture.all_answer(unknown, 503, "try again").await?;
-    fixture.all_answer(token, 200, "").await?;
+    fixture.expect_status(unknown, 503, "try again").await?;
+    fixture.expect_status(token, 200, "").await?;
     fixture.until("trow_issuer_fetch_failures_total", |failures| failures >= 2.0).await?;
     for node in 0..3 {
         let lines = fixture.logged(node, "returned HTML")?;

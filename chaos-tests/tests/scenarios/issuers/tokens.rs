@@ -57,7 +57,10 @@ async fn claims(fixture: &OidcFixture) -> Result<()> {
         (alice(json!(false)), 403, ""),
         (alice(Value::Null), 403, ""),
     ] {
-        fixture.all_answer(&fixture.issuer.token(changes.clone()), status, words).await.context(changes)?;
+        fixture
+            .expect_status(&fixture.issuer.token(changes.clone()), status, words)
+            .await
+            .context(changes)?;
     }
     let bearer =
         fixture.cluster.nodes[1].client().authorized(&format!("Bearer {}", fixture.issuer.token(json!({}))));
@@ -69,20 +72,20 @@ async fn forgeries(fixture: &OidcFixture) -> Result<()> {
     let (key, claims) = (fixture.issuer.key(), fixture.issuer.claims(json!({})));
     let of_a_branch = fixture.issuer.token(json!({ "ref": "refs/heads/x" }));
     let (parts, body) = (Vec::from_iter(of_a_branch.split('.')), encode(claims.to_string()));
-    fixture.all_answer(&format!("{}.{body}.{}", parts[0], parts[2]), 401, "invalid signature").await?;
-    fixture.all_answer(&format!("{}.{body}.", parts[0]), 401, "invalid signature").await?;
+    fixture.expect_status(&format!("{}.{body}.{}", parts[0], parts[2]), 401, "invalid signature").await?;
+    fixture.expect_status(&format!("{}.{body}.", parts[0]), 401, "invalid signature").await?;
 
     let unsigned = |alg: &str| format!("{}.{body}", encode(json!({ "alg": alg, "kid": key.id }).to_string()));
-    fixture.all_answer(&format!("{}.", unsigned("none")), 401, "unsupported alg").await?;
+    fixture.expect_status(&format!("{}.", unsigned("none")), 401, "unsupported alg").await?;
     let public_as_secret = hmac::Key::new(hmac::HMAC_SHA256, key.public().to_string().as_bytes());
     let tag = hmac::sign(&public_as_secret, unsigned("HS256").as_bytes());
-    fixture.all_answer(&format!("{}.{}", unsigned("HS256"), encode(tag)), 401, "unsupported alg").await?;
+    fixture.expect_status(&format!("{}.{}", unsigned("HS256"), encode(tag)), 401, "unsupported alg").await?;
 
     let (stranger, own) = (Issuer::with(Algorithm::Es256).await?, Key::new(Algorithm::Es256)?);
     let jku = format!("{}/.well-known/jwks", stranger.url);
     let header = json!({ "alg": "ES256", "kid": own.id, "jku": jku, "jwk": own.public() });
-    fixture.all_answer(&own.sign_with(&header, &claims), 401, "does not publish").await?;
-    fixture.all_answer(&stranger.token(json!({})), 401, "unknown issuer").await?;
+    fixture.expect_status(&own.sign_with(&header, &claims), 401, "does not publish").await?;
+    fixture.expect_status(&stranger.token(json!({})), 401, "unknown issuer").await?;
     ensure!(stranger.requests() == 0, "an address in a token was asked");
     Ok(())
 }
@@ -115,7 +118,7 @@ async fn kubelet(fixture: &OidcFixture) -> Result<()> {
     let response = trow(fixture, 0)?.run_with(&["credential-provider"], &request.to_string()).await?;
     let auth = &serde_json::from_str::<Value>(&response)?["auth"][registry];
     ensure!(auth["username"] == "anonymous", "the plugin answers {response}");
-    fixture.all_answer(auth["password"].as_str().context("a password")?, 200, "").await
+    fixture.expect_status(auth["password"].as_str().context("a password")?, 200, "").await
 }
 
 async fn log_in(fixture: &OidcFixture, node: usize, changes: Value) -> Result<String> {
@@ -146,7 +149,7 @@ async fn logins(fixture: &OidcFixture) -> Result<()> {
     fixture.issuer.set_behaviour(Behaviour::Down);
     until("the token has expired", WAIT_LIMIT, async || Ok(fixture.pull(0, &token).await?.status == 401))
         .await?;
-    fixture.all_answer(&password, 200, "").await?;
+    fixture.expect_status(&password, 200, "").await?;
 
     // As Docker does it: one node gives the refresh token, the next a token for it, the third the image.
     let token = fixture.issuer.token(json!({}));
@@ -162,10 +165,10 @@ async fn logins(fixture: &OidcFixture) -> Result<()> {
     ensure!(client.manifest(REPO, "v1").await?.status == 200, "no pull after a refresh");
 
     fixture.run(0, &["access", "log-out"]).await?;
-    fixture.all_answer(&password, 401, "log in again").await?;
+    fixture.expect_status(&password, 401, "log in again").await?;
     ensure!(post(fixture, 1, &renew).await?.0.status == 401, "a refresh token outlasts log-out");
     ensure!(client.manifest(REPO, "v1").await?.status == 401, "a token outlasts log-out");
-    fixture.all_answer(&log_in(fixture, 0, json!({})).await?, 200, "").await
+    fixture.expect_status(&log_in(fixture, 0, json!({})).await?, 200, "").await
 }
 
 async fn login_life(fixture: &mut OidcFixture) -> Result<()> {
@@ -179,5 +182,5 @@ async fn login_life(fixture: &mut OidcFixture) -> Result<()> {
     until("the login has ended", WAIT_LIMIT, async || Ok(fixture.pull(0, &password).await?.status == 401))
         .await?;
     ensure!(began.elapsed() >= Duration::from_secs(2), "a login of 3 s ended after {:?}", began.elapsed());
-    fixture.all_answer(&password, 401, "log in again").await
+    fixture.expect_status(&password, 401, "log in again").await
 }

@@ -108,7 +108,7 @@ async fn run() -> Result<()> {
     a_registry_is_migrated(&mut watch).await?;
     the_only_log_is_rebuilt(&mut watch).await?;
     let speaks_tls = certificate_changes(&mut watch).await?;
-    watch.judge()?;
+    watch.check()?;
     speaks_tls.done();
     cluster.done();
     Ok(())

@@ -25,7 +25,7 @@ struct Value {
 }
 
 #[derive(Default)]
-struct LoggedRequest {
+struct Observations {
     series: BTreeMap<Series, Value>,
     wrong: BTreeSet<String>,
 }
@@ -33,7 +33,7 @@ struct LoggedRequest {
 /// Scrapes the nodes' metrics until it is dropped.
 #[derive(Default)]
 pub struct Watch {
-    seen: Arc<Mutex<LoggedRequest>>,
+    seen: Arc<Mutex<Observations>>,
     tasks: JoinSet<()>,
 }
 
@@ -81,7 +81,7 @@ impl Watch {
     }
 
     /// Checks the scraped series against the metric catalog.
-    pub fn judge(self) -> Result<()> {
+    pub fn check(self) -> Result<()> {
         let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let mut wrong = seen.wrong.clone();
         for metric in METRICS {
@@ -98,7 +98,7 @@ impl Watch {
     }
 }
 
-impl LoggedRequest {
+impl Observations {
     fn page(&mut self, node: &str, page: &str) {
         match metrics::families(page) {
             Ok(families) => families.iter().for_each(|(name, family)| self.family(node, name, family)),

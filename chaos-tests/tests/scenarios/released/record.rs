@@ -29,7 +29,7 @@ pub struct Record {
     /// The feature level of the cluster.
     pub level: u64,
     /// The blobs and manifests, by path.
-    pub bytes: BTreeMap<String, KeepAliveClient>,
+    pub bytes: BTreeMap<String, StoredContent>,
     /// The JSON responses, by path.
     pub lists: BTreeMap<String, Value>,
     /// The paths of deleted content.
@@ -50,7 +50,7 @@ pub struct Record {
 
 /// A stored blob or manifest.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct KeepAliveClient {
+pub struct StoredContent {
     /// The content's digest.
     pub digest: Digest,
     /// For a manifest, its media type.
@@ -101,7 +101,7 @@ impl Record {
         if now()? < self.made + AUTHORITY.as_secs() {
             ensure!(hooks.bundle.contains(self.authority.trim()), "the webhook has another authority");
         }
-        hooks.judge(&self.images).await
+        hooks.expect_decisions(&self.images).await
     }
 
     async fn through(&self, client: &Client, token: &str) -> Result<()> {

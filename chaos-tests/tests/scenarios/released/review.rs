@@ -47,7 +47,7 @@ impl Hooks {
     }
 
     /// Waits until every node returns the expected decision for each image.
-    pub async fn judge(&self, images: &BTreeMap<String, bool>) -> Result<()> {
+    pub async fn expect_decisions(&self, images: &BTreeMap<String, bool>) -> Result<()> {
         for (image, allowed) in images {
             let review: Value = serde_json::from_str(&REVIEW.replace("docker.io/library/app:1", image))?;
             for node in &self.nodes {

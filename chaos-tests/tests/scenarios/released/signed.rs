@@ -74,7 +74,7 @@ impl Writer {
         let signature = self.manifest(repo, MANIFEST, &signed, &[&tag]).await?;
         self.record.images =
             [(format!("{OURS}/{repo}:v1"), true), (format!("{OURS}/team/app:v1"), false)].into();
-        Hooks::of(cluster).await?.judge(&self.record.images).await?;
+        Hooks::of(cluster).await?.expect_decisions(&self.record.images).await?;
 
         self.delete(&format!("/v2/{repo}/manifests/{tag}")).await?;
         self.delete(&format!("/v2/{repo}/manifests/{}", digest(&signature))).await

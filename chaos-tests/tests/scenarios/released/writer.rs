@@ -8,7 +8,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use trow_raft_types::{Algorithm, Digest};
 
-use super::record::{KeepAliveClient, Record};
+use super::record::{Record, StoredContent};
 
 /// Writes through the nodes in turn, and records the results.
 pub struct Writer {
@@ -53,7 +53,7 @@ impl Writer {
     pub fn keep(&mut self, path: String, digest: Digest, media_type: Option<&str>, moved: Option<u64>) {
         self.record
             .bytes
-            .insert(path, KeepAliveClient { digest, media_type: media_type.map(str::to_owned), moved });
+            .insert(path, StoredContent { digest, media_type: media_type.map(str::to_owned), moved });
     }
 
     /// Pushes a blob, and returns its descriptor.
