@@ -95,7 +95,7 @@ fn anchor(heading: &str) -> String {
 /// The arguments of a line that calls the program, by its name or through cargo; the variables
 /// before it and where its input and output go are the shell's.
 fn arguments(line: &str) -> Option<Vec<String>> {
-    let line = line.replace("cargo run --release -- ", "trow ");
+    let line = line.replace("cargo run --release -- ", "trow ").replace("cargo run -- ", "trow ");
     let words = line.split_whitespace().skip_while(|word| word.contains('='));
     let mut words = words.take_while(|word| !matches!(*word, "<" | ">" | "|" | "#" | "&" | "&&"));
     (words.next()? == "trow").then(|| words.map(|word| word.trim_matches(['\'', '"']).to_owned()).collect())
