@@ -43,9 +43,14 @@ pub fn print() -> Result<()> {
     let commits =
         git(&["rev-list", "--count", "HEAD"])?.trim().parse().context("failed to count the commits")?;
     let format = format!("--format=%(trailers:key={TRAILER},valueonly,unfold)");
+    let mut trailer = git(&["log", "-1", &format, "HEAD"])?;
     // A pull request is checked out as a merge, whose second parent is the contributor's last commit.
-    let commit = if git(&["rev-parse", "HEAD^2"]).is_ok() { "HEAD^2" } else { "HEAD" };
-    let trailer = git(&["log", "-1", &format, commit])?;
+    if trailer.trim().is_empty() && git(&["rev-parse", "HEAD^2"]).is_ok() {
+        trailer = git(&["log", "-1", &format, "HEAD^2"])?;
+    }
+    if git(&["rev-parse", "--is-shallow-repository"])?.trim() == "true" {
+        eprintln!("warning: the shards do not rotate in a shallow clone; run `git fetch --unshallow`");
+    }
     let shards = select(commits, &trailer).with_context(|| {
         format!("invalid commit trailer; expected, for example, `{TRAILER}: system 2/2, kubernetes 7/16`")
     })?;
