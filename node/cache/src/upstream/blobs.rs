@@ -54,6 +54,7 @@ pub(super) async fn open(
         },
         _ => (answer.response.content_length(), 0),
     };
+    let size = size.map(|size| check_size(registry, size)).transpose()?;
     Ok(BlobStream { size, from, body: registry.stream(answer) })
 }
 
@@ -73,11 +74,19 @@ pub(super) async fn size(
         size.and_then(|size| size.to_str().ok()?.parse().ok())
     };
     match size {
-        Some(size) => Ok(size),
+        Some(size) => check_size(registry, size),
         None => {
             let size = open(registry, name, digest, 0, None).await?.size;
             size.ok_or_else(|| registry.bad("did not report the blob size"))
         }
+    }
+}
+
+/// Rejects a size that no OCI descriptor can declare, so that adding an offset or an overhead cannot overflow.
+fn check_size(registry: &Registry, size: u64) -> Result<u64, UpstreamError> {
+    match i64::try_from(size) {
+        Ok(_) => Ok(size),
+        Err(_) => Err(registry.bad("reported a blob size above 2^63 - 1 bytes")),
     }
 }
 

@@ -101,6 +101,27 @@ async fn blobs_arrive_whole_or_from_a_byte_on() {
 }
 
 #[tokio::test]
+async fn a_blob_size_that_no_descriptor_can_declare_is_rejected() {
+    let fake = Fake::start(|seen| {
+        let body = Body::from_stream(futures::stream::pending::<std::io::Result<&str>>());
+        let size = 1_u64 << 63;
+        match seen.header("range") {
+            "bytes=4-" => with(206, &[("content-range", &format!("bytes 4-{}/{size}", size - 1))], body),
+            _ => with(200, &[("content-length", &size.to_string())], body),
+        }
+    })
+    .await;
+    let registries = fake.registries();
+    for error in [
+        registries.blob_size(&name("app"), &digest()).await.unwrap_err(),
+        registries.blob(&name("app"), &digest(), 0).await.unwrap_err(),
+        registries.blob(&name("app"), &digest(), 4).await.unwrap_err(),
+    ] {
+        assert!(matches!(&error, UpstreamError::Bad(why) if why.contains("blob size above")), "{error:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_body_that_breaks_off_or_stops_ends_in_an_error() {
     let half_is_here = Arc::new(Notify::new());
     let told = half_is_here.clone();
