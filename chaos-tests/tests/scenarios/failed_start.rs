@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::report::scenario;
 use chaos_tests::require;
+use chaos_tests::wait::until_strict;
 use rustix::process::Signal;
 use tokio::task::block_in_place;
 
@@ -35,12 +36,15 @@ async fn run() -> Result<()> {
     let strace = ["strace", "-f", "-qq", "--trace=openat", "--inject=openat:delay_exit=2s", &path];
     node.command.splice(..0, strace.map(str::to_owned));
     node.start()?;
+    until_strict("the index is opening", LIMIT, async || Ok(marker.exists() || !node.is_running())).await?;
+    let lock = fs::File::open(node.data_dir.join("LOCK"))?;
+    until_strict("the data directory is unlocked", LIMIT, async || Ok(lock.try_lock().is_ok())).await?;
+    ensure!(!marker.exists(), "the node released its data directory while the index was opening");
     let status = block_in_place(|| node.wait(LIMIT))?.context("the node did not exit")?;
 
     let log = node.log_tail(20);
     ensure!(status.code() == Some(1) && log.contains("read the audit log"), "{status}: {log}");
     ensure!(log.contains("(DELAYED)"), "the index was not opened: {log}");
-    ensure!(!marker.exists(), "the node exited while the index was opening: {log}");
     cluster.done();
     Ok(())
 }

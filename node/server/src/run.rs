@@ -40,6 +40,7 @@ mod upstreams;
 mod webhook;
 mod wiring;
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -54,6 +55,7 @@ use trow_listener as listener;
 use trow_raft_types::Planted;
 
 use crate::config::{Config, Sources};
+use data_dir::DataDir;
 use end::{ExitReason, Signals};
 use grace_period::Deadlines;
 use ready::Startup;
@@ -73,12 +75,16 @@ pub fn run(config: Config, sources: &Sources) -> anyhow::Result<()> {
     loop {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the runtime")?;
+        // The data directory stays locked until the runtime's tasks have stopped using it.
+        let mut locked = None;
         let ended = runtime.block_on(async {
             let signals = Signals::catch()?;
             let kubernetes = Kubernetes::open(&config.kubernetes, crate::config::host_name()).await?;
-            run_once(&config, sources, planted, signals, kubernetes.as_ref()).await
+            let data = locked.insert(Arc::new(DataDir::open(&config.data_dir)?));
+            run_once(&config, sources, data.clone(), planted, signals, kubernetes.as_ref()).await
         });
         runtime.shutdown_timeout(if ended.is_ok() { Duration::from_secs(1) } else { WAIT_AFTER_FAILURE });
+        drop(locked);
         match ended? {
             ExitReason::Stopped => return Ok(()),
             ExitReason::Removed => end::prepare_rejoin(&config)?,
@@ -91,6 +97,7 @@ pub fn run(config: Config, sources: &Sources) -> anyhow::Result<()> {
 async fn run_once(
     config: &Config,
     sources: &Sources,
+    data: Arc<DataDir>,
     planted: Planted,
     mut signals: Signals,
     kubernetes: Option<&Kubernetes>,
@@ -100,7 +107,7 @@ async fn run_once(
 
     // Local resources: directories, ports, certificates and users. Health checks are served from here on.
     let disk = tokio::select! {
-        disk = disk::open(config, kubernetes) => disk?,
+        disk = disk::open(config, data, kubernetes) => disk?,
         () = signals.next() => return Ok(ExitReason::Stopped),
     };
     let has_orphaned_blobs = cluster::check_blobs(config, &disk)?;

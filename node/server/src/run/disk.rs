@@ -24,16 +24,19 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The open directories and this node's identity.
 pub(super) struct OnDisk {
-    pub data: DataDir,
+    pub data: Arc<DataDir>,
     pub cluster_dir: Arc<ClusterDir>,
     pub identity: Arc<Identity>,
 }
 
-/// Opens the directories, creating the data directory if necessary. A missing cluster directory is generated only
+/// Opens the cluster directory and this node's identity. A missing cluster directory is generated only
 /// for a node without join addresses, because existing nodes would reject new keys. In Kubernetes it comes from a
 /// Secret, which may take a while.
-pub(super) async fn open(config: &Config, kubernetes: Option<&Kubernetes>) -> anyhow::Result<OnDisk> {
-    let data = DataDir::open(&config.data_dir)?;
+pub(super) async fn open(
+    config: &Config,
+    data: Arc<DataDir>,
+    kubernetes: Option<&Kubernetes>,
+) -> anyhow::Result<OnDisk> {
     super::end::enter_new_cluster(config, &data)?;
     if let Some(secret) = kubernetes.cloned().map(ClusterSecret) {
         ensure_cluster_dir(&secret, &config.cluster.dir, config.ops_listen).await?;

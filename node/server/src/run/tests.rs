@@ -91,7 +91,9 @@ impl Pod {
         kubernetes.grace_period = places[ordinal].grace_period;
         let (stop, signals) = mpsc::channel(1);
         let ended = tokio::spawn(async move {
-            run_once(&config, &sources, Planted::NONE, Signals::for_test(signals), Some(&kubernetes)).await
+            let data = Arc::new(DataDir::open(&config.data_dir)?);
+            run_once(&config, &sources, data, Planted::NONE, Signals::for_test(signals), Some(&kubernetes))
+                .await
         });
         Pod { stop, ended }
     }
