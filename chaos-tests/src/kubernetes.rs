@@ -26,7 +26,7 @@ pub use app::App;
 pub use e2e::e2e;
 pub use release::Release;
 pub use reviews::{ReviewResults, Reviews};
-pub use slow::{SlowLayers, TransferResults};
+pub use slow::{SlowLayers, TransferResults, slow_layer_time};
 pub use users::Workloads;
 
 use crate::tool::Tool;

@@ -1,4 +1,4 @@
-//! Slow pushes and pulls of layers, one after another, which take minutes each.
+//! Slow pushes and pulls of layers, one after another.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,9 +9,15 @@ use tokio::task::JoinSet;
 
 use crate::client::Client;
 use crate::content::Content;
+use crate::require;
 
 const LEN: u64 = 24 << 20;
 const REPO: &str = "slow/layers";
+
+/// Returns a transfer time that keeps a stopping node up past Kubernetes' default grace period of 30 seconds.
+pub fn slow_layer_time() -> Duration {
+    Duration::from_secs(require::size(45, 120))
+}
 
 /// Transfers that repeat until they are stopped.
 #[derive(Debug)]

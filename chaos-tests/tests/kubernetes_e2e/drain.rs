@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::image::Image;
-use chaos_tests::kubernetes::{Kubernetes, Release, Workloads, e2e};
+use chaos_tests::kubernetes::{Kubernetes, Release, Workloads, e2e, slow_layer_time};
 use chaos_tests::wait::until;
 
 const WAIT_LIMIT: Duration = Duration::from_secs(120);
@@ -92,7 +92,7 @@ async fn under_load(kubernetes: Kubernetes) -> Result<()> {
     trow.install("").await?;
     let places = places(&trow).await?;
     let users = Workloads::begin(&trow).await?.with_reviews().await?;
-    let users = users.with_slow_layers(Duration::from_secs(120)).await?;
+    let users = users.with_slow_layers(slow_layer_time()).await?;
     for machine in &places {
         let began = Instant::now();
         kubernetes.kubectl(&format!("drain {machine} {DRAIN} --timeout=400s")).await?;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::kubernetes::{Kubernetes, Release, Workloads, e2e};
+use chaos_tests::kubernetes::{Kubernetes, Release, Workloads, e2e, slow_layer_time};
 use chaos_tests::wait::until;
 
 const SETTLES: Duration = Duration::from_secs(240);
@@ -17,7 +17,7 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     let trow = Release::new(&kubernetes)?;
     trow.install("").await?;
     let users = Workloads::begin(&trow).await?.with_reviews().await?;
-    let users = users.with_slow_layers(Duration::from_secs(120)).await?;
+    let users = users.with_slow_layers(slow_layer_time()).await?;
     let first = ids(&trow).await?;
     kubernetes.log_step(format_args!("the nodes' ids: {first:?}"));
 

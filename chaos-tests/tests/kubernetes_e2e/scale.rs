@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use chaos_tests::audit;
-use chaos_tests::kubernetes::{Kubernetes, Release, Workloads, e2e};
+use chaos_tests::kubernetes::{Kubernetes, Release, Workloads, e2e, slow_layer_time};
 
 const SETTLES: Duration = Duration::from_secs(240);
 
@@ -54,7 +54,7 @@ async fn by_both(trow: Release, conflicts: &str) -> Result<()> {
     trow.install("").await?;
     let before = trow.pods().await?;
     let users = Workloads::begin(&trow).await?.with_reviews().await?;
-    let users = users.with_slow_layers(Duration::from_secs(120)).await?;
+    let users = users.with_slow_layers(slow_layer_time()).await?;
     for (nodes, by_helm) in [(5, false), (3, false), (5, true), (3, true), (5, false)] {
         if by_helm {
             trow.upgrade_with(&format!("replicas: {nodes}"), conflicts).await?;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::kubernetes::{Release, Workloads, e2e};
-use chaos_tests::{binary, require};
+use chaos_tests::binary;
+use chaos_tests::kubernetes::{Release, Workloads, e2e, slow_layer_time};
 
 /// A build that acts as a program of the next feature level, which only a debug build can.
 const NEXT: &str = "ghcr.io/trow-registry/trow:next";
@@ -12,10 +12,8 @@ const UPGRADE: &str = "image: { tag: next }\nextraEnv: [{ name: TROW_NEXT_LEVEL,
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upgrade_and_its_rollback_under_load_fail_nobody() {
-    // Each node stays up for its slow layers, longer than Kubernetes' default grace period of 30 seconds.
-    let layer = Duration::from_secs(require::size(45, 120));
     e2e(1, Duration::from_secs(2400), async |kubernetes| {
-        there_and_back(Release::new(&kubernetes)?, layer).await
+        there_and_back(Release::new(&kubernetes)?, slow_layer_time()).await
     })
     .await;
 }
