@@ -2,7 +2,7 @@
 //!
 //! For each review, the node confirms with a quorum that its metadata is current. If that fails, it uses its
 //! local policy as long as the last confirmation is more recent than `webhook.max_staleness`. After that, it
-//! denies all images with a message that explains how to recover.
+//! denies all images with a message that explains how to recover, except where its last known policy is not enforced.
 //!
 //! - Staleness is measured from when the last confirmed request was sent, on a monotonic clock that keeps
 //!   running during system suspend. It is checked again after the decision is made.
@@ -15,6 +15,7 @@ mod tests;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use trow_api_policy::image_policy::Policy;
 use trow_raft_consensus::Metadata;
@@ -61,7 +62,7 @@ pub(super) struct ActivePolicy {
     pub(super) policy: Arc<Policy>,
     /// The policy revision, or `None` if no policy has been set.
     pub(super) revision: Option<u64>,
-    /// Upper bound on the policy's staleness, or `None` if a quorum confirmed it.
+    /// Upper bound on the policy's staleness, or `None` if a quorum confirmed it or there is no such bound.
     pub(super) stale: Option<Duration>,
 }
 
@@ -134,6 +135,22 @@ impl CurrentPolicy {
             active: ActivePolicy { policy, revision: Some(revision), stale },
             requested_at: asked_at,
         })
+    }
+
+    /// Returns the newest policy that this node has, however stale, or `None` if the policy is unknown. It must only
+    /// be used where it is not enforced.
+    pub(super) async fn last_known(&self) -> Option<ActivePolicy> {
+        let stale = self.confirmed.lock().map(|last| self.pauses.now().since(last));
+        let (revision, policy) = match self.metadata.unapplied_policy().await.ok()? {
+            // It is not cached, because another entry may replace it under the same index.
+            Some((index, document)) => (Some(index), parse(document).await.ok()?),
+            None => match self.revision().ok()? {
+                Some(revision) => (Some(revision), self.parsed(revision).await.ok()?),
+                // An empty store shows that no policy is set only if a quorum has confirmed it.
+                None => (None, stale.map(|_| Arc::new(Policy::allow_all()))?),
+            },
+        };
+        Some(ActivePolicy { policy, revision, stale })
     }
 
     /// Returns whether the policy is unchanged since `snapshot` was taken. Also returns `false` if the process was
@@ -217,17 +234,20 @@ impl CurrentPolicy {
                 "the policy is missing from this node's metadata store".to_owned(),
             ));
         };
-        // Parsing a large policy would block a runtime worker thread for too long.
-        let policy = tokio::task::spawn_blocking(move || {
-            let text = std::str::from_utf8(&row.document).map_err(|_| "not valid UTF-8".to_owned())?;
-            Policy::parse(text).map(Arc::new).map_err(|errors| match errors.first() {
-                Some(first) => first.to_string(),
-                None => "unknown error".to_owned(),
-            })
-        });
-        let policy = policy.await.unwrap_or_else(|cause| Err(cause.to_string()));
-        Ok(ParsedPolicy { revision: row.revision, installs, policy })
+        Ok(ParsedPolicy { revision: row.revision, installs, policy: parse(row.document).await })
     }
+}
+
+async fn parse(document: Bytes) -> Result<Arc<Policy>, String> {
+    // Parsing a large policy would block a runtime worker thread for too long.
+    let policy = tokio::task::spawn_blocking(move || {
+        let text = std::str::from_utf8(&document).map_err(|_| "not valid UTF-8".to_owned())?;
+        Policy::parse(text).map(Arc::new).map_err(|errors| match errors.first() {
+            Some(first) => first.to_string(),
+            None => "unknown error".to_owned(),
+        })
+    });
+    policy.await.unwrap_or_else(|cause| Err(cause.to_string()))
 }
 
 /// Periodically confirms with a quorum, so that an idle node has a recent confirmation if the quorum is lost.

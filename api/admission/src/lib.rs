@@ -29,6 +29,7 @@ mod policy_warnings;
 mod replication;
 mod response;
 mod review;
+mod reviewer;
 mod scans;
 mod seen;
 pub mod signature;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use http::{HeaderMap, header};
 use serde_json::Value;
 use tracing::Span;
-use trow_api_oci::audit::{AuditSink, RequestEvent, RequestKind};
+use trow_api_oci::audit::AuditSink;
 use trow_api_oci::http::body::RequestBody;
 use trow_api_oci::http::memory_budget::MemoryBudget;
 use trow_api_oci::http::middleware::{CommonMiddleware, RouteLabel};
@@ -22,20 +22,20 @@ use trow_api_oci::{Blobs, HttpMetrics};
 use trow_api_spec::{Error, Prefixes, Problem};
 use trow_raft_consensus::Metadata;
 
-use crate::current_policy::{CurrentPolicy, PolicyError};
-use crate::decisions::{self, PendingReview, truncate_for_log};
-use crate::evaluator::{ImageEvaluator, ReviewContext};
+use crate::current_policy::CurrentPolicy;
+use crate::decisions::PendingReview;
+use crate::evaluator::ImageEvaluator;
 use crate::facts::FactSources;
 use crate::image_names::ImageNameResolver;
 use crate::images::{ToEvaluate, images_to_evaluate};
 use crate::metrics::AdmissionMetrics;
-use crate::mutate;
 use crate::namespaces::Namespaces;
 use crate::response::AdmissionResponse;
 use crate::review::{self, AdmissionRequest};
-use crate::scans::{ScanResults, is_workload_controller};
+use crate::reviewer::Reviewer;
+use crate::scans::ScanResults;
 use crate::seen::SeenImages;
-use crate::signature::{Purpose, Verifier};
+use crate::signature::Verifier;
 
 /// Maximum review size, in bytes. An API server accepts requests of up to 3 MiB and stores objects of up to
 /// 1.5 MiB. The review of an update contains two objects.
@@ -50,8 +50,6 @@ const INLINE_PARSE_MAX: usize = 256 << 10;
 const MEMORY_WAIT: Duration = Duration::from_secs(2);
 /// Maximum time for fact lookups. API servers time out after 10 s by default.
 const LOOKUP_TIMEOUT_MAX: Duration = Duration::from_secs(5);
-/// Maximum number of evaluations of a review, if the policy keeps changing during evaluation.
-const ATTEMPTS_MAX: usize = 3;
 
 /// The dependencies and configuration of the webhooks.
 pub struct Admission {
@@ -103,12 +101,15 @@ pub fn router(admission: Admission) -> Router {
         scans,
     };
     let memory = |bytes| MemoryBudget::new("review", Problem::ReviewTooLarge, bytes, MEMORY_WAIT);
-    let webhooks = Arc::new(Webhooks {
+    let reviewer = Reviewer {
         policy: CurrentPolicy::new(metadata, max_staleness),
         evaluator: ImageEvaluator { names: ImageNameResolver::new(&hostnames, &prefixes), sources },
         metrics: admission.metrics,
         audit_log: admission.audit_log,
         seen: admission.seen,
+    };
+    let webhooks = Arc::new(Webhooks {
+        reviewer,
         body_memory: memory(BODY_MEMORY),
         parsed_memory: memory(PARSED_MEMORY),
     });
@@ -124,11 +125,7 @@ pub fn router(admission: Admission) -> Router {
 }
 
 struct Webhooks {
-    policy: Arc<CurrentPolicy>,
-    evaluator: ImageEvaluator,
-    metrics: AdmissionMetrics,
-    audit_log: Arc<dyn AuditSink>,
-    seen: SeenImages,
+    reviewer: Reviewer,
     body_memory: MemoryBudget,
     parsed_memory: MemoryBudget,
 }
@@ -156,7 +153,7 @@ impl Webhooks {
             Webhook::Validate => "validate",
             Webhook::Mutate => "mutate",
         };
-        self.metrics.record_review(label, began.elapsed());
+        self.reviewer.metrics.record_review(label, began.elapsed());
         let mut response = answer.unwrap_or_else(IntoResponse::into_response);
         response.extensions_mut().insert(RouteLabel(label));
         response
@@ -177,6 +174,7 @@ impl Webhooks {
             // Only the mutating webhook retains the object.
             parsed_memory.take();
         }
+        let uid = review.uid.as_str();
         let answer = match review.to_evaluate {
             Ok((ToEvaluate::Nothing, _)) => AdmissionResponse::default(),
             // A template's images are rewritten when its Pods are created.
@@ -184,105 +182,27 @@ impl Webhooks {
                 AdmissionResponse::default()
             }
             Ok((ToEvaluate::Images { images, .. }, request)) => {
-                let review = PendingReview {
-                    uid: &review.uid,
-                    request: &request,
-                    images: &images,
-                    lookup_timeout: patience,
+                let review =
+                    PendingReview { uid, request: &request, images: &images, lookup_timeout: patience };
+                let answer = match webhook {
+                    Webhook::Validate => self.reviewer.validate(&review).await,
+                    Webhook::Mutate => self.reviewer.mutate(&review).await,
                 };
-                self.evaluate(webhook, review).await?
+                answer.map_err(|cause| Error::internal(&cause))?
             }
-            // The validating webhook receives the same review and denies it.
+            // The validating webhook receives the same review and reports it.
             Err(_) if webhook == Webhook::Mutate => AdmissionResponse::default(),
-            Err(why) => {
-                tracing::info!(
-                    target: "trow_api::admission",
-                    uid = review.uid,
-                    why = truncate_for_log(&why),
-                    "denied malformed admission review"
-                );
-                let why = format!("request denied because the admission review is malformed: {why}");
-                let event = RequestEvent::new(RequestKind::AdmissionDenied);
-                self.audit_log.record(&RequestEvent { reason: Some(&why), ..event });
-                AdmissionResponse::deny(why)
-            }
+            Err(why) => self.reviewer.malformed(uid, review.namespace.as_deref(), &why, patience).await,
         };
         Ok(answer.into_http_response(&review.uid))
-    }
-
-    async fn evaluate(
-        &self,
-        webhook: Webhook,
-        review: PendingReview<'_>,
-    ) -> Result<AdmissionResponse, Error> {
-        if webhook == Webhook::Validate {
-            let images = review.images.iter().map(|named| named.image.as_str());
-            self.seen.record(review.request.namespace(), images, Instant::now());
-        }
-        match self.evaluate_with_current_policy(webhook, &review).await {
-            Ok(answer) => Ok(answer),
-            Err(PolicyError::State(cause)) => Err(Error::internal(&cause)),
-            Err(PolicyError::Unavailable(_)) if webhook == Webhook::Mutate => {
-                Ok(AdmissionResponse::default())
-            }
-            Err(PolicyError::Unavailable(why)) => {
-                self.metrics.record_decision("deny", "noQuorum".to_owned());
-                let (uid, user) = (review.uid, truncate_for_log(&review.request.user_info.username));
-                let namespace = truncate_for_log(review.request.namespace());
-                tracing::warn!(
-                    target: "trow_api::admission",
-                    uid, user, namespace, why,
-                    "denied admission review without evaluating it"
-                );
-                decisions::audit_unevaluated(&*self.audit_log, &review, &why);
-                Ok(AdmissionResponse::deny(why))
-            }
-        }
-    }
-
-    /// Evaluates the images against the current policy, and retries if the policy changes during fact lookups. Even
-    /// the last attempt uses a policy that was active at some point after the review arrived.
-    async fn evaluate_with_current_policy(
-        &self,
-        webhook: Webhook,
-        review: &PendingReview<'_>,
-    ) -> Result<AdmissionResponse, PolicyError> {
-        let until = Instant::now() + review.lookup_timeout;
-        let mut snapshot = self.policy.snapshot(until).await?;
-        let mut attempts = 1;
-        loop {
-            let in_force = &snapshot.active;
-            let other_hosts = self.evaluator.other_hosts(&in_force.policy).map_err(PolicyError::State)?;
-            let (policy, namespace) = (&in_force.policy, review.request.namespace());
-            let labels = self.evaluator.sources.labels(policy, namespace, until.into()).await;
-            let context = ReviewContext {
-                active: in_force,
-                scope: &policy.scope(namespace, &labels),
-                other_hosts: &other_hosts,
-                purpose: if review.request.is_dry_run() { Purpose::DryRun } else { Purpose::Run },
-                is_from_controller: is_workload_controller(&review.request.user_info.username),
-                deadline: until.into(),
-            };
-            if webhook == Webhook::Mutate {
-                let pod = &review.request.object;
-                let patch = mutate::patch(&self.evaluator, context, pod, review.images).await;
-                return Ok(AdmissionResponse { patch, ..AdmissionResponse::default() });
-            }
-            let decisions = self.evaluator.decide(context, review.images).await;
-            if self.policy.is_still_current(&snapshot)? || attempts == ATTEMPTS_MAX {
-                decisions::record(&self.metrics, review, in_force, &decisions);
-                decisions::audit(&*self.audit_log, review, in_force, &decisions);
-                return Ok(decisions::build_response(in_force, review.images, &decisions));
-            }
-            snapshot = self.policy.snapshot(until).await?;
-            attempts += 1;
-        }
     }
 }
 
 /// A parsed review: its uid, and either the images to evaluate or the reason why the request is malformed.
 struct ParsedReview {
     uid: String,
+    /// The namespace, if the request could be parsed and has one.
+    namespace: Option<String>,
     to_evaluate: Result<(ToEvaluate, AdmissionRequest), String>,
 }
 
@@ -296,6 +216,7 @@ async fn parse(webhook: Webhook, bytes: Bytes) -> Result<ParsedReview, Error> {
 
 fn parse_blocking(webhook: Webhook, bytes: &[u8]) -> Result<ParsedReview, Error> {
     let review = review::parse(bytes)?;
+    let namespace = review.request.as_ref().ok().and_then(|request| request.namespace.clone());
     let to_judge = review.request.and_then(|mut request| {
         let to_judge = images_to_evaluate(&request)?;
         // The objects are large, so drop them early. Only the mutating webhook needs the new one, for its annotations.
@@ -305,7 +226,11 @@ fn parse_blocking(webhook: Webhook, bytes: &[u8]) -> Result<ParsedReview, Error>
         }
         Ok((to_judge, request))
     });
-    Ok(ParsedReview { uid: review.uid, to_evaluate: to_judge })
+    Ok(ParsedReview {
+        uid: review.uid,
+        namespace: namespace.filter(|name| !name.is_empty()),
+        to_evaluate: to_judge,
+    })
 }
 
 fn is_json(headers: &HeaderMap) -> bool {

@@ -111,7 +111,7 @@ quorum. A script that expects a denial should check for exactly 1.")]
 /// The help text of the read-only commands.
 const WITHOUT_QUORUM: &str = "\
 Without a quorum, the result is based on the last known policy. It is marked as stale, and the exit code is 3. The \
-webhook uses that policy for webhook.max_staleness (5 minutes by default) and then denies images.";
+webhook uses that policy for webhook.max_staleness (5 minutes by default) and then denies images where it is enforced.";
 
 /// The namespace that a decision is for.
 #[derive(Debug, Args)]

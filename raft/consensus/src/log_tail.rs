@@ -2,6 +2,7 @@
 
 use std::io;
 
+use bytes::Bytes;
 use openraft::RaftLogReader as _;
 use openraft::storage::RaftLogStorage as _;
 use trow_raft_state::lineage::LogEnd;
@@ -16,6 +17,8 @@ const WINDOW: u64 = 64;
 /// The maximum number of entries that [`last_change`] searches. The log of an idle cluster can have
 /// millions of housekeeping entries.
 const SEARCHED_MAX: u64 = 50_000;
+/// The maximum number of entries that [`last_policy`] searches. A client is waiting for it.
+const UNAPPLIED_MAX: u64 = 1024;
 
 pub(crate) fn position(id: Option<LogId>) -> LogEnd {
     let of =
@@ -46,6 +49,26 @@ pub(crate) async fn last_change(log: &LogStore) -> io::Result<LogEnd> {
     }
     // The log may have been compacted further during the search.
     Ok(position(log.get_log_state().await?.last_purged_log_id))
+}
+
+/// Returns the index and the document of the last image policy in the entries after `applied`.
+pub(crate) async fn last_policy(log: &LogStore, applied: u64) -> io::Result<Option<(u64, Bytes)>> {
+    let mut log = log.clone();
+    let last = position(log.get_log_state().await?.last_log_id).index;
+    let mut next = last;
+    while next > applied {
+        if last - next >= UNAPPLIED_MAX {
+            return Err(io::Error::other(format!("more than {UNAPPLIED_MAX} log entries are not applied")));
+        }
+        let first = next.saturating_sub(WINDOW).max(applied) + 1;
+        for entry in log.try_get_log_entries(first..=next).await?.iter().rev() {
+            if let Some(Command::SetPolicy { document, .. }) = envelope(entry)?.map(|it| it.command) {
+                return Ok(Some((entry.log_id.index, document)));
+            }
+        }
+        next = first - 1;
+    }
+    Ok(None)
 }
 
 /// Updates `members`, the members as of entry `applied`, with the joins and removals in later entries.

@@ -233,6 +233,16 @@ impl Metadata {
         self.0.machine.view()
     }
 
+    /// Returns the index and the document of the last image policy that is in this node's log but not applied. The
+    /// last acknowledged write is in that state after a crash, until there is a quorum again.
+    ///
+    /// # Errors
+    /// Fails if the log cannot be read, or has too many entries that are not applied.
+    pub async fn unapplied_policy(&self) -> std::io::Result<Option<(u64, bytes::Bytes)>> {
+        let applied = *self.applied().borrow();
+        crate::log_tail::last_policy(&self.0.log, applied).await
+    }
+
     /// Performs a linearizable read. The view includes every write acknowledged by any node before this call.
     ///
     /// # Errors

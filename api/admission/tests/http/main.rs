@@ -10,6 +10,7 @@ mod sigstore;
 #[allow(dead_code, reason = "shared with the tests of the OCI API")]
 #[path = "../../../oci/tests/http/support.rs"]
 mod support;
+mod unenforced;
 mod webhook;
 
 mod admission;

@@ -77,6 +77,11 @@ impl Scope<'_> {
         std::iter::once(self.primary).chain(self.others.iter().copied())
     }
 
+    /// Returns whether any of the policies that may apply has `mode: enforce`.
+    pub fn may_enforce(&self) -> bool {
+        self.possible().any(|it| it.policy.is_set && it.settings.mode == Mode::Enforce)
+    }
+
     /// Returns the index of the applicable override in `namespaces`, if any.
     pub fn entry(&self) -> Fact<Option<usize>> {
         match self.others.is_empty() {
