@@ -103,6 +103,16 @@ const PROBLEMS: Values = OneOf(&[
     "unreadable_blobs",
     "unrecovered_changes",
 ]);
+const WARNINGS: Values = OneOf(&[
+    "event_sink_unreachable",
+    "kubernetes_unreachable",
+    "oidc_unreachable",
+    "remote_unreachable",
+    "upstream_auth_file",
+    "upstream_credentials_rejected",
+    "upstream_rate_limited",
+    "upstream_unreachable",
+]);
 const TRAILS: Values = OneOf(&["changes", "requests"]);
 const FATES: Values = OneOf(&["due", "undo", "waiting", "shared"]);
 const OUTCOMES: Values = OneOf(&["done", "refused", "too_large", "busy", "no_leader", "unknown"]);
@@ -139,6 +149,7 @@ pub const METRICS: &[Metric] = &[
     metric("counter", "trow_raft_installs", &[], Here),
     metric("gauge", "trow_members", &[("state", OneOf(&["up", "down", "joining", "draining"]))], Here),
     metric("gauge", "trow_node_problem", &[("kind", PROBLEMS)], Elsewhere),
+    metric("gauge", "trow_node_warning", &[("kind", WARNINGS)], Elsewhere),
     metric("gauge", "trow_backup_last_success_timestamp_seconds", &[], Here),
     metric("gauge", "trow_shared_zones", &[], Elsewhere),
     metric("gauge", "trow_partitions", &[("state", OneOf(&["ready", "moving"]))], Here),
@@ -207,7 +218,16 @@ pub const METRICS: &[Metric] = &[
             ("method", OneOf(&["GET", "HEAD"])),
             (
                 "kind",
-                OneOf(&["manifest", "blob", "token", "tags", "referrers", "release_date", "trust_root"]),
+                OneOf(&[
+                    "manifest",
+                    "blob",
+                    "token",
+                    "tags",
+                    "referrers",
+                    "release_date",
+                    "trust_root",
+                    "probe",
+                ]),
             ),
             ("code", Number),
         ],

@@ -12,7 +12,7 @@ use crate::zones::SharedZones;
 /// A component that adds warnings to the cluster status.
 ///
 /// Any node may serve the status. A condition that only the leader sees must therefore be stored in the
-/// metadata. Everyone with the `view` permission can read the warnings.
+/// metadata, or reported in that node's own status. Everyone with the `view` permission can read the warnings.
 pub trait WarningSource: Send + Sync {
     /// Returns the current warnings. Runs on a blocking thread for each status, so it must not use the network.
     ///

@@ -169,6 +169,14 @@ pub enum PullError {
         /// The delay before retrying.
         retry: Duration,
     },
+    /// One node could not connect to the upstream, or is rate limited by it. Another node may succeed.
+    #[error("{why}")]
+    Egress {
+        /// A message for the client that names the upstream and the cause.
+        why: String,
+        /// The delay before retrying on the same node.
+        retry: Duration,
+    },
     /// The upstream sent something other than what was requested, or redirected to a forbidden address.
     #[error("{0}")]
     Bad(String),

@@ -65,6 +65,18 @@ groups:
             The node needs operator attention. Run `trow cluster status` for details and the recommended fix.
           runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trownodeproblem
 
+      - alert: TrowNodeWarning
+        # One failed request is reported for up to 15 minutes. The Kubernetes API has its own alert.
+        expr: trow_node_warning{kind!="kubernetes_unreachable"} > 0
+        for: 20m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} reports a warning: {{ $labels.kind }}"
+          description: >-
+            The node cannot use something that it depends on. Run `trow cluster status` for the cause and the recommended fix.
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trownodewarning
+
       - alert: TrowBackupOverdue
         # For nightly backups. It cannot fire before the first successful one.
         expr: time() - max by (namespace) (trow_backup_last_success_timestamp_seconds > 0) > 36 * 3600

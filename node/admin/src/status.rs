@@ -10,6 +10,8 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::Mutex;
 use trow_api_admin::endpoints::cluster::GetStatus;
 use trow_api_admin::health::Diagnosis;
+use trow_api_admin::types::finding::Finding;
+use trow_api_admin::types::node::NodeProblem;
 use trow_api_admin::types::status::{
     BlobSummary, ClusterStatus, DiskStatus, Lag, MemberCondition, MemberRole, MemberStatus, MissingReplicas,
     OpenUploads, PartitionSummary, PendingFeatureLevel, StatefulSetInfo,
@@ -182,12 +184,21 @@ impl ClusterView {
         };
         let spare = self.fault_tolerance(write_quorum(status.rf, members.len()), &partitions);
         status.verdict = Some(Diagnosis::of(&status).document(&status, spare));
-        let mut warnings = Vec::new();
+        let mut warnings: Vec<_> = members.iter().flat_map(|member| self.warnings_of(member)).collect();
         for source in &self.warning_sources {
             warnings.extend(source.warnings(view, &status)?);
         }
         status.warnings = Some(warnings);
         Ok(status)
+    }
+
+    /// Returns the warnings that a member reports about itself.
+    fn warnings_of(&self, member: &Member) -> Vec<Finding> {
+        let status = self.reports.get(&member.id).and_then(MemberReport::latest_status);
+        let Some(health) = status.and_then(|status| status.health.as_ref()) else { return Vec::new() };
+        let finding =
+            |it: &NodeProblem| Finding::warning(&it.kind, format!("{} {}", member.name, it.text), &it.remedy);
+        health.warnings.iter().map(finding).collect()
     }
 
     /// Returns whether a member is reachable.

@@ -72,8 +72,14 @@ impl EventDispatcher {
         self.meter.register(registry);
     }
 
+    /// Returns the name of each sink that this node, as the leader, could not reach at the last attempt, with the cause.
+    pub fn unreachable_sinks(&self) -> Vec<(String, String)> {
+        let failure = |sink: &EventSink| Some((sink.name().to_owned(), sink.unreachable.lock().clone()?));
+        self.receivers.iter().filter_map(failure).collect()
+    }
+
     /// Delivers events whenever this node is the leader. Never returns.
-    pub async fn run(self) {
+    pub async fn run(self: Arc<Self>) {
         self.clear_gauges();
         let lead = || async {
             let _clear = scopeguard::guard((), |()| self.clear_gauges());
@@ -82,10 +88,11 @@ impl EventDispatcher {
         self.metadata.while_leader(lead).await;
     }
 
-    /// Sets the gauges to zero, their value on a node that is not the leader.
+    /// Resets the gauges and the failures to their values on a node that is not the leader.
     fn clear_gauges(&self) {
         for receiver in &self.receivers {
             let meter = self.meter.for_sink(receiver.name());
+            receiver.unreachable.lock().take();
             meter.waiting.set(0);
             meter.set_aside.set(0);
         }

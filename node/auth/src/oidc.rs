@@ -90,6 +90,13 @@ impl OidcVerifier {
         }
     }
 
+    /// Returns the name of each provider whose keys could not be fetched at the last attempt, with the cause.
+    pub fn failing_providers(&self) -> Vec<(String, String)> {
+        let failure =
+            |(name, keyring): &(String, Arc<Keyring>)| Some((name.clone(), keyring.state().last_failure?.0));
+        self.0.named.lock().iter().filter_map(failure).collect()
+    }
+
     /// Returns the keyrings of `issuers`, and drops those of all other providers.
     fn set_providers(&self, issuers: &[OidcProvider]) -> Vec<Arc<Keyring>> {
         let mut named = Vec::new();

@@ -74,6 +74,11 @@ impl Sso {
         }))
     }
 
+    /// Returns the time since this node's last request to the provider and its error, if it got no usable response.
+    pub fn last_failure(&self) -> Option<(Duration, String)> {
+        self.0.connector.last_failure()
+    }
+
     fn metadata(&self) -> &Metadata {
         &self.0.auth.parts().metadata
     }

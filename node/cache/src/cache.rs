@@ -5,6 +5,7 @@
 //! - `lists` serves tag and referrer lists.
 //! - `fetcher_ring` selects the *fetcher* of a repository or blob: the node that contacts the upstream on
 //!   behalf of the cluster.
+//! - `failover` selects the next one if the fetcher fails, and `egress_watch` detects that only this node does.
 //! - `local_manifests` and `local_blobs` read this node's content.
 //! - `origins` and `credential_sync` protect *private* content, which was fetched with credentials.
 //!
@@ -14,7 +15,9 @@
 
 mod blobs;
 mod credential_sync;
+mod egress_watch;
 mod errors;
+mod failover;
 mod fetcher_ring;
 mod listed_blobs;
 mod lists;
@@ -47,6 +50,7 @@ use crate::cooldown::Cooldowns;
 use crate::upstream::Registries;
 use blobs::UpstreamBlobs;
 use credential_sync::CredentialSync;
+use egress_watch::EgressWatch;
 use fetcher_ring::FetcherRing;
 use listed_blobs::ListedBlobs;
 use lists::Lists;
@@ -69,6 +73,8 @@ pub struct Cache {
     use_read_cache: bool,
     /// The task that learns from other nodes which repositories have ever had credentials.
     pub credential_sync: CredentialSync,
+    /// The task that checks whether upstreams fail only on this node.
+    pub egress_watch: EgressWatch,
 }
 
 /// The dependencies of a [`Cache`].
@@ -121,6 +127,8 @@ impl Cache {
             peers: peers.clone(),
             local: local_manifests.clone(),
         });
+        let egress_watch =
+            EgressWatch { registries: registries.clone(), ring: ring.clone(), peers: peers.clone() };
         let blobs = UpstreamBlobs::new(blobs::Parts {
             me,
             cluster_state: cluster_state.clone(),
@@ -145,6 +153,7 @@ impl Cache {
             blobs,
             use_read_cache: true,
             credential_sync: logins,
+            egress_watch,
         }
     }
 

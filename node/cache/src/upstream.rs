@@ -12,12 +12,14 @@ mod address;
 mod blobs;
 mod body;
 mod challenge;
+mod checks;
 mod clients;
 mod credential_helper;
 mod credential_history;
 pub mod credentials;
 mod dns;
 mod download;
+mod egress;
 mod error;
 mod error_body;
 mod files;
@@ -50,13 +52,14 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use http::HeaderMap;
 use tokio_util::sync::CancellationToken;
-use trow_api_spec::{Prefixes, UpstreamName};
+use trow_api_spec::{Host, Prefixes, UpstreamName};
 use trow_raft_types::{Digest, Reference};
 use trow_tls::proxies::Proxies;
 
 pub use blobs::BlobStream;
 pub use credential_history::CredentialHistory;
 pub use dns::{Lookup, SystemResolver};
+pub use egress::{Egress, EgressProblem, EgressProblemKind};
 pub use error::{UnavailableCause, UpstreamError};
 pub use lists::ListPage;
 pub use manifests::{Manifest, ManifestInfo};
@@ -136,6 +139,26 @@ impl Registries {
     /// Returns the traffic and health statistics of the upstreams.
     pub fn stats(&self) -> &stats::UpstreamStats {
         &self.shared.meter.stats
+    }
+
+    /// Returns the state of this node's access to the upstreams.
+    pub fn egress(&self) -> &Egress {
+        &self.shared.egress
+    }
+
+    /// Returns whether other nodes should fetch from the registry, because this one is known to be unable to.
+    pub(crate) fn defers_to_peers(&self, host: &Host) -> bool {
+        self.egress().fails_locally(host) || self.lacks_auth_file(host)
+    }
+
+    /// Returns whether the registry's `auth_file` has never been usable.
+    pub(crate) fn lacks_auth_file(&self, host: &Host) -> bool {
+        self.active.load().credentials(host).file.is_err()
+    }
+
+    /// Returns the error of each `auth_file` that has never been usable.
+    pub fn auth_file_errors(&self) -> Vec<String> {
+        self.active.load().files.credential_errors()
     }
 
     /// Registers the metrics `trow_upstream_…`.

@@ -1,7 +1,8 @@
 //! Conditions that a node has detected and that need an operator's attention.
 //!
 //! Any component can report a problem. While it is set, the cluster status is unhealthy, and the metric
-//! `trow_node_problem` reports it.
+//! `trow_node_problem` reports it. A warning appears in the status and in `trow_node_warning`, but does not affect
+//! the cluster's health.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,24 +15,37 @@ use trow_raft_types::NodeId;
 
 const LOG_MANUAL: &str = "docs/operations/corrupt-log.md";
 
-/// The current problems of this node, at most one of each kind. Clones share them.
+/// The current problems of this node, at most one of each kind, and its warnings. Clones share them.
 #[derive(Clone, Default)]
-pub struct Problems(Arc<Mutex<BTreeMap<&'static str, NodeProblem>>>);
+pub struct Problems {
+    problems: Arc<Mutex<BTreeMap<&'static str, NodeProblem>>>,
+    warnings: Arc<Mutex<Vec<NodeProblem>>>,
+}
 
 impl Problems {
     /// Reports a problem, replacing an earlier one of the same kind.
     pub fn set(&self, kind: &'static str, text: String, remedy: String) {
-        self.0.lock().insert(kind, NodeProblem { kind: kind.to_owned(), text, remedy });
+        self.problems.lock().insert(kind, NodeProblem { kind: kind.to_owned(), text, remedy });
     }
 
     /// Reports that the problem of this kind is resolved.
     pub fn clear(&self, kind: &'static str) {
-        self.0.lock().remove(kind);
+        self.problems.lock().remove(kind);
     }
 
     /// Returns the reported problems, ordered by kind.
     pub fn all(&self) -> Vec<NodeProblem> {
-        self.0.lock().values().cloned().collect()
+        self.problems.lock().values().cloned().collect()
+    }
+
+    /// Replaces all warnings.
+    pub fn set_warnings(&self, warnings: Vec<NodeProblem>) {
+        *self.warnings.lock() = warnings;
+    }
+
+    /// Returns the warnings.
+    pub fn warnings(&self) -> Vec<NodeProblem> {
+        self.warnings.lock().clone()
     }
 
     /// Returns any problems of the Raft log, followed by the reported problems.

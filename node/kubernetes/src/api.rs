@@ -140,7 +140,8 @@ impl KubernetesApi {
             Err(_) => Err(ApiError::Unreachable(format!("timed out after {} s", limit.as_secs()))),
             Ok(answer) => answer.map_err(ApiError::from_kube),
         };
-        self.reachability.record(asked, !matches!(answer, Err(ApiError::Unreachable(_))));
+        self.reachability
+            .record(asked, if let Err(ApiError::Unreachable(why)) = &answer { Some(why) } else { None });
         answer
     }
 

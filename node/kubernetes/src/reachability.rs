@@ -1,11 +1,11 @@
-//! The metric for the time since which the Kubernetes API has been unreachable.
+//! The time since which the Kubernetes API has been unreachable, for a metric and the cluster status.
 //!
 //! An error response counts as reachable. Nodes poll every few seconds, which bounds the metric's precision.
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
 
+use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
@@ -15,23 +15,26 @@ use time::OffsetDateTime;
 
 use super::Kubernetes;
 
-/// The Unix time in seconds of the first request without a response, or 0 if the last request got one.
+/// The time of the first request without a response and the last cause, or `None` if the last request got one.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Reachability(Arc<AtomicI64>);
+pub(crate) struct Reachability(Arc<Mutex<Option<(OffsetDateTime, String)>>>);
 
 impl Reachability {
-    /// Records whether the request sent at `asked` received a response.
-    pub(crate) fn record(&self, asked: OffsetDateTime, answered: bool) {
-        if answered {
-            self.0.store(0, Ordering::Relaxed);
-        } else {
-            let since = asked.unix_timestamp();
-            let _ = self.0.compare_exchange(0, since, Ordering::Relaxed, Ordering::Relaxed);
-        }
+    /// Records the request sent at `asked`, with the cause if it received no response.
+    pub(crate) fn record(&self, asked: OffsetDateTime, failure: Option<&String>) {
+        let mut state = self.0.lock();
+        *state = failure.map(|why| (state.as_ref().map_or(asked, |(since, _)| *since), why.clone()));
     }
 
     pub(crate) fn unreachable_since(&self) -> i64 {
-        self.0.load(Ordering::Relaxed)
+        self.0.lock().as_ref().map_or(0, |(since, _)| since.unix_timestamp())
+    }
+}
+
+impl Kubernetes {
+    /// Returns the cause if the last request to the API received no response.
+    pub fn unreachable_cause(&self) -> Option<String> {
+        self.api.reachability().0.lock().as_ref().map(|(_, why)| why.clone())
     }
 }
 

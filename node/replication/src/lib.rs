@@ -32,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 use trow_api_admin::types::replication::VerifyEvent;
 use trow_api_oci::migration::Migrations;
 use trow_api_policy::replication::ReplicationPolicy;
+use trow_cache::upstream::EgressProblem;
 
 use context::Context;
 pub use context::{DiskSpace, ReplicationParts};
@@ -60,6 +61,17 @@ impl Replication {
     pub fn migrations(&self) -> Migrations {
         let context = self.0.clone();
         Migrations::new(move |repo| relay::source(&context, repo))
+    }
+
+    /// Returns the name of each remote that this node recently could not reach, with the failure.
+    pub fn unreachable_remotes(&self) -> Vec<(String, EgressProblem)> {
+        let mut unreachable = Vec::new();
+        for (name, remote) in &self.0.remotes {
+            let problem =
+                remote.background.connection_problem().or_else(|| remote.relay.connection_problem());
+            unreachable.extend(problem.map(|problem| (name.clone(), problem)));
+        }
+        unreachable
     }
 
     /// Registers the metrics `trow_replication_…`.

@@ -6,6 +6,7 @@
 pub mod process;
 pub mod robots;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -159,6 +160,12 @@ impl NodeMetrics {
         let mut family = out.encode_descriptor("trow_node_problem", help, None, MetricType::Gauge)?;
         for problem in self.problems.with_log(&self.metadata) {
             ConstGauge::new(1).encode(family.encode_family(&[("kind", problem.kind)])?)?;
+        }
+        let help = "1 for each kind of warning that this node reports, see trow cluster status";
+        let mut family = out.encode_descriptor("trow_node_warning", help, None, MetricType::Gauge)?;
+        let kinds = self.problems.warnings().into_iter().map(|warning| warning.kind);
+        for kind in kinds.collect::<BTreeSet<_>>() {
+            ConstGauge::new(1).encode(family.encode_family(&[("kind", kind)])?)?;
         }
         Ok(())
     }

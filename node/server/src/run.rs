@@ -37,6 +37,7 @@ mod stop;
 #[cfg(test)]
 mod tests;
 mod upstreams;
+mod warnings;
 mod webhook;
 mod wiring;
 
@@ -132,9 +133,18 @@ async fn run_once(
 
     // Clients and the admission webhook. Both listeners open once this node has caught up.
     let verifier = oidc::start(&disk, &cluster, kubernetes, &health, &mut tasks);
-    let audit = audit::start(config, &cluster, &health, &closing, &mut tasks);
-    let auth = auth::build(&api.auth, &disk, &cluster, verifier);
+    let (audit, events) = audit::start(config, &cluster, &health, &closing, &mut tasks);
+    let auth = auth::build(&api.auth, &disk, &cluster, Arc::new(verifier.clone()));
     let sso = oidc::start_sso(&config.auth.sso, &auth, &disk, &health, &mut tasks);
+    let outbound = warnings::Outbound {
+        registries: content.registries.clone(),
+        replication: content.replication.clone(),
+        kubernetes: kubernetes.cloned(),
+        verifier,
+        sso: sso.clone(),
+        events,
+    };
+    tasks.spawn(outbound.report(cluster.metadata.clone(), cluster.problems.clone()));
     let drain = stop::drain_timeout(config.server.shutdown_timeout);
     let limits = listener::Limits { drain_timeout: drain, ..Default::default() };
     let limits = listener::Limits { connections: ports::connection_limit(limits.connections), ..limits };

@@ -43,7 +43,7 @@ impl UpstreamRequest<'_> {
             }
             PullError::LoginNeeded => auth::unauthorized(why).detail(named),
             PullError::Range { size } => range_not_satisfiable(size),
-            PullError::Unavailable { retry, .. } => {
+            PullError::Unavailable { retry, .. } | PullError::Egress { retry, .. } => {
                 Error::new(Problem::Unavailable, why).detail(named).retry_after(retry)
             }
             PullError::Bad(_) => Error::new(Problem::BadUpstream, why).detail(named),

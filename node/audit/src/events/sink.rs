@@ -143,6 +143,8 @@ impl From<String> for DeliveryError {
 pub(super) struct EventSink {
     pub settings: EventSinkSettings,
     kept: Mutex<LoadedFiles>,
+    /// The cause, if the last attempt could not be sent or got no response.
+    pub unreachable: parking_lot::Mutex<Option<String>>,
 }
 
 /// The last valid contents of the files, which remain in effect while the files are unusable.
@@ -174,7 +176,7 @@ impl EventSink {
     pub(super) fn new(settings: EventSinkSettings) -> EventSink {
         let mut kept = LoadedFiles::default();
         kept.update(&settings.name, read_files(&settings));
-        EventSink { settings, kept: Mutex::new(kept) }
+        EventSink { settings, kept: Mutex::new(kept), unreachable: Default::default() }
     }
 
     pub(super) fn name(&self) -> &str {
@@ -185,7 +187,8 @@ impl EventSink {
     pub(super) async fn post(&self, event: &str) -> Result<(), DeliveryError> {
         let (settings, mut kept) = (self.settings.clone(), self.kept.lock().await);
         kept.update(self.name(), blocking(move || read_files(&settings)).await);
-        let client = kept.client(&self.settings)?;
+        let client =
+            kept.client(&self.settings).inspect_err(|why| *self.unreachable.lock() = Some(why.clone()))?;
         let mut request = client.post(self.settings.url.0.clone()).body(event.to_owned());
         request = request.header(CONTENT_TYPE, "application/cloudevents+json; charset=utf-8");
         if let Some(secret) = &kept.secret {
@@ -201,7 +204,9 @@ impl EventSink {
             request = request.header("WebHook-Request-Origin", origin);
         }
         // The response body is not read, because it may echo the URL.
-        let reply = request.send().await.map_err(|error| with_causes(&error.without_url()))?;
+        let reply = request.send().await.map_err(|error| with_causes(&error.without_url()));
+        *self.unreachable.lock() = reply.as_ref().err().cloned();
+        let reply = reply?;
         if reply.status().is_success() {
             return Ok(());
         }

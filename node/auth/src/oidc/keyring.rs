@@ -39,7 +39,7 @@ pub(super) struct State {
     /// The last successfully fetched keys, even if they have expired.
     pub last_good: Option<Arc<ProviderKeys>>,
     /// If the last fetch failed: the error, and whether the cached keys were still valid.
-    last_failure: Option<(String, bool)>,
+    pub last_failure: Option<(String, bool)>,
     pub failures: u64,
 }
 

@@ -94,11 +94,22 @@ struct LastDiscovery {
 pub(super) struct Connector {
     secret_file: Option<PathBuf>,
     discovery: Mutex<Option<LastDiscovery>>,
+    /// The time and the cause, if the last request got no response or the discovery failed.
+    last_failure: parking_lot::Mutex<Option<(Instant, String)>>,
 }
 
 impl Connector {
     pub fn new(secret_file: Option<PathBuf>) -> Connector {
-        Connector { secret_file, discovery: Mutex::default() }
+        Connector { secret_file, discovery: Mutex::default(), last_failure: Default::default() }
+    }
+
+    /// Returns the time since the last request and its error, if that request could not reach the provider.
+    pub fn last_failure(&self) -> Option<(Duration, String)> {
+        self.last_failure.lock().as_ref().map(|(at, why)| (at.elapsed(), why.clone()))
+    }
+
+    fn record<T>(&self, result: &Result<T, impl ToString>) {
+        *self.last_failure.lock() = result.as_ref().err().map(|why| (Instant::now(), why.to_string()));
     }
 
     /// Returns the provider's endpoints. At most one discovery is in flight.
@@ -110,6 +121,7 @@ impl Connector {
             return last.result.clone().map_err(ProviderError::Outage);
         }
         let result = discover(provider).await.map(Arc::new);
+        self.record(&result);
         let valid_until = Instant::now() + if result.is_ok() { DISCOVERY_TTL } else { DISCOVERY_RETRY };
         *last = Some(LastDiscovery { source, result: result.clone(), valid_until });
         result.map_err(ProviderError::Outage)
@@ -141,7 +153,9 @@ impl Connector {
         }
         let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
         let request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form);
-        let (status, body) = send(&endpoints.token, request, limit).await?;
+        let sent = send(&endpoints.token, request, limit).await;
+        self.record(&sent);
+        let (status, body) = sent?;
         parse_tokens(status, &body)
     }
 

@@ -10,7 +10,7 @@ use trow_raft_types::{Digest, NodeId, RepoName};
 use super::client::{invalid_response, json, post_json};
 use super::wire::{
     ListRequest, ListResponse, ListedSizeRequest, ListedSizeResponse, ManifestRequest, ManifestResponse,
-    UPSTREAM_REPLY_MAX,
+    ReachedRequest, ReachedResponse, UPSTREAM_REPLY_MAX,
 };
 use super::{PeerBlobs, PeerError, SHORT_TIMEOUT};
 use crate::peers::wire::KnownCredentials;
@@ -82,6 +82,32 @@ impl PeerBlobs {
         let answer: ListedSizeResponse =
             self.request_json(node, SHORT_TIMEOUT, post_json("/cache/lists"), json(&question)).await?;
         Ok(answer.size)
+    }
+
+    /// Asks `node` to query the upstream for the size of a blob. Waits for at most `limit`.
+    ///
+    /// # Errors
+    /// [`Fault::Upstream`](super::wire::Fault::Upstream) if the upstream does not provide the size. Any other error
+    /// means that the node itself failed, or that its version does not support the request.
+    pub async fn upstream_size(
+        &self,
+        node: NodeId,
+        limit: Duration,
+        question: &ListedSizeRequest,
+    ) -> Result<u64, PeerError> {
+        self.request_json(node, limit, post_json("/cache/size"), json(question)).await
+    }
+
+    /// Asks `node` when it last had a response from some upstream registries.
+    ///
+    /// # Errors
+    /// The node did not respond, or its version does not support the request.
+    pub async fn reached(
+        &self,
+        node: NodeId,
+        question: &ReachedRequest,
+    ) -> Result<ReachedResponse, PeerError> {
+        self.request_json(node, SHORT_TIMEOUT, post_json("/cache/reached"), json(question)).await
     }
 
     /// Returns the registries and repositories that have ever had credentials, as far as `node` knows.

@@ -17,6 +17,8 @@
 //! POST /cache/manifest           {repo,reference}   fetch an upstream manifest → ManifestResponse, bytes
 //! POST /cache/list               {repo,list}        fetch an upstream list     → ListResponse, bytes
 //! POST /cache/lists              {repo,blob}        does a recently served manifest list it?
+//! POST /cache/size               {repo,blob}        query the upstream for its size
+//! POST /cache/reached            {hosts}            when each upstream last responded to the node
 //! POST /cache/has                {digests,repo}     which of them are on disk, cached or durable
 //! GET  /cache/logins                                the upstreams that have ever had credentials
 //! POST /upload                   ?hint              start an upload as coordinator   → UploadStatus
@@ -41,7 +43,8 @@ use trow_raft_types::{Algorithm, Digest, Evidence, Generation, NodeId, RepoName}
 pub use fault::{Fault, UpstreamFailure};
 pub use upstream::{
     HasRequest, HasResponse, KnownCredentials, List, ListRequest, ListResponse, ListedSizeRequest,
-    ListedSizeResponse, ManifestRequest, ManifestResponse, UPSTREAM_REPLY_MAX,
+    ListedSizeResponse, ManifestRequest, ManifestResponse, ReachedRequest, ReachedResponse,
+    UPSTREAM_REPLY_MAX,
 };
 
 /// The header with the sealed ticket of the upload.

@@ -29,12 +29,15 @@ use trow_api_oci::http::task;
 use trow_api_oci::upstreams::{PullError, PulledBlob};
 use trow_api_spec::UpstreamName;
 use trow_blobs::peers::PeerBlobs;
+use trow_blobs::peers::wire::ListedSizeRequest;
 use trow_blobs::{ClusterBlobs, ClusterState};
 use trow_raft_types::{Digest, Evidence, NodeId, RepoName};
 
 use super::errors;
+use super::failover::Failover;
 use super::fetcher_ring::FetcherRing;
 use super::local_blobs::{BlobRequest, LocalBlobs};
+use super::refresh::CLIENT_TIMEOUT;
 use super::refresh::freshness::{RepoRules, check_allowed};
 use super::single_flight::SingleFlight;
 use crate::upstream::Registries;
@@ -141,7 +144,26 @@ impl UpstreamBlobs {
         if rules.offline {
             return Err(PullError::Offline);
         }
-        // Concurrent callers share one HEAD request.
+        let for_user = self.registries.is_private(name);
+        let request = ListedSizeRequest { repo: name.as_stored().clone(), blob: *digest, for_user };
+        let failover = Failover::new(&self.ring, &self.registries, name, digest.to_string());
+        let mut failover = failover.preferring_this_node();
+        loop {
+            match failover.next()? {
+                None => match self.upstream_size(name, digest).await {
+                    Ok(size) => return Ok(size),
+                    Err(error) => failover.failed_here(error)?,
+                },
+                Some(node) => match self.peers.upstream_size(node, CLIENT_TIMEOUT, &request).await {
+                    Ok(size) => return Ok(size),
+                    Err(error) => failover.failed_on(node, error)?,
+                },
+            }
+        }
+    }
+
+    /// Queries the upstream for a blob's size. Concurrent callers share one HEAD request.
+    pub(super) async fn upstream_size(&self, name: &UpstreamName, digest: &Digest) -> Result<u64, PullError> {
         let (registries, name, digest) = (self.registries.clone(), name.clone(), *digest);
         let asked = self.sizes.join((name.as_stored().clone(), digest), move || async move {
             registries.blob_size(&name, &digest).await.map_err(errors::from_upstream)
@@ -176,7 +198,7 @@ impl UpstreamBlobs {
     }
 
     fn fetchers(&self, request: BlobRequest) -> Fetchers {
-        Fetchers::new(self.fetcher.clone(), self.ring.clone(), self.peers.clone(), request)
+        Fetchers::new(self.fetcher.clone(), &self.ring, self.peers.clone(), request)
     }
 
     /// Stores a cached blob durably on a write quorum, if it may be served under `name`. Returns its size and

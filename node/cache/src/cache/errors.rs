@@ -17,7 +17,9 @@ const PEER_RETRY_AFTER: Duration = Duration::from_secs(2);
 
 /// Converts an upstream's error to the error for the client.
 pub fn from_upstream(error: UpstreamError) -> PullError {
+    let is_egress = error.is_egress();
     match error {
+        UpstreamError::Unavailable { why, retry, .. } if is_egress => PullError::Egress { why, retry },
         UpstreamError::NotFound => PullError::NotFound,
         UpstreamError::Denied(why) => PullError::Denied(why),
         UpstreamError::Unavailable { why, retry, .. } => PullError::Unavailable { why, retry },
@@ -38,24 +40,32 @@ pub fn to_peer(error: PullError) -> Fault {
         PullError::Offline => UpstreamFailure::Offline,
         PullError::Denied(_) => UpstreamFailure::Denied,
         PullError::InCooldown { digest, .. } => UpstreamFailure::InCooldown(*digest),
-        PullError::Unavailable { .. } => UpstreamFailure::Unavailable,
+        PullError::Unavailable { .. } | PullError::Egress { .. } => UpstreamFailure::Unavailable,
         PullError::Bad(_) => UpstreamFailure::Bad,
         PullError::LoginNeeded => UpstreamFailure::LoginNeeded,
         PullError::Range { size } => return Fault::OutOfOrder { have: *size },
         PullError::Failed => return Fault::unavailable("internal error; see the node's log"),
     };
     let retry = match &error {
-        PullError::Unavailable { retry, .. } => *retry,
+        PullError::Unavailable { retry, .. } | PullError::Egress { retry, .. } => *retry,
         _ => Duration::ZERO,
     };
     let retry = u64::try_from(retry.as_millis()).unwrap_or(u64::MAX);
-    Fault::Upstream { said, why: error.to_string(), retry }
+    Fault::Upstream {
+        said,
+        why: error.to_string(),
+        retry,
+        is_egress: matches!(error, PullError::Egress { .. }),
+    }
 }
 
 /// Converts a peer's error to the error for the client.
 pub fn from_peer(error: PeerError) -> PullError {
     match error {
-        PeerError::Fault(Fault::Upstream { said, why, retry }) => match said {
+        PeerError::Fault(Fault::Upstream { said, why, retry, is_egress }) => match said {
+            UpstreamFailure::Unavailable if is_egress => {
+                PullError::Egress { why, retry: Duration::from_millis(retry) }
+            }
             UpstreamFailure::NotFound => PullError::NotFound,
             UpstreamFailure::Offline => PullError::Offline,
             UpstreamFailure::Denied => PullError::Denied(why),
@@ -89,6 +99,7 @@ mod tests {
             PullError::Offline,
             PullError::Denied("upstream.deny".into()),
             PullError::Unavailable { why: "upstream quay.io: 502".into(), retry },
+            PullError::Egress { why: "upstream quay.io: timed out".into(), retry },
             PullError::Bad("upstream quay.io: wrong bytes".into()),
             PullError::LoginNeeded,
             PullError::Range { size: 7 },

@@ -53,6 +53,11 @@ impl FetcherRing {
         FetcherRing { me, cluster_state, since_contact: silence, ring: Arc::default() }
     }
 
+    /// Returns this node's ID.
+    pub fn me(&self) -> NodeId {
+        self.me
+    }
+
     /// Returns the fetcher of `key` among the healthy members not in `without`, or this node if none remains.
     pub fn fetcher(&self, key: &str, without: &[NodeId]) -> NodeId {
         let ring = self.ring();

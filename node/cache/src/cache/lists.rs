@@ -8,17 +8,17 @@ mod index;
 mod referrers_tag;
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use tracing::debug;
 use trow_api_oci::upstreams::{PullError, UpstreamList};
 use trow_api_spec::UpstreamName;
+use trow_blobs::peers::PeerBlobs;
 use trow_blobs::peers::wire::{Fault, List, ListRequest, ListResponse};
-use trow_blobs::peers::{PeerBlobs, PeerError};
 use trow_raft_types::{Digest, RepoName};
 
 use super::credential_sync::check_peer_access;
 use super::errors;
+use super::failover::{Failover, check_can_fetch};
 use super::fetcher_ring::FetcherRing;
 use super::local_manifests::LocalManifests;
 use super::manifests::Manifests;
@@ -26,7 +26,10 @@ use super::refresh::freshness::RepoRules;
 use super::refresh::{CLIENT_TIMEOUT, RETRY};
 use super::single_flight::SingleFlight;
 use crate::upstream::Registries;
-use fetcher::ListFetcher;
+use fetcher::{ListFetcher, Listed};
+
+/// A cached list is served without trying another node if the upstream request took this long to fail.
+const CACHED_FAILOVER_MAX: Duration = Duration::from_secs(2);
 
 /// The service for upstream tag and referrer lists.
 pub struct Lists {
@@ -35,7 +38,7 @@ pub struct Lists {
     peers: PeerBlobs,
     /// Used when this node is the fetcher.
     fetcher: Arc<ListFetcher>,
-    in_flight: SingleFlight<(RepoName, List), Result<UpstreamList, PullError>>,
+    in_flight: SingleFlight<(RepoName, List), Result<Listed, PullError>>,
 }
 
 impl Lists {
@@ -98,34 +101,51 @@ impl Lists {
     async fn list(&self, name: &UpstreamName, list: List) -> Result<UpstreamList, PullError> {
         if RepoRules::of(&self.registries, name)?.offline {
             // Any node can list the cached content.
-            return self.fetcher.list(name, &list).await;
+            return Ok(self.fetcher.list(name, &list).await?.list);
         }
-        let (begun, mut failed) = (Instant::now(), Vec::new());
-        let for_user = self.registries.is_private(name);
+        let mut cached = None;
+        self.list_through_fetcher(name, list, &mut cached).await.or_else(|error| cached.ok_or(error))
+    }
+
+    /// Tries the fetchers. `cached` receives the cached list of one whose upstream request failed.
+    async fn list_through_fetcher(
+        &self,
+        name: &UpstreamName,
+        list: List,
+        cached: &mut Option<UpstreamList>,
+    ) -> Result<UpstreamList, PullError> {
+        let (begun, for_user) = (Instant::now(), self.registries.is_private(name));
         let question = ListRequest { repo: name.as_stored().clone(), list, for_user };
-        while let Some(node) = self.ring.other_fetcher(name.as_stored().as_str(), &failed) {
+        let mut failover = Failover::new(&self.ring, &self.registries, name, name.as_stored().to_string());
+        loop {
             let left = CLIENT_TIMEOUT.saturating_sub(begun.elapsed());
-            if left.is_zero() {
-                break;
-            }
-            match self.peers.list(node, left, &question).await {
-                Ok((ListResponse { next, filtered, stale, .. }, json)) => {
-                    return Ok(UpstreamList { json, next, filtered, stale });
+            let node = failover.next()?.filter(|_| !left.is_zero());
+            let listed = match node {
+                None => self.list_locally(name, question.list.clone()).await,
+                Some(node) => match self.peers.list(node, left, &question).await {
+                    Ok((ListResponse { next, filtered, stale, is_egress, .. }, json)) => {
+                        Ok(Listed { list: UpstreamList { json, next, filtered, stale }, is_egress })
+                    }
+                    Err(error) => {
+                        failover.failed_on(node, error)?;
+                        continue;
+                    }
+                },
+            };
+            let error = match listed {
+                Ok(Listed { list, is_egress: true }) if begun.elapsed() < CACHED_FAILOVER_MAX => {
+                    let why = cached.insert(list).stale.clone().unwrap_or_default();
+                    PullError::Egress { why, retry: RETRY }
                 }
-                Err(error @ PeerError::Fault(Fault::Upstream { .. })) => {
-                    return Err(errors::from_peer(error));
-                }
-                Err(error) => {
-                    debug!(%node, %error, repo = %name, "listing from fetcher failed, trying the next node");
-                    failed.push(node);
-                }
-            }
+                Ok(listed) => return Ok(listed.list),
+                Err(error) => error,
+            };
+            failover.fetch_failed(node.unwrap_or(self.ring.me()), error)?;
         }
-        self.list_locally(name, question.list).await
     }
 
     /// Joins the running request to the upstream, or starts one.
-    async fn list_locally(&self, name: &UpstreamName, list: List) -> Result<UpstreamList, PullError> {
+    async fn list_locally(&self, name: &UpstreamName, list: List) -> Result<Listed, PullError> {
         let (fetcher, key) = (Arc::clone(&self.fetcher), (name.as_stored().clone(), list.clone()));
         let of = name.clone();
         let flight = self.in_flight.join(key, move || async move { fetcher.list(&of, &list).await });
@@ -140,8 +160,9 @@ impl Lists {
         let ListRequest { repo, list, for_user } = question;
         let name = UpstreamName::from_stored(&repo).ok_or(Fault::Unknown)?;
         check_peer_access(&self.registries, &name, for_user)?;
-        let relayed = self.list_locally(&name, list).await.map_err(errors::to_peer)?;
-        let UpstreamList { json, next, filtered, stale } = relayed;
-        Ok(ListResponse { size: json.len() as u64, next, filtered, stale }.write(&json))
+        check_can_fetch(&self.registries, &name)?;
+        let Listed { list, is_egress } = self.list_locally(&name, list).await.map_err(errors::to_peer)?;
+        let UpstreamList { json, next, filtered, stale } = list;
+        Ok(ListResponse { size: json.len() as u64, next, filtered, stale, is_egress }.write(&json))
     }
 }

@@ -16,20 +16,21 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use prometheus_client::registry::Registry;
-use tracing::debug;
 use trow_api_oci::upstreams::{PullError, PulledManifest};
 use trow_api_spec::UpstreamName;
 use trow_blobs::ClusterState;
+use trow_blobs::peers::PeerBlobs;
 use trow_blobs::peers::wire::{Fault, ManifestRequest, ManifestResponse};
-use trow_blobs::peers::{PeerBlobs, PeerError};
 use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::credential_sync::check_peer_access;
 use super::errors;
+use super::failover::{Failover, check_can_fetch};
 use super::fetcher_ring::FetcherRing;
 use super::local_manifests::LocalManifests;
 use super::local_manifests::recent::UpstreamManifest;
 use super::metrics::ManifestMetrics;
+use super::refresh::delegate::Delegate;
 use super::refresh::download::ManifestDownloads;
 use super::refresh::freshness::check_allowed;
 use super::refresh::record::Recorder;
@@ -84,7 +85,7 @@ impl Manifests {
             ManifestDownloads::new(registries.clone(), local.clone(), answers.clone(), recorder.clone());
         let downloads = Arc::new(downloads);
         let tags = Arc::new(TagRefresh::new(
-            registries.clone(),
+            Delegate { registries: registries.clone(), ring: ring.clone(), peers: peers.clone() },
             local.clone(),
             answers.clone(),
             recorder.clone(),
@@ -143,8 +144,16 @@ impl Manifests {
         reference: &Reference,
         head: bool,
     ) -> Result<PulledManifest, PullError> {
-        let (begun, mut failed) = (Instant::now(), Vec::new());
-        while let Some(node) = self.ring.other_fetcher(name.as_stored().as_str(), &failed) {
+        let begun = Instant::now();
+        let mut failover = Failover::new(&self.ring, &self.registries, name, name.as_stored().to_string());
+        loop {
+            let Some(node) = failover.next()? else {
+                match self.fetcher.manifest(name, reference, head).await {
+                    Ok(pulled) => return Ok(pulled),
+                    Err(error) => failover.failed_here(error)?,
+                }
+                continue;
+            };
             let left = CLIENT_TIMEOUT.saturating_sub(begun.elapsed());
             if left.is_zero() {
                 let why = format!("upstream {}: the node that fetches from it is unreachable", name.host());
@@ -155,21 +164,13 @@ impl Manifests {
             let question =
                 ManifestRequest { repo, reference: reference.clone().into(), head, have, for_user };
             match self.peers.manifest(node, left, &question).await {
-                Ok((told, bytes)) => {
-                    if let Some(pulled) = self.accept(name, told, bytes, head)? {
-                        return Ok(pulled);
-                    }
-                }
-                Err(error @ PeerError::Fault(Fault::Upstream { .. })) => {
-                    return Err(errors::from_peer(error));
-                }
-                Err(error) => {
-                    debug!(%node, %error, repo = %name, "manifest fetcher unreachable, trying the next node");
-                }
+                Ok((told, bytes)) => match self.accept(name, told, bytes, head)? {
+                    Some(pulled) => return Ok(pulled),
+                    None => failover.skip(node),
+                },
+                Err(error) => failover.failed_on(node, error)?,
             }
-            failed.push(node);
         }
-        self.fetcher.manifest(name, reference, head).await
     }
 
     /// Returns the digest of the tag's locally cached manifest, whose body the fetcher need not send again.
@@ -219,6 +220,7 @@ impl Manifests {
         let ManifestRequest { repo, reference, head, have, for_user } = question;
         let name = UpstreamName::from_stored(&repo).ok_or(Fault::Unknown)?;
         check_peer_access(&self.registries, &name, for_user)?;
+        check_can_fetch(&self.registries, &name)?;
         let pulled = self.fetcher.manifest(&name, &reference.into(), head).await.map_err(errors::to_peer)?;
         let PulledManifest { digest, media_type, size, bytes, index, stale, cooldown } = pulled;
         let bytes = bytes.filter(|_| have != Some(digest));

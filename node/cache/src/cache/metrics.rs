@@ -98,7 +98,12 @@ impl ManifestMetrics {
                 | PullError::LoginNeeded
                 | PullError::Range { .. },
             ) => "refused",
-            Err(PullError::Unavailable { .. } | PullError::Bad(_) | PullError::Failed) => "unavailable",
+            Err(
+                PullError::Unavailable { .. }
+                | PullError::Egress { .. }
+                | PullError::Bad(_)
+                | PullError::Failed,
+            ) => "unavailable",
         };
         self.answers.get_or_create(&Labels { result }).inc();
     }

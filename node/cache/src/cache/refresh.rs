@@ -4,6 +4,7 @@
 //! Concurrent callers share one request. The result is written to the metadata store in the background
 //! ([`record`]), so pulls do not wait for it.
 
+pub mod delegate;
 pub mod download;
 pub mod freshness;
 pub mod record;

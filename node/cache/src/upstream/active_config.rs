@@ -45,6 +45,7 @@ struct ClientKey {
 impl ActiveConfig {
     pub(super) fn new(settings: UpstreamSettings, files: Files, shared: Arc<Shared>) -> ActiveConfig {
         shared.meter.set_configured_hosts(settings.hosts.keys().cloned());
+        shared.egress.forget_logins();
         let prefixes = settings.prefixes.iter();
         // The configuration has been validated, so every prefix parses.
         let prefixes = prefixes.filter_map(|(prefix, host)| Some((prefix.parse().ok()?, host.clone())));
@@ -123,8 +124,8 @@ impl ActiveConfig {
         let endpoint = endpoint.ok_or_else(|| UpstreamError::bad(host, "its endpoint is not a URL"))?;
         let clients = self.clients(&settings);
         let budget = self.shared.limiter(host, &settings);
-        let transport =
-            Transport { host: host.clone(), endpoint, settings, clients, meter: self.shared.meter.clone() };
+        let (meter, egress) = (self.shared.meter.clone(), self.shared.egress.clone());
+        let transport = Transport { host: host.clone(), endpoint, settings, clients, meter, egress };
         Ok(Registry::new(
             transport,
             budget,
@@ -134,7 +135,7 @@ impl ActiveConfig {
         ))
     }
 
-    fn credentials(&self, host: &Host) -> HostCredentials {
+    pub(super) fn credentials(&self, host: &Host) -> HostCredentials {
         let path = &self.settings.for_host(host).auth_file;
         HostCredentials {
             file: path.as_ref().map_or_else(|| Ok(Arc::default()), |path| self.files.credentials(path)),

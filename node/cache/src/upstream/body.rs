@@ -14,8 +14,10 @@ use trow_api_oci::ByteStream;
 pub(super) enum BodyError {
     /// The body exceeds the size limit.
     TooLong,
-    /// The transfer was interrupted or timed out.
+    /// The transfer was interrupted.
     Interrupted,
+    /// The transfer timed out.
+    TimedOut,
 }
 
 /// Reads the whole body, provided that it has at most `max` bytes and ends within `limit`.
@@ -36,7 +38,7 @@ pub(super) async fn read_all(response: Response, max: usize, limit: Duration) ->
         }
         Ok(bytes.freeze())
     };
-    timeout(limit, all).await.unwrap_or(Err(BodyError::Interrupted))
+    timeout(limit, all).await.unwrap_or(Err(BodyError::TimedOut))
 }
 
 /// Streams the body, failing if no data arrives for `limit`. `permit` is dropped with the stream.
@@ -46,13 +48,12 @@ pub(super) fn stream(response: Response, limit: Duration, permit: impl Send + 's
         let (mut stream, permit) = state?;
         match timeout(limit, stream.next()).await {
             Ok(Some(Ok(piece))) => Some((Ok(piece), Some((stream, permit)))),
-            Ok(Some(Err(_))) => Some((Err(interrupted("upstream transfer interrupted")), None)),
+            Ok(Some(Err(_))) => Some((
+                Err(io::Error::new(io::ErrorKind::ConnectionAborted, "upstream transfer interrupted")),
+                None,
+            )),
             Ok(None) => None,
-            Err(_) => Some((Err(interrupted("upstream transfer stalled")), None)),
+            Err(_) => Some((Err(io::Error::new(io::ErrorKind::TimedOut, "upstream transfer stalled")), None)),
         }
     }))
-}
-
-fn interrupted(why: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::ConnectionAborted, why)
 }

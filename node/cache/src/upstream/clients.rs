@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use reqwest::{Client, ClientBuilder, Url, redirect};
@@ -26,8 +26,8 @@ pub(super) struct Clients {
     /// CA or server certificates trusted in addition to the system's.
     certificates: Vec<CertificateDer<'static>>,
     timeout: Duration,
-    /// The clients built so far, by proxy.
-    built: Mutex<HashMap<Option<Url>, Client>>,
+    /// The clients by proxy, and when each was built.
+    built: Mutex<HashMap<Option<Url>, (Client, Instant)>>,
 }
 
 impl Clients {
@@ -46,7 +46,7 @@ impl Clients {
         let is_replaced = url.host_str().is_some_and(|name| self.guard.replacement(name).is_some());
         let proxy = self.proxies.for_url(url).filter(|_| !is_replaced);
         let mut built = self.built.lock();
-        if let Some(client) = built.get(&proxy) {
+        if let Some((client, _)) = built.get(&proxy) {
             return Ok((client.clone(), proxy.is_some()));
         }
         let builder = match &proxy {
@@ -60,8 +60,14 @@ impl Clients {
             Some(_) => builder,
         };
         let client = builder.build()?;
-        built.insert(proxy.clone(), client.clone());
+        built.insert(proxy.clone(), (client.clone(), Instant::now()));
         Ok((client, proxy.is_some()))
+    }
+
+    /// Discards the connection pools that existed at `time`. If a gateway has silently dropped one connection, each
+    /// idle one would time out too. Running requests continue.
+    pub(super) fn discard_pools(&self, time: Instant) {
+        self.built.lock().retain(|_, (_, built_at)| *built_at > time);
     }
 
     fn builder(&self, proxy: Proxy) -> Result<ClientBuilder, ClientError> {

@@ -57,7 +57,7 @@ impl Transport {
                 Err(BodyError::TooLong) => {
                     Err(UpstreamError::bad(&self.host, format_args!("{path} exceeds {max} bytes")))
                 }
-                Err(BodyError::Interrupted) => {
+                Err(BodyError::Interrupted | BodyError::TimedOut) => {
                     Err(UpstreamError::unavailable(&self.host, "the download was interrupted", RETRY))
                 }
             },

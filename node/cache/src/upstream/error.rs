@@ -39,7 +39,11 @@ pub enum UnavailableCause {
     RateLimited,
     /// The token service rejected the credentials.
     CredentialsRejected,
-    /// Any other failure, such as a timeout or a server error.
+    /// This node got no response, because of a connection, DNS or TLS error, or a timeout.
+    Unreachable,
+    /// This node could not load its credentials.
+    NoCredentials,
+    /// Any other failure, such as a server error.
     Other,
 }
 
@@ -68,6 +72,16 @@ impl UpstreamError {
         retry: Duration,
     ) -> UpstreamError {
         UpstreamError::Unavailable { why: format!("upstream {host}: {why}"), retry, cause }
+    }
+
+    pub(super) fn unreachable(host: &Host, why: impl Display) -> UpstreamError {
+        UpstreamError::caused_by(UnavailableCause::Unreachable, host, why, RETRY)
+    }
+
+    /// Returns whether the failure may be specific to this node, so that another node may succeed.
+    pub(crate) fn is_egress(&self) -> bool {
+        use UnavailableCause::{NoCredentials, RateLimited, Unreachable};
+        matches!(self, UpstreamError::Unavailable { cause: RateLimited | Unreachable | NoCredentials, .. })
     }
 
     /// Returns the requested delay if this is a rate limit.

@@ -53,6 +53,10 @@ impl Files {
         self.credentials.get(path).cloned().unwrap_or_else(|| Err("was not read".to_owned()))
     }
 
+    pub(super) fn credential_errors(&self) -> Vec<String> {
+        self.credentials.values().filter_map(|parsed| parsed.clone().err()).collect()
+    }
+
     /// Returns the certificates in a file, or none if it is unusable. Only system CAs are then trusted, and
     /// connections to a registry that needs the file fail with an error.
     pub(super) fn certificates(&self, path: &Path) -> Vec<CertificateDer<'static>> {

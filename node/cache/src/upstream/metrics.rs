@@ -37,12 +37,15 @@ pub(super) enum RequestKind {
     ReleaseDate,
     /// A file of the TUF repository that publishes a trust root.
     TrustRoot,
+    /// A check that the registry is reachable, or accepts the credentials.
+    Probe,
 }
 
 impl RequestKind {
     fn as_str(self) -> &'static str {
         match self {
             RequestKind::Manifest => "manifest",
+            RequestKind::Probe => "probe",
             RequestKind::Blob => "blob",
             RequestKind::Token => "token",
             RequestKind::Tags => "tags",

@@ -2,9 +2,12 @@
 //!
 //! Once a request has a permit, it completes within twice the timeout, including tokens and redirects.
 
+mod outcome;
 mod status;
 
+use std::io;
 use std::sync::Arc;
+use std::time::Instant;
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -14,14 +17,13 @@ use http::header::ACCEPT_ENCODING;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use reqwest::{Response, Url};
 use tokio::time::timeout;
-use trow_api_admin::types::cache::HostFailureKind;
 use trow_api_spec::UpstreamName;
 
 use super::body::{self, BodyError};
 use super::challenge::{self, Challenge};
 use super::credential_helper::CredentialHelpers;
 use super::credentials::{Credential, CredentialSource, HostCredentials};
-use super::error::{RETRY, UpstreamError};
+use super::error::{RETRY, UnavailableCause, UpstreamError};
 use super::limit_headers::{is_reserve_reached, renewal};
 use super::metrics::{InFlight, RequestKind};
 use super::rate_limit::{Permit, RateLimited, RateLimiter, RequestClass};
@@ -153,9 +155,12 @@ impl Registry {
     ) -> Result<RegistryResponse, UpstreamError> {
         let permit = (permit, self.transport.meter.in_flight(&self.transport.host));
         let sending = Box::pin(self.send_authorized(request, class));
-        let sent = timeout(self.transport.settings.timeout * 2, sending).await;
-        let sent = sent.unwrap_or_else(|_| Err(self.unavailable("timed out", RETRY)));
-        self.record_outcome(request, &sent);
+        let sent_at = Instant::now();
+        let sent = timeout(self.transport.settings.timeout * 2, sending).await.unwrap_or_else(|_| {
+            self.transport.clients.discard_pools(Instant::now());
+            Err(UpstreamError::unreachable(&self.transport.host, "timed out"))
+        });
+        self.record_outcome(request, &sent, sent_at);
         Ok(RegistryResponse { response: sent?, permit })
     }
 
@@ -195,25 +200,6 @@ impl Registry {
 
     fn rate_limited(&self, RateLimited { why, retry, cause }: RateLimited) -> UpstreamError {
         UpstreamError::caused_by(cause, &self.transport.host, why, retry)
-    }
-
-    /// Records the outcome in the statistics. A missing or restricted repository is not a registry failure.
-    fn record_outcome(&self, request: &RegistryRequest<'_>, sent: &Result<Response, UpstreamError>) {
-        let (host, tally) = (&self.transport.host, &self.transport.meter.stats);
-        let failure = match sent {
-            // The GET that follows determines the outcome.
-            Ok(response) if request.method == Method::HEAD && needs_get(response) => return,
-            Ok(response) => self.status_error(response),
-            Err(error) => Some(error.clone()),
-        };
-        let has_login = || self.credentials.find(request.name).is_ok_and(|source| source.is_some());
-        let trouble = match failure {
-            Some(UpstreamError::Unavailable { why, .. }) => Some((HostFailureKind::Unavailable, why)),
-            Some(UpstreamError::Denied(why)) if has_login() => Some((HostFailureKind::Refused, why)),
-            Some(UpstreamError::Bad(why)) if sent.is_err() => Some((HostFailureKind::Unavailable, why)),
-            _ => None,
-        };
-        tally.record_request(host, trouble, sent.as_ref().ok().map(Response::headers));
     }
 
     /// Sends a request, and repeats it if the credentials are rejected and a helper has new ones.
@@ -324,16 +310,17 @@ impl Registry {
         name: &UpstreamName,
         rejected: Option<&Credential>,
     ) -> Result<Option<Credential>, UpstreamError> {
-        let source = self
-            .credentials
-            .find(name)
-            .map_err(|_| self.unavailable("failed to load the credentials; see the node's log", RETRY))?;
+        let failed = |why: &str| {
+            UpstreamError::caused_by(UnavailableCause::NoCredentials, &self.transport.host, why, RETRY)
+        };
+        let source = self.credentials.find(name);
+        let source = source.map_err(|_| failed("failed to load the credentials; see the node's log"))?;
         match source {
             None => Ok(None),
             Some(CredentialSource::File(login)) => Ok(Some(login)),
             Some(CredentialSource::Helper { helper, server }) => {
                 let login = self.helpers.get(&helper, &server, rejected).await;
-                login.map_err(|why| self.unavailable(why, RETRY))
+                login.map_err(|why| failed(&why))
             }
         }
     }
@@ -342,10 +329,15 @@ impl Registry {
     pub(super) async fn read(&self, answer: RegistryResponse, max: usize) -> Result<Bytes, UpstreamError> {
         let RegistryResponse { response, permit: _permit } = answer;
         let read = body::read_all(response, max, self.transport.settings.timeout).await;
+        if read == Err(BodyError::TimedOut) {
+            self.transport.clients.discard_pools(Instant::now());
+        }
         let (host, tally) = (&self.transport.host, &self.transport.meter.stats);
         read.inspect(|bytes| tally.record_fetched(host, bytes.len() as u64)).map_err(|error| match error {
             BodyError::TooLong => self.bad(format_args!("returned more than {} MiB", max >> 20)),
-            BodyError::Interrupted => self.unavailable("the response was interrupted or timed out", RETRY),
+            BodyError::Interrupted | BodyError::TimedOut => {
+                UpstreamError::unreachable(host, "the response was interrupted or timed out")
+            }
         })
     }
 
@@ -353,6 +345,12 @@ impl Registry {
     pub(super) fn stream(&self, answer: RegistryResponse) -> trow_api_oci::ByteStream {
         let (host, meter) = (self.transport.host.clone(), self.transport.meter.clone());
         let body = body::stream(answer.response, self.transport.settings.timeout, answer.permit);
+        let clients = self.transport.clients.clone();
+        let body = body.inspect_err(move |error| {
+            if error.kind() == io::ErrorKind::TimedOut {
+                clients.discard_pools(Instant::now());
+            }
+        });
         Box::pin(body.inspect_ok(move |piece| meter.stats.record_fetched(&host, piece.len() as u64)))
     }
 

@@ -8,16 +8,13 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::Method;
 use tokio_util::sync::CancellationToken;
 use trow_api_spec::{Host, UpstreamName};
 use trow_raft_types::{Digest, Reference, RepoName};
 
-use super::metrics::RequestKind;
-use super::registry::RegistryRequest;
 use super::{
-    BlobStream, HostSettings, Manifest, ManifestInfo, Purpose, Registries, UpstreamError, UpstreamSettings,
-    ViaName,
+    BlobStream, EgressProblem, EgressProblemKind, HostSettings, Manifest, ManifestInfo, Purpose, Registries,
+    UpstreamError, UpstreamSettings, ViaName,
 };
 
 /// The concurrency limit for relaying, of which blobs may use three quarters: 1,024.
@@ -72,6 +69,12 @@ impl Remote {
             Err(UpstreamError::Unavailable { retry, .. }) => Some(retry),
             _ => None,
         }
+    }
+
+    /// Returns the last failure to connect to the remote, unless it has responded since.
+    pub fn connection_problem(&self) -> Option<EgressProblem> {
+        let mut problems = self.registries.egress().problems().into_iter();
+        problems.find(|problem| problem.kind == EgressProblemKind::Unreachable)
     }
 
     /// Resolves a manifest, without fetching it if the remote supports HEAD.
@@ -160,10 +163,7 @@ impl Remote {
 
     /// Checks that the remote accepts the credentials at all, as `docker login` does. `repo` selects them.
     pub async fn check_login(&self, repo: &RepoName) -> Result<(), UpstreamError> {
-        let (name, kind) = (&self.name_of(repo)?, RequestKind::Tags);
-        let (path, query, headers) = Default::default();
-        let request = RegistryRequest { method: Method::GET, kind, name, path, query, headers };
-        match self.found(self.registries.registry(name)?.get(request).await, "") {
+        match self.found(self.registries.check_login(&self.name_of(repo)?).await, "") {
             Err(UpstreamError::Denied(_)) => Err(UpstreamError::Denied(format!(
                 "remote {0}: the login was rejected: check the credentials in remote.{0}.auth_file",
                 self.name

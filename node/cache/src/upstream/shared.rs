@@ -11,6 +11,7 @@ use trow_tls::proxies::Proxies;
 use super::credential_helper::CredentialHelpers;
 use super::credential_history::CredentialHistory;
 use super::dns::Lookup;
+use super::egress::Egress;
 use super::metrics::UpstreamMetrics;
 use super::rate_limit::RateLimiter;
 use super::settings::HostSettings;
@@ -25,6 +26,7 @@ pub(super) struct Shared {
     /// Empty until the node knows its cluster.
     pub(super) via: Arc<ArcSwapOption<ViaName>>,
     pub(super) meter: Arc<UpstreamMetrics>,
+    pub(super) egress: Arc<Egress>,
     pub(super) helpers: ArcSwap<CredentialHelpers>,
     pub(super) prefixes: Prefixes,
     pub(super) credential_history: CredentialHistory,
@@ -45,6 +47,7 @@ impl Shared {
             proxies,
             via: Arc::default(),
             meter: Arc::default(),
+            egress: Arc::default(),
             helpers: ArcSwap::default(),
             prefixes: Prefixes::default(),
             credential_history: CredentialHistory::default(),

@@ -1,6 +1,7 @@
 //! The client of upstreams against fake registries.
 
 mod answers;
+mod connection_pool;
 mod credential_helpers;
 mod fake;
 mod head_refused;

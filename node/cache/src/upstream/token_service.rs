@@ -113,11 +113,7 @@ pub(super) async fn get(
         });
     }
     let bytes = body::read_all(response, RESPONSE_MAX, limit).await.map_err(|_| {
-        UpstreamError::unavailable(
-            host,
-            format_args!("failed to read the response of token service {at}"),
-            RETRY,
-        )
+        UpstreamError::unreachable(host, format_args!("failed to read the response of token service {at}"))
     })?;
     let no_token = || UpstreamError::bad(host, format_args!("token service {at} returned no token"));
     let answer: TokenReply = serde_json::from_slice(&bytes).map_err(|_| no_token())?;

@@ -5,6 +5,7 @@
 //! `insecure` is set. Messages never contain a URL's query, because storage services put signatures there.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
@@ -15,6 +16,7 @@ use trow_tls::handshake_error;
 
 use super::clients::Clients;
 use super::dns::{ForbiddenAddress, ProxyCheckError};
+use super::egress::{Egress, Obstacle};
 use super::error::{RETRY, UpstreamError};
 use super::metrics::{RequestKind, UpstreamMetrics};
 use super::settings::HostSettings;
@@ -30,6 +32,7 @@ pub(super) struct Transport {
     pub(super) settings: HostSettings,
     pub(super) clients: Arc<Clients>,
     pub(super) meter: Arc<UpstreamMetrics>,
+    pub(super) egress: Arc<Egress>,
 }
 
 /// An outgoing HTTP request.
@@ -66,14 +69,14 @@ impl Transport {
         request: Request,
     ) -> Result<Response, UpstreamError> {
         let method = request.method.clone();
-        let sent = self.follow_redirects(request).await;
+        let sent = self.follow_redirects(kind, request).await;
         self.count(kind, &method, &sent);
         sent
     }
 
     /// Sends a request. A redirect is returned and not followed.
     pub(super) async fn send(&self, kind: RequestKind, request: &Request) -> Result<Response, UpstreamError> {
-        let sent = self.send_once(request).await;
+        let sent = self.send_once(kind, request).await;
         self.count(kind, &request.method, &sent);
         sent
     }
@@ -82,9 +85,13 @@ impl Transport {
         self.meter.count(&self.host, kind, method, sent.as_ref().ok().map(Response::status));
     }
 
-    async fn follow_redirects(&self, mut request: Request) -> Result<Response, UpstreamError> {
+    async fn follow_redirects(
+        &self,
+        kind: RequestKind,
+        mut request: Request,
+    ) -> Result<Response, UpstreamError> {
         for _ in 0..=REDIRECTS_MAX {
-            let response = self.send_once(&request).await?;
+            let response = self.send_once(kind, &request).await?;
             let is_redirect = matches!(response.status().as_u16(), 301 | 302 | 303 | 307 | 308);
             let Some(location) = response.headers().get(LOCATION).filter(|_| is_redirect) else {
                 return Ok(response);
@@ -109,11 +116,15 @@ impl Transport {
         }
     }
 
-    async fn send_once(&self, request: &Request) -> Result<Response, UpstreamError> {
+    async fn send_once(&self, kind: RequestKind, request: &Request) -> Result<Response, UpstreamError> {
         let (url, limit) = (&request.url, self.settings.timeout);
         let at = host_port(url);
         let forbidden = |why: ForbiddenAddress| self.bad(format_args!("{at} {why}"));
-        let unreachable = |why: &str| self.unavailable(format_args!("{at} {why}"));
+        let started = Instant::now();
+        let unreachable = |why: &str| {
+            self.record_unreachable(kind, url, format!("{at} {why}"), started);
+            UpstreamError::unreachable(&self.host, format_args!("{at} {why}"))
+        };
         self.clients.guard.check_url(url).map_err(forbidden)?;
         let (client, is_proxied) = self.clients.for_url(url).map_err(|error| {
             tracing::warn!(host = %self.host, cause = %error, "failed to create HTTP client for upstream");
@@ -122,9 +133,13 @@ impl Transport {
         if is_proxied {
             self.clients.guard.check_for_proxy(url).await.map_err(|why| match why {
                 ProxyCheckError::Forbidden(why) => forbidden(why),
-                ProxyCheckError::Unresolved => self.bad(format_args!(
-                    "{at} can only be resolved by the proxy, which requires allow_unresolved = true"
-                )),
+                ProxyCheckError::Unresolved => {
+                    let why = format!(
+                        "{at} can only be resolved by the proxy, which requires allow_unresolved = true"
+                    );
+                    self.record_unreachable(kind, url, why.clone(), started);
+                    self.bad(why)
+                }
             })?;
         }
         let mut sent =
@@ -140,22 +155,45 @@ impl Transport {
         if let Some(form) = &request.form {
             sent = sent.header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form.clone());
         }
+        let sent_at = Instant::now();
         match timeout(limit, sent.send()).await {
             Ok(Ok(response))
                 if is_proxied && response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED =>
             {
                 Err(unreachable(PROXY_LOGIN))
             }
-            Ok(Ok(response)) => Ok(response),
+            Ok(Ok(response)) => {
+                self.egress.record_response(&self.host, url);
+                Ok(response)
+            }
             Ok(Err(error)) => {
                 if let Some(why) = forbidden_address(&error) {
                     return Err(forbidden(why));
+                }
+                if error.is_timeout() {
+                    self.clients.discard_pools(sent_at);
                 }
                 let error = error.without_url();
                 tracing::debug!(host = at, cause = %all_causes(&error), "upstream unreachable");
                 Err(unreachable(&summary(&error, is_proxied)))
             }
-            Err(_) => Err(unreachable("timed out")),
+            Err(_) => {
+                self.clients.discard_pools(sent_at);
+                Err(unreachable("timed out"))
+            }
+        }
+    }
+
+    fn record_unreachable(&self, kind: RequestKind, url: &Url, why: String, sent_at: Instant) {
+        let is_relevant = match kind {
+            // Pulls do not depend on these.
+            RequestKind::ReleaseDate | RequestKind::TrustRoot => false,
+            // A storage host may be gone for good, so probes must not prolong its failure.
+            RequestKind::Probe => url.origin() == self.endpoint.origin(),
+            _ => true,
+        };
+        if is_relevant {
+            self.egress.record_failure(&self.host, Obstacle::Unreachable(url.clone()), why, sent_at);
         }
     }
 

@@ -57,6 +57,8 @@ pub struct PeerHealth {
     pub not_ready: Option<String>,
     /// Problems that need an operator's attention.
     pub problems: Vec<NodeProblem>,
+    /// Conditions that need attention, but do not affect the cluster's health.
+    pub warnings: Vec<NodeProblem>,
 }
 
 /// The differences between a node's store and the replicas that the metadata assigns to it.

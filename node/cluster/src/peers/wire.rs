@@ -121,14 +121,16 @@ fn decode_disk(pb::Disk { total, free, blobs, cached, inodes, speed }: pb::Disk)
     PeerDisk { total, free, blobs, cached, inodes, speed }
 }
 
-fn encode_health(PeerHealth { not_ready, problems }: PeerHealth) -> pb::Health {
+fn encode_health(PeerHealth { not_ready, problems, warnings }: PeerHealth) -> pb::Health {
     let problem = |NodeProblem { kind, text, remedy }| pb::Problem { kind, text, remedy };
-    pb::Health { not_ready, problems: problems.into_iter().map(problem).collect() }
+    let [problems, warnings] = [problems, warnings].map(|all| all.into_iter().map(problem).collect());
+    pb::Health { not_ready, problems, warnings }
 }
 
-fn decode_health(pb::Health { not_ready, problems }: pb::Health) -> PeerHealth {
+fn decode_health(pb::Health { not_ready, problems, warnings }: pb::Health) -> PeerHealth {
     let problem = |pb::Problem { kind, text, remedy }| NodeProblem { kind, text, remedy };
-    PeerHealth { not_ready, problems: problems.into_iter().map(problem).collect() }
+    let [problems, warnings] = [problems, warnings].map(|all| all.into_iter().map(problem).collect());
+    PeerHealth { not_ready, problems, warnings }
 }
 
 pub(super) fn encode_status(status: PeerStatus, removed: bool) -> pb::StatusReply {

@@ -24,21 +24,22 @@ pub(super) async fn open(config: &Config, disk: &OnDisk) -> anyhow::Result<Arc<A
     blocking(move || Audit::open(&dir, &name, settings)).await.context(failed)
 }
 
-/// Starts the audit log writer and event delivery, and returns the handler for audit queries.
+/// Starts the audit log writer and event delivery, and returns the handler for audit queries and the dispatcher.
 pub(super) fn start(
     config: &Config,
     cluster: &Cluster,
     health: &Health,
     closing: &CancellationToken,
     tasks: &mut JoinSet<()>,
-) -> AuditQueries {
+) -> (AuditQueries, Arc<EventDispatcher>) {
     let Cluster { peers, metadata, audit, .. } = cluster;
     let trails = AuditClient::new(audit.clone(), peers.clone(), metadata.clone());
-    let events = EventDispatcher::new(&config.events, metadata.clone(), audit.clone(), trails.clone());
+    let events =
+        Arc::new(EventDispatcher::new(&config.events, metadata.clone(), audit.clone(), trails.clone()));
     let mut registry = health.registry();
     audit.register(&mut registry);
     events.register(&mut registry);
     tasks.spawn(audit.clone().write());
-    tasks.spawn(events.run());
-    AuditQueries { logs: trails, closing: closing.clone(), records_pulls: config.audit.pulls }
+    tasks.spawn(events.clone().run());
+    (AuditQueries { logs: trails, closing: closing.clone(), records_pulls: config.audit.pulls }, events)
 }

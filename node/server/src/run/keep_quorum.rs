@@ -119,7 +119,11 @@ mod tests {
         let status = |state: &&str| {
             let problem =
                 NodeProblem { kind: (*state).to_owned(), text: String::new(), remedy: String::new() };
-            let health = Some(PeerHealth { not_ready: Some((*state).to_owned()), problems: vec![problem] });
+            let health = Some(PeerHealth {
+                not_ready: Some((*state).to_owned()),
+                problems: vec![problem],
+                ..PeerHealth::default()
+            });
             let applied = u64::from(*state != "behind");
             (*state != "down").then(|| PeerStatus {
                 applied,

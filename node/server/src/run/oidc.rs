@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use tokio::task::JoinSet;
 use trow_api_oci::Auth;
-use trow_api_policy::access::oidc::TokenVerifier;
 use trow_auth::oidc::{KubernetesGet, OidcVerifier};
 use trow_auth::sso::{self, Sso};
 use trow_kubernetes::Kubernetes;
@@ -20,11 +19,11 @@ pub(super) fn start(
     kubernetes: Option<&Kubernetes>,
     health: &Health,
     tasks: &mut JoinSet<()>,
-) -> Arc<dyn TokenVerifier> {
+) -> OidcVerifier {
     let issuers = OidcVerifier::new(disk.data.path(), kubernetes.cloned().map(kubernetes_client));
     health.registry().register_collector(Box::new(issuers.clone()));
     tasks.spawn(issuers.clone().run(cluster.rules.clone(), cluster.metadata.applied()));
-    Arc::new(issuers)
+    issuers
 }
 
 /// Starts the rechecks of single sign-on users, and returns the component that logs them in.

@@ -166,6 +166,7 @@ pub(super) fn status(
                 health: Some(PeerHealth {
                     not_ready: readiness.reason(),
                     problems: problems.with_log(&metadata),
+                    warnings: problems.warnings(),
                 }),
             }
         };

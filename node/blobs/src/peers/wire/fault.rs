@@ -52,6 +52,9 @@ pub enum Fault {
         why: String,
         /// The delay before a retry, in milliseconds.
         retry: u64,
+        /// Whether the failure may be specific to the responding node. Earlier versions omit this.
+        #[serde(default)]
+        is_egress: bool,
     },
     /// A temporary failure. A retry may succeed.
     #[error("{why}")]

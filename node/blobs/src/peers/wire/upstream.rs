@@ -168,6 +168,9 @@ pub struct ListResponse {
     pub filtered: bool,
     /// The reason why the list may be stale or incomplete, if any.
     pub stale: Option<String>,
+    /// Whether that reason may be specific to the responding node. Earlier versions omit this.
+    #[serde(default)]
+    pub is_egress: bool,
 }
 
 impl ListResponse {
@@ -183,6 +186,7 @@ impl ListResponse {
 }
 
 /// `POST /cache/lists`: asks whether a manifest of the repository that the node served recently lists the blob.
+/// `POST /cache/size` asks the node to query the upstream instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedSizeRequest {
     /// The repository's local name.
@@ -199,6 +203,20 @@ pub struct ListedSizeRequest {
 pub struct ListedSizeResponse {
     /// The size that the manifest lists, in bytes.
     pub size: Option<u64>,
+}
+
+/// `POST /cache/reached`: asks when the node last had a response from these registries.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReachedRequest {
+    /// The hosts of the registries.
+    pub hosts: Vec<String>,
+}
+
+/// The response to a [`ReachedRequest`], in the order of its hosts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReachedResponse {
+    /// The milliseconds since the last response. `None` if there was none, or if the node's requests fail too.
+    pub ago_ms: Vec<Option<u64>>,
 }
 
 /// `POST /cache/has`: asks which of these blobs are on the node's disk, including cached ones.
@@ -253,7 +271,8 @@ mod tests {
     fn a_list_travels_whole_or_not_at_all() {
         let json = Bytes::from_static(b"{\"tags\":[\n]}");
         let stale = Some("upstream x: 503".to_owned());
-        let told = ListResponse { size: 12, next: Some("b".to_owned()), filtered: true, stale };
+        let told =
+            ListResponse { size: 12, next: Some("b".to_owned()), filtered: true, stale, is_egress: true };
         let body = Bytes::from(told.write(&json));
         assert_eq!(ListResponse::read(&body), Some((told, json)));
         assert_eq!(ListResponse::read(&body.slice(..body.len() - 1)), None, "a byte is missing");

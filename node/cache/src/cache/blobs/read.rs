@@ -10,7 +10,6 @@ use bytes::Bytes;
 use tokio::time::timeout;
 use trow_api_oci::ByteStream;
 use trow_api_oci::upstreams::PullError;
-use trow_blobs::peers::wire::Fault;
 use trow_blobs::peers::{CachedBlobRequest, FetchedBlob, PeerBlobs, PeerError};
 use trow_blobs::read::resuming::{Interruption, ResumingReader, Source, Sources};
 use trow_blobs::read_cache::FillSources;
@@ -19,7 +18,7 @@ use trow_raft_types::{NodeId, RepoName};
 
 use super::fetcher::{BlobFetcher, OpenedBlob};
 use super::stats::ReadSource;
-use crate::cache::errors;
+use crate::cache::failover::Failover;
 use crate::cache::fetcher_ring::FetcherRing;
 use crate::cache::local_blobs::BlobRequest;
 
@@ -35,11 +34,11 @@ const RESUMES_MAX: u32 = 20;
 pub struct Fetchers {
     /// Used when this node is the fetcher.
     fetcher: BlobFetcher,
-    ring: FetcherRing,
     peers: PeerBlobs,
     request: BlobRequest,
-    /// The nodes that failed and are not retried.
-    failed: Vec<NodeId>,
+    /// The blob's first fetcher, unless that is this node.
+    seed: Option<NodeId>,
+    failover: Failover,
     resumes: u32,
     /// The repository that the bytes were fetched from, if all sources so far agree.
     origin: Option<RepoName>,
@@ -48,13 +47,15 @@ pub struct Fetchers {
 
 impl Fetchers {
     /// Creates the sources for `request`.
-    pub fn new(fetcher: BlobFetcher, ring: FetcherRing, peers: PeerBlobs, request: BlobRequest) -> Fetchers {
+    pub fn new(fetcher: BlobFetcher, ring: &FetcherRing, peers: PeerBlobs, request: BlobRequest) -> Fetchers {
+        let failover =
+            Failover::new(ring, &fetcher.upstream.registries, &request.name, request.digest.to_string());
         Fetchers {
             fetcher,
-            ring,
             peers,
             request,
-            failed: Vec::new(),
+            seed: failover.next().ok().flatten(),
+            failover,
             resumes: 0,
             origin: None,
             has_opened: false,
@@ -144,7 +145,14 @@ impl Fetchers {
         }
         let BlobRequest { name, digest, size, range } = &request;
         let size = *size;
-        while let Some(node) = self.ring.other_fetcher(&digest.to_string(), &self.failed) {
+        loop {
+            let Some(node) = self.failover.next()? else {
+                match self.fetcher.open(&request).await {
+                    Ok(opened) => return Ok(opened),
+                    Err(error) => self.failover.failed_here(error)?,
+                }
+                continue;
+            };
             match self.fetch(node, true, range.clone()).await {
                 Ok(fetched) if fetched.size == size => return Ok(self.opened_on(node, fetched)),
                 Ok(fetched) => {
@@ -152,16 +160,9 @@ impl Fetchers {
                     let why = format!("{name} lists blob {digest} with {size} bytes, but it has {has}");
                     return Err(PullError::Bad(why));
                 }
-                Err(error @ PeerError::Fault(Fault::Upstream { .. })) => {
-                    return Err(errors::from_peer(error));
-                }
-                Err(error) => {
-                    tracing::debug!(%node, %digest, %error, "blob fetcher failed, trying the next node");
-                    self.failed.push(node);
-                }
+                Err(error) => self.failover.failed_on(node, error)?,
             }
         }
-        self.fetcher.open(&request).await
     }
 }
 
@@ -178,7 +179,7 @@ impl Sources for Fetchers {
         tracing::debug!(%node, digest = %self.request.digest, at, why, "resuming pull from another source");
         // Retry a node that sent some data. If it is still running, it can report why the transfer stopped.
         if !gave_bytes && node != self.fetcher.me {
-            self.failed.push(node);
+            self.failover.skip(node);
         }
         self.resumes += 1;
         if self.resumes > RESUMES_MAX {
@@ -194,7 +195,7 @@ impl Sources for Fetchers {
 
 impl FillSources for Fetchers {
     fn seeds(&self) -> Vec<NodeId> {
-        self.ring.other_fetcher(&self.request.digest.to_string(), &[]).into_iter().collect()
+        self.seed.into_iter().collect()
     }
 
     async fn open_peer(&mut self, node: NodeId, range: Range<u64>) -> Option<Source> {

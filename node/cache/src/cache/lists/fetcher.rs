@@ -23,8 +23,9 @@ use crate::cache::refresh::RETRY;
 use crate::cache::refresh::freshness::RepoRules;
 use crate::upstream::{ListPage, Registries, UnavailableCause, UpstreamError, last_entry};
 
-/// How long to wait for the upstream before the cache is listed instead.
-const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to wait for the upstream before the cache is listed instead. It is slightly longer than the default
+/// `upstream.timeout`, so that the client records an unreachable upstream first.
+const UPSTREAM_TIMEOUT: Duration = Duration::from_millis(10_500);
 /// The maximum number of entries in a list.
 const PAGE_MAX: usize = 10_000;
 /// The size limit for the descriptors in a list, in bytes. Clients accept an index of up to 4 MiB.
@@ -37,9 +38,23 @@ pub struct ListFetcher {
     pub manifests: Arc<Manifests>,
 }
 
+/// A fetcher's list.
+#[derive(Clone)]
+pub struct Listed {
+    pub list: UpstreamList,
+    /// Whether it is the cached list, for a reason that may be specific to this node.
+    pub is_egress: bool,
+}
+
+impl From<UpstreamList> for Listed {
+    fn from(list: UpstreamList) -> Listed {
+        Listed { list, is_egress: false }
+    }
+}
+
 impl ListFetcher {
     /// Returns the upstream's list, or the cached one if the upstream request fails.
-    pub async fn list(&self, name: &UpstreamName, list: &List) -> Result<UpstreamList, PullError> {
+    pub async fn list(&self, name: &UpstreamName, list: &List) -> Result<Listed, PullError> {
         match list {
             List::Tags { n, last } => self.tags(name, *n, last.as_deref()).await,
             List::Referrers { subject, artifact_type } => {
@@ -47,7 +62,7 @@ impl ListFetcher {
             }
             List::ReferrersFrom { subject, artifact_type, last } => {
                 let asked = self.registries.referrers(name, subject, artifact_type.as_deref(), Some(last));
-                self.query_upstream(name, asked).await?.map_err(|none| none.error)
+                self.query_upstream(name, asked).await?.map(Listed::from).map_err(|none| none.error)
             }
         }
     }
@@ -57,9 +72,9 @@ impl ListFetcher {
         name: &UpstreamName,
         n: Option<usize>,
         last: Option<&str>,
-    ) -> Result<UpstreamList, PullError> {
+    ) -> Result<Listed, PullError> {
         let none = match self.query_upstream(name, self.registries.tags(name, n, last)).await? {
-            Ok(relayed) => return Ok(relayed),
+            Ok(relayed) => return Ok(relayed.into()),
             Err(none) => none,
         };
         let (limit, last) = (n.unwrap_or(PAGE_MAX).min(PAGE_MAX), last.and_then(last_entry));
@@ -72,7 +87,7 @@ impl ListFetcher {
         tags.truncate(limit);
         let next = tags.last().filter(|_| more).map(|tag| tag.as_str().to_owned());
         let json = json!({ "name": name.repo(), "tags": tags }).to_string().into();
-        Ok(UpstreamList { json, next, filtered: false, stale: Some(none.stale) })
+        Ok(none.cached(UpstreamList { json, next, filtered: false, stale: None }))
     }
 
     async fn referrers(
@@ -80,14 +95,14 @@ impl ListFetcher {
         name: &UpstreamName,
         subject: &Digest,
         artifact_type: Option<&str>,
-    ) -> Result<UpstreamList, PullError> {
+    ) -> Result<Listed, PullError> {
         let asked =
             self.query_upstream(name, self.registries.referrers(name, subject, artifact_type, None)).await?;
         let none = match asked {
-            Ok(relayed) => return Ok(relayed),
+            Ok(relayed) => return Ok(relayed.into()),
             Err(ListFailure { error: PullError::NotFound, .. }) => {
                 match referrers_tag::referrers(&self.manifests, name, subject).await {
-                    Ok(relayed) => return Ok(relayed),
+                    Ok(relayed) => return Ok(relayed.into()),
                     Err(error) => ListFailure::new(name, error),
                 }
             }
@@ -99,7 +114,7 @@ impl ListFetcher {
             return Err(none.error);
         }
         let filtered = artifact_type.is_some();
-        Ok(UpstreamList { json: index(cached), next: None, filtered, stale: Some(none.stale) })
+        Ok(none.cached(UpstreamList { json: index(cached), next: None, filtered, stale: None }))
     }
 
     /// Runs an upstream request with a timeout, if the configuration allows it.
@@ -114,7 +129,7 @@ impl ListFetcher {
         let answer = timeout(UPSTREAM_TIMEOUT, asked).await.unwrap_or_else(|_| {
             let why =
                 format!("upstream {}: listing timed out after {} s", name.host(), UPSTREAM_TIMEOUT.as_secs());
-            Err(UpstreamError::Unavailable { why, retry: RETRY, cause: UnavailableCause::Other })
+            Err(UpstreamError::Unavailable { why, retry: RETRY, cause: UnavailableCause::Unreachable })
         });
         Ok(match answer {
             Ok(ListPage { json, next, filtered }) => Ok(UpstreamList { json, next, filtered, stale: None }),
@@ -137,7 +152,10 @@ impl ListFailure {
         let stale = match &error {
             PullError::Offline => format!("upstream {host}: requests are disabled, upstream.offline = true"),
             PullError::NotFound => format!("upstream {host}: it is not there any more"),
-            PullError::Unavailable { why, .. } | PullError::Bad(why) | PullError::Denied(why) => why.clone(),
+            PullError::Unavailable { why, .. }
+            | PullError::Egress { why, .. }
+            | PullError::Bad(why)
+            | PullError::Denied(why) => why.clone(),
             PullError::LoginNeeded
             | PullError::InCooldown { .. }
             | PullError::Range { .. }
@@ -146,6 +164,12 @@ impl ListFailure {
             }
         };
         ListFailure { error, stale }
+    }
+
+    /// Marks the cached list that is served instead.
+    fn cached(self, list: UpstreamList) -> Listed {
+        let is_egress = matches!(self.error, PullError::Egress { .. });
+        Listed { list: UpstreamList { stale: Some(self.stale), ..list }, is_egress }
     }
 }
 

@@ -4,6 +4,7 @@
 mod answers;
 mod cooldown;
 mod deletes;
+mod egress;
 mod fake;
 mod freshness;
 mod lists;

@@ -87,6 +87,8 @@ pub struct LastResponse {
 pub enum FailureKind {
     /// The upstream is unavailable.
     Unavailable,
+    /// This node cannot use the upstream, but another node may.
+    Egress,
     /// The upstream denies access.
     Denied,
     /// The upstream's response was invalid.
@@ -98,6 +100,7 @@ impl FailureKind {
     pub fn error(self, why: String, retry: Duration) -> PullError {
         match self {
             FailureKind::Unavailable => PullError::Unavailable { why, retry },
+            FailureKind::Egress => PullError::Egress { why, retry },
             FailureKind::Denied => PullError::Denied(why),
             FailureKind::Bad => PullError::Bad(why),
         }

@@ -85,7 +85,8 @@ impl ResponseCache {
         let (kind, why, pause) = match error {
             UpstreamError::NotFound => return PullError::NotFound,
             UpstreamError::Unavailable { why, retry, .. } => {
-                (FailureKind::Unavailable, why.clone(), (*retry).clamp(BACKOFF.0, BACKOFF.1))
+                let kind = if error.is_egress() { FailureKind::Egress } else { FailureKind::Unavailable };
+                (kind, why.clone(), (*retry).clamp(BACKOFF.0, BACKOFF.1))
             }
             UpstreamError::Denied(why) => (FailureKind::Denied, why.clone(), NEGATIVE_TTL),
             UpstreamError::Bad(why) => (FailureKind::Bad, why.clone(), NEGATIVE_TTL),

@@ -14,6 +14,7 @@ use trow_api_spec::UpstreamName;
 use trow_api_spec::manifest::kind;
 use trow_raft_types::{Digest, Reference, RepoName, clock};
 
+use super::delegate::Delegate;
 use super::download::{ManifestDownloads, check_supported};
 use super::freshness::{LastResponse, ReferenceStatus, RepoRules, Resolution, TagAction, decide};
 use super::record::{NewRecord, Recorder};
@@ -44,6 +45,7 @@ pub struct TagRefresh {
     downloads: Arc<ManifestDownloads>,
     meter: ManifestMetrics,
     cooldowns: Cooldowns,
+    delegate: Delegate,
     in_flight: SingleFlight<(RepoName, Reference), Result<(), PullError>>,
 }
 
@@ -77,9 +79,10 @@ impl PriorState {
 }
 
 impl TagRefresh {
-    /// Creates a refresher that resolves tags through `registries` and fetches manifests through `downloads`.
+    /// Creates a refresher that resolves tags through the registries of `delegate`, and fetches manifests through
+    /// `downloads`.
     pub fn new(
-        registries: Registries,
+        delegate: Delegate,
         local: Arc<LocalManifests>,
         answers: Arc<ResponseCache>,
         recorder: Arc<Recorder>,
@@ -89,7 +92,8 @@ impl TagRefresh {
     ) -> TagRefresh {
         let under_way = SingleFlight::default();
         TagRefresh {
-            registries,
+            registries: delegate.registries.clone(),
+            delegate,
             local,
             responses: answers,
             recorder,
@@ -163,6 +167,9 @@ impl TagRefresh {
         answered.map_err(|error| {
             if matches!(reference, Reference::Tag(_)) {
                 self.meter.count_refresh(RefreshResult::Failed);
+            }
+            if error.is_egress() {
+                self.delegate.refresh(name, reference);
             }
             self.responses.record_failure(name, reference, &error)
         })
@@ -309,6 +316,9 @@ fn inconsistent_upstream(name: &UpstreamName, error: PullError) -> UpstreamError
     match error {
         PullError::Unavailable { why, retry } => {
             UpstreamError::Unavailable { why, retry, cause: UnavailableCause::Other }
+        }
+        PullError::Egress { why, retry } => {
+            UpstreamError::Unavailable { why, retry, cause: UnavailableCause::Unreachable }
         }
         PullError::Bad(why) => UpstreamError::Bad(why),
         PullError::Denied(why) => UpstreamError::Denied(why),

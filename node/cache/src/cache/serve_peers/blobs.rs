@@ -10,13 +10,14 @@ use axum::{Json, Router};
 use http::{HeaderMap, StatusCode, header};
 use trow_api_spec::UpstreamName;
 use trow_blobs::peers::handler::{FaultResponse, JsonReply, repo_from_headers};
-use trow_blobs::peers::wire::{self, Fault, ReplicateCachedRequest, WarmBlobRequest};
+use trow_blobs::peers::wire::{self, Fault, ListedSizeRequest, ReplicateCachedRequest, WarmBlobRequest};
 use trow_blobs::peers::{range, streaming_body};
 use trow_raft_types::Digest;
 
 use crate::cache::blobs::UpstreamBlobs;
 use crate::cache::credential_sync::check_peer_access;
 use crate::cache::errors;
+use crate::cache::failover::check_can_fetch;
 use crate::cache::local_blobs::BlobRequest;
 
 const OCTETS: &str = "application/octet-stream";
@@ -27,6 +28,7 @@ pub fn routes(blobs: Arc<UpstreamBlobs>) -> Router {
         .route("/cache/blob/{digest}", get(blob))
         .route("/cache/blob/{digest}/keep", post(keep))
         .route("/cache/blob/{digest}/warm", post(warm))
+        .route("/cache/size", post(upstream_size))
         .with_state(blobs)
 }
 
@@ -74,13 +76,28 @@ async fn blob(
             }
             None => return Err(Fault::Unknown.into()),
         },
-        false => fetcher.open(&request).await.map_err(errors::to_peer)?,
+        false => match check_can_fetch(&fetcher.upstream.registries, &request.name) {
+            Ok(()) => fetcher.open(&request).await.map_err(errors::to_peer)?,
+            Err(declined) => fetcher.open_local(&request).await.map_err(errors::to_peer)?.ok_or(declined)?,
+        },
     };
     if let Some(origin) = opened.origin {
         reply = reply.header(wire::ORIGIN, origin.as_str());
     }
     let reply = reply.header(wire::SIZE, size).header(header::CONTENT_LENGTH, length);
     reply.body(streaming_body(opened.source.body)).map_err(failed)
+}
+
+/// Queries the upstream for a blob's size, for a node that could not.
+async fn upstream_size(
+    State(blobs): State<Arc<UpstreamBlobs>>,
+    Json(ListedSizeRequest { repo, blob, for_user }): Json<ListedSizeRequest>,
+) -> JsonReply<u64> {
+    let registries = &blobs.fetcher.upstream.registries;
+    let name = UpstreamName::from_stored(&repo).ok_or(Fault::Unknown)?;
+    check_peer_access(registries, &name, for_user)?;
+    check_can_fetch(registries, &name)?;
+    Ok(Json(blobs.upstream_size(&name, &blob).await.map_err(errors::to_peer)?))
 }
 
 /// Fetches the blob from another node and caches it, unless this node already has it.

@@ -11,7 +11,7 @@ use trow_api_spec::UpstreamName;
 use trow_blobs::peers::handler::{FaultResponse, JsonReply};
 use trow_blobs::peers::wire::{
     CONFIRM_MAX, Fault, HasRequest, HasResponse, KnownCredentials, ListRequest, ListedSizeRequest,
-    ListedSizeResponse, ManifestRequest,
+    ListedSizeResponse, ManifestRequest, ReachedRequest, ReachedResponse,
 };
 use trow_raft_types::RepoName;
 
@@ -48,6 +48,7 @@ pub fn routes(answers: HandlerState) -> Router {
         .route("/cache/lists", post(listed_size))
         .route("/cache/has", post(has))
         .route("/cache/logins", get(logins))
+        .route("/cache/reached", post(reached))
         .with_state(answers)
 }
 
@@ -81,6 +82,17 @@ async fn listed_size(
 
 async fn logins(State(answers): State<HandlerState>) -> Json<KnownCredentials> {
     Json(answers.registries.credential_history().known())
+}
+
+async fn reached(
+    State(answers): State<HandlerState>,
+    Json(request): Json<ReachedRequest>,
+) -> Json<ReachedResponse> {
+    let ago_ms = |host: &String| {
+        let ago = answers.registries.egress().since_reached(&host.parse().ok()?)?;
+        u64::try_from(ago.as_millis()).ok()
+    };
+    Json(ReachedResponse { ago_ms: request.hosts.iter().map(ago_ms).collect() })
 }
 
 async fn has(

@@ -8,7 +8,7 @@ use base64::Engine as _;
 
 use super::fake::{Fake, Seen, host_named, manifest, name, settled, settled_with, status, tag, with};
 use super::loopback::was_led_to;
-use crate::upstream::{HostSettings, UpstreamError};
+use crate::upstream::{EgressProblemKind, HostSettings, UpstreamError};
 
 const BODY: &str = "{\"schemaVersion\":2}";
 const LOGIN: &str = r#"{"auths": {"registry.test": {"username": "user", "password": "hunter2"}}}"#;
@@ -196,4 +196,32 @@ async fn a_password_is_shown_to_who_asks_for_one_and_belongs_to_its_repositories
     let elsewhere =
         trow_api_spec::UpstreamName::new(host_named("quay.io"), &"team/app".parse().unwrap()).unwrap();
     assert!(!registries.rules(&elsewhere).is_private);
+}
+
+#[tokio::test]
+async fn credentials_are_reported_as_rejected_only_if_a_login_fails_too() {
+    for is_password_wrong in [false, true] {
+        let fake = Fake::start(move |seen| match (&*seen.path, seen.header("authorization")) {
+            ("/token", _) if is_password_wrong || seen.query.contains("missing") => status(403),
+            ("/token", _) => with(200, &[], "{\"token\":\"valid\"}"),
+            (_, "Bearer valid") => status(200),
+            _ => {
+                let challenge = format!("Bearer realm=\"http://{}/token\"", seen.header("host"));
+                with(401, &[("www-authenticate", &challenge)], "")
+            }
+        });
+        let fake = fake.await;
+        let registries = settled(&fake, LOGIN);
+        assert!(!registries.manifest(&name("missing"), &tag("1")).await.unwrap_err().is_egress());
+        registries.check_denied_logins().await;
+        let kinds: Vec<_> = registries.egress().problems().iter().map(|problem| problem.kind).collect();
+        assert_eq!(
+            kinds,
+            Vec::from_iter(is_password_wrong.then_some(EgressProblemKind::CredentialsRejected))
+        );
+
+        let requests = fake.seen().len();
+        registries.check_denied_logins().await;
+        assert_eq!(fake.seen().len(), requests, "repeated logins could lock the account");
+    }
 }

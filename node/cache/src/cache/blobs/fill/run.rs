@@ -106,6 +106,12 @@ impl Download<'_> {
                 }
                 Err(OpenError::Permanent(error)) => return Err(error),
                 Err(OpenError::Transient(error)) if self.sink.offset() == 0 => return Err(error),
+                // The readers resume from another node.
+                Err(OpenError::Transient(error @ PullError::Egress { .. }))
+                    if self.sources.upstream.registries.defers_to_peers(self.fill.name.host()) =>
+                {
+                    return Err(error);
+                }
                 Err(OpenError::Transient(error)) => error,
             };
             let at = self.sink.offset();
@@ -118,7 +124,11 @@ impl Download<'_> {
                 return Err(broke);
             }
             let pause = match &broke {
-                PullError::Unavailable { retry, .. } if *retry < RETRY_AFTER_MAX => *retry,
+                PullError::Unavailable { retry, .. } | PullError::Egress { retry, .. }
+                    if *retry < RETRY_AFTER_MAX =>
+                {
+                    *retry
+                }
                 _ => Duration::ZERO,
             };
             sleep(pause.max(INITIAL_BACKOFF * (1 << (tries - 1)))).await;

@@ -62,6 +62,18 @@ impl Cluster {
 
     /// The nodes up to `to` have the credentials already.
     pub async fn rolled_out(count: u64, offline: bool, to: u64) -> Cluster {
+        let remove_credentials = |node, host: &mut HostSettings| {
+            host.auth_file.take_if(|_| node > to);
+        };
+        Cluster::with_node_settings(count, offline, remove_credentials).await
+    }
+
+    /// `change` adjusts each node's settings for each registry.
+    pub async fn with_node_settings(
+        count: u64,
+        offline: bool,
+        change: impl Fn(u64, &mut HostSettings),
+    ) -> Cluster {
         let (upstream, another) = (Upstream::start().await, Upstream::start().await);
         let guarded = Upstream::start().await;
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -91,9 +103,7 @@ impl Cluster {
         let nodes = Nodes::serving(count, LIMITS, Planted::NONE, |me, node, ledger, peers| {
             let listed = listed.clone();
             let mut settings = settings.clone();
-            if me.0 > to {
-                settings.hosts.values_mut().for_each(|host| host.auth_file = None);
-            }
+            settings.hosts.values_mut().for_each(|host| change(me.0, host));
             let registries = Registries::on_loopback(settings);
             let cache = Arc::new(UpstreamBlobs::new(Parts {
                 me,

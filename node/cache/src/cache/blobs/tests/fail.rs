@@ -2,6 +2,7 @@
 
 use trow_api_oci::upstreams::PullError;
 use trow_blobs::testing::harness::{content, read, soon};
+use trow_raft_types::Digest;
 
 use super::cluster::*;
 
@@ -244,5 +245,31 @@ async fn ranges_outside_and_blobs_of_nothing() {
         assert_eq!(read(cluster.open(node, &digest).await.unwrap()).await.0, bytes);
         let (got, error) = read(cluster.open(node, &nothing).await.unwrap()).await;
         assert!(got.is_empty() && error.is_none(), "{error:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_blob_is_downloaded_once_although_its_fetcher_cannot_reach_the_upstream() {
+    let refusing = tokio::net::TcpSocket::new_v4().unwrap();
+    refusing.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let cluster = Cluster::with_node_settings(3, false, |node, host| {
+        if node == 3 {
+            host.endpoint = format!("http://{}", refusing.local_addr().unwrap()).parse().ok();
+        }
+    });
+    let cluster = cluster.await;
+    for size in [1000, 2 * MIB] {
+        let mut blobs = (0..100).map(|seed| content(seed, size));
+        let bytes = blobs.find(|bytes| cluster.fetcher(&Digest::sha256(bytes)).0 == 3).unwrap();
+        cluster.upstream.has(&bytes, |_| ());
+        let unlisted = soon(cluster.caches[&3].blob_size(&name("app"), &Digest::sha256(&bytes))).await;
+        assert_eq!(unlisted.unwrap(), size as u64);
+
+        let digest = cluster.list(&bytes, size);
+        let pull = async |node| read(cluster.open(node, &digest).await.unwrap()).await;
+        for (got, error) in futures::future::join_all([1, 2, 3].map(pull)).await {
+            assert!(error.is_none() && got == bytes, "{error:?} after {} bytes", got.len());
+        }
+        assert_eq!(cluster.upstream.gets(&bytes), [0]);
     }
 }

@@ -1,0 +1,300 @@
+//! Whether this node can use each upstream registry, according to its last requests.
+//!
+//! A failure is *local* once another node has had a response from that registry since the failure began. Only then
+//! does this node leave the registry to the others, and send probes. So an outage of the registry itself neither
+//! moves a fetcher nor causes a probe.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use reqwest::Url;
+use trow_api_spec::{Host, UpstreamName};
+
+/// The maximum number of hosts. Clients can request any host, so the least relevant one is evicted.
+const HOSTS_MAX: usize = 128;
+/// A failure is forgotten after this long, unless it is repeated.
+const FAILURE_TTL: Duration = Duration::from_secs(600);
+/// Rejected credentials are forgotten after this long, unless they are rejected again.
+const REJECTION_TTL: Duration = Duration::from_secs(3600);
+/// The minimum interval between checks of the credentials for a registry.
+const LOGIN_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The state of this node's access to all upstream registries.
+#[derive(Default)]
+pub struct Egress(Mutex<HashMap<Host, HostEgress>>);
+
+#[derive(Default)]
+struct HostEgress {
+    reached_at: Option<Instant>,
+    failure: Option<Failure>,
+    login: Option<Login>,
+}
+
+struct Failure {
+    obstacle: Obstacle,
+    why: String,
+    /// When the first failed request was sent.
+    since: Instant,
+    last_at: Instant,
+    is_local: bool,
+}
+
+/// What prevents requests, and therefore what ends a failure.
+pub(super) enum Obstacle {
+    /// The origin of this URL did not respond. It may be the registry's token service or storage.
+    Unreachable(Url),
+    /// The registry returned 429, and the backoff lasts until this time.
+    RateLimited(Instant),
+    /// The credentials could not be loaded, and are not needed again until this time.
+    NoCredentials(Instant),
+}
+
+/// Credentials that the registry may have rejected. Registries also deny requests for a missing repository.
+struct Login {
+    /// The repository that selects the credentials.
+    name: UpstreamName,
+    is_due: bool,
+    /// The time of the last check, and its error if the credentials were rejected.
+    checked: Option<(Instant, Option<String>)>,
+}
+
+/// A problem with a registry, for the cluster status.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EgressProblem {
+    /// The registry.
+    pub host: Host,
+    /// The kind of problem.
+    pub kind: EgressProblemKind,
+    /// The last error.
+    pub why: String,
+    /// The time since that error.
+    pub age: Duration,
+    /// Whether another node has had a response from the registry since the problem began.
+    pub is_local: bool,
+}
+
+/// The kind of an [`EgressProblem`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EgressProblemKind {
+    /// A connection, DNS or TLS error, or a timeout.
+    Unreachable,
+    /// The registry returned 429.
+    RateLimited,
+    /// The credentials could not be loaded.
+    NoCredentials,
+    /// The registry rejects the credentials.
+    CredentialsRejected,
+}
+
+impl Failure {
+    fn is_recent(&self) -> bool {
+        self.last_at.elapsed() < FAILURE_TTL
+    }
+
+    /// Returns whether the next request is expected to fail too.
+    fn persists(&self) -> bool {
+        match self.obstacle {
+            Obstacle::Unreachable(_) => self.is_recent(),
+            Obstacle::RateLimited(until) | Obstacle::NoCredentials(until) => Instant::now() < until,
+        }
+    }
+}
+
+impl HostEgress {
+    fn ongoing(&self) -> Option<&Failure> {
+        self.failure.as_ref().filter(|failure| failure.persists())
+    }
+
+    fn rejection(&self) -> Option<(Instant, &String)> {
+        let (at, why) = self.login.as_ref()?.checked.as_ref()?;
+        Some((*at, why.as_ref()?)).filter(|_| at.elapsed() < REJECTION_TTL)
+    }
+}
+
+impl Egress {
+    /// Records a failure of a request that was sent at `sent_at`.
+    pub(super) fn record_failure(&self, host: &Host, obstacle: Obstacle, why: String, sent_at: Instant) {
+        self.update(host, |it| {
+            let (since, is_local) = it.ongoing().map_or((sent_at, false), |old| (old.since, old.is_local));
+            it.failure = Some(Failure { obstacle, why, since, last_at: Instant::now(), is_local });
+        });
+    }
+
+    /// Records that the origin of `url` responded, with any status.
+    pub(super) fn record_response(&self, host: &Host, url: &Url) {
+        let is_over = |failure: &mut Failure| matches!(&failure.obstacle, Obstacle::Unreachable(failed) if failed.origin() == url.origin());
+        if self
+            .0
+            .lock()
+            .get_mut(host)
+            .and_then(|it| it.failure.take_if(is_over))
+            .is_some_and(|it| it.is_local)
+        {
+            tracing::info!(%host, "upstream is reachable from this node again");
+        }
+    }
+
+    /// Records that the registry served a request, or reported that the content does not exist.
+    pub(super) fn record_success(&self, host: &Host) {
+        self.update(host, |it| {
+            it.reached_at = Some(Instant::now());
+            it.failure.take_if(|failure| !failure.persists());
+        });
+    }
+
+    /// Records the outcome of a request with credentials. A denial, or any request after a rejection, makes a check
+    /// of the credentials due.
+    pub(super) fn record_login(&self, name: &UpstreamName, is_denied: bool) {
+        self.update(name.host(), |it| match (it.rejection().is_some(), &mut it.login) {
+            (true, Some(login)) => login.is_due = true,
+            (_, login) if is_denied => {
+                let checked = login.take().and_then(|old| old.checked);
+                *login = Some(Login { name: name.clone(), is_due: true, checked });
+            }
+            _ => {}
+        });
+    }
+
+    /// Returns the repositories whose credentials must be checked now.
+    pub(super) fn logins_to_check(&self) -> Vec<UpstreamName> {
+        let is_due = |login: &&Login| {
+            login.is_due && login.checked.as_ref().is_none_or(|(at, _)| at.elapsed() >= LOGIN_CHECK_INTERVAL)
+        };
+        self.0.lock().values().filter_map(|it| Some(it.login.as_ref().filter(is_due)?.name.clone())).collect()
+    }
+
+    /// Records the result of a check of the credentials.
+    pub(super) fn record_login_check(&self, host: &Host, rejection: Option<String>) {
+        if let Some(login) = self.0.lock().get_mut(host).and_then(|it| it.login.as_mut()) {
+            (login.is_due, login.checked) = (false, Some((Instant::now(), rejection)));
+        }
+    }
+
+    /// Forgets what is known about the credentials, which may have changed.
+    pub(super) fn forget_logins(&self) {
+        self.0.lock().values_mut().for_each(|it| it.login = None);
+    }
+
+    /// Returns the registries whose requests fail, and when each failure began.
+    pub(crate) fn failing(&self) -> Vec<(Host, Instant)> {
+        self.0.lock().iter().filter_map(|(host, it)| Some((host.clone(), it.ongoing()?.since))).collect()
+    }
+
+    /// Returns the time since the registry last served a request, unless its requests fail now.
+    pub(crate) fn since_reached(&self, host: &Host) -> Option<Duration> {
+        Some(self.0.lock().get(host).filter(|it| it.ongoing().is_none())?.reached_at?.elapsed())
+    }
+
+    /// Sets whether the failure that began at `since` is local.
+    pub(crate) fn set_local(&self, host: &Host, since: Instant, is_local: bool) {
+        let mut hosts = self.0.lock();
+        let failure = hosts.get_mut(host).and_then(|it| it.failure.as_mut()).filter(|it| it.since == since);
+        let Some(failure) = failure else { return };
+        if !std::mem::replace(&mut failure.is_local, is_local) && is_local {
+            tracing::warn!(%host, cause = failure.why, "upstream fails only on this node, other nodes fetch from it");
+        }
+    }
+
+    /// Returns whether requests to the registry fail on this node, but not on another.
+    pub(super) fn fails_locally(&self, host: &Host) -> bool {
+        self.0.lock().get(host).and_then(HostEgress::ongoing).is_some_and(|failure| failure.is_local)
+    }
+
+    /// Returns the unreachable URL of each local failure.
+    pub(super) fn to_probe(&self) -> Vec<(Host, Url)> {
+        let unreachable =
+            |(host, it): (&Host, &HostEgress)| match &it.ongoing().filter(|it| it.is_local)?.obstacle {
+                Obstacle::Unreachable(url) => Some((host.clone(), url.clone())),
+                Obstacle::RateLimited(_) | Obstacle::NoCredentials(_) => None,
+            };
+        self.0.lock().iter().filter_map(unreachable).collect()
+    }
+
+    /// Returns the current problems. Those of a registry that has responded to any node come first.
+    pub fn problems(&self) -> Vec<EgressProblem> {
+        let mut problems = Vec::new();
+        for (host, it) in self.0.lock().iter() {
+            let mut add = |kind, why: &String, at: Instant, is_local| {
+                let problem =
+                    EgressProblem { host: host.clone(), kind, why: why.clone(), age: at.elapsed(), is_local };
+                let may_be_typo =
+                    kind == EgressProblemKind::Unreachable && !is_local && it.reached_at.is_none();
+                problems.push((may_be_typo, problem));
+            };
+            if let Some(failure) =
+                it.failure.as_ref().filter(|failure| failure.is_recent() || failure.persists())
+            {
+                let kind = match failure.obstacle {
+                    Obstacle::Unreachable(_) => EgressProblemKind::Unreachable,
+                    Obstacle::RateLimited(_) => EgressProblemKind::RateLimited,
+                    Obstacle::NoCredentials(_) => EgressProblemKind::NoCredentials,
+                };
+                add(kind, &failure.why, failure.last_at, failure.is_local && failure.persists());
+            }
+            if let Some((at, why)) = it.rejection() {
+                add(EgressProblemKind::CredentialsRejected, why, at, false);
+            }
+        }
+        problems.sort_by(|a, b| (a.0, &a.1.host).cmp(&(b.0, &b.1.host)));
+        problems.into_iter().map(|(_, problem)| problem).collect()
+    }
+
+    fn update(&self, host: &Host, change: impl FnOnce(&mut HostEgress)) {
+        let mut hosts = self.0.lock();
+        if hosts.len() >= HOSTS_MAX && !hosts.contains_key(host) {
+            let relevance = |it: &HostEgress| {
+                let failure = it.failure.as_ref();
+                (failure.is_some_and(|it| it.is_local), it.reached_at, failure.map(|it| it.last_at))
+            };
+            let least = hosts.iter().min_by_key(|(_, it)| relevance(it)).map(|(host, _)| host.clone());
+            least.and_then(|least| hosts.remove(&least));
+        }
+        change(hosts.entry(host.clone()).or_default());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fail(egress: &Egress, host: &Host, url: &str) -> Instant {
+        let sent_at = Instant::now();
+        egress.record_failure(host, Obstacle::Unreachable(url.parse().unwrap()), "timed out".into(), sent_at);
+        sent_at
+    }
+
+    #[test]
+    fn only_a_response_from_the_unreachable_origin_ends_a_failure() {
+        let (egress, host) = (Egress::default(), "quay.io".parse().unwrap());
+        fail(&egress, &host, "https://cdn.example/blob");
+        egress.record_response(&host, &"https://quay.io/v2/".parse().unwrap());
+        egress.record_success(&host);
+        assert_eq!((egress.problems().len(), egress.since_reached(&host)), (1, None));
+        egress.record_response(&host, &"https://cdn.example/".parse().unwrap());
+        assert!(egress.problems().is_empty() && egress.since_reached(&host).is_some());
+    }
+
+    #[test]
+    fn a_rate_limit_is_local_only_during_its_backoff() {
+        let (egress, host, now) = (Egress::default(), "quay.io".parse().unwrap(), Instant::now());
+        for (until, lasts) in [(now, false), (now + FAILURE_TTL, true)] {
+            egress.record_failure(&host, Obstacle::RateLimited(until), "429".into(), now);
+            egress.set_local(&host, now, true);
+            egress.record_success(&host);
+            assert_eq!((egress.fails_locally(&host), !egress.problems().is_empty()), (lasts, lasts));
+        }
+        assert!(egress.to_probe().is_empty());
+    }
+
+    #[test]
+    fn hosts_that_clients_invent_do_not_hide_a_local_failure() {
+        let (egress, host) = (Egress::default(), "quay.io".parse().unwrap());
+        egress.set_local(&host, fail(&egress, &host, "https://quay.io/"), true);
+        for number in 0..2 * HOSTS_MAX {
+            fail(&egress, &format!("h{number}.example").parse().unwrap(), "https://h.example/");
+        }
+        let problems = egress.problems();
+        assert_eq!((problems.len(), &problems[0].host), (HOSTS_MAX, &host));
+    }
+}

@@ -1,0 +1,162 @@
+//! Reports the external services that this node cannot use, as warnings in its status.
+//!
+//! Neither the leadership nor the leader's jobs move because of them, so each remedy says what the operator must do.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use trow_api_admin::text::{human_duration, truncate};
+use trow_api_admin::types::node::NodeProblem;
+use trow_audit::events::EventDispatcher;
+use trow_auth::oidc::OidcVerifier;
+use trow_auth::sso::Sso;
+use trow_cache::upstream::{EgressProblem, EgressProblemKind, Registries};
+use trow_cluster::problems::Problems;
+use trow_kubernetes::Kubernetes;
+use trow_raft_consensus::Metadata;
+use trow_replication::Replication;
+
+const POLL: Duration = Duration::from_millis(200);
+/// The maximum number of warnings about upstream registries. Clients can request any host.
+const UPSTREAMS_MAX: usize = 10;
+/// The maximum length of a cause, in bytes. Peers receive the warnings with every status.
+const CAUSE_MAX: usize = 300;
+/// How long a failed request to the single sign-on provider is reported. Only logins and rechecks repeat it.
+const SSO_FAILURE_TTL: Duration = Duration::from_secs(900);
+
+const CHECK_NETWORK: &str = "check its network, DNS, proxy and CA certificates";
+
+/// The components that connect to external services.
+pub(super) struct Outbound {
+    pub registries: Registries,
+    pub replication: Replication,
+    pub kubernetes: Option<Kubernetes>,
+    pub verifier: OidcVerifier,
+    pub sso: Sso,
+    pub events: Arc<EventDispatcher>,
+}
+
+impl Outbound {
+    /// Keeps this node's warnings up to date. Never returns.
+    pub(super) async fn report(self, metadata: Metadata, problems: Problems) {
+        loop {
+            let mut warnings = self.upstreams();
+            warnings.extend(self.services(metadata.is_leader()));
+            problems.set_warnings(warnings);
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    fn upstreams(&self) -> Vec<NodeProblem> {
+        let files = self.registries.auth_file_errors();
+        let mut problems = self.registries.egress().problems();
+        // The file's own warning has the cause.
+        problems.retain(|problem| files.is_empty() || problem.kind != EgressProblemKind::NoCredentials);
+        let file = |why: &String| {
+            let remedy = "restore the file, which is reloaded automatically";
+            warning("upstream_auth_file", "cannot load its upstream credentials", why, remedy)
+        };
+        files.iter().map(file).chain(problems.iter().take(UPSTREAMS_MAX).map(upstream)).collect()
+    }
+
+    fn services(&self, is_leader: bool) -> Vec<NodeProblem> {
+        let mut warnings = Vec::new();
+        let mut add = |kind, text: String, why: &str, service| {
+            let (role, move_jobs) = match is_leader {
+                true => (
+                    "is the leader, and ",
+                    "; if only this node is affected, restart it so that another one becomes the leader",
+                ),
+                false => ("", ""),
+            };
+            let remedy = format!("check {service} and this node's connection to it{move_jobs}");
+            warnings.push(warning(kind, &format!("{role}{text}"), why, &remedy));
+        };
+        if let Some(why) = self.kubernetes.as_ref().and_then(Kubernetes::unreachable_cause) {
+            add(
+                "kubernetes_unreachable",
+                "cannot reach the Kubernetes API".to_owned(),
+                &why,
+                "the API server",
+            );
+        }
+        for (name, why) in self.verifier.failing_providers() {
+            add(
+                "oidc_unreachable",
+                format!("cannot fetch the keys of OIDC provider {name}"),
+                &why,
+                "the provider",
+            );
+        }
+        if let Some((age, why)) = self.sso.last_failure().filter(|(age, _)| *age < SSO_FAILURE_TTL) {
+            let text = format!("could not reach the OIDC provider for single sign-on {}", ago(age));
+            add("oidc_unreachable", text, &why, "the provider");
+        }
+        for (name, EgressProblem { age, why, .. }) in self.replication.unreachable_remotes() {
+            add(
+                "remote_unreachable",
+                format!("could not reach remote {name} {}", ago(age)),
+                &why,
+                "the remote",
+            );
+        }
+        for (name, why) in self.events.unreachable_sinks() {
+            add("event_sink_unreachable", format!("cannot reach event sink {name}"), &why, "the sink");
+        }
+        warnings
+    }
+}
+
+fn upstream(EgressProblem { host, kind, why, age, is_local }: &EgressProblem) -> NodeProblem {
+    let why = why.strip_prefix(&format!("upstream {host}: ")).unwrap_or(why);
+    let (kind, now, then, remedy) = match kind {
+        EgressProblemKind::Unreachable if *is_local => {
+            ("upstream_unreachable", "cannot reach", "", CHECK_NETWORK)
+        }
+        EgressProblemKind::Unreachable => (
+            "upstream_unreachable",
+            "",
+            "could not reach",
+            "check the registry's name and status, and this node's connection to it",
+        ),
+        EgressProblemKind::RateLimited => (
+            "upstream_rate_limited",
+            "is rate limited by",
+            "was rate limited by",
+            "add credentials for the registry, or lower upstream.rate",
+        ),
+        EgressProblemKind::NoCredentials => (
+            "upstream_auth_file",
+            "cannot get credentials for",
+            "could not get credentials for",
+            "check its credential helper",
+        ),
+        EgressProblemKind::CredentialsRejected => (
+            "upstream_credentials_rejected",
+            "",
+            "had its credentials rejected by",
+            "update them in the auth_file; public images from that registry fail too",
+        ),
+    };
+    match is_local {
+        true => warning(
+            kind,
+            &format!("{now} upstream {host}"),
+            why,
+            &format!("{remedy}; other nodes fetch from the registry meanwhile"),
+        ),
+        false => warning(kind, &format!("{then} upstream {host} {}", ago(*age)), why, remedy),
+    }
+}
+
+fn warning(kind: &str, text: &str, why: &str, remedy: &str) -> NodeProblem {
+    NodeProblem {
+        kind: kind.to_owned(),
+        text: format!("{text} ({})", truncate(why, CAUSE_MAX)),
+        remedy: remedy.to_owned(),
+    }
+}
+
+fn ago(age: Duration) -> String {
+    format!("{} ago", human_duration(age.as_secs().max(1) * 1000))
+}
