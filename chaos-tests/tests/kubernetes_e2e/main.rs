@@ -7,6 +7,7 @@ mod air_gap;
 mod away;
 mod backup;
 mod bad_input;
+mod cut_off;
 mod drain;
 mod gitops;
 mod ingress;

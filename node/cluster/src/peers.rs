@@ -214,6 +214,12 @@ impl Peers {
         self.0.local.table.last_status(node, limit)
     }
 
+    /// Returns the status of each other member that sent one within `limit`. Unlike in [`Peers::last_status`], other
+    /// contact does not count.
+    pub fn fresh_statuses(&self, limit: Duration) -> BTreeMap<NodeId, PeerStatus> {
+        self.0.local.table.fresh_statuses(limit)
+    }
+
     /// Returns the disk speed of each other member, if it reported one and was in contact within `limit`.
     pub fn disk_speeds(&self, limit: Duration) -> BTreeMap<NodeId, Option<PeerSpeed>> {
         let speed = |node| (node, self.last_status(node, limit).and_then(|status| status.disk.speed));

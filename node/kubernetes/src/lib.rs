@@ -5,7 +5,7 @@
 //!
 //! - **Invariant:** no client waits for the API. A member starts, votes, serves and admits Pods without it.
 //! - **Invariant:** a node writes only fields that nothing else writes, and creates or deletes no objects except
-//!   the cluster's Secret and events.
+//!   the cluster's Secret, its Lease and events.
 
 mod api;
 mod bootstrap;
@@ -20,6 +20,7 @@ mod leave;
 mod names;
 mod namespaces;
 mod orphaned_members;
+mod quorum_lease;
 mod reachability;
 mod roles;
 mod scale;
@@ -60,6 +61,7 @@ use names::Names;
 use namespaces::LabelCache;
 pub use namespaces::NamespaceLabels;
 pub use orphaned_members::drain_orphans;
+pub use quorum_lease::QuorumLease;
 pub use reachability::register;
 pub use roles::RoleWatch;
 use scale::Scale;

@@ -46,6 +46,11 @@ impl Names {
         format!("{}-cluster", self.set)
     }
 
+    /// Returns the name of the Lease that shows a quorum.
+    pub(crate) fn lease(&self) -> String {
+        format!("{}-quorum", self.set)
+    }
+
     /// Returns the Secret's name for use in messages.
     pub(crate) fn display_secret(&self) -> String {
         format!("Secret {}/{}", self.namespace, self.secret())

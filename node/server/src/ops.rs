@@ -1,7 +1,9 @@
-//! The ops listener: `/healthz`, `/readyz` and `/metrics`.
+//! The ops listener: `/healthz`, `/readyz`, `/readyz/quorum` and `/metrics`.
 //!
 //! Ready means that this node can receive traffic. A node without a quorum is still ready, since it can serve
-//! its local data. No handler waits for a peer.
+//! its local data, unless it knows that other nodes have one. No handler waits for a peer.
+
+mod quorum;
 
 use std::sync::Arc;
 
@@ -14,6 +16,8 @@ use parking_lot::Mutex;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 use trow_raft_types::NodeId;
+
+pub use quorum::QuorumAccess;
 
 /// Returns the reason that the node is not ready, or `None` if it is.
 type Check = Box<dyn Fn() -> Option<String> + Send + Sync>;
@@ -37,6 +41,7 @@ pub struct MissingBlobs {
 #[derive(Clone)]
 pub struct Readiness {
     inner: Arc<Mutex<Inner>>,
+    quorum: QuorumAccess,
 }
 
 struct Inner {
@@ -50,6 +55,7 @@ impl Readiness {
     pub fn starting() -> Self {
         let check: Check = Box::new(|| Some("starting: opening the data directory".to_owned()));
         Readiness {
+            quorum: QuorumAccess::default(),
             inner: Arc::new(Mutex::new(Inner {
                 stopping: false,
                 check,
@@ -83,6 +89,16 @@ impl Readiness {
         let inner = self.inner.lock();
         if inner.stopping { Some(STOPPING.to_owned()) } else { (inner.check)() }
     }
+
+    /// Like [`Readiness::reason`], but also requires a quorum.
+    fn reason_with_quorum(&self) -> Option<String> {
+        self.reason().or_else(|| self.quorum.is_lost().then(|| "no quorum".to_owned()))
+    }
+
+    /// Returns this node's access to a quorum.
+    pub fn quorum(&self) -> &QuorumAccess {
+        &self.quorum
+    }
 }
 
 /// The state of the ops handlers.
@@ -102,26 +118,36 @@ pub struct Ops {
 pub fn router(ops: Ops) -> Router {
     Router::new()
         .route("/healthz", get(async || "ok\n"))
-        .route("/readyz", get(readyz))
+        .route("/readyz", get(async |State(ops): State<Ops>| report(&ops, ops.readiness.reason())))
+        .route(
+            "/readyz/quorum",
+            get(async |State(ops): State<Ops>| report(&ops, ops.readiness.reason_with_quorum())),
+        )
         .route("/metrics", get(metrics))
         .with_state(ops)
 }
 
 /// Returns the health checks for the client listener. They need no credentials, so they reveal only the result.
 pub fn public_router(readiness: Readiness) -> Router {
-    Router::new().route("/healthz", get(async || "ok\n")).route("/readyz", public_readiness(readiness))
+    Router::new()
+        .route("/healthz", get(async || "ok\n"))
+        .route("/readyz", public_readiness(readiness.clone()))
+        .route("/readyz/quorum", get(async move || public_report(readiness.reason_with_quorum())))
 }
 
 /// Returns the handler that responds with 200 if this node is ready, and otherwise with 503.
 pub fn public_readiness(readiness: Readiness) -> MethodRouter {
-    get(async move || match readiness.reason() {
-        None => (StatusCode::OK, "ok\n"),
-        Some(_) => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
-    })
+    get(async move || public_report(readiness.reason()))
 }
 
-async fn readyz(State(ops): State<Ops>) -> Response {
-    let reason = ops.readiness.reason();
+fn public_report(reason: Option<String>) -> (StatusCode, &'static str) {
+    match reason {
+        None => (StatusCode::OK, "ok\n"),
+        Some(_) => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
+    }
+}
+
+fn report(ops: &Ops, reason: Option<String>) -> Response {
     let status = if reason.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let body = serde_json::json!({
         "ready": reason.is_none(),

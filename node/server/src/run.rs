@@ -14,6 +14,7 @@ mod auth;
 mod clients;
 mod cluster;
 mod content;
+mod cut_off;
 mod disk;
 mod end;
 mod grace_period;
@@ -42,7 +43,6 @@ mod webhook;
 mod wiring;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -151,19 +151,20 @@ async fn run_once(
     let webhook = webhook::open(config, ports.webhook, &disk, &cluster, &closing)?;
     let certificates = (tls.as_ref(), webhook.as_ref().map(|webhook| &*webhook.tls));
     let metrics = health.register(config, certificates, &cluster, &content, &upkeep, kubernetes)?;
-    let startup = Startup::begin(&disk, &cluster, webhook.is_some(), &mut tasks)?;
+    let startup = Startup::begin(&disk, &cluster, kubernetes, webhook.is_some(), &mut tasks)?;
     health.readiness.set_missing_counter(ready::missing_blobs(&cluster.metadata, upkeep.repair.metrics()));
     let check = startup.check(&cluster.metadata, &content.registries, has_orphaned_blobs);
     let state_scrub = content.scrub.state.clone();
     let (disks, id) = (content.disks.clone(), disk.identity.id());
     let check = move || state_scrub.rejection_reason().or_else(|| disks.not_ready_reason(id)).or_else(&check);
     health.readiness.set_check(kubernetes::with_bootstrap_reason(kubernetes, check));
+    let quorum = health.readiness.quorum().clone();
     let webhook = webhook.map(|webhook| {
         let prefixes = api.prefixes.clone();
         let router = webhook::router(config, prefixes, &cluster, &content, &metrics, namespaces);
         let (metadata, open) = (cluster.metadata.clone(), startup.webhook_open.clone());
         webhook.serve(
-            content.scrub.state.guard(router),
+            content.scrub.state.guard(cut_off::reject_reviews(router, &quorum)),
             limits.drain_timeout,
             metadata,
             open,
@@ -180,6 +181,8 @@ async fn run_once(
         trust.clone(),
         kubernetes,
     );
+    let access = quorum.clone();
+    let router = cut_off::close_connections(router, move || access.is_cut_off());
     let clients = clients::serve(
         ports.clients,
         content.scrub.state.guard(other_clusters::reject_writes(&cluster.peers, router)),
@@ -223,7 +226,7 @@ async fn run_once(
     }
 
     let other_keys = kubernetes::keys_changed(config, kubernetes, &cluster.metadata)?;
-    let confirmed = || startup.confirmed.load(Ordering::Relaxed) && metadata.fork().is_none();
+    let confirmed = || quorum.was_ever_confirmed() && metadata.fork().is_none();
     let ended = tokio::select! {
         biased;
         ended = end::wait(&mut signals, membership, &mut listeners, &peers, confirmed, other_keys) => ended,

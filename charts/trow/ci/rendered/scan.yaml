@@ -516,6 +516,14 @@ rules:
     resources: [poddisruptionbudgets]
     resourceNames: [trow]
     verbs: [get, patch]
+  # Tells a Pod that is cut off from its peers that they have a quorum.
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    resourceNames: [trow-quorum]
+    verbs: [get, patch]
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [create]
   # The image policy and its status.
   - apiGroups: [trow.io]
     resources: [imagepolicies]

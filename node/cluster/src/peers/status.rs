@@ -59,6 +59,20 @@ pub struct PeerHealth {
     pub problems: Vec<NodeProblem>,
     /// Conditions that need attention, but do not affect the cluster's health.
     pub warnings: Vec<NodeProblem>,
+    /// Whether a quorum has just confirmed a read by the node. `None` from a node of an earlier version.
+    pub has_quorum: Option<bool>,
+}
+
+impl PeerStatus {
+    /// Returns whether the node reaches a quorum. A node of an earlier version reports only whether it has a leader.
+    pub fn has_quorum(&self) -> bool {
+        self.health.as_ref().and_then(|health| health.has_quorum).unwrap_or(self.leader.is_some())
+    }
+
+    /// Returns whether the node reports that it is ready.
+    pub fn is_ready(&self) -> bool {
+        self.health.as_ref().is_some_and(|health| health.not_ready.is_none())
+    }
 }
 
 /// The differences between a node's store and the replicas that the metadata assigns to it.

@@ -34,6 +34,8 @@ struct Entry {
     last_heard: Option<Instant>,
     /// The last status, unless a status request has failed since.
     status: Option<PeerStatus>,
+    /// When that status was received.
+    status_at: Option<Instant>,
 }
 
 pub(super) struct PeerTable {
@@ -110,7 +112,7 @@ impl PeerTable {
     /// Records the node's status. `None` means that the request failed, for example with a refused connection.
     pub(super) fn set_status(&self, id: NodeId, status: Option<PeerStatus>) {
         if let Some(entry) = self.entries.lock().get_mut(&id) {
-            entry.status = status;
+            (entry.status, entry.status_at) = (status, Some(Instant::now()));
         }
     }
 
@@ -120,6 +122,17 @@ impl PeerTable {
         let entry = entries.get(&id)?;
         entry.last_heard.filter(|at| at.elapsed() < limit)?;
         entry.status.clone()
+    }
+
+    /// Returns the statuses of the members that were received within `limit`.
+    pub(super) fn fresh_statuses(&self, limit: Duration) -> BTreeMap<NodeId, PeerStatus> {
+        let entries = self.entries.lock();
+        let is_fresh = |entry: &Entry| entry.member && entry.status_at.is_some_and(|at| at.elapsed() < limit);
+        entries
+            .iter()
+            .filter(|(_, entry)| is_fresh(entry))
+            .filter_map(|(id, entry)| Some((*id, entry.status.clone()?)))
+            .collect()
     }
 
     pub(super) fn is_removed(&self, id: NodeId) -> bool {

@@ -9,18 +9,16 @@ use tokio::task::JoinSet;
 use trow_blobs::repair::RepairMetrics;
 use trow_cache::upstream::Registries;
 use trow_cluster::bootstrap::JoinMarker;
+use trow_kubernetes::Kubernetes;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 use trow_raft_types::MemberState;
 
 use super::cluster::Cluster;
 use super::disk::OnDisk;
-use super::stall;
-use crate::ops::MissingBlobs;
+use super::{cut_off, stall};
+use crate::ops::{MissingBlobs, QuorumAccess};
 
-/// The time that a read waits for a quorum, and the delay before the next attempt.
-const READ_TIMEOUT: Duration = Duration::from_secs(1);
-const READ_PAUSE: Duration = Duration::from_millis(50);
 /// The interval at which to check whether this node has caught up.
 const POLL: Duration = Duration::from_millis(10);
 /// The time after startup for which this node waits to learn which cached images are private.
@@ -35,8 +33,7 @@ const ONLY_JOINS: &str = "not a member of a cluster yet: the data directory has 
 
 /// The startup progress of this process.
 pub(super) struct Startup {
-    /// Whether a quorum has confirmed a read by this process, which shows that it is part of its cluster.
-    pub confirmed: Arc<AtomicBool>,
+    quorum: QuorumAccess,
     /// Whether the client listener is open.
     pub clients_open: Arc<AtomicBool>,
     /// Whether the webhook is serving or disabled.
@@ -51,18 +48,24 @@ impl Startup {
     pub(super) fn begin(
         disk: &OnDisk,
         cluster: &Cluster,
+        kubernetes: Option<&Kubernetes>,
         has_webhook: bool,
         tasks: &mut JoinSet<()>,
     ) -> anyhow::Result<Startup> {
-        let confirmed = Arc::new(AtomicBool::new(false));
-        tasks.spawn(confirm(cluster.metadata.clone(), confirmed.clone()));
+        let quorum = cluster.readiness.quorum().clone();
+        tasks.spawn(cut_off::watch(
+            quorum.clone(),
+            cluster.metadata.clone(),
+            cluster.peers.clone(),
+            kubernetes.cloned(),
+        ));
         let newcomer =
             JoinMarker::load(disk.data.path(), disk.identity.id()).context("read the newcomer file")?;
         let is_stalled = Arc::new(AtomicBool::new(false));
         tasks.spawn(stall::watch(cluster.metadata.clone(), cluster.peers.clone(), is_stalled.clone()));
         Ok(Startup {
             is_stalled,
-            confirmed,
+            quorum,
             clients_open: Arc::new(AtomicBool::new(false)),
             webhook_open: Arc::new(AtomicBool::new(!has_webhook)),
             newcomer,
@@ -73,7 +76,8 @@ impl Startup {
     ///
     /// A rolling restart stops the next node as soon as this one is ready, so this one must have caught up and its
     /// vote must count. After a join it must also have its share of the blobs, because the next host may then be
-    /// replaced. Without a quorum the node is still ready, because it can serve its local data.
+    /// replaced. Without a quorum the node is still ready, because it can serve its local data, unless it knows that
+    /// other nodes have one.
     pub(super) fn check(
         &self,
         metadata: &Metadata,
@@ -81,7 +85,7 @@ impl Startup {
         has_orphaned_blobs: bool,
     ) -> impl Fn() -> Option<String> + Send + Sync + use<> {
         let listeners = [self.clients_open.clone(), self.webhook_open.clone()];
-        let (metadata, confirmed) = (metadata.clone(), self.confirmed.clone());
+        let (metadata, quorum) = (metadata.clone(), self.quorum.clone());
         let (registries, newcomer, started) = (registries.clone(), self.newcomer.clone(), Instant::now());
         let is_stalled = self.is_stalled.clone();
         move || {
@@ -101,10 +105,11 @@ impl Startup {
                     None => Some("joining: waiting to be admitted"),
                     Some(MemberState::Joining) => Some("joining: catching up"),
                     Some(_) if metadata.fork().is_some() => Some("its log diverges from the leader's"),
-                    Some(_) if !are_open(&listeners) || is_behind(&metadata, &confirmed) => {
+                    Some(_) if !are_open(&listeners) || is_behind(&metadata, &quorum) => {
                         Some("starting: catching up with the cluster")
                     }
                     Some(_) if is_stalled.load(Ordering::Relaxed) => Some("not applying log entries"),
+                    Some(_) if quorum.is_cut_off() => Some(cut_off::CUT_OFF),
                     // Until the other nodes have responded, all cached images count as private.
                     Some(_)
                         if !registries.credential_history().is_complete()
@@ -129,16 +134,8 @@ fn are_open(listeners: &[Arc<AtomicBool>]) -> bool {
 
 /// Returns whether this node has yet to catch up: it has not looked for a leader, or there is one and no quorum
 /// has confirmed a read. Without a leader there is nothing to catch up with.
-fn is_behind(metadata: &Metadata, confirmed: &AtomicBool) -> bool {
-    !metadata.is_caught_up() || (!confirmed.load(Ordering::Relaxed) && metadata.leadership().quorum)
-}
-
-/// Sets `confirmed` once a quorum has confirmed a read.
-async fn confirm(metadata: Metadata, confirmed: Arc<AtomicBool>) {
-    while metadata.read(READ_TIMEOUT).await.is_err() {
-        tokio::time::sleep(READ_PAUSE).await;
-    }
-    confirmed.store(true, Ordering::Relaxed);
+fn is_behind(metadata: &Metadata, quorum: &QuorumAccess) -> bool {
+    !metadata.is_caught_up() || (!quorum.was_ever_confirmed() && metadata.leadership().quorum)
 }
 
 /// Waits until a member has caught up with the cluster, or has failed to find a quorum. A node that is not yet a

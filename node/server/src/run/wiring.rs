@@ -167,6 +167,7 @@ pub(super) fn status(
                     not_ready: readiness.reason(),
                     problems: problems.with_log(&metadata),
                     warnings: problems.warnings(),
+                    has_quorum: Some(readiness.quorum().is_confirmed()),
                 }),
             }
         };
