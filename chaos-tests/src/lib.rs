@@ -7,14 +7,14 @@
 //! - [`binary`], [`ports`], [`process`], [`cluster`]: running nodes and clusters
 //! - [`test_cluster`]: the fixture that most scenarios start with
 //! - [`content`], [`client`], [`upload`], [`image`], [`admin`], [`metrics`], [`webhook`]: test data and clients
-//! - [`load_balancer`], [`conformance`]: one address for all nodes, and the OCI conformance tests
+//! - [`load_balancer`], [`health_checks`], [`conformance`]: one address for all nodes, and the OCI conformance tests
 //! - [`tool`], [`layout`], [`registry`], [`containerd`], [`docker`], [`browser`]: third-party programs
 //! - [`upstream`], [`proxies`], [`issuer`]: a fake upstream registry, proxies in front of it, and a fake OIDC provider
 //! - [`metric_catalog`]: the list of all metrics
 //! - [`history`], [`check`], [`load`], [`keep_alive_client`], [`mixed`], [`audit`]: workloads, and checks of their
 //!   results
-//! - [`fault`], [`failpoint`], [`disk`], [`powered`], [`strace`], [`steps`], [`link`], [`lagging_follower`]: fault
-//!   injection
+//! - [`fault`], [`failpoint`], [`disk`], [`powered`], [`strace`], [`steps`], [`link`], [`clock`],
+//!   [`lagging_follower`]: fault injection
 //! - [`kubernetes`]: a real Kubernetes cluster with the chart installed
 //! - [`report`], [`timing`], [`wait`]: results, timing assertions and waiting for conditions
 //! - [`release`]: the release run, which combines all classes of faults
@@ -26,6 +26,7 @@ pub mod cleanup;
 pub mod require;
 
 pub mod binary;
+pub mod clock;
 pub mod cluster;
 pub mod ports;
 pub mod process;
@@ -58,6 +59,7 @@ pub mod upstream;
 
 pub mod audit;
 pub mod check;
+pub mod health_checks;
 pub mod history;
 pub mod keep_alive_client;
 pub mod load;

@@ -2,6 +2,7 @@
 //!
 //! Stalled bytes are buffered, and never lost or changed.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -12,6 +13,8 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
+
+use crate::process::Node;
 
 /// A running TCP proxy. It stops on drop.
 #[derive(Debug)]
@@ -82,6 +85,25 @@ impl Link {
     /// Resumes a stalled link.
     pub fn release(&self) {
         self.most.send_replace(u64::MAX);
+    }
+}
+
+impl Node {
+    /// Routes this node's connections to each other node through a link, from its next start. `nodes` has the name and
+    /// the peer address of every node. Returns the links by index.
+    pub async fn link_to_peers(&mut self, nodes: &[(String, String)]) -> Result<BTreeMap<usize, Link>> {
+        let (mut dial, mut links) = (Vec::new(), BTreeMap::new());
+        for (index, (name, peer)) in nodes.iter().enumerate().filter(|(_, (name, _))| *name != self.name) {
+            let link = Link::to(peer).await?;
+            dial.push(format!("{name} = {:?}", link.address));
+            // `cluster.dial` does not apply to join addresses, which would bypass a cut.
+            for address in self.command.iter_mut().filter(|word| *word == peer) {
+                address.clone_from(&link.address);
+            }
+            links.insert(index, link);
+        }
+        self.env.push(("TROW_CLUSTER_DIAL".to_owned(), format!("{{ {} }}", dial.join(", "))));
+        Ok(links)
     }
 }
 

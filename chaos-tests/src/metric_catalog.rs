@@ -104,9 +104,11 @@ const PROBLEMS: Values = OneOf(&[
     "unrecovered_changes",
 ]);
 const WARNINGS: Values = OneOf(&[
+    "clock_skew",
     "event_sink_unreachable",
     "kubernetes_unreachable",
     "oidc_unreachable",
+    "peer_unreachable",
     "remote_unreachable",
     "upstream_auth_file",
     "upstream_credentials_rejected",

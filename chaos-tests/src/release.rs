@@ -9,7 +9,6 @@
 
 mod backup;
 mod class;
-mod clock;
 mod fault;
 mod heal;
 mod inventory;
@@ -34,6 +33,7 @@ use trow_raft_types::Digest;
 pub use class::Class;
 pub use progress::{Goal, Progress};
 
+use crate::clock;
 use crate::{binary, require};
 use progress::Failure;
 use round::Round;

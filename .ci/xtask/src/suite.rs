@@ -55,6 +55,12 @@ const REDUNDANT: &str = "
     | test(/^clients::users::every_client_is_held_to_the_rules_/)
     | test(=rolling::planned_stops_of_five_nodes_are_silent)";
 
+/// The table of partial failures, except for the rows that the system suite keeps.
+const PARTIAL_FAILURES: &str = "
+    package(chaos-tests) & test(/^partial_failures::no_request_fails_/)
+    - test(/_if_a_follower::(loses_its_egress|cannot_connect_to_the_first_peer)$/)
+    - test(/_if_the_leader::is_an_hour_ahead$/)";
+
 /// Tests whose subject is elapsed time.
 const TIMED: &str = "
     test(=replica_counts::tests::asking_takes_less_than_a_second_whatever_there_is)
@@ -97,7 +103,7 @@ impl Suite {
 
     /// Its tests. Each test is in exactly one of the default, system and Kubernetes suites, or only in the release suite.
     pub fn filter(self) -> String {
-        let release_only = format!("({NEED_OLDEST}) | ({REDUNDANT}) | ({TIMED})");
+        let release_only = format!("({NEED_OLDEST}) | ({REDUNDANT}) | ({PARTIAL_FAILURES}) | ({TIMED})");
         let slow = format!("package(chaos-tests) | ({NEED_TOOLS}) | ({SLOW})");
         match self {
             Suite::Default => format!("all() - ({slow}) - ({release_only})"),

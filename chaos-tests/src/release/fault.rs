@@ -18,8 +18,9 @@ use rand::rngs::StdRng;
 use rustix::process::Pid;
 use serde_json::Value;
 
+use super::Class;
 use super::testbed::Testbed;
-use super::{Class, clock};
+use crate::clock;
 use crate::content::Content;
 use crate::strace::Strace;
 pub(super) use damage::differs;

@@ -16,8 +16,9 @@ use rustix::process::{Pid, Signal};
 use serde_json::Value;
 
 use super::inventory::Inventory;
-use super::{Class, WAIT_LIMIT, clock};
+use super::{Class, WAIT_LIMIT};
 use crate::client::Client;
+use crate::clock;
 use crate::cluster::Cluster;
 use crate::disk::{Disk, MountNamespace};
 use crate::image::Image;

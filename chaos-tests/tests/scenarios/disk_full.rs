@@ -144,7 +144,7 @@ async fn nothing_free() -> Result<()> {
 }
 
 /// Writes a file that leaves about `leave` bytes of its disk free.
-fn fill(file: &std::path::Path, leave: u64) -> Result<()> {
+pub fn fill(file: &std::path::Path, leave: u64) -> Result<()> {
     let stat = rustix::fs::statvfs(file.parent().context("a parent")?)?;
     let len = (stat.f_bavail * stat.f_frsize).saturating_sub(leave);
     let mut open = std::fs::File::create(file)?;

@@ -34,6 +34,7 @@ mod model;
 mod no_quorum;
 mod observability;
 mod openapi;
+mod partial_failures;
 mod pauses;
 mod placement;
 mod power_cut;

@@ -106,7 +106,7 @@ impl Uploads {
             issuer: issuer.clone(),
         };
         Uploads {
-            forwarder: Forwarder::new(cluster_state.clone(), homes),
+            forwarder: Forwarder::new(cluster_state.clone(), store.clone(), homes),
             coordinator: home,
             replica: Arc::new(UploadReplica::new(me, store, cluster_state, sessions.clone(), issuer.clone())),
             failover: hand_over,

@@ -148,17 +148,12 @@ impl Registries {
 
     /// Returns whether other nodes should fetch from the registry, because this one is known to be unable to.
     pub(crate) fn defers_to_peers(&self, host: &Host) -> bool {
-        self.egress().fails_locally(host) || self.lacks_auth_file(host)
+        self.egress().fails_locally(host)
     }
 
-    /// Returns whether the registry's `auth_file` has never been usable.
-    pub(crate) fn lacks_auth_file(&self, host: &Host) -> bool {
-        self.active.load().credentials(host).file.is_err()
-    }
-
-    /// Returns the error of each `auth_file` that has never been usable.
+    /// Returns the error of each `auth_file` that is unusable. Its previous contents are kept.
     pub fn auth_file_errors(&self) -> Vec<String> {
-        self.active.load().files.credential_errors()
+        self.active.load().files.credential_errors.clone()
     }
 
     /// Registers the metrics `trow_upstream_…`.

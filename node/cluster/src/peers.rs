@@ -220,6 +220,16 @@ impl Peers {
         self.0.local.table.fresh_statuses(limit)
     }
 
+    /// Returns the members that have not responded to this node's last status requests.
+    pub fn unreachable(&self) -> Vec<NodeId> {
+        self.0.local.table.without_fresh_status(poll::UNREACHABLE_AFTER)
+    }
+
+    /// Returns whether `node` has recently sent a request to this node, but no status since.
+    pub fn only_sends_requests(&self, node: NodeId) -> bool {
+        self.0.local.table.only_sends_requests(node)
+    }
+
     /// Returns the disk speed of each other member, if it reported one and was in contact within `limit`.
     pub fn disk_speeds(&self, limit: Duration) -> BTreeMap<NodeId, Option<PeerSpeed>> {
         let speed = |node| (node, self.last_status(node, limit).and_then(|status| status.disk.speed));

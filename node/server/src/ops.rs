@@ -6,6 +6,7 @@
 mod quorum;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
@@ -42,10 +43,13 @@ pub struct MissingBlobs {
 pub struct Readiness {
     inner: Arc<Mutex<Inner>>,
     quorum: QuorumAccess,
+    /// Mirrors `Inner::impairment`, so that requests do not wait for a running check.
+    is_impaired: Arc<AtomicBool>,
 }
 
 struct Inner {
     stopping: bool,
+    impairment: Option<&'static str>,
     check: Check,
     missing: Count,
 }
@@ -56,8 +60,10 @@ impl Readiness {
         let check: Check = Box::new(|| Some("starting: opening the data directory".to_owned()));
         Readiness {
             quorum: QuorumAccess::default(),
+            is_impaired: Arc::default(),
             inner: Arc::new(Mutex::new(Inner {
                 stopping: false,
+                impairment: None,
                 check,
                 missing: Box::new(MissingBlobs::default),
             })),
@@ -84,10 +90,25 @@ impl Readiness {
         self.inner.lock().stopping = true;
     }
 
+    /// Sets or clears a reason why this node would fail requests that another ready node can serve.
+    pub fn set_impairment(&self, reason: Option<&'static str>) {
+        self.inner.lock().impairment = reason;
+        self.is_impaired.store(reason.is_some(), Ordering::Relaxed);
+    }
+
+    /// Returns whether clients should reconnect, because another node can serve them and this one may not.
+    pub fn prefers_other_nodes(&self) -> bool {
+        self.is_impaired.load(Ordering::Relaxed) || self.quorum.is_cut_off()
+    }
+
     /// Returns the reason that the node is not ready, or `None` if it is.
     pub fn reason(&self) -> Option<String> {
         let inner = self.inner.lock();
-        if inner.stopping { Some(STOPPING.to_owned()) } else { (inner.check)() }
+        if inner.stopping {
+            Some(STOPPING.to_owned())
+        } else {
+            (inner.check)().or(inner.impairment.map(str::to_owned))
+        }
     }
 
     /// Like [`Readiness::reason`], but also requires a quorum.

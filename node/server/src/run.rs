@@ -25,6 +25,7 @@ mod kubernetes;
 mod leader_jobs;
 mod leave;
 mod members;
+mod namespace_labels;
 mod oidc;
 mod other_clusters;
 mod peer_server;
@@ -32,13 +33,13 @@ mod policy_store;
 mod ports;
 mod ready;
 mod replaced_cluster;
+mod self_check;
 mod settings;
 mod stall;
 mod stop;
 #[cfg(test)]
 mod tests;
 mod upstreams;
-mod warnings;
 mod webhook;
 mod wiring;
 
@@ -126,17 +127,17 @@ async fn run_once(
     let cluster = cluster::open(config, &disk, me, &api.auth, trail, &health, planted).await?;
     let registries = upstreams::open(config, sources, &closing, &mut tasks);
     api.prefixes = registries.prefixes();
-    let namespaces = kubernetes::namespaces(kubernetes);
+    let namespaces = namespace_labels::source(kubernetes, &cluster);
     let (content, upkeep) =
         content::build(config, &disk, &cluster, store, registries, namespaces.clone(), planted);
-    let peer_server = peer_server::start(ports.peers, &cluster, &content);
+    let peer_server = peer_server::start(ports.peers, &cluster, &content, kubernetes);
 
     // Clients and the admission webhook. Both listeners open once this node has caught up.
     let verifier = oidc::start(&disk, &cluster, kubernetes, &health, &mut tasks);
     let (audit, events) = audit::start(config, &cluster, &health, &closing, &mut tasks);
     let auth = auth::build(&api.auth, &disk, &cluster, Arc::new(verifier.clone()));
     let sso = oidc::start_sso(&config.auth.sso, &auth, &disk, &health, &mut tasks);
-    let outbound = warnings::Outbound {
+    let outbound = self_check::Outbound {
         registries: content.registries.clone(),
         replication: content.replication.clone(),
         kubernetes: kubernetes.cloned(),
@@ -144,7 +145,7 @@ async fn run_once(
         sso: sso.clone(),
         events,
     };
-    tasks.spawn(outbound.report(cluster.metadata.clone(), cluster.problems.clone()));
+    tasks.spawn(self_check::run(outbound, &cluster));
     let drain = stop::drain_timeout(config.server.shutdown_timeout);
     let limits = listener::Limits { drain_timeout: drain, ..Default::default() };
     let limits = listener::Limits { connections: ports::connection_limit(limits.connections), ..limits };
@@ -158,13 +159,12 @@ async fn run_once(
     let (disks, id) = (content.disks.clone(), disk.identity.id());
     let check = move || state_scrub.rejection_reason().or_else(|| disks.not_ready_reason(id)).or_else(&check);
     health.readiness.set_check(kubernetes::with_bootstrap_reason(kubernetes, check));
-    let quorum = health.readiness.quorum().clone();
     let webhook = webhook.map(|webhook| {
         let prefixes = api.prefixes.clone();
         let router = webhook::router(config, prefixes, &cluster, &content, &metrics, namespaces);
         let (metadata, open) = (cluster.metadata.clone(), startup.webhook_open.clone());
         webhook.serve(
-            content.scrub.state.guard(cut_off::reject_reviews(router, &quorum)),
+            content.scrub.state.guard(cut_off::reject_reviews(router, &health.readiness)),
             limits.drain_timeout,
             metadata,
             open,
@@ -181,8 +181,7 @@ async fn run_once(
         trust.clone(),
         kubernetes,
     );
-    let access = quorum.clone();
-    let router = cut_off::close_connections(router, move || access.is_cut_off());
+    let router = cut_off::close_connections(router, &health.readiness);
     let clients = clients::serve(
         ports.clients,
         content.scrub.state.guard(other_clusters::reject_writes(&cluster.peers, router)),
@@ -226,6 +225,7 @@ async fn run_once(
     }
 
     let other_keys = kubernetes::keys_changed(config, kubernetes, &cluster.metadata)?;
+    let quorum = health.readiness.quorum().clone();
     let confirmed = || quorum.was_ever_confirmed() && metadata.fork().is_none();
     let ended = tokio::select! {
         biased;

@@ -79,7 +79,8 @@ fn readiness(verdict: &mut Diagnosis, status: &ClusterStatus, member: &MemberSta
     let (name, Some(reason)) = (&member.name, &member.not_ready) else { return };
     // A new node is not ready until it has its replicas, and that has a finding of its own.
     let is_copying = status.partitions.moving > 0 || member.missing.is_some_and(|missing| missing.blobs > 0);
-    if member.role == MemberRole::Voter && !is_copying {
+    let is_new = reason.starts_with("joining") || reason.starts_with("starting");
+    if member.role == MemberRole::Voter && !(is_copying && is_new) {
         verdict.add_finding("node_not_ready", Severity::Degraded, format!("{name} is not ready: {reason}"));
         verdict.advise(format!("if {name} does not become ready, see its log"));
     }

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use rand::seq::IndexedRandom;
 
 use super::{EFFECT, Hold, PlannedFault, Struck};
-use crate::release::clock;
+use crate::clock;
 use crate::wait::until_ok;
 
 impl PlannedFault<'_> {

@@ -9,12 +9,12 @@ use futures::future::join_all;
 use super::{FOUNDERS, KEPT, MACHINES, Machine, Testbed};
 use crate::binary;
 use crate::client::Client;
+use crate::clock;
 use crate::cluster::{Cluster, Plan};
 use crate::disk::{Disk, MountNamespace};
 use crate::image::{Image, MANIFEST};
-use crate::link::Link;
 use crate::release::inventory::Inventory;
-use crate::release::{Class, WAIT_LIMIT, clock};
+use crate::release::{Class, WAIT_LIMIT};
 use crate::wait::until_ok;
 
 const DISK: u64 = 256 << 20;
@@ -69,17 +69,7 @@ impl Testbed {
         let peers: Vec<(String, String)> =
             cluster.nodes.iter().map(|node| (node.name.clone(), node.peer.clone())).collect();
         for (from, node) in cluster.nodes.iter_mut().enumerate() {
-            let mut dial = Vec::new();
-            for (to, (name, peer)) in peers.iter().enumerate().filter(|(to, _)| *to != from) {
-                let link = Link::to(peer).await?;
-                dial.push(format!("{name} = {:?}", link.address));
-                // `cluster.dial` does not apply to join addresses, which would bypass a cut.
-                for address in node.command.iter_mut().filter(|word| *word == peer) {
-                    address.clone_from(&link.address);
-                }
-                links.insert((from, to), link);
-            }
-            node.env.push(("TROW_CLUSTER_DIAL".to_owned(), format!("{{ {} }}", dial.join(", "))));
+            links.extend(node.link_to_peers(&peers).await?.into_iter().map(|(to, link)| ((from, to), link)));
             node.env.push(("TROW_CLUSTER_LEVEL_DELAY".to_owned(), "3s".to_owned()));
             let (image, clock) =
                 (root.join(format!("{}.img", node.name)), root.join(format!("{}.clock", node.name)));

@@ -38,7 +38,7 @@ pub async fn set_soon(cluster: &Cluster, node: usize, policy: &str) -> Result<()
 }
 
 /// `trow dev` has a node's webhooks three ports above its client listener.
-fn webhook_address(client: &str) -> Result<String> {
+pub fn webhook_address(client: &str) -> Result<String> {
     let (host, port) = client.rsplit_once(':').context("an address")?;
     Ok(format!("{host}:{}", port.parse::<u16>()? + 3))
 }

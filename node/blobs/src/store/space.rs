@@ -107,6 +107,11 @@ impl Space {
         Ok(())
     }
 
+    /// Returns whether less than twice the headroom is free, so that a new upload may not fit.
+    pub(crate) fn is_nearly_full(&self) -> bool {
+        self.total_and_free().and_then(|(total, _)| self.is_short(headroom(total))).unwrap_or(false)
+    }
+
     fn is_short(&self, bytes: u64) -> Result<bool, StoreError> {
         if self.is_full.load(Ordering::Relaxed) {
             return Ok(true);

@@ -19,6 +19,7 @@ use crate::candidates::{self, Members};
 use crate::fault::{peer_fault, upload_error};
 use crate::peers::PeerError;
 use crate::peers::wire::{Fault, StoredBlob, UploadStatus};
+use crate::store::Store;
 pub use coordinator_client::CoordinatorClient;
 use coordinator_client::UploadLocation;
 use counted::{BodyCount, counted};
@@ -27,17 +28,18 @@ use find::{find, find_successor};
 /// Forwards client requests to upload coordinators.
 pub struct Forwarder {
     state: ClusterState,
+    store: Store,
     coordinators: CoordinatorClient,
 }
 
 impl Forwarder {
     /// Creates a forwarder that reaches coordinators through `homes`.
-    pub fn new(cluster_state: ClusterState, homes: CoordinatorClient) -> Forwarder {
-        Forwarder { state: cluster_state, coordinators: homes }
+    pub fn new(cluster_state: ClusterState, store: Store, homes: CoordinatorClient) -> Forwarder {
+        Forwarder { state: cluster_state, store, coordinators: homes }
     }
 
     /// Starts an upload. This node coordinates it, unless it is joining or leaving and its replica would not count.
-    /// If this node is shutting down or its disk is slow, another node is preferred.
+    /// If this node is shutting down or its disk is slow or nearly full, another node is preferred.
     pub async fn begin(&self, repo: &RepoName, hint: Option<Algorithm>) -> Result<UploadStatus, Fault> {
         let view = self.state.view().map_err(Fault::unavailable)?;
         let members = Members::from_view(&view).map_err(Fault::unavailable)?;
@@ -45,7 +47,7 @@ impl Forwarder {
         let me = self.coordinators.me;
         let counts = members.counted.contains(&me);
         let disks = self.coordinators.peers.disks();
-        if counts && !self.coordinators.failover.is_shutting_down() {
+        if counts && !self.coordinators.failover.is_shutting_down() && !self.store.space().is_nearly_full() {
             tokio::select! {
                 biased;
                 () = disks.until_slow(me) => {}

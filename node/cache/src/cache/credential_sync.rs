@@ -89,9 +89,5 @@ pub fn check_peer_access(registries: &Registries, name: &UpstreamName, for_user:
         // This node still treats everything as private. The caller should try another node.
         return Err(Fault::unavailable("the node has not yet learned which upstreams are private"));
     }
-    if registries.lacks_auth_file(name.host()) {
-        // The same holds for the registries that this file may have credentials for.
-        return Err(Fault::unavailable("the node failed to load its upstream credentials"));
-    }
     Err(errors::to_peer(PullError::LoginNeeded))
 }

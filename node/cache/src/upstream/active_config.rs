@@ -135,7 +135,7 @@ impl ActiveConfig {
         ))
     }
 
-    pub(super) fn credentials(&self, host: &Host) -> HostCredentials {
+    fn credentials(&self, host: &Host) -> HostCredentials {
         let path = &self.settings.for_host(host).auth_file;
         HostCredentials {
             file: path.as_ref().map_or_else(|| Ok(Arc::default()), |path| self.files.credentials(path)),

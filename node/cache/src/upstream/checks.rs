@@ -1,5 +1,7 @@
 //! Requests that fetch no content: probes of unreachable registries, and checks of credentials.
 
+use std::time::Instant;
+
 use futures::future::join_all;
 use http::{HeaderMap, Method};
 use reqwest::Url;
@@ -32,8 +34,8 @@ impl Registries {
     /// Checks the credentials that a registry may have rejected.
     pub(crate) async fn check_denied_logins(&self) {
         let check = |name: UpstreamName| async move {
-            let rejection = self.check_login(&name).await.err().filter(UpstreamError::is_rejection);
-            self.egress().record_login_check(name.host(), rejection.map(|error| error.to_string()));
+            let began = Instant::now();
+            self.egress().record_login_check(name.host(), self.check_login(&name).await, began);
         };
         join_all(self.egress().logins_to_check().into_iter().map(check)).await;
     }

@@ -11,6 +11,8 @@ use parking_lot::Mutex;
 use reqwest::Url;
 use trow_api_spec::{Host, UpstreamName};
 
+use super::error::UpstreamError;
+
 /// The maximum number of hosts. Clients can request any host, so the least relevant one is evicted.
 const HOSTS_MAX: usize = 128;
 /// A failure is forgotten after this long, unless it is repeated.
@@ -48,6 +50,8 @@ pub(super) enum Obstacle {
     RateLimited(Instant),
     /// The credentials could not be loaded, and are not needed again until this time.
     NoCredentials(Instant),
+    /// The registry rejected a login, and the credentials are not needed again until this time.
+    CredentialsRejected(Instant),
 }
 
 /// Credentials that the registry may have rejected. Registries also deny requests for a missing repository.
@@ -55,8 +59,7 @@ struct Login {
     /// The repository that selects the credentials.
     name: UpstreamName,
     is_due: bool,
-    /// The time of the last check, and its error if the credentials were rejected.
-    checked: Option<(Instant, Option<String>)>,
+    checked_at: Option<Instant>,
 }
 
 /// A problem with a registry, for the cluster status.
@@ -92,11 +95,17 @@ impl Failure {
         self.last_at.elapsed() < FAILURE_TTL
     }
 
+    fn is_rejection(&self) -> bool {
+        matches!(self.obstacle, Obstacle::CredentialsRejected(_))
+    }
+
     /// Returns whether the next request is expected to fail too.
     fn persists(&self) -> bool {
         match self.obstacle {
             Obstacle::Unreachable(_) => self.is_recent(),
-            Obstacle::RateLimited(until) | Obstacle::NoCredentials(until) => Instant::now() < until,
+            Obstacle::RateLimited(until)
+            | Obstacle::NoCredentials(until)
+            | Obstacle::CredentialsRejected(until) => Instant::now() < until,
         }
     }
 }
@@ -104,11 +113,6 @@ impl Failure {
 impl HostEgress {
     fn ongoing(&self) -> Option<&Failure> {
         self.failure.as_ref().filter(|failure| failure.persists())
-    }
-
-    fn rejection(&self) -> Option<(Instant, &String)> {
-        let (at, why) = self.login.as_ref()?.checked.as_ref()?;
-        Some((*at, why.as_ref()?)).filter(|_| at.elapsed() < REJECTION_TTL)
     }
 }
 
@@ -146,34 +150,47 @@ impl Egress {
     /// Records the outcome of a request with credentials. A denial, or any request after a rejection, makes a check
     /// of the credentials due.
     pub(super) fn record_login(&self, name: &UpstreamName, is_denied: bool) {
-        self.update(name.host(), |it| match (it.rejection().is_some(), &mut it.login) {
-            (true, Some(login)) => login.is_due = true,
-            (_, login) if is_denied => {
-                let checked = login.take().and_then(|old| old.checked);
-                *login = Some(Login { name: name.clone(), is_due: true, checked });
+        self.update(name.host(), |it| {
+            match (it.ongoing().is_some_and(Failure::is_rejection), &mut it.login) {
+                (true, Some(login)) => login.is_due = true,
+                (_, login) if is_denied => {
+                    let checked_at = login.take().and_then(|old| old.checked_at);
+                    *login = Some(Login { name: name.clone(), is_due: true, checked_at });
+                }
+                _ => {}
             }
-            _ => {}
         });
     }
 
     /// Returns the repositories whose credentials must be checked now.
     pub(super) fn logins_to_check(&self) -> Vec<UpstreamName> {
         let is_due = |login: &&Login| {
-            login.is_due && login.checked.as_ref().is_none_or(|(at, _)| at.elapsed() >= LOGIN_CHECK_INTERVAL)
+            login.is_due && login.checked_at.is_none_or(|at| at.elapsed() >= LOGIN_CHECK_INTERVAL)
         };
         self.0.lock().values().filter_map(|it| Some(it.login.as_ref().filter(is_due)?.name.clone())).collect()
     }
 
-    /// Records the result of a check of the credentials.
-    pub(super) fn record_login_check(&self, host: &Host, rejection: Option<String>) {
-        if let Some(login) = self.0.lock().get_mut(host).and_then(|it| it.login.as_mut()) {
-            (login.is_due, login.checked) = (false, Some((Instant::now(), rejection)));
+    /// Records the result of a check of the credentials that began at `began`.
+    pub(super) fn record_login_check(&self, host: &Host, result: Result<(), UpstreamError>, began: Instant) {
+        {
+            let mut hosts = self.0.lock();
+            // Without a login, the credentials have been reloaded in the meantime.
+            let Some(HostEgress { login: Some(login), failure, .. }) = hosts.get_mut(host) else { return };
+            (login.is_due, login.checked_at) = (false, Some(Instant::now()));
+            failure.take_if(|failure| failure.is_rejection() && result.is_ok());
+        }
+        if let Some(error) = result.err().filter(UpstreamError::is_rejection) {
+            let obstacle = Obstacle::CredentialsRejected(Instant::now() + REJECTION_TTL);
+            self.record_failure(host, obstacle, error.to_string(), began);
         }
     }
 
     /// Forgets what is known about the credentials, which may have changed.
     pub(super) fn forget_logins(&self) {
-        self.0.lock().values_mut().for_each(|it| it.login = None);
+        for it in self.0.lock().values_mut() {
+            it.login = None;
+            it.failure.take_if(|failure| failure.is_rejection());
+        }
     }
 
     /// Returns the registries whose requests fail, and when each failure began.
@@ -206,7 +223,7 @@ impl Egress {
         let unreachable =
             |(host, it): (&Host, &HostEgress)| match &it.ongoing().filter(|it| it.is_local)?.obstacle {
                 Obstacle::Unreachable(url) => Some((host.clone(), url.clone())),
-                Obstacle::RateLimited(_) | Obstacle::NoCredentials(_) => None,
+                _ => None,
             };
         self.0.lock().iter().filter_map(unreachable).collect()
     }
@@ -215,26 +232,19 @@ impl Egress {
     pub fn problems(&self) -> Vec<EgressProblem> {
         let mut problems = Vec::new();
         for (host, it) in self.0.lock().iter() {
-            let mut add = |kind, why: &String, at: Instant, is_local| {
-                let problem =
-                    EgressProblem { host: host.clone(), kind, why: why.clone(), age: at.elapsed(), is_local };
-                let may_be_typo =
-                    kind == EgressProblemKind::Unreachable && !is_local && it.reached_at.is_none();
-                problems.push((may_be_typo, problem));
+            let Some(failure) = it.failure.as_ref().filter(|it| it.is_recent() || it.persists()) else {
+                continue;
             };
-            if let Some(failure) =
-                it.failure.as_ref().filter(|failure| failure.is_recent() || failure.persists())
-            {
-                let kind = match failure.obstacle {
-                    Obstacle::Unreachable(_) => EgressProblemKind::Unreachable,
-                    Obstacle::RateLimited(_) => EgressProblemKind::RateLimited,
-                    Obstacle::NoCredentials(_) => EgressProblemKind::NoCredentials,
-                };
-                add(kind, &failure.why, failure.last_at, failure.is_local && failure.persists());
-            }
-            if let Some((at, why)) = it.rejection() {
-                add(EgressProblemKind::CredentialsRejected, why, at, false);
-            }
+            let kind = match failure.obstacle {
+                Obstacle::Unreachable(_) => EgressProblemKind::Unreachable,
+                Obstacle::RateLimited(_) => EgressProblemKind::RateLimited,
+                Obstacle::NoCredentials(_) => EgressProblemKind::NoCredentials,
+                Obstacle::CredentialsRejected(_) => EgressProblemKind::CredentialsRejected,
+            };
+            let (why, age, is_local) =
+                (failure.why.clone(), failure.last_at.elapsed(), failure.is_local && failure.persists());
+            let may_be_typo = kind == EgressProblemKind::Unreachable && !is_local && it.reached_at.is_none();
+            problems.push((may_be_typo, EgressProblem { host: host.clone(), kind, why, age, is_local }));
         }
         problems.sort_by(|a, b| (a.0, &a.1.host).cmp(&(b.0, &b.1.host)));
         problems.into_iter().map(|(_, problem)| problem).collect()

@@ -1,6 +1,6 @@
 //! The credential and certificate files that the upstream settings refer to.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -17,6 +17,8 @@ pub(super) struct Files {
     /// The raw contents, used to detect changes.
     pub(super) contents: BTreeMap<PathBuf, Content>,
     credentials: BTreeMap<PathBuf, Result<Arc<Credentials>, String>>,
+    /// The errors of the credential files, including those whose previous contents are kept.
+    pub(super) credential_errors: Vec<String>,
     certificates: BTreeMap<PathBuf, Result<Vec<CertificateDer<'static>>, String>>,
 }
 
@@ -28,7 +30,7 @@ impl Files {
         read: impl Fn(&Path) -> Content,
     ) -> Files {
         let mut files = Files::default();
-        for path in settings.auth_files() {
+        for path in BTreeSet::from_iter(settings.auth_files()) {
             let content = read(path);
             let parsed = credentials::parse(path, &content).map(Arc::new);
             for entry in parsed.iter().flat_map(|credentials| credentials.invalid()) {
@@ -38,6 +40,7 @@ impl Files {
                 );
             }
             files.contents.insert(path.to_owned(), content);
+            files.credential_errors.extend(parsed.as_ref().err().cloned());
             files.credentials.insert(path.to_owned(), or_previous(parsed, before.credentials.get(path)));
         }
         for path in settings.ca_files() {
@@ -51,10 +54,6 @@ impl Files {
 
     pub(super) fn credentials(&self, path: &Path) -> Result<Arc<Credentials>, String> {
         self.credentials.get(path).cloned().unwrap_or_else(|| Err("was not read".to_owned()))
-    }
-
-    pub(super) fn credential_errors(&self) -> Vec<String> {
-        self.credentials.values().filter_map(|parsed| parsed.clone().err()).collect()
     }
 
     /// Returns the certificates in a file, or none if it is unusable. Only system CAs are then trusted, and

@@ -23,7 +23,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 const MEMBERSHIP_INTERVAL: Duration = Duration::from_millis(50);
 /// The time without contact after which a member is searched for at the join addresses, and the interval
 /// between searches.
-const UNREACHABLE_AFTER: Duration = Duration::from_secs(2);
+pub(super) const UNREACHABLE_AFTER: Duration = Duration::from_secs(2);
 
 /// Starts serving control requests from `metadata` and `status`, and polling the members. Call it only once.
 pub fn start(peers: &Peers, metadata: &Metadata, status: StatusFn) {
@@ -116,7 +116,6 @@ async fn request_status(peers: &Peers, node: NodeId, audit: bool, limit: Duratio
     let table = &peers.0.local.table;
     match timeout(limit, control::status(peers.me(), channel, audit)).await {
         Ok(Ok(Some(status))) => {
-            table.record_contact(node);
             table.set_status(node, Some(status.clone()));
             Some(status)
         }

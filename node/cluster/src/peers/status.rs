@@ -61,12 +61,22 @@ pub struct PeerHealth {
     pub warnings: Vec<NodeProblem>,
     /// Whether a quorum has just confirmed a read by the node. `None` from a node of an earlier version.
     pub has_quorum: Option<bool>,
+    /// The members that have not responded to the node's last status requests. Set only with `has_quorum`.
+    pub unreachable: Vec<NodeId>,
+    /// The node's wall clock, in milliseconds since the Unix epoch. `None` from a node of an earlier version.
+    pub now_ms: Option<u64>,
 }
 
 impl PeerStatus {
     /// Returns whether the node reaches a quorum. A node of an earlier version reports only whether it has a leader.
     pub fn has_quorum(&self) -> bool {
         self.health.as_ref().and_then(|health| health.has_quorum).unwrap_or(self.leader.is_some())
+    }
+
+    /// Returns whether the node reaches `member`, or `None` if its version does not report that.
+    pub fn reaches(&self, member: NodeId) -> Option<bool> {
+        let health = self.health.as_ref().filter(|health| health.has_quorum.is_some())?;
+        Some(!health.unreachable.contains(&member))
     }
 
     /// Returns whether the node reports that it is ready.

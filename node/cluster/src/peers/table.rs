@@ -12,6 +12,11 @@ use super::status::PeerStatus;
 
 /// Above this many entries only members are added.
 const NON_MEMBERS_MAX: usize = 256;
+/// Requests from a node stop counting as contact once it has sent them for this long without responding to this
+/// node's own. The link then works in only one direction.
+const ONE_WAY_AFTER: Duration = Duration::from_secs(10);
+/// A longer pause in those requests restarts that time, because the node may have restarted.
+const ONE_WAY_GAP: Duration = Duration::from_secs(3);
 
 /// A member and the time since the last contact with it.
 #[derive(Clone, Debug)]
@@ -36,6 +41,23 @@ struct Entry {
     status: Option<PeerStatus>,
     /// When that status was received.
     status_at: Option<Instant>,
+    /// The first and the last request from the node since its last status.
+    requests_since_status: Option<(Instant, Instant)>,
+}
+
+impl Entry {
+    fn record_request(&mut self, now: Instant) {
+        let ongoing = self.requests_since_status.filter(|(_, last)| now - *last < ONE_WAY_GAP);
+        let first = ongoing.map_or(now, |(first, _)| first);
+        self.requests_since_status = Some((first, now));
+        if now - first < ONE_WAY_AFTER {
+            self.last_heard = Some(now);
+        }
+    }
+
+    fn has_fresh_status(&self, limit: Duration) -> bool {
+        self.status.is_some() && self.status_at.is_some_and(|at| at.elapsed() < limit)
+    }
 }
 
 pub(super) struct PeerTable {
@@ -102,17 +124,21 @@ impl PeerTable {
         }
     }
 
-    /// Records a contact with the node.
+    /// Records a request from the node.
     pub(super) fn record_contact(&self, id: NodeId) {
         if let Some(entry) = self.entries.lock().get_mut(&id) {
-            entry.last_heard = Some(Instant::now());
+            entry.record_request(Instant::now());
         }
     }
 
     /// Records the node's status. `None` means that the request failed, for example with a refused connection.
     pub(super) fn set_status(&self, id: NodeId, status: Option<PeerStatus>) {
         if let Some(entry) = self.entries.lock().get_mut(&id) {
-            (entry.status, entry.status_at) = (status, Some(Instant::now()));
+            if status.is_some() {
+                let now = Some(Instant::now());
+                (entry.last_heard, entry.status_at, entry.requests_since_status) = (now, now, None);
+            }
+            entry.status = status;
         }
     }
 
@@ -127,12 +153,28 @@ impl PeerTable {
     /// Returns the statuses of the members that were received within `limit`.
     pub(super) fn fresh_statuses(&self, limit: Duration) -> BTreeMap<NodeId, PeerStatus> {
         let entries = self.entries.lock();
-        let is_fresh = |entry: &Entry| entry.member && entry.status_at.is_some_and(|at| at.elapsed() < limit);
+        let is_fresh = |entry: &Entry| entry.member && entry.has_fresh_status(limit);
         entries
             .iter()
             .filter(|(_, entry)| is_fresh(entry))
             .filter_map(|(id, entry)| Some((*id, entry.status.clone()?)))
             .collect()
+    }
+
+    /// Returns the members that have sent no status within `limit`.
+    pub(super) fn without_fresh_status(&self, limit: Duration) -> Vec<NodeId> {
+        let entries = self.entries.lock();
+        entries
+            .iter()
+            .filter(|(_, entry)| entry.member && !entry.has_fresh_status(limit))
+            .map(|(id, _)| *id)
+            .collect()
+    }
+
+    /// Returns whether the node has recently sent a request, but no status since.
+    pub(super) fn only_sends_requests(&self, id: NodeId) -> bool {
+        let requests = self.entries.lock().get(&id).and_then(|entry| entry.requests_since_status);
+        requests.is_some_and(|(_, last)| last.elapsed() < ONE_WAY_GAP)
     }
 
     pub(super) fn is_removed(&self, id: NodeId) -> bool {
@@ -185,5 +227,20 @@ impl PeerTable {
             since_contact: entry.last_heard.map(|at| at.elapsed()),
         };
         members.map(known).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_over_a_one_way_link_stop_counting_as_contact() {
+        let (mut entry, start) = (Entry::default(), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        (0..60).for_each(|second| entry.record_request(at(second)));
+        assert_eq!(entry.last_heard, Some(at(ONE_WAY_AFTER.as_secs() - 1)));
+        entry.record_request(at(90));
+        assert_eq!(entry.last_heard, Some(at(90)), "the node may have restarted");
     }
 }

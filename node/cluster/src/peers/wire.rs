@@ -121,16 +121,22 @@ fn decode_disk(pb::Disk { total, free, blobs, cached, inodes, speed }: pb::Disk)
     PeerDisk { total, free, blobs, cached, inodes, speed }
 }
 
-fn encode_health(PeerHealth { not_ready, problems, warnings, has_quorum }: PeerHealth) -> pb::Health {
+fn encode_health(
+    PeerHealth { not_ready, problems, warnings, has_quorum, unreachable, now_ms }: PeerHealth,
+) -> pb::Health {
     let problem = |NodeProblem { kind, text, remedy }| pb::Problem { kind, text, remedy };
     let [problems, warnings] = [problems, warnings].map(|all| all.into_iter().map(problem).collect());
-    pb::Health { not_ready, problems, warnings, has_quorum }
+    let unreachable = unreachable.into_iter().map(|node| node.0).collect();
+    pb::Health { not_ready, problems, warnings, has_quorum, unreachable, now_ms }
 }
 
-fn decode_health(pb::Health { not_ready, problems, warnings, has_quorum }: pb::Health) -> PeerHealth {
+fn decode_health(
+    pb::Health { not_ready, problems, warnings, has_quorum, unreachable, now_ms }: pb::Health,
+) -> PeerHealth {
     let problem = |pb::Problem { kind, text, remedy }| NodeProblem { kind, text, remedy };
     let [problems, warnings] = [problems, warnings].map(|all| all.into_iter().map(problem).collect());
-    PeerHealth { not_ready, problems, warnings, has_quorum }
+    let unreachable = unreachable.into_iter().map(NodeId).collect();
+    PeerHealth { not_ready, problems, warnings, has_quorum, unreachable, now_ms }
 }
 
 pub(super) fn encode_status(status: PeerStatus, removed: bool) -> pb::StatusReply {

@@ -1,6 +1,7 @@
 //! Detects that this node is cut off from a quorum that other nodes have, and turns its traffic away.
 //!
-//! The evidence is the status of a peer that this node still reaches, or a Kubernetes Lease that the leader renews.
+//! The evidence is the status of a peer that this node still reaches, the leader's heartbeats if it reaches none, or a
+//! Kubernetes Lease that the leader renews.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use trow_cluster::peers::Peers;
 use trow_kubernetes::{Kubernetes, QuorumLease};
 use trow_raft_consensus::Metadata;
 
-use crate::ops::QuorumAccess;
+use crate::ops::{QuorumAccess, Readiness};
 
 /// The reason reported by a node that is cut off.
 pub(super) const CUT_OFF: &str = "cut off from the leader, while other nodes have a quorum";
@@ -46,7 +47,7 @@ pub(super) async fn watch(
             );
         }
     };
-    tokio::join!(confirm(&access, &metadata), watch_peers(&access, &peers), lease);
+    tokio::join!(confirm(&access, &metadata), watch_peers(&access, &metadata, &peers), lease);
 }
 
 async fn confirm(access: &QuorumAccess, metadata: &Metadata) {
@@ -57,12 +58,10 @@ async fn confirm(access: &QuorumAccess, metadata: &Metadata) {
     }
 }
 
-async fn watch_peers(access: &QuorumAccess, peers: &Peers) {
+async fn watch_peers(access: &QuorumAccess, metadata: &Metadata, peers: &Peers) {
     let mut was_cut_off = false;
     loop {
-        if access.is_lost()
-            && peers.fresh_statuses(STATUS_AGE).values().any(|it| it.has_quorum() && it.is_ready())
-        {
+        if access.is_lost() && peers_show_a_quorum(metadata, peers) {
             access.record_quorum_elsewhere();
         }
         // A node that is catching up after its start is not worth a warning.
@@ -74,6 +73,14 @@ async fn watch_peers(access: &QuorumAccess, peers: &Peers) {
         }
         sleep(POLL / 2).await;
     }
+}
+
+fn peers_show_a_quorum(metadata: &Metadata, peers: &Peers) -> bool {
+    let statuses = peers.fresh_statuses(STATUS_AGE);
+    // Heartbeats are no evidence if another node cannot reach their sender either, because clients may not.
+    let hears_a_leader =
+        statuses.is_empty() && metadata.leadership().leader.is_some_and(|it| it != metadata.id());
+    hears_a_leader || statuses.values().any(|peer| peer.has_quorum() && peer.is_ready())
 }
 
 async fn read_lease(mut lease: QuorumLease, access: &QuorumAccess, metadata: &Metadata) {
@@ -111,8 +118,8 @@ async fn renew_lease(mut lease: QuorumLease, access: &QuorumAccess, metadata: &M
 
 /// Makes the webhook's `router` respond with 503 while this node is cut off. API servers retry a review after
 /// `Retry-After`, and then connect to a node that is ready.
-pub(super) fn reject_reviews(router: Router, access: &QuorumAccess) -> Router {
-    let (rejects, retries, closes) = (access.clone(), access.clone(), access.clone());
+pub(super) fn reject_reviews(router: Router, readiness: &Readiness) -> Router {
+    let (rejects, retries) = (readiness.quorum().clone(), readiness.quorum().clone());
     let check = move |_: &_| rejects.is_cut_off().then_some(RejectedRequest(Problem::Unavailable, REJECTION));
     let retry = move |mut response: Response| {
         if response.status() == StatusCode::SERVICE_UNAVAILABLE && retries.is_cut_off() {
@@ -121,17 +128,15 @@ pub(super) fn reject_reviews(router: Router, access: &QuorumAccess) -> Router {
         std::future::ready(response)
     };
     let router = mark_rejected(router, Arc::new(check)).layer(map_response(retry));
-    close_connections(router, move || closes.is_cut_off())
+    close_connections(router, readiness)
 }
 
-/// Makes `router` close each connection after a response while `condition` holds. A load balancer only stops sending
+/// Makes `router` close each connection after a response while other nodes are preferred. A load balancer only stops sending
 /// new connections to a node that is not ready.
-pub(super) fn close_connections(
-    router: Router,
-    condition: impl Fn() -> bool + Clone + Send + Sync + 'static,
-) -> Router {
+pub(super) fn close_connections(router: Router, readiness: &Readiness) -> Router {
+    let readiness = readiness.clone();
     router.layer(map_response(move |mut response: Response| {
-        if condition() {
+        if readiness.prefers_other_nodes() {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         std::future::ready(response)

@@ -9,7 +9,6 @@ use tokio::task::JoinSet;
 use trow_admin::policy::GetPolicySource;
 use trow_admin::recovery::restore::AllowBootstrap;
 use trow_admin::status::GetStatefulSet;
-use trow_api_admission::{Namespaces, NoNamespaces};
 use trow_blobs::gc::in_use::ListWorkloads;
 use trow_cluster::directory::ClusterFiles;
 use trow_kubernetes::{
@@ -144,14 +143,6 @@ pub(super) fn allow_bootstrap(kubernetes: Option<&Kubernetes>) -> AllowBootstrap
 pub(super) fn stateful_set(kubernetes: Option<&Kubernetes>) -> GetStatefulSet {
     let kubernetes = kubernetes.cloned();
     Arc::new(move || kubernetes.as_ref().map(Kubernetes::stateful_set))
-}
-
-/// Returns the source of namespace labels.
-pub(super) fn namespaces(kubernetes: Option<&Kubernetes>) -> Arc<dyn Namespaces> {
-    match kubernetes {
-        Some(kubernetes) => Arc::new(NamespaceLabels(kubernetes.clone())),
-        None => Arc::new(NoNamespaces),
-    }
 }
 
 /// Wraps a readiness check to report a more specific reason when the bootstrap record blocks this node.

@@ -10,9 +10,11 @@ use tokio_util::sync::CancellationToken;
 use trow_blobs::{removal, scrub};
 use trow_cluster::peers::listener::{self, PeerRoutes};
 use trow_cluster::peers::poll;
+use trow_kubernetes::Kubernetes;
 
 use super::cluster::Cluster;
 use super::content::Content;
+use super::namespace_labels;
 
 /// The running peer listener.
 pub(super) struct PeerServer {
@@ -21,7 +23,12 @@ pub(super) struct PeerServer {
 }
 
 /// Starts serving the other nodes.
-pub(super) fn start(listener: TcpListener, cluster: &Cluster, content: &Content) -> PeerServer {
+pub(super) fn start(
+    listener: TcpListener,
+    cluster: &Cluster,
+    content: &Content,
+    kubernetes: Option<&Kubernetes>,
+) -> PeerServer {
     let Cluster { peers, metadata, audit, .. } = cluster;
     poll::start(peers, metadata, content.status.clone());
     let routers = [
@@ -32,6 +39,7 @@ pub(super) fn start(listener: TcpListener, cluster: &Cluster, content: &Content)
         content.stats.peer_router(),
         removal::peers::router(content.removal.clone()),
         audit.clone().peer_router(),
+        namespace_labels::peer_router(kubernetes),
     ];
     let routes = PeerRoutes::new(metadata, routers.into_iter().fold(Router::new(), Router::merge));
     let closing = CancellationToken::new();

@@ -24,7 +24,7 @@ use trow_cluster::peers::{
 use trow_cluster::previous;
 use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_types::command::max_level;
-use trow_raft_types::{Member, MemberState};
+use trow_raft_types::{Member, MemberState, clock};
 use trow_replication::DiskSpace;
 
 use super::cluster::Cluster;
@@ -123,7 +123,9 @@ pub(super) fn status(
 ) -> StatusFn {
     let (metadata, readiness, problems) =
         (cluster.metadata.clone(), cluster.readiness.clone(), cluster.problems.clone());
+    let peers = cluster.peers.clone();
     Arc::new(move |with_audit| {
+        let unreachable = peers.unreachable();
         let (readiness, problems) = (readiness.clone(), problems.clone());
         let (me, metadata, store, counts) = (me.clone(), metadata.clone(), store.clone(), counts.clone());
         let UploadStats { coordinated, replicated, bytes } = blobs.stats();
@@ -168,6 +170,8 @@ pub(super) fn status(
                     problems: problems.with_log(&metadata),
                     warnings: problems.warnings(),
                     has_quorum: Some(readiness.quorum().is_confirmed()),
+                    unreachable,
+                    now_ms: Some(clock::now()),
                 }),
             }
         };

@@ -112,16 +112,3 @@ async fn an_upstream_that_limits_all_nodes_gets_one_more_request_and_no_fetcher_
     }
     assert_eq!(world.upstream.asked().len() - before, 2);
 }
-
-#[tokio::test]
-async fn a_fetcher_without_its_credentials_file_does_not_make_public_images_private() {
-    let mut world = World::new().await;
-    let (made, (fetcher, other)) = (image(&["config"]), world.fetcher("app"));
-    world.upstream.has("app", "1", &made);
-    let dir = tempfile::tempdir().unwrap();
-    let missing = Some(dir.path().join("auth.json"));
-    world.roll_out(&[fetcher], |settings| {
-        settings.hosts.values_mut().for_each(|host| host.auth_file.clone_from(&missing))
-    });
-    assert_eq!(world.get(other, "app", "1").await.unwrap().digest, made.digest);
-}

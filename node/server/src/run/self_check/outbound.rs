@@ -11,12 +11,11 @@ use trow_audit::events::EventDispatcher;
 use trow_auth::oidc::OidcVerifier;
 use trow_auth::sso::Sso;
 use trow_cache::upstream::{EgressProblem, EgressProblemKind, Registries};
-use trow_cluster::problems::Problems;
 use trow_kubernetes::Kubernetes;
-use trow_raft_consensus::Metadata;
 use trow_replication::Replication;
 
-const POLL: Duration = Duration::from_millis(200);
+/// The kind of warning about upstream credentials that cannot be loaded.
+const AUTH_FILE: &str = "upstream_auth_file";
 /// The maximum number of warnings about upstream registries. Clients can request any host.
 const UPSTREAMS_MAX: usize = 10;
 /// The maximum length of a cause, in bytes. Peers receive the warnings with every status.
@@ -27,7 +26,7 @@ const SSO_FAILURE_TTL: Duration = Duration::from_secs(900);
 const CHECK_NETWORK: &str = "check its network, DNS, proxy and CA certificates";
 
 /// The components that connect to external services.
-pub(super) struct Outbound {
+pub(in crate::run) struct Outbound {
     pub registries: Registries,
     pub replication: Replication,
     pub kubernetes: Option<Kubernetes>,
@@ -37,24 +36,18 @@ pub(super) struct Outbound {
 }
 
 impl Outbound {
-    /// Keeps this node's warnings up to date. Never returns.
-    pub(super) async fn report(self, metadata: Metadata, problems: Problems) {
-        loop {
-            let mut warnings = self.upstreams();
-            warnings.extend(self.services(metadata.is_leader()));
-            problems.set_warnings(warnings);
-            tokio::time::sleep(POLL).await;
-        }
+    /// Returns the current warnings.
+    pub(super) fn warnings(&self, is_leader: bool) -> Vec<NodeProblem> {
+        [self.upstreams(), self.services(is_leader)].concat()
     }
 
     fn upstreams(&self) -> Vec<NodeProblem> {
         let files = self.registries.auth_file_errors();
-        let mut problems = self.registries.egress().problems();
-        // The file's own warning has the cause.
-        problems.retain(|problem| files.is_empty() || problem.kind != EgressProblemKind::NoCredentials);
+        let problems = self.registries.egress().problems();
         let file = |why: &String| {
-            let remedy = "restore the file, which is reloaded automatically";
-            warning("upstream_auth_file", "cannot load its upstream credentials", why, remedy)
+            let remedy =
+                "restore the file: the node uses its previous content, but cannot restart without it";
+            warning(AUTH_FILE, "cannot load its upstream credentials", why, remedy)
         };
         files.iter().map(file).chain(problems.iter().take(UPSTREAMS_MAX).map(upstream)).collect()
     }
@@ -126,14 +119,14 @@ fn upstream(EgressProblem { host, kind, why, age, is_local }: &EgressProblem) ->
             "add credentials for the registry, or lower upstream.rate",
         ),
         EgressProblemKind::NoCredentials => (
-            "upstream_auth_file",
+            AUTH_FILE,
             "cannot get credentials for",
             "could not get credentials for",
             "check its credential helper",
         ),
         EgressProblemKind::CredentialsRejected => (
             "upstream_credentials_rejected",
-            "",
+            "has its credentials rejected by",
             "had its credentials rejected by",
             "update them in the auth_file; public images from that registry fail too",
         ),

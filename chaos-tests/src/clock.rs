@@ -16,12 +16,12 @@ fn library() -> Option<PathBuf> {
 }
 
 /// Returns whether libfaketime is installed. Reports `not run` if not.
-pub(super) fn is_installed() -> bool {
+pub fn is_installed() -> bool {
     library().ok_or_else(|| require::not_run("libfaketime is not installed")).is_ok()
 }
 
 /// Returns the command prefix that shifts a command's clock by the offset in `file`.
-pub(super) fn prefix(file: &Path) -> Result<Vec<String>> {
+pub fn prefix(file: &Path) -> Result<Vec<String>> {
     set(file, 0)?;
     Ok(vec![
         "env".to_owned(),
@@ -35,14 +35,14 @@ pub(super) fn prefix(file: &Path) -> Result<Vec<String>> {
 }
 
 /// Sets the clock's offset in hours. It takes effect within a second or two.
-pub(super) fn set(file: &Path, hours: i64) -> Result<()> {
+pub fn set(file: &Path, hours: i64) -> Result<()> {
     let fresh = file.with_extension("new");
     std::fs::write(&fresh, format!("{hours:+}h\n"))?;
     Ok(std::fs::rename(fresh, file)?)
 }
 
 /// Returns the clock offset of the node's last log line, in hours from -12 to 11.
-pub(super) fn read(node: &Node) -> Result<i64> {
+pub fn read(node: &Node) -> Result<i64> {
     let line = node.log_tail(1);
     let time = line.get(11..19).with_context(|| format!("no time in {line:?}"))?;
     let seconds = time.split(':').try_fold(0, |sum, part| part.parse::<i64>().map(|part| sum * 60 + part))?;
@@ -51,7 +51,7 @@ pub(super) fn read(node: &Node) -> Result<i64> {
 }
 
 /// Removes the shared memory that libfaketime leaks when a process is killed.
-pub(super) fn clean_up_after(pid: Pid) {
+pub fn clean_up_after(pid: Pid) {
     for name in ["faketime_shm", "sem.faketime_sem"] {
         let _ = std::fs::remove_file(format!("/dev/shm/{name}_{pid}"));
     }

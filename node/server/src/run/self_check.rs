@@ -1,0 +1,43 @@
+//! Finds the ways in which this node is partly broken, and reports them as warnings in its status.
+//!
+//! **Invariant:** such a fault makes this node not ready only while a ready peer does not have it.
+
+mod clock;
+mod links;
+mod outbound;
+
+use std::time::Duration;
+
+use trow_raft_types::clock::now;
+
+use super::cluster::Cluster;
+use clock::ClockOffsets;
+use links::Links;
+pub(super) use outbound::Outbound;
+
+const POLL: Duration = Duration::from_millis(200);
+/// An older status of a peer is ignored.
+const STATUS_AGE: Duration = Duration::from_secs(3);
+
+/// Returns the task that keeps this node's warnings and readiness up to date. It never completes.
+pub(super) fn run(outbound: Outbound, cluster: &Cluster) -> impl Future<Output = ()> + use<> {
+    let (metadata, peers) = (cluster.metadata.clone(), cluster.peers.clone());
+    let (problems, readiness) = (cluster.problems.clone(), cluster.readiness.clone());
+    async move {
+        let mut links = Links::default();
+        loop {
+            let statuses = peers.fresh_statuses(STATUS_AGE);
+            let offsets = ClockOffsets::of(statuses.values(), now());
+            let mut warnings = outbound.warnings(metadata.is_leader());
+            warnings.extend(offsets.warning());
+            warnings.extend(links.warnings(&metadata, &peers, &statuses));
+            problems.set_warnings(warnings);
+
+            let breaks_tokens = offsets.breaks_tokens(metadata.voters().len());
+            readiness
+                .set_impairment(breaks_tokens.then_some("its clock differs from the other nodes' clocks"));
+            links.shed_leadership(&metadata, &statuses).await;
+            tokio::time::sleep(POLL).await;
+        }
+    }
+}
