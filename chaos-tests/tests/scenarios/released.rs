@@ -3,6 +3,7 @@
 mod archive;
 mod foreign_layers;
 mod imported;
+mod leader_changes;
 mod opened;
 mod record;
 mod replication;

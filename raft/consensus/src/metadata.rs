@@ -183,7 +183,7 @@ impl Metadata {
     /// local reads.
     pub async fn shutdown(&self) {
         self.0.tasks.stop();
-        if let Err(error) = self.0.raft.shutdown().await {
+        if let Err(error) = self.0.raft.try_shutdown().await {
             tracing::error!(cause = %error, "Raft did not shut down cleanly");
         }
         // Flush first, because the checkpoint must never be ahead of the durable log.

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use tonic::transport::Channel;
@@ -159,43 +159,44 @@ pub(crate) fn vote_request_to(rpc: &VoteRequest<C>) -> pb::VoteRequest {
     pb::VoteRequest {
         vote: Some(wire::vote_to(&rpc.vote)),
         last_log_id: rpc.last_log_id.as_ref().map(wire::log_id_to),
-        transfer: rpc.leadership_transfer,
+        transfer: rpc.leadership_transfer_from.is_some(),
     }
 }
 
-pub(crate) fn append_reply_to(reply: &AppendEntriesResponse<C>) -> pb::AppendReply {
+/// Encodes the response to a request that Raft has seen whole.
+pub(crate) fn append_result_to(result: &AppendResult<C>) -> pb::append_reply::Result {
     use pb::append_reply::Result as R;
-    let result = match reply {
-        AppendEntriesResponse::Success => R::Success(pb::Empty {}),
-        AppendEntriesResponse::PartialSuccess(id) => {
-            R::Partial(pb::OptionalLogId { log_id: id.as_ref().map(wire::log_id_to) })
-        }
-        AppendEntriesResponse::Conflict => R::Conflict(pb::Empty {}),
-        AppendEntriesResponse::HigherVote(vote) => R::HigherVote(wire::vote_to(vote)),
-    };
-    pb::AppendReply { result: Some(result), abstains: false }
+    match result {
+        // Raft's ID is not sent. It may be past the request's last entry, because committed entries are stripped first.
+        Ok(_) => R::Success(pb::Empty {}),
+        // Without Raft's hint, the leader probes earlier entries, which also locates a fork.
+        Err(AppendError::Conflict { .. }) => R::Conflict(pb::Empty {}),
+        Err(AppendError::HigherVote(vote)) => R::HigherVote(wire::vote_to(vote)),
+    }
 }
 
 fn append_reply_from(
     reply: pb::AppendReply,
     sent: &AppendEntriesRequest<C>,
-) -> Result<AppendEntriesResponse<C>, InvalidMessage> {
+) -> Result<AppendResult<C>, InvalidMessage> {
     use pb::append_reply::Result as R;
     Ok(match reply.result.ok_or(WireError::Missing("result"))? {
-        R::Success(_) => AppendEntriesResponse::Success,
+        R::Success(_) => Ok(sent.last_log_id()),
         R::Partial(id) => {
             let stored: Option<LogId> = id.log_id.map(wire::log_id_from);
             let sent = sent.entries.iter().map(|entry| Some(entry.log_id)).chain([sent.prev_log_id]);
             if !sent.into_iter().any(|id| id == stored) {
                 return Err(InvalidMessage::NotConsecutive);
             }
-            AppendEntriesResponse::PartialSuccess(stored)
+            Ok(stored)
         }
-        // Without a previous entry, there can be no conflict.
-        R::Conflict(_) if sent.prev_log_id.is_none() => return Err(InvalidMessage::NotConsecutive),
-        R::Conflict(_) => AppendEntriesResponse::Conflict,
+        R::Conflict(_) => {
+            // Without a previous entry, there can be no conflict.
+            let log_id = sent.prev_log_id.ok_or(InvalidMessage::NotConsecutive)?;
+            Err(AppendError::Conflict { log_id, hint: None })
+        }
         R::HigherVote(vote) => {
-            AppendEntriesResponse::HigherVote(validation::response_vote(Some(vote), &sent.vote)?)
+            Err(AppendError::HigherVote(validation::response_vote(Some(vote), &sent.vote)?))
         }
     })
 }
@@ -207,7 +208,7 @@ impl RaftNetworkV2<C> for Peer {
         &mut self,
         rpc: AppendEntriesRequest<C>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<C>, RPCError<C>> {
+    ) -> Result<AppendResult<C>, RPCError<C>> {
         let request = pb::AppendRequest {
             vote: Some(wire::vote_to(&rpc.vote)),
             prev: rpc.prev_log_id.as_ref().map(wire::log_id_to),
@@ -225,7 +226,7 @@ impl RaftNetworkV2<C> for Peer {
         let reply = self.with_timeout(RPCTypes::AppendEntries, limit, call).await?;
         let abstains = reply.abstains;
         let answer = append_reply_from(reply, &rpc).map_err(malformed)?;
-        if abstains && matches!(answer, AppendEntriesResponse::Conflict) {
+        if abstains && matches!(answer, Err(AppendError::Conflict { .. })) {
             self.acknowledged.forget(self.target);
             return Ok(answer);
         }

@@ -78,8 +78,7 @@ impl fmt::Display for Payload {
 
 impl RaftPayload for Payload {
     type D = Encoded;
-    type NodeId = u64;
-    type Node = ();
+    type Membership = Membership;
 
     fn blank() -> Self {
         Payload::default()

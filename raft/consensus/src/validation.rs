@@ -189,9 +189,7 @@ pub(crate) fn strip_committed(
 pub(crate) fn vote_request(request: pb::VoteRequest) -> Result<VoteRequest<TypeConfig>, InvalidMessage> {
     let vote = vote(request.vote, false, "a candidate")?;
     let last = request.last_log_id.map(|id| log_id(id, &vote, "last entry")).transpose()?;
-    let mut rpc = VoteRequest::new(vote, last);
-    rpc.leadership_transfer = request.transfer;
-    Ok(rpc)
+    Ok(VoteRequest::new(vote, last))
 }
 
 /// Validates a leadership transfer request.

@@ -224,7 +224,7 @@ async fn rises_later(cluster: &mut Cluster, level: u64) -> Result<()> {
 }
 
 /// Waits until clients did so much more.
-async fn more(shared: &Shared, operations: u64) -> Result<()> {
+pub async fn more(shared: &Shared, operations: u64) -> Result<()> {
     let (enough, until) = (shared.done() + operations, shared.elapsed() + Duration::from_secs(60));
     while shared.done() < enough {
         ensure!(shared.elapsed() < until, "the load stands still");

@@ -110,7 +110,7 @@ impl LeaderRole {
         };
         let change = |membership: &Membership| {
             let mut voters = membership.voter_ids().map(NodeId).collect();
-            let mut learners = membership.learner_ids().map(NodeId).collect();
+            let mut learners = membership.non_write_voter_ids().map(NodeId).collect();
             change(&mut voters, &mut learners);
             let nodes: BTreeMap<u64, ()> = voters.iter().chain(&learners).map(|node| (node.0, ())).collect();
             let voters = voters.into_iter().map(|node| node.0).collect();

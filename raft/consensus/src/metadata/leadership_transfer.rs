@@ -62,14 +62,15 @@ impl LeadershipTransfer {
             loop {
                 let now = metrics.borrow_watched().clone();
                 if now.current_term > term && now.current_leader.is_some() {
-                    return;
+                    // If the transfer expires, this node can win the next election.
+                    return now.current_leader != Some(self.me.0);
                 }
                 if metrics.changed().await.is_err() {
-                    return;
+                    return true;
                 }
             }
         };
-        tokio::time::timeout(Duration::from_secs(3), moved).await.is_ok()
+        tokio::time::timeout(Duration::from_secs(3), moved).await.unwrap_or(false)
     }
 
     /// Returns whether a voter that is not draining could take over leadership now.

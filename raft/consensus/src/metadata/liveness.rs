@@ -67,7 +67,7 @@ impl MemberWatch {
         Some(Liveness {
             term: metrics.current_term,
             voters: membership.voter_ids().map(NodeId).collect(),
-            learners: membership.learner_ids().map(NodeId).collect(),
+            learners: membership.non_write_voter_ids().map(NodeId).collect(),
             since_contact: silence,
             lag,
         })

@@ -237,7 +237,7 @@ fn config(settings: &Settings) -> Result<Config, OpenError> {
         // `maintenance` compacts the log by size, not by entry count.
         max_in_snapshot_log_to_keep: u64::MAX,
         max_payload_entries: 512,
-        backoff: "50ms 100ms 200ms ...500ms".into(),
+        backoff: Some("50ms 100ms 200ms ...500ms".into()),
         enable_pre_vote: Some(true),
         // A leader without a quorum must stop sending for one lease plus one election timeout. Otherwise, it
         // would prevent the other nodes from electing a new leader.

@@ -33,7 +33,7 @@ impl RaftStatus {
 
     /// Waits until Raft reports a leader other than `leader`.
     pub(super) async fn leader_replaced(&self, leader: NodeId) {
-        // Server metrics change with the leader, not with every entry.
+        // Server metrics change less often than the full metrics.
         let mut metrics = self.0.server_metrics();
         loop {
             if metrics.borrow_watched().current_leader.is_some_and(|now| now != leader.0) {

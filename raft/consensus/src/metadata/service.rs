@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::raft::{AppendEntriesResponse, VoteRequest};
+use openraft::raft::{AppendError, VoteRequest};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 use trow_raft_types::NodeId;
@@ -21,7 +21,7 @@ use super::snapshot::{Installer, SnapshotReceiver, send};
 use super::tasks::Tasks;
 use super::validator::RequestValidator;
 use crate::fork::{self, Fork};
-use crate::network::{append_reply_to, vote_reply_to};
+use crate::network::{append_result_to, vote_reply_to};
 use crate::proto::raft as pb;
 use crate::proto::raft::direct_call::Call;
 use crate::proto::raft::direct_reply::Reply;
@@ -76,9 +76,16 @@ impl Service {
         peer: NodeId,
         request: pb::VoteRequest,
     ) -> Result<VoteRequest<TypeConfig>, Status> {
-        let rpc =
+        let is_transfer = request.transfer;
+        let mut rpc =
             validation::vote_request(request).map_err(|error| self.validator.reject_invalid(peer, &error))?;
         self.validator.check_vote(peer, &rpc.vote)?;
+        // A transfer overrides only the lease of the leader that began it. The request does not name that leader, but
+        // its successor campaigns in the next term.
+        let own = self.status.vote();
+        let is_from_own_leader =
+            own.committed && own.leader_id.term.checked_add(1) == Some(rpc.vote.leader_id.term);
+        rpc.leadership_transfer_from = (is_transfer && is_from_own_leader).then_some(own);
         Ok(rpc)
     }
 
@@ -120,6 +127,7 @@ impl Service {
 #[async_trait]
 impl Raft for Service {
     async fn append(&self, request: Request<pb::AppendRequest>) -> Result<Response<pb::AppendReply>, Status> {
+        use pb::append_reply::Result as R;
         let peer = self.validator.authorize_peer(&request)?;
         let (mut rpc, complete) = match validation::append(request.into_inner()) {
             Err(InvalidMessage::Unsupported(newer)) => {
@@ -138,7 +146,10 @@ impl Raft for Service {
                     self.machine.terms().record_fork(fork);
                     // After a conflict, the leader sends earlier entries, which locate the fork.
                     return match prev > committed {
-                        true => Ok(Response::new(append_reply_to(&AppendEntriesResponse::Conflict))),
+                        true => Ok(Response::new(pb::AppendReply {
+                            result: Some(R::Conflict(pb::Empty {})),
+                            abstains: false,
+                        })),
                         false => Err(Status::invalid_argument(fork::REJECTED)),
                     };
                 }
@@ -147,15 +158,18 @@ impl Raft for Service {
             }
             None => rpc,
         };
-        let mut reply = self.raft.append_entries(rpc).await.map_err(internal)?;
-        if !matches!(reply, AppendEntriesResponse::HigherVote(_)) {
+        let reply = self.raft.append_entries(rpc).await.map_err(internal)?;
+        if !matches!(reply, Err(AppendError::HigherVote(_))) {
             self.quorum.record_leader_contact();
         }
-        // Raft did not see the omitted entries.
-        if !complete && matches!(reply, AppendEntriesResponse::Success) {
-            reply = AppendEntriesResponse::PartialSuccess(prev);
-        }
-        Ok(Response::new(pb::AppendReply { abstains, ..append_reply_to(&reply) }))
+        let result = match reply {
+            // Raft did not see the omitted entries.
+            Ok(_) if !complete => {
+                R::Partial(pb::OptionalLogId { log_id: prev.as_ref().map(wire::log_id_to) })
+            }
+            reply => append_result_to(&reply),
+        };
+        Ok(Response::new(pb::AppendReply { result: Some(result), abstains }))
     }
 
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteReply>, Status> {

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use parking_lot::Mutex;
 use trow_raft_types::NodeId;
 
@@ -60,22 +60,21 @@ impl AckTracker {
         peer: NodeId,
         sent: &AppendEntriesRequest<TypeConfig>,
         before: Option<LogId>,
-        answer: &AppendEntriesResponse<TypeConfig>,
+        answer: &AppendResult<TypeConfig>,
     ) -> Result<(), LostEntries> {
         let stored = match answer {
-            AppendEntriesResponse::Success => {
-                sent.entries.last().map(|entry| entry.log_id).or(sent.prev_log_id)
-            }
-            AppendEntriesResponse::PartialSuccess(stored) => *stored,
-            AppendEntriesResponse::Conflict => {
+            Ok(stored) => *stored,
+            Err(AppendError::Conflict { .. }) => {
                 let denied = before.zip(sent.prev_log_id).is_some_and(|(had, prev)| prev.index <= had.index);
                 return if denied { Err(self.report_loss(peer)) } else { Ok(()) };
             }
-            AppendEntriesResponse::HigherVote(_) => return Ok(()),
+            Err(AppendError::HigherVote(_)) => return Ok(()),
         };
         let mut peers = self.0.lock();
         match peers.get_mut(&peer) {
             Some(progress) if progress.vote == sent.vote => progress.upto = progress.upto.max(stored),
+            // A request from an earlier leadership of this node can finish late.
+            Some(progress) if progress.vote > sent.vote => {}
             _ => {
                 peers.insert(peer, Progress { vote: sent.vote, upto: stored, logged: None });
             }
@@ -131,23 +130,31 @@ mod tests {
     fn exchange(
         known: &AckTracker,
         sent: &AppendEntriesRequest<TypeConfig>,
-        answer: AppendEntriesResponse<TypeConfig>,
+        answer: AppendResult<TypeConfig>,
     ) -> Result<(), LostEntries> {
         known.record_response(PEER, sent, known.last_acked(PEER, &sent.vote), &answer)
     }
 
-    use AppendEntriesResponse::{Conflict, PartialSuccess, Success};
+    fn stored(index: u64) -> AppendResult<TypeConfig> {
+        Ok(Some(id(index)))
+    }
+
+    /// The tracker reads the conflicting entry from the request.
+    fn conflict() -> AppendResult<TypeConfig> {
+        Err(AppendError::Conflict { log_id: id(0), hint: None })
+    }
 
     #[test]
     fn who_denies_what_it_acknowledged_went_back() {
         let known = AckTracker::default();
-        exchange(&known, &sent(1, 9, 10..=12), Conflict).expect("nothing was acknowledged yet");
-        exchange(&known, &sent(1, 4, 5..=12), PartialSuccess(Some(id(8)))).unwrap();
-        exchange(&known, &sent(1, 9, 10..=12), Conflict).expect("9 was not acknowledged");
-        exchange(&known, &sent(1, 8, 9..=12), Success).unwrap();
-        exchange(&known, &sent(1, 13, 14..=14), Conflict).expect("13 was not acknowledged");
+        exchange(&known, &sent(1, 9, 10..=12), conflict()).expect("nothing was acknowledged yet");
+        exchange(&known, &sent(1, 4, 5..=12), stored(8)).unwrap();
+        exchange(&known, &sent(1, 9, 10..=12), conflict()).expect("9 was not acknowledged");
+        exchange(&known, &sent(1, 8, 9..=12), stored(12)).unwrap();
+        exchange(&known, &sent(1, 13, 14..=14), conflict()).expect("13 was not acknowledged");
         for prev in [8, 12] {
-            let error = exchange(&known, &sent(1, prev, 13..=13), Conflict).expect_err("it was acknowledged");
+            let error =
+                exchange(&known, &sent(1, prev, 13..=13), conflict()).expect_err("it was acknowledged");
             assert!(error.to_string().contains("replace that node"), "{error}");
         }
     }
@@ -157,16 +164,24 @@ mod tests {
         let known = AckTracker::default();
         let slow = sent(1, 9, 10..=10);
         let before = known.last_acked(PEER, &slow.vote);
-        exchange(&known, &sent(1, 4, 5..=12), Success).unwrap();
-        known.record_response(PEER, &slow, before, &Conflict).expect("it was sent before");
+        exchange(&known, &sent(1, 4, 5..=12), stored(12)).unwrap();
+        known.record_response(PEER, &slow, before, &conflict()).expect("it was sent before");
     }
 
     #[test]
     fn a_log_that_another_leader_cut_is_no_offence() {
         let known = AckTracker::default();
-        exchange(&known, &sent(1, 4, 5..=12), Success).unwrap();
-        exchange(&known, &sent(3, 10, 11..=11), Conflict).expect("another leader came between");
-        exchange(&known, &sent(3, 5, 6..=11), Success).unwrap();
-        exchange(&known, &sent(3, 11, 12..=12), Conflict).expect_err("acknowledged under this vote");
+        exchange(&known, &sent(1, 4, 5..=12), stored(12)).unwrap();
+        exchange(&known, &sent(3, 10, 11..=11), conflict()).expect("another leader came between");
+        exchange(&known, &sent(3, 5, 6..=11), stored(11)).unwrap();
+        exchange(&known, &sent(3, 11, 12..=12), conflict()).expect_err("acknowledged under this vote");
+    }
+
+    #[test]
+    fn a_late_response_under_an_earlier_vote_is_ignored() {
+        let known = AckTracker::default();
+        exchange(&known, &sent(3, 5, 6..=11), stored(11)).unwrap();
+        exchange(&known, &sent(1, 4, 5..=5), stored(5)).unwrap();
+        assert_eq!(known.last_acked(PEER, &sent(3, 11, 12..=12).vote), Some(id(11)));
     }
 }

@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use openraft::storage::Snapshot;
 use tokio::sync::{RwLock, RwLockReadGuard};
 use tonic::Status;
@@ -141,7 +141,7 @@ impl Installer {
         let heartbeat =
             AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
         let reply = self.raft.append_entries(heartbeat).await.map_err(internal)?;
-        if let AppendEntriesResponse::HigherVote(later) = reply {
+        if let Err(AppendError::HigherVote(later)) = reply {
             return Ok(Err(later));
         }
         let committed = self.raft.with_raft_state(|state| state.local_committed().copied()).await;
