@@ -137,20 +137,28 @@ impl CurrentPolicy {
         })
     }
 
-    /// Returns the newest policy that this node has, however stale, or `None` if the policy is unknown. It must only
-    /// be used where it is not enforced.
-    pub(super) async fn last_known(&self) -> Option<ActivePolicy> {
+    /// Returns each policy that may be the last one that this node has received, however stale, oldest first: the
+    /// applied one, and any in the log that may or may not have taken effect. Returns none if the policy is unknown.
+    /// They must only be used where none of them is enforced.
+    pub(super) async fn last_known(&self) -> Vec<ActivePolicy> {
+        self.try_last_known().await.unwrap_or_default()
+    }
+
+    async fn try_last_known(&self) -> Option<Vec<ActivePolicy>> {
         let stale = self.confirmed.lock().map(|last| self.pauses.now().since(last));
-        let (revision, policy) = match self.metadata.unapplied_policy().await.ok()? {
+        // Read the log first, so that a policy that is applied meanwhile is not missed.
+        let unapplied = self.metadata.unapplied_policies().await.ok()?;
+        let mut known = Vec::new();
+        match self.revision().ok()? {
+            Some(revision) => known.push((Some(revision), self.parsed(revision).await.ok()?)),
+            // An empty store shows that no policy is set only if a quorum has confirmed it.
+            None => known.extend(stale.map(|_| (None, Arc::new(Policy::allow_all())))),
+        }
+        for (index, document) in unapplied {
             // It is not cached, because another entry may replace it under the same index.
-            Some((index, document)) => (Some(index), parse(document).await.ok()?),
-            None => match self.revision().ok()? {
-                Some(revision) => (Some(revision), self.parsed(revision).await.ok()?),
-                // An empty store shows that no policy is set only if a quorum has confirmed it.
-                None => (None, stale.map(|_| Arc::new(Policy::allow_all()))?),
-            },
-        };
-        Some(ActivePolicy { policy, revision, stale })
+            known.push((Some(index), parse(document).await.ok()?));
+        }
+        Some(known.into_iter().map(|(revision, policy)| ActivePolicy { policy, revision, stale }).collect())
     }
 
     /// Returns whether the policy is unchanged since `snapshot` was taken. Also returns `false` if the process was

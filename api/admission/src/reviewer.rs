@@ -84,15 +84,16 @@ impl Reviewer {
         lookup_timeout: Duration,
     ) -> AdmissionResponse {
         let until = Instant::now() + lookup_timeout;
-        let active = match self.policy.snapshot(until).await {
-            Ok(snapshot) => Some(snapshot.active),
+        let mut policies = match self.policy.snapshot(until).await {
+            Ok(snapshot) => vec![snapshot.active],
             Err(_) => self.policy.last_known().await,
         };
-        let is_enforced = match (active.filter(|active| active.revision.is_some()), namespace) {
-            (Some(active), Some(namespace)) => self.scope(&active, namespace, until).await.may_enforce(),
-            (Some(active), None) => active.policy.is_enforcing(),
-            (None, _) => true,
-        };
+        policies.retain(|active| active.revision.is_some());
+        let is_enforced = policies.is_empty()
+            || match namespace {
+                Some(namespace) => self.any_may_enforce(&policies, namespace, until).await,
+                None => policies.iter().any(|active| active.policy.is_enforcing()),
+            };
         let logged = truncate_for_log(why);
         if !is_enforced {
             tracing::info!(target: "trow_api::admission", uid, why = logged, "admitted malformed admission review");
@@ -133,9 +134,10 @@ impl Reviewer {
         review: &PendingReview<'_>,
         until: Instant,
     ) -> Result<Option<AdmissionResponse>, StateError> {
-        let Some(active) = self.policy.last_known().await else { return Ok(None) };
-        let scope = self.scope(&active, review.request.namespace(), until).await;
-        if scope.may_enforce() {
+        let (mut policies, namespace) = (self.policy.last_known().await, review.request.namespace());
+        let Some(active) = policies.pop() else { return Ok(None) };
+        let scope = self.scope(&active, namespace, until).await;
+        if scope.may_enforce() || self.any_may_enforce(&policies, namespace, until).await {
             return Ok(None);
         }
         let decisions = self.decide(review, &active, &scope, until).await?;
@@ -148,6 +150,15 @@ impl Reviewer {
             response.warnings.insert(0, STALE_WARNING.to_owned());
         }
         Ok(Some(response))
+    }
+
+    async fn any_may_enforce(&self, policies: &[ActivePolicy], namespace: &str, until: Instant) -> bool {
+        for active in policies {
+            if self.scope(active, namespace, until).await.may_enforce() {
+                return true;
+            }
+        }
+        false
     }
 
     async fn scope<'p>(&self, active: &'p ActivePolicy, namespace: &str, until: Instant) -> Scope<'p> {

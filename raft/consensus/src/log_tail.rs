@@ -17,7 +17,7 @@ const WINDOW: u64 = 64;
 /// The maximum number of entries that [`last_change`] searches. The log of an idle cluster can have
 /// millions of housekeeping entries.
 const SEARCHED_MAX: u64 = 50_000;
-/// The maximum number of entries that [`last_policy`] searches. A client is waiting for it.
+/// The maximum number of entries that [`policies`] searches. A client is waiting for it.
 const UNAPPLIED_MAX: u64 = 1024;
 
 pub(crate) fn position(id: Option<LogId>) -> LogEnd {
@@ -51,24 +51,22 @@ pub(crate) async fn last_change(log: &LogStore) -> io::Result<LogEnd> {
     Ok(position(log.get_log_state().await?.last_purged_log_id))
 }
 
-/// Returns the index and the document of the last image policy in the entries after `applied`.
-pub(crate) async fn last_policy(log: &LogStore, applied: u64) -> io::Result<Option<(u64, Bytes)>> {
+/// Returns the index and the document of each image policy in the entries after `applied`, oldest first.
+pub(crate) async fn policies(log: &LogStore, applied: u64) -> io::Result<Vec<(u64, Bytes)>> {
     let mut log = log.clone();
     let last = position(log.get_log_state().await?.last_log_id).index;
-    let mut next = last;
-    while next > applied {
-        if last - next >= UNAPPLIED_MAX {
-            return Err(io::Error::other(format!("more than {UNAPPLIED_MAX} log entries are not applied")));
-        }
-        let first = next.saturating_sub(WINDOW).max(applied) + 1;
-        for entry in log.try_get_log_entries(first..=next).await?.iter().rev() {
-            if let Some(Command::SetPolicy { document, .. }) = envelope(entry)?.map(|it| it.command) {
-                return Ok(Some((entry.log_id.index, document)));
+    if last.saturating_sub(applied) > UNAPPLIED_MAX {
+        return Err(io::Error::other(format!("more than {UNAPPLIED_MAX} log entries are not applied")));
+    }
+    let mut policies = Vec::new();
+    for first in (applied + 1..=last).step_by(WINDOW as usize) {
+        for entry in log.try_get_log_entries(first..(first + WINDOW).min(last + 1)).await? {
+            if let Some(Command::SetPolicy { document, .. }) = envelope(&entry)?.map(|it| it.command) {
+                policies.push((entry.log_id.index, document));
             }
         }
-        next = first - 1;
     }
-    Ok(None)
+    Ok(policies)
 }
 
 /// Updates `members`, the members as of entry `applied`, with the joins and removals in later entries.

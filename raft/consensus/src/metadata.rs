@@ -233,14 +233,14 @@ impl Metadata {
         self.0.machine.view()
     }
 
-    /// Returns the index and the document of the last image policy that is in this node's log but not applied. The
-    /// last acknowledged write is in that state after a crash, until there is a quorum again.
+    /// Returns the index and the document of each image policy that is in this node's log but not applied, oldest
+    /// first. Without a quorum, it is unknown whether they have taken effect.
     ///
     /// # Errors
     /// Fails if the log cannot be read, or has too many entries that are not applied.
-    pub async fn unapplied_policy(&self) -> std::io::Result<Option<(u64, bytes::Bytes)>> {
+    pub async fn unapplied_policies(&self) -> std::io::Result<Vec<(u64, bytes::Bytes)>> {
         let applied = *self.applied().borrow();
-        crate::log_tail::last_policy(&self.0.log, applied).await
+        crate::log_tail::policies(&self.0.log, applied).await
     }
 
     /// Performs a linearizable read. The view includes every write acknowledged by any node before this call.

@@ -89,8 +89,9 @@ async fn a_missing_policy_admits_only_if_a_quorum_confirmed_that_none_is_set() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_policy_that_is_in_the_log_but_not_applied_decides_the_mode() {
-    for (applied, logged, is_admitted) in [(ENFORCE, WARN, true), (WARN, ENFORCE, false)] {
+async fn a_pod_is_admitted_only_if_neither_the_applied_nor_an_uncommitted_policy_is_enforced() {
+    for (applied, logged, is_admitted) in [(ENFORCE, WARN, false), (WARN, ENFORCE, false), (WARN, WARN, true)]
+    {
         let mut peers = Peers::start(2).await;
         let registry = peers.registry(1).await;
         set_policy(&registry, applied).await;
@@ -101,7 +102,7 @@ async fn a_policy_that_is_in_the_log_but_not_applied_decides_the_mode() {
         tokio::spawn(
             async move { metadata.propose("test", Command::SetPolicy { base: None, document }).await },
         );
-        until(async || registry.metadata.unapplied_policy().await.unwrap().is_some()).await;
+        until(async || !registry.metadata.unapplied_policies().await.unwrap().is_empty()).await;
 
         let webhook = Webhook::with(&registry, MAX_STALENESS).await;
         assert_eq!(webhook.validate(&reviews::of_image("nginx:1")).await.is_none(), is_admitted, "{logged}");

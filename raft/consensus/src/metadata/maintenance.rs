@@ -45,8 +45,9 @@ impl Maintenance {
             tick.tick().await;
             uses_wal = uses_wal || self.try_enable_wal().await;
             let applied = *self.machine.applied().borrow();
-            let due =
-                self.machine.pending_bytes() >= CHECKPOINT_BYTES || saved_at.elapsed() >= CHECKPOINT_INTERVAL;
+            let due = self.machine.pending_bytes() >= CHECKPOINT_BYTES
+                || saved_at.elapsed() >= CHECKPOINT_INTERVAL
+                || self.has_unsaved_policy();
             if due && applied != saved && self.machine.checkpoint().await.is_some() {
                 (saved, saved_at) = (applied, Instant::now());
             }
@@ -60,6 +61,11 @@ impl Maintenance {
                 refilled_at = Instant::now();
             }
         }
+    }
+
+    /// After a crash and without a quorum, a node knows that an image policy took effect only from its checkpoint.
+    fn has_unsaved_policy(&self) -> bool {
+        self.machine.view().policy_revision().ok() != self.machine.checkpoint_view().policy_revision().ok()
     }
 
     /// Enables the write-ahead log once the checkpoint has a feature level that older versions reject. Returns
