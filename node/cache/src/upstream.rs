@@ -59,6 +59,7 @@ use trow_tls::proxies::Proxies;
 pub use blobs::BlobStream;
 pub use credential_history::CredentialHistory;
 pub use dns::{Lookup, SystemResolver};
+pub(crate) use egress::Failing;
 pub use egress::{Egress, EgressProblem, EgressProblemKind};
 pub use error::{UnavailableCause, UpstreamError};
 pub use lists::ListPage;

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use tokio::time::sleep;
 use trow_blobs::peers::PeerBlobs;
-use trow_blobs::peers::wire::ReachedRequest;
+use trow_blobs::peers::wire::{ReachedRequest, ReachedResponse};
 
 use super::fetcher_ring::FetcherRing;
-use crate::upstream::Registries;
+use crate::upstream::{Failing, Registries};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval between queries to the other nodes, while a registry fails.
@@ -58,14 +58,17 @@ impl EgressWatch {
         if failing.is_empty() {
             return false;
         }
-        let request = ReachedRequest { hosts: failing.iter().map(|(host, _)| host.to_string()).collect() };
+        let request = ReachedRequest { hosts: failing.iter().map(|it| it.host.to_string()).collect() };
         let asked_at = Instant::now();
         let responses =
             join_all(self.ring.others().into_iter().map(|node| self.peers.reached(node, &request))).await;
-        for (at, (host, since)) in failing.iter().enumerate() {
-            let ago_ms = responses.iter().flatten().filter_map(|response| *response.ago_ms.get(at)?).min();
-            let is_local = ago_ms.is_some_and(|ago| Duration::from_millis(ago) <= asked_at - *since);
-            egress.set_local(host, *since, is_local);
+        for (at, Failing { host, since, blobs }) in failing.iter().enumerate() {
+            let has_succeeded = |peer: &ReachedResponse| {
+                let ago = peer.ago_ms.get(at).copied().flatten().map(Duration::from_millis);
+                ago.is_some_and(|ago| ago <= asked_at - *since)
+                    && blobs.as_ref().is_none_or(|blobs| blobs.iter().any(|it| peer.downloaded.contains(it)))
+            };
+            egress.set_local(host, *since, responses.iter().flatten().any(has_succeeded));
         }
         true
     }

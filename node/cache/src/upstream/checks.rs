@@ -37,7 +37,7 @@ impl Registries {
             let began = Instant::now();
             self.egress().record_login_check(name.host(), self.check_login(&name).await, began);
         };
-        join_all(self.egress().logins_to_check().into_iter().map(check)).await;
+        join_all(self.egress().logins_to_check(Instant::now()).into_iter().map(check)).await;
     }
 
     /// Checks that the registry accepts the credentials at all, as `docker login` does. `name` selects them.

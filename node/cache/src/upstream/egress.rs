@@ -3,13 +3,20 @@
 //! A failure is *local* once another node has had a response from that registry since the failure began. Only then
 //! does this node leave the registry to the others, and send probes. So an outage of the registry itself neither
 //! moves a fetcher nor causes a probe.
+//!
+//! A failed blob download may be the fault of that blob alone. It is local only once another node has downloaded it.
 
-use std::collections::HashMap;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use reqwest::Url;
 use trow_api_spec::{Host, UpstreamName};
+use trow_blobs::fill::MIN_PROGRESS;
+use trow_raft_types::Digest;
 
 use super::error::UpstreamError;
 
@@ -21,6 +28,8 @@ const FAILURE_TTL: Duration = Duration::from_secs(600);
 const REJECTION_TTL: Duration = Duration::from_secs(3600);
 /// The minimum interval between checks of the credentials for a registry.
 const LOGIN_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// How many of the last failed and downloaded blobs are remembered for each registry.
+const BLOBS_MAX: usize = 32;
 
 /// The state of this node's access to all upstream registries.
 #[derive(Default)]
@@ -31,6 +40,7 @@ struct HostEgress {
     reached_at: Option<Instant>,
     failure: Option<Failure>,
     login: Option<Login>,
+    downloaded: VecDeque<Digest>,
 }
 
 struct Failure {
@@ -40,12 +50,26 @@ struct Failure {
     since: Instant,
     last_at: Instant,
     is_local: bool,
+    /// The blobs whose download has failed.
+    blobs: VecDeque<Digest>,
+}
+
+/// An ongoing failure, to compare with the other nodes.
+pub(crate) struct Failing {
+    pub(crate) host: Host,
+    pub(crate) since: Instant,
+    /// If set, the failure is local only if another node has downloaded one of these.
+    pub(crate) blobs: Option<Vec<Digest>>,
 }
 
 /// What prevents requests, and therefore what ends a failure.
 pub(super) enum Obstacle {
-    /// The origin of this URL did not respond. It may be the registry's token service or storage.
+    /// The origin of this URL did not respond. It is the registry or its token service.
     Unreachable(Url),
+    /// The origin of this URL, to which a request for a blob was redirected, did not respond.
+    StorageUnreachable(Url),
+    /// Responses arrive, but their bodies do not. No probe can show that this has ended.
+    Stalled,
     /// The registry returned 429, and the backoff lasts until this time.
     RateLimited(Instant),
     /// The credentials could not be loaded, and are not needed again until this time.
@@ -90,7 +114,25 @@ pub enum EgressProblemKind {
     CredentialsRejected,
 }
 
+impl Obstacle {
+    fn unreachable_url(&self) -> Option<&Url> {
+        match self {
+            Obstacle::Unreachable(url) | Obstacle::StorageUnreachable(url) => Some(url),
+            _ => None,
+        }
+    }
+
+    fn is_in_download(&self) -> bool {
+        matches!(self, Obstacle::StorageUnreachable(_) | Obstacle::Stalled)
+    }
+}
+
 impl Failure {
+    /// Returns whether the fault may lie with single blobs, and not with this node or the whole registry.
+    fn may_be_one_blob(&self) -> bool {
+        self.obstacle.is_in_download() && !self.is_local
+    }
+
     fn is_recent(&self) -> bool {
         self.last_at.elapsed() < FAILURE_TTL
     }
@@ -102,7 +144,9 @@ impl Failure {
     /// Returns whether the next request is expected to fail too.
     fn persists(&self) -> bool {
         match self.obstacle {
-            Obstacle::Unreachable(_) => self.is_recent(),
+            Obstacle::Unreachable(_) | Obstacle::StorageUnreachable(_) | Obstacle::Stalled => {
+                self.is_recent()
+            }
             Obstacle::RateLimited(until)
             | Obstacle::NoCredentials(until)
             | Obstacle::CredentialsRejected(until) => Instant::now() < until,
@@ -120,14 +164,50 @@ impl Egress {
     /// Records a failure of a request that was sent at `sent_at`.
     pub(super) fn record_failure(&self, host: &Host, obstacle: Obstacle, why: String, sent_at: Instant) {
         self.update(host, |it| {
-            let (since, is_local) = it.ongoing().map_or((sent_at, false), |old| (old.since, old.is_local));
-            it.failure = Some(Failure { obstacle, why, since, last_at: Instant::now(), is_local });
+            let continues = |old: &Failure| {
+                old.persists() && (old.is_local || old.obstacle.is_in_download() == obstacle.is_in_download())
+            };
+            let (since, is_local, blobs) = match it.failure.take().filter(continues) {
+                Some(old) => (old.since, old.is_local, old.blobs),
+                None => (sent_at, false, VecDeque::new()),
+            };
+            it.failure = Some(Failure { obstacle, why, since, last_at: Instant::now(), is_local, blobs });
         });
+    }
+
+    /// Records that the body of the response to a request that was sent at `sent_at` did not arrive.
+    pub(crate) fn record_stall(&self, host: &Host, why: String, sent_at: Instant) {
+        self.record_failure(host, Obstacle::Stalled, why, sent_at);
+    }
+
+    /// Records that the current failure has prevented the download of `blob`.
+    pub(crate) fn record_failed_download(&self, host: &Host, blob: Digest) {
+        if let Some(failure) = self.0.lock().get_mut(host).and_then(|it| it.failure.as_mut()) {
+            remember(&mut failure.blobs, blob);
+        }
+    }
+
+    /// Records a complete download. Small bodies often arrive although large ones stall.
+    pub(crate) fn record_download(&self, host: &Host, blob: Digest, size: u64) {
+        self.update(host, |it| {
+            remember(&mut it.downloaded, blob);
+            it.failure.take_if(|failure| {
+                matches!(failure.obstacle, Obstacle::Stalled)
+                    && (size >= MIN_PROGRESS || failure.blobs.contains(&blob))
+            });
+        });
+    }
+
+    /// Returns the last blobs that this node has downloaded from the registry.
+    pub(crate) fn downloaded(&self, host: &Host) -> Vec<Digest> {
+        self.0.lock().get(host).map(|it| it.downloaded.iter().copied().collect()).unwrap_or_default()
     }
 
     /// Records that the origin of `url` responded, with any status.
     pub(super) fn record_response(&self, host: &Host, url: &Url) {
-        let is_over = |failure: &mut Failure| matches!(&failure.obstacle, Obstacle::Unreachable(failed) if failed.origin() == url.origin());
+        let is_over = |failure: &mut Failure| {
+            failure.obstacle.unreachable_url().is_some_and(|it| it.origin() == url.origin())
+        };
         if self
             .0
             .lock()
@@ -162,12 +242,23 @@ impl Egress {
         });
     }
 
-    /// Returns the repositories whose credentials must be checked now.
-    pub(super) fn logins_to_check(&self) -> Vec<UpstreamName> {
-        let is_due = |login: &&Login| {
-            login.is_due && login.checked_at.is_none_or(|at| at.elapsed() >= LOGIN_CHECK_INTERVAL)
+    /// Returns the repositories whose credentials must be checked at `now`.
+    ///
+    /// Rejected credentials are also checked without requests, which a node that defers to its peers does not send.
+    /// That interval doubles, because repeated logins could lock the account.
+    pub(super) fn logins_to_check(&self, now: Instant) -> Vec<UpstreamName> {
+        let due = |it: &HostEgress| {
+            let login = it.login.as_ref()?;
+            let interval = match it.ongoing().filter(|failure| failure.is_rejection()) {
+                _ if login.is_due => LOGIN_CHECK_INTERVAL,
+                Some(failure) => {
+                    (failure.last_at - failure.since).clamp(LOGIN_CHECK_INTERVAL, REJECTION_TTL / 2)
+                }
+                None => return None,
+            };
+            login.checked_at.is_none_or(|at| now >= at + interval).then(|| login.name.clone())
         };
-        self.0.lock().values().filter_map(|it| Some(it.login.as_ref().filter(is_due)?.name.clone())).collect()
+        self.0.lock().values().filter_map(due).collect()
     }
 
     /// Records the result of a check of the credentials that began at `began`.
@@ -193,14 +284,26 @@ impl Egress {
         }
     }
 
-    /// Returns the registries whose requests fail, and when each failure began.
-    pub(crate) fn failing(&self) -> Vec<(Host, Instant)> {
-        self.0.lock().iter().filter_map(|(host, it)| Some((host.clone(), it.ongoing()?.since))).collect()
+    /// Returns the ongoing failures.
+    pub(crate) fn failing(&self) -> Vec<Failing> {
+        let failing = |(host, it): (&Host, &HostEgress)| {
+            let failure = it.ongoing()?;
+            let blobs = failure.may_be_one_blob().then(|| failure.blobs.iter().copied().collect());
+            Some(Failing { host: host.clone(), since: failure.since, blobs })
+        };
+        self.0.lock().iter().filter_map(failing).collect()
     }
 
     /// Returns the time since the registry last served a request, unless its requests fail now.
     pub(crate) fn since_reached(&self, host: &Host) -> Option<Duration> {
-        Some(self.0.lock().get(host).filter(|it| it.ongoing().is_none())?.reached_at?.elapsed())
+        Some(
+            self.0
+                .lock()
+                .get(host)
+                .filter(|it| it.ongoing().is_none_or(Failure::may_be_one_blob))?
+                .reached_at?
+                .elapsed(),
+        )
     }
 
     /// Sets whether the failure that began at `since` is local.
@@ -220,11 +323,9 @@ impl Egress {
 
     /// Returns the unreachable URL of each local failure.
     pub(super) fn to_probe(&self) -> Vec<(Host, Url)> {
-        let unreachable =
-            |(host, it): (&Host, &HostEgress)| match &it.ongoing().filter(|it| it.is_local)?.obstacle {
-                Obstacle::Unreachable(url) => Some((host.clone(), url.clone())),
-                _ => None,
-            };
+        let unreachable = |(host, it): (&Host, &HostEgress)| {
+            Some((host.clone(), it.ongoing().filter(|it| it.is_local)?.obstacle.unreachable_url()?.clone()))
+        };
         self.0.lock().iter().filter_map(unreachable).collect()
     }
 
@@ -236,7 +337,9 @@ impl Egress {
                 continue;
             };
             let kind = match failure.obstacle {
-                Obstacle::Unreachable(_) => EgressProblemKind::Unreachable,
+                Obstacle::Unreachable(_) | Obstacle::StorageUnreachable(_) | Obstacle::Stalled => {
+                    EgressProblemKind::Unreachable
+                }
                 Obstacle::RateLimited(_) => EgressProblemKind::RateLimited,
                 Obstacle::NoCredentials(_) => EgressProblemKind::NoCredentials,
                 Obstacle::CredentialsRejected(_) => EgressProblemKind::CredentialsRejected,
@@ -264,47 +367,8 @@ impl Egress {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn fail(egress: &Egress, host: &Host, url: &str) -> Instant {
-        let sent_at = Instant::now();
-        egress.record_failure(host, Obstacle::Unreachable(url.parse().unwrap()), "timed out".into(), sent_at);
-        sent_at
-    }
-
-    #[test]
-    fn only_a_response_from_the_unreachable_origin_ends_a_failure() {
-        let (egress, host) = (Egress::default(), "quay.io".parse().unwrap());
-        fail(&egress, &host, "https://cdn.example/blob");
-        egress.record_response(&host, &"https://quay.io/v2/".parse().unwrap());
-        egress.record_success(&host);
-        assert_eq!((egress.problems().len(), egress.since_reached(&host)), (1, None));
-        egress.record_response(&host, &"https://cdn.example/".parse().unwrap());
-        assert!(egress.problems().is_empty() && egress.since_reached(&host).is_some());
-    }
-
-    #[test]
-    fn a_rate_limit_is_local_only_during_its_backoff() {
-        let (egress, host, now) = (Egress::default(), "quay.io".parse().unwrap(), Instant::now());
-        for (until, lasts) in [(now, false), (now + FAILURE_TTL, true)] {
-            egress.record_failure(&host, Obstacle::RateLimited(until), "429".into(), now);
-            egress.set_local(&host, now, true);
-            egress.record_success(&host);
-            assert_eq!((egress.fails_locally(&host), !egress.problems().is_empty()), (lasts, lasts));
-        }
-        assert!(egress.to_probe().is_empty());
-    }
-
-    #[test]
-    fn hosts_that_clients_invent_do_not_hide_a_local_failure() {
-        let (egress, host) = (Egress::default(), "quay.io".parse().unwrap());
-        egress.set_local(&host, fail(&egress, &host, "https://quay.io/"), true);
-        for number in 0..2 * HOSTS_MAX {
-            fail(&egress, &format!("h{number}.example").parse().unwrap(), "https://h.example/");
-        }
-        let problems = egress.problems();
-        assert_eq!((problems.len(), &problems[0].host), (HOSTS_MAX, &host));
-    }
+fn remember(blobs: &mut VecDeque<Digest>, blob: Digest) {
+    blobs.retain(|known| *known != blob);
+    blobs.truncate(BLOBS_MAX - 1);
+    blobs.push_front(blob);
 }

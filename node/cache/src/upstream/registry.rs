@@ -328,9 +328,11 @@ impl Registry {
     /// Reads the whole body of a response, up to a limit of `max` bytes.
     pub(super) async fn read(&self, answer: RegistryResponse, max: usize) -> Result<Bytes, UpstreamError> {
         let RegistryResponse { response, permit: _permit } = answer;
+        let began = Instant::now();
         let read = body::read_all(response, max, self.transport.settings.timeout).await;
         if read == Err(BodyError::TimedOut) {
             self.transport.clients.discard_pools(Instant::now());
+            self.transport.egress.record_stall(&self.transport.host, "a response stalled".to_owned(), began);
         }
         let (host, tally) = (&self.transport.host, &self.transport.meter.stats);
         read.inspect(|bytes| tally.record_fetched(host, bytes.len() as u64)).map_err(|error| match error {

@@ -185,16 +185,16 @@ impl Transport {
     }
 
     fn record_unreachable(&self, kind: RequestKind, url: &Url, why: String, sent_at: Instant) {
-        let is_relevant = match kind {
+        let is_elsewhere = url.origin() != self.endpoint.origin();
+        let obstacle = match kind {
             // Pulls do not depend on these.
-            RequestKind::ReleaseDate | RequestKind::TrustRoot => false,
+            RequestKind::ReleaseDate | RequestKind::TrustRoot => return,
             // A storage host may be gone for good, so probes must not prolong its failure.
-            RequestKind::Probe => url.origin() == self.endpoint.origin(),
-            _ => true,
+            RequestKind::Probe if is_elsewhere => return,
+            RequestKind::Blob if is_elsewhere => Obstacle::StorageUnreachable(url.clone()),
+            _ => Obstacle::Unreachable(url.clone()),
         };
-        if is_relevant {
-            self.egress.record_failure(&self.host, Obstacle::Unreachable(url.clone()), why, sent_at);
-        }
+        self.egress.record_failure(&self.host, obstacle, why, sent_at);
     }
 
     fn bad(&self, why: impl std::fmt::Display) -> UpstreamError {

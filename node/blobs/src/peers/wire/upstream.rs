@@ -217,6 +217,8 @@ pub struct ReachedRequest {
 pub struct ReachedResponse {
     /// The milliseconds since the last response. `None` if there was none, or if the node's requests fail too.
     pub ago_ms: Vec<Option<u64>>,
+    /// The last blobs that the node has downloaded from those registries.
+    pub downloaded: Vec<Digest>,
 }
 
 /// `POST /cache/has`: asks which of these blobs are on the node's disk, including cached ones.

@@ -88,11 +88,10 @@ async fn reached(
     State(answers): State<HandlerState>,
     Json(request): Json<ReachedRequest>,
 ) -> Json<ReachedResponse> {
-    let ago_ms = |host: &String| {
-        let ago = answers.registries.egress().since_reached(&host.parse().ok()?)?;
-        u64::try_from(ago.as_millis()).ok()
-    };
-    Json(ReachedResponse { ago_ms: request.hosts.iter().map(ago_ms).collect() })
+    let (egress, hosts) = (answers.registries.egress(), request.hosts.iter().map(|host| host.parse().ok()));
+    let ago_ms = |host: Option<_>| u64::try_from(egress.since_reached(&host?)?.as_millis()).ok();
+    let downloaded = hosts.clone().flatten().flat_map(|host| egress.downloaded(&host)).collect();
+    Json(ReachedResponse { ago_ms: hosts.map(ago_ms).collect(), downloaded })
 }
 
 async fn has(

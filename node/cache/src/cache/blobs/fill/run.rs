@@ -1,13 +1,15 @@
 //! Runs a fill by copying data from its sources to the sink.
 //!
 //! An interrupted transfer resumes at the same offset, and the fill fails after a few attempts without progress.
+//! If the upstream's body does not arrive at all, it fails sooner, so that another node can try.
 //! A fill continues without readers, unless the source has stalled or the blob cannot be stored. The blob is
 //! stored only if it matches its digest.
 
 use std::collections::VecDeque;
 use std::error::Error;
+use std::io;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use tokio::time::{sleep, timeout};
@@ -24,6 +26,9 @@ use crate::cache::local_blobs::LocalBlobs;
 
 /// The maximum number of consecutive attempts that yield fewer than [`MIN_PROGRESS`] bytes.
 const ATTEMPTS_MAX: u32 = 5;
+/// The number of attempts to get the start of a blob, if another node can try too. Together they make as many as one
+/// node alone.
+const START_ATTEMPTS: u32 = ATTEMPTS_MAX.div_ceil(2);
 /// The delay before the first retry, which doubles with each further one.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 /// The longest `Retry-After` that a fill waits for, since its readers wait too.
@@ -47,8 +52,18 @@ pub async fn run(fill: &UpstreamFill, sources: &Sources, local: &LocalBlobs) -> 
     let (data, sink) = (&*fill.data, Sink::new(&fill.data));
     let nodes = sources.nodes_with(fill).await;
     let mut download = Download { fill, data, sources, local, nodes, sink, from_node: false, origin: None };
+    let (egress, host) = (sources.upstream.registries.egress(), fill.name.host());
     let outcome = match download.copy_all().await {
-        Ok(()) => download.store().await,
+        Ok(()) => {
+            if !download.from_node {
+                egress.record_download(host, data.digest, data.size);
+            }
+            download.store().await
+        }
+        Err(error @ PullError::Egress { .. }) => {
+            egress.record_failed_download(host, data.digest);
+            Err(error)
+        }
         Err(error) => Err(error),
     };
     outcome.unwrap_or_else(|error| {
@@ -74,7 +89,7 @@ struct Download<'a> {
 impl Download<'_> {
     /// Copies the whole blob, opening another source whenever a transfer is interrupted.
     async fn copy_all(&mut self) -> Result<(), PullError> {
-        let (mut tries, mut progress) = (0, 0);
+        let (mut tries, mut progress, began) = (0, 0, Instant::now());
         loop {
             let opened = self.sources.open(&mut self.nodes, self.fill, self.sink.offset()).await;
             let broke = match opened {
@@ -86,6 +101,9 @@ impl Download<'_> {
                         Err(TransferError::Interrupted(why)) if is_node => {
                             tracing::debug!(digest = %self.data.digest, at = self.sink.offset(), %why, "blob transfer from peer interrupted");
                             continue;
+                        }
+                        Err(TransferError::Interrupted(why)) if self.is_blocked(&why, tries + 1) => {
+                            return Err(self.stalled(&why, began));
                         }
                         Err(TransferError::Interrupted(why)) => self.unavailable(&format!(
                             "transfer of blob {} interrupted: {why}",
@@ -133,6 +151,21 @@ impl Download<'_> {
             };
             sleep(pause.max(INITIAL_BACKOFF * (1 << (tries - 1)))).await;
         }
+    }
+
+    /// Returns whether to leave the blob to another node after this attempt. A firewall or a wrong MTU can pass a
+    /// response's headers and block its body.
+    fn is_blocked(&self, why: &io::Error, attempt: u32) -> bool {
+        self.sink.offset() < MIN_PROGRESS
+            && (why.kind() == io::ErrorKind::TimedOut || attempt >= START_ATTEMPTS)
+            && !self.sources.ring.others().is_empty()
+    }
+
+    fn stalled(&self, why: &io::Error, began: Instant) -> PullError {
+        let host = self.fill.name.host();
+        let why = format!("upstream {host}: transfer of blob {} interrupted: {why}", self.data.digest);
+        self.sources.upstream.registries.egress().record_stall(host, why.clone(), began);
+        PullError::Egress { why, retry: RETRY_AFTER_MAX }
     }
 
     /// Copies one response body to the sink.

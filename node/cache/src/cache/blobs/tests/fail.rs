@@ -1,10 +1,13 @@
 //! Upstreams that break off and lie, names that have nothing, and nodes that die.
 
+use std::time::Duration;
+
 use trow_api_oci::upstreams::PullError;
 use trow_blobs::testing::harness::{content, read, soon};
 use trow_raft_types::Digest;
 
 use super::cluster::*;
+use super::upstream::Upstream;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broken_body_is_gone_on_with_at_the_byte_reached() {
@@ -250,11 +253,11 @@ async fn ranges_outside_and_blobs_of_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_blob_is_downloaded_once_although_its_fetcher_cannot_reach_the_upstream() {
-    let refusing = tokio::net::TcpSocket::new_v4().unwrap();
-    refusing.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let cluster = Cluster::with_node_settings(3, false, |node, host| {
         if node == 3 {
-            host.endpoint = format!("http://{}", refusing.local_addr().unwrap()).parse().ok();
+            host.endpoint = format!("http://{}", closed.local_addr().unwrap()).parse().ok();
         }
     });
     let cluster = cluster.await;
@@ -271,5 +274,28 @@ async fn a_blob_is_downloaded_once_although_its_fetcher_cannot_reach_the_upstrea
             assert!(error.is_none() && got == bytes, "{error:?} after {} bytes", got.len());
         }
         assert_eq!(cluster.upstream.gets(&bytes), [0]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_node_downloads_a_blob_whose_body_does_not_reach_its_fetcher() {
+    let firewalled = Upstream::start().await;
+    let cluster = Cluster::with_node_settings(3, false, |node, host| {
+        if node == 3 {
+            host.endpoint = format!("http://{}", firewalled.address).parse().ok();
+            host.timeout = Duration::from_millis(500);
+        }
+    });
+    let cluster = cluster.await;
+    let blobs = (0..100).map(|seed| content(seed, MIB));
+    let blobs = blobs.filter(|bytes| cluster.fetcher(&Digest::sha256(bytes)).0 == 3);
+    for (bytes, (node, is_reset)) in blobs.zip([(1, false), (3, false), (2, true), (3, true)]) {
+        let gate = firewalled.has(&bytes, |given| given.cuts = vec![0; usize::from(is_reset) * 40].into());
+        gate.send_replace(0);
+        let digest = cluster.has(&bytes);
+        let (got, error) = read(cluster.open(node, &digest).await.unwrap()).await;
+        assert!(error.is_none() && got == bytes, "{error:?} after {} bytes", got.len());
+        assert_eq!(cluster.upstream.gets(&bytes), [0]);
+        assert!(!firewalled.gets(&bytes).is_empty());
     }
 }

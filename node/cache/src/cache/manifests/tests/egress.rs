@@ -1,17 +1,18 @@
 //! An upstream that one node cannot reach, or that no node can use.
 
 use std::net::SocketAddr;
+use std::time::Instant;
 
 use serde_json::json;
 use tokio::net::{TcpSocket, TcpStream};
 use trow_api_oci::upstreams::PullError;
-use trow_raft_types::NodeId;
+use trow_raft_types::{Digest, NodeId};
 
 use super::fake::{Mood, image};
 use super::world::{World, name, soon, until};
 use crate::cache::egress_watch::EgressWatch;
 
-/// Restarts the nodes, and gives `node` a route to the upstream that refuses connections until it is repaired.
+/// Restarts the nodes, and gives `node` a route to the upstream that rejects connections until it is repaired.
 fn break_egress(world: &mut World, node: u64) -> TcpSocket {
     let route = TcpSocket::new_v4().unwrap();
     route.bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
@@ -111,4 +112,20 @@ async fn an_upstream_that_limits_all_nodes_gets_one_more_request_and_no_fetcher_
         assert!(!defers(&world, node));
     }
     assert_eq!(world.upstream.asked().len() - before, 2);
+}
+
+#[tokio::test]
+async fn a_failed_download_is_local_only_once_another_node_has_downloaded_the_same_blob() {
+    let world = World::new().await;
+    let ((fetcher, other), app) = (world.fetcher("app"), name("app"));
+    let (egress, blob) = (|node| world.node(node).registries.egress(), Digest::sha256(b"layer"));
+    egress(other).record_stall(app.host(), "stalled".into(), Instant::now());
+    egress(other).record_failed_download(app.host(), blob);
+    assert!(matches!(world.head(1, "app", "1").await, Err(PullError::NotFound)));
+
+    for (downloaded, is_local) in [(Digest::sha256(b"another layer"), false), (blob, true)] {
+        egress(fetcher).record_download(app.host(), downloaded, 1 << 20);
+        watch(&world, other).compare_with_peers().await;
+        assert_eq!(defers(&world, other), is_local);
+    }
 }
