@@ -1,6 +1,6 @@
 //! A TCP load balancer with the health checks that the manual recommends outside Kubernetes.
 //!
-//! It sends new connections to the nodes that pass `/readyz/quorum`, or to those that pass `/readyz` if there are none.
+//! It sends new connections to the nodes that pass `/readyz/quorum`, or to the nodes that pass `/readyz` if there are none.
 //! It never retries a connection, and leaves existing ones open.
 
 use std::time::Duration;

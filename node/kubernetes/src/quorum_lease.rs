@@ -1,6 +1,6 @@
 //! A Lease through which the leader tells nodes that it cannot reach that the cluster has a quorum.
 //!
-//! It elects nobody. A reader relies only on seeing it change, so the nodes' clocks do not matter.
+//! It is not used for elections. A reader relies only on seeing it change, so the nodes' clocks do not matter.
 
 use std::time::{Duration, Instant};
 

@@ -51,7 +51,7 @@ impl Connection {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let Connection { router, from, limits, closing } = self;
-        let activity = Activity::new();
+        let (closing, activity) = (closing.child_token(), Activity::new());
         let refusals = HeadRejector::new();
         let stream = ClientStream::new(stream, limits.head_bytes, activity.clone(), refusals.clone());
         let io = TokioIo::new(stream);
@@ -137,13 +137,18 @@ fn builder(limits: &Limits) -> auto::Builder<TokioExecutor> {
     builder
 }
 
-/// Adds `Connection: close` to an HTTP/1 response during shutdown.
+/// Adds `Connection: close` to an HTTP/1 response during shutdown. HTTP/2 has no such header, so a response with it
+/// starts the graceful shutdown of its connection.
 fn mark_last(
     mut reply: Response<GuardedBody>,
     version: Version,
     closing: &CancellationToken,
 ) -> Response<GuardedBody> {
-    if closing.is_cancelled() && version < Version::HTTP_2 {
+    if version >= Version::HTTP_2 {
+        if reply.headers_mut().remove(CONNECTION).is_some_and(|value| value == "close") {
+            closing.cancel();
+        }
+    } else if closing.is_cancelled() {
         reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     reply

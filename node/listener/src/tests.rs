@@ -39,6 +39,7 @@ async fn start(limits: Limits) -> Server {
     let early = || async { (http::StatusCode::PAYLOAD_TOO_LARGE, "too large") };
     let router = Router::new()
         .route("/", get(|| async { "here" }))
+        .route("/last", get(|| async { ([("connection", "close")], "last") }))
         .route("/echo", put(|body: Bytes| async move { body }))
         .route("/big", get(big))
         .route("/slow", get(slow))

@@ -26,7 +26,7 @@ enum End {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leadership_moves_to_and_from_the_previous_version() {
+async fn the_leadership_moves_to_and_from_the_previous_version_under_load() {
     if let Some(previous) = binary::previous() {
         for end in [End::Transfer, End::Crash] {
             scenario("mixed leader changes", Duration::from_secs(400), run(&previous, end)).await;

@@ -85,6 +85,24 @@ async fn a_plain_request_over_http2_is_answered() {
 }
 
 #[tokio::test]
+async fn a_response_with_connection_close_is_delivered_and_ends_only_its_connection() {
+    let server = start(Limits::default()).await;
+    let mut stream = hello(&server).await;
+    let request = frame(HEADERS, END_HEADERS | END_STREAM, 1, b"\x82\x86\x04\x05/last\x01\x01x");
+    stream.write_all(&request).await.unwrap();
+    let (mut body, mut code) = (Vec::new(), None);
+    while body != b"last" || code.is_none() {
+        match next(&mut stream).await.expect("the connection stays open") {
+            (DATA, _, 1, payload) => body.extend(payload),
+            (GOAWAY, _, _, payload) => code = Some(payload[4..8].to_vec()),
+            _ => {}
+        }
+    }
+    assert_eq!(code.unwrap(), [0; 4]);
+    others_are_served(&server).await;
+}
+
+#[tokio::test]
 async fn a_burst_of_resets_ends_the_connection() {
     let server = start(Limits::default()).await;
     let mut stream = hello(&server).await;

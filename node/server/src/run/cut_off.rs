@@ -1,7 +1,7 @@
 //! Detects that this node is cut off from a quorum that other nodes have, and turns its traffic away.
 //!
-//! The evidence is the status of a peer that this node still reaches, the leader's heartbeats if it reaches none, or a
-//! Kubernetes Lease that the leader renews.
+//! The evidence is the status of a peer that this node still reaches, requests from a majority if it reaches none, or
+//! a Kubernetes Lease that the leader renews.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,23 +31,24 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const STATUS_AGE: Duration = Duration::from_millis(1500);
 const RENEW_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Keeps `access` up to date. Never returns.
+/// Keeps the state of this node's access to a quorum up to date. Never returns.
 pub(super) async fn watch(
-    access: QuorumAccess,
+    readiness: Readiness,
     metadata: Metadata,
     peers: Peers,
     kubernetes: Option<Kubernetes>,
 ) {
+    let access = readiness.quorum();
     let lease = async {
         if let Some(kubernetes) = kubernetes {
             let (reader, writer) = (QuorumLease::new(kubernetes.clone()), QuorumLease::new(kubernetes));
             tokio::join!(
-                read_lease(reader, &access, &metadata),
-                renew_lease(writer, &access, &metadata, &peers)
+                read_lease(reader, access, &metadata),
+                renew_lease(writer, &readiness, &metadata, &peers)
             );
         }
     };
-    tokio::join!(confirm(&access, &metadata), watch_peers(&access, &metadata, &peers), lease);
+    tokio::join!(confirm(access, &metadata), watch_peers(access, &metadata, &peers), lease);
 }
 
 async fn confirm(access: &QuorumAccess, metadata: &Metadata) {
@@ -77,9 +78,11 @@ async fn watch_peers(access: &QuorumAccess, metadata: &Metadata, peers: &Peers) 
 
 fn peers_show_a_quorum(metadata: &Metadata, peers: &Peers) -> bool {
     let statuses = peers.fresh_statuses(STATUS_AGE);
-    // Heartbeats are no evidence if another node cannot reach their sender either, because clients may not.
-    let hears_a_leader =
-        statuses.is_empty() && metadata.leadership().leader.is_some_and(|it| it != metadata.id());
+    // The leader's heartbeats alone are no evidence: the fault may be its own, and clients may not reach it either.
+    let voters = metadata.voters();
+    let hears_a_leader = statuses.is_empty()
+        && metadata.leadership().leader.is_some_and(|it| it != metadata.id())
+        && voters.iter().filter(|voter| peers.only_sends_requests(**voter)).count() > voters.len() / 2;
     hears_a_leader || statuses.values().any(|peer| peer.has_quorum() && peer.is_ready())
 }
 
@@ -96,10 +99,10 @@ async fn read_lease(mut lease: QuorumLease, access: &QuorumAccess, metadata: &Me
 }
 
 /// Renews the Lease while this node leads a majority that can serve clients, and another member may be cut off.
-async fn renew_lease(mut lease: QuorumLease, access: &QuorumAccess, metadata: &Metadata, peers: &Peers) {
+async fn renew_lease(mut lease: QuorumLease, readiness: &Readiness, metadata: &Metadata, peers: &Peers) {
     loop {
         sleep(RENEW_INTERVAL).await;
-        if !metadata.is_leader() || !access.is_confirmed() {
+        if !metadata.is_leader() || !readiness.quorum().is_confirmed() {
             continue;
         }
         let (statuses, voters) = (peers.fresh_statuses(STATUS_AGE), metadata.voters());
@@ -107,7 +110,10 @@ async fn renew_lease(mut lease: QuorumLease, access: &QuorumAccess, metadata: &M
             |node| node == metadata.id() || statuses.get(&node).is_some_and(|it| it.has_quorum());
         let is_majority = voters.iter().filter(|voter| has_quorum(**voter)).count() > voters.len() / 2;
         let is_needed = metadata.local().members().is_ok_and(|all| !all.iter().all(|it| has_quorum(it.id)));
+        let is_any_ready =
+            readiness.reason().is_none() || statuses.values().any(|it| it.has_quorum() && it.is_ready());
         if is_majority
+            && is_any_ready
             && is_needed
             && let Ok(Some(cluster)) = metadata.local().cluster()
         {

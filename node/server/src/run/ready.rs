@@ -54,7 +54,7 @@ impl Startup {
     ) -> anyhow::Result<Startup> {
         let quorum = cluster.readiness.quorum().clone();
         tasks.spawn(cut_off::watch(
-            quorum.clone(),
+            cluster.readiness.clone(),
             cluster.metadata.clone(),
             cluster.peers.clone(),
             kubernetes.cloned(),

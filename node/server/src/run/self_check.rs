@@ -33,7 +33,9 @@ pub(super) fn run(outbound: Outbound, cluster: &Cluster) -> impl Future<Output =
             warnings.extend(links.warnings(&metadata, &peers, &statuses));
             problems.set_warnings(warnings);
 
-            let breaks_tokens = offsets.breaks_tokens(metadata.voters().len());
+            let voters = metadata.voters();
+            let breaks_tokens = ClockOffsets::of(voters.iter().filter_map(|it| statuses.get(it)), now())
+                .breaks_tokens(voters.len());
             readiness
                 .set_impairment(breaks_tokens.then_some("its clock differs from the other nodes' clocks"));
             links.shed_leadership(&metadata, &statuses).await;

@@ -41,6 +41,7 @@ impl ClockOffsets {
     }
 
     /// Returns whether a majority of `voters` agrees on a time at which this node's tokens are invalid, or vice versa.
+    /// The peers must all be voters, so that there is only one such majority.
     pub(super) fn breaks_tokens(&self, voters: usize) -> bool {
         self.peers.iter().any(|(time, is_ready)| {
             *is_ready && time.abs_diff(self.own) > TOKEN_LEEWAY && self.agreeing_with(*time) > voters / 2
