@@ -98,12 +98,14 @@ impl PlannedFault<'_> {
             Class::PowerAll => self.cut_all_power(),
             Class::ClockMoved => self.move_clock().await,
             Class::CutOneWay | Class::CutBothWays | Class::SlowLink => self.hinder(class).await,
-            Class::DiskFull | Class::NoInodes => self.fill(class).await,
-            // After a failure there is no fault to remove, and the full disk would keep the cluster from settling.
-            Class::ZeroFreeSpace => self
-                .fill_completely()
-                .await
-                .or_else(|error| disk::free_space(self.testbed, self.node).and(Err(error))),
+            Class::DiskFull | Class::NoInodes | Class::ZeroFreeSpace => {
+                let filled = match class {
+                    Class::ZeroFreeSpace => self.fill_completely().await,
+                    _ => self.fill(class).await,
+                };
+                // After a failure there is no fault to remove, and the full disk would keep the cluster from settling.
+                filled.or_else(|error| disk::free_space(self.testbed, self.node).and(Err(error)))
+            }
             Class::ReadErrors => self.fail_reads().await,
             Class::ReadOnly => self.turn_read_only().await,
             Class::SlowDisk => self.slow_syncs().await,

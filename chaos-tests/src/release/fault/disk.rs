@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use rand::Rng;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use serde_json::Value;
 
 use super::{EFFECT, Hold, PlannedFault, Struck, member};
 use crate::client::{Client, Response, Unknown};
@@ -25,25 +26,29 @@ impl PlannedFault<'_> {
         let (dir, leaves_some) =
             (self.testbed.node(self.node).data_dir.join(FILLER), self.rng.random::<bool>());
         fs::create_dir(&dir)?;
-        let machine = &mut self.testbed.machines[self.node];
-        machine.filler = Some(class);
+        self.testbed.machines[self.node].filler = Some(class);
+        let (testbed, name) = (&*self.testbed, self.testbed.name(self.node));
+        let client = &testbed.machines[self.node].client;
+        let kind = if class == Class::DiskFull { "low_disk_space" } else { "low_inodes" };
+        let is_finding = |it: &&Value| {
+            it["kind"] == kind
+                && it["text"].as_str().is_some_and(|text| text.starts_with(&format!("{name} ")))
+        };
         // Fill on every attempt, because the node may free some space in the meantime.
-        let refused = until_ok("a push is answered 507", EFFECT, async || {
+        let reported = until_ok("the node reports its full disk", EFFECT, async || {
             match class {
                 Class::DiskFull => use_bytes(&dir, if leaves_some { 4 << 20 } else { 0 })?,
                 _ => use_inodes(&dir, if leaves_some { 50 } else { 0 })?,
             }
-            let response = poke(&machine.client).await?;
-            ensure!(response.status == 507, "{response}");
-            Ok(statvfs(&dir)?)
+            // The push succeeds if enough other nodes have space.
+            let response = poke(client).await?;
+            ensure!(matches!(response.status, 201 | 507), "{response}");
+            let verdict = &testbed.cluster.admin.status(client).await?["verdict"];
+            let finding = verdict["details"].as_array().into_iter().flatten().find(is_finding);
+            let text = finding.and_then(|it| it["text"].as_str()).with_context(|| format!("{verdict}"))?;
+            Ok(format!("{text}, and a push through it returns {}", response.status))
         });
-        let left = refused.await?;
-        let evidence = format!(
-            "507 with {} KiB and {} inodes free",
-            (left.f_bavail * left.f_frsize) >> 10,
-            left.f_favail
-        );
-        Ok((Hold::Filled, Some(evidence)))
+        Ok((Hold::Filled, Some(reported.await?)))
     }
 
     /// Fills the disk to the last byte, frees space as the manual says, fills it again, and restarts the node.
