@@ -1,10 +1,10 @@
 //! A TCP proxy for one listener. It counts the bytes sent to the listener, and can delay them or stall after a limit.
 //!
-//! Stalled bytes are buffered, and never lost or changed.
+//! Stalled bytes are buffered, and never lost or changed. It can also block the connections that carry a large packet.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -32,6 +32,17 @@ struct Flow {
     passed: AtomicU64,
     hindered: AtomicU64,
     delay_ms: AtomicU64,
+    /// The largest chunk that passes, or 0 for no limit.
+    mtu: AtomicUsize,
+}
+
+impl Flow {
+    /// Never returns if the chunk exceeds the MTU.
+    async fn check_size(&self, chunk: usize) {
+        if (1..chunk).contains(&self.mtu.load(Ordering::SeqCst)) {
+            std::future::pending::<()>().await;
+        }
+    }
 }
 
 impl Link {
@@ -54,7 +65,7 @@ impl Link {
                     let forward = pass(&mut from, &mut forth, &flow, limit);
                     tokio::select! {
                         () = forward => {}
-                        _ = tokio::io::copy(&mut back, &mut to) => {}
+                        () = pass_back(&mut back, &mut to, &flow) => {}
                     }
                 });
             }
@@ -80,6 +91,11 @@ impl Link {
     /// Stalls the link once it has forwarded `bytes` in total.
     pub fn hold_at(&self, bytes: u64) {
         self.most.send_replace(bytes);
+    }
+
+    /// Blocks a connection for good once it carries a chunk of more than `bytes`, in either direction.
+    pub fn limit_packets(&self, bytes: usize) {
+        self.flow.mtu.store(bytes, Ordering::SeqCst);
     }
 
     /// Resumes a stalled link.
@@ -117,6 +133,7 @@ async fn pass(
     let is_open = |most: &u64| *most > flow.passed.load(Ordering::SeqCst);
     loop {
         let read = from.read(&mut buffer).await.unwrap_or(0);
+        flow.check_size(read).await;
         let delay = Duration::from_millis(flow.delay_ms.load(Ordering::SeqCst));
         if read > 0 && !(delay.is_zero() && is_open(&most.borrow())) {
             flow.hindered.fetch_add(1, Ordering::SeqCst);
@@ -128,6 +145,16 @@ async fn pass(
             return;
         }
         flow.passed.fetch_add(read as u64, Ordering::SeqCst);
+    }
+}
+
+async fn pass_back(from: &mut OwnedReadHalf, to: &mut OwnedWriteHalf, flow: &Flow) {
+    let mut buffer = vec![0; 16 << 10];
+    while let Ok(read @ 1..) = from.read(&mut buffer).await {
+        flow.check_size(read).await;
+        if to.write_all(&buffer[..read]).await.is_err() {
+            return;
+        }
     }
 }
 

@@ -106,6 +106,7 @@ const PROBLEMS: Values = OneOf(&[
 const WARNINGS: Values = OneOf(&[
     "clock_skew",
     "event_sink_unreachable",
+    "kubernetes_error",
     "kubernetes_unreachable",
     "oidc_unreachable",
     "peer_unreachable",

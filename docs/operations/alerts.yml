@@ -133,7 +133,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk space left"
           description: >-
-            Pushes fail with HTTP 507 when the disk is full.
+            Pushes can fail with HTTP 507 when the disk is full.
             Free up space, expand the disk or add a node.
           runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowdisknearlyfull
 

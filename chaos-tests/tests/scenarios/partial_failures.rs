@@ -1,6 +1,6 @@
 //! A node that is partly broken does no more harm than one that is down.
 //!
-//! Clients use three nodes through a load balancer, while one thing breaks on the leader or on a follower. No request
+//! Clients use three or five nodes through a load balancer, while one thing breaks on the leader or on a follower. No request
 //! fails once a stopped node has been noticed, so after [`GRACE`] none may fail with any other fault either.
 
 mod fault;
@@ -63,7 +63,10 @@ table! {
     cannot_connect_to_the_second_peer: Fault::Links { to: &[1], from: &[] },
     cannot_connect_to_any_peer: Fault::Links { to: &[0, 1], from: &[] },
     cannot_be_reached_by_any_peer: Fault::Links { to: &[], from: &[0, 1] },
+    loses_its_links_to_two_of_four_peers: Fault::Links { to: &[2, 3], from: &[2, 3] },
+    has_a_wrong_mtu: Fault::LargePacketsDropped,
     loses_the_kubernetes_api: Fault::KubernetesApi,
+    has_its_kubernetes_token_rejected: Fault::KubernetesToken,
     has_a_full_disk: Fault::FullDisk,
     has_a_slow_disk: Fault::SlowDisk,
     has_a_read_only_disk: Fault::ReadOnlyDisk,
@@ -76,13 +79,13 @@ async fn run(fault: Fault, role: Role) -> Result<()> {
     let mut testbed = Testbed::start(fault).await?;
     let workload = Workload::prepare(&mut testbed).await?;
     let leader = testbed.cluster.leader(WAIT).await?;
-    let (next, last) = ((leader + 1) % 3, (leader + 2) % 3);
     // A follower's first peer is the leader.
-    let (node, peers) = match role {
-        Role::Leader => (leader, [next, last]),
-        Role::Follower => (next, [leader, last]),
-    };
-    let held = fault.inject(&mut testbed, node, peers).await?;
+    let mut peers: Vec<usize> = (0..fault.nodes()).map(|step| (leader + step) % fault.nodes()).collect();
+    let node = peers.remove(match role {
+        Role::Leader => 0,
+        Role::Follower => 1,
+    });
+    let held = fault.inject(&mut testbed, node, &peers).await?;
 
     let injected = Instant::now();
     let client = async || {

@@ -3,6 +3,7 @@
 //! Reads, repair and commits all use these orders. They depend only on the metadata and on peer health, and
 //! need no requests. Invariant: the read order includes every other member, so any existing replica is found.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -119,6 +120,18 @@ pub fn rendezvous_rank(digest: &Digest, node: NodeId, salt: u64) -> u64 {
 /// Moves the nodes with slow disks behind the other healthy ones.
 pub fn move_slow_last(order: &mut [NodeId], silence: SinceContactRef<'_>, is_slow: IsSlow<'_>) {
     order.sort_by_cached_key(|node| (!is_healthy(silence, *node), is_slow(*node)));
+}
+
+/// Sorts the healthy nodes by their `capacity` for uploads, the largest first. If `own` is given, only the healthy
+/// nodes with more than that are kept.
+pub fn prefer_free_space(
+    order: &mut Vec<NodeId>,
+    own: Option<u64>,
+    silence: SinceContactRef<'_>,
+    capacity: &dyn Fn(NodeId) -> u64,
+) {
+    order.retain(|node| own.is_none_or(|own| is_healthy(silence, *node) && capacity(*node) > own));
+    order.sort_by_cached_key(|node| (!is_healthy(silence, *node), Reverse(capacity(*node))));
 }
 
 /// Returns the order in which to ask members, other than `taken`, to store a replica of a new blob.
@@ -253,6 +266,18 @@ mod tests {
         let mut readers = [1, 2, 3, 4].map(NodeId);
         move_slow_last(&mut readers, &silent(&[4]), &|node| node.0 == 1);
         assert_eq!(ids(&readers), [2, 3, 1, 4]);
+    }
+
+    #[test]
+    fn an_upload_is_passed_only_to_a_node_with_more_free_space() {
+        let order = |own| {
+            let mut order = [1, 4, 2, 3].map(NodeId).to_vec();
+            prefer_free_space(&mut order, own, &silent(&[4]), &|node| node.0 * 10);
+            ids(&order)
+        };
+        assert_eq!(order(None), [3, 2, 1, 4]);
+        assert_eq!(order(Some(10)), [3, 2]);
+        assert!(order(Some(30)).is_empty());
     }
 
     #[test]

@@ -37,7 +37,7 @@ mod quarantine;
 mod read;
 mod sidecar;
 mod small;
-mod space;
+pub(crate) mod space;
 mod staged;
 mod sync;
 #[cfg(test)]

@@ -220,9 +220,19 @@ impl Peers {
         self.0.local.table.fresh_statuses(limit)
     }
 
-    /// Returns the members that have not responded to this node's last status requests.
+    /// Returns the members that have not responded to this node's last status requests, or only to small messages.
     pub fn unreachable(&self) -> Vec<NodeId> {
-        self.0.local.table.without_fresh_status(poll::UNREACHABLE_AFTER)
+        self.0.local.table.unreachable(poll::UNREACHABLE_AFTER)
+    }
+
+    /// Records whether only small messages pass between this node and `node`.
+    pub fn set_drops_large_packets(&self, node: NodeId, drops: bool) {
+        self.0.local.table.set_drops_large_packets(node, drops);
+    }
+
+    /// Returns whether only small messages pass between this node and `node`.
+    pub fn drops_large_packets(&self, node: NodeId) -> bool {
+        self.0.local.table.drops_large_packets(node)
     }
 
     /// Returns whether `node` has recently sent a request to this node, but no status since.

@@ -36,7 +36,16 @@ pub enum ApiError {
 }
 
 fn remedy(code: u16) -> &'static str {
-    if matches!(code, 401 | 403) { "; grant this permission to the Pod's service account" } else { "" }
+    match code {
+        401 => "; check the Pod's service account and its token",
+        403 => "; grant this permission to the Pod's service account",
+        _ => "",
+    }
+}
+
+/// Returns whether an HTTP status means that the API does not serve this node, whatever the request was.
+pub(crate) fn is_failure(code: u16) -> bool {
+    matches!(code, 401 | 500..)
 }
 
 impl ApiError {
@@ -140,8 +149,7 @@ impl KubernetesApi {
             Err(_) => Err(ApiError::Unreachable(format!("timed out after {} s", limit.as_secs()))),
             Ok(answer) => answer.map_err(ApiError::from_kube),
         };
-        self.reachability
-            .record(asked, if let Err(ApiError::Unreachable(why)) = &answer { Some(why) } else { None });
+        self.reachability.record(asked, answer.as_ref().err());
         answer
     }
 

@@ -41,6 +41,11 @@ pub(crate) struct LabelCache {
 
 impl LabelCache {
     #[cfg(test)]
+    pub(crate) fn insert(&self, namespace: &str, labels: Labels) {
+        self.labels.lock().insert(namespace.to_owned(), labels);
+    }
+
+    #[cfg(test)]
     pub(crate) fn is_watching(&self) -> bool {
         !self.labels.lock().is_empty() && !self.is_interrupted.load(Ordering::Relaxed)
     }
@@ -56,6 +61,11 @@ impl NamespaceLabels {
         self.record_permission(
             &api.request(api.cluster_scoped::<Namespace>().get_metadata(&self.0.names.namespace)).await,
         );
+    }
+
+    /// Makes reviews query the API until the next watch request starts, because the watch may have missed changes.
+    pub fn bypass_cache(&self) {
+        self.0.namespaces.is_interrupted.store(true, Ordering::Relaxed);
     }
 
     fn record_permission<T>(&self, answer: &Result<T, ApiError>) {

@@ -1,6 +1,6 @@
-//! The time since which the Kubernetes API has been unreachable, for a metric and the cluster status.
+//! Whether the Kubernetes API serves this node, for a metric and the cluster status.
 //!
-//! An error response counts as reachable. Nodes poll every few seconds, which bounds the metric's precision.
+//! For the metric, an error response counts as reachable. Nodes poll every few seconds, which bounds its precision.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,28 +13,44 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use time::OffsetDateTime;
 
-use super::Kubernetes;
+use super::api::is_failure;
+use super::{ApiError, Kubernetes};
 
-/// The time of the first request without a response and the last cause, or `None` if the last request got one.
+/// The outcome of the latest requests. Clones share the state.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Reachability(Arc<Mutex<Option<(OffsetDateTime, String)>>>);
+pub(crate) struct Reachability(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// The time of the first request without a response, or `None` if the last request got one.
+    unreachable_since: Option<OffsetDateTime>,
+    failure: Option<ApiError>,
+}
 
 impl Reachability {
-    /// Records the request sent at `asked`, with the cause if it received no response.
-    pub(crate) fn record(&self, asked: OffsetDateTime, failure: Option<&String>) {
+    /// Records the request sent at `asked`, and its error.
+    pub(crate) fn record(&self, asked: OffsetDateTime, error: Option<&ApiError>) {
         let mut state = self.0.lock();
-        *state = failure.map(|why| (state.as_ref().map_or(asked, |(since, _)| *since), why.clone()));
+        *state = match error {
+            Some(ApiError::Unreachable(_)) => {
+                State { unreachable_since: state.unreachable_since.or(Some(asked)), failure: error.cloned() }
+            }
+            Some(ApiError::Rejected { code, .. }) if is_failure(*code) => {
+                State { unreachable_since: None, failure: error.cloned() }
+            }
+            _ => State::default(),
+        };
     }
 
     pub(crate) fn unreachable_since(&self) -> i64 {
-        self.0.lock().as_ref().map_or(0, |(since, _)| since.unix_timestamp())
+        self.0.lock().unreachable_since.map_or(0, OffsetDateTime::unix_timestamp)
     }
 }
 
 impl Kubernetes {
-    /// Returns the cause if the last request to the API received no response.
-    pub fn unreachable_cause(&self) -> Option<String> {
-        self.api.reachability().0.lock().as_ref().map(|(_, why)| why.clone())
+    /// Returns the error if the last request to the API received no response, a 401 or a server error.
+    pub fn api_failure(&self) -> Option<ApiError> {
+        self.api.reachability().0.lock().failure.clone()
     }
 }
 

@@ -53,6 +53,7 @@ struct World {
     objects: BTreeMap<String, Value>,
     version: u64,
     refuses: Option<u16>,
+    revoked_token: Option<String>,
     hangs_up: bool,
     fails_next_watch: bool,
     /// Each change that was accepted: method, path, body.
@@ -119,6 +120,11 @@ impl FakeApi {
         self.world.lock().refuses = status;
     }
 
+    /// Responds with 401 to requests with this bearer token.
+    pub fn revoke_token(&self, token: &str) {
+        self.world.lock().revoked_token = Some(format!("Bearer {token}"));
+    }
+
     /// Responds to the next watch request with 500.
     pub fn fail_next_watch(&self) {
         self.world.lock().fails_next_watch = true;
@@ -145,7 +151,9 @@ async fn answer(State(api): State<FakeApi>, request: Request) -> Response {
     // Whether a watch may begin without a version depends on the etcd of a cluster.
     let is_begun_right = !is_watch || !query.split('&').any(|pair| pair == "resourceVersion=");
     let fails = is_watch && std::mem::take(&mut world.fails_next_watch);
-    let answer = match world.refuses.or(fails.then_some(500)) {
+    let token = head.headers.get(http::header::AUTHORIZATION);
+    let is_revoked = token.zip(world.revoked_token.as_ref()).is_some_and(|(sent, revoked)| sent == revoked);
+    let answer = match world.refuses.or(is_revoked.then_some(401)).or(fails.then_some(500)) {
         None if is_watch && is_begun_right => {
             return watch_all(api.clone(), format!("{}/", head.uri.path()));
         }

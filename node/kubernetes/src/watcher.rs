@@ -15,6 +15,7 @@ use futures::{Stream, StreamExt as _, stream};
 use http::{Request, Response};
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind};
 use kube::client::Body;
+use kube::core::Status;
 use kube::runtime::watcher::{self, Event};
 use kube::{Api, Client, Resource};
 use serde::de::DeserializeOwned;
@@ -22,7 +23,7 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use trow_raft_consensus::Metadata;
 
-use super::api::KubernetesApi;
+use super::api::{KubernetesApi, is_failure};
 use super::{ApiError, Kubernetes};
 
 /// The API ends each watch request after this many seconds. The next request shows that it is still reachable.
@@ -201,11 +202,10 @@ impl Transport {
         if !is_watch {
             return self.page(request).await;
         }
-        let client = self.api.client();
         let mut next_watch = self.next_watch.lock().await;
         sleep_until(*next_watch).await;
         *next_watch = Instant::now() + WATCH_INTERVAL_MIN;
-        let response = self.api.request(client.send(request)).await?;
+        let response = self.api.request(self.exchange(request)).await?;
         if response.status().is_success() {
             let _ = self.synced.send(Instant::now() + FRESH);
         }
@@ -217,25 +217,30 @@ impl Transport {
         let (head, _) = request.into_parts();
         let attempt = || async {
             let page = async {
-                let response =
-                    self.api.client().send(Request::from_parts(head.clone(), Body::empty())).await?;
+                let response = self.exchange(Request::from_parts(head.clone(), Body::empty())).await?;
                 let (head, body) = response.into_parts();
-                Ok((head, body.collect_bytes().await?))
+                Ok(Response::from_parts(head, Body::from(body.collect_bytes().await?)))
             };
-            match self.api.request_within(PAGE_TIMEOUT, page).await? {
-                (head, body) if head.status.is_server_error() => {
-                    let status = serde_json::from_slice::<serde_json::Value>(&body).unwrap_or_default();
-                    let why =
-                        status["message"].as_str().map_or_else(|| head.status.to_string(), str::to_owned);
-                    Err(ApiError::Rejected { code: head.status.as_u16(), why })
-                }
-                (head, body) => Ok(Response::from_parts(head, body.into())),
-            }
+            self.api.request_within(PAGE_TIMEOUT, page).await
         };
         let is_continued = head.uri.query().is_some_and(|query| query.contains("continue="));
         let backoff =
             ExponentialBuilder::new().with_min_delay(Duration::from_millis(200)).with_max_times(PAGE_RETRIES);
         attempt.retry(backoff).when(|error| is_continued && error.is_transient()).await
+    }
+
+    /// Sends a request. A 401 or a server error becomes an error, so that it is recorded as one.
+    async fn exchange(&self, request: Request<Body>) -> kube::Result<Response<Body>> {
+        let response = self.api.client().send(request).await?;
+        let status = response.status();
+        if !is_failure(status.as_u16()) {
+            return Ok(response);
+        }
+        let body = response.into_body().collect_bytes().await?;
+        let message = serde_json::from_slice(&body).map_or_else(|_| String::new(), |it: Status| it.message);
+        Err(kube::Error::Api(
+            Status::failure(&message, &status.to_string()).with_code(status.as_u16()).boxed(),
+        ))
     }
 }
 
@@ -309,6 +314,18 @@ mod tests {
         api.put("/api/v1/pods/late", json!({ "metadata": { "name": "late" } }));
         assert!(matches!(updates.next().await, Some(Ok(WatchUpdate::Applied(_)))));
         assert_eq!(api.reads("/api/v1/pods"), 3, "one list and two watch requests");
+    }
+
+    #[tokio::test]
+    async fn a_rejected_list_or_watch_request_counts_as_a_failure_of_the_api() {
+        let api = FakeApi::start().await;
+        let node = Kubernetes::of_fake(&api, 0);
+        api.fail_next_watch();
+        for (code, refuses) in [(500, None), (401, Some(401))] {
+            api.refuse_all(refuses);
+            pin!(node.watch(Api::<Pod>::all, watcher::Config::default())).next().await;
+            assert!(matches!(node.api_failure(), Some(ApiError::Rejected { code: it, .. }) if it == code));
+        }
     }
 
     #[tokio::test]

@@ -21,7 +21,7 @@ pub(super) fn check(verdict: &mut Diagnosis, status: &ClusterStatus, member: &Me
             Severity::Degraded,
             format!("{name} has {} of disk space left", human_bytes(disk.free)),
         );
-        verdict.advise(format!("{make_room}: when the disk is full, pushes fail with 507"));
+        verdict.advise(format!("{make_room}: when the disk is full, pushes can fail with 507"));
     }
     if let Some(PeerInodes { total, free }) = disk.inodes
         && (is_little(free, total) || free < RESERVED_INODES)
@@ -32,7 +32,7 @@ pub(super) fn check(verdict: &mut Diagnosis, status: &ClusterStatus, member: &Me
             format!("{name} has {free} of {total} inodes left"),
         );
         verdict.advise(format!(
-            "{make_room}: each blob uses two inodes, and pushes fail with 507 below {RESERVED_INODES}"
+            "{make_room}: each blob uses two inodes, and pushes can fail with 507 below {RESERVED_INODES}"
         ));
     }
     if let Some(speed) = disk.speed.filter(|speed| speed.slow) {

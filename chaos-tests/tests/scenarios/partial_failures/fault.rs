@@ -19,7 +19,11 @@ pub enum Fault {
         to: &'static [usize],
         from: &'static [usize],
     },
+    /// The node's links to its peers pass only small packets.
+    LargePacketsDropped,
     KubernetesApi,
+    /// The Kubernetes API responds to the node with 401.
+    KubernetesToken,
     FullDisk,
     SlowDisk,
     ReadOnlyDisk,
@@ -30,7 +34,18 @@ pub enum Fault {
     NoCredentials,
 }
 
+/// A TLS handshake fits into this many bytes.
+const MTU: usize = 4000;
+
 impl Fault {
+    /// Returns the size of the cluster that the fault needs.
+    pub fn nodes(self) -> usize {
+        match self {
+            Fault::Links { to, from } if to.iter().chain(from).any(|peer| *peer > 1) => 5,
+            _ => 3,
+        }
+    }
+
     /// Returns whether this machine can inject the fault, and reports `not run` if not.
     pub fn is_supported(self) -> bool {
         match self {
@@ -42,12 +57,7 @@ impl Fault {
     }
 
     /// Breaks `node`. The result must be kept for as long as the fault should last.
-    pub async fn inject(
-        self,
-        testbed: &mut Testbed,
-        node: usize,
-        peers: [usize; 2],
-    ) -> Result<Option<Strace>> {
+    pub async fn inject(self, testbed: &mut Testbed, node: usize, peers: &[usize]) -> Result<Option<Strace>> {
         let (machine, log) = (&testbed.machines[node], testbed.cluster.root().join("strace"));
         let process = &mut testbed.cluster.nodes[node];
         let disk = || {
@@ -60,7 +70,14 @@ impl Fault {
                 to.iter().for_each(|peer| machine.links[&peers[*peer]].hold_at(0));
                 from.iter().for_each(|peer| testbed.machines[peers[*peer]].links[&node].hold_at(0));
             }
+            Fault::LargePacketsDropped => {
+                let incoming = peers.iter().map(|peer| &testbed.machines[*peer].links[&node]);
+                machine.links.values().chain(incoming).for_each(|link| link.limit_packets(MTU));
+            }
             Fault::KubernetesApi => machine.kubernetes.as_ref().context("the node uses no API")?.hold_at(0),
+            Fault::KubernetesToken => {
+                testbed.kubernetes.as_ref().context("there is no API")?.revoke_token(&process.name);
+            }
             Fault::FullDisk => fill(&process.data_dir.join("filler"), 0)?,
             Fault::SlowDisk => {
                 let pid = process.pid().context("the node is not running")?;

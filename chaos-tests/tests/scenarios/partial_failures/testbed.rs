@@ -1,4 +1,4 @@
-//! Three nodes behind a load balancer. Each has its own links, files and, if the fault needs it, disk and clock.
+//! Nodes behind a load balancer. Each has its own links, files and, if the fault needs it, disk and clock.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -55,10 +55,12 @@ impl Drop for Machine {
 impl Testbed {
     /// Starts a cluster in which `fault` can be injected.
     pub async fn start(fault: Fault) -> Result<Testbed> {
-        let (mut cluster, upstream) = (Cluster::prepare(Plan::of(3)).await?, Upstream::start().await?);
+        let (mut cluster, upstream) =
+            (Cluster::prepare(Plan::of(fault.nodes())).await?, Upstream::start().await?);
         let has_disks = matches!(fault, Fault::FullDisk | Fault::ReadOnlyDisk);
         let namespace = has_disks.then(MountNamespace::new).transpose()?;
-        let kubernetes = if fault == Fault::KubernetesApi { Some(FakeApi::start().await) } else { None };
+        let has_api = matches!(fault, Fault::KubernetesApi | Fault::KubernetesToken);
+        let kubernetes = if has_api { Some(FakeApi::start().await) } else { None };
         let root = cluster.root().to_owned();
         std::fs::write(root.join("users"), format!("{WONDERLAND}\n"))?;
         let peers: Vec<_> = cluster.nodes.iter().map(|node| (node.name.clone(), node.peer.clone())).collect();
@@ -111,15 +113,16 @@ fn configure(node: &mut Node, machine: &Machine, root: &Path, file: &Path) -> Re
     Ok(())
 }
 
-/// Makes the node a Pod of the StatefulSet in `api`, and returns its link to that API.
+/// Makes the node a Pod of the StatefulSet in `api`, and returns its link to that API. Its token is its name.
 async fn connect_to_api(node: &mut Node, ordinal: usize, api: &FakeApi, file: &Path) -> Result<Link> {
     api.scale(0, 3);
     let link =
         Link::to(api.config().cluster_url.authority().context("the API has no address")?.as_str()).await?;
     let kubeconfig = format!(
         "apiVersion: v1\nkind: Config\nclusters: [{{name: test, cluster: {{server: 'http://{}'}}}}]\n\
-         contexts: [{{name: test, context: {{cluster: test, namespace: apps}}}}]\ncurrent-context: test\n",
-        link.address
+         users: [{{name: test, user: {{token: {}}}}}]\ncurrent-context: test\n\
+         contexts: [{{name: test, context: {{cluster: test, user: test, namespace: apps}}}}]\n",
+        link.address, node.name
     );
     std::fs::write(file, kubeconfig)?;
     let flag =

@@ -2604,7 +2604,7 @@ spec:
           annotations:
             summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk space left"
             description: >-
-              Pushes fail with HTTP 507 when the disk is full.
+              Pushes can fail with HTTP 507 when the disk is full.
               Free up space, expand the disk or add a node.
             runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowdisknearlyfull
 

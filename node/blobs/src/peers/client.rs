@@ -20,7 +20,9 @@ use trow_raft_types::NodeId;
 
 use super::PeerError;
 use super::wire::{Fault, REPLY_MAX};
+use crate::candidates::HEALTHY_WITHIN;
 use crate::slow_disks::SlowDisks;
+use crate::store::space::{AMPLE, upload_capacity};
 
 /// The timeout of a request to a live peer, which allows for a large blob on a slow disk.
 pub const LONG_TIMEOUT: Duration = Duration::from_secs(600);
@@ -32,22 +34,40 @@ pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 pub struct PeerBlobs {
     client: PeerClient,
     disks: SlowDisks,
+    /// The source of the peers' statuses. `None` with a custom transport.
+    statuses: Option<Peers>,
 }
 
 impl PeerBlobs {
-    /// Creates a client that uses the blob connections of `peers`.
+    /// Creates a client that uses the blob connections of `peers`. A peer counts as out of contact while the link to
+    /// it drops large packets.
     pub fn from_peers(peers: &Peers) -> PeerBlobs {
-        PeerBlobs { client: PeerClient::from_peers(peers), disks: SlowDisks::default() }
+        let links = peers.clone();
+        let since_contact =
+            move |node| links.since_contact(node).filter(|_| !links.drops_large_packets(node));
+        let blobs = PeerBlobs::new(PeerClient::from_peers(peers).transport, Arc::new(since_contact));
+        PeerBlobs { statuses: Some(peers.clone()), ..blobs }
     }
 
     /// Creates a client with a custom transport.
     pub fn new(transport: Transport, since_contact: SinceContact) -> PeerBlobs {
-        PeerBlobs { client: PeerClient { transport, since_contact }, disks: SlowDisks::default() }
+        PeerBlobs {
+            client: PeerClient { transport, since_contact },
+            disks: SlowDisks::default(),
+            statuses: None,
+        }
     }
 
     /// Returns the table of slow disks, which a [`DiskWatch`](crate::slow_disks::DiskWatch) updates.
     pub fn disks(&self) -> &SlowDisks {
         &self.disks
+    }
+
+    /// Returns the [`upload_capacity`] of the node's disk, which counts as ample if it is unknown.
+    pub(crate) fn upload_capacity(&self, node: NodeId) -> u64 {
+        let disk =
+            self.statuses.as_ref().and_then(|it| it.last_status(node, HEALTHY_WITHIN)).map(|it| it.disk);
+        disk.map_or(AMPLE, |disk| upload_capacity(disk.total, disk.free, disk.inodes.map(|it| it.free)))
     }
 
     /// Like [`PeerBlobs::since_contact_fn`], but reports no contact for a node whose disk is slow.

@@ -28,6 +28,9 @@ const FEW_INODES: std::ops::Range<u64> = 1..RESERVED_INODES;
 /// must not evict the whole cache. Space for the rest is freed as the disk fills.
 const RESERVED_MAX: u64 = 64 << 20;
 
+/// The [`upload_capacity`] of a disk that is not nearly full.
+pub(crate) const AMPLE: u64 = u64::MAX;
+
 /// Frees and reserves space for this many bytes of a cached blob. Returns `None` if it cannot.
 pub type ReserveSpace =
     Arc<dyn Fn(u64, Eviction) -> BoxFuture<'static, Option<SpaceReservation>> + Send + Sync>;
@@ -107,9 +110,15 @@ impl Space {
         Ok(())
     }
 
-    /// Returns whether less than twice the headroom is free, so that a new upload may not fit.
-    pub(crate) fn is_nearly_full(&self) -> bool {
-        self.total_and_free().and_then(|(total, _)| self.is_short(headroom(total))).unwrap_or(false)
+    /// Returns the [`upload_capacity`] of this disk.
+    pub(crate) fn upload_capacity(&self) -> u64 {
+        if self.is_full.load(Ordering::Relaxed) {
+            return 0;
+        }
+        self.stat().map_or(AMPLE, |stat| {
+            let (total, free) = total_and_free(&stat);
+            upload_capacity(total, free, (stat.f_files > 0).then_some(stat.f_favail))
+        })
     }
 
     fn is_short(&self, bytes: u64) -> Result<bool, StoreError> {
@@ -202,9 +211,25 @@ pub fn headroom(total: u64) -> u64 {
     (total / HEADROOM_SHARE).clamp(*HEADROOM.start(), *HEADROOM.end()).min(total / 4)
 }
 
+/// Returns the bytes that uploads can still use on a nearly full disk, or [`AMPLE`] if twice its headroom is free.
+pub(crate) fn upload_capacity(total: u64, free: u64, free_inodes: Option<u64>) -> u64 {
+    match free.saturating_sub(headroom(total)) {
+        _ if free_inodes.is_some_and(|free| free < RESERVED_INODES) => 0,
+        usable if usable < headroom(total) => usable,
+        _ => AMPLE,
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::headroom;
+    use super::*;
+
+    #[test]
+    fn a_disk_is_nearly_full_below_twice_its_headroom_or_without_inodes() {
+        let capacity = |free: u64, inodes| upload_capacity(400 << 20, free << 20, inodes);
+        assert_eq!([10, 38, 40].map(|free| capacity(free, None)), [0, 18 << 20, AMPLE]);
+        assert_eq!([0, 127, 128].map(|inodes| capacity(300, Some(inodes))), [0, 0, AMPLE]);
+    }
 
     #[test]
     fn the_headroom_suits_small_and_large_disks() {

@@ -20,6 +20,7 @@ use crate::fault::{peer_fault, upload_error};
 use crate::peers::PeerError;
 use crate::peers::wire::{Fault, StoredBlob, UploadStatus};
 use crate::store::Store;
+use crate::store::space::AMPLE;
 pub use coordinator_client::CoordinatorClient;
 use coordinator_client::UploadLocation;
 use counted::{BodyCount, counted};
@@ -47,7 +48,9 @@ impl Forwarder {
         let me = self.coordinators.me;
         let counts = members.counted.contains(&me);
         let disks = self.coordinators.peers.disks();
-        if counts && !self.coordinators.failover.is_shutting_down() && !self.store.space().is_nearly_full() {
+        let is_available = counts && !self.coordinators.failover.is_shutting_down();
+        let capacity = self.store.space().upload_capacity();
+        if is_available && capacity == AMPLE {
             tokio::select! {
                 biased;
                 () = disks.until_slow(me) => {}
@@ -62,6 +65,9 @@ impl Forwarder {
         let mut homes = candidates::write_order(&[me], &[], &members, &silence, &is_slow, rand::random());
         // The coordinator's zone does not matter, because it picks a replica in a second zone.
         candidates::move_slow_last(&mut homes, &silence, &is_slow);
+        let own = (is_available && capacity != AMPLE).then_some(capacity);
+        let of_peer = |node| self.coordinators.peers.upload_capacity(node);
+        candidates::prefer_free_space(&mut homes, own, &silence, &of_peer);
         for home in homes {
             match self.coordinators.begin(home, repo, hint).await {
                 Ok(claimed) => return Ok(claimed),

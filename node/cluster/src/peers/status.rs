@@ -61,7 +61,7 @@ pub struct PeerHealth {
     pub warnings: Vec<NodeProblem>,
     /// Whether a quorum has just confirmed a read by the node. `None` from a node of an earlier version.
     pub has_quorum: Option<bool>,
-    /// The members that have not responded to the node's last status requests. Set only with `has_quorum`.
+    /// The members that the node cannot reach, at least not with large packets. Set only with `has_quorum`.
     pub unreachable: Vec<NodeId>,
     /// The node's wall clock, in milliseconds since the Unix epoch. `None` from a node of an earlier version.
     pub now_ms: Option<u64>,

@@ -43,6 +43,7 @@ struct Entry {
     status_at: Option<Instant>,
     /// The first and the last request from the node since its last status.
     requests_since_status: Option<(Instant, Instant)>,
+    drops_large_packets: bool,
 }
 
 impl Entry {
@@ -161,12 +162,14 @@ impl PeerTable {
             .collect()
     }
 
-    /// Returns the members that have sent no status within `limit`.
-    pub(super) fn without_fresh_status(&self, limit: Duration) -> Vec<NodeId> {
+    /// Returns the members that have sent no status within `limit`, or whose link drops large packets.
+    pub(super) fn unreachable(&self, limit: Duration) -> Vec<NodeId> {
         let entries = self.entries.lock();
         entries
             .iter()
-            .filter(|(_, entry)| entry.member && !entry.has_fresh_status(limit))
+            .filter(|(_, entry)| {
+                entry.member && (entry.drops_large_packets || !entry.has_fresh_status(limit))
+            })
             .map(|(id, _)| *id)
             .collect()
     }
@@ -175,6 +178,16 @@ impl PeerTable {
     pub(super) fn only_sends_requests(&self, id: NodeId) -> bool {
         let requests = self.entries.lock().get(&id).and_then(|entry| entry.requests_since_status);
         requests.is_some_and(|(_, last)| last.elapsed() < ONE_WAY_GAP)
+    }
+
+    pub(super) fn set_drops_large_packets(&self, id: NodeId, drops: bool) {
+        if let Some(entry) = self.entries.lock().get_mut(&id) {
+            entry.drops_large_packets = drops;
+        }
+    }
+
+    pub(super) fn drops_large_packets(&self, id: NodeId) -> bool {
+        self.entries.lock().get(&id).is_some_and(|entry| entry.drops_large_packets)
     }
 
     pub(super) fn is_removed(&self, id: NodeId) -> bool {

@@ -28,3 +28,16 @@ async fn an_api_that_is_silent_is_noted_until_it_answers_again() {
     assert!(node.get_scale().await.is_ok());
     assert_eq!(silent(), 0);
 }
+
+#[tokio::test]
+async fn only_errors_that_would_affect_any_request_are_failures_of_the_api() {
+    let api = FakeApi::start().await;
+    let node = Kubernetes::of_fake(&api, 0);
+    for (code, is_failure) in
+        [(401, true), (403, false), (500, true), (404, false), (502, true), (409, false)]
+    {
+        api.refuse_all(Some(code));
+        assert!(node.get_scale().await.is_err());
+        assert_eq!(node.api_failure().is_some(), is_failure, "{code}");
+    }
+}

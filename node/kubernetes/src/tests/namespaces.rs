@@ -108,3 +108,14 @@ async fn namespaces_are_watched_while_the_policy_asks_for_labels() {
     task.abort();
     metadata.shutdown().await;
 }
+
+#[tokio::test]
+async fn a_bypassed_cache_does_not_serve_its_labels() {
+    let api = FakeApi::start().await;
+    let node = NamespaceLabels(Kubernetes::of_fake(&api, 0));
+    node.0.namespaces.insert("team", [("environment".to_owned(), "test".to_owned())].into());
+    label(&api, "team", "production");
+    assert_eq!(environment(&node, "team").await, Ok("test".to_owned()));
+    node.bypass_cache();
+    assert_eq!(environment(&node, "team").await, Ok("production".to_owned()));
+}

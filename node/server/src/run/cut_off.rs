@@ -11,13 +11,14 @@ use axum::middleware::map_response;
 use axum::response::Response;
 use http::header::{CONNECTION, RETRY_AFTER};
 use http::{HeaderValue, StatusCode};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 use trow_api_oci::http::middleware::{RejectedRequest, mark_rejected};
 use trow_api_spec::Problem;
 use trow_cluster::peers::Peers;
 use trow_kubernetes::{Kubernetes, QuorumLease};
 use trow_raft_consensus::Metadata;
 
+use super::self_check::lacks_kubernetes;
 use crate::ops::{QuorumAccess, Readiness};
 
 /// The reason reported by a node that is cut off.
@@ -88,24 +89,31 @@ fn peers_show_a_quorum(metadata: &Metadata, peers: &Peers) -> bool {
 
 async fn read_lease(mut lease: QuorumLease, access: &QuorumAccess, metadata: &Metadata) {
     loop {
+        let next = Instant::now() + POLL;
         if !access.is_confirmed()
             && let Ok(Some(cluster)) = metadata.local().cluster()
             && lease.was_renewed(cluster).await
         {
             access.record_quorum_elsewhere();
         }
-        sleep(POLL).await;
+        sleep_until(next).await;
     }
 }
 
-/// Renews the Lease while this node leads a majority that can serve clients, and another member may be cut off.
+/// Renews the Lease while a majority can serve clients, and another member may be cut off. The leader does that, or
+/// the other nodes if it cannot use the Kubernetes API.
 async fn renew_lease(mut lease: QuorumLease, readiness: &Readiness, metadata: &Metadata, peers: &Peers) {
+    let mut renewals = interval(RENEW_INTERVAL);
+    renewals.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        sleep(RENEW_INTERVAL).await;
-        if !metadata.is_leader() || !readiness.quorum().is_confirmed() {
+        renewals.tick().await;
+        let (statuses, voters) = (peers.fresh_statuses(STATUS_AGE), metadata.voters());
+        let leader = metadata.leadership().leader.and_then(|leader| statuses.get(&leader));
+        if !(metadata.is_leader() || leader.is_some_and(lacks_kubernetes))
+            || !readiness.quorum().is_confirmed()
+        {
             continue;
         }
-        let (statuses, voters) = (peers.fresh_statuses(STATUS_AGE), metadata.voters());
         let has_quorum =
             |node| node == metadata.id() || statuses.get(&node).is_some_and(|it| it.has_quorum());
         let is_majority = voters.iter().filter(|voter| has_quorum(**voter)).count() > voters.len() / 2;

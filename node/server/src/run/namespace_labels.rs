@@ -1,4 +1,4 @@
-//! Looks up namespace labels through another node while this one cannot reach the Kubernetes API. Unknown labels would
+//! Looks up namespace labels through another node while this one cannot use the Kubernetes API. Unknown labels would
 //! make it deny Pods that the other nodes admit.
 
 use std::sync::Arc;
@@ -44,12 +44,13 @@ struct WithPeers {
 impl Namespaces for WithPeers {
     async fn labels(&self, namespace: &str) -> Result<Labels, String> {
         let kubernetes = &self.local.0;
-        if kubernetes.unreachable_cause().is_some() {
+        if kubernetes.api_failure().is_some() {
             let ask = |peer| self.calls.call(peer, GetLabels { namespace: namespace.to_owned() }, kubernetes);
             let mut responses: FuturesUnordered<_> =
                 self.peers.fresh_statuses(STATUS_AGE).into_keys().map(ask).collect();
             while let Some(response) = responses.next().await {
                 if let Ok(labels) = response {
+                    self.local.bypass_cache();
                     return Ok(labels);
                 }
             }
@@ -76,8 +77,8 @@ impl PeerCall for GetLabels {
     const TIMEOUT: Duration = Duration::from_secs(1);
 
     async fn handle(self, kubernetes: &Kubernetes) -> Result<Labels, String> {
-        match kubernetes.unreachable_cause() {
-            Some(cause) => Err(cause),
+        match kubernetes.api_failure() {
+            Some(error) => Err(error.to_string()),
             None => NamespaceLabels(kubernetes.clone()).labels(&self.namespace).await,
         }
     }

@@ -14,7 +14,7 @@ use trow_kubernetes::Kubernetes;
 
 use super::cluster::Cluster;
 use super::content::Content;
-use super::namespace_labels;
+use super::{namespace_labels, self_check};
 
 /// The running peer listener.
 pub(super) struct PeerServer {
@@ -40,6 +40,7 @@ pub(super) fn start(
         removal::peers::router(content.removal.clone()),
         audit.clone().peer_router(),
         namespace_labels::peer_router(kubernetes),
+        self_check::peer_router(),
     ];
     let routes = PeerRoutes::new(metadata, routers.into_iter().fold(Router::new(), Router::merge));
     let closing = CancellationToken::new();

@@ -3,6 +3,7 @@
 //! **Invariant:** such a fault makes this node not ready only while a ready peer does not have it.
 
 mod clock;
+mod large_packets;
 mod links;
 mod outbound;
 
@@ -12,8 +13,9 @@ use trow_raft_types::clock::now;
 
 use super::cluster::Cluster;
 use clock::ClockOffsets;
+pub(super) use large_packets::peer_router;
 use links::Links;
-pub(super) use outbound::Outbound;
+pub(super) use outbound::{Outbound, lacks_kubernetes};
 
 const POLL: Duration = Duration::from_millis(200);
 /// An older status of a peer is ignored.
@@ -23,7 +25,11 @@ const STATUS_AGE: Duration = Duration::from_secs(3);
 pub(super) fn run(outbound: Outbound, cluster: &Cluster) -> impl Future<Output = ()> + use<> {
     let (metadata, peers) = (cluster.metadata.clone(), cluster.peers.clone());
     let (problems, readiness) = (cluster.problems.clone(), cluster.readiness.clone());
-    async move {
+    let probes = {
+        let (metadata, peers) = (metadata.clone(), peers.clone());
+        async move { large_packets::watch(&metadata, &peers).await }
+    };
+    let checks = async move {
         let mut links = Links::default();
         loop {
             let statuses = peers.fresh_statuses(STATUS_AGE);
@@ -36,10 +42,14 @@ pub(super) fn run(outbound: Outbound, cluster: &Cluster) -> impl Future<Output =
             let voters = metadata.voters();
             let breaks_tokens = ClockOffsets::of(voters.iter().filter_map(|it| statuses.get(it)), now())
                 .breaks_tokens(voters.len());
-            readiness
-                .set_impairment(breaks_tokens.then_some("its clock differs from the other nodes' clocks"));
-            links.shed_leadership(&metadata, &statuses).await;
+            let clock = breaks_tokens.then_some("its clock differs from the other nodes' clocks");
+            let is_isolated = links.is_isolated(&metadata, &statuses);
+            readiness.set_impairment(clock.or(is_isolated.then_some("its links to other nodes are broken")));
+            links.shed_leadership(&metadata, &statuses, is_isolated).await;
             tokio::time::sleep(POLL).await;
         }
+    };
+    async move {
+        tokio::join!(probes, checks);
     }
 }

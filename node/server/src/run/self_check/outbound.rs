@@ -11,11 +11,14 @@ use trow_audit::events::EventDispatcher;
 use trow_auth::oidc::OidcVerifier;
 use trow_auth::sso::Sso;
 use trow_cache::upstream::{EgressProblem, EgressProblemKind, Registries};
-use trow_kubernetes::Kubernetes;
+use trow_cluster::peers::PeerStatus;
+use trow_kubernetes::{ApiError, Kubernetes};
 use trow_replication::Replication;
 
 /// The kind of warning about upstream credentials that cannot be loaded.
 const AUTH_FILE: &str = "upstream_auth_file";
+const KUBERNETES_UNREACHABLE: &str = "kubernetes_unreachable";
+const KUBERNETES_ERROR: &str = "kubernetes_error";
 /// The maximum number of warnings about upstream registries. Clients can request any host.
 const UPSTREAMS_MAX: usize = 10;
 /// The maximum length of a cause, in bytes. Peers receive the warnings with every status.
@@ -65,13 +68,16 @@ impl Outbound {
             let remedy = format!("check {service} and this node's connection to it{move_jobs}");
             warnings.push(warning(kind, &format!("{role}{text}"), why, &remedy));
         };
-        if let Some(why) = self.kubernetes.as_ref().and_then(Kubernetes::unreachable_cause) {
-            add(
-                "kubernetes_unreachable",
-                "cannot reach the Kubernetes API".to_owned(),
-                &why,
-                "the API server",
-            );
+        match self.kubernetes.as_ref().and_then(Kubernetes::api_failure) {
+            Some(ApiError::Unreachable(why)) => {
+                let text = "cannot reach the Kubernetes API".to_owned();
+                add(KUBERNETES_UNREACHABLE, text, &why, "the API server");
+            }
+            Some(ApiError::Rejected { code, why }) => {
+                let text = format!("gets HTTP {code} from the Kubernetes API");
+                add(KUBERNETES_ERROR, text, &why, "the Pod's service account token, the API server");
+            }
+            None => {}
         }
         for (name, why) in self.verifier.failing_providers() {
             add(
@@ -98,6 +104,12 @@ impl Outbound {
         }
         warnings
     }
+}
+
+/// Returns whether `peer` reports that it cannot use the Kubernetes API.
+pub(in crate::run) fn lacks_kubernetes(peer: &PeerStatus) -> bool {
+    let mut warnings = peer.health.iter().flat_map(|health| &health.warnings);
+    warnings.any(|warning| [KUBERNETES_UNREACHABLE, KUBERNETES_ERROR].contains(&warning.kind.as_str()))
 }
 
 fn upstream(EgressProblem { host, kind, why, age, is_local }: &EgressProblem) -> NodeProblem {
