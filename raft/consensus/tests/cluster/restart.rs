@@ -54,6 +54,9 @@ async fn cluster_that_changed_without_node_3(replaced: &[u64]) -> Cluster {
         cluster.join(new).await;
         let joined = cluster.node(NodeId(new)).metadata.clone();
         eventually("the new node is a voter", || joined.voters().contains(&NodeId(new))).await;
+        // As the admin API requires: with node 3 down, the others could not elect a successor to a removed leader.
+        let transfer = async { while !cluster.node(old).metadata.transfer_leadership().await {} };
+        tokio::time::timeout(Duration::from_secs(20), transfer).await.expect("another node leads");
         joined.propose("test", Command::RemoveMember { node: old }).await.expect("applied");
         eventually("the old node is no voter", || !joined.voters().contains(&old)).await;
         joined.propose("test", tick(1)).await.expect("applied");
