@@ -91,6 +91,7 @@ const WAYS: Values = OneOf(&["in", "out"]);
 const PROBLEMS: Values = OneOf(&[
     "deletion_failed",
     "htpasswd_invalid",
+    "links_broken",
     "log_diverged",
     "stop_delayed",
     "store_failed",
@@ -110,6 +111,7 @@ const WARNINGS: Values = OneOf(&[
     "kubernetes_unreachable",
     "oidc_unreachable",
     "peer_unreachable",
+    "release_dates_unavailable",
     "remote_unreachable",
     "upstream_auth_file",
     "upstream_credentials_rejected",

@@ -4,6 +4,7 @@
 //! release that is withdrawn in the meantime is therefore skipped. `cache::refresh` enforces this.
 
 pub mod cleanup;
+mod dates;
 mod list;
 mod withdrawal;
 
@@ -22,7 +23,8 @@ use trow_raft_state::StateError;
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Command, Digest, Outcome, RecordChange, Reference, RepoName, Tag, clock};
 
-use crate::upstream::{Registries, UpstreamError};
+use crate::upstream::UpstreamError;
+pub use dates::ReleaseDates;
 
 /// How long a refresh waits for its records to be committed.
 const COMMIT_WAIT: Duration = Duration::from_secs(1);
@@ -34,7 +36,7 @@ const MISSING_DATE_RETRIES_MS: u64 = 3_600_000;
 #[derive(Clone)]
 pub struct Cooldowns {
     state: ClusterState,
-    registries: Registries,
+    dates: ReleaseDates,
     /// The tags that are never held back.
     exempt: Arc<[(RepoName, Reference)]>,
     parsed: Arc<Mutex<ParsedPolicy>>,
@@ -49,8 +51,8 @@ struct ParsedPolicy {
 
 impl Cooldowns {
     /// Creates an instance that never holds back the tags in `exempt`.
-    pub fn new(state: ClusterState, registries: Registries, exempt: Vec<(RepoName, Reference)>) -> Cooldowns {
-        Cooldowns { state, registries, exempt: exempt.into(), parsed: Arc::default() }
+    pub fn new(state: ClusterState, dates: ReleaseDates, exempt: Vec<(RepoName, Reference)>) -> Cooldowns {
+        Cooldowns { state, dates, exempt: exempt.into(), parsed: Arc::default() }
     }
 
     /// Returns the current policy and its revision, if it has a minimum.
@@ -158,7 +160,7 @@ impl Cooldowns {
             let first = Cooldown { digest, at: now, needs_date: true, confirmed_ms: age.as_millis() as u64 };
             let mut record = known.clone().filter(|it| it.digest == digest).unwrap_or(first);
             if record.needs_date {
-                let date = self.registries.release_date(name, tag, &digest).await;
+                let date = self.dates.get(name, tag, digest).await;
                 debug!(repo = %name, %tag, ?date, "looked up release date");
                 record.needs_date = match date {
                     Err(UpstreamError::NotFound) => now.saturating_sub(record.at) < MISSING_DATE_RETRIES_MS,

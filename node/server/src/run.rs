@@ -139,6 +139,7 @@ async fn run_once(
     let sso = oidc::start_sso(&config.auth.sso, &auth, &disk, &health, &mut tasks);
     let outbound = self_check::Outbound {
         registries: content.registries.clone(),
+        release_dates: content.release_dates.clone(),
         replication: content.replication.clone(),
         kubernetes: kubernetes.cloned(),
         verifier,

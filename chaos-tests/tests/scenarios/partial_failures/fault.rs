@@ -19,8 +19,8 @@ pub enum Fault {
         to: &'static [usize],
         from: &'static [usize],
     },
-    /// The node's links to its peers pass only small packets.
-    LargePacketsDropped,
+    /// The node's links to these peers pass only small packets.
+    LargePacketsDropped(&'static [usize]),
     KubernetesApi,
     /// The Kubernetes API responds to the node with 401.
     KubernetesToken,
@@ -70,9 +70,11 @@ impl Fault {
                 to.iter().for_each(|peer| machine.links[&peers[*peer]].hold_at(0));
                 from.iter().for_each(|peer| testbed.machines[peers[*peer]].links[&node].hold_at(0));
             }
-            Fault::LargePacketsDropped => {
-                let incoming = peers.iter().map(|peer| &testbed.machines[*peer].links[&node]);
-                machine.links.values().chain(incoming).for_each(|link| link.limit_packets(MTU));
+            Fault::LargePacketsDropped(affected) => {
+                for peer in affected.iter().map(|peer| peers[*peer]) {
+                    machine.links[&peer].limit_packets(MTU);
+                    testbed.machines[peer].links[&node].limit_packets(MTU);
+                }
             }
             Fault::KubernetesApi => machine.kubernetes.as_ref().context("the node uses no API")?.hold_at(0),
             Fault::KubernetesToken => {

@@ -70,6 +70,11 @@ impl PeerBlobs {
         disk.map_or(AMPLE, |disk| upload_capacity(disk.total, disk.free, disk.inodes.map(|it| it.free)))
     }
 
+    /// Returns whether requests reach the node, but their bodies do not.
+    pub(crate) fn drops_large_packets(&self, node: NodeId) -> bool {
+        self.statuses.as_ref().is_some_and(|it| it.drops_large_packets(node))
+    }
+
     /// Like [`PeerBlobs::since_contact_fn`], but reports no contact for a node whose disk is slow.
     pub fn since_contact_unless_slow(&self) -> SinceContact {
         let peers = self.clone();

@@ -23,7 +23,7 @@ use trow_blobs::slow_disks::{DiskWatch, SlowDisks};
 use trow_blobs::store::Store;
 use trow_blobs::{ClusterBlobs, ClusterState, gc, store_health};
 use trow_cache::cache::{self, Cache};
-use trow_cache::cooldown::Cooldowns;
+use trow_cache::cooldown::{Cooldowns, ReleaseDates};
 use trow_cache::eviction::Evictor;
 use trow_cache::upstream::Registries;
 use trow_cluster::call::PeerCalls;
@@ -47,6 +47,7 @@ pub(super) struct Content {
     pub cache: Cache,
     /// Applies the minimum release age to upstream tags.
     pub cooldowns: Cooldowns,
+    pub release_dates: ReleaseDates,
     /// The trust roots for keyless signatures.
     pub trust_roots: TrustRoots,
     /// Sends JSON calls to the members.
@@ -144,9 +145,10 @@ pub(super) fn build(
         seen: SeenImages::default(),
         started: clock::now(),
     };
+    let release_dates = ReleaseDates::with_peers(registries.clone(), cluster.peers.clone(), calls.clone());
     let cooldowns = Cooldowns::new(
         cluster_state.clone(),
-        registries.clone(),
+        release_dates.clone(),
         config.scan.databases(&registries.prefixes()),
     );
     let cache = Cache::new(cache::CacheParts {
@@ -209,6 +211,7 @@ pub(super) fn build(
             blobs,
             cache,
             cooldowns,
+            release_dates,
             trust_roots: TrustRoots::new(metadata.clone(), registries.clone(), config.trust_root_refresh),
             calls,
             registries,

@@ -1,6 +1,6 @@
 //! Finds the ways in which this node is partly broken, and reports them as warnings in its status.
 //!
-//! **Invariant:** such a fault makes this node not ready only while a ready peer does not have it.
+//! **Invariant:** such a fault makes this node not ready only while a ready peer is less affected by it.
 
 mod clock;
 mod large_packets;
@@ -43,7 +43,7 @@ pub(super) fn run(outbound: Outbound, cluster: &Cluster) -> impl Future<Output =
             let breaks_tokens = ClockOffsets::of(voters.iter().filter_map(|it| statuses.get(it)), now())
                 .breaks_tokens(voters.len());
             let clock = breaks_tokens.then_some("its clock differs from the other nodes' clocks");
-            let is_isolated = links.is_isolated(&metadata, &statuses);
+            let is_isolated = links.check_isolation(&metadata, &statuses, &problems);
             readiness.set_impairment(clock.or(is_isolated.then_some("its links to other nodes are broken")));
             links.shed_leadership(&metadata, &statuses, is_isolated).await;
             tokio::time::sleep(POLL).await;

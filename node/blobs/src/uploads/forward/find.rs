@@ -22,6 +22,10 @@ pub async fn find(
     ticket: &Ticket,
     closing: bool,
 ) -> Result<UploadLocation, Fault> {
+    if homes.peers.drops_large_packets(ticket.coordinator) && !ticket.replicas.is_empty() {
+        let fault = Fault::unavailable("the link to the upload's coordinator drops large packets");
+        return find_successor(homes, repo, ticket, closing, fault).await;
+    }
     try_nodes(homes, repo, ticket, closing, Some(ticket.coordinator), None).await
 }
 

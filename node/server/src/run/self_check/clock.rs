@@ -4,6 +4,8 @@ use trow_api_admin::text::human_duration;
 use trow_api_admin::types::node::NodeProblem;
 use trow_cluster::peers::PeerStatus;
 
+/// The kind of warning about a wrong clock.
+pub(super) const CLOCK_SKEW: &str = "clock_skew";
 /// Clocks agree if they differ by at most this many milliseconds, which is the leeway for an OIDC token's expiry.
 const TOLERANCE: u64 = 30_000;
 /// The leeway for Trow's own tokens. Beyond it, nodes reject each other's tokens.
@@ -34,7 +36,7 @@ impl ClockOffsets {
         let offset = human_duration(offset.saturating_add(5000) / 10_000 * 10_000);
         let whom = if self.agreeing_with(other) > 1 { "other nodes" } else { "another node" };
         (self.peers.len() - agreeing > agreeing).then(|| NodeProblem {
-            kind: "clock_skew".to_owned(),
+            kind: CLOCK_SKEW.to_owned(),
             text: format!("has a clock that is about {offset} {direction} {whom}"),
             remedy: "synchronize the clocks, for example with NTP".to_owned(),
         })

@@ -19,6 +19,7 @@ use trow_raft_types::NodeId;
 const SIZE: usize = 10 << 10;
 /// The time between probes. One that timed out is repeated after [`RETRY_DELAY`].
 const INTERVAL: Duration = Duration::from_secs(10);
+const FIRST_DELAY: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The number of consecutive timeouts after which a link counts as broken.
 const TIMEOUTS_UNTIL_BROKEN: u32 = 2;
@@ -33,7 +34,7 @@ pub(in crate::run) fn peer_router() -> Router {
 /// Probes the links to all responsive peers, and records the results in `peers`. Never returns.
 pub(super) async fn watch(metadata: &Metadata, peers: &Peers) {
     let calls = PeerCalls::new(metadata.clone(), PeerClient::from_peers(peers));
-    let (mut timeouts, mut next_round) = (BTreeMap::<NodeId, u32>::new(), Instant::now() + INTERVAL);
+    let (mut timeouts, mut next_round) = (BTreeMap::<NodeId, u32>::new(), Instant::now() + FIRST_DELAY);
     loop {
         sleep(RETRY_DELAY).await;
         let is_due = Instant::now() >= next_round;

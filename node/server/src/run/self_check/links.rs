@@ -1,19 +1,21 @@
 //! Detects broken links between nodes that are both up.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use trow_api_admin::types::node::NodeProblem;
 use trow_cluster::peers::{PeerStatus, Peers};
-use trow_cluster::problems::member_name;
+use trow_cluster::problems::{Problems, member_name};
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{Member, NodeId};
+
+use super::clock::CLOCK_SKEW;
 
 /// A link counts as broken after this long. Nodes notice at different times that a peer has stopped or started.
 const BROKEN_AFTER: Duration = Duration::from_secs(5);
 
-/// The kind of warning about a broken link.
-const PEER_UNREACHABLE: &str = "peer_unreachable";
+/// The kind of problem of a node with too many broken links.
+const LINKS_BROKEN: &str = "links_broken";
 
 /// The links that currently appear to be broken.
 #[derive(Default)]
@@ -54,7 +56,7 @@ impl Links {
                     "check the network, firewalls and NetworkPolicies between their peer ports",
                 ),
             };
-            NodeProblem { kind: PEER_UNREACHABLE.to_owned(), text, remedy: remedy.to_owned() }
+            NodeProblem { kind: "peer_unreachable".to_owned(), text, remedy: remedy.to_owned() }
         };
         self.broken().map(warning).collect()
     }
@@ -63,16 +65,36 @@ impl Links {
         self.outgoing.iter().filter(|(_, since)| since.elapsed() >= BROKEN_AFTER).map(|(member, _)| *member)
     }
 
-    /// Returns whether this node may reach no replica of a blob or an upload, while a ready peer does.
-    pub(super) fn is_isolated(&self, metadata: &Metadata, statuses: &BTreeMap<NodeId, PeerStatus>) -> bool {
+    /// Reports a problem while this node may reach no replica of a blob or an upload. Returns whether it is also
+    /// isolated: a ready peer has fewer broken links.
+    pub(super) fn check_isolation(
+        &self,
+        metadata: &Metadata,
+        statuses: &BTreeMap<NodeId, PeerStatus>,
+        problems: &Problems,
+    ) -> bool {
         let broken: Vec<NodeId> = self.broken().collect();
-        if broken.is_empty() {
+        let may_miss_blobs = !broken.is_empty() && {
+            let view = metadata.local();
+            let cluster = view.members().ok().zip(view.write_quorum().ok());
+            cluster
+                .is_some_and(|(members, write_quorum)| may_have_all_replicas(&broken, &members, write_quorum))
+        };
+        if !may_miss_blobs {
+            problems.clear(LINKS_BROKEN);
             return false;
         }
-        let view = metadata.local();
-        let (Ok(members), Ok(write_quorum)) = (view.members(), view.write_quorum()) else { return false };
-        may_have_all_replicas(&broken, &members, write_quorum)
-            && statuses.values().any(|peer| peer.is_ready() && is_connected(peer, write_quorum))
+        let names: Vec<String> = broken.iter().map(|member| member_name(metadata, *member)).collect();
+        problems.set(
+            LINKS_BROKEN,
+            format!("has broken links to {}, so pushes and pulls through it may fail", names.join(", ")),
+            "check the network between their peer ports, including its MTU".to_owned(),
+        );
+        let suspected: Vec<NodeId> = self.outgoing.keys().copied().collect();
+        statuses.iter().any(|(peer, status)| {
+            can_take_over(status)
+                && broken_links_of(*peer, metadata.id(), &suspected, statuses) < broken.len()
+        })
     }
 
     /// Transfers the leadership if most voters cannot reach this node. Its heartbeats would prevent an election, while
@@ -104,10 +126,29 @@ impl Links {
     }
 }
 
-/// Returns whether `peer` has a quorum, and too few broken links to be isolated.
-fn is_connected(peer: &PeerStatus, write_quorum: usize) -> bool {
-    let warnings = peer.health.iter().flat_map(|health| &health.warnings);
-    peer.has_quorum() && warnings.filter(|it| it.kind == PEER_UNREACHABLE).count() < write_quorum
+/// Returns whether `peer` can serve this node's clients.
+fn can_take_over(peer: &PeerStatus) -> bool {
+    let mut warnings = peer.health.iter().flat_map(|health| &health.warnings);
+    peer.is_ready() && peer.has_quorum() && !warnings.any(|it| it.kind == CLOCK_SKEW)
+}
+
+/// Counts the links between `peer` and running nodes that either end reports as broken. `unreachable` has the running
+/// nodes that `me` cannot reach.
+///
+/// A node that has just started reports none. The reports are not delayed by [`BROKEN_AFTER`], unlike a node's own
+/// count, so that nodes whose links break together do not each take another for the better one.
+fn broken_links_of(
+    peer: NodeId,
+    me: NodeId,
+    unreachable: &[NodeId],
+    statuses: &BTreeMap<NodeId, PeerStatus>,
+) -> usize {
+    let reports = |from: NodeId, to: NodeId| match from == me {
+        true => unreachable.contains(&to),
+        false => statuses.get(&from).is_some_and(|it| it.reaches(to) == Some(false)),
+    };
+    let running: BTreeSet<NodeId> = statuses.keys().chain(unreachable).copied().chain([me]).collect();
+    running.into_iter().filter(|other| reports(peer, *other) || reports(*other, peer)).count()
 }
 
 /// Returns whether `nodes` may have all replicas of a new blob, or are all the other members. A write spans two zones
@@ -126,9 +167,24 @@ fn may_have_all_replicas(nodes: &[NodeId], members: &[Member], write_quorum: usi
 
 #[cfg(test)]
 mod tests {
+    use trow_cluster::peers::PeerHealth;
     use trow_raft_types::{Generation, MemberState};
 
     use super::*;
+
+    #[test]
+    fn a_link_counts_as_broken_if_either_running_end_reports_it() {
+        let status = |unreachable: &[u64]| {
+            let unreachable = unreachable.iter().copied().map(NodeId).collect();
+            let health = PeerHealth { has_quorum: Some(true), unreachable, ..PeerHealth::default() };
+            PeerStatus { health: Some(health), ..PeerStatus::default() }
+        };
+        // Node 1 has just restarted, and node 9 is down.
+        let statuses = [(1, status(&[])), (2, status(&[1, 9])), (3, status(&[1, 2])), (4, status(&[9]))];
+        let statuses = statuses.into_iter().map(|(id, status)| (NodeId(id), status)).collect();
+        let count = |peer| broken_links_of(NodeId(peer), NodeId(0), &[NodeId(1)], &statuses);
+        assert_eq!([1, 2, 3, 4].map(count), [3, 2, 2, 0]);
+    }
 
     #[test]
     fn broken_links_isolate_a_node_only_if_a_write_quorum_may_be_behind_them() {

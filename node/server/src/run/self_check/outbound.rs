@@ -10,6 +10,7 @@ use trow_api_admin::types::node::NodeProblem;
 use trow_audit::events::EventDispatcher;
 use trow_auth::oidc::OidcVerifier;
 use trow_auth::sso::Sso;
+use trow_cache::cooldown::ReleaseDates;
 use trow_cache::upstream::{EgressProblem, EgressProblemKind, Registries};
 use trow_cluster::peers::PeerStatus;
 use trow_kubernetes::{ApiError, Kubernetes};
@@ -31,6 +32,7 @@ const CHECK_NETWORK: &str = "check its network, DNS, proxy and CA certificates";
 /// The components that connect to external services.
 pub(in crate::run) struct Outbound {
     pub registries: Registries,
+    pub release_dates: ReleaseDates,
     pub replication: Replication,
     pub kubernetes: Option<Kubernetes>,
     pub verifier: OidcVerifier,
@@ -52,7 +54,12 @@ impl Outbound {
                 "restore the file: the node uses its previous content, but cannot restart without it";
             warning(AUTH_FILE, "cannot load its upstream credentials", why, remedy)
         };
-        files.iter().map(file).chain(problems.iter().take(UPSTREAMS_MAX).map(upstream)).collect()
+        let dates = self.release_dates.local_failure().map(|(age, why)| {
+            let text = format!("could not get a release date from Docker Hub's API {}", ago(age));
+            let remedy = format!("{CHECK_NETWORK}; other nodes look the dates up meanwhile");
+            warning("release_dates_unavailable", &text, &why, &remedy)
+        });
+        files.iter().map(file).chain(problems.iter().take(UPSTREAMS_MAX).map(upstream)).chain(dates).collect()
     }
 
     fn services(&self, is_leader: bool) -> Vec<NodeProblem> {

@@ -39,7 +39,7 @@ use crate::cache::lists::Lists;
 use crate::cache::local_blobs::LocalBlobs;
 use crate::cache::local_manifests::LocalManifests;
 use crate::cache::serve_peers::manifests::{HandlerState, routes};
-use crate::cooldown::Cooldowns;
+use crate::cooldown::{Cooldowns, ReleaseDates};
 use crate::upstream::{HostSettings, Registries, UpstreamSettings};
 
 /// The most that any single step of a test may take.
@@ -295,7 +295,7 @@ impl World {
             peers: peers.clone(),
             cooldowns: Cooldowns::new(
                 cluster_state.clone(),
-                registries.clone(),
+                ReleaseDates::local(registries.clone()),
                 vec![(name("db").as_stored().clone(), named("2"))],
             ),
             cluster_state,
