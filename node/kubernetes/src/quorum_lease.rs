@@ -1,4 +1,4 @@
-//! A Lease through which the leader tells nodes that it cannot reach that the cluster has a quorum.
+//! A Lease through which a node that is cut off learns that the other nodes have a quorum.
 //!
 //! It is not used for elections. A reader relies only on seeing it change, so the nodes' clocks do not matter.
 

@@ -321,8 +321,8 @@ mod tests {
         let api = FakeApi::start().await;
         let node = Kubernetes::of_fake(&api, 0);
         api.fail_next_watch();
-        for (code, refuses) in [(500, None), (401, Some(401))] {
-            api.refuse_all(refuses);
+        for (code, forced_status) in [(500, None), (401, Some(401))] {
+            api.refuse_all(forced_status);
             pin!(node.watch(Api::<Pod>::all, watcher::Config::default())).next().await;
             assert!(matches!(node.api_failure(), Some(ApiError::Rejected { code: it, .. }) if it == code));
         }

@@ -1,7 +1,7 @@
 //! Detects that this node is cut off from a quorum that other nodes have, and turns its traffic away.
 //!
 //! The evidence is the status of a peer that this node still reaches, requests from a majority if it reaches none, or
-//! a Kubernetes Lease that the leader renews.
+//! a Kubernetes Lease that the nodes with a quorum renew.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Finds the coordinator of an upload.
 //!
-//! The ticket's coordinator is tried first. Its replicas are tried only if it is unresponsive or lost the
-//! session in a restart. A replica that has all the data then takes over.
+//! The ticket's coordinator is tried first. Its replicas are tried only if it is unresponsive, lost the
+//! session in a restart, or is behind a link that drops large packets. A replica that has all the data then takes over.
 
 use tracing::info;
 use trow_raft_types::{NodeId, RepoName};

@@ -17,9 +17,11 @@ use trow_raft_types::NodeId;
 
 /// The size of a probe and of its response, in bytes. It exceeds a jumbo frame.
 const SIZE: usize = 10 << 10;
-/// The time between probes. One that timed out is repeated after [`RETRY_DELAY`].
+/// The time between probes.
 const INTERVAL: Duration = Duration::from_secs(10);
+/// The time from startup to the first probes.
 const FIRST_DELAY: Duration = Duration::from_secs(2);
+/// The pause before a probe that timed out is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The number of consecutive timeouts after which a link counts as broken.
 const TIMEOUTS_UNTIL_BROKEN: u32 = 2;

@@ -46,7 +46,7 @@ impl Links {
         self.outgoing = peers.unreachable().iter().filter(is_up).map(since).collect();
         let warning = |member| {
             let name = member_name(metadata, member);
-            let (text, remedy) = match peers.drops_large_packets(member) {
+            let (text, remedy) = match peers.drops_large_packets(member) && statuses.contains_key(&member) {
                 true => (
                     format!("cannot exchange large packets with {name}, although small ones arrive"),
                     "check the MTU and the load of the network between them",
