@@ -65,9 +65,10 @@ impl Round<'_> {
         let through_stale = self.progress.effective(Class::Recovery).is_multiple_of(2);
         if through_stale {
             // As with a DNS name for all nodes. Otherwise the new member has to find the stale one.
-            let address = self.testbed.links[&(stale, newcomer)].address.clone();
-            self.testbed.node(stale).command.extend(["--join".to_owned(), address]);
+            self.add_join_address(stale, newcomer);
         }
+        // A lost node finds the new cluster only at its join addresses, and the initial members list no spare node.
+        majority.iter().for_each(|node| self.add_join_address(*node, stale));
         self.testbed.start(stale)?;
         until_ok("the stale member responds", WAIT_LIMIT, async || self.cluster_id(stale).await).await?;
         let (node, role) = if through_stale { (stale, "stale") } else { (newcomer, "new") };
@@ -154,6 +155,15 @@ impl Round<'_> {
             self.found.push(("a mistaken recovery is reported", what.to_owned()));
         }
         Ok(())
+    }
+
+    /// Adds `peer` to the join addresses of `node`, from its next start.
+    fn add_join_address(&mut self, node: usize, peer: usize) {
+        let address = self.testbed.links[&(node, peer)].address.clone();
+        let command = &mut self.testbed.node(node).command;
+        if !command.contains(&address) {
+            command.extend(["--join".to_owned(), address]);
+        }
     }
 
     /// Adds `newcomer`, and removes `removed`, whose disk is lost. `asked` stays up.
