@@ -23,7 +23,7 @@ use crate::durability::LocalReplicas;
 use crate::peers::{FetchedBlob, PeerError};
 use crate::read_cache::{CachedRead, FillKey, FillSources};
 use crate::store::{ReadError, SMALL, Store};
-use resuming::{Interruption, ResumingReader, Source, Sources};
+use resuming::{Interruption, ResumingReader, Source, Sources, Verification};
 
 /// The number of times that every node is tried. A replica may move between nodes during a round, so that each
 /// of them reports a miss.
@@ -104,14 +104,15 @@ impl Sources for ReplicaSources {
         loop {
             while let Some(node) = self.queue.pop_front() {
                 if let Some(body) = self.open_on(node, range.clone()).await {
-                    return Ok(Source { node, body, is_verified: node == me, may_resume: true });
+                    let verification = if node == me { Verification::Done } else { Verification::None };
+                    return Ok(Source { node, body, verification, may_resume: true });
                 }
                 if node == me
                     && std::mem::take(&mut self.may_use_cache)
-                    && let Some(CachedRead { body, is_verified, .. }) =
+                    && let Some(CachedRead { body, verification, .. }) =
                         self.open_in_cache(range.clone()).await?
                 {
-                    return Ok(Source { node, body, is_verified, may_resume: true });
+                    return Ok(Source { node, body, verification, may_resume: true });
                 }
             }
             if self.round == MAX_ROUNDS {
@@ -156,7 +157,12 @@ impl FillSources for ReplicaSources {
 
     async fn open_peer(&mut self, node: NodeId, range: Range<u64>) -> Option<Source> {
         let fetched = self.blobs.inner.local.peers.fetch_any(node, &self.digest, self.size, range).await;
-        Some(Source { node, body: self.check(node, fetched)?, is_verified: false, may_resume: true })
+        Some(Source {
+            node,
+            body: self.check(node, fetched)?,
+            verification: Verification::None,
+            may_resume: true,
+        })
     }
 
     fn may_serve_copy(&self) -> bool {

@@ -29,7 +29,7 @@ use trow_raft_types::{Digest, NodeId, RepoName};
 use crate::ClusterState;
 use crate::fill::{Fill, FillReadError};
 use crate::peers::PeerBlobs;
-use crate::read::resuming::{Source, Sources};
+use crate::read::resuming::{Source, Sources, Verification};
 use crate::store::{SMALL, Store};
 pub use metrics::ReadCacheStats;
 use metrics::{Lookup, Lookups};
@@ -88,8 +88,8 @@ pub struct CachedRead {
     /// The requested bytes. An error of kind [`std::io::ErrorKind::InvalidData`] means that the blob is corrupt.
     /// After any other, the caller can continue from another source.
     pub body: ByteStream,
-    /// Whether the data is from a complete copy. A fill may end without ever verifying the bytes that it served.
-    pub is_verified: bool,
+    /// Whether the data is from a complete copy, or from a fill.
+    pub verification: Verification,
     /// The upstream repository that the data came from.
     pub origin: Option<RepoName>,
 }
@@ -199,7 +199,11 @@ impl ReadCache {
             return None;
         }
         let body = self.inner.store.open_copy(&key.digest, key.size, range).await?;
-        Some(CachedRead { body, is_verified: true, origin: self.inner.store.copies().origin(&key.digest) })
+        Some(CachedRead {
+            body,
+            verification: Verification::Done,
+            origin: self.inner.store.copies().origin(&key.digest),
+        })
     }
 
     /// Reads from the blob's fill for another node, if one is running. Waits for its first bytes.
@@ -261,7 +265,11 @@ impl ReadCache {
             Err(FillReadError::Failed(error)) => return Err(error),
         }
         let body = follow::stream(self.clone(), reader);
-        Ok(Some(CachedRead { body, is_verified: false, origin: fill.origin.get().cloned().flatten() }))
+        Ok(Some(CachedRead {
+            body,
+            verification: Verification::AtEnd,
+            origin: fill.origin.get().cloned().flatten(),
+        }))
     }
 
     fn has_slow_disk(&self) -> bool {

@@ -3,6 +3,9 @@
 //! Both pushed and cached blobs are read this way. Invariant: each byte is returned once, in order. A whole blob
 //! from peers is hashed as it streams, and its last piece is withheld until the digest matches, so corrupt data
 //! ends in an error. A range cannot be hashed and relies on the sending node's verification.
+//!
+//! A fill hashes a blob once for all its readers. If a reader loses its fill, it reads and hashes the blob from the
+//! start, and continues only if the bytes that it has already returned have the same checksum.
 
 use std::io;
 use std::ops::Range;
@@ -12,6 +15,7 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use tracing::Instrument as _;
 use trow_api_oci::ByteStream;
 use trow_api_oci::http::request_id;
+use trow_raft_disk::checksum::Crc32c;
 use trow_raft_types::{Digest, Hasher, NodeId};
 
 use crate::store::SMALL;
@@ -22,11 +26,22 @@ pub struct Source {
     pub node: NodeId,
     /// The bytes.
     pub body: ByteStream,
-    /// Whether the data is already verified, or its end is withheld until all of it is.
-    pub is_verified: bool,
+    /// How the source verifies the data.
+    pub verification: Verification,
     /// Whether another source may continue after an error. False if the error can mean that earlier bytes were
     /// corrupt and this reader does not hash them. An error of kind `InvalidData` always means that.
     pub may_resume: bool,
+}
+
+/// How a source verifies its data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verification {
+    /// The data is verified, or the source cannot be resumed after an error.
+    Done,
+    /// The end of the blob is withheld until all of it is verified. After an error, earlier bytes may be wrong.
+    AtEnd,
+    /// The data is not verified on this node.
+    None,
 }
 
 /// A source that ended before it had sent all requested bytes.
@@ -74,6 +89,17 @@ pub struct ResumingReader<S> {
     whole: Vec<u8>,
     /// The nodes that sent bytes that only `hash` verifies.
     senders: Vec<NodeId>,
+    /// The checksum of the bytes so far, while the reader relies on [`Verification::AtEnd`].
+    unverified: Option<Crc32c>,
+    replay: Option<Replay>,
+}
+
+/// The second read of bytes that were returned but never verified.
+struct Replay {
+    /// The number of those bytes, and their checksum.
+    len: u64,
+    expected: u32,
+    checksum: Crc32c,
 }
 
 struct ActiveSource {
@@ -96,6 +122,8 @@ impl<S: Sources> ResumingReader<S> {
             hash: is_whole.then(|| Hasher::new(digest.algorithm())),
             whole: Vec::new(),
             senders: Vec::new(),
+            unverified: None,
+            replay: None,
         }
     }
 
@@ -125,7 +153,10 @@ impl<S: Sources> ResumingReader<S> {
                     self.at += bytes.len() as u64;
                     self.verify(&current.source, &bytes)?;
                     self.current = Some(current);
-                    return Ok(Some(bytes));
+                    match self.skip_replayed(bytes)? {
+                        bytes if bytes.is_empty() => continue,
+                        bytes => return Ok(Some(bytes)),
+                    }
                 }
                 Some(Ok(_)) => "the peer sent more data than requested".to_owned(),
                 Some(Err(error))
@@ -138,6 +169,11 @@ impl<S: Sources> ResumingReader<S> {
             };
             let (node, at) = (current.source.node, self.at);
             self.sources.on_interrupted(Interruption { node, at, made_progress: at > current.begun, why })?;
+            if let Some(mut returned) = self.unverified.take() {
+                self.replay =
+                    Some(Replay { len: at, expected: returned.finish(), checksum: Crc32c::default() });
+                (self.at, self.hash) = (0, Some(Hasher::new(self.digest.algorithm())));
+            }
         }
         Ok(None)
     }
@@ -154,17 +190,38 @@ impl<S: Sources> ResumingReader<S> {
         }))
     }
 
+    /// Removes the part of the latest piece that was returned before, and fails if it was different then.
+    fn skip_replayed(&mut self, mut bytes: Bytes) -> io::Result<Bytes> {
+        let Some(replay) = &mut self.replay else { return Ok(bytes) };
+        let new = bytes.split_off(bytes.len() - self.at.saturating_sub(replay.len) as usize);
+        replay.checksum.update(&bytes);
+        if let Some(mut replay) = self.replay.take_if(|replay| self.at >= replay.len)
+            && replay.checksum.finish() != replay.expected
+        {
+            tracing::error!(digest = %self.digest, "blob from peers does not match its digest, download aborted");
+            return Err(mismatch());
+        }
+        Ok(new)
+    }
+
     /// Hashes data from peers, and fails on the last piece if the blob does not match the digest.
     fn verify(&mut self, source: &Source, bytes: &Bytes) -> io::Result<()> {
         let are_first = self.at == bytes.len() as u64;
-        if source.is_verified && are_first {
+        match source.verification {
             // Hashing every local read would be too expensive. If a peer takes over, its part relies on that
             // peer's own verification.
-            self.hash = None;
+            Verification::Done if are_first => self.hash = None,
+            Verification::AtEnd if are_first && self.replay.is_none() => {
+                self.unverified = self.hash.take().map(|_| Crc32c::default());
+            }
+            _ => {}
+        }
+        if let Some(checksum) = &mut self.unverified {
+            checksum.update(bytes);
         }
         let Some(hash) = &mut self.hash else { return Ok(()) };
         hash.update(bytes);
-        if !source.is_verified && self.senders.last() != Some(&source.node) {
+        if source.verification != Verification::Done && self.senders.last() != Some(&source.node) {
             self.senders.push(source.node);
         }
         let is_small = self.size <= SMALL;
@@ -176,10 +233,7 @@ impl<S: Sources> ResumingReader<S> {
         }
         if self.hash.take().map(Hasher::finish) != Some(self.digest) {
             tracing::error!(digest = %self.digest, last_source = %source.node, senders = ?self.senders, "blob from peers does not match its digest, download aborted");
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidData,
-                "the relayed content does not match the digest",
-            ));
+            return Err(mismatch());
         }
         if is_small {
             self.sources.cache_small(std::mem::take(&mut self.whole).into());
@@ -187,3 +241,10 @@ impl<S: Sources> ResumingReader<S> {
         Ok(())
     }
 }
+
+fn mismatch() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "the relayed content does not match the digest")
+}
+
+#[cfg(test)]
+mod tests;

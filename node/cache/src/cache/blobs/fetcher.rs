@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use trow_api_oci::ByteStream;
 use trow_api_oci::upstreams::PullError;
 use trow_blobs::fill::{FillReadError, Reader};
-use trow_blobs::read::resuming::Source;
+use trow_blobs::read::resuming::{Source, Verification};
 use trow_blobs::read_cache::{CachedRead, ReadCache};
 use trow_raft_types::{NodeId, RepoName};
 
@@ -77,13 +77,15 @@ impl BlobFetcher {
                     let body = self.follow(reader, request.clone());
                     // The last bytes are withheld until the digest is verified. After an error, earlier bytes
                     // may be wrong, so the read must not be resumed.
-                    let source = Source { node: self.me, body, is_verified: is_kept, may_resume: !is_kept };
+                    let verification = if is_kept { Verification::Done } else { Verification::None };
+                    let source = Source { node: self.me, body, verification, may_resume: !is_kept };
                     return Ok(OpenedBlob { source, origin: Some(name.as_stored().clone()) });
                 }
                 Err(FillReadError::OutsideWindow) => {
                     let body = self.upstream.open_direct(request).await?;
                     self.reads.count(ReadSource::Direct);
-                    let source = Source { node: self.me, body, is_verified: false, may_resume: true };
+                    let source =
+                        Source { node: self.me, body, verification: Verification::None, may_resume: true };
                     return Ok(OpenedBlob { source, origin: Some(request.name.as_stored().clone()) });
                 }
                 // The shared fill failed for another repository. Try again for this one.
@@ -101,7 +103,7 @@ impl BlobFetcher {
         self.reads.count(ReadSource::Direct);
         let origin = (fill.name == request.name).then(|| request.name.as_stored().clone());
         Some(OpenedBlob {
-            source: Source { node: self.me, body, is_verified: false, may_resume: false },
+            source: Source { node: self.me, body, verification: Verification::None, may_resume: false },
             origin,
         })
     }
@@ -115,7 +117,10 @@ impl BlobFetcher {
             // The fill is for this repository, or for one that is equally public or private.
             let origin = Some(name.as_stored().clone());
             let body = self.follow(reader, request.clone());
-            OpenedBlob { source: Source { node: self.me, body, is_verified: true, may_resume: true }, origin }
+            OpenedBlob {
+                source: Source { node: self.me, body, verification: Verification::Done, may_resume: true },
+                origin,
+            }
         }))
     }
 
@@ -137,8 +142,8 @@ impl BlobFetcher {
     }
 
     /// Converts a read from the read cache.
-    pub fn opened(&self, CachedRead { body, is_verified, origin }: CachedRead) -> OpenedBlob {
-        OpenedBlob { source: Source { node: self.me, body, is_verified, may_resume: true }, origin }
+    pub fn opened(&self, CachedRead { body, verification, origin }: CachedRead) -> OpenedBlob {
+        OpenedBlob { source: Source { node: self.me, body, verification, may_resume: true }, origin }
     }
 
     /// Reads the blob from the store, and counts the read.
@@ -152,7 +157,7 @@ impl BlobFetcher {
 
     async fn in_store(&self, request: &BlobRequest) -> Result<Option<OpenedBlob>, PullError> {
         let Some(body) = self.local.open(request).await? else { return Ok(None) };
-        let source = Source { node: self.me, body, is_verified: true, may_resume: true };
+        let source = Source { node: self.me, body, verification: Verification::Done, may_resume: true };
         Ok(Some(OpenedBlob { source, origin: self.local.origins.get(&request.digest) }))
     }
 

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use trow_api_oci::ByteStream;
 use trow_api_oci::upstreams::PullError;
 use trow_blobs::peers::{CachedBlobRequest, FetchedBlob, PeerBlobs, PeerError};
-use trow_blobs::read::resuming::{Interruption, ResumingReader, Source, Sources};
+use trow_blobs::read::resuming::{Interruption, ResumingReader, Source, Sources, Verification};
 use trow_blobs::read_cache::FillSources;
 use trow_blobs::store::SMALL;
 use trow_raft_types::{NodeId, RepoName};
@@ -134,7 +134,7 @@ impl Fetchers {
 
     fn opened_on(&self, node: NodeId, fetched: FetchedBlob) -> OpenedBlob {
         self.fetcher.reads.count(ReadSource::Peer);
-        let source = Source { node, body: fetched.body, is_verified: false, may_resume: true };
+        let source = Source { node, body: fetched.body, verification: Verification::None, may_resume: true };
         OpenedBlob { source, origin: fetched.origin }
     }
 
