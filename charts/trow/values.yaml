@@ -106,6 +106,7 @@ mirror:
   nodePort: 30500            # NodePort through which the container runtimes reach Trow.
   url: ""                    # URL to use instead of the NodePort, such as a load balancer. Required if Trow serves HTTPS.
   upstreams: [docker.io, quay.io, ghcr.io, registry.k8s.io, gcr.io, mcr.microsoft.com, public.ecr.aws] # Upstream registries to pull through Trow.
+  strict: []                 # Upstream registries that containerd pulls only through Trow, without falling back to them. Must not include the registry of Trow's own image.
   runtime: containerd        # Container runtime: `containerd` or `crio`.
   path: /etc/containerd/certs.d # Host directory for the runtime's registry configuration. On k3s, use `/var/lib/rancher/k3s/agent/etc/containerd/certs.d`. With `crio`, the default is `/etc/containers`.
   namespace: ""              # Existing namespace for the DaemonSet, if Trow's namespace forbids `hostPath` volumes.

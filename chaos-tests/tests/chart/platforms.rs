@@ -118,6 +118,26 @@ fn a_numeric_image_tag_keeps_its_digits_or_is_rejected() {
 }
 
 #[test]
+fn a_strict_mirror_must_not_cover_the_registry_of_trows_own_image() {
+    let Some(helm) = Helm::new() else { return };
+    for (repository, strict, is_accepted) in [
+        ("ghcr.io/acme/trow", "docker.io,quay.io", true),
+        ("ghcr.io/acme/trow", "_default", true),
+        ("ghcr.io/acme/trow", "quay.io,https://GHCR.io/", false),
+        ("acme/trow", "index.docker.io", false),
+        ("trow", "docker.io", false),
+        ("registry.example:5000/trow", "_default", false),
+    ] {
+        let values =
+            format!("--set=mirror.enabled=true,image.repository={repository},mirror.strict={{{strict}}}");
+        match helm.run(&["template", "trow", text_of(&chart()), &values]) {
+            Ok(text) => assert!(is_accepted && text.contains("- --strict="), "{values}"),
+            Err(why) => assert!(!is_accepted && why.contains("Trow's own image"), "{values}: {why}"),
+        }
+    }
+}
+
+#[test]
 fn the_client_service_can_be_restricted() {
     let Some(helm) = Helm::new() else { return };
     let values = "--set=service.type=LoadBalancer,service.nodePort=30501,service.externalTrafficPolicy=Local,\

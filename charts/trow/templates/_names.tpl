@@ -35,6 +35,16 @@ app.kubernetes.io/component: mirror
 {{- end }}
 {{- end }}
 
+{{/* Joins a list of registries with commas, each spelled as `trow node-config` names its directory. */}}
+{{- define "trow.registries" -}}
+{{- $hosts := list -}}
+{{- range join "," . | lower | splitList "," -}}
+  {{- $host := regexReplaceAll "^https?://|/+$" . "" -}}
+  {{- $hosts = append $hosts (regexReplaceAll "^((index|registry-1)\\.docker\\.io|registry\\.hub\\.docker\\.com)$" $host "docker.io") -}}
+{{- end -}}
+{{- join "," $hosts -}}
+{{- end }}
+
 {{/* Helm reads every number in a values file as a float, which drops the 0 of 1.10 and rounds beyond 15 digits. */}}
 {{- define "trow.tag" -}}
 {{- $tag := .Values.image.tag -}}

@@ -5,6 +5,19 @@
 {{- if and .Values.mirror.existingSecret (ne .Values.mirror.runtime "containerd") }}
 {{- fail "mirror.existingSecret: supported only with containerd. For CRI-O, set global_auth_file in crio.conf" }}
 {{- end }}
+{{- with .Values.mirror.strict }}
+  {{- if ne $.Values.mirror.runtime "containerd" }}
+    {{- fail "mirror.strict: supported only with containerd" }}
+  {{- end }}
+  {{- $parts := splitList "/" $.Values.image.repository }}
+  {{- $own := ternary (first $parts) "docker.io" (and (gt (len $parts) 1) (regexMatch "[.:]|^localhost$" (first $parts))) }}
+  {{- $own = include "trow.registries" (list $own) }}
+  {{- $strict := include "trow.registries" . | splitList "," }}
+  {{- $mirrored := include "trow.registries" $.Values.mirror.upstreams | splitList "," }}
+  {{- if or (has $own $strict) (and (has "_default" $strict) (not (has $own $mirrored))) }}
+    {{- fail (printf "mirror.strict: must not cover %s, because Trow's own image comes from there and could not be pulled while Trow is down. Remove it (with _default, list it in mirror.upstreams), or set image.repository to a copy in another registry" $own) }}
+  {{- end }}
+{{- end }}
 {{- $name := printf "%s-mirror" (include "trow.name" .) }}
 {{- $namespace := default .Release.Namespace .Values.mirror.namespace }}
 {{- $missing := (include "trow.missingDefaults" . | fromYaml).mirror | default dict }}
@@ -102,6 +115,9 @@ spec:
             {{- end }}
             {{- range .Values.mirror.upstreams }}
             - --upstream={{ . }}
+            {{- end }}
+            {{- range .Values.mirror.strict }}
+            - --strict={{ . }}
             {{- end }}
             {{- if .Values.mirror.existingSecret }}
             - --user=$(USERNAME)

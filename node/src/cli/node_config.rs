@@ -55,6 +55,9 @@ pub struct NodeConfig {
     /// docker.io, quay.io, ghcr.io, registry.k8s.io, gcr.io, mcr.microsoft.com, public.ecr.aws]
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     upstream: Vec<Upstream>,
+    /// Upstream registry that containerd pulls only through Trow, without falling back to it; implies --upstream for it
+    #[arg(long, value_name = "HOST", value_delimiter = ',')]
+    strict: Vec<Upstream>,
     /// Host name for images pushed to Trow; it is routed to --mirror and needs no DNS record
     #[arg(long = "hostname", alias = "own", value_name = "HOST", value_delimiter = ',')]
     own: Vec<Host>,
@@ -127,7 +130,10 @@ impl Runtime {
     /// Returns the remaining manual steps and caveats.
     fn manual_steps(self, settings: &Settings) -> Vec<&'static str> {
         match self {
-            Runtime::Containerd => containerd::MANUAL_STEPS.to_vec(),
+            Runtime::Containerd => {
+                let strict = (!settings.strict.is_empty()).then_some(containerd::STRICT_WARNING);
+                containerd::MANUAL_STEPS.into_iter().chain(strict).collect()
+            }
             Runtime::Crio => {
                 let credentials =
                     (!settings.hostnames.is_empty()).then_some(containers::HOSTNAME_CREDENTIALS);
@@ -211,12 +217,20 @@ impl NodeConfig {
         if self.follow && self.runtime == Runtime::Docker {
             return Err(Failure::Usage("--follow requires containerd or CRI-O".to_owned()));
         }
-        let upstreams = match self.upstream.is_empty() {
+        if !self.strict.is_empty() && self.runtime != Runtime::Containerd {
+            return Err(Failure::Usage("--strict requires containerd".to_owned()));
+        }
+        let mut upstreams: Vec<Upstream> = match self.upstream.is_empty() {
             true => {
                 UPSTREAMS.iter().map(|host| host.parse()).collect::<Result<_, _>>().map_err(Failure::Usage)?
             }
             false => self.upstream.clone(),
         };
+        for strict in &self.strict {
+            if !upstreams.iter().any(|upstream| upstream.host() == strict.host()) {
+                upstreams.push(strict.clone());
+            }
+        }
         // Only the certificates are written, in a form that every runtime parses. The file may also have a key.
         let ca = self.ca.as_deref().map(trusted_certificates::read).transpose();
         let ca = ca.map_err(|why| Failure::Usage(format!("--ca {why}")))?.as_deref().map(pem::encode);
@@ -235,14 +249,23 @@ impl NodeConfig {
         let own = deduplicate(self.own.clone());
         let is_own =
             |upstream: &&Upstream| matches!(upstream, Upstream::Named { host, .. } if own.contains(host));
-        if let Some(Upstream::Named { host, .. }) = upstreams.iter().find(is_own) {
-            return Err(Failure::Usage(format!("{host} cannot be passed to both --hostname and --upstream")));
+        if let Some(upstream @ Upstream::Named { host, .. }) = upstreams.iter().find(is_own) {
+            let flag = if self.strict.contains(upstream) { "--strict" } else { "--upstream" };
+            return Err(Failure::Usage(format!("{host} cannot be passed to both --hostname and {flag}")));
         }
         let keeper = self.daemonset.as_ref().map(ToString::to_string);
         let heading = config_file::heading(keeper.as_deref());
         // containerd ignores a file that lists a mirror twice.
         let mirrors = deduplicate(self.mirror.clone());
-        Ok(Settings { mirrors, upstreams, hostnames: own, ca, authorization, heading })
+        Ok(Settings {
+            mirrors,
+            upstreams,
+            strict: self.strict.clone(),
+            hostnames: own,
+            ca,
+            authorization,
+            heading,
+        })
     }
 }
 

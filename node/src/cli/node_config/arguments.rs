@@ -75,6 +75,14 @@ pub(super) enum Upstream {
 }
 
 impl Upstream {
+    /// Returns the registry's name, or `None` for all others.
+    pub(super) fn host(&self) -> Option<&Host> {
+        match self {
+            Upstream::Named { host, .. } => Some(host),
+            Upstream::Default => None,
+        }
+    }
+
     pub(super) fn is_docker(&self) -> bool {
         matches!(self, Upstream::Named { host, .. } if host.is_docker())
     }

@@ -16,6 +16,8 @@ const FOR: &str = " for DaemonSet ";
 pub(super) struct Settings {
     pub(super) mirrors: Vec<Mirror>,
     pub(super) upstreams: Vec<Upstream>,
+    /// The upstream registries that are not used as a fallback.
+    pub(super) strict: Vec<Upstream>,
     /// The host names of Trow itself, whose images have no upstream registry.
     pub(super) hostnames: Vec<Host>,
     /// The CA certificate in PEM format.

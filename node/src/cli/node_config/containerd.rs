@@ -1,6 +1,7 @@
 //! containerd: a directory with a `hosts.toml` for each upstream registry.
 //!
-//! containerd falls back to the upstream registry if no mirror has the image. Nothing is pushed to a mirror.
+//! containerd falls back to the upstream registry if no mirror has the image, unless the registry is strict.
+//! Nothing is pushed to a mirror.
 
 use std::fmt::Write as _;
 
@@ -23,6 +24,10 @@ pub(super) const MANUAL_STEPS: [&str; 5] = [
     "Trow's own image must be available while Trow is down: keep the upstream in these files as a fallback",
 ];
 
+/// The consequences of `--strict`.
+pub(super) const STRICT_WARNING: &str = "images from a --strict registry cannot be pulled while Trow is down, and \
+    Pods' pull secrets for it are not used: the pause, kube-proxy and network plugin images must come from elsewhere";
+
 /// The file that containerd reads in the directory of each registry.
 pub(super) const HOSTS: &str = "hosts.toml";
 /// The CA file, next to the `hosts.toml` that references it.
@@ -31,12 +36,13 @@ pub(super) const CA: &str = "trow-ca.crt";
 /// pull waits this long, so it is short when the upstream registry is a fallback. Versions before 2.1 ignore
 /// the key and wait 30 s.
 const DIAL_TIMEOUT: &str = "200ms";
-/// The dial timeout for images that exist only in Trow.
+/// The dial timeout for images that have no fallback.
 const HOSTED_DIAL_TIMEOUT: &str = "1s";
 
 pub(super) fn files(settings: &Settings) -> Vec<ConfigFile> {
     let upstreams = settings.upstreams.iter().map(|upstream| upstream_hosts(upstream, settings));
-    let own = settings.hostnames.iter().map(|host| (host.to_string(), own_hosts(settings)));
+    let own_hosts = || without_fallback("# These images exist only in Trow.", settings);
+    let own = settings.hostnames.iter().map(|host| (host.to_string(), own_hosts()));
     upstreams.chain(own).flat_map(|(dir, text)| in_directory(&dir, text, settings)).collect()
 }
 
@@ -52,6 +58,10 @@ fn upstream_hosts(upstream: &Upstream, settings: &Settings) -> (String, String) 
             (host.to_string(), Some(format!("{scheme}://{host}")))
         }
     };
+    if settings.strict.iter().any(|strict| strict.host() == upstream.host()) {
+        let start = "# The registry itself is not a fallback.\ncapabilities = [\"pull\", \"resolve\"]";
+        return (dir, without_fallback(start, settings));
+    }
     let mut text = settings.heading.clone();
     match server {
         Some(server) => {
@@ -65,10 +75,10 @@ fn upstream_hosts(upstream: &Upstream, settings: &Settings) -> (String, String) 
     (dir, text)
 }
 
-/// Returns the `hosts.toml` for images that exist only in Trow. Without a `server`, containerd would try to
-/// resolve the image's host name and report that failure.
-fn own_hosts(settings: &Settings) -> String {
-    let mut text = format!("{}# These images exist only in Trow.\n", settings.heading);
+/// Returns a `hosts.toml` that begins with `start` and names only Trow. Without a `server`, containerd would fall back
+/// to the image's host name.
+fn without_fallback(start: &str, settings: &Settings) -> String {
+    let mut text = format!("{}{start}\n", settings.heading);
     if let Some(mirror) = settings.mirrors.first() {
         let _ = writeln!(text, "server = {}", quoted(&mirror.to_string()));
         if mirror.tls && settings.ca.is_some() {

@@ -38,6 +38,35 @@ fn ca(dir: &Path) -> (String, String) {
 }
 
 #[test]
+fn a_strict_registry_is_mirrored_and_has_trow_as_its_only_server() {
+    let files = made(
+        "containerd --mirror http://10.0.0.1:30500 --upstream docker.io,http://plain:80,quay.io --strict \
+         index.docker.io,plain:80,ghcr.io,_default",
+    );
+    let servers: Vec<_> =
+        files.iter().map(|file| format!("{} {}", file.path.display(), toml(file)["server"])).collect();
+    let strict = |dir| format!("{dir}/hosts.toml \"http://10.0.0.1:30500\"");
+    let fallback = "quay.io/hosts.toml \"https://quay.io\"".to_owned();
+    assert_eq!(
+        servers,
+        [strict("docker.io"), strict("plain:80"), fallback, strict("ghcr.io"), strict("_default")]
+    );
+    assert_eq!(
+        toml(&files[0])["capabilities"],
+        Value::from(vec!["pull", "resolve"]),
+        "a push must not reach Trow"
+    );
+    for line in
+        ["crio --strict quay.io", "docker --strict docker.io", "containerd --strict a.b --hostname a.b"]
+    {
+        assert!(
+            matches!(typed(line).settings(), Err(Failure::Usage(why)) if why.contains("--strict")),
+            "{line}"
+        );
+    }
+}
+
+#[test]
 fn containerd_asks_the_mirrors_in_order_and_then_the_registry_itself() {
     let files = made(
         "containerd --mirror http://10.0.0.1:30500 --mirror https://trow.example/ --upstream \
