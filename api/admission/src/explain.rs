@@ -26,7 +26,7 @@ use crate::evaluator::{
 use crate::facts::{FactSources, ImageFacts};
 use crate::image_names::{ImageNameResolver, ResolvedImage};
 use crate::namespaces::Namespaces;
-use crate::policy_warnings;
+use crate::policy_warnings::{self, PrivateUpstreams};
 use crate::scans::ScanResults;
 use crate::signature::{Purpose, Verifier};
 
@@ -78,7 +78,10 @@ pub struct ExplainedImage {
 
 /// Evaluates images outside of an admission review. Cheap to clone.
 #[derive(Clone)]
-pub struct Explainer(Arc<ImageEvaluator>);
+pub struct Explainer {
+    evaluator: Arc<ImageEvaluator>,
+    private_upstreams: Option<Arc<dyn PrivateUpstreams>>,
+}
 
 impl Explainer {
     /// Creates an explainer that uses the same fact sources and registry names as the webhooks.
@@ -94,12 +97,25 @@ impl Explainer {
         let signatures =
             Verifier::new(metadata.clone(), blobs.clone(), upstreams.clone(), migrations.clone());
         let sources = FactSources { metadata, blobs, upstreams, migrations, signatures, namespaces, scans };
-        Explainer(Arc::new(ImageEvaluator { names: ImageNameResolver::new(hostnames, prefixes), sources }))
+        let evaluator =
+            Arc::new(ImageEvaluator { names: ImageNameResolver::new(hostnames, prefixes), sources });
+        Explainer { evaluator, private_upstreams: None }
+    }
+
+    /// Enables [`Explainer::mirror_login_warning`].
+    #[must_use]
+    pub fn with_private_upstreams(self, private: Arc<dyn PrivateUpstreams>) -> Explainer {
+        Explainer { private_upstreams: Some(private), ..self }
+    }
+
+    /// Returns a warning and its remedy if `policy` renames images so that they require a login to this registry.
+    pub fn mirror_login_warning(&self, policy: &Policy) -> Option<(String, &'static str)> {
+        policy_warnings::mirror_login(policy, self.private_upstreams.as_deref()?)
     }
 
     /// Returns whether vulnerability scanning is enabled on this node.
     pub fn has_scans(&self) -> bool {
-        self.0.sources.scans.is_enabled()
+        self.evaluator.sources.scans.is_enabled()
     }
 
     /// Returns the warnings for `policy`, including warnings that depend on this registry's names.
@@ -107,25 +123,28 @@ impl Explainer {
     /// # Errors
     /// Fails if the metadata store cannot be read.
     pub fn warnings(&self, policy: &Policy) -> Result<Vec<String>, StateError> {
-        let (names, hosts) = (&self.0.names, self.0.other_hosts(policy)?);
+        let (names, hosts) = (&self.evaluator.names, self.evaluator.other_hosts(policy)?);
         let mut about_names = policy_warnings::warnings(names, policy, &hosts);
         about_names.extend(policy_warnings::unmatched(
             names,
             policy,
             &hosts,
-            &self.0.sources.metadata.local(),
+            &self.evaluator.sources.metadata.local(),
         )?);
-        about_names.extend(policy_warnings::advanced_tags(policy, &self.0.sources.metadata.local())?);
+        about_names.extend(policy_warnings::advanced_tags(policy, &self.evaluator.sources.metadata.local())?);
+        about_names
+            .extend(self.mirror_login_warning(policy).map(|(text, remedy)| format!("{text}: {remedy}")));
         for (name, identity) in policy.identities() {
             let root = &identity.trust_root;
-            if trust_roots::find(&self.0.sources.metadata.local(), root)?.is_none() {
+            if trust_roots::find(&self.evaluator.sources.metadata.local(), root)?.is_none() {
                 about_names.push(format!(
                     "identities.{name} matches no signature, because trust root {root} does not exist: add it with \
                      `trow trust-root import`"
                 ));
             }
         }
-        let unavailable = self.0.sources.namespaces.unavailable_reason().filter(|_| policy.uses_labels());
+        let unavailable =
+            self.evaluator.sources.namespaces.unavailable_reason().filter(|_| policy.uses_labels());
         let about_labels = unavailable.map(|why| {
             format!(
                 "namespace labels are unavailable, so images are denied wherever a label selector could deny them: {why}"
@@ -147,10 +166,10 @@ impl Explainer {
     ) -> Result<PolicyExplanation, StateError> {
         let ExplainQuery { namespace, labels, images, deadline, .. } = question;
         let in_force = ActivePolicy { policy: policy.clone(), revision, stale: None };
-        let other_hosts = self.0.other_hosts(policy)?;
+        let other_hosts = self.evaluator.other_hosts(policy)?;
         let labels = match labels.filter(|_| policy.needs_labels(namespace)) {
             Some(labels) => Fact::Known(labels.clone()),
-            None => self.0.sources.labels(policy, namespace, deadline).await,
+            None => self.evaluator.sources.labels(policy, namespace, deadline).await,
         };
         let (scope, purpose) = (&policy.scope(namespace, &labels), Purpose::DryRun);
         let context = ReviewContext {
@@ -174,13 +193,13 @@ impl Explainer {
         question: ExplainQuery<'_>,
         text: &str,
     ) -> ExplainedImage {
-        let parsed = self.0.names.parse(text, context.other_hosts).ok();
+        let parsed = self.evaluator.names.parse(text, context.other_hosts).ok();
         if let (Some(permissions), Some((written, image))) = (question.permissions, &parsed)
             && !may_pull(permissions, image)
         {
             return explain_by_name(context.scope, written, image);
         }
-        let mut decision = self.0.decide_one(context, text).await;
+        let mut decision = self.evaluator.decide_one(context, text).await;
         let reader = question.reader;
         if !parsed.as_ref().is_some_and(|(_, image)| reader.is_authenticated() && may_pull(reader, image)) {
             decision.warnings.clear();
@@ -195,8 +214,12 @@ impl Explainer {
         {
             let (_, required) = decide_by_names(context.scope.primary, image);
             let needs: Vec<_> = required.iter().map(|(_, needs)| needs).collect();
-            details =
-                self.0.sources.details(image, &context.active.policy, &needs, context.deadline).boxed().await;
+            details = self
+                .evaluator
+                .sources
+                .details(image, &context.active.policy, &needs, context.deadline)
+                .boxed()
+                .await;
         }
         let asks_others = question.resolve && matches!(decision.rule, DecidedBy::RequireDigest(_));
         let to_resolve = parsed.filter(|(_, image)| {
@@ -204,7 +227,7 @@ impl Explainer {
                 && (asks_others || matches!(image.repository, Some(Repository::Local(_))))
         });
         let resolved = match to_resolve {
-            Some((_, image)) => self.0.sources.pull_digest(&image, context.deadline).await,
+            Some((_, image)) => self.evaluator.sources.pull_digest(&image, context.deadline).await,
             None => Fact::NotChecked,
         };
         let resolved = if let Fact::Known(digest) = resolved { digest } else { None };

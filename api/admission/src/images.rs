@@ -26,6 +26,8 @@ pub(super) struct PodImage {
     pub(super) image: String,
     /// The JSON Pointer to the image reference within the object.
     pub(super) pointer: String,
+    /// Whether the pull policy is `Never`, so that the image must already be on the Kubernetes node.
+    pub(super) is_preloaded: bool,
 }
 
 impl PodImage {
@@ -196,7 +198,9 @@ fn image_of(part: PodPart, entry: &Value, at: String) -> Result<Option<PodImage>
         None => String::new(),
         Some(_) => return Err(format!("{pointer} is not a string")),
     };
-    Ok(Some(PodImage { part, name, image, pointer }))
+    let policy =
+        if part == PodPart::Volume { &entry["image"]["pullPolicy"] } else { &entry["imagePullPolicy"] };
+    Ok(Some(PodImage { part, name, image, pointer, is_preloaded: policy == "Never" }))
 }
 
 /// Returns the value of `key`, treating `null` as missing.

@@ -41,6 +41,7 @@ pub use metrics::AdmissionMetrics;
 pub use mutate::ORIGINAL_IMAGES;
 pub use namespaces::{Namespaces, NoNamespaces};
 pub use offline::{AssumedFacts, OfflineEvaluator};
+pub use policy_warnings::PrivateUpstreams;
 pub use scans::{NoScans, ScanResults};
 pub use seen::{SEEN_MAX, SeenImage, SeenImages, SeenList};
 pub use webhook::{Admission, router};

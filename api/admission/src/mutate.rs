@@ -4,6 +4,8 @@
 //! - The original references are saved in an annotation. User-supplied entries that are inconsistent with the
 //!   Pod are removed.
 //! - An image is rewritten only if it exists and the policy may allow it, and is never rewritten twice.
+//! - A preloaded image keeps its name, which is the only one that its Kubernetes node has.
+//! - An update that repeats an image's original reference keeps the rewritten one, so the container does not restart.
 //! - Templates are not modified, because tools that manage them externally would detect drift. Neither are
 //!   mirror Pods, which only reflect Pods that a kubelet already runs.
 
@@ -11,33 +13,36 @@ use std::collections::{BTreeMap, HashMap};
 
 use futures::{StreamExt, stream};
 use serde_json::{Value, json};
-use trow_api_policy::image_policy::{Fact, Mutate};
+use trow_api_policy::image_policy::{DecidedBy, EffectivePolicy, Fact, Mutate};
 use trow_api_spec::{Host, ImageName, Repository, UpstreamName};
 
-use crate::evaluator::{IMAGE_CONCURRENCY, ImageEvaluator, ReviewContext};
+use crate::evaluator::{IMAGE_CONCURRENCY, ImageEvaluator, ReviewContext, decide_by_names};
 use crate::image_names::ResolvedImage;
 use crate::images::{self, PodImage};
+use crate::review::AdmissionRequest;
 
 /// The annotation that stores the original image references, as a JSON object keyed by container.
 pub const ORIGINAL_IMAGES: &str = "trow.io/original-images";
 /// The annotation that identifies a mirror Pod.
 const MIRROR_POD: &str = "kubernetes.io/config.mirror";
 
-/// Returns the JSON Patch operations that rewrite `images` in `pod`, or an empty list if nothing changes.
+/// Returns the JSON Patch operations that rewrite `images` in the Pod, or an empty list if nothing changes.
 pub(super) async fn patch(
     judge: &ImageEvaluator,
     context: ReviewContext<'_>,
-    pod: &Value,
+    request: &AdmissionRequest,
     images: &[PodImage],
 ) -> Vec<Value> {
-    let mutate = context.active.policy.mutate();
+    let (pod, mutate) = (&request.object, context.active.policy.mutate());
     let annotations = pod.pointer("/metadata/annotations");
     let is_mirror_pod = annotations.and_then(|all| all.get(MIRROR_POD)).is_some();
     if is_mirror_pod || *mutate == Mutate::default() {
         return Vec::new();
     }
+    let running = images_by_location(&request.old_object);
     // Iterate by index: the compiler does not accept a closure over the references here.
-    let rewritings = (0..images.len()).map(|at| rewrite(judge, context, mutate, &images[at].image));
+    let rewritings =
+        (0..images.len()).map(|at| rewrite(judge, context, &images[at], running.get(&images[at].location())));
     let rewritten: Vec<Option<String>> = stream::iter(rewritings).buffered(IMAGE_CONCURRENCY).collect().await;
     let rewritten = images.iter().zip(rewritten).filter_map(|(named, image)| Some((named, image?)));
     let rewritten: Vec<(&PodImage, String)> =
@@ -48,17 +53,30 @@ pub(super) async fn patch(
     operations
 }
 
-/// Returns the rewritten image reference, or `None` if it is unchanged.
+/// Returns the rewritten image reference, or `None` if it is unchanged. `running` is the reference before an update.
 async fn rewrite(
     judge: &ImageEvaluator,
     context: ReviewContext<'_>,
-    mutate: &Mutate,
-    text: &str,
+    image: &PodImage,
+    running: Option<&String>,
 ) -> Option<String> {
-    let (written, resolved) = judge.names.parse(text, context.other_hosts).ok()?;
-    let pin = mutate.tag_to_digest && written.digest.is_none();
-    let moved = mutate.mirror.as_ref().and_then(|mirror| mirrored_name(mirror, &written, &resolved));
-    if !(pin || moved.is_some()) || !judge.may_run(context, &resolved) {
+    let (written, resolved) = judge.names.parse(&image.image, context.other_hosts).ok()?;
+    let (mutate, sections) = (context.active.policy.mutate(), || context.scope.possible());
+    let is_mutated = !image.is_preloaded && sections().all(|policy| mutates(policy, &resolved));
+    // Neither a pull policy nor unknown labels may detach a requirement from the digest that it checks.
+    let must_pin = || sections().any(|policy| mutates(policy, &resolved) && needs_digest(policy, &resolved));
+    let pin = mutate.tag_to_digest && written.digest.is_none() && (is_mutated || must_pin());
+    let mirror = mutate.mirror.as_ref().filter(|_| is_mutated);
+    let moved = mirror.and_then(|mirror| mirrored_name(mirror, &written, &resolved));
+    if !pin && moved.is_none() {
+        return None;
+    }
+    if let Some(running) =
+        running.filter(|running| is_possible_rewrite(judge, context, &image.image, running))
+    {
+        return Some(running.clone());
+    }
+    if !judge.may_run(context, &resolved) {
         return None;
     }
     // If the mirror does not have the image, rewriting would break a Pod that starts without it.
@@ -70,6 +88,28 @@ async fn rewrite(
         image.digest = Some(digest);
     }
     Some(image.to_string())
+}
+
+/// Returns whether `mutate` applies to the image. A rule for any name of a pushed image can switch it off.
+fn mutates(policy: EffectivePolicy<'_>, image: &ResolvedImage) -> bool {
+    let is_pushed = matches!(image.repository, Some(Repository::Local(_)));
+    policy.mutates(&image.name) && (!is_pushed || image.aliases.iter().all(|alias| policy.mutates(alias)))
+}
+
+/// Returns whether the policy requires a digest for the image, or checks the one that its tag points to.
+fn needs_digest(policy: EffectivePolicy<'_>, image: &ResolvedImage) -> bool {
+    let (decision, required) = decide_by_names(policy, image);
+    matches!(decision.rule, DecidedBy::RequireDigest(_))
+        || required.iter().any(|(_, needs)| {
+            !needs.signed_by.is_empty()
+                || !needs.attestations.is_empty()
+                || needs.release_age.is_some()
+                || needs.scan.is_some()
+        })
+}
+
+fn images_by_location(pod: &Value) -> HashMap<String, String> {
+    images::pod_images(pod).into_iter().map(|named| (named.location(), named.image)).collect()
 }
 
 /// Returns the name of an upstream image at `mirror`.
@@ -97,8 +137,7 @@ fn annotate<'n>(
     let earlier = earlier.and_then(|text| serde_json::from_str::<BTreeMap<String, String>>(text).ok());
     let mut originals = earlier.clone().unwrap_or_default();
     // Users can also write this annotation, so drop entries that are inconsistent with the Pod.
-    let images: HashMap<String, String> =
-        images::pod_images(pod).into_iter().map(|named| (named.location(), named.image)).collect();
+    let images = images_by_location(pod);
     originals.retain(|place, original| {
         images.get(place).is_some_and(|image| is_possible_rewrite(judge, context, original, image))
     });

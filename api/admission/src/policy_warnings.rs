@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 
 use trow_api_oci::cooldown::{Cooldown, Withdrawal, image_name, parse_key, tagged_release_age};
 use trow_api_oci::records::Record as _;
-use trow_api_policy::image_policy::Policy;
+use trow_api_policy::image_policy::{DecidedBy, Policy, Verdict};
 use trow_api_policy::protection::ProtectionCheck;
-use trow_api_spec::{ImageName, Repository};
+use trow_api_spec::{Host, ImageName, Repository, UpstreamName};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Reference, clock};
 
@@ -19,6 +19,9 @@ use crate::image_names::ImageNameResolver;
 
 /// Maximum number of warnings returned.
 const WARNINGS_MAX: usize = 100;
+/// Maximum number of example images that are checked for a login, and of registries that the warning names.
+const SAMPLES_MAX: usize = 2000;
+const HOSTS_MAX: usize = 5;
 
 /// Returns a warning for each `allow` rule that matches upstream images by their local names. `other_hosts` are additional hostnames of this registry that
 /// are not in the configuration.
@@ -93,6 +96,64 @@ pub(super) fn advanced_tags(policy: &Policy, view: &View) -> Result<Option<Strin
     }))
 }
 
+/// The upstream images that cannot be pulled through this registry anonymously.
+pub trait PrivateUpstreams: Send + Sync {
+    /// Returns the registries and paths that may have such images. They can contain `*`.
+    fn patterns(&self) -> Vec<String>;
+
+    /// Returns whether pulling from the repository requires a login.
+    fn requires_login(&self, name: &UpstreamName) -> bool;
+}
+
+/// Returns a warning and its remedy if `mutate.mirror` renames images that then require a login to this registry.
+pub(super) fn mirror_login(
+    policy: &Policy,
+    private: &dyn PrivateUpstreams,
+) -> Option<(String, &'static str)> {
+    let mirror = policy.mutate().mirror.as_ref()?;
+    let patterns = private.patterns().into_iter().map(|pattern| format!("{}/x/x", pattern.replace('*', "x")));
+    let patterns: Vec<String> = patterns.chain(["docker.io/x/x".to_owned()]).collect();
+    // A rule with a wildcard in its host may match a private registry.
+    let of_rule = |pattern: &str| match pattern.split_once('/') {
+        Some((host, path)) if host.contains('*') => {
+            let hosts = patterns.iter().filter_map(|it| it.split('/').next());
+            hosts.map(|host| format!("{host}/{path}")).collect()
+        }
+        _ => vec![pattern.to_owned()],
+    };
+    let samples =
+        patterns.iter().cloned().chain(policy.allow_rules().flat_map(|rule| of_rule(&rule.pattern)));
+    let is_rewritten = |image: &ImageName| {
+        policy.sections().any(|section| {
+            let (decision, _) = section.decide_by_name(image);
+            section.mutates(image)
+                && !matches!(decision.rule, DecidedBy::Deny(_))
+                && (decision.verdict == Verdict::Allow || decision.rule != DecidedBy::Default)
+        })
+    };
+    let mut hosts = BTreeSet::new();
+    for image in samples.take(SAMPLES_MAX).filter_map(|sample| example_image(&sample)) {
+        let name = UpstreamName::new(image.host.clone(), &image.path);
+        if image.host != *mirror
+            && !hosts.contains(&image.host)
+            && name.is_some_and(|name| private.requires_login(&name))
+            && is_rewritten(&image)
+        {
+            hosts.insert(image.host);
+        }
+    }
+    let more = if hosts.len() > HOSTS_MAX { " and other registries" } else { "" };
+    let hosts: Vec<&str> = hosts.iter().take(HOSTS_MAX).map(Host::as_str).collect();
+    let text = format!(
+        "mutate.mirror renames images from {}{more} that {mirror} serves only after a login, and a Pod's pull secret \
+         for the upstream registry does not apply there",
+        hosts.join(", ")
+    );
+    let remedy = "make sure that the Kubernetes nodes log in to Trow, or set `mutate: false` in a rule for these \
+                  images. If an upstream account only raises a rate limit, set public = true for that upstream";
+    (!hosts.is_empty()).then_some((text, remedy))
+}
+
 /// Returns an example image that matches `pattern`, ignoring the pattern's tag. Returns `None` if the registry
 /// host contains a wildcard.
 fn example_image(pattern: &str) -> Option<ImageName> {
@@ -112,6 +173,39 @@ mod tests {
     use trow_api_spec::Prefixes;
 
     use super::*;
+
+    struct Private;
+
+    impl PrivateUpstreams for Private {
+        fn patterns(&self) -> Vec<String> {
+            ["a.io", "b.io/team", "public.io"].map(str::to_owned).into()
+        }
+
+        fn requires_login(&self, name: &UpstreamName) -> bool {
+            ["a.io/", "b.io/team/"].iter().any(|prefix| name.to_string().starts_with(prefix))
+        }
+    }
+
+    #[test]
+    fn the_mirror_warning_names_the_private_registries_whose_images_are_renamed() {
+        for (rules, expected) in [
+            ("default: allow", Some("a.io, b.io")),
+            ("default: allow\nrequireDigest: true", Some("a.io, b.io")),
+            ("default: allow\nallow: [{image: a.io/**, mutate: false}]", Some("b.io")),
+            ("default: allow\ndeny: [{image: a.io/**}, {image: b.io/team/**}]", None),
+            ("allow: [{image: a.io/shop/web}, {image: b.io/other/**}]", Some("a.io")),
+            ("allow: [{image: '*.io/shop/web'}]", Some("a.io")),
+            ("allow: [{image: public.io/**}]", None),
+            ("namespaces: [{match: [a], default: allow}]", Some("a.io, b.io")),
+            ("namespaces: [{match: [a], default: allow, mutate: false}]", None),
+        ] {
+            let policy =
+                Policy::parse(&format!("version: 1\nmutate: {{mirror: trow.test}}\n{rules}")).unwrap();
+            let text = mirror_login(&policy, &Private).map(|(text, _)| text);
+            let hosts = text.as_ref().and_then(|text| text.split_once(" from ")?.1.split_once(" that "));
+            assert_eq!(hosts.map(|(hosts, _)| hosts), expected, "{rules}");
+        }
+    }
 
     #[test]
     fn a_rule_that_allows_what_passes_through_us_by_our_name_is_told() {

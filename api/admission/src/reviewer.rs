@@ -70,7 +70,7 @@ impl Reviewer {
         let scope = self.scope(&active, review.request.namespace(), until).await;
         let other_hosts = self.evaluator.other_hosts(&active.policy)?;
         let context = context(review, &active, &scope, &other_hosts, until);
-        let patch = mutate::patch(&self.evaluator, context, &review.request.object, review.images).await;
+        let patch = mutate::patch(&self.evaluator, context, review.request, review.images).await;
         Ok(AdmissionResponse { patch, ..AdmissionResponse::default() })
     }
 

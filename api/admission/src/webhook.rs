@@ -219,10 +219,9 @@ fn parse_blocking(webhook: Webhook, bytes: &[u8]) -> Result<ParsedReview, Error>
     let namespace = review.request.as_ref().ok().and_then(|request| request.namespace.clone());
     let to_judge = review.request.and_then(|mut request| {
         let to_judge = images_to_evaluate(&request)?;
-        // The objects are large, so drop them early. Only the mutating webhook needs the new one, for its annotations.
-        request.old_object = Value::Null;
+        // The objects are large, so drop them early. Only the mutating webhook needs them.
         if webhook == Webhook::Validate {
-            request.object = Value::Null;
+            (request.object, request.old_object) = (Value::Null, Value::Null);
         }
         Ok((to_judge, request))
     });

@@ -16,6 +16,7 @@ mod convert;
 mod decide;
 mod index;
 mod lint;
+mod mutation;
 mod namespace;
 mod parse;
 mod pattern;
@@ -33,7 +34,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use trow_raft_types::command::{SCAN_LEVEL, TRUST_LEVEL};
+use trow_raft_types::command::{MUTATE_LEVEL, SCAN_LEVEL, TRUST_LEVEL};
 
 pub use crate::yaml::LENGTH_MAX;
 pub use crate::yaml::reader::Invalid;
@@ -128,10 +129,14 @@ impl Policy {
         } else {
             level
         };
+        let has_mutate = document.sections().any(|section| section.mutate.is_some())
+            || document.allow_rules().any(|rule| rule.requirements.mutate.is_some());
+        let level = if has_mutate { MUTATE_LEVEL } else { level };
         let needs_scans = document.vulnerabilities().any(Option::is_some);
         let overrides = document.overrides.iter().enumerate();
-        let overrides = overrides.map(|(at, over)| top.with(&over.settings, Some(at))).collect();
-        let warnings = lint::warnings(&document);
+        let overrides: Vec<_> = overrides.map(|(at, over)| top.with(&over.settings, Some(at))).collect();
+        let mut warnings = lint::warnings(&document);
+        warnings.extend(mutation::warnings(&document.mutate, &top, &overrides));
         Policy {
             is_set: true,
             top,

@@ -4,6 +4,7 @@
 //! marked as stale. A policy that a Kubernetes object manages cannot be set here.
 
 mod explain;
+mod warnings;
 
 use std::sync::Arc;
 
@@ -18,8 +19,10 @@ use trow_api_policy::image_policy::{self, Invalid, LENGTH_MAX, Policy};
 use trow_kubernetes::Origin;
 use trow_raft_consensus::{Metadata, ProposeError};
 use trow_raft_state::PolicyKind;
-use trow_raft_types::command::{SCAN_LEVEL, TRUST_LEVEL};
+use trow_raft_types::command::{MUTATE_LEVEL, SCAN_LEVEL, TRUST_LEVEL};
 use trow_raft_types::{Applied, Command, Outcome, Rejection, clock};
+
+pub use warnings::PolicyWarnings;
 
 use super::error::AdminError;
 use super::metadata::{PROPAGATION_TIMEOUT, accepted, commit_response, read_or_stale};
@@ -181,6 +184,7 @@ pub fn check_level(metadata: &Metadata, document: &str, policy: &Policy) -> Resu
     super::syntax::check(metadata, "policy", |syntax| Policy::parse_as(document, syntax))?;
     metadata.check_level(policy.level()).map_err(|error| {
         let what = match policy.level() {
+            MUTATE_LEVEL => "a rule or namespace has `mutate`",
             TRUST_LEVEL => "it has `minimumReleaseAge`, `identities` or `attestations`",
             SCAN_LEVEL => "it has `vulnerabilities` or exceptions",
             _ => "`match` uses a selector",

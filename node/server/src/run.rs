@@ -31,6 +31,7 @@ mod other_clusters;
 mod peer_server;
 mod policy_store;
 mod ports;
+mod private_upstreams;
 mod ready;
 mod replaced_cluster;
 mod self_check;

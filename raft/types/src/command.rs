@@ -20,9 +20,9 @@ use crate::replication::{RuleSpec, RuleStep};
 use crate::request::ClientRequest;
 use crate::robot::Robot;
 
-/// The highest feature level that this version supports. Levels 5, 9, 11, 17 and 18 add no commands. Level 5
+/// The highest feature level that this version supports. Levels 5, 9, 11 and 17 to 19 add no commands. Level 5
 /// introduced policies that match namespace labels.
-pub const LEVEL: u32 = 18;
+pub const LEVEL: u32 = 19;
 
 /// The feature level that introduced garbage collection, undo and retention.
 pub const RECLAIM_LEVEL: u32 = 6;
@@ -64,6 +64,9 @@ pub const SCAN_LEVEL: u32 = 17;
 
 /// The feature level that introduced `minimumReleaseAge`, `identities` and `attestations` in the image policy.
 pub const TRUST_LEVEL: u32 = 18;
+
+/// The feature level that introduced `mutate` in the rules and namespaces of the image policy.
+pub const MUTATE_LEVEL: u32 = 19;
 
 /// Returns the highest feature level that this process supports.
 ///

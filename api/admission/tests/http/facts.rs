@@ -21,7 +21,7 @@ fn upstream_name(host: &str, repo: &str) -> UpstreamName {
 }
 
 /// An upstream's repository with one image, tagged `1`; its digest.
-fn upstream(registry: &Registry, host: &str, repo: &str) -> Digest {
+pub fn upstream(registry: &Registry, host: &str, repo: &str) -> Digest {
     let text = image("layer").to_string();
     let digest = Digest::sha256(text.as_bytes());
     let manifests = BTreeMap::from([(digest, (IMAGE.to_owned(), text.into()))]);

@@ -18,6 +18,7 @@ mod bad_reviews;
 mod facts;
 mod keyless;
 mod labels;
+mod mutation;
 mod policy_changes;
 mod review_log;
 mod signature_searches;

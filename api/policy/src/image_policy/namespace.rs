@@ -21,6 +21,8 @@ pub(super) struct PolicySettings {
     pub(super) vulnerabilities: Option<Vulnerabilities>,
     pub(super) allow: Option<Vec<Rule>>,
     pub(super) deny: Option<Vec<Rule>>,
+    /// Whether images are rewritten. Only an override sets this.
+    pub(super) mutate: Option<bool>,
 }
 
 impl PolicySettings {
@@ -36,6 +38,7 @@ impl PolicySettings {
                 vulnerabilities: None,
                 allow: None,
                 deny: None,
+                mutate: None,
             }
         )
     }
@@ -60,6 +63,7 @@ pub(super) struct NamespacePolicy {
     /// Rule lists are shared between the namespaces that have them in common.
     pub(super) allow: Arc<Rules>,
     pub(super) deny: Arc<Rules>,
+    pub(super) mutate: bool,
 }
 
 impl NamespacePolicy {
@@ -75,6 +79,7 @@ impl NamespacePolicy {
             vulnerabilities: None,
             allow: none(),
             deny: none(),
+            mutate: true,
         }
     }
 
@@ -98,6 +103,7 @@ impl NamespacePolicy {
             vulnerabilities: settings.vulnerabilities.unwrap_or(self.vulnerabilities),
             allow: rules(&settings.allow, &self.allow),
             deny: rules(&settings.deny, &self.deny),
+            mutate: settings.mutate.unwrap_or(self.mutate),
         }
     }
 

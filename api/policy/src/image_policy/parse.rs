@@ -47,6 +47,7 @@ pub(super) const OVERRIDE: &[&str] = &[
     "vulnerabilities",
     "allow",
     "deny",
+    "mutate",
 ];
 pub(super) const ALLOW: &[&str] = &[
     "image",
@@ -56,6 +57,7 @@ pub(super) const ALLOW: &[&str] = &[
     "attestations",
     "minimumReleaseAge",
     "vulnerabilities",
+    "mutate",
 ];
 pub(super) const DENY: &[&str] = &["image"];
 pub(super) const MUTATE: &[&str] = &["tagToDigest", "mirror"];
@@ -176,6 +178,7 @@ fn settings(reader: &mut Reader, fields: &Fields<'_>, signers: &mut Vec<SignerRe
         vulnerabilities: vulnerabilities::condition(reader, fields),
         allow: rules(reader, fields, "allow", Verdict::Allow, signers),
         deny: rules(reader, fields, "deny", Verdict::Deny, signers),
+        mutate: None,
     }
 }
 
@@ -222,6 +225,7 @@ fn rule(
         vulnerabilities: vulnerabilities::condition(reader, &fields),
         signed_by: signers::signed_by(reader, &fields, signers),
         attestations: signers::attestations(reader, &fields, signers),
+        mutate: reader.flag(fields.get("mutate")),
         ..required(reader, &fields)
     };
     let Some(image) = fields.get("image") else {
@@ -251,6 +255,7 @@ fn required(reader: &mut Reader, fields: &Fields<'_>) -> Requirements {
 fn namespaces(reader: &mut Reader, place: &FieldValue<'_>, signers: &mut Vec<SignerRef>) -> Option<Override> {
     let fields = reader.fields(place, OVERRIDE)?;
     let settings = settings(reader, &fields, signers);
+    let settings = PolicySettings { mutate: reader.flag(fields.get("mutate")), ..settings };
     let Some(place) = fields.get("match") else {
         let why = "is missing: list namespaces, such as [dev-*]";
         reader.error(&fields.path_of("match"), place.node.at, why);

@@ -22,6 +22,7 @@ pub(super) struct Requirements {
     pub(super) attestations: Vec<Attestation>,
     pub(super) release_age: Option<Duration>,
     pub(super) vulnerabilities: Option<Vulnerabilities>,
+    pub(super) mutate: Option<bool>,
 }
 
 impl Requirements {
@@ -36,6 +37,7 @@ impl Requirements {
             attestations,
             release_age: _,
             vulnerabilities,
+            mutate: _,
         } = self;
         *digest == Some(true)
             || *exists
@@ -89,6 +91,11 @@ impl Rules {
     /// Returns the matching rule with the highest precedence.
     pub(super) fn find(&self, segments: &[&str], tag: Option<&str>) -> Option<&Rule> {
         self.ranked.get(self.index.find(segments, tag)?)
+    }
+
+    /// Returns the rules in order of precedence.
+    pub(super) fn ranked(&self) -> &[Rule] {
+        &self.ranked
     }
 
     /// Returns whether any pattern has `component` as its first path component.

@@ -70,6 +70,8 @@ struct Namespaces {
     allow: Option<Vec<Allow>>,
     /// Denied images. Replaces the top-level list.
     deny: Option<Vec<Deny>>,
+    /// Whether the top-level mutate section applies in these namespaces. Default: true.
+    mutate: Option<bool>,
 }
 
 // Kubernetes schemas have no union types. If this schema is used for a Kubernetes object, `match` must be
@@ -127,6 +129,8 @@ struct Allow {
     attestations: Option<Vec<Attestation>>,
     minimum_release_age: Option<ReleaseAge>,
     vulnerabilities: Option<Vulnerabilities>,
+    /// Whether the top-level mutate section applies to these images. Overrides the namespace's setting.
+    mutate: Option<bool>,
 }
 
 /// A signer with Sigstore certificates. Requires subject, sourceRepository or both.

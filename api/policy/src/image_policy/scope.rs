@@ -59,6 +59,11 @@ impl Policy {
         }
     }
 
+    /// Returns the top-level policy and that of each override.
+    pub fn sections(&self) -> impl Iterator<Item = EffectivePolicy<'_>> {
+        std::iter::once(None).chain((0..self.overrides.len()).map(Some)).map(|at| self.for_override(at))
+    }
+
     fn for_override(&self, over: Option<usize>) -> EffectivePolicy<'_> {
         let there = over.and_then(|at| self.overrides.get(at)).unwrap_or(&self.top);
         EffectivePolicy {

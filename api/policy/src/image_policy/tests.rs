@@ -193,7 +193,7 @@ mutate:
             ("keys.broken", 18, 5),
             ("namespaces[0].match", 20, 5),
             ("namespaces[1].match[0]", 21, 13),
-            ("namespaces[1].mutate", 22, 5),
+            ("namespaces[1].mutate", 22, 13),
             ("mutate.mirror", 24, 11),
         ],
         "{invalid:#?}"

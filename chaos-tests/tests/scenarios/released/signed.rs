@@ -44,6 +44,10 @@ impl Writer {
             );
             self.trust(cluster).await?;
         }
+        if level >= Some(trow_raft_types::command::MUTATE_LEVEL.into()) {
+            policy["namespaces"][0]["mutate"] = false.into();
+            policy["allow"][0]["mutate"] = false.into();
+        }
         let file = file.to_str().context("a path of text")?;
         // The first one becomes an earlier revision.
         for text in ["version: 1\n".to_owned(), format!("{policy}{end}")] {

@@ -280,6 +280,11 @@ spec:
                           "description": "How old an upstream image must be, such as 3d. The most specific value applies. Default: 0s. Maximum: 21d.",
                           "type": "string"
                         },
+                        "mutate": {
+                          "description": "Whether the top-level mutate section applies to these images. Overrides the namespace's setting.",
+                          "nullable": true,
+                          "type": "boolean"
+                        },
                         "require": {
                           "description": "Conditions that the image must meet in its registry.",
                           "items": {
@@ -488,6 +493,11 @@ spec:
                                 "description": "How old an upstream image must be, such as 3d. The most specific value applies. Default: 0s. Maximum: 21d.",
                                 "type": "string"
                               },
+                              "mutate": {
+                                "description": "Whether the top-level mutate section applies to these images. Overrides the namespace's setting.",
+                                "nullable": true,
+                                "type": "boolean"
+                              },
                               "require": {
                                 "description": "Conditions that the image must meet in its registry.",
                                 "items": {
@@ -586,6 +596,11 @@ spec:
                             "audit"
                           ],
                           "type": "string"
+                        },
+                        "mutate": {
+                          "description": "Whether the top-level mutate section applies in these namespaces. Default: true.",
+                          "nullable": true,
+                          "type": "boolean"
                         },
                         "requireDigest": {
                           "description": "Require every image reference to include a digest.",

@@ -9,7 +9,7 @@ use trow_admin::browse::{Browse, Repositories};
 use trow_admin::cache::Cache;
 use trow_admin::images::Images;
 use trow_admin::images::gc::Gc;
-use trow_admin::policy::ImagePolicy;
+use trow_admin::policy::{ImagePolicy, PolicyWarnings};
 use trow_admin::recovery::Recovery;
 use trow_admin::recovery::restore::Restore;
 use trow_admin::scan::Scanning;
@@ -48,6 +48,7 @@ pub(super) fn state(
         Arc::new(RecheckWarnings),
         Arc::new(content.scans.clone()),
         Arc::new(content.trust_roots.clone()),
+        Arc::new(PolicyWarnings::new(content.explainer.clone())),
     ];
     Admin {
         status: Arc::new(Status::new(members.clone(), kubernetes::stateful_set(kubernetes), warning_sources)),

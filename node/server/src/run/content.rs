@@ -37,6 +37,7 @@ use trow_scan::{ScanParts, Scans};
 
 use super::cluster::Cluster;
 use super::disk::OnDisk;
+use super::private_upstreams::UpstreamAccess;
 use super::{settings, wiring};
 use crate::config::Config;
 
@@ -186,7 +187,12 @@ pub(super) fn build(
         (namespaces, Arc::new(scans.clone())),
         &config.server.hostnames,
         &registries.prefixes(),
-    );
+    )
+    .with_private_upstreams(Arc::new(UpstreamAccess {
+        registries: registries.clone(),
+        rules: cluster.rules.clone(),
+        anonymous_pull: config.auth.anonymous_pull,
+    }));
     let scrub =
         Scrub::open(disk.data.path(), config.scrub, store.clone(), cluster_state.clone(), state_scrub);
     let status = wiring::status(
