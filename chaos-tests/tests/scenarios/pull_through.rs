@@ -6,12 +6,14 @@
 mod arriving;
 mod clients;
 mod cold;
+mod complete;
 mod cri;
 pub mod fixture;
 mod fresh;
 mod hostile;
 mod kubelet;
 mod logins;
+mod moved;
 mod names;
 pub mod private;
 mod registries;

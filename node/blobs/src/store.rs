@@ -226,6 +226,15 @@ impl Store {
         Staged::new(Arc::clone(&self.inner), expected, reserved)
     }
 
+    /// Like [`Store::stage_cached`], but never evicts other blobs.
+    ///
+    /// # Errors
+    /// [`StoreError::NoSpace`] if the blob does not fit below the cache's high watermark.
+    pub async fn stage_without_eviction(&self, digest: &Digest, size: u64) -> Result<Staged, StoreError> {
+        let reserved = self.inner.space.reserve_exact(size, Eviction::Forbidden).await?;
+        Staged::new(Arc::clone(&self.inner), Some(digest.algorithm()), reserved)
+    }
+
     /// Opens `range` of a blob, clamped to its size, or the whole blob.
     ///
     /// # Errors

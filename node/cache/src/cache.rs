@@ -2,6 +2,7 @@
 //!
 //! - `manifests` serves manifests by tag or digest. `refresh` revalidates tags against the upstream.
 //! - `blobs` serves layers and configs.
+//! - `completion` downloads the missing parts of images that `pulls` shows to be in use, and of moved tags.
 //! - `lists` serves tag and referrer lists.
 //! - `fetcher_ring` selects the *fetcher* of a repository or blob: the node that contacts the upstream on
 //!   behalf of the cluster.
@@ -14,6 +15,7 @@
 //! module is the registry client.
 
 mod blobs;
+mod completion;
 mod credential_sync;
 mod egress_watch;
 mod errors;
@@ -26,6 +28,7 @@ mod local_manifests;
 mod manifests;
 mod metrics;
 mod origins;
+mod pulls;
 mod refresh;
 mod serve_peers;
 mod single_flight;
@@ -35,6 +38,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use prometheus_client::registry::Registry;
 use trow_api_oci::current_rules::CurrentRules;
@@ -49,6 +53,7 @@ use trow_raft_types::{Digest, Evidence, NodeId, Reference};
 use crate::cooldown::Cooldowns;
 use crate::upstream::Registries;
 use blobs::UpstreamBlobs;
+use completion::Completer;
 use credential_sync::CredentialSync;
 use egress_watch::EgressWatch;
 use fetcher_ring::FetcherRing;
@@ -57,6 +62,7 @@ use lists::Lists;
 use local_blobs::LocalBlobs;
 use local_manifests::LocalManifests;
 use manifests::Manifests;
+use pulls::reporter::PullReporter;
 
 /// How long a request waits for the store to load its list of cached blobs.
 const INDEX_TIMEOUT: Duration = Duration::from_secs(5);
@@ -70,7 +76,11 @@ pub struct Cache {
     manifests: Arc<Manifests>,
     lists: Arc<Lists>,
     blobs: Arc<UpstreamBlobs>,
+    completer: Completer,
+    reporter: Arc<PullReporter>,
     use_read_cache: bool,
+    /// Whether the requests come from clients, and not from this node's own lookups.
+    is_for_clients: bool,
     /// The task that learns from other nodes which repositories have ever had credentials.
     pub credential_sync: CredentialSync,
     /// The task that checks whether upstreams fail only on this node.
@@ -111,7 +121,7 @@ impl Cache {
             peers: peers.clone(),
             cluster_state: cluster_state.clone(),
             local: local_manifests.clone(),
-            cooldowns,
+            cooldowns: cooldowns.clone(),
             clock: Arc::new(Instant::now),
         }));
         let lists = Lists::new(
@@ -138,12 +148,22 @@ impl Cache {
                 Box::pin(async move { listed.size(&name, &digest).await })
             }),
             registries: registries.clone(),
-            ring,
+            ring: ring.clone(),
             peers: peers.clone(),
             local: local_blobs.clone(),
         });
-        let logins = CredentialSync { me, cluster_state, peers, registries: registries.clone() };
         let (lists, blobs) = (Arc::new(lists), Arc::new(blobs));
+        let reporter = Arc::new(PullReporter::new(ring.clone(), peers.clone(), manifests.pulls().clone()));
+        let completer = Completer {
+            state: cluster_state.clone(),
+            registries: registries.clone(),
+            ring,
+            local: local_manifests.clone(),
+            manifests: manifests.clone(),
+            blobs: blobs.clone(),
+            cooldowns,
+        };
+        let logins = CredentialSync { me, cluster_state, peers, registries: registries.clone() };
         Cache {
             registries,
             local_manifests,
@@ -151,7 +171,10 @@ impl Cache {
             manifests,
             lists,
             blobs,
+            completer,
+            reporter,
             use_read_cache: true,
+            is_for_clients: false,
             credential_sync: logins,
             egress_watch,
         }
@@ -160,6 +183,17 @@ impl Cache {
     /// Returns a handle whose reads bypass the read cache, and therefore always leave the blob in this cache.
     pub fn without_read_cache(&self) -> Cache {
         Cache { use_read_cache: false, ..self.clone() }
+    }
+
+    /// Returns the handle for the registry API. The images that are pulled through it are completed.
+    pub fn for_clients(&self) -> Cache {
+        Cache { is_for_clients: true, ..self.clone() }
+    }
+
+    /// Completes pulled images and moved tags in the background. Never returns.
+    pub async fn complete_images(self) {
+        self.local_blobs.store.indexed().await;
+        tokio::join!(self.completer.clone().run(), self.reporter.run());
     }
 
     /// Puts a pushed or upstream blob on every node.
@@ -220,7 +254,11 @@ impl Upstreams for Cache {
     ) -> BoxFuture<'a, Result<PulledManifest, PullError>> {
         Box::pin(async move {
             self.wait_for_index().await?;
-            self.manifests.manifest(name, reference, head).await
+            let pulled = self.manifests.manifest(name, reference, head).await;
+            if let (Err(error), Reference::Digest(digest), true) = (&pulled, reference, self.is_for_clients) {
+                self.reporter.failed(name, *digest, error).boxed().await;
+            }
+            pulled
         })
     }
 
@@ -240,7 +278,14 @@ impl Upstreams for Cache {
     ) -> BoxFuture<'a, Result<PulledBlob, PullError>> {
         Box::pin(async move {
             self.wait_for_index().await?;
-            self.blobs.open(name, digest, range, self.use_read_cache).await
+            match self.blobs.open(name, digest, range, self.use_read_cache).await {
+                opened if !self.is_for_clients => opened,
+                Ok(blob) => Ok(self.reporter.watch(name, *digest, blob)),
+                Err(error) => {
+                    self.reporter.failed(name, *digest, &error).boxed().await;
+                    Err(error)
+                }
+            }
         })
     }
 

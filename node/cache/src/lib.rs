@@ -9,5 +9,7 @@ pub mod eviction;
 pub mod expiry;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
+mod moved_tag;
+mod platform_images;
 pub mod upstream;
 pub mod warm;

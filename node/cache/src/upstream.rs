@@ -219,6 +219,19 @@ impl Registries {
         self.registry(name)?.check_rate_limit()
     }
 
+    /// Returns whether a download would have to queue because of `upstream.rate` or `upstream.concurrency`.
+    pub(crate) fn is_busy(&self, name: &UpstreamName) -> bool {
+        self.registry(name).is_ok_and(|registry| registry.limiter.is_busy())
+    }
+
+    /// Waits until a request has to queue because of `upstream.concurrency`.
+    pub(crate) async fn until_contended(&self, name: &UpstreamName) {
+        match self.registry(name) {
+            Ok(registry) => registry.limiter.until_contended().await,
+            Err(_) => std::future::pending().await,
+        }
+    }
+
     /// Fetches a manifest and checks its digest.
     ///
     /// # Errors

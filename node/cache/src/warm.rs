@@ -3,7 +3,7 @@
 //! A failed image does not stop the others. The work is cancelled when the client disconnects.
 
 mod all_nodes;
-mod platform;
+pub(crate) mod platform;
 #[cfg(test)]
 mod tests;
 

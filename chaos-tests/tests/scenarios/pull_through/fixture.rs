@@ -10,6 +10,7 @@ use chaos_tests::image::Image;
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
 use chaos_tests::upstream::Upstream;
+use chaos_tests::wait::until_strict;
 use reqwest::Method;
 use trow_raft_types::Digest;
 
@@ -74,6 +75,12 @@ impl CacheFixture {
             ensure!(times == 1, "GET {path} came {times} times:\n{}", self.asked());
         }
         Ok(())
+    }
+
+    /// Waits until some node stores each of the image's blobs.
+    pub async fn until_cached(&self, image: &Image) -> Result<()> {
+        let is_cached = || image.blobs.iter().all(|(blob, _)| !holders(&self.cluster.nodes, blob).is_empty());
+        until_strict("the image is completely cached", LIMIT, async || Ok(is_cached())).await.map(drop)
     }
 
     /// Returns the upstream's request log, one request per line.

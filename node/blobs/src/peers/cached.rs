@@ -8,7 +8,7 @@ use http::{Request, header};
 use trow_raft_types::{Digest, NodeId, RepoName};
 
 use super::client::{LONG_TIMEOUT, header_u64, invalid_response, json, post_json};
-use super::wire::{self, Fault, ReplicateCachedRequest, WarmBlobRequest};
+use super::wire::{self, Fault, PrefetchRequest, PullReport, ReplicateCachedRequest, WarmBlobRequest};
 use super::{FetchedBlob, PeerBlobs, PeerError, range};
 
 /// The timeout for asking whether a node has a blob. A client is waiting for the first byte meanwhile.
@@ -125,9 +125,34 @@ impl PeerBlobs {
             .await
     }
 
-    /// Asks `node` to cache the blob, fetching it from `sources` if necessary. The replica may be evicted at any
-    /// time. `origin` is the repository that it was fetched from upstream. For `for_user`, see
-    /// [`CachedBlobRequest`].
+    /// Asks `node` to download the blob from the upstream in the background, and waits until it is stored.
+    ///
+    /// # Errors
+    /// [`Fault::NoSpace`] if it does not fit, [`Fault::Upstream`], or [`Fault::Unknown`] from an earlier version.
+    pub async fn prefetch(
+        &self,
+        node: NodeId,
+        digest: &Digest,
+        blob: &PrefetchRequest,
+    ) -> Result<(), PeerError> {
+        self.request_json(
+            node,
+            WARM_TIMEOUT,
+            post_json(&format!("/cache/blob/{digest}/prefetch")),
+            json(blob),
+        )
+        .await
+    }
+
+    /// Sends `report` to `node`, which is the fetcher of its repository.
+    ///
+    /// # Errors
+    /// The node did not respond in time, or runs an earlier version.
+    pub async fn report_pulls(&self, node: NodeId, report: &PullReport) -> Result<(), PeerError> {
+        self.request_json(node, STAT_TIMEOUT, post_json("/cache/pulls"), json(report)).await
+    }
+
+    /// Asks `node` to cache the blob, fetching it from other nodes if necessary. The replica may be evicted at any time.
     ///
     /// # Errors
     /// The node cannot cache the blob, or did not respond.
@@ -135,11 +160,9 @@ impl PeerBlobs {
         &self,
         node: NodeId,
         digest: &Digest,
-        sources: &[NodeId],
-        origin: Option<RepoName>,
-        for_user: bool,
+        request: &ReplicateCachedRequest,
     ) -> Result<(), PeerError> {
-        let body = json(&ReplicateCachedRequest { sources: sources.to_vec(), origin, for_user });
-        self.request_json(node, LONG_TIMEOUT, post_json(&format!("/cache/blob/{digest}/keep")), body).await
+        self.request_json(node, LONG_TIMEOUT, post_json(&format!("/cache/blob/{digest}/keep")), json(request))
+            .await
     }
 }

@@ -14,6 +14,8 @@
 //! HEAD /cache/blob/<digest>                         its size, and whether it is still downloading
 //! POST /cache/blob/<digest>/keep {sources,origin}   cache it, fetching it if needed
 //! POST /cache/blob/<digest>/warm {size,repo}        keep a pushed or upstream blob ready to serve
+//! POST /cache/blob/<digest>/prefetch {repo,size}    download it in the background, without eviction
+//! POST /cache/pulls              {repo,served}      report what clients have pulled
 //! POST /cache/manifest           {repo,reference}   fetch an upstream manifest → ManifestResponse, bytes
 //! POST /cache/list               {repo,list}        fetch an upstream list     → ListResponse, bytes
 //! POST /cache/lists              {repo,blob}        does a recently served manifest list it?
@@ -43,8 +45,8 @@ use trow_raft_types::{Algorithm, Digest, Evidence, Generation, NodeId, RepoName}
 pub use fault::{Fault, UpstreamFailure};
 pub use upstream::{
     HasRequest, HasResponse, KnownCredentials, List, ListRequest, ListResponse, ListedSizeRequest,
-    ListedSizeResponse, ManifestRequest, ManifestResponse, ReachedRequest, ReachedResponse,
-    UPSTREAM_REPLY_MAX,
+    ListedSizeResponse, ManifestRequest, ManifestResponse, PrefetchRequest, PullFailure, PullReport,
+    ReachedRequest, ReachedResponse, UPSTREAM_REPLY_MAX,
 };
 
 /// The header with the sealed ticket of the upload.
@@ -130,6 +132,9 @@ pub struct ReplicateCachedRequest {
     /// Whether that repository requires authentication. If so, a node that treats it as public caches nothing.
     #[serde(default)]
     pub for_user: bool,
+    /// Whether the replica is stored only if it fits without evicting other blobs.
+    #[serde(default)]
+    pub without_eviction: bool,
 }
 
 /// `POST /cache/blob/<digest>/warm`: requests that the node can serve the blob without its peers.

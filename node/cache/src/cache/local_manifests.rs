@@ -13,6 +13,7 @@ use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, RepoName, Tag};
 
 use super::errors;
+use crate::platform_images::{self, PlatformImage};
 use recent::{RecentManifests, UpstreamManifest};
 
 /// The size limit of the in-memory manifest cache, in bytes.
@@ -94,6 +95,13 @@ impl LocalManifests {
         let applied = state.applied().map_err(errors::from_state)?;
         let UpstreamManifest { digest, media_type, bytes, .. } = manifest;
         Ok(Some(LocalManifest { digest, media_type, bytes, recorded: None, applied }))
+    }
+
+    /// Returns the images of the platforms in `root`, as far as this node has their manifests.
+    pub fn platform_images(&self, repo: &RepoName, root: Digest) -> Result<Vec<PlatformImage>, PullError> {
+        platform_images::of(root, |digest| {
+            Ok(self.get(repo, digest)?.map(|here| (here.media_type, here.bytes)))
+        })
     }
 
     /// Returns whether this node has the manifest in the repository.

@@ -7,6 +7,7 @@
 //! Manifests from other nodes are verified against their digest. A response for a tag that may be outdated is
 //! marked as stale. The API, not this module, authorizes callers.
 
+mod fallback;
 mod fetcher;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use prometheus_client::registry::Registry;
+use tokio::sync::broadcast;
 use trow_api_oci::upstreams::{PullError, PulledManifest};
 use trow_api_spec::UpstreamName;
 use trow_blobs::ClusterState;
@@ -30,16 +32,18 @@ use super::fetcher_ring::FetcherRing;
 use super::local_manifests::LocalManifests;
 use super::local_manifests::recent::UpstreamManifest;
 use super::metrics::ManifestMetrics;
+use super::pulls::PullLog;
 use super::refresh::delegate::Delegate;
 use super::refresh::download::ManifestDownloads;
 use super::refresh::freshness::check_allowed;
-use super::refresh::record::Recorder;
+use super::refresh::record::{Recorder, TagMove};
 use super::refresh::response_cache::{self, Clock, ResponseCache};
 use super::refresh::tag::TagRefresh;
 use super::refresh::{CLIENT_TIMEOUT, RETRY};
 use crate::cooldown::Cooldowns;
 use crate::expiry::UsageRecorder;
 use crate::upstream::Registries;
+pub(super) use fallback::has_client_pulled;
 use fetcher::ManifestFetcher;
 pub(super) use fetcher::is_outage;
 
@@ -97,6 +101,7 @@ impl Manifests {
         let fetcher = ManifestFetcher {
             registries: registry,
             local: here,
+            pulls: Arc::new(PullLog::new(local.clone(), answers.clone())),
             responses: answers,
             recorder,
             downloads,
@@ -109,6 +114,24 @@ impl Manifests {
     /// Registers the metrics of manifests.
     pub fn register(&self, registry: &mut Registry) {
         self.meter.register(registry);
+    }
+
+    /// Returns what clients have pulled from this node's repositories.
+    pub fn pulls(&self) -> &Arc<PullLog> {
+        &self.fetcher.pulls
+    }
+
+    /// Returns a receiver for the tags that this node moves from now on.
+    pub fn moves(&self) -> broadcast::Receiver<TagMove> {
+        self.fetcher.recorder.subscribe()
+    }
+
+    /// Caches a manifest without counting a pull, and returns its digest.
+    ///
+    /// # Errors
+    /// See [`PullError`].
+    pub async fn prefetch(&self, name: &UpstreamName, reference: &Reference) -> Result<Digest, PullError> {
+        Ok(self.through_fetcher(name, reference, false).await?.digest)
     }
 
     /// Returns a manifest, omitting its body if `head` is set.

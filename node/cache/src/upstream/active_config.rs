@@ -73,6 +73,7 @@ impl ActiveConfig {
             offline: self.settings.offline,
             freshness: host.freshness,
             follow_deletes: host.follow_deletes,
+            prefetch: host.prefetch,
             is_private: self.is_private(name),
         }
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::error::UnavailableCause;
@@ -52,6 +52,8 @@ pub(super) struct RateLimiter {
     pauses: Mutex<Backoffs>,
     /// Whether the upstream has shown a pull limit. `None` until it has shown one or served a manifest.
     has_pull_limit: Mutex<Option<bool>>,
+    /// Notified when a request has to wait for a permit.
+    contended: Notify,
 }
 
 /// The end of the backoff that the upstream requested, by request class.
@@ -91,6 +93,7 @@ impl RateLimiter {
             free_at: Mutex::new(Instant::now()),
             pauses: Mutex::default(),
             has_pull_limit: Mutex::default(),
+            contended: Notify::new(),
         }
     }
 
@@ -108,6 +111,9 @@ impl RateLimiter {
             retry: Duration::from_secs(1),
             cause: UnavailableCause::Other,
         };
+        if !self.has_permit(class) {
+            self.contended.notify_waiters();
+        }
         let permits = async {
             let mut permits = Vec::with_capacity(2);
             if class == RequestClass::Blob {
@@ -127,6 +133,21 @@ impl RateLimiter {
         // Another request may have received a 429 in the meantime.
         self.check_backoff(class)?;
         Ok(Permit { _permits: permits })
+    }
+
+    fn has_permit(&self, class: RequestClass) -> bool {
+        self.all.available_permits() > 0
+            && (class != RequestClass::Blob || self.blobs.available_permits() > 0)
+    }
+
+    /// Returns whether a download would have to queue behind other requests.
+    pub(super) fn is_busy(&self) -> bool {
+        !self.has_permit(RequestClass::Blob) || *self.free_at.lock() > Instant::now()
+    }
+
+    /// Waits until a request finds no free permit.
+    pub(super) async fn until_contended(&self) {
+        self.contended.notified().await;
     }
 
     /// Like [`Self::acquire`], but waits as long as the configured limits require. Fails only during a backoff.

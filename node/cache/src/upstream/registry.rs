@@ -62,7 +62,7 @@ pub(super) struct RegistryResponse {
 /// One upstream registry.
 pub(super) struct Registry {
     transport: Arc<Transport>,
-    limiter: Arc<RateLimiter>,
+    pub(super) limiter: Arc<RateLimiter>,
     throttle: Throttle,
     credentials: HostCredentials,
     helpers: Arc<CredentialHelpers>,

@@ -64,6 +64,8 @@ pub struct HostSettings {
     pub freshness: Duration,
     /// Whether a tag deleted upstream is also deleted from the cache.
     pub follow_deletes: bool,
+    /// Whether the missing parts of pulled images and moved tags are downloaded in the background.
+    pub prefetch: bool,
     /// Requests per second; 0 is no limit.
     pub rate: u64,
     /// The maximum number of concurrent requests.
@@ -109,6 +111,8 @@ pub struct EffectiveSettings {
     pub freshness: Duration,
     /// Whether a tag deleted upstream is also deleted from the cache.
     pub follow_deletes: bool,
+    /// Whether the missing parts of pulled images and moved tags are downloaded in the background.
+    pub prefetch: bool,
     /// Whether the repository is private: fetched with credentials that are not `public`.
     pub is_private: bool,
 }
@@ -134,6 +138,7 @@ impl Default for HostSettings {
             repositories: RepositoryFilter::default(),
             freshness: Duration::from_secs(300),
             follow_deletes: false,
+            prefetch: true,
             rate: 0,
             concurrency: 32,
             timeout: Duration::from_secs(10),

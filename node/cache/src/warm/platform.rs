@@ -16,9 +16,9 @@ pub enum Platforms {
 }
 
 /// An entry of an index.
-pub(super) struct Child {
-    pub(super) digest: Digest,
-    pub(super) platform: Option<Platform>,
+pub(crate) struct Child {
+    pub(crate) digest: Digest,
+    pub(crate) platform: Option<Platform>,
 }
 
 impl Platforms {
@@ -47,7 +47,7 @@ impl fmt::Display for Platforms {
 }
 
 /// Parses the entries of an index, or returns `None` if it is invalid.
-pub(super) fn children(index: &[u8]) -> Option<Vec<Child>> {
+pub(crate) fn children(index: &[u8]) -> Option<Vec<Child>> {
     #[derive(Deserialize)]
     struct Index {
         #[serde(default)]

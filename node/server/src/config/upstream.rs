@@ -51,6 +51,7 @@ fn shared(r: &mut Reader, at: &[&str], default: &HostSettings) -> HostSettings {
         public: r.at(&path("public")).unwrap_or(default.public),
         freshness: r.at(&path("tag_ttl")).unwrap_or(default.freshness),
         follow_deletes: r.at(&path("follow_deletes")).unwrap_or(default.follow_deletes),
+        prefetch: r.at(&path("prefetch")).unwrap_or(default.prefetch),
         allow_unresolved: r.at(&path("allow_unresolved")).unwrap_or(default.allow_unresolved),
         rate: r.at(&path("rate")).unwrap_or(default.rate),
         concurrency: r.at(&path("concurrency")).unwrap_or(default.concurrency),

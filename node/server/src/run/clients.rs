@@ -40,7 +40,7 @@ pub(super) fn router(
     trust: Trust,
     kubernetes: Option<&Kubernetes>,
 ) -> Router {
-    let upstreams: Arc<dyn Upstreams> = Arc::new(content.cache.clone());
+    let upstreams: Arc<dyn Upstreams> = Arc::new(content.cache.for_clients());
     let registries = content.registries.clone();
     let admin = admin::state(&settings, audit, cluster, content, trust, kubernetes);
     let admin = trow_admin::router(auth.clone(), &admin);

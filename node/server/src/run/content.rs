@@ -260,6 +260,7 @@ impl Maintenance {
         tasks.spawn(self.evictor.run());
         tasks.spawn(content.blobs.read_cache().clone().run(self.read_cache_percent));
         tasks.spawn(content.cache.credential_sync.clone().run());
+        tasks.spawn(content.cache.clone().complete_images());
         tasks.spawn(content.cache.egress_watch.clone().run());
     }
 }

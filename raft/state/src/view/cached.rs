@@ -53,6 +53,12 @@ impl View {
         Ok(false)
     }
 
+    /// Returns the manifests in the repository that reference the blob.
+    pub fn manifests_listing(&self, repo: &RepoName, blob: &Digest) -> Result<Vec<Digest>, StateError> {
+        let keys = self.rows.suffixes(Table::Use, &key::repo_digest(repo, blob))?;
+        keys.iter().map(|key| key::only_digest(key).ok_or_else(|| unreadable(Table::Use))).collect()
+    }
+
     /// Returns the manifests in the repository that list this one as a child.
     pub fn parents(&self, repo: &RepoName, digest: &Digest) -> Result<Vec<Digest>, StateError> {
         let parents = self.rows.suffixes(Table::Child, &key::repo_digest(repo, digest))?;

@@ -221,6 +221,37 @@ pub struct ReachedResponse {
     pub downloaded: Vec<Digest>,
 }
 
+/// `POST /cache/blob/<digest>/prefetch`: requests a download that no client waits for.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PrefetchRequest {
+    /// The upstream repository.
+    pub repo: RepoName,
+    /// The blob's size in bytes.
+    pub size: u64,
+    /// The sender knows that the repository requires authentication.
+    pub for_user: bool,
+}
+
+/// `POST /cache/pulls`: tells a repository's fetcher about the requests of clients.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PullReport {
+    /// The upstream repository.
+    pub repo: RepoName,
+    /// The blobs that clients have received.
+    pub served: Vec<Digest>,
+    /// A blob or manifest that the upstream did not provide.
+    pub failed: Option<(Digest, PullFailure)>,
+}
+
+/// The reason why a client did not receive a blob or manifest.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PullFailure {
+    /// The error message.
+    pub why: String,
+    /// Whether the upstream responded with 404.
+    pub is_missing: bool,
+}
+
 /// `POST /cache/has`: asks which of these blobs are on the node's disk, including cached ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HasRequest {

@@ -6,8 +6,10 @@ pub mod sources;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
 use trow_api_spec::UpstreamName;
 use trow_blobs::fill::Fill;
+use trow_blobs::store::Staged;
 use trow_raft_types::Digest;
 
 use super::ahead::Budget;
@@ -20,17 +22,39 @@ pub struct UpstreamFill {
     pub ahead: Budget,
     /// Whether the data comes directly from the upstream rather than from another node.
     from_upstream: AtomicBool,
+    /// Whether no client has requested the blob.
+    is_background: AtomicBool,
+    /// The file that a background fill has reserved, until the first data arrives.
+    reserved: Mutex<Option<Staged>>,
 }
 
 impl UpstreamFill {
-    /// Creates a fill that has received no data yet.
-    pub fn new(name: UpstreamName, digest: Digest, size: u64, ahead: Budget) -> Arc<UpstreamFill> {
+    /// Creates a fill that has received no data yet. With a `reserved` file, it is a background fill.
+    pub fn new(
+        name: UpstreamName,
+        digest: Digest,
+        size: u64,
+        ahead: Budget,
+        reserved: Option<Staged>,
+    ) -> Arc<UpstreamFill> {
         Arc::new(UpstreamFill {
             name,
             data: Fill::new(digest, size),
             ahead,
             from_upstream: AtomicBool::new(false),
+            is_background: AtomicBool::new(reserved.is_some()),
+            reserved: Mutex::new(reserved),
         })
+    }
+
+    /// Returns whether no client has requested the blob.
+    pub fn is_background(&self) -> bool {
+        self.is_background.load(Ordering::Relaxed)
+    }
+
+    /// Records that a client reads from this fill.
+    pub fn set_foreground(&self) {
+        self.is_background.store(false, Ordering::Relaxed);
     }
 
     /// Returns whether data is arriving from the upstream. Only then may other fetchers read from this fill.

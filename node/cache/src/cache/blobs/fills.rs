@@ -3,6 +3,7 @@
 //! A fill is shared across the repositories of one registry, but not across registries, because another
 //! registry could send arbitrary data until the digest is checked. Private and public repositories never share
 //! a fill, nor do repositories that the access policy restricts. A fill continues when its readers disconnect.
+//! A *background* fill has had no client yet. It is cancelled if a client needs its connection.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use trow_api_oci::upstreams::PullError;
 use trow_api_spec::{Host, UpstreamName};
 use trow_blobs::fill::Reader;
 use trow_blobs::read_cache::FillKey;
+use trow_blobs::store::Staged;
 use trow_raft_types::{Digest, NodeId};
 
 use super::ahead::Budget;
@@ -103,12 +105,31 @@ impl Fills {
 
     /// Reads a range of the blob. Joins its fill, or starts one if there is none.
     pub fn join(&self, request: &BlobRequest) -> Joined {
+        self.join_or_start(request, None)
+    }
+
+    /// Like [`Fills::join`], but a new fill runs in the background and writes to `reserved`.
+    pub fn join_in_background(&self, request: &BlobRequest, reserved: Staged) -> Joined {
+        self.join_or_start(request, Some(reserved))
+    }
+
+    /// Returns whether another blob is being downloaded from the request's registry.
+    pub fn is_fetching_others(&self, BlobRequest { name, digest, .. }: &BlobRequest) -> bool {
+        let is_other =
+            |fill: &Arc<UpstreamFill>| fill.name.host() == name.host() && fill.data.digest != *digest;
+        self.inner.running.lock().values().any(|fill| is_other(fill) && !fill.data.has_ended())
+    }
+
+    fn join_or_start(&self, request: &BlobRequest, reserved: Option<Staged>) -> Joined {
         let BlobRequest { name, digest, size, range } = request;
         let key = self.key(name, digest, *size);
         let mut running = self.inner.running.lock();
         if let Some(fill) = running.get(&key)
             && (!fill.data.has_failed() || fill.name == *name)
         {
+            if reserved.is_none() {
+                fill.set_foreground();
+            }
             return Joined::Shared(fill.data.reader(range.clone()), Arc::clone(fill));
         }
         // A blob is in the store before its fill leaves the table.
@@ -116,8 +137,13 @@ impl Fills {
             return Joined::Stored;
         }
         let sibling = running.values().find(|other| other.name.host() == name.host());
-        let fill =
-            UpstreamFill::new(name.clone(), *digest, *size, Budget::new(sibling.map(|other| &other.ahead)));
+        let fill = UpstreamFill::new(
+            name.clone(),
+            *digest,
+            *size,
+            Budget::new(sibling.map(|other| &other.ahead)),
+            reserved,
+        );
         let reader = fill.data.reader(range.clone());
         running.insert(key.clone(), Arc::clone(&fill));
         drop(running);
@@ -132,6 +158,7 @@ impl Fills {
         let key = self.key(&request.name, &request.digest, request.size);
         let running = self.inner.running.lock();
         let fill = running.get(&key).filter(|fill| fill.is_source())?;
+        fill.set_foreground();
         Some((fill.data.reader(request.range.clone()), fill.name.clone()))
     }
 
@@ -188,7 +215,11 @@ impl Fills {
     }
 
     async fn run(&self, key: Key, fill: Arc<UpstreamFill>) {
-        let ended = self.run_with_permits(&fill).await;
+        let ended = tokio::select! {
+            biased;
+            () = self.until_preempted(&key, &fill) => return,
+            ended = self.run_with_permits(&fill) => ended,
+        };
         let EndedFills { kept, passed, failed } = &self.inner.ended;
         let count = match ended {
             FillOutcome::Stored { .. } => kept,
@@ -207,8 +238,24 @@ impl Fills {
         drop(running);
         self.inner.removed.send_replace(());
         if ended == (FillOutcome::Stored { from_node: false }) {
-            self.inner.replication.push(fill.data.digest);
+            self.inner.replication.push(fill.data.digest, fill.is_background());
         }
+    }
+
+    /// Waits until a background fill must yield to a client, and then fails it and removes it from the table.
+    async fn until_preempted(&self, key: &Key, fill: &UpstreamFill) {
+        while fill.is_background() && !fill.data.has_ended() {
+            self.inner.sources.upstream.registries.until_contended(&fill.name).await;
+            // Clients join under this lock.
+            let mut running = self.inner.running.lock();
+            if fill.is_background() && !fill.data.has_ended() {
+                let why = "the download yielded to a client (upstream.concurrency)".to_owned();
+                fill.data.fail(PullError::Unavailable { why, retry: FAILURE_TTL });
+                running.remove(key);
+                return;
+            }
+        }
+        std::future::pending().await
     }
 
     /// Acquires the concurrency permits, then runs the fill.

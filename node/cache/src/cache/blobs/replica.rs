@@ -43,7 +43,7 @@ impl ReplicaWriter {
 
     /// Fetches the blob from another node and caches it, unless this node already has it.
     pub async fn store(&self, digest: &Digest, from: ReplicateCachedRequest) -> Result<(), Fault> {
-        let ReplicateCachedRequest { sources, origin, for_user } = from;
+        let ReplicateCachedRequest { sources, origin, for_user, without_eviction } = from;
         let name = origin.as_ref().and_then(UpstreamName::from_stored);
         if for_user && !name.is_some_and(|name| self.registries.is_private(&name)) {
             // This node has not yet learned that the repository is private, and would serve the blob to
@@ -64,23 +64,22 @@ impl ReplicaWriter {
             return Ok(());
         }
         if let Some((size, body)) = self.local.store.open_whole_copy(digest).await
-            && self.write(digest, size, body, origin.clone()).await.is_ok()
+            && self.write(digest, size, body, origin.clone(), without_eviction).await.is_ok()
         {
             return Ok(());
         }
         let mut last = Fault::Unknown;
         for source in sources.into_iter().filter(|source| *source != self.me) {
-            match self.copy(source, digest, origin.clone()).await {
+            let copied = match self.peers.fetch(source, digest, None).await {
+                Ok(blob) => self.write(digest, blob.size, blob.body, origin.clone(), without_eviction).await,
+                Err(error) => Err(Fault::unavailable(error)),
+            };
+            match copied {
                 Ok(()) => return Ok(()),
                 Err(fault) => last = fault,
             }
         }
         Err(last)
-    }
-
-    async fn copy(&self, source: NodeId, digest: &Digest, origin: Option<RepoName>) -> Result<(), Fault> {
-        let fetched = self.peers.fetch(source, digest, None).await.map_err(Fault::unavailable)?;
-        self.write(digest, fetched.size, fetched.body, origin).await
     }
 
     async fn write(
@@ -89,8 +88,12 @@ impl ReplicaWriter {
         size: u64,
         mut body: ByteStream,
         origin: Option<RepoName>,
+        without_eviction: bool,
     ) -> Result<(), Fault> {
-        let staged = self.local.store.stage_cached(Some(digest.algorithm()), Some(size)).await;
+        let staged = match without_eviction {
+            true => self.local.store.stage_without_eviction(digest, size).await,
+            false => self.local.store.stage_cached(Some(digest.algorithm()), Some(size)).await,
+        };
         let mut staged = staged.map_err(store_fault)?;
         staged.set_origin(origin);
         while let Some(bytes) = body.try_next().await.map_err(Fault::unavailable)? {

@@ -7,6 +7,7 @@ use futures::StreamExt as _;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use trow_blobs::peers::PeerBlobs;
+use trow_blobs::peers::wire::ReplicateCachedRequest;
 use trow_raft_types::{Digest, NodeId};
 
 use crate::cache::fetcher_ring::FetcherRing;
@@ -18,33 +19,40 @@ const QUEUE_MAX: usize = 4096;
 const CONCURRENCY: usize = 2;
 
 /// The queue of blobs waiting for replication.
-pub struct ReplicationQueue(mpsc::Sender<Digest>);
+pub struct ReplicationQueue(mpsc::Sender<(Digest, bool)>);
 
 impl ReplicationQueue {
     /// Starts the task that replicates blobs from node `me`. Must be called within a Tokio runtime.
     pub fn start(me: NodeId, ring: FetcherRing, peers: PeerBlobs, origins: Origins) -> ReplicationQueue {
         let (queue, wanted) = mpsc::channel(QUEUE_MAX);
         tokio::spawn(async move {
-            let copy = |digest| copy(me, &ring, &peers, &origins, digest);
+            let copy = |blob| copy(me, &ring, &peers, &origins, blob);
             ReceiverStream::new(wanted).for_each_concurrent(CONCURRENCY, copy).await;
         });
         ReplicationQueue(queue)
     }
 
     /// Queues a blob for replication, unless the queue is full.
-    pub fn push(&self, digest: Digest) {
-        if self.0.try_send(digest).is_err() {
+    pub fn push(&self, digest: Digest, without_eviction: bool) {
+        if self.0.try_send((digest, without_eviction)).is_err() {
             tracing::debug!(%digest, "cache replication queue is full, skipping blob");
         }
     }
 }
 
 /// Replicates the blob to the node that would be its fetcher without `me`.
-async fn copy(me: NodeId, ring: &FetcherRing, peers: &PeerBlobs, origins: &Origins, digest: Digest) {
+async fn copy(
+    me: NodeId,
+    ring: &FetcherRing,
+    peers: &PeerBlobs,
+    origins: &Origins,
+    (digest, without_eviction): (Digest, bool),
+) {
     let Some(node) = ring.other_fetcher(&digest.to_string(), &[me]) else { return };
     let origin = origins.get(&digest);
     let for_user = origins.is_private(origin.as_ref());
-    match peers.replicate_cached(node, &digest, &[me], origin, for_user).await {
+    let request = ReplicateCachedRequest { sources: vec![me], origin, for_user, without_eviction };
+    match peers.replicate_cached(node, &digest, &request).await {
         Ok(()) => tracing::debug!(%node, %digest, "replicated cached blob"),
         Err(error) => {
             tracing::info!(%node, %digest, %error, "failed to replicate cached blob");

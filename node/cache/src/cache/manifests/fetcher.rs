@@ -11,6 +11,7 @@ use trow_raft_types::{Digest, Reference};
 
 use crate::cache::errors;
 use crate::cache::local_manifests::LocalManifests;
+use crate::cache::pulls::PullLog;
 use crate::cache::refresh::download::ManifestDownloads;
 use crate::cache::refresh::freshness::{RepoRules, Resolution, Stale, TagAction, decide};
 use crate::cache::refresh::record::{NewRecord, Recorder};
@@ -32,6 +33,7 @@ pub struct ManifestFetcher {
     pub downloads: Arc<ManifestDownloads>,
     pub tags: Arc<TagRefresh>,
     pub cooldowns: Cooldowns,
+    pub pulls: Arc<PullLog>,
 }
 
 #[derive(Clone, Copy)]
@@ -55,7 +57,13 @@ impl ManifestFetcher {
         let request = Request { name, reference, head, rules };
         match reference {
             Reference::Digest(digest) => self.by_digest(request, digest).await,
-            Reference::Tag(_) => self.apply_cooldown(request, self.by_tag(request).await?),
+            Reference::Tag(_) => {
+                let pulled = self.by_tag(request).await?;
+                self.apply_cooldown(
+                    request,
+                    self.fall_back(name, reference, head, &pulled)?.unwrap_or(pulled),
+                )
+            }
         }
     }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use backon::Retryable as _;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, broadcast};
 use tracing::debug;
 use trow_api_oci::cooldown::RECORDED_MAX;
 use trow_api_spec::UpstreamName;
@@ -20,7 +20,7 @@ use trow_raft_types::command::NewManifest;
 use trow_raft_types::{Digest, RepoName, Tag};
 
 use super::response_cache::ResponseCache;
-use crate::cache::local_manifests::LocalManifests;
+use crate::cache::local_manifests::{LocalManifests, RecordedTag};
 use crate::cache::metrics::{ManifestMetrics, RecordResult};
 use attempt::{AttemptOutcome, Proposer};
 
@@ -35,6 +35,8 @@ const RETRY_DELAYS: [Duration; 4] =
 const FAILURE_TTL: Duration = Duration::from_secs(60);
 /// The maximum number of tracked failures.
 const FAILURES_MAX: usize = 8192;
+/// The maximum number of moved tags that wait for a subscriber.
+const MOVES_MAX: usize = 1024;
 
 /// A manifest to record, optionally with a tag.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -52,6 +54,15 @@ impl NewRecord {
     }
 }
 
+/// A recorded change of a tag's digest.
+#[derive(Clone, Debug)]
+pub struct TagMove {
+    pub name: UpstreamName,
+    pub tag: Tag,
+    pub from: RecordedTag,
+    pub to: RecordedTag,
+}
+
 type Key = (RepoName, NewRecord);
 
 /// Records cached manifests and tags in the metadata store.
@@ -64,6 +75,7 @@ pub struct Recorder {
     byte_permits: Arc<Semaphore>,
     /// Records in progress (`None`), and failed ones with the time of their failure.
     known: Mutex<HashMap<Key, Option<Instant>>>,
+    moves: broadcast::Sender<TagMove>,
 }
 
 impl Recorder {
@@ -82,7 +94,13 @@ impl Recorder {
             permits: Semaphore::new(CONCURRENCY),
             byte_permits: Arc::new(Semaphore::new(PENDING_BYTES_MAX)),
             known: Mutex::default(),
+            moves: broadcast::Sender::new(MOVES_MAX),
         }
+    }
+
+    /// Returns a receiver for the tags that this node moves from now on.
+    pub fn subscribe(&self) -> broadcast::Receiver<TagMove> {
+        self.moves.subscribe()
     }
 
     /// Starts recording a local manifest, unless that is already in progress or failed recently.
@@ -109,9 +127,22 @@ impl Recorder {
             }
             known.insert(key.clone(), None);
         }
-        let this = Arc::clone(self);
+        let (this, name) = (Arc::clone(self), name.clone());
         tokio::spawn(async move {
+            let (repo, NewRecord { digest, tag }) = &key;
+            let before =
+                tag.as_ref().and_then(|(tag, _)| Some((tag.clone(), this.local.tag(repo, tag).ok()??)));
             let attempt = this.record_with_retries(&key, &parsed.manifest).await;
+            if let (Some((tag, from)), &AttemptOutcome::Done(revision)) = (before, &attempt)
+                && from.digest != *digest
+            {
+                let _ = this.moves.send(TagMove {
+                    name,
+                    tag,
+                    from,
+                    to: RecordedTag { digest: *digest, revision },
+                });
+            }
             drop(room);
             this.finish(key, attempt, now);
         });

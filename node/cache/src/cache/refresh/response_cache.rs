@@ -111,6 +111,13 @@ impl ResponseCache {
         });
     }
 
+    /// Forgets the responses for the tags that point to this manifest, so that their next request queries the upstream.
+    pub fn expire_tags_of(&self, repo: &RepoName, manifest: &Digest) {
+        for (tag, _) in self.tags_of(repo, manifest) {
+            self.update(repo, &Reference::Tag(tag), |memory| memory.last_response = None);
+        }
+    }
+
     /// Updates the cached status of a reference.
     fn update(&self, repo: &RepoName, reference: &Reference, change: impl FnOnce(&mut ReferenceStatus)) {
         let mut all = self.lock();

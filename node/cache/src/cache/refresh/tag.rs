@@ -25,6 +25,7 @@ use crate::cache::local_manifests::{LocalManifests, RecordedTag};
 use crate::cache::metrics::{ManifestMetrics, RefreshResult};
 use crate::cache::single_flight::{Flight, SingleFlight};
 use crate::cooldown::Cooldowns;
+use crate::moved_tag::MovedTag;
 use crate::upstream::{ManifestInfo, Registries, UnavailableCause, UpstreamError};
 
 /// The retry delay after an upstream failed to serve a manifest that its tag points to.
@@ -32,6 +33,9 @@ const INCONSISTENT_RETRY: Duration = Duration::from_secs(2);
 /// How long a response is reused if its manifest is not cached. A HEAD must fail soon after a GET would, so that
 /// clients try another mirror.
 const UNCACHED_TTL: Duration = Duration::from_secs(5);
+/// How long a response is reused while the tag can fall back to its previous image. An outage must be noticed before a
+/// client starts to pull the incomplete one.
+const FALLBACK_TTL: Duration = Duration::from_secs(2);
 /// The percentage of `freshness` for which a response is trusted. It is randomized for each response, so that
 /// tags refreshed together do not expire together.
 const FRESHNESS_PERCENT: RangeInclusive<u8> = 80..=100;
@@ -141,6 +145,16 @@ impl TagRefresh {
         // The release may have been withdrawn since, so the end of its cooldown requires a new response.
         if let Some(digest) = memory.held(tag)
             && !self.cooldowns.is_held(name, reference, digest, clock::now()).map_err(errors::from_state)?
+        {
+            memory.last_response = None;
+        }
+        if let (Reference::Tag(name_of_tag), Some(recorded), Some(last)) =
+            (reference, tag, &memory.last_response)
+            && matches!(last.resolution, Resolution::Found { digest, .. } if digest == recorded.digest)
+            && self.responses.now().saturating_duration_since(last.requested_at) >= FALLBACK_TTL
+            && MovedTag::current(&self.local.state()?, name.as_stored(), name_of_tag)
+                .map_err(errors::from_state)?
+                .is_some_and(|moved| moved.value.previous.is_some())
         {
             memory.last_response = None;
         }

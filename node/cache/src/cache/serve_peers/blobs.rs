@@ -1,4 +1,4 @@
-//! Peer endpoints to read a cached blob, check for its presence, store a replica, or warm a blob.
+//! Peer endpoints to read a cached blob, check for its presence, store a replica, or download it ahead of clients.
 
 use std::sync::Arc;
 
@@ -10,11 +10,13 @@ use axum::{Json, Router};
 use http::{HeaderMap, StatusCode, header};
 use trow_api_spec::UpstreamName;
 use trow_blobs::peers::handler::{FaultResponse, JsonReply, repo_from_headers};
-use trow_blobs::peers::wire::{self, Fault, ListedSizeRequest, ReplicateCachedRequest, WarmBlobRequest};
+use trow_blobs::peers::wire::{
+    self, Fault, ListedSizeRequest, PrefetchRequest, ReplicateCachedRequest, WarmBlobRequest,
+};
 use trow_blobs::peers::{range, streaming_body};
 use trow_raft_types::Digest;
 
-use crate::cache::blobs::UpstreamBlobs;
+use crate::cache::blobs::{PrefetchError, UpstreamBlobs};
 use crate::cache::credential_sync::check_peer_access;
 use crate::cache::errors;
 use crate::cache::failover::check_can_fetch;
@@ -28,6 +30,7 @@ pub fn routes(blobs: Arc<UpstreamBlobs>) -> Router {
         .route("/cache/blob/{digest}", get(blob))
         .route("/cache/blob/{digest}/keep", post(keep))
         .route("/cache/blob/{digest}/warm", post(warm))
+        .route("/cache/blob/{digest}/prefetch", post(prefetch))
         .route("/cache/size", post(upstream_size))
         .with_state(blobs)
 }
@@ -118,4 +121,21 @@ async fn warm(
 ) -> JsonReply<()> {
     blobs.fetcher.local.store.indexed().await;
     Ok(Json(blobs.warm(&digest, &blob).await?))
+}
+
+/// Downloads the blob in the background.
+async fn prefetch(
+    State(blobs): State<Arc<UpstreamBlobs>>,
+    Path(digest): Path<Digest>,
+    Json(PrefetchRequest { repo, size, for_user }): Json<PrefetchRequest>,
+) -> JsonReply<()> {
+    blobs.fetcher.local.store.indexed().await;
+    let registries = &blobs.fetcher.upstream.registries;
+    let name = UpstreamName::from_stored(&repo).ok_or(Fault::Unknown)?;
+    check_peer_access(registries, &name, for_user)?;
+    check_can_fetch(registries, &name)?;
+    Ok(Json(blobs.prefetch_here(&name, digest, size).await.map_err(|error| match error {
+        PrefetchError::NoSpace => Fault::NoSpace,
+        PrefetchError::Pull(error) => errors::to_peer(error),
+    })?))
 }

@@ -11,7 +11,7 @@ use trow_api_spec::UpstreamName;
 use trow_blobs::peers::handler::{FaultResponse, JsonReply};
 use trow_blobs::peers::wire::{
     CONFIRM_MAX, Fault, HasRequest, HasResponse, KnownCredentials, ListRequest, ListedSizeRequest,
-    ListedSizeResponse, ManifestRequest, ReachedRequest, ReachedResponse,
+    ListedSizeResponse, ManifestRequest, PullReport, ReachedRequest, ReachedResponse,
 };
 use trow_raft_types::RepoName;
 
@@ -47,6 +47,7 @@ pub fn routes(answers: HandlerState) -> Router {
         .route("/cache/list", post(list))
         .route("/cache/lists", post(listed_size))
         .route("/cache/has", post(has))
+        .route("/cache/pulls", post(pulls))
         .route("/cache/logins", get(logins))
         .route("/cache/reached", post(reached))
         .with_state(answers)
@@ -80,6 +81,11 @@ async fn listed_size(
     Json(ListedSizeResponse { size })
 }
 
+async fn pulls(State(answers): State<HandlerState>, Json(report): Json<PullReport>) -> Json<()> {
+    answers.manifests.pulls().record(report);
+    Json(())
+}
+
 async fn logins(State(answers): State<HandlerState>) -> Json<KnownCredentials> {
     Json(answers.registries.credential_history().known())
 }
@@ -89,7 +95,9 @@ async fn reached(
     Json(request): Json<ReachedRequest>,
 ) -> Json<ReachedResponse> {
     let (egress, hosts) = (answers.registries.egress(), request.hosts.iter().map(|host| host.parse().ok()));
-    let ago_ms = |host: Option<_>| u64::try_from(egress.since_reached(&host?)?.as_millis()).ok();
+    // Rounded up, so that a response just before the caller's failure does not appear to follow it.
+    let ago_ms =
+        |host: Option<_>| u64::try_from(egress.since_reached(&host?)?.as_micros().div_ceil(1000)).ok();
     let downloaded = hosts.clone().flatten().flat_map(|host| egress.downloaded(&host)).collect();
     Json(ReachedResponse { ago_ms: hosts.map(ago_ms).collect(), downloaded })
 }

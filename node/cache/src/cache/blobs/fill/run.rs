@@ -189,7 +189,12 @@ impl Download<'_> {
     /// Opens the staged file, or the window if there is no disk space.
     async fn open_sink(&mut self) -> Result<(), StoreError> {
         let Fill { digest, size, .. } = self.data;
-        let opened = match self.local.store.stage_cached(Some(digest.algorithm()), Some(*size)).await {
+        let reserved = self.fill.reserved.lock().take();
+        let staged = match reserved {
+            Some(staged) => Ok(staged),
+            None => self.local.store.stage_cached(Some(digest.algorithm()), Some(*size)).await,
+        };
+        let opened = match staged {
             Ok(staged) => self.sink.open_file(staged).await,
             Err(error) => Err(error),
         };

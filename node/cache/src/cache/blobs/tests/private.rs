@@ -169,7 +169,13 @@ async fn while_credentials_are_rolled_out_nodes_that_have_them_give_nothing_to_t
                 assert_eq!(soon(cluster.caches[&node].make_durable(&team, &digest)).await, None, "mounted");
                 let (to, from, origin) =
                     (super::cluster::node(node), [super::cluster::node(1)], team.as_stored());
-                let kept = cluster.peers[&1].replicate_cached(to, &digest, &from, Some(origin.clone()), true);
+                let request = trow_blobs::peers::wire::ReplicateCachedRequest {
+                    sources: from.to_vec(),
+                    origin: Some(origin.clone()),
+                    for_user: true,
+                    without_eviction: false,
+                };
+                let kept = cluster.peers[&1].replicate_cached(to, &digest, &request);
                 assert!(soon(kept).await.is_err(), "node {node} would give it to everybody");
             }
             assert_eq!(cluster.nodes.holders(&digest), [1]);

@@ -1,0 +1,172 @@
+//! Maintains the [`MovedTag`] records: creates one when a tag moves, and removes it when the new image is complete.
+
+use std::collections::BTreeSet;
+
+use futures::TryStreamExt as _;
+use trow_api_admin::types::platform::Platform;
+use trow_api_oci::cooldown::parse_key;
+use trow_api_oci::records::{Record as _, Stored};
+use trow_api_oci::upstreams::PullError;
+use trow_api_spec::UpstreamName;
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Command, Digest, Outcome, RecordChange, Reference, Tag, clock};
+
+use super::Completer;
+use crate::cache::blobs::PrefetchError;
+use crate::cache::errors;
+use crate::cache::manifests::has_client_pulled;
+use crate::cache::refresh::RETRY;
+use crate::cache::refresh::record::TagMove;
+use crate::moved_tag::{MovedTag, Previous};
+use crate::platform_images::PlatformImage;
+
+/// The size of the largest config that is read for its platform.
+const CONFIG_MAX: u64 = 1 << 20;
+
+impl Completer {
+    /// Records what was cached of the tag before it moved, if anything.
+    pub(super) async fn record_move(
+        &self,
+        TagMove { name, tag, from, to }: &TagMove,
+    ) -> Result<(), PullError> {
+        let (repo, key) = (name.as_stored(), MovedTag::key(name.as_stored(), tag));
+        let mut platforms = self.cached_platforms(name, from.digest).await?;
+        let mut previous = Some(Previous { digest: from.digest, replaced_at: clock::now() });
+        let reference = Reference::Tag(tag.clone());
+        let age = self.cooldowns.age_under(name, &reference, from.digest).map_err(errors::from_state)?;
+        let minimum = self.cooldowns.longest_minimum(name, &reference).map_err(errors::from_state)?;
+        let is_withdrawn = minimum.is_some_and(|minimum| !age.satisfies(minimum));
+        previous.take_if(|_| platforms.is_empty() || is_withdrawn);
+
+        let stored = MovedTag::get(&self.local.state()?, &key).map_err(errors::from_state)?;
+        let base = stored.as_ref().map_or(0, |stored| stored.revision);
+        match stored.map(|stored| stored.value) {
+            Some(later) if later.revision >= to.revision => return Ok(()),
+            // The tag has moved again before its last image was complete.
+            Some(mut earlier) if earlier.revision == from.revision => {
+                earlier.forget_purged(&self.local.state()?, repo).map_err(errors::from_state)?;
+                let is_behind = earlier.platforms.iter().any(|platform| !platforms.contains(platform));
+                if is_behind && !self.is_released(name, &earlier)? {
+                    previous = earlier.previous;
+                }
+                platforms.extend(earlier.platforms);
+            }
+            _ => {}
+        }
+        if platforms.is_empty() {
+            return Ok(());
+        }
+        let previous = previous.filter(|previous| previous.digest != to.digest);
+        let (platforms, unknown) = (Vec::from_iter(platforms), Default::default());
+        self.commit(
+            MovedTag { digest: to.digest, revision: to.revision, platforms, previous, unknown }
+                .put(&key, base),
+        )
+        .await
+    }
+
+    /// Returns the moved tags of the repositories with this prefix.
+    pub(super) fn moved_tags(&self, prefix: &str) -> Result<Vec<(UpstreamName, Tag)>, PullError> {
+        let mut tags = Vec::new();
+        let scanned = self.local.state()?.scan_records(MovedTag::KIND, prefix, &mut |key, _| {
+            if let Some((name, Reference::Tag(tag))) = parse_key(key) {
+                tags.push((name, tag));
+            }
+            Ok(())
+        });
+        scanned.map(|()| tags).map_err(errors::from_state)
+    }
+
+    /// Ends the tag's fallback for good if a client has pulled the new image.
+    pub(super) async fn release_if_pulled(&self, name: &UpstreamName, tag: &Tag) -> Result<(), PullError> {
+        match MovedTag::current(&self.local.state()?, name.as_stored(), tag).map_err(errors::from_state)? {
+            Some(Stored { revision, value })
+                if value.previous.is_some() && self.is_released(name, &value)? =>
+            {
+                self.commit(
+                    MovedTag { previous: None, ..value }.put(&MovedTag::key(name.as_stored(), tag), revision),
+                )
+                .await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Completes the tag's new image and removes its record. Without `upstream.prefetch`, it only checks the image.
+    pub(super) async fn complete_tag(&self, name: &UpstreamName, tag: &Tag) -> Result<(), PrefetchError> {
+        let (view, key) = (self.local.state()?, MovedTag::key(name.as_stored(), tag));
+        let Some(Stored { revision, .. }) = MovedTag::get(&view, &key).map_err(errors::from_state)? else {
+            return Ok(());
+        };
+        let current = MovedTag::current(&view, name.as_stored(), tag).map_err(errors::from_state)?;
+        drop(view);
+        if let Some(Stored { value: moved, .. }) = current {
+            if self.may_prefetch(name) {
+                self.complete(name, moved.digest, &moved.platforms()).await?;
+            }
+            if !self.is_complete(name, moved.digest, &moved.platforms()).await? {
+                return Ok(());
+            }
+        }
+        Ok(self.commit(MovedTag::KIND.change(&key, revision, None)).await?)
+    }
+
+    /// Returns whether the tag must no longer fall back.
+    fn is_released(&self, name: &UpstreamName, moved: &MovedTag) -> Result<bool, PullError> {
+        let Some(previous) = moved.previous else { return Ok(true) };
+        has_client_pulled(
+            &self.local,
+            self.manifests.pulls(),
+            name.as_stored(),
+            moved.digest,
+            previous.digest,
+        )
+    }
+
+    /// Returns the platforms of which all layers are cached. While a node is unreachable, one layer is enough.
+    async fn cached_platforms(
+        &self,
+        name: &UpstreamName,
+        root: Digest,
+    ) -> Result<BTreeSet<String>, PullError> {
+        let images = self.local.platform_images(name.as_stored(), root)?;
+        let missing = self.blobs.missing(name, images.iter().flat_map(PlatformImage::blobs).collect()).await;
+        let (is_cached, mut platforms) = (|blob| !missing.blobs.contains_key(&blob), BTreeSet::new());
+        for image in &images {
+            if image.layers().any(is_cached) && (image.layers().all(is_cached) || !missing.is_certain) {
+                let platform = match &image.platform {
+                    Some(platform) => Some(platform.clone()),
+                    None if image.config().is_some_and(is_cached) => {
+                        self.platform_in_config(name, image).await
+                    }
+                    None => None,
+                };
+                platforms.insert(platform.unwrap_or_else(Platform::current).to_string());
+            }
+        }
+        Ok(platforms)
+    }
+
+    async fn platform_in_config(&self, name: &UpstreamName, image: &PlatformImage) -> Option<Platform> {
+        let (config, _) =
+            image.blobs().find(|(blob, size)| Some(*blob) == image.config() && *size <= CONFIG_MAX)?;
+        let body = self.blobs.open(name, &config, &|size| Some(0..size), false).await.ok()?.body;
+        let bytes: Vec<u8> = body.map_ok(Vec::from).try_concat().await.ok()?;
+        serde_json::from_slice::<Platform>(&bytes).ok()?.normalized().to_string().parse().ok()
+    }
+
+    async fn commit(&self, change: RecordChange) -> Result<(), PullError> {
+        let why = match self
+            .state
+            .propose(SYSTEM, Command::ChangeRecords { changes: vec![change], audit: None })
+            .await
+        {
+            Ok(applied) => match applied.outcome {
+                Outcome::Done => return Ok(()),
+                Outcome::Rejected(rejection) => rejection.to_string(),
+            },
+            Err(error) => error.to_string(),
+        };
+        Err(PullError::Unavailable { why: format!("failed to record the moved tag: {why}"), retry: RETRY })
+    }
+}

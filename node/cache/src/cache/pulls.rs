@@ -1,0 +1,92 @@
+//! What clients have recently pulled from the repositories of which this node is the fetcher.
+//!
+//! The requests of one pull can reach different nodes, so each node sends its part to the fetcher (`reporter`). The
+//! log is in memory and best effort.
+
+pub mod reporter;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quick_cache::sync::Cache;
+use tokio::sync::broadcast;
+use trow_api_oci::upstreams::PullError;
+use trow_api_spec::{UpstreamName, image};
+use trow_blobs::peers::wire::{PullFailure, PullReport};
+use trow_raft_types::{Digest, RepoName};
+
+use super::errors;
+use super::local_manifests::LocalManifests;
+use super::refresh::response_cache::ResponseCache;
+
+/// How long a served blob is remembered, and a failure. A kubelet retries a pull several times within the latter.
+const SERVED_TTL: Duration = Duration::from_secs(600);
+const FAILURE_TTL: Duration = Duration::from_secs(120);
+/// The maximum number of remembered blobs, and of failures.
+const SERVED_MAX: usize = 32 << 10;
+const FAILURES_MAX: usize = 1024;
+/// The maximum number of reports that wait for a subscriber.
+const QUEUE_MAX: usize = 4096;
+
+/// The recent requests of clients.
+pub struct PullLog {
+    local: Arc<LocalManifests>,
+    responses: Arc<ResponseCache>,
+    served: Cache<(RepoName, Digest), Instant>,
+    failed: Cache<(RepoName, Digest), (Instant, PullFailure)>,
+    reports: broadcast::Sender<(UpstreamName, Vec<Digest>)>,
+}
+
+impl PullLog {
+    pub fn new(local: Arc<LocalManifests>, responses: Arc<ResponseCache>) -> PullLog {
+        let (served, failed) = (Cache::new(SERVED_MAX), Cache::new(FAILURES_MAX));
+        PullLog { local, responses, served, failed, reports: broadcast::Sender::new(QUEUE_MAX) }
+    }
+
+    /// Returns a receiver for the blobs that clients receive from now on.
+    pub fn subscribe(&self) -> broadcast::Receiver<(UpstreamName, Vec<Digest>)> {
+        self.reports.subscribe()
+    }
+
+    pub fn record(&self, PullReport { repo, served, failed }: PullReport) {
+        let Some(name) = UpstreamName::from_stored(&repo) else { return };
+        for digest in &served {
+            self.served.insert((repo.clone(), *digest), Instant::now());
+            self.failed.remove(&(repo.clone(), *digest));
+        }
+        if let Some((digest, failure)) = failed {
+            if failure.is_missing {
+                // The error is logged, and the tags still expire in time.
+                let _ = self.expire_tags(&repo, digest);
+            }
+            self.failed.insert((repo, digest), (Instant::now(), failure));
+        }
+        if !served.is_empty() {
+            let _ = self.reports.send((name, served));
+        }
+    }
+
+    /// Returns when a client last received the blob, if that was recently.
+    pub fn served_at(&self, repo: &RepoName, blob: Digest) -> Option<Instant> {
+        self.served.get(&(repo.clone(), blob)).filter(|at| at.elapsed() < SERVED_TTL)
+    }
+
+    /// Returns why a client recently failed to get the blob or manifest, unless one has received it since.
+    pub fn failure(&self, repo: &RepoName, digest: Digest) -> Option<PullFailure> {
+        let (at, failure) = self.failed.get(&(repo.clone(), digest))?;
+        (at.elapsed() < FAILURE_TTL).then_some(failure)
+    }
+
+    /// Forgets the upstream's responses for the tags whose image has a part that it no longer serves. They have
+    /// probably moved.
+    fn expire_tags(&self, repo: &RepoName, part: Digest) -> Result<(), PullError> {
+        let view = self.local.state()?;
+        let listing = view.manifests_listing(repo, &part).map_err(errors::from_state)?;
+        for manifest in listing.into_iter().chain([part]) {
+            for root in image::with_parents(&view, repo, manifest).map_err(errors::from_state)? {
+                self.responses.expire_tags_of(repo, &root);
+            }
+        }
+        Ok(())
+    }
+}
