@@ -1,4 +1,4 @@
-//! A separate wall clock for each node, through libfaketime. The host's clock and the monotonic clock are unchanged.
+//! Separate clocks for each node, through libfaketime. The host's clocks are unchanged.
 
 use std::path::{Path, PathBuf};
 
@@ -20,7 +20,7 @@ pub fn is_installed() -> bool {
     library().ok_or_else(|| require::not_run("libfaketime is not installed")).is_ok()
 }
 
-/// Returns the command prefix that shifts a command's clock by the offset in `file`.
+/// Returns the command prefix that shifts a command's wall clock by the offset in `file`.
 pub fn prefix(file: &Path) -> Result<Vec<String>> {
     set(file, 0)?;
     Ok(vec![
@@ -32,6 +32,12 @@ pub fn prefix(file: &Path) -> Result<Vec<String>> {
         "FAKETIME_FORCE_MONOTONIC_FIX=0".to_owned(),
         "NO_FAKE_STAT=1".to_owned(),
     ])
+}
+
+/// Returns the command prefix that makes all clocks of a command run `factor` times as fast.
+pub fn accelerated(factor: u32) -> Result<Vec<String>> {
+    let preload = format!("LD_PRELOAD={}", library().context("libfaketime")?.display());
+    Ok(vec!["env".to_owned(), preload, format!("FAKETIME=+0 x{factor}"), "NO_FAKE_STAT=1".to_owned()])
 }
 
 /// Sets the clock's offset in hours. It takes effect within a second or two.

@@ -107,6 +107,7 @@ const PROBLEMS: Values = OneOf(&[
 const WARNINGS: Values = OneOf(&[
     "clock_skew",
     "event_sink_unreachable",
+    "images_in_use_evicted",
     "kubernetes_error",
     "kubernetes_unreachable",
     "oidc_unreachable",
@@ -274,6 +275,12 @@ pub const METRICS: &[Metric] = &[
     ),
     metric("gauge", "trow_sso_rechecks_failing", &[], Here),
     metric("gauge", "trow_scoped_robots", &[("state", OneOf(&["valid", "expiring", "expired"]))], Here),
+    metric(
+        "gauge",
+        "trow_cache_images_in_use",
+        &[("state", OneOf(&["complete", "incomplete", "unknown"]))],
+        Elsewhere,
+    ),
     metric("gauge", "trow_cooldown_digests", &[], Elsewhere),
     metric("gauge", "trow_trust_root_age_seconds", &[("root", TrustRoot)], Elsewhere),
     metric(

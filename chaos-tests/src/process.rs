@@ -100,6 +100,31 @@ impl Node {
         Ok(())
     }
 
+    /// Makes the node a Pod of the StatefulSet in the mock Kubernetes API at `api`. Its token is its name, and its
+    /// kubeconfig is written to `file`.
+    pub fn make_pod(&mut self, ordinal: usize, api: &str, file: &Path) -> Result<()> {
+        let kubeconfig = format!(
+            "apiVersion: v1\nkind: Config\nclusters: [{{name: test, cluster: {{server: 'http://{}'}}}}]\n\
+         users: [{{name: test, user: {{token: {}}}}}]\ncurrent-context: test\n\
+         contexts: [{{name: test, context: {{cluster: test, user: test, namespace: apps}}}}]\n",
+            api, self.name
+        );
+        std::fs::write(file, kubeconfig)?;
+        let flag = self
+            .command
+            .iter()
+            .position(|word| word == "--bootstrap-expect")
+            .context("no --bootstrap-expect")?;
+        self.command.drain(flag..flag + 2);
+        let env = [
+            ("KUBECONFIG", file.display().to_string()),
+            ("TROW_KUBERNETES_STATEFULSET", "trow".to_owned()),
+            ("TROW_KUBERNETES_POD", format!("trow-{ordinal}")),
+        ];
+        self.env.extend(env.map(|(name, value)| (name.to_owned(), value)));
+        Ok(())
+    }
+
     /// Returns the process ID, if the node was started.
     pub fn pid(&self) -> Option<Pid> {
         match &self.running {

@@ -134,6 +134,10 @@ scrub:
 retention:
   running: true              # Protect images in use from deletion. If `false`, Trow cannot read Pods or Pod templates.
 
+cache:
+  warmRunning: false         # Keep fetching the upstream images in use that are missing from the cache. Requires `retention.running`.
+  checkIgnore: []            # Patterns of upstream repositories that `trow cache check` and warming skip, such as `registry.example.com/**`.
+
 scan:
   enabled: false             # Scan images for vulnerabilities, and run the scan worker. Helm prints the rule that the worker needs in the access policy.
   repos: []                  # Patterns of the repositories to scan. Defaults to all, including cached images.

@@ -53,6 +53,7 @@ const REDUNDANT: &str = "
     package(chaos-tests) & test(/^(placement|release_run)::/)
     | test(=clients::users::every_client_logs_in_to_pull_where_nobody_else_may)
     | test(/^clients::users::every_client_is_held_to_the_rules_/)
+    | test(=pull_through::in_use::images_in_use_are_complete_after_forty_days_without_a_pull)
     | test(=rolling::planned_stops_of_five_nodes_are_silent)";
 
 /// The table of partial failures, except for the rows that the system suite keeps.

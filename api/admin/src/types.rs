@@ -8,6 +8,7 @@ pub mod audit;
 pub mod backup;
 pub mod browse;
 pub mod cache;
+pub mod cache_check;
 pub mod cluster;
 pub mod contents;
 pub mod cooldown;

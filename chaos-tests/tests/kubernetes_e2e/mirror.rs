@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::kubernetes::{App, CONTROL_PLANE_IP, Kubernetes, Release, e2e};
-use chaos_tests::upstream::{Kind, Upstream};
+use chaos_tests::upstream::{Effect, Kind, Rule, Upstream};
 use chaos_tests::wait::until;
+use reqwest::Method;
 
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
 
@@ -18,6 +19,11 @@ async fn machines_pull_through_trow_and_a_registry_is_asked_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pull_while_no_node_runs_takes_at_most_a_second_longer() {
     e2e(1, Duration::from_secs(400), without_trow).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_node_starts_every_workload_during_an_outage_once_the_check_has_passed() {
+    e2e(2, Duration::from_secs(500), during_an_outage).await;
 }
 
 /// Returns chart values that configure Trow as a mirror of `registry` on the Kubernetes nodes.
@@ -78,6 +84,77 @@ async fn through_trow(kubernetes: Kubernetes) -> Result<()> {
     Ok(())
 }
 
+async fn during_an_outage(kubernetes: Kubernetes) -> Result<()> {
+    let (trow, registry) = (Release::new(&kubernetes)?, Upstream::at(CONTROL_PLANE_IP).await?);
+    let image = |name: &str| format!("{}/team/{name}:1", registry.address);
+    for name in ["web", "api", "report"] {
+        App::new(&kubernetes, 1 << 20).await?.publish(&registry, &format!("team/{name}"))?;
+    }
+    kubernetes.exec_on("node-1", &["sh", "-c", &without_tls(&registry)]).await?;
+    for name in ["web", "api"] {
+        kubernetes.run_app(name, &image(name), Some("node-1")).await?;
+        kubernetes.pod_is_ready("default", name, WAIT_LIMIT).await?;
+    }
+    let monthly = ["create", "cronjob", "report", "--schedule=0 0 1 1 *", "--image", &image("report")];
+    kubernetes.kubectl_with(&monthly, "").await?;
+    kubernetes
+        .exec_on("node-1", &["rm", "-r", &format!("/etc/containerd/certs.d/{}", registry.address)])
+        .await?;
+
+    // The test cluster's own images are loaded into its nodes, and are in no registry.
+    let ignored =
+        "cache: { checkIgnore: ['docker.io/**', 'registry.k8s.io/**', 'ghcr.io/**', 'localhost/**'] }\n";
+    let values = mirrored(&registry)
+        .replace("enabled: true", &format!("enabled: true, strict: ['{}']", registry.address))
+        .replace(
+            "config: |\n",
+            "config: |\n  upstream.tag_ttl = \"1s\"\n  upstream.deny = [\"*/denied/**\"]\n",
+        );
+    trow.install(&format!("{ignored}{values}")).await?;
+    is_set_up(&kubernetes, &registry).await?;
+    let lists_all = async || {
+        Ok(trow.trow("cache check").await.is_err_and(|error| format!("{error:#}").contains("3 of 3")))
+    };
+    until("the check lists the three images", WAIT_LIMIT, lists_all).await?;
+    kubernetes.log_step(format_args!("trow warm --running\n{}", trow.trow("warm --running").await?));
+    trow.expect_output("cache check", "complete: 3 of 3").await?;
+
+    // A client that only resolves the tag moves it. The upstream fails before the new image is complete.
+    App::new(&kubernetes, 1 << 20).await?.publish(&registry, "team/web")?;
+    registry.rule(Rule::new(Effect::Response(502)).kind(Kind::Blob));
+    let client = trow.client().await?;
+    let is_moved = async || {
+        let path = format!("/v2/team/web/manifests/1?ns={}", registry.address);
+        client.send("HEAD", client.request(Method::HEAD, &path)).await?;
+        Ok(trow.trow("cache check").await.is_err())
+    };
+    until("the tag has moved to an incomplete image", WAIT_LIMIT, is_moved).await?;
+    let mut registry = registry;
+    let images = ["web", "api", "report"].map(|name| (name, format!("{}/team/{name}:1", registry.address)));
+    registry.down().await;
+    for (name, image) in images {
+        kubernetes.run_app(&format!("{name}-2"), &image, Some("node-2")).await?;
+        kubernetes.pod_is_ready("default", &format!("{name}-2"), WAIT_LIMIT).await?;
+    }
+
+    // A strict mirror leaves no way around Trow.
+    registry.clear_rules();
+    registry.up().await?;
+    App::new(&kubernetes, 1 << 20).await?.publish(&registry, "denied/app")?;
+    kubernetes.run_app("denied", &format!("{}/denied/app:1", registry.address), Some("node-2")).await?;
+    let is_rejected =
+        async || Ok(kubernetes.kubectl("get pod denied --output json").await?.contains("403 Forbidden"));
+    until("the pull is denied", WAIT_LIMIT, is_rejected).await?;
+    ensure!(registry.requests().iter().all(|seen| !seen.path().contains("denied")), "containerd fell back");
+    Ok(())
+}
+
+/// Returns the shell command that makes containerd pull from `registry` directly, without TLS.
+fn without_tls(registry: &Upstream) -> String {
+    let dir = format!("/etc/containerd/certs.d/{}", registry.address);
+    format!("mkdir -p {dir} && echo '[host.\"http://{}\"]' > {dir}/hosts.toml", registry.address)
+}
+
 async fn without_trow(kubernetes: Kubernetes) -> Result<()> {
     let (trow, registry) = (Release::new(&kubernetes)?, Upstream::at(CONTROL_PLANE_IP).await?);
     trow.install(&mirrored(&registry)).await?;
@@ -86,11 +163,7 @@ async fn without_trow(kubernetes: Kubernetes) -> Result<()> {
     until("no node runs", WAIT_LIMIT, async || Ok(trow.pods().await?.is_empty())).await?;
 
     // What a machine has that knows of no mirror, only that this registry has no TLS.
-    let plain = format!(
-        "cd /etc/containerd && mv certs.d away && mkdir -p certs.d/{0} && \
-         echo '[host.\"http://{0}\"]' > certs.d/{0}/hosts.toml",
-        registry.address
-    );
+    let plain = format!("cd /etc/containerd && mv certs.d away && {}", without_tls(&registry));
     let back = "cd /etc/containerd && rm -r certs.d && mv away certs.d";
     let mut times = [Vec::new(), Vec::new()];
     for turn in 0..5 {

@@ -4,6 +4,7 @@
 //! to loopback.
 
 mod arriving;
+mod browse;
 mod clients;
 mod cold;
 mod complete;
@@ -11,6 +12,7 @@ mod cri;
 pub mod fixture;
 mod fresh;
 mod hostile;
+mod in_use;
 mod kubelet;
 mod logins;
 mod moved;

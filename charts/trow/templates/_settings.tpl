@@ -41,9 +41,9 @@ Settings that have two names use the older one, which every version of the image
 {{- else -}}
   {{- $_ := set $cluster "bootstrap_expect" (int .kubernetes.expect) -}}
 {{- end -}}
-{{- range $section, $values := dict "gc" .gc "scrub" .scrub -}}
+{{- range $section, $values := dict "cache" .cache "gc" .gc "scrub" .scrub -}}
   {{- range $key, $value := $values -}}
-    {{- if $value }}{{ $_ := merge $settings (dict $section (dict $key $value)) }}{{ end -}}
+    {{- if $value }}{{ $_ := merge $settings (dict $section (dict (snakecase $key) $value)) }}{{ end -}}
   {{- end -}}
 {{- end -}}
 {{- /* Only what differs from the nodes' defaults, so that a version which knows no [audit] can come back. */ -}}

@@ -6,6 +6,7 @@
 //! - All reads and counts happen on demand.
 
 mod attached;
+mod blob_source;
 mod changes;
 mod contents;
 mod count;
@@ -39,10 +40,12 @@ use trow_api_admin::endpoints::images::ListImageUsers;
 use trow_api_admin::types::browse::{ImageDetails, ImageList, RepositoryList, SearchResults};
 use trow_api_admin::types::images::WorkloadList;
 use trow_api_oci::registry::cached_count::CachedCount;
+use trow_api_oci::upstreams::Upstreams as _;
 use trow_api_policy::access::{ClusterPermission, Permissions, Verb};
 use trow_api_policy::retention::usage::QuotaReport;
-use trow_api_spec::natural;
+use trow_api_spec::{UpstreamName, natural};
 use trow_blobs::ClusterBlobs;
+use trow_cache::cache::Cache;
 use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::RepoName;
@@ -80,6 +83,8 @@ pub struct Repositories {
     pub images: Images,
     /// Reads configs, charts and SBOMs.
     pub blobs: ClusterBlobs,
+    /// The pull-through cache. `None` only in tests that run without one.
+    pub cache: Option<Cache>,
     /// Finds the replicas of an image.
     pub members: Arc<dyn Members>,
     /// Finds the pulls of an image.
@@ -116,6 +121,8 @@ pub struct Browse {
 struct Viewer {
     permissions: Permissions,
     sees_all: bool,
+    /// Set if the request also covers the cached repositories.
+    cache: Option<Cache>,
 }
 
 /// The reason that a browse request failed.
@@ -179,11 +186,28 @@ impl Browse {
 
 impl Viewer {
     fn new(permissions: Permissions) -> Viewer {
-        Viewer { sees_all: permissions.decide_cluster(ClusterPermission::View).is_some(), permissions }
+        Viewer {
+            sees_all: permissions.decide_cluster(ClusterPermission::View).is_some(),
+            permissions,
+            cache: None,
+        }
+    }
+
+    /// Returns a viewer that also sees the cached repositories that the caller may pull.
+    fn with_cache<E>(request: &Request<E, Repositories>) -> Viewer {
+        Viewer { cache: request.state.cache.clone(), ..Viewer::new(request.permissions.clone()) }
     }
 
     fn sees(&self, repo: &RepoName) -> bool {
-        repo.kind().is_listed() && (self.sees_all || self.permissions.may(Verb::Pull, repo))
+        let may_pull = || self.permissions.may(Verb::Pull, repo);
+        if !repo.is_cached() {
+            return repo.kind().is_listed() && (self.sees_all || may_pull());
+        }
+        let name = UpstreamName::from_stored(repo).filter(|_| may_pull());
+        self.cache.as_ref().zip(name).is_some_and(|(cache, name)| {
+            cache.is_allowed(&name)
+                && (!cache.requires_auth(&name) || self.permissions.may_pull_private(repo))
+        })
     }
 
     fn sees_untagged(&self, repo: &RepoName) -> bool {
@@ -201,7 +225,12 @@ impl Viewer {
         self.sees_untagged(repo).then_some(()).ok_or_else(|| BrowseError::Denied(why()))
     }
 
-    /// Returns the repositories visible to the caller, in byte order.
+    /// Returns the cached repositories visible to the caller, in byte order.
+    fn cached_repos(&self, view: &View) -> Result<Vec<RepoName>, StateError> {
+        Ok(view.cached_repos(None, usize::MAX)?.into_iter().filter(|repo| self.sees(repo)).collect())
+    }
+
+    /// Returns the other repositories visible to the caller, in byte order.
     fn repos(&self, view: &View) -> Result<Vec<RepoName>, StateError> {
         let mut found = Vec::new();
         for prefix in if self.sees_all { vec![String::new()] } else { self.permissions.pull_prefixes() } {
@@ -256,18 +285,18 @@ async fn list_repositories(
 }
 
 async fn list_images(request: Request<ListImages, Repositories>) -> Result<ImageList, Response> {
-    let viewer = Viewer::new(request.permissions.clone());
+    let viewer = Viewer::with_cache(&request);
     serve(&request, &viewer, async { images::list(&request.state, &viewer, request.parameters()?).await })
         .await
 }
 
 async fn get_image(request: Request<GetImage, Repositories>) -> Result<ImageDetails, Response> {
-    let viewer = Viewer::new(request.permissions.clone());
+    let viewer = Viewer::with_cache(&request);
     serve(&request, &viewer, async { image::get(&request.state, &viewer, request.parameters()?).await }).await
 }
 
 async fn search(request: Request<Search, Repositories>) -> Result<SearchResults, Response> {
-    let (state, viewer) = (&request.state, Viewer::new(request.permissions.clone()));
+    let (state, viewer) = (&request.state, Viewer::with_cache(&request));
     serve(&request, &viewer, async { Ok(search::search(state, &viewer, request.parameters()?).await?) }).await
 }
 
@@ -293,6 +322,9 @@ async fn serve<E, T>(
             BrowseError::Hidden(repo) => {
                 let (who, what) = (request.actor(), repo.as_ref().map_or("any repository", RepoName::as_str));
                 match permissions.caller().restriction() {
+                    _ if repo.as_ref().is_some_and(|it| it.is_cached() && permissions.may(Verb::Pull, it)) => {
+                        format!("{who} may not pull from {what}: its upstream registry is denied or requires a login")
+                    }
                     Some(limit) => {
                         format!("{who} may not pull from {what}: these credentials allow at most {limit}")
                     }

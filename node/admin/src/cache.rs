@@ -11,9 +11,11 @@ mod registries;
 
 use std::sync::Arc;
 
-use trow_api_admin::endpoints::cache::{PinImage, UnpinImage};
+use trow_api_admin::endpoints::cache::{CheckCache, PinImage, UnpinImage};
 use trow_api_admin::types::cache::PinResponse;
+use trow_api_admin::types::cache_check::CacheCheck;
 use trow_api_spec::UpstreamImage;
+use trow_cache::in_use::ImagesInUse;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::Command;
 
@@ -32,14 +34,26 @@ pub struct Cache {
     pub members: Arc<dyn Members>,
     /// Collects the members' traffic with upstream registries.
     pub stats: StatsCollector,
+    /// The upstream images in use. `None` only in tests that run without a cache.
+    pub in_use: Option<ImagesInUse>,
 }
 
 pub(crate) fn routes(routes: &mut Scope<'_, Cache>) {
     routes.add(list::list);
     routes.add(registries::registries);
     routes.add(purge::purge);
+    routes.add(check);
     routes.add(pin);
     routes.add(unpin);
+}
+
+/// Lists the upstream images in use that are missing or incomplete.
+async fn check(r: Request<CheckCache, Cache>) -> Result<CacheCheck, AdminError> {
+    r.state.in_use.as_ref().ok_or(AdminError::NoSuchPath)?.check().await.map_err(|error| {
+        AdminError::Unavailable(format!(
+            "the leader could not check the cache: {error}; see `trow cluster status`"
+        ))
+    })
 }
 
 /// Pins an image, whether or not it is cached yet.

@@ -139,7 +139,7 @@ fn target(head: &Parts) -> Option<RequestTarget> {
             None,
         ));
     }
-    let Target { repo, reference } = name.parse().ok()?;
+    let Target { repo, reference } = Target::parse_any(&name).ok()?;
     Some(RequestTarget::new(&repo, reference.as_ref()))
 }
 

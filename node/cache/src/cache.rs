@@ -15,6 +15,7 @@
 //! module is the registry client.
 
 mod blobs;
+mod browse;
 mod completion;
 mod credential_sync;
 mod egress_watch;
@@ -33,6 +34,7 @@ mod refresh;
 mod serve_peers;
 mod single_flight;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -41,6 +43,7 @@ use axum::Router;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use prometheus_client::registry::Registry;
+use trow_api_admin::types::platform::Platform;
 use trow_api_oci::current_rules::CurrentRules;
 use trow_api_oci::upstreams::{PullError, PulledBlob, PulledManifest, UpstreamList, Upstreams};
 use trow_api_spec::UpstreamName;
@@ -48,11 +51,12 @@ use trow_blobs::peers::PeerBlobs;
 use trow_blobs::peers::wire::WarmBlobRequest;
 use trow_blobs::store::Store;
 use trow_blobs::{ClusterBlobs, ClusterState};
+use trow_raft_state::StateError;
 use trow_raft_types::{Digest, Evidence, NodeId, Reference};
 
 use crate::cooldown::Cooldowns;
 use crate::upstream::Registries;
-use blobs::UpstreamBlobs;
+use blobs::{Missing, PrefetchError, UpstreamBlobs};
 use completion::Completer;
 use credential_sync::CredentialSync;
 use egress_watch::EgressWatch;
@@ -194,6 +198,44 @@ impl Cache {
     pub async fn complete_images(self) {
         self.local_blobs.store.indexed().await;
         tokio::join!(self.completer.clone().run(), self.reporter.run());
+    }
+
+    /// Caches an image for `platforms` as background work. `root` is its digest, if that is cached.
+    pub(crate) async fn prefetch(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+        root: Option<Digest>,
+        platforms: &[Platform],
+    ) -> Result<(), PrefetchError> {
+        self.wait_for_index().await?;
+        let root = match root {
+            Some(root) => root,
+            None => self.manifests.prefetch(name, reference).await?,
+        };
+        self.completer.complete(name, root, platforms).await
+    }
+
+    /// Returns those of `blobs` that no reachable node can serve under `name`.
+    pub(crate) async fn missing_blobs(&self, name: &UpstreamName, blobs: BTreeMap<Digest, u64>) -> Missing {
+        self.blobs.missing(name, blobs).await
+    }
+
+    /// Returns why a pull of `reference`, which is cached as `digest`, would be denied.
+    pub(crate) fn denial(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+        digest: Option<Digest>,
+    ) -> Result<Option<String>, StateError> {
+        let cooldowns = &self.completer.cooldowns;
+        Ok(match (self.registries.rules(name).allowed, digest.zip(cooldowns.minimum(name, reference)?)) {
+            (Err(why), _) => Some(why),
+            (Ok(()), Some((digest, minimum))) => {
+                cooldowns.age_under(name, reference, digest)?.explain(&name.to_string(), minimum)
+            }
+            (Ok(()), None) => None,
+        })
     }
 
     /// Puts a pushed or upstream blob on every node.

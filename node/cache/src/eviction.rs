@@ -3,6 +3,8 @@
 //! Above the high watermark, the read cache yields first. If that is not enough, blobs are evicted until usage reaches the low watermark (`watermarks.rs`). Durable
 //! blobs are never evicted. If they alone fill the disk, new upstream blobs are streamed without being cached.
 //!
+//! The blobs of images in use are evicted last, and only to get below the high watermark.
+//!
 //! Eviction does not wait for reads. An open file remains readable, and its space is freed when it is closed.
 //!
 //! - **Invariant:** a blob is evicted only under its digest's lock, against the current metadata, and if
@@ -11,6 +13,7 @@
 //! - **Invariant:** nothing is evicted before this process has fenced the store, because it does not know what
 //!   earlier processes acknowledged.
 
+mod in_use;
 mod metrics;
 mod orphans;
 mod recovery;
@@ -25,6 +28,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use in_use::EvictedInUse;
 pub use metrics::EvictionMetrics;
 use parking_lot::Mutex;
 use space::CacheSpace;
@@ -113,7 +117,8 @@ impl Evictor {
     ) -> Evictor {
         let fence = Fence::new(store.clone(), state.clone());
         let (files, cluster_state, meter) = (store.clone(), state.clone(), EvictionMetrics::default());
-        let unlinker = Unlinker { store: files, state: cluster_state, fence, meter };
+        let evicted_in_use = EvictedInUse::new(store.clone());
+        let unlinker = Unlinker { store: files, state: cluster_state, fence, meter, evicted_in_use };
         let inner = Arc::new(Inner {
             store,
             state,
@@ -141,6 +146,11 @@ impl Evictor {
     /// Returns the eviction metrics.
     pub fn metrics(&self) -> &EvictionMetrics {
         &self.inner.unlinker.meter
+    }
+
+    /// Returns the blobs of images in use that had to be evicted.
+    pub fn evicted_in_use(&self) -> &EvictedInUse {
+        &self.inner.unlinker.evicted_in_use
     }
 
     /// Evicts blobs whenever the disk is too full. Never returns.
@@ -219,7 +229,7 @@ impl Evictor {
     /// Evicts down to the low watermark, or further if needed to fit `bytes`. The caller must hold `pass_lock`.
     async fn free_space(&self, bytes: u64) -> Result<Evicted, EvictError> {
         let Inner { space: room, unlinker, .. } = &*self.inner;
-        let evicted = unlinker.evict(room.to_evict(bytes)).await;
+        let evicted = unlinker.evict(room.to_evict(bytes), room.excess(bytes)).await;
         let is_short = room.excess(bytes) > 0;
         *self.inner.backoff_until.lock() = (is_short || evicted.is_err()).then(|| Instant::now() + BACKOFF);
         if is_short && evicted.as_ref().is_ok_and(|evicted| evicted.acknowledged > 0) && self.may_fence() {

@@ -5,7 +5,7 @@
 //! the leader removes those not pulled for [`KEEP`]. If cached manifests use too much space, the least recently
 //! pulled expire early.
 //!
-//! Pinned manifests are kept, as are the children of a cached index. Blobs are removed by `eviction.rs`.
+//! Pinned manifests are kept, as are images in use and the children of a cached index. Blobs are removed by `eviction.rs`.
 //! All times are cluster time.
 
 #[cfg(test)]
@@ -23,6 +23,8 @@ use trow_raft_types::command::SYSTEM;
 use trow_raft_types::name::CACHED_PREFIX;
 use trow_raft_types::{Command, Digest, RepoName};
 pub use usage::UsageRecorder;
+
+use crate::in_use::protected;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// How long a cached manifest is kept after its last pull.
@@ -137,11 +139,26 @@ fn batch(view: &View, from: Position) -> Result<(Vec<Cached>, Position), StateEr
     Ok((batch, next))
 }
 
-/// Returns the last-pull time and size of each manifest in a batch that was last pulled before `limit`.
+/// Returns the manifests in a batch that are not in use and were last pulled before `limit`.
+fn idle(view: &View, from: Position, limit: u64) -> Result<(Vec<Cached>, Position), StateError> {
+    let (mut batch, next) = batch(view, from)?;
+    batch.retain(|one| one.requested_at < limit);
+    let in_use = if batch.is_empty() { Default::default() } else { protected::manifests(view)? };
+    let mut idle = Vec::new();
+    for one in batch {
+        // Retention's list also has the digests that run under names that are not known to be this registry's.
+        if !in_use.contains(&(one.repo.clone(), one.digest)) && view.running(Some(&one.digest))?.is_empty() {
+            idle.push(one);
+        }
+    }
+    Ok((idle, next))
+}
+
+/// Returns the last-pull time and size of each idle manifest in a batch.
 fn sizes(view: &View, from: Position, limit: u64) -> Result<(Vec<(u64, u64)>, Position), StateError> {
-    let (batch, next) = batch(view, from)?;
+    let (batch, next) = idle(view, from, limit)?;
     let mut sizes = Vec::new();
-    for one in batch.into_iter().filter(|one| one.requested_at < limit) {
+    for one in batch {
         let size = view.cached_weight(&one.repo, &one.digest)?;
         sizes.extend(size.map(|size| (one.requested_at, size)));
     }
@@ -155,9 +172,9 @@ fn expired(
     before: u64,
 ) -> Result<(Vec<(RepoName, Digest)>, Position), StateError> {
     let pinned = view.pinned()?;
-    let (batch, next) = batch(view, from)?;
+    let (batch, next) = idle(view, from, before)?;
     let mut expired = Vec::new();
-    for one in batch.into_iter().filter(|one| one.requested_at < before) {
+    for one in batch {
         let key = (one.repo, one.digest);
         // The children of an index are removed in the next pass, after the index itself.
         if !pinned.contains(&key) && view.parents(&key.0, &key.1)?.is_empty() {

@@ -1,5 +1,7 @@
 //! `trow cache`: manages the pull-through cache.
 
+pub(crate) mod check;
+
 use std::collections::{HashMap, HashSet};
 
 use clap::{Args, Subcommand};
@@ -27,6 +29,11 @@ pub enum Cache {
         /// Filter by upstream registry
         #[arg(long, value_name = "HOST")]
         host: Option<Host>,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// List the upstream images in use that could not be pulled during an outage; exits with 1 if there are any
+    Check {
         #[command(flatten)]
         common: Common,
     },
@@ -71,6 +78,7 @@ impl Cache {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match self {
             Cache::List { host, common } => list(host.as_ref(), &common),
+            Cache::Check { common } => check::run(&common),
             Cache::Pin { image, common } => pin(PinImage { image: image.to_string() }, &common),
             Cache::Unpin { image, common } => pin(UnpinImage { image: image.to_string() }, &common),
             Cache::Purge { images, common } => purge(&images, &common),

@@ -25,8 +25,8 @@ impl FromStr for ImageName {
         let text =
             ["docker://", "oci://"].iter().find_map(|scheme| text.strip_prefix(scheme)).unwrap_or(text);
         let literal = match text.split_once('/') {
-            Some((first, rest)) if is_certainly_host(first) => rest.parse()?,
-            _ => text.parse()?,
+            Some((first, rest)) if is_certainly_host(first) => Target::parse_any(rest)?,
+            _ => Target::parse_any(text)?,
         };
         Ok(ImageName { text: text.to_owned(), literal })
     }
@@ -43,8 +43,20 @@ impl ImageName {
         self.literal.reference.is_none()
     }
 
-    /// Returns the name without the host. Only the server knows its other host names and its repositories.
+    /// Returns the name without the host. It must not be in the pull-through cache.
     pub(crate) fn resolve(&self, common: &Common) -> Result<Target, Failure> {
+        self.literal.clone().unless_cached().map_err(Failure::Usage)?;
+        self.ask(common, false)
+    }
+
+    /// Like [`ImageName::resolve`], but also finds cached images, by their upstream names too.
+    pub(crate) fn resolve_any(&self, common: &Common) -> Result<Target, Failure> {
+        // Earlier versions reject the parameter `cached`.
+        self.ask(common, true).or_else(|_| self.ask(common, false))
+    }
+
+    /// Only the server knows its other host names and its repositories.
+    fn ask(&self, common: &Common, cached: bool) -> Result<Target, Failure> {
         let host = address::registry_host(&common.server.connection()?.base);
         let Some((first, _)) = self.text.split_once('/') else { return Ok(self.literal.clone()) };
         let (is_own, is_host) = (first.eq_ignore_ascii_case(host), is_certainly_host(first));
@@ -52,13 +64,15 @@ impl ImageName {
         if !may_be_host || is_own && is_host {
             return Ok(self.literal.clone());
         }
-        let (client, question) =
-            (common.server.client()?, ResolveName { name: self.text.clone(), host: Some(host.to_owned()) });
+        let (client, question) = (
+            common.server.client()?,
+            ResolveName { name: self.text.clone(), host: Some(host.to_owned()), cached },
+        );
         block_on(async {
             match client.call(question).await {
                 Ok(resolved) => Ok(resolved.name),
                 // Earlier versions have no such route. Any other cause makes the command itself fail.
-                Err(ClientError::Rejected(_)) if !is_host => Ok(self.literal.clone()),
+                Err(ClientError::Rejected(_)) if !is_host && !cached => Ok(self.literal.clone()),
                 Err(error) => Err(error.into()),
             }
         })
@@ -76,14 +90,19 @@ impl ImageName {
         }
     }
 
-    /// Resolves a name that must not have a tag or a digest.
-    pub(crate) fn resolve_repository(&self, common: &Common) -> Result<RepoName, Failure> {
+    /// Checks that the name has neither a tag nor a digest.
+    pub(crate) fn repository(&self) -> Result<&ImageName, Failure> {
         if !self.is_repository() {
             return Err(Failure::Usage(format!(
                 "expected a repository without a tag or a digest, not {}",
                 self.text
             )));
         }
-        Ok(self.resolve(common)?.repo)
+        Ok(self)
+    }
+
+    /// Resolves a name that must not have a tag or a digest.
+    pub(crate) fn resolve_repository(&self, common: &Common) -> Result<RepoName, Failure> {
+        Ok(self.repository()?.resolve(common)?.repo)
     }
 }

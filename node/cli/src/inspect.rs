@@ -56,12 +56,12 @@ struct Report<'r> {
 
 impl Inspect {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        let mut name = self.image.resolve(&self.common)?;
+        let mut name = self.image.resolve_any(&self.common)?;
         name.reference = name.reference.or_else(|| "latest".parse().ok().map(Reference::Tag));
         let details = self.common.call(GetImage { name: name.clone() })?;
         let platforms = &details.image.platforms;
         let selected = match &self.platform {
-            None => platforms.first(),
+            None => platforms.iter().find(|part| part.cached == Some(true)).or(platforms.first()),
             Some(wanted) => Some(find_platform(platforms, wanted).ok_or_else(|| {
                 let all: Vec<&str> = platforms.iter().filter_map(|part| part.platform.as_deref()).collect();
                 Failure::Failed(format!("{name} has no platform {wanted}, only: {}", escape(&all.join(", "))))
@@ -165,7 +165,10 @@ fn summary(name: &Target, details: &ImageDetails) -> String {
         ),
         ("description", image.description.clone()),
         ("tags", joined(tags, ", ")),
-        ("pushed", Some(format!("{} by {}", image.pushed_at.as_deref().unwrap_or("-"), image.by))),
+        (
+            if name.repo.is_cached() { "cached" } else { "pushed" },
+            Some(format!("{} by {}", image.pushed_at.as_deref().unwrap_or("-"), image.by)),
+        ),
         ("restored by", image.restored_by.clone()),
         ("last pulled", day(image.last_pulled_at.as_deref()).or_else(|| Some("none recorded".to_owned()))),
         ("vulnerabilities", image.vulnerabilities.as_ref().map(ToString::to_string)),
@@ -203,6 +206,9 @@ fn platforms(details: &ImageDetails) -> Table {
             inside.and_then(|inside| inside.built_at.clone()),
         ]);
     }
+    let word = |is_complete| if is_complete { "complete" } else { "incomplete" }.to_owned();
+    table
+        .optional_column("CACHE", details.image.platforms.iter().map(|part| part.cached.map(word)).collect());
     table
 }
 

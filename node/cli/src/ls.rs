@@ -25,7 +25,7 @@ const DESCRIPTION_SHOWN: usize = 50;
 /// `trow ls`.
 #[derive(Debug, Args)]
 pub struct Ls {
-    /// List the images of this repository instead of all repositories
+    /// List the images of this pushed or cached repository instead of all pushed repositories
     repo: Option<ImageName>,
     /// List only matching repositories or tags; * matches any text
     #[arg(long = "match", value_name = "PATTERN")]
@@ -65,7 +65,7 @@ impl Ls {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match &self.repo {
             None => self.repositories(),
-            Some(name) => self.images(name.resolve_repository(&self.common)?),
+            Some(name) => self.images(name.repository()?.resolve_any(&self.common)?.repo),
         }
     }
 
@@ -121,7 +121,7 @@ impl Ls {
             list.images.extend(more.images);
             (list.next, list.stale) = (more.next, list.stale || more.stale);
         }
-        let printed = self.common.print(&list, format_images);
+        let printed = self.common.print(&list, |list| format_images(list, repo.repo.is_cached()));
         self.note_next(list.images.len(), list.total, list.next.as_deref());
         Failure::if_stale(list.stale, printed)
     }
@@ -155,13 +155,13 @@ fn format_repositories(list: &RepositoryList) -> String {
     if list.repos.is_empty() { "no repositories found".to_owned() } else { table.to_string() }
 }
 
-fn format_images(list: &ImageList) -> String {
+fn format_images(list: &ImageList, is_cached: bool) -> String {
     let mut table = Table::new([
         "TAGS",
         "DIGEST",
         "PLATFORMS OR TYPE",
         "SIZE",
-        "PUSHED",
+        if is_cached { "CACHED" } else { "PUSHED" },
         "BY",
         "PULLED",
         "ATTACHED",

@@ -1,5 +1,7 @@
 //! `trow warm`: prefetches images into the pull-through cache, or onto every node.
 
+mod running;
+
 use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;
@@ -14,7 +16,7 @@ use trow_api_admin::types::platform::Platform;
 use trow_api_admin::types::warm::{WarmEvent, WarmRequest};
 use trow_api_spec::{InvalidImage, UpstreamImage};
 
-use super::client::{Server, block_on};
+use super::client::{Client, Server, block_on};
 use super::failure::Failure;
 use super::output::{Output, print_json, print_line};
 use super::table::Table;
@@ -25,6 +27,7 @@ Examples:
   trow warm nginx:1.29 quay.io/org/app:v1
   trow warm --platform linux/amd64 --platform linux/arm64 registry.k8s.io/pause:3.10
   trow warm --all-nodes team/app:v2 nginx:1.29
+  trow warm --running
 
 If an image fails, the others are still cached and the exit code is 1. Use `trow cache list` to see cached images \
 and `trow cache pin` to protect them from eviction.";
@@ -34,8 +37,11 @@ and `trow cache pin` to protect them from eviction.";
 #[command(after_help = EXAMPLES)]
 pub struct Warm {
     /// Image reference, such as nginx, quay.io/org/app:1.2 or registry.k8s.io/pause@sha256:…
-    #[arg(required = true, value_name = "IMAGE")]
+    #[arg(required_unless_present = "running", value_name = "IMAGE")]
     images: Vec<Image>,
+    /// Fetch the images that `trow cache check` lists, for the platforms that need them
+    #[arg(long, conflicts_with_all = ["images", "platform", "all_platforms", "all_nodes"])]
+    running: bool,
     /// Platform to fetch from a multi-platform image (repeatable) [default: the server's platform]
     #[arg(long, value_name = "OS/ARCH", conflicts_with = "all_platforms")]
     platform: Vec<Platform>,
@@ -117,6 +123,10 @@ impl Progress {
 
 impl Warm {
     pub(crate) fn run(self) -> Result<(), Failure> {
+        let client = self.server.client()?;
+        if self.running {
+            return running::run(&client, self.output);
+        }
         let name =
             |image: &Image| if self.all_nodes { image.written.clone() } else { image.upstream.to_string() };
         let request = WarmRequest {
@@ -125,33 +135,43 @@ impl Warm {
             platforms: self.platform.iter().map(ToString::to_string).collect(),
             all_platforms: self.all_platforms,
         };
-        let client = self.server.client()?;
-        let mut progress = Progress::new();
-        let mut rows: Vec<Row> =
-            request.images.iter().map(|image| Row { image: image.clone(), ..Row::default() }).collect();
-        let on_event = |event: WarmEvent| {
-            progress.note(&event);
-            record(&mut rows, event);
-        };
-        let ended = block_on(async { Ok(client.lines(Call::json(WarmCache {}, &request), on_event).await?) });
-        progress.bar.finish_and_clear();
-        ended?;
-        // The response ends early if the server stops.
-        for row in rows.iter_mut().filter(|row| row.digest.is_none() && row.error.is_none()) {
-            row.error = Some("the server closed the connection".to_owned());
-        }
-        match self.output {
-            Output::Json => print_json(&WarmReport { images: &rows })?,
-            Output::Table => print_line(&table(&rows).to_string())?,
-        }
-        let failed: Vec<&str> =
-            rows.iter().filter(|row| row.error.is_some()).map(|row| row.image.as_str()).collect();
-        if failed.is_empty() {
-            return Ok(());
-        }
-        let count = pluralize(rows.len() as u64, "image");
-        Err(Failure::Failed(format!("{} of {count} failed: {}", failed.len(), failed.join(", "))))
+        report(&warm(&client, &request)?, self.output)
     }
+}
+
+/// Sends the request, and returns the result for each image.
+fn warm(client: &Client, request: &WarmRequest) -> Result<Vec<Row>, Failure> {
+    let mut progress = Progress::new();
+    let mut rows: Vec<Row> =
+        request.images.iter().map(|image| Row { image: image.clone(), ..Row::default() }).collect();
+    let on_event = |event: WarmEvent| {
+        progress.note(&event);
+        record(&mut rows, event);
+    };
+    let ended = block_on(async { Ok(client.lines(Call::json(WarmCache {}, request), on_event).await?) });
+    progress.bar.finish_and_clear();
+    ended?;
+    // The response ends early if the server stops.
+    for row in rows.iter_mut().filter(|row| row.digest.is_none() && row.error.is_none()) {
+        row.error = Some("the server closed the connection".to_owned());
+    }
+    Ok(rows)
+}
+
+/// Prints the results, and fails if an image has failed.
+fn report(rows: &[Row], output: Output) -> Result<(), Failure> {
+    match output {
+        Output::Json => print_json(&WarmReport { images: rows })?,
+        Output::Table if rows.is_empty() => {}
+        Output::Table => print_line(&table(rows).to_string())?,
+    }
+    let failed: Vec<&str> =
+        rows.iter().filter(|row| row.error.is_some()).map(|row| row.image.as_str()).collect();
+    if failed.is_empty() {
+        return Ok(());
+    }
+    let count = pluralize(rows.len() as u64, "image");
+    Err(Failure::Failed(format!("{} of {count} failed: {}", failed.len(), failed.join(", "))))
 }
 
 /// Records the final result of an image in its row.

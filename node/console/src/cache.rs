@@ -3,6 +3,7 @@
 mod actions;
 mod cooldowns;
 mod images;
+mod in_use;
 mod read_cache;
 mod registries;
 
@@ -32,8 +33,12 @@ async fn page(visit: &PageRequest) -> Result<Page, Failure> {
         host: host.map(str::to_owned),
         after,
     };
-    let (all, cached, waiting) =
-        tokio::try_join!(visit.call(ListUpstreams {}), visit.call(list), visit.call(ListCooldowns {}))?;
+    let (all, cached, waiting, in_use) = tokio::try_join!(
+        visit.call(ListUpstreams {}),
+        visit.call(list),
+        visit.call(ListCooldowns {}),
+        async { Ok(in_use::section(visit).await) }
+    )?;
     let shown = all.registries.iter().filter(|registry| host.is_none_or(|host| registry.host == host));
     let total = shown.map(|registry| registry.images).sum();
     let main = html! {
@@ -46,6 +51,7 @@ async fn page(visit: &PageRequest) -> Result<Page, Failure> {
         }
         (markup::unreported_warning(&all.silent, "cache traffic"))
         (registries::recommended_actions(&all))
+        (in_use)
         (registries::table(visit, &all))
         (cooldowns::tables(visit, &waiting))
         (images::table(visit, &cached, total))

@@ -52,7 +52,10 @@ pub(crate) async fn handle(visit: &PageRequest, rest: &str) -> Result<Reply, Fai
         }
         .map(Reply::from);
     }
-    let Target { repo, reference } = rest.parse().map_err(Failure::not_found)?;
+    let Target { repo, reference } = Target::parse_any(rest).map_err(Failure::not_found)?;
+    if repo.is_cached() && action.is_some_and(|action| action != "save") {
+        return Err(Failure::no_such_page());
+    }
     let Some(reference) = reference else {
         return match action {
             Some("free") => quotas::free(visit, &repo).await,

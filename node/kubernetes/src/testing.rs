@@ -21,7 +21,8 @@ use crate::names::Names;
 use crate::{Kubernetes, OwnDaemonSet};
 
 /// What is listed and watched.
-const KINDS: [&str; 11] = [
+const KINDS: [&str; 12] = [
+    "/nodes",
     "/imagepolicies",
     "/namespaces",
     "/roles",

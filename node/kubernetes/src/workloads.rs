@@ -1,22 +1,27 @@
-//! Tracks the images in use in Kubernetes. The leader watches Pods and the objects that create them.
+//! Tracks the images in use in Kubernetes. The leader watches Pods, the objects that create them, and Nodes.
 //!
 //! **Invariant:** a kind counts as known only after a complete list, and only while its watch continues.
 
 mod images;
+mod lifecycle;
+mod platforms;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use futures::future::join_all;
 use kube::api::DynamicObject;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
-use trow_blobs::gc::in_use::{ImageUse, USERS_MAX, Workloads};
+use trow_blobs::gc::in_use::{NamedImages, USERS_MAX, Workloads};
 use trow_raft_consensus::Metadata;
 
 use super::Kubernetes;
 use super::failure_log::FailureLog;
 use super::watcher::WatchUpdate;
+use images::Container;
+use lifecycle::Lifecycle;
+use platforms::{NodePlatform, Placement};
 
 /// Group and kind. Deployments keep their templates in ReplicaSets, StatefulSets and DaemonSets in ControllerRevisions.
 const KINDS: [(&str, &str); 5] = [
@@ -30,79 +35,138 @@ const KINDS: [(&str, &str); 5] = [
 const RETRY: Duration = Duration::from_secs(5);
 
 /// The objects of one kind.
-#[derive(Default)]
-struct Objects {
-    /// The images of each object, by its display name.
-    images: HashMap<String, Vec<ImageUse>>,
+struct Objects<T> {
+    by_name: HashMap<String, T>,
     known_until: Option<Instant>,
+}
+
+/// A Pod, or an object with a Pod template.
+struct Workload {
+    containers: Vec<Container>,
+    placement: Placement,
+    lifecycle: Lifecycle,
 }
 
 /// Watches the workloads.
 pub struct WorkloadWatch {
     kubernetes: Kubernetes,
-    kinds: [Mutex<Objects>; KINDS.len()],
+    kinds: [Mutex<Objects<Workload>>; KINDS.len()],
+    nodes: Mutex<Objects<Option<NodePlatform>>>,
 }
 
 impl WorkloadWatch {
     /// Creates the watcher, which has no data until [`WorkloadWatch::run`].
     pub fn new(kubernetes: Kubernetes) -> WorkloadWatch {
-        WorkloadWatch { kubernetes, kinds: Default::default() }
+        WorkloadWatch { kubernetes, kinds: Default::default(), nodes: Mutex::default() }
     }
 
-    /// Returns the images in use, or `None` unless all kinds are known.
+    /// Returns the images in use, or `None` unless all kinds of workloads are known.
     pub fn list(&self) -> Option<Workloads> {
         let mut workloads = Workloads::new();
-        for kind in 0..KINDS.len() {
-            let objects = self.objects(kind);
-            objects.known_until.filter(|until| *until > Instant::now())?;
-            for (name, image) in
-                objects.images.iter().flat_map(|(name, all)| all.iter().map(move |one| (name, one)))
-            {
-                let users = workloads.entry(image.clone()).or_default();
-                users.insert(name.clone());
-                if users.len() > USERS_MAX {
-                    users.pop_last();
+        for kind in &self.kinds {
+            for (name, workload) in &current(kind)?.by_name {
+                for image in workload.containers.iter().flat_map(Container::uses) {
+                    add_user(workloads.entry(image).or_default(), name);
                 }
             }
         }
         Some(workloads)
     }
 
-    /// Watches workloads while this node is the leader. Never returns.
-    pub async fn run(&self, metadata: &Metadata) {
-        join_all((0..KINDS.len()).map(|kind| async move {
-            let mut trouble = FailureLog::default();
-            loop {
-                if metadata.is_leader() {
-                    let note = |seen: WatchUpdate| self.apply(kind, seen);
-                    let ended = self.kubernetes.watch_all(KINDS[kind], metadata, &note).await;
-                    *self.objects(kind) = Objects::default();
-                    trouble.record("track images in use, for retention.running", &ended);
+    /// Like [`WorkloadWatch::list`], with full names and platforms.
+    pub fn named_images(&self) -> Option<NamedImages> {
+        let nodes = current(&self.nodes).map(|nodes| nodes.by_name.clone());
+        let mut named = NamedImages { are_platforms_known: nodes.is_some(), ..NamedImages::default() };
+        let nodes = platforms::Nodes::new(nodes.unwrap_or_default());
+        for kind in &self.kinds {
+            let objects = current(kind)?;
+            let newest = lifecycle::newest_revisions(objects.by_name.values().map(|it| &it.lifecycle));
+            for (name, Workload { containers, placement, lifecycle }) in &objects.by_name {
+                let platforms =
+                    if lifecycle.may_start(&newest) { placement.platforms(&nodes) } else { Vec::new() };
+                for container in containers {
+                    let Some(image) = &container.image else { continue };
+                    let used = named.images.entry(image.clone()).or_default();
+                    used.digests.extend(container.runs);
+                    if container.may_pull && !platforms.is_empty() {
+                        used.platforms.extend(platforms.iter().cloned());
+                        add_user(&mut used.users, name);
+                    }
                 }
-                sleep(RETRY).await;
             }
-        }))
-        .await;
+        }
+        Some(named)
     }
 
-    fn objects(&self, kind: usize) -> MutexGuard<'_, Objects> {
-        self.kinds[kind].lock()
+    /// Watches while this node is the leader. Never returns.
+    pub async fn run(&self, metadata: &Metadata) {
+        let workloads = KINDS.iter().zip(&self.kinds).map(|(kind, objects)| {
+            let read = |object: &DynamicObject| Workload {
+                containers: images::extract(&object.data),
+                placement: Placement::of(&object.data),
+                lifecycle: Lifecycle::of(object),
+            };
+            self.watch(*kind, objects, read, "track images in use, for retention.running", metadata)
+        });
+        let purpose = "list the platforms of the Kubernetes nodes, for trow cache check";
+        tokio::join!(
+            join_all(workloads),
+            self.watch(("", "Node"), &self.nodes, NodePlatform::of, purpose, metadata)
+        );
     }
 
-    fn apply(&self, kind: usize, seen: WatchUpdate) {
-        let mut objects = self.objects(kind);
-        match seen {
-            WatchUpdate::Applied(object) => {
-                drop(objects.images.insert(display_name(kind, &object), images::extract(&object.data)))
+    async fn watch<T: Send>(
+        &self,
+        kind: (&str, &str),
+        objects: &Mutex<Objects<T>>,
+        read: impl Fn(&DynamicObject) -> T + Sync,
+        purpose: &'static str,
+        metadata: &Metadata,
+    ) {
+        let apply = |update: WatchUpdate| {
+            let mut objects = objects.lock();
+            match update {
+                WatchUpdate::Applied(object) => {
+                    drop(objects.by_name.insert(display_name(kind.1, &object), read(&object)))
+                }
+                WatchUpdate::Deleted(object) => drop(objects.by_name.remove(&display_name(kind.1, &object))),
+                WatchUpdate::SyncedUntil(end) => objects.known_until = Some(end),
+                WatchUpdate::Interrupted(_) => objects.known_until = None,
             }
-            WatchUpdate::Deleted(object) => drop(objects.images.remove(&display_name(kind, &object))),
-            WatchUpdate::SyncedUntil(end) => objects.known_until = Some(end),
-            WatchUpdate::Interrupted(_) => objects.known_until = None,
+        };
+        let mut trouble = FailureLog::default();
+        loop {
+            if metadata.is_leader() {
+                let ended = self.kubernetes.watch_all(kind, metadata, &apply).await;
+                *objects.lock() = Objects::default();
+                trouble.record(purpose, &ended);
+            }
+            sleep(RETRY).await;
         }
     }
 }
 
-fn display_name(kind: usize, object: &DynamicObject) -> String {
-    let (namespace, name) = (object.metadata.namespace.as_deref(), object.metadata.name.as_deref());
-    format!("{} {}/{}", KINDS[kind].1, namespace.unwrap_or_default(), name.unwrap_or_default())
+impl<T> Default for Objects<T> {
+    fn default() -> Self {
+        Objects { by_name: HashMap::new(), known_until: None }
+    }
+}
+
+/// Returns the objects if they are known.
+fn current<T>(objects: &Mutex<Objects<T>>) -> Option<MutexGuard<'_, Objects<T>>> {
+    Some(objects.lock()).filter(|objects| objects.known_until.is_some_and(|until| until > Instant::now()))
+}
+
+fn add_user(users: &mut BTreeSet<String>, name: &str) {
+    users.insert(name.to_owned());
+    if users.len() > USERS_MAX {
+        users.pop_last();
+    }
+}
+
+/// Returns the name of a Node, or the kind, namespace and name of a workload.
+fn display_name(kind: &str, object: &DynamicObject) -> String {
+    let (namespace, name) =
+        (object.metadata.namespace.as_deref(), object.metadata.name.as_deref().unwrap_or_default());
+    if kind == "Node" { name.to_owned() } else { format!("{kind} {}/{name}", namespace.unwrap_or_default()) }
 }

@@ -130,7 +130,7 @@ async fn run_once(
     api.prefixes = registries.prefixes();
     let namespaces = namespace_labels::source(kubernetes, &cluster);
     let (content, upkeep) =
-        content::build(config, &disk, &cluster, store, registries, namespaces.clone(), planted);
+        content::build(config, &disk, &cluster, store, registries, (kubernetes, namespaces.clone()), planted);
     let peer_server = peer_server::start(ports.peers, &cluster, &content, kubernetes);
 
     // Clients and the admission webhook. Both listeners open once this node has caught up.
@@ -147,7 +147,7 @@ async fn run_once(
         sso: sso.clone(),
         events,
     };
-    tasks.spawn(self_check::run(outbound, &cluster));
+    tasks.spawn(self_check::run(outbound, upkeep.evictor.evicted_in_use().clone(), &cluster));
     let drain = stop::drain_timeout(config.server.shutdown_timeout);
     let limits = listener::Limits { drain_timeout: drain, ..Default::default() };
     let limits = listener::Limits { connections: ports::connection_limit(limits.connections), ..limits };
@@ -214,7 +214,7 @@ async fn run_once(
     tasks.spawn(content.trust_roots.register(&mut health.registry()));
     tasks.spawn(content.trust_roots.clone().run());
     tasks.spawn(content.replication.clone().run(closing.clone()));
-    let workloads = kubernetes::workloads(config, kubernetes, &cluster.metadata, &mut tasks);
+    let workloads = kubernetes::workloads(&content, &cluster.metadata, &mut tasks);
     tasks.spawn(leader_jobs::run(
         cluster.metadata.clone(),
         content.gc,

@@ -32,7 +32,8 @@ endpoint!(ListRepositories: GET "repos", Access::PerRepository, Empty => Json<Re
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ListImages {
-    /// The repository.
+    /// The repository. A cached one is named `f/<host>/<repository>`.
+    #[serde(deserialize_with = "Target::deserialize_any")]
     pub repo: Target,
     /// A tag. `*` matches any text.
     pub tag: Option<String>,
@@ -53,6 +54,7 @@ endpoint!(ListImages: GET "images", Access::PerRepository, Empty => Json<ImageLi
 #[serde(deny_unknown_fields)]
 pub struct GetImage {
     /// `REPO:TAG` or `REPO@DIGEST`, without the registry host.
+    #[serde(deserialize_with = "Target::deserialize_any")]
     pub name: Target,
 }
 endpoint!(GetImage: GET "image", Access::PerRepository, Empty => Json<ImageDetails>);
@@ -64,6 +66,7 @@ endpoint!(GetImage: GET "image", Access::PerRepository, Empty => Json<ImageDetai
 #[serde(deny_unknown_fields)]
 pub struct GetContents {
     /// `REPO:TAG` or `REPO@DIGEST`, without the registry host.
+    #[serde(deserialize_with = "Target::deserialize_any")]
     pub name: Target,
     /// List only the packages whose name contains this text.
     pub package: Option<String>,
@@ -81,6 +84,9 @@ pub struct ResolveName {
     pub name: String,
     /// The host under which the client reaches this registry, with the port if it is not the default.
     pub host: Option<String>,
+    /// Also accept the names of cached repositories, with or without `f/`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cached: bool,
 }
 endpoint!(ResolveName: GET "image/name", Access::PerRepository, Empty => Json<ResolvedName>);
 
@@ -91,11 +97,12 @@ endpoint!(ResolveName: GET "image/name", Access::PerRepository, Empty => Json<Re
 #[serde(deny_unknown_fields)]
 pub struct GetImagePulls {
     /// `REPO:TAG` or `REPO@DIGEST`, without the registry host.
+    #[serde(deserialize_with = "Target::deserialize_any")]
     pub name: Target,
 }
 endpoint!(GetImagePulls: GET "image/pulls", Access::AUDIT, Empty => Json<ImagePulls>);
 
-/// Returns up to 50 each of matching repositories, tags and digests.
+/// Returns up to 50 each of matching repositories, tags and digests, including the cached ones that the caller may pull.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Search {

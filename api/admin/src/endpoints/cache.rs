@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Access, Empty, Json, JsonLines, endpoint};
 use crate::types::cache::{CachePurgeResponse, CachedImageList, PinResponse, UpstreamList};
+use crate::types::cache_check::CacheCheck;
 use crate::types::warm;
 
 /// Lists cached images.
@@ -26,6 +27,13 @@ endpoint!(ListCachedImages: GET "cache", Access::VIEW, Empty => Json<CachedImage
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct ListUpstreams {}
 endpoint!(ListUpstreams: GET "cache/registries", Access::VIEW, Empty => Json<UpstreamList>);
+
+/// Lists the upstream images in use that are missing or incomplete.
+///
+/// The leader compares its current list of Kubernetes workloads with the blobs on the nodes. Requires a quorum.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct CheckCache {}
+endpoint!(CheckCache: GET "cache/check", Access::VIEW, Empty => Json<CacheCheck>);
 
 /// Purges cached images.
 ///

@@ -153,6 +153,9 @@ pub struct PlatformImage {
     pub digest: Digest,
     /// The total size of the config and layers in bytes. Null if the manifest is missing or is an index.
     pub bytes: Option<u64>,
+    /// Whether the cache has the manifest and all of its blobs. Only returned by `GET image`, for a cached image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cached: Option<bool>,
     /// Config and layer details. Only returned by `GET image`.
     #[serde(flatten)]
     pub inside: Option<PlatformDetails>,
@@ -236,9 +239,10 @@ pub struct ImageDetails {
     pub attached: Vec<ImageAttachment>,
     /// The tag's previous targets, newest first.
     pub moves: Vec<PreviousTagTarget>,
-    /// The nodes assigned to store any of the image's blobs. Empty for anonymous callers.
+    /// The nodes assigned to store any of the image's blobs. Empty for anonymous callers, and for a cached image.
     pub nodes: Vec<ImageReplicaStatus>,
-    /// The number of the image's blobs and manifests that are missing from the registry.
+    /// The number of the image's blobs and manifests that are missing from the registry. For a cached image, see
+    /// `cached` in `platforms` instead.
     pub missing: u64,
     /// The changes that the caller may make.
     pub may: AllowedChanges,
@@ -333,6 +337,7 @@ pub struct AllowedChanges {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ResolvedName {
     /// The name without the registry host.
+    #[serde(deserialize_with = "Target::deserialize_any")]
     pub name: Target,
 }
 

@@ -4,7 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
+use trow_api_spec::UpstreamName;
 use trow_raft_types::name::{CACHED_PREFIX, IMPORTED_PREFIX};
 use trow_raft_types::{Reference, RepoKind, RepoName};
 
@@ -23,12 +24,9 @@ impl Target {
     pub fn of(repo: &RepoName, reference: Reference) -> Target {
         Target { repo: repo.clone(), reference: Some(reference) }
     }
-}
 
-impl FromStr for Target {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Target, String> {
+    /// Parses a name that may be in the pull-through cache, which only the requests that browse accept.
+    pub fn parse_any(text: &str) -> Result<Target, String> {
         let wrong = |why: &dyn fmt::Display| format!("expected REPO, REPO:TAG or REPO@DIGEST: {why}");
         if let Some((host, _)) = text.split_once('/').filter(|(first, _)| first.contains(':')) {
             return Err(wrong(&format_args!("omit the host {host:?}")));
@@ -43,13 +41,34 @@ impl FromStr for Target {
                 "{repo} stores the results of vulnerability scans: see `trow scan` and `trow vulns`"
             ));
         }
-        if repo.is_cached() {
-            return Err(format!(
-                "{repo} is in the pull-through cache: see `trow cache`, or use {IMPORTED_PREFIX}{} for imported images",
-                &repo.as_str()[CACHED_PREFIX.len()..]
-            ));
-        }
+        let repo = UpstreamName::from_stored(&repo)
+            .filter(|_| repo.is_cached())
+            .map_or(repo, |it| it.as_stored().clone());
         Ok(Target { repo, reference: digest.or(tag) })
+    }
+
+    /// Deserializes with [`Target::parse_any`].
+    pub(crate) fn deserialize_any<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Target, D::Error> {
+        Target::parse_any(&String::deserialize(deserializer)?).map_err(de::Error::custom)
+    }
+
+    /// Rejects a name in the pull-through cache.
+    pub fn unless_cached(self) -> Result<Target, String> {
+        match self.repo.as_str().strip_prefix(CACHED_PREFIX).filter(|_| self.repo.is_cached()) {
+            None => Ok(self),
+            Some(rest) => Err(format!(
+                "{} is in the pull-through cache: see `trow cache`, or use {IMPORTED_PREFIX}{rest} for imported images",
+                self.repo
+            )),
+        }
+    }
+}
+
+impl FromStr for Target {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Target, String> {
+        Target::parse_any(text)?.unless_cached()
     }
 }
 

@@ -113,26 +113,11 @@ fn configure(node: &mut Node, machine: &Machine, root: &Path, file: &Path) -> Re
     Ok(())
 }
 
-/// Makes the node a Pod of the StatefulSet in `api`, and returns its link to that API. Its token is its name.
+/// Makes the node a Pod of the StatefulSet in `api`, and returns its link to that API.
 async fn connect_to_api(node: &mut Node, ordinal: usize, api: &FakeApi, file: &Path) -> Result<Link> {
     api.scale(0, 3);
     let link =
         Link::to(api.config().cluster_url.authority().context("the API has no address")?.as_str()).await?;
-    let kubeconfig = format!(
-        "apiVersion: v1\nkind: Config\nclusters: [{{name: test, cluster: {{server: 'http://{}'}}}}]\n\
-         users: [{{name: test, user: {{token: {}}}}}]\ncurrent-context: test\n\
-         contexts: [{{name: test, context: {{cluster: test, user: test, namespace: apps}}}}]\n",
-        link.address, node.name
-    );
-    std::fs::write(file, kubeconfig)?;
-    let flag =
-        node.command.iter().position(|word| word == "--bootstrap-expect").context("no --bootstrap-expect")?;
-    node.command.drain(flag..flag + 2);
-    let env = [
-        ("KUBECONFIG", file.display().to_string()),
-        ("TROW_KUBERNETES_STATEFULSET", "trow".to_owned()),
-        ("TROW_KUBERNETES_POD", format!("trow-{ordinal}")),
-    ];
-    node.env.extend(env.map(|(name, value)| (name.to_owned(), value)));
+    node.make_pod(ordinal, &link.address, file)?;
     Ok(link)
 }

@@ -61,6 +61,29 @@ impl CacheFixture {
         self.cluster.clients()
     }
 
+    /// Runs `trow` as the administrator on the first node. Returns its exit code, and its output and errors.
+    pub async fn trow(&self, words: &str) -> Result<(i32, String)> {
+        let words: Vec<&str> = words.split(' ').collect();
+        let (code, output, errors) = self.cluster.admin.run(&self.cluster.nodes[0].client, &words).await?;
+        Ok((code, output + &errors))
+    }
+
+    /// Waits until `trow` exits with `code` and prints all of `texts`. Returns what it printed.
+    pub async fn until_prints(&self, words: &str, code: i32, texts: &[&str]) -> Result<String> {
+        let last = std::cell::RefCell::default();
+        let prints = async || {
+            let (actual, output) = self.trow(words).await?;
+            let is_expected = actual == code && texts.iter().all(|text| output.contains(text));
+            last.replace(output);
+            Ok(is_expected)
+        };
+        let waited =
+            until_strict(&format!("`trow {words}` exits with {code} and prints {texts:?}"), LIMIT, prints)
+                .await;
+        waited.with_context(|| last.borrow().clone())?;
+        Ok(last.into_inner())
+    }
+
     /// Returns the paths of an image's manifest and blobs, each with its number of upstream GET requests.
     pub fn fetched(&self, repo: &str, image: &Image) -> Vec<(String, usize)> {
         let manifest = format!("/v2/{repo}/manifests/{}", image.digest);

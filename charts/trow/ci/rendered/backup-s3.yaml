@@ -293,6 +293,10 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch]
+  # The platforms for which `trow cache check` requires each image.
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [list, watch]
   - apiGroups: [apps]
     resources: [replicasets, controllerrevisions]
     verbs: [list, watch]

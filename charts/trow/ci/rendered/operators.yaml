@@ -1977,6 +1977,10 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch]
+  # The platforms for which `trow cache check` requires each image.
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [list, watch]
   - apiGroups: [apps]
     resources: [replicasets, controllerrevisions]
     verbs: [list, watch]
@@ -2784,6 +2788,21 @@ spec:
               Scans miss recently published vulnerabilities. Run `trow scan status` for the worker's last error.
               Check that Trow can pull `scan.database` from its upstream registry. In an air gap, import a newer database.
             runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowscandatabasestale
+
+        - alert: TrowImagesInUseNotCached
+          # The second condition excludes clusters that do not pull their images through Trow.
+          expr: >-
+            sum by (namespace) (trow_cache_images_in_use{state!="complete"}) > 0
+            and on (namespace) max by (namespace) (max_over_time(trow_cache_images_in_use{state="complete"}[7d])) > 0
+          for: 1h
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ $value }} upstream images in use may not be available during an outage"
+            description: >-
+              A new Kubernetes node could not start their Pods while the upstream registry is down. Run `trow cache check`
+              to list them, and `trow warm --running` to fetch them.
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowimagesinusenotcached
 
         - alert: TrowTrustRootStale
           expr: max by (namespace, root) (trow_trust_root_age_seconds) > 90 * 86400

@@ -18,13 +18,13 @@ use trow_api_admin::text::human_bytes;
 use trow_api_admin::types::contents::ArtifactContents;
 use trow_api_policy::access::Verb;
 use trow_api_spec::image::resolve;
-use trow_blobs::ClusterBlobs;
 use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, Reference, RepoName};
 
+use super::blob_source::BlobSource;
 use super::manifests::{Descriptor, ManifestReader, total_size, truncate};
-use super::platforms::{CONFIG_MAX, read_blob};
+use super::platforms::CONFIG_MAX;
 use super::{BrowseError, Repositories, Viewer, check_length, image, serve};
 use crate::error::AdminError;
 use crate::images::not_found;
@@ -47,11 +47,11 @@ enum Artifact {
 }
 
 pub(crate) async fn get(request: Request<GetContents, Repositories>) -> Result<ArtifactContents, Response> {
-    let (state, viewer) = (&request.state, Viewer::new(request.permissions.clone()));
+    let (state, viewer) = (&request.state, Viewer::with_cache(&request));
     serve(&request, &viewer, async {
         let GetContents { name, package } = request.parameters()?;
         let (repo, package) = (name.repo.clone(), package.unwrap_or_default());
-        if !request.permissions.may(Verb::Pull, &repo) {
+        if !request.permissions.may(Verb::Pull, &repo) || !viewer.sees(&repo) {
             return Err(BrowseError::Hidden(Some(repo)));
         }
         check_length("package", &package)?;
@@ -65,7 +65,8 @@ pub(crate) async fn get(request: Request<GetContents, Repositories>) -> Result<A
         let busy = |_| AdminError::Unavailable("too many artifacts are being read: try again".to_owned());
         let turn =
             timeout(TIMEOUT, state.browse.artifact_readers.clone().acquire_owned()).await.map_err(busy)?;
-        let fetch = |source| fetch(&state.blobs, source);
+        let blobs = BlobSource::of(state, &name.repo);
+        let fetch = |source| fetch(&blobs, source);
         let parse: Box<dyn FnOnce() -> ArtifactContents + Send> = match artifact {
             Artifact::Chart { config, archive } => {
                 let (config, archive) = (fetch(config).await, fetch(archive).await);
@@ -93,16 +94,17 @@ fn find(view: &View, repo: &RepoName, reference: &Reference) -> Result<Option<Ar
     let source = |blob: Option<&Descriptor>, limit: u64| -> Result<Source, StateError> {
         // A sparse manifest can reference another repository's blob, which must not leak to its readers.
         let linked = match blob {
+            Some(blob) if repo.is_cached() => Some((blob.digest, blob.size, false)),
             Some(blob) if view.link(repo, &blob.digest)?.is_some() => {
-                view.blob(&blob.digest)?.map(|row| (blob.digest, row))
+                view.blob(&blob.digest)?.map(|row| (blob.digest, row.size, row.lost))
             }
             _ => None,
         };
         Ok(match linked {
-            Some((_, row)) if row.size > limit => {
+            Some((_, size, _)) if size > limit => {
                 Err(format!("the file is larger than {}: pull the artifact to read it", human_bytes(limit)))
             }
-            Some((digest, row)) if !row.lost => Ok((digest, row.size)),
+            Some((digest, size, false)) => Ok((digest, size)),
             _ => Err("the file is missing: push the artifact again".to_owned()),
         })
     };
@@ -127,9 +129,12 @@ fn find(view: &View, repo: &RepoName, reference: &Reference) -> Result<Option<Ar
     }))
 }
 
-async fn fetch(blobs: &ClusterBlobs, source: Source) -> Result<Vec<u8>, String> {
-    let read = timeout(TIMEOUT, read_blob(blobs, source?)).await;
-    read.ok().flatten().ok_or_else(|| "no replica of the file responded: try again".to_owned())
+async fn fetch(blobs: &BlobSource<'_>, source: Source) -> Result<Vec<u8>, String> {
+    let why = match blobs {
+        BlobSource::Pushed(_) => "no replica of the file responded: try again",
+        BlobSource::Cached(_) => "the file is not cached: pull the artifact first",
+    };
+    timeout(TIMEOUT, blobs.read(source?)).await.ok().flatten().ok_or_else(|| why.to_owned())
 }
 
 /// Parses a config blob.

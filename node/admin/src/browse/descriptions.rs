@@ -9,6 +9,7 @@ use trow_raft_types::{Digest, RepoName};
 
 use super::Repositories;
 use super::Viewer;
+use super::blob_source::BlobSource;
 use super::count::RepoStats;
 use super::manifests::ManifestReader;
 use super::platforms::{ConfigBlob, Configs, PlatformManifest};
@@ -87,7 +88,7 @@ pub(super) async fn of_repositories(
     let wanted: BTreeSet<ConfigBlob> =
         images.iter().filter_map(|(.., description)| description.config()).collect();
     let count = wanted.len();
-    let configs = state.browse.configs.read(&state.blobs, wanted).await;
+    let configs = state.browse.configs.read(&BlobSource::Pushed(&state.blobs), wanted).await;
     let summary = |(repo, kind, description): (_, _, Description)| {
         (repo, ArtifactSummary { kind, description: description.text(&configs) })
     };

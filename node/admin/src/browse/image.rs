@@ -13,6 +13,7 @@ use trow_api_spec::image::resolve;
 use trow_raft_state::{StateError, TagRow, View};
 use trow_raft_types::{Digest, Reference, Tag};
 
+use super::blob_source::BlobSource;
 use super::descriptions::Description;
 use super::images::TAGS_MAX;
 use super::layers::{self, LAYERS_MAX, RepoCounts};
@@ -59,7 +60,8 @@ pub(super) async fn get(
         .iter()
         .filter_map(|part| part.config)
         .chain(earlier.iter().filter_map(PlatformManifest::config_for_platform));
-    let configs = platforms::configs(&state.blobs, wanted.collect(), LAYERS_MAX);
+    let blobs = BlobSource::of(state, &query.name.repo);
+    let configs = platforms::configs(&blobs, wanted.collect(), LAYERS_MAX);
     let nodes = async { if has_name { owners.query_replicas(&*state.members).await } else { Vec::new() } };
     let (configs, nodes) = tokio::join!(configs, nodes);
     let platform = |part: &PlatformManifest| PlatformImage {
@@ -67,6 +69,7 @@ pub(super) async fn get(
         ..part.document(&configs)
     };
     document.image.platforms = parts.iter().map(platform).collect();
+    blobs.mark_cached(&parts, &mut document.image.platforms).await;
     document.image.description = description.text(&configs);
     if !may_pull {
         remove_content(&mut document);
@@ -123,7 +126,8 @@ fn read(
     let mut listed_by =
         parents.map(|parent| manifests.manifest_ref(parent)).collect::<Result<Vec<_>, _>>()?;
     listed_by.retain(is_told);
-    let owners = Owners::read(&manifests, &digest, &manifest)?;
+    let owners =
+        if repo.is_cached() { Owners::default() } else { Owners::read(&manifests, &digest, &manifest)? };
     let document = ImageDetails {
         image,
         annotations: annotations.map(|(name, value)| (truncate(name), truncate(value))).collect(),
@@ -137,7 +141,11 @@ fn read(
         may: allowed_changes(&manifests, &viewer.permissions, (tag, &digest), may_delete)?,
         stale: false,
     };
-    let repos = layers::count_repos(&mut manifests, viewer, &parts)?;
+    let repos = if repo.is_cached() {
+        RepoCounts::new()
+    } else {
+        layers::count_repos(&mut manifests, viewer, &parts)?
+    };
     Ok(Some(ImageMetadata {
         document,
         parts,
@@ -179,8 +187,9 @@ fn allowed_changes(
     may_delete: bool,
 ) -> Result<AllowedChanges, StateError> {
     let (view, repo): (&View, _) = (manifests.view, manifests.repo);
-    let move_tag = tag.is_some_and(|tag| !permissions.unmovable_tags(repo).contains(tag));
-    if !may_delete || !permissions.may(Verb::Delete, repo) {
+    let move_tag =
+        tag.is_some_and(|tag| !repo.is_cached() && !permissions.unmovable_tags(repo).contains(tag));
+    if !may_delete || repo.is_cached() || !permissions.may(Verb::Delete, repo) {
         return Ok(AllowedChanges { move_tag, delete_tag: false, delete_image: false, why_not: None });
     }
     let (runs, fixed) =

@@ -10,6 +10,7 @@ use trow_raft_types::request::wildcard_match;
 use trow_raft_types::{Digest, RepoName, Tag};
 
 use super::attached::KindCache;
+use super::blob_source::BlobSource;
 use super::listing::{ListedImage, Listing, ListingKind};
 use super::manifests::ManifestReader;
 use super::platforms::{self, ListEntry, PlatformManifest};
@@ -57,7 +58,7 @@ pub(super) async fn list(
         entries.iter().flat_map(|entry| &entry.parts).filter_map(PlatformManifest::config_for_platform);
     let for_descriptions = entries.iter().filter(|_| may_pull).filter_map(|entry| entry.description.config());
     let wanted = for_platforms.chain(for_descriptions).collect();
-    let configs = browse.configs.read(&state.blobs, wanted).await;
+    let configs = browse.configs.read(&BlobSource::of(state, &target.repo), wanted).await;
     for ListEntry { image, parts, description } in entries {
         let platforms = parts.iter().map(|part| part.document(&configs)).collect();
         page.images.push(ImageSummary {

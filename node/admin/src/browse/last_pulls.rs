@@ -36,11 +36,15 @@ impl LastPulls {
 /// Returns the time of the last pull of any of these manifests.
 pub(super) fn of_manifests(
     view: &View,
+    repo: &RepoName,
     digests: impl Iterator<Item = Digest>,
 ) -> Result<Option<String>, StateError> {
     let mut last = None;
     for digest in digests {
-        last = last.max(view.pulled(&digest)?.map(|pulled| pulled.time));
+        last = last.max(match repo.is_cached() {
+            true => view.requested_at(repo, &digest)?,
+            false => view.pulled(&digest)?.map(|pulled| pulled.time),
+        });
     }
     Ok(match last {
         Some(time) => to_rfc3339(time, view.time()?),

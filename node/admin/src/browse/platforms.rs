@@ -10,12 +10,11 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 use trow_api_admin::types::browse::{ImageConfig, ImageSummary, PlatformImage};
-use trow_api_oci::Blobs as _;
-use trow_blobs::ClusterBlobs;
 use trow_raft_state::{StateError, TagRow};
 use trow_raft_types::Digest;
 
 use super::attached::KindCache;
+use super::blob_source::BlobSource;
 use super::descriptions::Description;
 use super::last_pulls;
 use super::listing::is_undeleted;
@@ -29,7 +28,7 @@ const WAIT: Duration = Duration::from_secs(1);
 /// The number of configs whose platform and description are cached.
 const CACHED_MAX: usize = 16_384;
 
-/// The digest and size of a config blob that is linked in the repository.
+/// The digest and size of a config blob that is linked in the repository, or listed in a cached one.
 pub(super) type ConfigBlob = (Digest, u64);
 
 /// The image for one platform.
@@ -144,7 +143,7 @@ fn describe(
         restored_by: None,
         description: None,
         attachments: Vec::new(),
-        last_pulled_at: last_pulls::of_manifests(manifests.view, digests)?,
+        last_pulled_at: last_pulls::of_manifests(manifests.view, manifests.repo, digests)?,
     };
     let own = manifest.description();
     if !is_index {
@@ -172,8 +171,11 @@ impl PlatformManifest {
         manifest: Option<Manifest>,
     ) -> Result<PlatformManifest, StateError> {
         let mut config = None;
+        let listed = manifest.as_ref().and_then(Manifest::readable_config);
         // A sparse manifest can reference another repository's blob, which must not leak to its readers.
-        if let Some(blob) = manifest.as_ref().and_then(Manifest::readable_config).map(|config| config.digest)
+        if manifests.repo.is_cached() {
+            config = listed.filter(|it| it.size <= CONFIG_MAX).map(|it| (it.digest, it.size));
+        } else if let Some(blob) = listed.map(|config| config.digest)
             && manifests.view.link(manifests.repo, &blob)?.is_some()
         {
             let row = manifests.view.blob(&blob)?.filter(|row| !row.lost && row.size <= CONFIG_MAX);
@@ -197,15 +199,21 @@ impl PlatformManifest {
 
     pub(super) fn document(&self, configs: &Configs) -> PlatformImage {
         let bytes = self.manifest.as_ref().and_then(Manifest::bytes);
-        PlatformImage { platform: self.platform(configs), digest: self.digest, bytes, inside: None }
+        PlatformImage {
+            platform: self.platform(configs),
+            digest: self.digest,
+            bytes,
+            cached: None,
+            inside: None,
+        }
     }
 }
 
 /// Reads image configs, with at most `steps` build steps each. Omits configs that time out.
-pub(super) async fn configs(blobs: &ClusterBlobs, wanted: BTreeSet<ConfigBlob>, steps: usize) -> Configs {
+pub(super) async fn configs(blobs: &BlobSource<'_>, wanted: BTreeSet<ConfigBlob>, steps: usize) -> Configs {
     let (deadline, mut configs) = (Instant::now() + WAIT, Configs::new());
     let reads = stream::iter(wanted).map(|(digest, size)| async move {
-        Some((digest, Config::parse(&read_blob(blobs, (digest, size)).await?, steps).unwrap_or_default()))
+        Some((digest, Config::parse(&blobs.read((digest, size)).await?, steps).unwrap_or_default()))
     });
     let mut reads = reads.buffer_unordered(CONCURRENCY);
     while let Ok(Some(config)) = timeout_at(deadline, reads.next()).await
@@ -216,16 +224,6 @@ pub(super) async fn configs(blobs: &ClusterBlobs, wanted: BTreeSet<ConfigBlob>, 
     configs
 }
 
-/// Reads a whole blob.
-pub(super) async fn read_blob(blobs: &ClusterBlobs, (digest, size): (Digest, u64)) -> Option<Vec<u8>> {
-    let (mut pieces, mut bytes) =
-        (blobs.open(&digest, size, 0..size).await.ok()?, Vec::with_capacity(size as usize));
-    while let Some(piece) = pieces.next().await {
-        bytes.extend_from_slice(&piece.ok()?);
-    }
-    Some(bytes)
-}
-
 impl Default for ConfigCache {
     fn default() -> ConfigCache {
         ConfigCache(Arc::new(Cache::new(CACHED_MAX)))
@@ -234,7 +232,11 @@ impl Default for ConfigCache {
 
 impl ConfigCache {
     /// Like [`configs`] without build steps.
-    pub(super) async fn read(&self, blobs: &ClusterBlobs, mut wanted: BTreeSet<ConfigBlob>) -> Configs {
+    pub(super) async fn read(&self, blobs: &BlobSource<'_>, mut wanted: BTreeSet<ConfigBlob>) -> Configs {
+        // A cached manifest can list any digest, including that of a config which the caller may not read.
+        if matches!(blobs, BlobSource::Cached(_)) {
+            return configs(blobs, wanted, 0).await;
+        }
         let mut all: Configs =
             wanted.iter().filter_map(|(digest, _)| Some((*digest, self.0.get(digest)?))).collect();
         wanted.retain(|(digest, _)| !all.contains_key(digest));

@@ -48,7 +48,7 @@ pub(super) async fn get(r: Request<GetImagePulls, Repositories>) -> Result<Image
     let permissions = &r.permissions;
     let query = r.parameters()?;
     let (repo, reference) = (&query.name.repo, reference(&query.name)?);
-    if !Viewer::new(permissions.clone()).sees(repo) {
+    if !Viewer::with_cache(&r).sees(repo) {
         return Err(AdminError::Denied(format!("{} may not pull from {repo}", permissions.caller().name())));
     }
     let digest = resolve(&state.browse.metadata.local(), repo, &reference)?

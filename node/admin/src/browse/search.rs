@@ -160,7 +160,7 @@ fn names(
     wanted: &SearchTerms,
     found: &mut SearchResults,
 ) -> Result<(), StateError> {
-    let (repos, began) = (viewer.repos(view)?, Instant::now());
+    let (repos, began) = ([viewer.repos(view)?, viewer.cached_repos(view)?].concat(), Instant::now());
     let is_named = |repo: &&RepoName| wanted.names.iter().any(|name| repo.as_str().contains(name));
     if !wanted.is_image {
         found.repos = repos.iter().filter(is_named).take(PAGE + 1).cloned().collect();

@@ -25,6 +25,9 @@ pub(super) async fn purge(r: Request<PurgeCache, Cache>) -> Result<CachePurgeRes
     let actor = r.actor();
     let PurgeCache { image: of, host, all, after } = r.parameters()?;
     let after = parse_cursor(after.as_deref())?;
+    if let Some(in_use) = r.state.in_use.as_ref().filter(|_| after.is_none()) {
+        in_use.before_purge().await;
+    }
     match (of, host, all) {
         (Some(of), None, false) if after.is_none() => purge_image(metadata, actor, &image(&of)?).await,
         (None, Some(host), false) => purge_prefix(metadata, actor, &prefix(Some(&host))?, after).await,

@@ -45,7 +45,7 @@ pub(super) fn router(metadata: &Metadata, data: &Path, held: Held, origin: Arc<M
     routes.scope(Some(Arc::new(repositories.images.clone())), retention::routes);
     routes.scope(Some(Arc::default()), access::routes);
     routes.scope(Some(Arc::new(repositories)), browse::routes);
-    routes.scope(Some(Arc::new(cache::Cache { members, stats })), cache::routes);
+    routes.scope(Some(Arc::new(cache::Cache { members, stats, in_use: None })), cache::routes);
     routes.scope(Some(Arc::new(usage)), usage::routes);
     routes.into_router(Auth::new(AuthParts {
         metadata: metadata.clone(),
@@ -111,6 +111,7 @@ fn repositories(metadata: &Metadata, blobs: ClusterBlobs, members: Arc<dyn Membe
             resolver: Default::default(),
             hostnames: Vec::new(),
         }),
+        cache: None,
         browse: browse::Browse::new(metadata.clone(), true),
         images: Images::new(metadata.clone(), settings, Default::default()),
         replication: Replication::new(ReplicationParts {

@@ -5,9 +5,10 @@
 //! pointed to since it was first seen, regardless of host name. Protection lasts for `KEEP` after their
 //! deletion.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use trow_api_spec::ImageName;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::command::RunningImage;
 use trow_raft_types::limits::STEP;
@@ -34,6 +35,30 @@ pub type Workloads = BTreeMap<ImageUse, BTreeSet<String>>;
 
 /// A function that returns the images in use, or `None` unless the list is complete.
 pub type ListWorkloads = Arc<dyn Fn() -> Option<Workloads> + Send + Sync>;
+
+/// The images in use by their full names, which the pull-through cache needs.
+#[derive(Clone, Debug, Default)]
+pub struct NamedImages {
+    /// The use of each image, by its reference in the workloads.
+    pub images: HashMap<ImageName, NamedUse>,
+    /// False if the Kubernetes nodes cannot be listed, so that the platforms are assumed.
+    pub are_platforms_known: bool,
+}
+
+/// The use of one image reference.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NamedUse {
+    /// The platforms on which the image may have to be pulled. Empty if only finished workloads, rollback targets or
+    /// containers that never pull refer to it.
+    pub platforms: BTreeSet<String>,
+    /// Up to [`USERS_MAX`] of the workloads that may pull it.
+    pub users: BTreeSet<String>,
+    /// The digests that Pods report for it.
+    pub digests: BTreeSet<Digest>,
+}
+
+/// A function that returns the [`NamedImages`], or `None` unless the list is complete.
+pub type ListNamedImages = Arc<dyn Fn() -> Option<NamedImages> + Send + Sync>;
 
 /// Returns whether the leader confirmed the list within the last few ticks.
 pub fn is_fresh(view: &View, tick: std::time::Duration) -> Result<bool, StateError> {

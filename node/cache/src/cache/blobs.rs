@@ -45,7 +45,7 @@ use crate::upstream::Registries;
 use fetcher::BlobFetcher;
 use fill::sources::Sources;
 use fills::Fills;
-pub use prefetch::PrefetchError;
+pub use prefetch::{Missing, PrefetchError};
 use read::Fetchers;
 use replica::ReplicaWriter;
 use stats::{BlobMetrics, ReadCounts, ReadSource};

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use trow_api_spec::UpstreamName;
 use trow_blobs::removal::Removal;
 use trow_blobs::removal::worklist::Worklist;
 use trow_blobs::store::{Store, StoreError};
@@ -16,6 +17,7 @@ use trow_raft_types::command::NewManifest;
 use trow_raft_types::{ClusterId, Command, Digest, Outcome, Planted, Reference, RepoName};
 
 use super::{EvictError, Evicted, Evictor, Watermarks, recovery};
+use crate::in_use::tests::set_in_use;
 
 /// Size of the simulated disk, in bytes.
 const TOTAL: u64 = 1_000_000;
@@ -183,7 +185,7 @@ async fn pinned_images_stay_with_their_children_as_long_as_they_are_pinned() {
     node.pin(Reference::Tag("index".parse().unwrap()));
     node.pin(Reference::Digest(by_digest));
     node.pin(Reference::Tag("not-cached".parse().unwrap()));
-    let gone = node.evictor.inner.unlinker.evict(u64::MAX).await.unwrap();
+    let gone = node.evictor.inner.unlinker.evict(u64::MAX, 0).await.unwrap();
     assert_eq!(gone, Evicted { blobs: 3, bytes: 3 * FILE, acknowledged: 0 });
     assert_eq!(node.here(&files), [true, true, true, false, false, false]);
     // When the tag moves, another image is pinned.
@@ -192,7 +194,7 @@ async fn pinned_images_stay_with_their_children_as_long_as_they_are_pinned() {
     node.record("index", &[], &[newer]);
     let remove = vec![(repo(), Reference::Digest(by_digest))];
     node.sim.commit(Command::SetPins { add: Vec::new(), remove });
-    node.evictor.inner.unlinker.evict(u64::MAX).await.unwrap();
+    node.evictor.inner.unlinker.evict(u64::MAX, 0).await.unwrap();
     // Only the image that has the tag now.
     let pinned: Vec<bool> = node.here(&files);
     assert_eq!(pinned[2..], [false, false, false, false, true]);
@@ -204,13 +206,13 @@ async fn what_is_durable_or_acknowledged_stays() {
     let (durable, held, free) = (node.keep(1).await, node.keep(2).await, node.keep(3).await);
     node.sim.push(&content(1), &[1]).await;
     let evidence = node.store().confirm(&held).await.unwrap().unwrap();
-    let gone = node.evictor.inner.unlinker.evict(u64::MAX).await.unwrap();
+    let gone = node.evictor.inner.unlinker.evict(u64::MAX, 0).await.unwrap();
     assert_eq!((gone.blobs, gone.acknowledged > 0), (1, true));
     assert_eq!(node.here(&[durable, held, free]), [true, true, false]);
     // The store was fenced, so the evidence is void; but the blob is here if somebody asks for new evidence.
     assert_ne!(evidence.generation, node.store().generation());
     node.evictor.inner.unlinker.fence.advance().await.unwrap();
-    node.evictor.inner.unlinker.evict(u64::MAX).await.unwrap();
+    node.evictor.inner.unlinker.evict(u64::MAX, 0).await.unwrap();
     assert_eq!(node.here(&[durable, held]), [true, false], "two fences later nobody counts on it");
 }
 
@@ -223,10 +225,10 @@ async fn nothing_goes_before_this_process_has_fenced_the_store() {
     let node = node.again();
     assert!(node.store().cached().contains(&cached) && !node.store().ledger().is_fenced());
     node.sim.set_following(1, false);
-    assert!(matches!(node.evictor.inner.unlinker.evict(u64::MAX).await, Err(EvictError::Fence(_))));
+    assert!(matches!(node.evictor.inner.unlinker.evict(u64::MAX, 0).await, Err(EvictError::Fence(_))));
     assert_eq!(node.here(&[cached]), [true]);
     node.sim.set_following(1, true);
-    assert_eq!(node.evictor.inner.unlinker.evict(u64::MAX).await.unwrap().blobs, 1);
+    assert_eq!(node.evictor.inner.unlinker.evict(u64::MAX, 0).await.unwrap().blobs, 1);
     assert!(node.store().ledger().is_fenced());
     let refused = node.sim.commit_blob(&content(1), &[(1, before.generation)]);
     assert!(matches!(refused, Some(Outcome::Rejected(_))), "{refused:?}");
@@ -370,9 +372,9 @@ async fn a_cache_mark_from_another_cluster_counts_only_if_a_cached_manifest_name
     node.record("app", &files[..1], &[]);
     node.store().unknown().join(ClusterId(2), &[]);
     let node = node.again();
-    assert_eq!(node.evictor.inner.unlinker.evict(u64::MAX).await.unwrap().blobs, 0);
+    assert_eq!(node.evictor.inner.unlinker.evict(u64::MAX, 0).await.unwrap().blobs, 0);
     recovery::complete_list(&node.store(), &node.sim.cluster_state(1)).await;
-    node.evictor.inner.unlinker.evict(u64::MAX).await.unwrap();
+    node.evictor.inner.unlinker.evict(u64::MAX, 0).await.unwrap();
     assert_eq!(node.here(&files), [false, true]);
     assert_eq!(node.store().count_unknown().0.bytes, FILE);
 }
@@ -400,4 +402,38 @@ async fn an_idle_copy_of_an_upstream_blob_is_deleted_unless_a_manifest_reference
     assert_eq!(node.store().copies().all().len(), 2);
     node.evictor.evict_orphans(Duration::ZERO).await.unwrap();
     assert_eq!(node.store().copies().all(), [referenced]);
+}
+
+#[tokio::test]
+async fn blobs_in_use_are_evicted_last_only_as_far_as_needed_and_with_a_warning() {
+    let (node, mut blobs) = (Node::new(), Vec::new());
+    for number in 0..9 {
+        blobs.push(node.keep(number).await);
+    }
+    node.record("v1", &blobs[..6], &[]);
+    let image = format!("{}:v1", UpstreamName::from_stored(&repo()).unwrap());
+    set_in_use(&node.sim.cluster_state(1), &[(&image, &[])]).await;
+    // The low watermark allows four blobs, and the high one eight.
+    node.evictor.free_space(0).await.unwrap();
+    assert_eq!(node.here(&blobs), [&[true; 6][..], &[false; 3]].concat());
+    assert!(node.evictor.evicted_in_use().warning().is_none());
+
+    node.others.store(3 * FILE, Ordering::Relaxed);
+    node.evictor.free_space(0).await.unwrap();
+    assert_eq!(node.here(&blobs[..6]), [false, true, true, true, true, true]);
+    assert!(node.evictor.evicted_in_use().warning().is_some_and(|warning| warning.text.contains("1 blob ")));
+    node.keep(0).await;
+    assert!(node.evictor.evicted_in_use().warning().is_none());
+}
+
+#[tokio::test]
+async fn a_background_download_evicts_nothing() {
+    let (node, mut blobs) = (Node::new(), Vec::new());
+    for number in 0..7 {
+        blobs.push(node.keep(number).await);
+    }
+    let (store, digest) = (node.store(), Digest::sha256(b"next"));
+    assert!(matches!(store.stage_without_eviction(&digest, 2 * FILE).await, Err(StoreError::NoSpace)));
+    assert!(store.stage_without_eviction(&digest, FILE).await.is_ok());
+    assert_eq!(node.here(&blobs), [true; 7]);
 }

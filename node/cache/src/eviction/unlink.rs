@@ -9,8 +9,10 @@ use trow_blobs::store::{CachedBlob, Store};
 use trow_raft_consensus::blocking;
 use trow_raft_types::Digest;
 
+use super::in_use::EvictedInUse;
 use super::rule::{self, Decision};
 use super::{EvictError, Evicted, EvictionMetrics};
+use crate::in_use::protected;
 
 /// The number of candidates selected at a time.
 const BATCH: usize = 512;
@@ -21,12 +23,31 @@ pub(super) struct Unlinker {
     pub(super) state: ClusterState,
     pub(super) fence: Fence,
     pub(super) meter: EvictionMetrics,
+    pub(super) evicted_in_use: EvictedInUse,
 }
 
 impl Unlinker {
-    /// Evicts the least recently read blobs until `goal` bytes are freed or no evictable blob remains.
-    pub(super) async fn evict(&self, goal: u64) -> Result<Evicted, EvictError> {
-        let (mut evicted, mut stay) = (Evicted::default(), HashSet::new());
+    /// Evicts the least recently read blobs until `goal` bytes are freed or no evictable blob remains. The blobs of
+    /// images in use come last, and only until `needed` bytes are freed.
+    pub(super) async fn evict(&self, goal: u64, needed: u64) -> Result<Evicted, EvictError> {
+        let (state, mut evicted) = (self.state.clone(), Evicted::default());
+        let mut in_use = blocking(move || protected::blobs(&state.view()?)).await?;
+        self.evict_except(in_use.clone(), goal, &mut evicted).await?;
+        // Acknowledged blobs can be evicted after the next fence.
+        if evicted.bytes < needed && evicted.acknowledged == 0 {
+            in_use.retain(|blob| self.store.cached().contains(blob));
+            let _record = scopeguard::guard(in_use, |blobs| self.evicted_in_use.record(blobs));
+            self.evict_except(HashSet::new(), needed, &mut evicted).await?;
+        }
+        Ok(evicted)
+    }
+
+    async fn evict_except(
+        &self,
+        mut stay: HashSet<Digest>,
+        goal: u64,
+        evicted: &mut Evicted,
+    ) -> Result<(), EvictError> {
         while evicted.bytes < goal {
             let (store, stayed) = (self.store.clone(), std::mem::take(&mut stay));
             let find = move || (store.cached().oldest(BATCH, |blob| !stayed.contains(&blob.digest)), stayed);
@@ -35,9 +56,9 @@ impl Unlinker {
             if batch.is_empty() {
                 break;
             }
-            self.evict_batch(&batch, goal, &mut evicted, &mut stay).await?;
+            self.evict_batch(&batch, goal, evicted, &mut stay).await?;
         }
-        Ok(evicted)
+        Ok(())
     }
 
     /// Evicts the eligible blobs in `batch` until `goal` bytes are freed. Ineligible blobs are added to `stay`.

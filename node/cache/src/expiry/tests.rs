@@ -10,6 +10,7 @@ use super::usage::is_due;
 use tokio::time::sleep;
 
 use super::*;
+use crate::in_use::tests::set_in_use;
 
 const BOUND: Duration = Duration::from_secs(60);
 
@@ -130,4 +131,42 @@ async fn when_there_are_too_many_the_least_recently_wanted_go_first() {
     assert_eq!(remove_expired(&cluster_state, room(0, 0)).await.unwrap(), 3);
     assert_eq!(left(&metadata), kept(&[0, 1, 8, 9]));
     assert_eq!(metadata.local().cached_bytes().unwrap(), 4 * one);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn images_in_use_and_their_signatures_expire_only_after_their_workloads_are_gone() {
+    let (metadata, _dir) = alone().await;
+    let (repo, state): (RepoName, _) = ("f/quay.io/app".parse().unwrap(), ClusterState::from(&metadata));
+    let [child, running, signature, idle] =
+        ["child", "running", "signature", "idle"].map(|text| manifest(text, &[]));
+    let index = manifest("index", &[child.digest]);
+    let bundle =
+        NewManifest { subject: Some(child.digest), descriptor: Some("{}".into()), ..manifest("bundle", &[]) };
+    let signature_tag = format!("sha256-{}.sig", index.digest.hex());
+    let all = [
+        (&child, ""),
+        (&index, "v1"),
+        (&running, ""),
+        (&signature, &signature_tag),
+        (&bundle, ""),
+        (&idle, "v0"),
+    ];
+    for (manifest, tag) in all {
+        let (manifest, tag) = (manifest.clone(), tag.parse().ok().map(|tag| (tag, 0)));
+        done(&metadata, Command::PutCached { repo: repo.clone(), manifest, tag }).await;
+    }
+    let after = async |days: u32, limits| {
+        done(&metadata, Command::Tick { elapsed: (days * DAY).as_millis() as u64 }).await;
+        remove_expired(&state, limits).await.unwrap()
+    };
+    set_in_use(&state, &[("quay.io/app:v1", &[running.digest]), ("ghcr.io/other/app:v0", &[])]).await;
+    // The list is not updated, as when it is stale.
+    assert_eq!(after(40, SIZE_LIMITS).await, 1);
+    assert!(!left(&metadata).contains(&idle.digest));
+    assert_eq!(after(40, SizeLimits { high: 0, low: 0 }).await, 0, "a full cache expires images in use");
+
+    set_in_use(&state, &[]).await;
+    assert_eq!(after(15, SIZE_LIMITS).await, 0, "a workload that is recreated loses its image");
+    set_in_use(&state, &[]).await;
+    assert_eq!([after(0, SIZE_LIMITS).await, after(0, SIZE_LIMITS).await], [4, 1]);
 }

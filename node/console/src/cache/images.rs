@@ -2,6 +2,8 @@
 
 use maud::{Markup, html};
 use trow_api_admin::types::cache::{CachedImage, CachedImageList};
+use trow_api_policy::access::Verb;
+use trow_api_spec::UpstreamImage;
 use trow_raft_types::clock;
 
 use super::actions::may_change;
@@ -39,15 +41,19 @@ pub(super) fn table(visit: &PageRequest, cached: &CachedImageList, total: u64) -
 fn row(visit: &PageRequest, image: &CachedImage, pins: &[String]) -> Markup {
     let asked = markup::time(clock::now().saturating_sub(image.unused_ms));
     let nodes: Vec<&str> = image.nodes.iter().filter_map(|held| held.node.as_deref()).collect();
+    let name = html! {
+        (markup::repo_name(&image.repository))
+        @match image.tags.first() {
+            Some(tag) => { ":" (tag) },
+            None => { "@" (markup::short_digest(&image.digest)) },
+        }
+    };
     html! {
         tr {
             th.wrap scope="row" {
-                span.name {
-                    (markup::repo_name(&image.repository))
-                    @match image.tags.first() {
-                        Some(tag) => { ":" (tag) },
-                        None => { "@" (markup::short_digest(&image.digest)) },
-                    }
+                @match page_link(visit, image) {
+                    Some(link) => a.name href=(link) { (name) },
+                    None => span.name { (name) },
                 }
                 @if image.tags.len() > 1 { " " span.soft { "also " (image.tags[1..].join(", ")) } }
                 span.small { (asked) }
@@ -61,6 +67,14 @@ fn row(visit: &PageRequest, image: &CachedImage, pins: &[String]) -> Markup {
             td.n { (row_actions(visit, image, pins)) }
         }
     }
+}
+
+/// Returns the link to the image's page, if the user may pull it.
+fn page_link(visit: &PageRequest, image: &CachedImage) -> Option<String> {
+    let UpstreamImage { name, .. } = image.repository.parse().ok()?;
+    let suffix = image.tags.first().map_or_else(|| format!("@{}", image.digest), |tag| format!(":{tag}"));
+    let repo = name.as_stored();
+    visit.permissions().may(Verb::Pull, repo).then(|| visit.link(&format!("images/{repo}{suffix}"), &[]))
 }
 
 /// Renders the pin state and the pin, unpin and purge actions.

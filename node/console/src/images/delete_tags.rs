@@ -22,7 +22,7 @@ const FIELD: &str = "selected";
 
 /// Returns whether the user can select tags in the repository.
 pub(super) fn is_offered(visit: &PageRequest, repo: &RepoName) -> bool {
-    visit.is_logged_in() && visit.permissions().may(Verb::Delete, repo)
+    visit.is_logged_in() && !repo.is_cached() && visit.permissions().may(Verb::Delete, repo)
 }
 
 /// Renders the checkbox that selects a tag.

@@ -18,8 +18,8 @@ use crate::{ApiError, Failure, Page, PageRequest, Reply};
 const REQUESTS_MAX: usize = 10;
 
 async fn fetch(visit: &PageRequest, name: &Target) -> Option<Result<DeletedImages, Unavailable>> {
-    optional(visit, sees_untagged(visit.permissions(), &name.repo), ListDeletedImages { name: name.clone() })
-        .await
+    let is_wanted = !name.repo.is_cached() && sees_untagged(visit.permissions(), &name.repo);
+    optional(visit, is_wanted, ListDeletedImages { name: name.clone() }).await
 }
 
 /// Renders a link to the section on a repository's page, and the section. Both are empty if nothing can be restored.
@@ -43,6 +43,9 @@ pub(super) async fn page(visit: &PageRequest, name: &Target, error: ApiError) ->
     };
     let Some((found, last)) = found.as_ref().and_then(|found| Some((found, found.deleted.first()?))) else {
         return Err(match error.status {
+            StatusCode::NOT_FOUND if name.repo.is_cached() => {
+                Failure::not_found(format!("{name} is not cached"))
+            }
             StatusCode::NOT_FOUND => Failure::not_found(format!("{name} does not exist")),
             _ => error.into(),
         });

@@ -19,7 +19,7 @@ pub(crate) struct Expiring(Result<ExpiringImages, Unavailable>);
 impl Expiring {
     pub(crate) async fn fetch(visit: &PageRequest, name: Target) -> Expiring {
         Expiring(
-            optional(visit, true, ListExpiringImages { name })
+            optional(visit, !name.repo.is_cached(), ListExpiringImages { name })
                 .await
                 .unwrap_or_else(|| Ok(ExpiringImages::default())),
         )

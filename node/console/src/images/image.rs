@@ -80,7 +80,7 @@ fn main(
         p.lede { (summary(visit, name, detail)) }
         (config::source(&detail.annotations, config))
         (markup::update_notice(&image.digest.hex()))
-        p.states { (states::signed(detail)) @if let Some(may_run) = may_run { (may_run) } (states::replication(detail)) span { (attachment_marks(image)) } }
+        p.states { (states::signed(detail)) @if let Some(may_run) = may_run { (may_run) } (states::replication(detail)) (states::cached(detail)) span { (attachment_marks(image)) } }
         (expiring.remark())
         (contents.properties())
         h2 { "Pull commands" }
@@ -121,7 +121,7 @@ fn summary(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Mark
             ". "
         }
         @if let Some(subject) = &detail.subject { "Attached to " (name.other(visit, subject)) ". " }
-        "Pushed at " (pushed(image.pushed_at.as_deref(), &image.by))
+        @if name.repo.is_cached() { "Cached at " } @else { "Pushed at " } (pushed(image.pushed_at.as_deref(), &image.by))
         @if let Some(by) = &image.restored_by { ", and restored by " bdi { (by) } }
         ". Last pulled: " (last_pull(image.last_pulled_at.as_deref())) "."
     }

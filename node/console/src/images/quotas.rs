@@ -20,7 +20,7 @@ pub(crate) struct Quotas(Result<Vec<QuotaUsage>, Unavailable>);
 
 impl Quotas {
     pub(crate) async fn fetch(visit: &PageRequest, repo: Option<&RepoName>) -> Quotas {
-        let is_wanted = repo.is_none_or(|repo| sees_untagged(visit.permissions(), repo));
+        let is_wanted = repo.is_none_or(|repo| !repo.is_cached() && sees_untagged(visit.permissions(), repo));
         let list = optional(visit, is_wanted, ListQuotas { repo: repo.cloned() }).await;
         Quotas(list.map_or(Ok(Vec::new()), |list| list.map(|list| list.quotas)))
     }

@@ -153,7 +153,7 @@ fn table(visit: &PageRequest, repo: &RepoName, images: &[ImageSummary], expiring
                 @if columns.has_others { th.wide-only scope="col" { "Other platforms" } }
                 @if columns.has_scans { th.wide-only scope="col" { "Vulnerabilities" } }
                 @if columns.has_signers { th.wide-only scope="col" { "Signed by" } }
-                th.wide-only scope="col" { "Pushed" }
+                th.wide-only scope="col" { @if repo.is_cached() { "Cached" } @else { "Pushed" } }
                 th.wide-only scope="col" { "Last pulled" }
                 th.wide-only scope="col" { "Digest" }
             } }

@@ -3,6 +3,7 @@
 use serde_json::Value;
 use trow_api_spec::ImageName;
 use trow_blobs::gc::in_use::ImageUse;
+use trow_raft_types::Digest;
 
 /// The JSON pointers to the Pod `spec` in the watched kinds.
 const SPECS: [&str; 4] =
@@ -14,47 +15,76 @@ const CONTAINERS: [(&str, &str); 3] = [
     ("ephemeralContainers", "ephemeralContainerStatuses"),
 ];
 
-pub(super) fn extract(object: &Value) -> Vec<ImageUse> {
-    let mut images = Vec::new();
-    for spec in SPECS.iter().filter_map(|at| object.pointer(at)) {
+/// The placeholder image of Istio gateways, which Istio's injector replaces.
+const PLACEHOLDER: &str = "auto";
+
+/// A container or an image volume.
+pub(super) struct Container {
+    pub image: Option<ImageName>,
+    /// The manifest digest that the runtime reports.
+    pub runs: Option<Digest>,
+    /// Whether a replacement of the Pod would pull the image.
+    pub may_pull: bool,
+}
+
+impl Container {
+    /// Returns the reported digest and the reference. The former may be another index with the same config, even from
+    /// another registry, and a restart may pull the tag again.
+    pub(super) fn uses(&self) -> impl Iterator<Item = ImageUse> {
+        let by_name = self.image.as_ref().and_then(|image| {
+            image
+                .digest
+                .map(ImageUse::Digest)
+                .or_else(|| Some(ImageUse::Tag(image.path.clone(), image.tag.clone()?)))
+        });
+        self.runs.map(ImageUse::Digest).into_iter().chain(by_name)
+    }
+}
+
+/// Returns the Pod specs in an object.
+pub(super) fn specs(object: &Value) -> impl Iterator<Item = &Value> {
+    SPECS.iter().filter_map(|at| object.pointer(at))
+}
+
+pub(super) fn extract(object: &Value) -> Vec<Container> {
+    let (mut found, parse) = (Vec::new(), |image: &Value| image.as_str()?.parse().ok());
+    for spec in specs(object) {
         for (containers, states) in CONTAINERS {
             for container in items(&spec[containers]) {
                 let state = items(&object["status"][states]).find(|state| state["name"] == container["name"]);
                 // An image ID without a repository is a config digest, not a manifest digest.
                 let runs =
                     state.and_then(|state| state["imageID"].as_str()?.rsplit_once('@')?.1.parse().ok());
-                // Also count the image reference. The ID may be another index with the same config, even from
-                // another registry, and a restart may pull the tag again.
-                images.extend(
-                    runs.map(ImageUse::Digest).into_iter().chain(parse_reference(&container["image"])),
-                );
+                let may_pull = containers != "ephemeralContainers"
+                    && container["imagePullPolicy"] != "Never"
+                    && container["image"] != PLACEHOLDER;
+                found.push(Container { image: parse(&container["image"]), runs, may_pull });
             }
         }
-        images.extend(
-            items(&spec["volumes"]).filter_map(|volume| parse_reference(&volume["image"]["reference"])),
-        );
+        for image in items(&spec["volumes"]).filter_map(|volume| volume.get("image")) {
+            found.push(Container {
+                image: parse(&image["reference"]),
+                runs: None,
+                may_pull: image["pullPolicy"] != "Never",
+            });
+        }
     }
-    images
+    found
 }
 
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
+pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
-}
-
-fn parse_reference(image: &Value) -> Option<ImageUse> {
-    let image: ImageName = image.as_str()?.parse().ok()?;
-    image.digest.map(ImageUse::Digest).or_else(|| Some(ImageUse::Tag(image.path, image.tag?)))
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use trow_raft_types::Digest;
 
     use super::*;
 
     #[test]
     fn a_container_counts_by_the_digest_that_it_runs_and_by_its_name() {
+        let extract = |object: &Value| extract(object).iter().flat_map(Container::uses).collect::<Vec<_>>();
         let digest = Digest::sha256(b"web");
         let tag = |repo: &str, tag: &str| ImageUse::Tag(repo.parse().unwrap(), tag.parse().unwrap());
         let spec = json!({

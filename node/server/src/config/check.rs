@@ -221,6 +221,9 @@ fn kubernetes(config: &Config, r: &mut Reader) {
             "requires kubernetes.statefulset: only nodes in Kubernetes can track images in use",
         );
     }
+    if config.cache.warm_running && !config.retention_running {
+        r.problem("cache.warm_running", "requires retention.running, which tracks the images in use");
+    }
     if ours.statefulset.is_empty() {
         if ours.webhooks.is_some() {
             r.problem("kubernetes.webhooks", "requires kubernetes.statefulset");

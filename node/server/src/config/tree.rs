@@ -205,8 +205,8 @@ impl Auth {
     }
 }
 
-/// The cache's disk usage watermarks.
-#[derive(Clone, Copy, Debug, PartialEq)]
+/// The cache's disk usage watermarks, and its handling of the images in use.
+#[derive(Clone, Debug, PartialEq)]
 pub struct CacheSettings {
     /// The usage above which the least recently used blobs are evicted.
     pub high: Percent,
@@ -214,6 +214,10 @@ pub struct CacheSettings {
     pub low: Percent,
     /// The size limit of the read cache, as a share of the disk.
     pub read_cache_size: Percent,
+    /// Whether the images in use are fetched continuously.
+    pub warm_running: bool,
+    /// The upstream repositories that are neither checked nor fetched for being in use.
+    pub check_ignore: Vec<trow_api_spec::pattern::Pattern>,
 }
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -325,6 +329,8 @@ impl Config {
                 high: r.or("cache.high_watermark", Percent(90)),
                 low: r.or("cache.low_watermark", Percent(80)),
                 read_cache_size: r.or("cache.read_cache_size", Percent(25)),
+                warm_running: r.or("cache.warm_running", false),
+                check_ignore: r.or("cache.check_ignore", Vec::new()),
             },
             kubernetes,
             upstream: upstream::read(r),

@@ -13,6 +13,7 @@ use trow_api_oci::ManifestCache;
 use trow_api_oci::imports::WithImports;
 use trow_api_oci::upstreams::Upstreams;
 use trow_api_spec::repository_resolver::RepositoryResolver;
+use trow_blobs::gc::in_use::ListNamedImages;
 use trow_blobs::peers::PeerBlobs;
 use trow_blobs::removal::{Removal, unrecovered};
 use trow_blobs::repair::Repair;
@@ -25,10 +26,12 @@ use trow_blobs::{ClusterBlobs, ClusterState, gc, store_health};
 use trow_cache::cache::{self, Cache};
 use trow_cache::cooldown::{Cooldowns, ReleaseDates};
 use trow_cache::eviction::Evictor;
+use trow_cache::in_use::{ImagesInUse, InUseParts};
 use trow_cache::upstream::Registries;
 use trow_cluster::call::PeerCalls;
 use trow_cluster::client::PeerClient;
 use trow_cluster::peers::StatusFn;
+use trow_kubernetes::{Kubernetes, WorkloadWatch};
 use trow_raft_consensus::Metadata;
 use trow_raft_types::Planted;
 use trow_raft_types::clock;
@@ -46,6 +49,10 @@ pub(super) struct Content {
     pub store: Store,
     pub blobs: ClusterBlobs,
     pub cache: Cache,
+    /// Watches the Kubernetes workloads, if `retention.running` is set.
+    pub workloads: Option<Arc<WorkloadWatch>>,
+    /// The upstream images that those workloads use.
+    pub in_use: ImagesInUse,
     /// Applies the minimum release age to upstream tags.
     pub cooldowns: Cooldowns,
     pub release_dates: ReleaseDates,
@@ -98,7 +105,7 @@ pub(super) fn build(
     cluster: &Cluster,
     store: Store,
     registries: Registries,
-    namespaces: Arc<dyn Namespaces>,
+    (kubernetes, namespaces): (Option<&Kubernetes>, Arc<dyn Namespaces>),
     planted: Planted,
 ) -> (Content, Maintenance) {
     let (me, metadata) = (cluster.peers.me().clone(), &cluster.metadata);
@@ -162,6 +169,17 @@ pub(super) fn build(
         rules: cluster.rules.clone(),
         cooldowns: cooldowns.clone(),
     });
+    let workloads =
+        kubernetes.filter(|_| config.retention_running).cloned().map(WorkloadWatch::new).map(Arc::new);
+    let in_use = ImagesInUse::new(InUseParts {
+        metadata: metadata.clone(),
+        calls: calls.clone(),
+        cache: cache.clone(),
+        list: workloads.clone().map(|watch| Arc::new(move || watch.named_images()) as ListNamedImages),
+        resolver: RepositoryResolver::new(&config.server.hostnames, &registries.prefixes()),
+        warm_running: config.cache.warm_running,
+        ignored: config.cache.check_ignore.clone(),
+    });
     let replication = Replication::new(ReplicationParts {
         metadata: metadata.clone(),
         blobs: Arc::new(blobs.clone()),
@@ -216,6 +234,8 @@ pub(super) fn build(
             store,
             blobs,
             cache,
+            workloads,
+            in_use,
             cooldowns,
             release_dates,
             trust_roots: TrustRoots::new(metadata.clone(), registries.clone(), config.trust_root_refresh),
@@ -261,6 +281,7 @@ impl Maintenance {
         tasks.spawn(content.blobs.read_cache().clone().run(self.read_cache_percent));
         tasks.spawn(content.cache.credential_sync.clone().run());
         tasks.spawn(content.cache.clone().complete_images());
+        tasks.spawn(content.in_use.clone().run());
         tasks.spawn(content.cache.egress_watch.clone().run());
     }
 }

@@ -91,6 +91,7 @@ impl Health {
         cluster.metadata.register(&mut registry);
         upkeep.repair.metrics().register(&mut registry);
         content.cache.register(&mut registry);
+        content.in_use.register(&mut registry);
         content.replication.register(&mut registry);
         content.scrub.register(&mut registry);
         content.removal.register(&mut registry);

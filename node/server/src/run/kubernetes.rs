@@ -13,8 +13,7 @@ use trow_blobs::gc::in_use::ListWorkloads;
 use trow_cluster::directory::ClusterFiles;
 use trow_kubernetes::{
     ClusterSecret, DisruptionBudget, Enforcement, Kubernetes, NamespaceLabels, Origin, PolicyController,
-    RoleWatch, SecretGuard, WebhookConfigurations, WebhookSources, WorkloadWatch, drain_orphans,
-    watch_spread,
+    RoleWatch, SecretGuard, WebhookConfigurations, WebhookSources, drain_orphans, watch_spread,
 };
 use trow_raft_consensus::Metadata;
 use trow_raft_state::View;
@@ -99,12 +98,11 @@ pub(super) fn keys_changed(
 
 /// Starts tracking the images in use, if `retention.running` is enabled.
 pub(super) fn workloads(
-    config: &Config,
-    kubernetes: Option<&Kubernetes>,
+    content: &Content,
     metadata: &Metadata,
     tasks: &mut JoinSet<()>,
 ) -> Option<ListWorkloads> {
-    let watch = Arc::new(WorkloadWatch::new(kubernetes.filter(|_| config.retention_running)?.clone()));
+    let watch = content.workloads.clone()?;
     let (running, metadata) = (watch.clone(), metadata.clone());
     tasks.spawn(async move { running.run(&metadata).await });
     Some(Arc::new(move || watch.list()))

@@ -34,6 +34,7 @@ pub(super) fn start(
     let routers = [
         content.blobs.peer_router(),
         content.cache.peer_router(),
+        content.in_use.peer_router(),
         content.release_dates.peer_router(),
         scrub::peers::router(content.scrub.clone()),
         content.survivors.peer_router(),

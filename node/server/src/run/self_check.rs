@@ -9,6 +9,7 @@ mod outbound;
 
 use std::time::Duration;
 
+use trow_cache::eviction::EvictedInUse;
 use trow_raft_types::clock::now;
 
 use super::cluster::Cluster;
@@ -22,7 +23,11 @@ const POLL: Duration = Duration::from_millis(200);
 const STATUS_AGE: Duration = Duration::from_secs(3);
 
 /// Returns the task that keeps this node's warnings and readiness up to date. It never completes.
-pub(super) fn run(outbound: Outbound, cluster: &Cluster) -> impl Future<Output = ()> + use<> {
+pub(super) fn run(
+    outbound: Outbound,
+    evicted: EvictedInUse,
+    cluster: &Cluster,
+) -> impl Future<Output = ()> + use<> {
     let (metadata, peers) = (cluster.metadata.clone(), cluster.peers.clone());
     let (problems, readiness) = (cluster.problems.clone(), cluster.readiness.clone());
     let probes = {
@@ -35,6 +40,7 @@ pub(super) fn run(outbound: Outbound, cluster: &Cluster) -> impl Future<Output =
             let statuses = peers.fresh_statuses(STATUS_AGE);
             let offsets = ClockOffsets::of(statuses.values(), now());
             let mut warnings = outbound.warnings(metadata.is_leader());
+            warnings.extend(evicted.warning());
             warnings.extend(offsets.warning());
             warnings.extend(links.warnings(&metadata, &peers, &statuses));
             problems.set_warnings(warnings);

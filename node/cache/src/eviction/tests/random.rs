@@ -118,7 +118,7 @@ impl Model {
             Step::Touch(number) => node.store().cached().touch(&digest(number)),
             Step::Fence => node.evictor.inner.unlinker.fence.advance().await.unwrap(),
             Step::Restart => return Ok(node.again()),
-            Step::Evict => drop(node.evictor.inner.unlinker.evict(u64::MAX).await.unwrap()),
+            Step::Evict => drop(node.evictor.inner.unlinker.evict(u64::MAX, 0).await.unwrap()),
             Step::Orphans => drop(node.evictor.evict_orphans(std::time::Duration::ZERO).await.unwrap()),
         }
         Ok(node)

@@ -15,7 +15,8 @@ const NAME_MAX: usize = 24;
 pub(super) fn chosen<'d>(visit: &PageRequest, detail: &'d ImageDetails) -> Option<&'d PlatformImage> {
     let platforms = &detail.image.platforms;
     let asked = platforms.iter().find(|one| visit.field("platform") == Some(key(one).as_str()));
-    asked.or_else(|| platforms.iter().find(|one| one.inside.is_some()))
+    let cached = || platforms.iter().find(|one| one.cached == Some(true));
+    asked.or_else(cached).or_else(|| platforms.iter().find(|one| one.inside.is_some()))
 }
 
 pub(super) fn platforms_and_layers(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Markup {

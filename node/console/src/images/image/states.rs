@@ -83,3 +83,19 @@ pub(super) fn replication(detail: &ImageDetails) -> Markup {
         }
     }
 }
+
+/// Renders the platforms that are complete in the pull-through cache, if this is a cached image.
+pub(super) fn cached(detail: &ImageDetails) -> Markup {
+    let platforms = &detail.image.platforms;
+    let complete = platforms.iter().filter(|one| one.cached == Some(true));
+    let names: Vec<&str> = complete.clone().filter_map(|one| one.platform.as_deref()).collect();
+    html! {
+        @if !names.is_empty() {
+            (state(State::Up, format!("complete in the cache for {}", markup::list(&names))))
+        } @else if complete.count() > 0 {
+            (state(State::Up, "complete in the cache"))
+        } @else if platforms.iter().any(|one| one.cached.is_some()) {
+            (state(State::Warn, "incomplete in the cache: a pull needs the upstream registry"))
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! Determines the platforms on which a workload may run.
+//!
+//! Only the assigned node and the constraints on the OS and the architecture count. Other labels and taints are
+//! ignored, which can add a platform but never omits one.
+
+use std::collections::{BTreeSet, HashMap};
+
+use kube::api::DynamicObject;
+use serde_json::Value;
+use trow_api_admin::types::platform::Platform;
+
+use super::images::{items, specs};
+
+/// The labels of the two parts of a platform, each with its deprecated name.
+const LABELS: [[&str; 2]; 2] =
+    [["kubernetes.io/os", "beta.kubernetes.io/os"], ["kubernetes.io/arch", "beta.kubernetes.io/arch"]];
+const AFFINITY: &str =
+    "/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
+
+/// An OS and an architecture.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct NodePlatform([String; 2]);
+
+/// The Kubernetes nodes.
+pub(super) struct Nodes {
+    by_name: HashMap<String, Option<NodePlatform>>,
+    /// Their platforms, or this Trow node's if none is known.
+    platforms: BTreeSet<NodePlatform>,
+}
+
+/// Where a Pod runs or may run.
+pub(super) struct Placement {
+    node: Option<String>,
+    /// One term must have all its conditions met. If there are none, any platform is allowed.
+    terms: Vec<Vec<Condition>>,
+}
+
+/// A condition on one part of a platform.
+#[derive(Clone)]
+struct Condition {
+    part: usize,
+    values: Vec<String>,
+    is_negated: bool,
+}
+
+impl NodePlatform {
+    pub(super) fn of(node: &DynamicObject) -> Option<NodePlatform> {
+        let read = |part: usize, field: &str| {
+            let reported = node.data["status"]["nodeInfo"][field].as_str().filter(|it| !it.is_empty());
+            reported
+                .map(str::to_owned)
+                .or_else(|| node.metadata.labels.as_ref()?.get(LABELS[part][0]).cloned())
+        };
+        Some(NodePlatform([
+            read(0, "operatingSystem").unwrap_or("linux".to_owned()),
+            read(1, "architecture")?,
+        ]))
+    }
+}
+
+impl Nodes {
+    pub(super) fn new(by_name: HashMap<String, Option<NodePlatform>>) -> Nodes {
+        let mut platforms: BTreeSet<NodePlatform> = by_name.values().flatten().cloned().collect();
+        if platforms.is_empty() {
+            let own = Platform::current().to_string();
+            platforms
+                .extend(own.split_once('/').map(|(os, arch)| NodePlatform([os, arch].map(str::to_owned))));
+        }
+        Nodes { by_name, platforms }
+    }
+}
+
+impl Placement {
+    pub(super) fn of(object: &Value) -> Placement {
+        let spec = specs(object).last().unwrap_or(&Value::Null);
+        let selected: Vec<Condition> = (spec["nodeSelector"].as_object().into_iter().flatten())
+            .filter_map(|(key, value)| Condition::new(key, "In", [value].into_iter()))
+            .collect();
+        let term = |term: &Value| {
+            let required = items(&term["matchExpressions"]).filter_map(|it| {
+                Condition::new(it["key"].as_str()?, it["operator"].as_str()?, items(&it["values"]))
+            });
+            required.chain(selected.iter().cloned()).collect()
+        };
+        let mut terms: Vec<Vec<Condition>> =
+            spec.pointer(AFFINITY).into_iter().flat_map(items).map(term).collect();
+        if terms.is_empty() && !selected.is_empty() {
+            terms.push(selected);
+        }
+        Placement { node: spec["nodeName"].as_str().map(str::to_owned), terms }
+    }
+
+    /// Returns the platforms, as `os/architecture`.
+    pub(super) fn platforms(&self, nodes: &Nodes) -> Vec<String> {
+        let name = |platform: &NodePlatform| platform.0.join("/");
+        if let Some(Some(platform)) = self.node.as_ref().and_then(|node| nodes.by_name.get(node)) {
+            return vec![name(platform)];
+        }
+        let existing: Vec<String> = nodes.platforms.iter().filter(|it| self.allows(it)).map(name).collect();
+        if !existing.is_empty() {
+            return existing;
+        }
+        // A node pool may scale up from zero. Workloads for Windows, however, are often installed without any.
+        let architectures = self.terms.iter().flatten().filter(|it| it.part == 1).flat_map(|it| &it.values);
+        let on_linux =
+            architectures.map(|architecture| NodePlatform(["linux".to_owned(), architecture.clone()]));
+        on_linux.filter(|it| self.allows(it)).map(|it| name(&it)).collect()
+    }
+
+    fn allows(&self, platform: &NodePlatform) -> bool {
+        let is_met = |it: &Condition| it.values.contains(&platform.0[it.part]) != it.is_negated;
+        self.terms.is_empty() || self.terms.iter().any(|term| term.iter().all(is_met))
+    }
+}
+
+impl Condition {
+    fn new<'v>(label: &str, operator: &str, values: impl Iterator<Item = &'v Value>) -> Option<Condition> {
+        let part = LABELS.iter().position(|names| names.contains(&label))?;
+        let values = values.filter_map(Value::as_str).map(str::to_owned).collect();
+        matches!(operator, "In" | "NotIn").then(|| Condition {
+            part,
+            values,
+            is_negated: operator == "NotIn",
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_workload_needs_the_platform_of_its_node_or_of_every_node_that_it_allows() {
+        let node = |name: &str, object: Value| {
+            (name.to_owned(), NodePlatform::of(&serde_json::from_value(object).unwrap()))
+        };
+        let nodes = Nodes::new(HashMap::from([
+            node(
+                "x",
+                json!({ "metadata": {}, "status": { "nodeInfo": { "operatingSystem": "linux", "architecture": "amd64" } } }),
+            ),
+            node("a", json!({ "metadata": { "labels": { "kubernetes.io/arch": "arm64" } } })),
+        ]));
+        let affinity = |operator: &str, values: &[&str]| {
+            let term = json!({ "matchExpressions": [{ "key": "kubernetes.io/arch", "operator": operator, "values": values }] });
+            let required =
+                json!({ "requiredDuringSchedulingIgnoredDuringExecution": { "nodeSelectorTerms": [term] } });
+            json!({ "affinity": { "nodeAffinity": required } })
+        };
+        for (spec, expected) in [
+            (json!({}), "linux/amd64 linux/arm64"),
+            (json!({ "nodeName": "a" }), "linux/arm64"),
+            (json!({ "nodeName": "deleted", "nodeSelector": { "pool": "gpu" } }), "linux/amd64 linux/arm64"),
+            (json!({ "nodeSelector": { "kubernetes.io/arch": "amd64" } }), "linux/amd64"),
+            (json!({ "nodeSelector": { "kubernetes.io/arch": "s390x" } }), "linux/s390x"),
+            (json!({ "nodeSelector": { "kubernetes.io/os": "windows" } }), ""),
+            (affinity("In", &["arm64", "ppc64le"]), "linux/arm64"),
+            (affinity("NotIn", &["arm64"]), "linux/amd64"),
+        ] {
+            for object in [json!({ "spec": spec }), json!({ "spec": { "template": { "spec": spec } } })] {
+                assert_eq!(Placement::of(&object).platforms(&nodes).join(" "), expected, "{object}");
+            }
+        }
+    }
+}
