@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""First and warm pulls of an image, direct, through three nodes of Trow, and through docker-registry as a proxy.
+"""Cold, warm and concurrent cold pulls of an image: direct, through three Trow nodes, and through docker-registry as a proxy.
 
-The ways take turns within one run; docs/reference/benchmarks.md says how it is used. Takes the path of the program `trow`
-and docker-registry (Debian) in PATH; ports 9601 to 9633 on loopback.
+The paths take turns within one run. Takes the path of `trow`, and optionally of a second build to compare it with.
+Needs docker-registry (Debian) in PATH, and ports 9601 to 9673 on loopback.
 """
 import hashlib
 import http.client
@@ -14,13 +14,15 @@ import subprocess
 import sys
 import tempfile
 import time
-from typing import Dict, Iterable, List, NamedTuple, Optional, Tuple
+from concurrent.futures import ThreadPoolExecutor
+from statistics import fmean, median
+from typing import Dict, List, NamedTuple, Optional, Tuple
 
-TROW = sys.argv[1]
+BUILDS = dict(zip(['trow', 'baseline'], sys.argv[1:]))
 D = tempfile.mkdtemp()
 UPSTREAM, PROXY, NODES = 9601, 9602, 9610
 IMAGE = 'application/vnd.oci.image.manifest.v1+json'
-ROUNDS, LAYERS = 7, [1 << 20, 8 << 20, 64 << 20]
+ROUNDS, ROLLOUTS, CLIENTS, LAYERS = 15, 5, 27, [1 << 20, 8 << 20, 64 << 20]
 
 class Reply(NamedTuple):
     status: int
@@ -84,10 +86,6 @@ def pull(port: int, repo: str, blobs: List[str], query: str) -> Tuple[float, flo
         first_byte = blob.first_byte
     return time.perf_counter() - begun, first_byte
 
-def median(values: Iterable[float]) -> float:
-    ordered = sorted(values)
-    return ordered[len(ordered) // 2]
-
 def write(name: str, text: str) -> str:
     with open(f'{D}/{name}', 'w') as file:
         file.write(text)
@@ -98,49 +96,90 @@ def registry(name: str, port: int, more: str = '') -> subprocess.Popen[bytes]:
                    f"storage: {{filesystem: {{rootdirectory: {D}/{name}}}}}\nhttp: {{addr: '127.0.0.1:{port}'}}\n{more}")
     return start(['docker-registry', 'serve', config], f'{name}.log')
 
-processes = []
-try:
-    processes.append(registry('upstream', UPSTREAM))
-    processes.append(registry('proxy', PROXY, f"proxy: {{remoteurl: 'http://127.0.0.1:{UPSTREAM}'}}\n"))
-    config = write('trow.toml', '[cache]\nhigh = "100%"\nlow = "99%"\n[upstream."docker.io"]\n'
-                   f'endpoint = "http://127.0.0.1:{UPSTREAM}"\ninsecure = true\nallow_private = true\n')
-    processes.append(start([TROW, 'dev', '--data-dir', f'{D}/dev', '--base-port', str(NODES), '--config', config,
-                            '--output', 'json'], 'dev.json'))
-    for port in (UPSTREAM, PROXY, NODES, NODES + 10, NODES + 20):
-        wait(port)
-    # The line comes once all nodes are ready.
-    for _ in range(300):
-        with open(f'{D}/dev.json') as said:
-            line = next((line for line in said if line.startswith('{"nodes"') and line.endswith('\n')), '')
-        if line:
-            break
+def wait_for_nodes(name: str) -> List[int]:
+    """Returns the process IDs of a cluster's nodes, which `trow dev` prints once they are ready."""
+    for _ in range(500):
+        with open(f'{D}/{name}.json') as output:
+            for line in output:
+                if line.startswith('{"nodes"') and line.endswith('\n'):
+                    return [node['pid'] for node in json.loads(line)['nodes']]
         time.sleep(.1)
-    nodes = json.loads(line)['nodes']
+    raise SystemExit(f'the cluster {name} did not start')
 
+def cpu_time(pids: List[int]) -> float:
+    ticks = 0
+    for pid in pids:
+        with open(f'/proc/{pid}/stat') as stat:
+            ticks += sum(map(int, stat.read().rpartition(')')[2].split()[11:13]))
+    return ticks / os.sysconf('SC_CLK_TCK')
+
+class Route(NamedTuple):
+    name: str
+    ports: List[int]
+    query: str
+    pids: List[int]
+
+def in_turn(routes: List[Route], turn: int) -> List[Route]:
+    return routes[turn % len(routes):] + routes[:turn % len(routes)]
+
+def single_pulls(direct: Route, caches: List[Route]) -> None:
     taken: Dict[str, List[Tuple[float, float]]] = {}
     for turn in range(ROUNDS):
         repo = f'library/app{turn}'
         blobs = image(repo, LAYERS)
-        node, next_node = NODES + 10 * (turn % 3), NODES + 10 * ((turn + 1) % 3)
-        ways = [('direct', UPSTREAM, ''), ('trow cold', node, '?ns=docker.io'), ('proxy cold', PROXY, '')]
-        for name, port, query in ways[turn % 3:] + ways[:turn % 3]:
-            taken.setdefault(name, []).append(pull(port, repo, blobs, query))
-        # The second copy is made behind the pull.
-        time.sleep(1)
-        for name, port, query in [('trow warm, a node', next_node, '?ns=docker.io'), ('proxy warm', PROXY, ''),
-                                  ('trow warm, same node', node, '?ns=docker.io')]:
-            taken.setdefault(name, []).append(pull(port, repo, blobs, query))
-
-    total, first = (median(pull[at] for pull in taken['direct']) for at in (0, 1))
+        for phase, shift in [('cold', 0), ('warm, other node', 1), ('warm, other node', 2), ('warm, same node', 0)]:
+            for route in in_turn([direct] + caches, turn):
+                port = route.ports[(turn + shift) % len(route.ports)]
+                name = route.name if route is direct else f'{route.name} {phase}'
+                taken.setdefault(name, []).append(pull(port, repo, blobs, route.query))
+                # The second replica is stored after the pull.
+                time.sleep(.5 if phase == 'cold' else 0)
+    # A pull is slower through a node that has no replica, so a median would jump between two values.
+    total, first = (fmean(pull[at] for pull in taken['direct']) for at in (0, 1))
     for name, pulls in taken.items():
-        a, b = (median(pull[at] for pull in pulls) for at in (0, 1))
-        print(f'{name:22} total {a * 1000:7.1f} ms ({a / total:.2f}x direct), '
+        a, b = (fmean(pull[at] for pull in pulls) for at in (0, 1))
+        print(f'{name:26} total {a * 1000:7.1f} ms ({a / total:.2f}x direct), '
               f'first byte of the 64 MiB layer {b * 1000:6.1f} ms ({b / first:.2f}x)')
-    for member in nodes:
-        with open(f"/proc/{member['pid']}/status") as status:
-            for line in status:
-                if line.startswith(('VmHWM', 'VmRSS')):
-                    print(member['name'], line.strip())
+
+def concurrent_pulls(routes: List[Route], upstream: int) -> None:
+    taken: Dict[str, List[Tuple[float, float, float]]] = {}
+    for turn in range(ROLLOUTS):
+        repo = f'library/rollout{turn}'
+        blobs = image(repo, LAYERS)
+        for route in in_turn(routes, turn):
+            own, others, begun = cpu_time(route.pids), cpu_time([upstream]), time.perf_counter()
+            with ThreadPoolExecutor(CLIENTS) as pool:
+                ports = (route.ports[client % len(route.ports)] for client in range(CLIENTS))
+                for done in [pool.submit(pull, port, repo, blobs, route.query) for port in ports]:
+                    done.result()
+            elapsed = time.perf_counter() - begun
+            time.sleep(1)
+            taken.setdefault(route.name, []).append((elapsed, cpu_time(route.pids) - own, cpu_time([upstream]) - others))
+    for name, pulls in taken.items():
+        elapsed, own, others = (median(pull[at] for pull in pulls) for at in range(3))
+        print(f'{name:9} {CLIENTS} cold pulls in {elapsed:.2f} s, with {own:.2f} s of its CPU time '
+              f'and {others:.2f} s of the upstream')
+
+processes = []
+try:
+    processes.append(registry('upstream', UPSTREAM))
+    wait(UPSTREAM)
+    processes.append(registry('proxy', PROXY, f"proxy: {{remoteurl: 'http://127.0.0.1:{UPSTREAM}'}}\n"))
+    wait(PROXY)
+    config = write('trow.toml', '[cache]\nhigh = "100%"\nlow = "99%"\n[upstream."docker.io"]\n'
+                   f'endpoint = "http://127.0.0.1:{UPSTREAM}"\ninsecure = true\nallow_private = true\n')
+    direct, caches = Route('direct', [UPSTREAM], '', []), [Route('proxy', [PROXY], '', [processes[1].pid])]
+    for (name, program), base in zip(BUILDS.items(), [NODES, NODES + 40]):
+        processes.append(start([program, 'dev', '--data-dir', f'{D}/{name}', '--base-port', str(base), '--config', config,
+                                '--output', 'json'], f'{name}.json'))
+        caches.append(Route(name, [base, base + 10, base + 20], '?ns=docker.io', wait_for_nodes(name)))
+
+    single_pulls(direct, caches)
+    concurrent_pulls([direct] + caches, processes[0].pid)
+    for route in caches:
+        for pid in route.pids:
+            with open(f'/proc/{pid}/status') as status:
+                print(route.name, *(line.strip() for line in status if line.startswith(('VmHWM', 'VmRSS'))))
 finally:
     for process in processes:
         process.terminate()
