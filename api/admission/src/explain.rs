@@ -3,6 +3,8 @@
 //! Images are evaluated against the given policy as in a dry run, including fact lookups. The decisions are
 //! neither counted in metrics nor logged.
 
+mod signatures;
+
 use std::sync::Arc;
 
 use futures::{FutureExt as _, StreamExt as _, stream};

@@ -113,7 +113,7 @@ impl FactSources {
     }
 
     /// Returns the signers among `names` that signed the manifest that a pull would return, or an attestation about it.
-    async fn signed_by(
+    pub(super) async fn signed_by(
         &self,
         purpose: Purpose,
         image: &ResolvedImage,

@@ -9,6 +9,7 @@
 //!   that repository.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +23,11 @@ use crate::http::body::ByteStream;
 pub trait Upstreams: Send + Sync + 'static {
     /// Returns whether the repository is fetched with credentials. If so, only authenticated callers may read it.
     fn requires_auth(&self, name: &UpstreamName) -> bool;
+
+    /// Returns a separate handle for clients that use this registry as a mirror, if they are treated differently.
+    fn as_mirror(&self) -> Option<Arc<dyn Upstreams>> {
+        None
+    }
 
     /// Returns a manifest. With `head`, the body is omitted and the other fields match what a GET would return at
     /// that moment. For an uncached manifest, it costs at most one HEAD request to the upstream.

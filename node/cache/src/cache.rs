@@ -16,6 +16,7 @@
 
 mod blobs;
 mod browse;
+mod cached_only;
 mod completion;
 mod credential_sync;
 mod egress_watch;
@@ -55,8 +56,10 @@ use trow_raft_state::StateError;
 use trow_raft_types::{Digest, Evidence, NodeId, Reference};
 
 use crate::cooldown::Cooldowns;
+use crate::signatures::RequiredSignatures;
 use crate::upstream::Registries;
 use blobs::{Missing, PrefetchError, UpstreamBlobs};
+pub use cached_only::CachedOnly;
 use completion::Completer;
 use credential_sync::CredentialSync;
 use egress_watch::EgressWatch;
@@ -66,7 +69,7 @@ use lists::Lists;
 use local_blobs::LocalBlobs;
 use local_manifests::LocalManifests;
 use manifests::Manifests;
-use pulls::reporter::PullReporter;
+use pulls::reporter::{Client, PullReporter};
 
 /// How long a request waits for the store to load its list of cached blobs.
 const INDEX_TIMEOUT: Duration = Duration::from_secs(5);
@@ -80,11 +83,11 @@ pub struct Cache {
     manifests: Arc<Manifests>,
     lists: Arc<Lists>,
     blobs: Arc<UpstreamBlobs>,
-    completer: Completer,
+    pub(crate) completer: Completer,
     reporter: Arc<PullReporter>,
     use_read_cache: bool,
-    /// Whether the requests come from clients, and not from this node's own lookups.
-    is_for_clients: bool,
+    /// The source of the requests. `None` for this node's own lookups.
+    client: Option<Client>,
     /// The task that learns from other nodes which repositories have ever had credentials.
     pub credential_sync: CredentialSync,
     /// The task that checks whether upstreams fail only on this node.
@@ -166,6 +169,7 @@ impl Cache {
             manifests: manifests.clone(),
             blobs: blobs.clone(),
             cooldowns,
+            signatures: None,
         };
         let logins = CredentialSync { me, cluster_state, peers, registries: registries.clone() };
         Cache {
@@ -178,7 +182,7 @@ impl Cache {
             completer,
             reporter,
             use_read_cache: true,
-            is_for_clients: false,
+            client: None,
             credential_sync: logins,
             egress_watch,
         }
@@ -191,29 +195,32 @@ impl Cache {
 
     /// Returns the handle for the registry API. The images that are pulled through it are completed.
     pub fn for_clients(&self) -> Cache {
-        Cache { is_for_clients: true, ..self.clone() }
+        Cache { client: Some(Client::Direct), ..self.clone() }
     }
 
     /// Completes pulled images and moved tags in the background. Never returns.
-    pub async fn complete_images(self) {
+    pub async fn complete_images(self, signatures: Arc<dyn RequiredSignatures>) {
         self.local_blobs.store.indexed().await;
-        tokio::join!(self.completer.clone().run(), self.reporter.run());
+        tokio::join!(
+            Completer { signatures: Some(signatures), ..self.completer.clone() }.run(),
+            self.reporter.run()
+        );
     }
 
-    /// Caches an image for `platforms` as background work. `root` is its digest, if that is cached.
+    /// Caches an image for `platforms` as background work. `root` is its digest, if that is cached. Returns the digest.
     pub(crate) async fn prefetch(
         &self,
         name: &UpstreamName,
         reference: &Reference,
         root: Option<Digest>,
         platforms: &[Platform],
-    ) -> Result<(), PrefetchError> {
+    ) -> Result<Digest, PrefetchError> {
         self.wait_for_index().await?;
         let root = match root {
             Some(root) => root,
             None => self.manifests.prefetch(name, reference).await?,
         };
-        self.completer.complete(name, root, platforms).await
+        self.completer.complete(name, root, platforms).await.map(|()| root)
     }
 
     /// Returns those of `blobs` that no reachable node can serve under `name`.
@@ -288,6 +295,10 @@ impl Upstreams for Cache {
         self.registries.is_private(name)
     }
 
+    fn as_mirror(&self) -> Option<Arc<dyn Upstreams>> {
+        Some(Arc::new(Cache { client: Some(Client::Mirror), ..self.clone() }))
+    }
+
     fn manifest<'a>(
         &'a self,
         name: &'a UpstreamName,
@@ -297,8 +308,8 @@ impl Upstreams for Cache {
         Box::pin(async move {
             self.wait_for_index().await?;
             let pulled = self.manifests.manifest(name, reference, head).await;
-            if let (Err(error), Reference::Digest(digest), true) = (&pulled, reference, self.is_for_clients) {
-                self.reporter.failed(name, *digest, error).boxed().await;
+            if let (Err(error), Reference::Digest(digest), Some(client)) = (&pulled, reference, self.client) {
+                self.reporter.failed(client, name, *digest, error).boxed().await;
             }
             pulled
         })
@@ -320,11 +331,12 @@ impl Upstreams for Cache {
     ) -> BoxFuture<'a, Result<PulledBlob, PullError>> {
         Box::pin(async move {
             self.wait_for_index().await?;
-            match self.blobs.open(name, digest, range, self.use_read_cache).await {
-                opened if !self.is_for_clients => opened,
-                Ok(blob) => Ok(self.reporter.watch(name, *digest, blob)),
+            let opened = self.blobs.open(name, digest, range, self.use_read_cache).await;
+            let Some(client) = self.client else { return opened };
+            match opened {
+                Ok(blob) => Ok(self.reporter.watch(client, name, *digest, blob)),
                 Err(error) => {
-                    self.reporter.failed(name, *digest, &error).boxed().await;
+                    self.reporter.failed(client, name, *digest, &error).boxed().await;
                     Err(error)
                 }
             }

@@ -226,10 +226,11 @@ impl Evictor {
         }
     }
 
-    /// Evicts down to the low watermark, or further if needed to fit `bytes`. The caller must hold `pass_lock`.
+    /// Evicts down to the low watermark, or further if needed to fit `bytes`. Images in use make no room for those.
+    /// The caller must hold `pass_lock`.
     async fn free_space(&self, bytes: u64) -> Result<Evicted, EvictError> {
         let Inner { space: room, unlinker, .. } = &*self.inner;
-        let evicted = unlinker.evict(room.to_evict(bytes), room.excess(bytes)).await;
+        let evicted = unlinker.evict(room.to_evict(bytes), room.excess(0)).await;
         let is_short = room.excess(bytes) > 0;
         *self.inner.backoff_until.lock() = (is_short || evicted.is_err()).then(|| Instant::now() + BACKOFF);
         if is_short && evicted.as_ref().is_ok_and(|evicted| evicted.acknowledged > 0) && self.may_fence() {

@@ -18,6 +18,7 @@ use std::time::Duration;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use trow_api_admin::types::platform::Platform;
 use trow_api_spec::pattern::Pattern;
 use trow_api_spec::repository_resolver::{Namespace, RepositoryResolver};
 use trow_api_spec::{ImageName, Repository, UpstreamName};
@@ -30,9 +31,11 @@ use trow_raft_types::command::RECORDS_LEVEL;
 
 use crate::cache::Cache;
 use crate::expiry::ExpiryError;
+use crate::signatures::RequiredSignatures;
 
 const RECORD_JOB: Job =
     Job { name: "record upstream images in use", interval: Duration::from_secs(5), level: RECORDS_LEVEL };
+const FALLBACK_JOB: Job = Job { name: "end fallbacks of tags in use", ..RECORD_JOB };
 const CHECK_JOB: Job =
     Job { name: "check the cache", interval: Duration::from_secs(30), level: RECORDS_LEVEL };
 const WARM_JOB: Job =
@@ -50,6 +53,10 @@ pub struct InUseParts {
     pub list: Option<ListNamedImages>,
     /// Resolves this registry's own names.
     pub resolver: RepositoryResolver,
+    /// Returns whether anonymous clients may not pull from a repository.
+    pub requires_login: Box<dyn Fn(&UpstreamName) -> bool + Send + Sync>,
+    /// Checks and fetches signatures.
+    pub signatures: Arc<dyn RequiredSignatures>,
     /// `cache.warm_running`.
     pub warm_running: bool,
     /// `cache.check_ignore`.
@@ -107,6 +114,7 @@ impl ImagesInUse {
         };
         tokio::join!(
             metadata.every(RECORD_JOB, || self.record()),
+            metadata.every(FALLBACK_JOB, || self.end_fallbacks()),
             metadata.every(CHECK_JOB, || self.check_here()),
             metadata.every(warm_job, || self.warm(&backoffs)),
             forget_counts,
@@ -122,6 +130,23 @@ impl ImagesInUse {
         }
     }
 
+    /// Ends the fallbacks of moved tags that would downgrade the workloads or keep them from starting.
+    async fn end_fallbacks(&self) -> Result<(), StateError> {
+        let completer = &self.parts.cache.completer;
+        let moved = completer.moved_tags("").unwrap_or_default();
+        let uses = if moved.is_empty() { None } else { self.uses().await? };
+        for (name, tag) in moved {
+            let image = (name, Reference::Tag(tag.clone()));
+            if let Some(used) = uses.as_ref().and_then(|uses| uses.images.get(&image))
+                && let Err(error) =
+                    completer.release_for(&image.0, &tag, &used.digests, &platforms(used)).await
+            {
+                tracing::debug!(repo = %image.0, %tag, %error, "postponed ending the fallback of a tag");
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the list, unless it is not current. It is empty if workloads are not tracked.
     async fn uses(&self) -> Result<Option<Uses>, StateError> {
         let parts = self.parts.clone();
@@ -135,6 +160,7 @@ impl ImagesInUse {
                 let Some(image) = upstream_image(&parts.resolver, &addresses, image) else { continue };
                 let all = images.entry(image).or_default();
                 all.platforms.extend(used.platforms);
+                all.namespaces.extend(used.namespaces);
                 all.digests.extend(used.digests);
                 all.users = all.users.union(&used.users).take(USERS_MAX).cloned().collect();
             }
@@ -142,6 +168,10 @@ impl ImagesInUse {
         })
         .await
     }
+}
+
+fn platforms(used: &NamedUse) -> Vec<Platform> {
+    used.platforms.iter().filter_map(|it| it.parse().ok()).map(|it: Platform| it.normalized()).collect()
 }
 
 /// Returns the upstream image that a workload's reference names, or `None` for a pushed image. `addresses` are those of

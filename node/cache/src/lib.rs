@@ -13,5 +13,6 @@ pub mod fuzzing;
 pub mod in_use;
 mod moved_tag;
 mod platform_images;
+pub mod signatures;
 pub mod upstream;
 pub mod warm;

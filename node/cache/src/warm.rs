@@ -21,6 +21,7 @@ use trow_api_spec::manifest::parse::parse;
 use trow_api_spec::{Repository, UpstreamImage, UpstreamName};
 use trow_raft_types::{Digest, Reference};
 
+use crate::signatures::{RequiredSignatures, resolved};
 pub use all_nodes::AllNodes;
 pub use platform::Platforms;
 pub use trow_api_admin::types::warm::WarmEvent;
@@ -64,6 +65,7 @@ pub struct Warmer {
     blobs: Arc<Semaphore>,
     /// Set if images are put on every node.
     all_nodes: Option<AllNodes>,
+    signatures: Option<Arc<dyn RequiredSignatures>>,
 }
 
 /// A failure to pull an image.
@@ -88,7 +90,18 @@ enum WarmError {
 impl Warmer {
     /// Creates a warmer that pulls through `upstreams`.
     pub fn new(upstreams: Arc<dyn Upstreams>) -> Self {
-        Warmer { upstreams, blobs: Arc::new(Semaphore::new(BLOB_CONCURRENCY)), all_nodes: None }
+        Warmer {
+            upstreams,
+            blobs: Arc::new(Semaphore::new(BLOB_CONCURRENCY)),
+            all_nodes: None,
+            signatures: None,
+        }
+    }
+
+    /// Makes the warmer also fetch the signatures that the image policy requires.
+    #[must_use]
+    pub fn with_signatures(self, signatures: Arc<dyn RequiredSignatures>) -> Warmer {
+        Warmer { signatures: Some(signatures), ..self }
     }
 
     /// Returns a warmer that puts images on every node. It shares this one's concurrency limit.
@@ -189,6 +202,11 @@ impl Warmer {
             for blob in blobs {
                 nodes.warm_blob(&image.repository, blob, true).await.map_err(WarmError::Nodes)?;
             }
+        }
+        if let (Some(signatures), Repository::Upstream(name)) = (&self.signatures, &image.repository)
+            && let Err(cause) = signatures.fetch(resolved(name, &image.reference, digest)).await
+        {
+            tracing::info!(image = image.label, cause, "failed to fetch the signatures of a warmed image");
         }
         Ok((digest, count, stale))
     }

@@ -42,6 +42,7 @@ struct Objects<T> {
 
 /// A Pod, or an object with a Pod template.
 struct Workload {
+    namespace: String,
     containers: Vec<Container>,
     placement: Placement,
     lifecycle: Lifecycle,
@@ -81,7 +82,7 @@ impl WorkloadWatch {
         for kind in &self.kinds {
             let objects = current(kind)?;
             let newest = lifecycle::newest_revisions(objects.by_name.values().map(|it| &it.lifecycle));
-            for (name, Workload { containers, placement, lifecycle }) in &objects.by_name {
+            for (name, Workload { namespace, containers, placement, lifecycle }) in &objects.by_name {
                 let platforms =
                     if lifecycle.may_start(&newest) { placement.platforms(&nodes) } else { Vec::new() };
                 for container in containers {
@@ -90,6 +91,7 @@ impl WorkloadWatch {
                     used.digests.extend(container.runs);
                     if container.may_pull && !platforms.is_empty() {
                         used.platforms.extend(platforms.iter().cloned());
+                        used.namespaces.insert(namespace.clone());
                         add_user(&mut used.users, name);
                     }
                 }
@@ -102,6 +104,7 @@ impl WorkloadWatch {
     pub async fn run(&self, metadata: &Metadata) {
         let workloads = KINDS.iter().zip(&self.kinds).map(|(kind, objects)| {
             let read = |object: &DynamicObject| Workload {
+                namespace: object.metadata.namespace.clone().unwrap_or_default(),
                 containers: images::extract(&object.data),
                 placement: Placement::of(&object.data),
                 lifecycle: Lifecycle::of(object),

@@ -34,6 +34,7 @@ mod ports;
 mod private_upstreams;
 mod ready;
 mod replaced_cluster;
+mod required_signatures;
 mod self_check;
 mod settings;
 mod stall;

@@ -19,6 +19,8 @@ pub struct CacheCheck {
     pub checked: u64,
     /// The number of further images that `cache.check_ignore` excludes.
     pub ignored: u64,
+    /// The number of checked images that Trow serves only after a login. It is unknown whether the Kubernetes nodes log in.
+    pub need_login: u64,
     /// Whether some Trow nodes did not respond. They may have blobs that are reported as missing.
     pub has_unreachable_nodes: bool,
     /// The images that are missing or incomplete, sorted by name.
@@ -68,6 +70,11 @@ impl CacheCheck {
         match (self.images.len(), &self.unknown) {
             (0, Some(why)) => format!("it is unknown whether the images in use are cached: {why}"),
             (0, None) if self.checked == 0 => format!("no workload uses an upstream image{ignored}"),
+            (0, None) if self.need_login > 0 => format!(
+                "complete: {} of {images} in use are cached{ignored}, but {} can be pulled during an outage only if \
+                 the Kubernetes nodes log in to Trow",
+                self.checked, self.need_login
+            ),
             (0, None) => format!(
                 "complete: {} of {images} in use can be pulled during an outage{ignored}",
                 self.checked

@@ -52,6 +52,8 @@ pub(super) struct Handler {
     large_manifests: LargeManifests,
     resolver: RepositoryResolver,
     upstreams: WithImports,
+    /// The same for the clients of a mirror.
+    mirrored: WithImports,
     endpoints: Endpoints,
 }
 
@@ -106,6 +108,11 @@ impl Handler {
             large_manifests: LargeManifests::default(),
             resolver: resolver.clone(),
             upstreams: WithImports::new(api.metadata.clone(), api.blobs.clone(), api.upstreams.clone()),
+            mirrored: WithImports::new(
+                api.metadata.clone(),
+                api.blobs.clone(),
+                api.upstreams.as_mirror().unwrap_or_else(|| api.upstreams.clone()),
+            ),
             endpoints: Endpoints {
                 reader: MetadataReader::new(api.metadata.clone(), settings.without_quorum),
                 manifests: api.manifest_cache,
@@ -297,7 +304,10 @@ impl Handler {
             true => Audience::Trusted,
             false => Audience::Anonymous { has_users: access.has_users() },
         };
-        let upstreams = &(Arc::new(self.upstreams.for_audience(audience)) as Arc<dyn Upstreams>);
+        // containerd names the upstream in `ns`, and Docker's mirror URL has a path.
+        let is_mirror = request.query.get("ns").is_some() || !head.uri.path().starts_with("/v2/");
+        let upstreams = if is_mirror { &self.mirrored } else { &self.upstreams };
+        let upstreams = &(Arc::new(upstreams.for_audience(audience)) as Arc<dyn Upstreams>);
         if !is_trusted && upstreams.requires_auth(name) {
             let why = "authentication required for this private upstream registry";
             return Err(match sender.permissions.caller() {

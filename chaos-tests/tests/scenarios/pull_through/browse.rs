@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::complete::pull_parts;
 use super::fixture::{HERE, KEEPS, REPO, SCENARIO_LIMIT, index, pull, through_three_nodes};
-use super::private::with_a_login;
+use super::private::{ALICE, with_a_login};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cached_image_is_shown_with_its_complete_platforms_without_upstream_requests() {
@@ -54,8 +54,7 @@ async fn an_image_that_was_fetched_with_credentials_is_hidden_from_anonymous_cal
         let config = format!("{KEEPS}{}", with_a_login(dir.path(), &open, &hub)?);
         let mut cluster = Cluster::start(Plan::of(1).config(&config)).await?;
         let anonymous = cluster.clients().remove(0);
-        // alice:wonderland
-        let alice = anonymous.clone().authorized("Basic YWxpY2U6d29uZGVybGFuZA==");
+        let alice = anonymous.clone().authorized(ALICE);
         for (upstream, repo, is_public) in [(&hub, HERE, false), (&open, "f/open.example/library/app", true)]
         {
             let image = Image::random(&[1000]);

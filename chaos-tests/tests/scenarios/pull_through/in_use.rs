@@ -3,16 +3,22 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use bytes::Bytes;
+use chaos_tests::client::Client;
 use chaos_tests::clock;
 use chaos_tests::cluster::{Cluster, Plan};
-use chaos_tests::image::Image;
+use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::report::scenario;
-use chaos_tests::upstream::Upstream;
+use chaos_tests::upstream::{Effect, Rule, Upstream};
+use chaos_tests::wait::until_strict;
+use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, SigningKey as _};
 use serde_json::{Value, json};
 use trow_kubernetes::testing::FakeApi;
+use trow_raft_types::Digest;
 
 use super::complete::pull_parts;
-use super::fixture::{CacheFixture, HERE, KEEPS, LIMIT, REPO, SCENARIO_LIMIT, holders, index, pull};
+use super::fixture::{CacheFixture, HERE, KEEPS, LIMIT, REPO, SCENARIO_LIMIT, head, holders, index, pull};
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
@@ -28,6 +34,7 @@ async fn start(nodes: usize, config: &str) -> Result<(CacheFixture, FakeApi)> {
         );
     }
     let config = format!("retention.running = true\n{config}{KEEPS}{}", upstream.settings("docker.io"));
+    let config = config + "tag_ttl = \"1s\"\n";
     let mut cluster = Cluster::prepare(Plan::of(nodes).config(&config)).await?;
     let (root, address) =
         (cluster.root().to_owned(), api.config().cluster_url.authority().context("no address")?.to_string());
@@ -39,12 +46,11 @@ async fn start(nodes: usize, config: &str) -> Result<(CacheFixture, FakeApi)> {
 }
 
 /// Publishes an index for amd64, arm64 and s390x.
-fn release(cache: &CacheFixture, repo: &str) -> [Image; 3] {
+fn release(cache: &CacheFixture, repo: &str) -> (Digest, [Image; 3]) {
     let images = [(); 3].map(|()| Image::random(&[50_000]));
     images.iter().for_each(|image| cache.upstream.add(repo, "part", image));
     let platforms: Vec<_> = images.iter().zip(["amd64", "arm64", "s390x"]).collect();
-    cache.upstream.add_manifest(repo, Some("1"), index(&platforms));
-    images
+    (cache.upstream.add_manifest(repo, Some("1"), index(&platforms)), images)
 }
 
 /// Creates a Pod on the amd64 node.
@@ -70,7 +76,7 @@ fn schedule(api: &FakeApi, name: &str, image: &str) {
 async fn the_check_passes_only_with_a_current_list_and_every_blob_of_the_platforms_that_run() {
     scenario("cache check", SCENARIO_LIMIT, async {
         let (mut cache, api) = start(3, "cache.check_ignore = [\"registry.example/**\"]\n").await?;
-        let (app, job) = (release(&cache, REPO), release(&cache, "team/job"));
+        let (app, job) = (release(&cache, REPO).1, release(&cache, "team/job").1);
         run_pod(&api, "web", "app:1");
         run_pod(&api, "direct", "registry.example/direct:1");
         schedule(&api, "report", "trow.example/f/docker.io/team/job:1");
@@ -107,16 +113,104 @@ async fn the_check_passes_only_with_a_current_list_and_every_blob_of_the_platfor
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn continuous_warming_fetches_new_workloads_but_not_purged_images() {
     scenario("warm_running", SCENARIO_LIMIT, async {
-        let (cache, api) = start(3, "cache.warm_running = true\n").await?;
-        let (app, _) = (release(&cache, REPO), release(&cache, "team/job"));
+        let (cache, api) = start(3, "cache.warm_running = true\nauth.anonymous_pull = false\n").await?;
+        let (app, _) = (release(&cache, REPO).1, release(&cache, "team/job").1);
         run_pod(&api, "web", "app:1");
-        cache.until_prints("cache check", 0, &["complete: 1 of 1"]).await?;
+        cache
+            .until_prints("cache check", 0, &["complete: 1 of 1", "only if the Kubernetes nodes log in"])
+            .await?;
         cache.until_prints("cache purge app:1", 0, &[]).await?;
 
         schedule(&api, "report", "team/job:1");
         cache.until_prints("cache check", 1, &["1 of 2", "purged"]).await?;
         cache.fetched_once(REPO, &app[0])?;
         cache.until_prints("warm --running", 0, &["complete: 2 of 2"]).await?;
+        cache.cluster.done();
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_tag_in_use_does_not_fall_back_to_an_image_that_lacks_its_platform() {
+    scenario("useless fallback", SCENARIO_LIMIT, async {
+        let (mut cache, api) = start(1, "").await?;
+        let (clients, (_, old)) = (cache.clients(), release(&cache, REPO));
+        ensure!(clients[0].manifest(HERE, "1").await?.status == 200, "GET of the index");
+        pull_parts(&clients, &old[2], &[0, 1]).await?;
+        cache.until_cached(&old[2]).await?;
+        let (digest, new) = release(&cache, REPO);
+        cache.upstream.rule(Rule::new(Effect::Response(404)).path(new[2].blobs[1].0.to_string()));
+        until_resolves(&clients[0], digest).await?;
+        run_pod(&api, "web", "app:1");
+        cache.until_prints("warm --running", 0, &["complete: 1 of 1"]).await?;
+
+        cache.upstream.down().await;
+        let is_stale = async || Ok(head(&clients[0], HERE, "1").await?.header("warning").is_some());
+        until_strict("the tag is stale", LIMIT, is_stale).await?;
+        until_resolves(&clients[0], digest).await?;
+        cache.cluster.done();
+        Ok(())
+    })
+    .await;
+}
+
+async fn until_resolves(client: &Client, digest: Digest) -> Result<()> {
+    let resolves = async || {
+        Ok(head(client, HERE, "1").await?.header("docker-content-digest") == Some(&*digest.to_string()))
+    };
+    until_strict("the tag has the new image", LIMIT, resolves).await.map(drop)
+}
+
+/// Publishes an image with a signature in the format of cosign 2. Returns its digest and that of the signature's payload.
+fn release_signed(cache: &CacheFixture, key: &KeyPair) -> Result<(Digest, Digest)> {
+    let (digest, _) = release(cache, REPO);
+    let critical = json!({
+        "identity": { "docker-reference": "" }, "image": { "docker-manifest-digest": digest },
+        "type": "cosign container image signature",
+    });
+    let (config, payload) = (Bytes::from("{}"), Bytes::from(json!({ "critical": critical }).to_string()));
+    let describe = |kind: &str, bytes: &Bytes| {
+        cache.upstream.add_bytes(REPO, bytes.clone());
+        json!({ "mediaType": kind, "digest": Digest::sha256(bytes), "size": bytes.len() })
+    };
+    let mut layer = describe("application/vnd.dev.cosign.simplesigning.v1+json", &payload);
+    layer["annotations"] =
+        json!({ "dev.cosignproject.cosign/signature": BASE64_STANDARD.encode(key.sign(&payload)?) });
+    let config = describe("application/vnd.oci.image.config.v1+json", &config);
+    let manifest = json!({ "schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [layer] });
+    cache.upstream.add_manifest(
+        REPO,
+        Some(&format!("sha256-{}.sig", digest.hex())),
+        manifest.to_string().into(),
+    );
+    Ok((digest, Digest::sha256(&payload)))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_image_is_complete_only_with_the_signature_that_its_namespace_requires() {
+    scenario("signatures in use", SCENARIO_LIMIT, async {
+        let ((mut cache, api), key) = (start(3, "").await?, KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?);
+        release_signed(&cache, &key)?;
+        run_pod(&api, "web", "app:1");
+        cache.until_prints("warm --running", 0, &["complete: 1 of 1"]).await?;
+        let file = cache.cluster.root().join("policy.json");
+        for (namespace, code, text) in [("other", 0, "complete"), ("shop", 1, "lacks a signature")] {
+            let signed = json!({ "match": [namespace], "allow": [{ "image": "docker.io/**", "signedBy": ["vendor"] }] });
+            let policy = json!({
+                "version": 1, "default": "allow", "mutate": { "tagToDigest": true },
+                "keys": { "vendor": key.public_key_pem() }, "namespaces": [signed],
+            });
+            std::fs::write(&file, policy.to_string())?;
+            cache.until_prints(&format!("policy set {}", file.display()), 0, &[]).await?;
+            cache.until_prints("cache check", code, &[text]).await?;
+        }
+        cache.until_prints("warm --running", 0, &["complete: 1 of 1"]).await?;
+
+        let (digest, payload) = release_signed(&cache, &key)?;
+        until_resolves(&cache.clients()[0], digest).await?;
+        cache.until_prints("cache check", 0, &["complete"]).await?;
+        ensure!(!holders(&cache.cluster.nodes, &payload).is_empty(), "{}", cache.asked());
         cache.cluster.done();
         Ok(())
     })
@@ -153,7 +247,7 @@ async fn images_in_use_are_complete_after_forty_days_without_a_pull() {
     }
     scenario("forty days", Duration::from_secs(1500), async {
         let (mut cache, api) = start(1, "").await?;
-        let (app, unused) = (release(&cache, REPO), Image::random(&[1000]));
+        let (app, unused) = (release(&cache, REPO).1, Image::random(&[1000]));
         release(&cache, "team/job");
         cache.upstream.add("team/unused", "1", &unused);
         pull(&cache.clients()[0], "f/docker.io/team/unused", "1", &unused).await?;

@@ -156,3 +156,50 @@ async fn a_part_that_the_upstream_has_deleted_expires_its_tag() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_tag_does_not_fall_back_while_the_client_of_a_mirror_can_reach_the_upstream() {
+    through_three_nodes("bypassed mirror", SHORT_TTL, async |cache| {
+        let ((_, new), clients) = (move_to_incomplete(cache).await?, cache.clients());
+        let path = format!("/v2/{REPO}/blobs/{}?ns=docker.io", new.blobs[2].0);
+        let response = clients[0].send("GET blob", clients[0].request(reqwest::Method::GET, &path)).await?;
+        ensure!(response.status == 503, "{response}");
+        let resolved = head(&clients[1], HERE, "stable").await?;
+        ensure!(resolved.header("docker-content-digest") == Some(&*new.digest.to_string()), "{resolved}");
+        cache.upstream.down().await;
+        until_resolved(&clients[2], new.digest, true).await
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_tag_does_not_fall_back_from_an_image_that_was_pulled_before_a_restart() {
+    through_three_nodes("pulled earlier", SHORT_TTL, async |cache| {
+        let (clients, (_, old)) = (cache.clients(), release(cache));
+        ensure!(clients[0].manifest(HERE, "stable").await?.status == 200, "GET of the index");
+        let new = [(); 2].map(|()| Image::random(&[1000]));
+        new.iter().for_each(|image| cache.upstream.add(REPO, "part", image));
+        for image in [&old[0], &old[1], &new[0]] {
+            pull_parts(&clients, image, &[0, 1]).await?;
+            cache.until_cached(image).await?;
+        }
+        cache.cluster.nodes.iter().for_each(|node| node.signal(rustix::process::Signal::TERM));
+        cache.cluster.nodes.iter_mut().try_for_each(|node| node.wait(LIMIT).map(drop))?;
+        cache.cluster.start_all().await?;
+
+        cache.upstream.rule(Rule::new(Effect::Response(404)).path(new[1].blobs[1].0.to_string()));
+        let digest = cache.upstream.add_manifest(
+            REPO,
+            Some("stable"),
+            index(&[(&new[0], "amd64"), (&new[1], "arm64")]),
+        );
+        let clients = cache.clients();
+        until_resolved(&clients[0], digest, false).await?;
+        let layer = format!("/v2/{REPO}/blobs/{}", new[1].blobs[1].0);
+        until_strict("the prefetch fails", LIMIT, async || Ok(cache.upstream.asked("GET", &layer) > 0))
+            .await?;
+        cache.upstream.down().await;
+        until_resolved(&clients[0], digest, true).await
+    })
+    .await;
+}

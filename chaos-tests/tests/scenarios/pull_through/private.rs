@@ -11,10 +11,12 @@ use chaos_tests::wait::until_strict;
 use reqwest::Method;
 use trow_raft_types::Digest;
 
-use super::fixture::{KEEPS, LIMIT, REPO};
+use super::fixture::{KEEPS, LIMIT, REPO, pull};
 
 /// alice with the password wonderland, made by Apache's `htpasswd -nbB -C 4`.
 pub const WONDERLAND: &str = "alice:$2y$04$VvDsMnW0.oBqz.3G9rj.cuKX4PVTlKJJUH3EaYgHislgv61kOEmU.";
+/// The `Authorization` header of that user.
+pub const ALICE: &str = "Basic YWxpY2U6d29uZGVybGFuZA==";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_fetched_with_credentials_is_for_known_users_only() {
@@ -196,4 +198,37 @@ async fn attack() -> Result<()> {
     ensure!(response.status == 201, "{response}");
     cluster.done();
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_layer_that_two_teams_share_is_served_to_both_after_a_restart_in_an_outage() {
+    scenario("shared layer", LIMIT * 3, async {
+        let (hub, mut open, dir) = (Upstream::start().await?, Upstream::start().await?, tempfile::tempdir()?);
+        let config = format!("{KEEPS}{}", with_a_login(dir.path(), &open, &hub)?);
+        let mut cluster = Cluster::start(Plan::of(1).config(&config)).await?;
+        let policy = dir.path().join("access.yaml");
+        let rules = "- {who: [alice], can: [pull], repos: [f/open.example/a/**]}\n\
+                     - {who: [anyone], can: [pull], repos: [f/open.example/b/**]}";
+        std::fs::write(&policy, format!("version: 1\nrules:\n{rules}\n"))?;
+        let (code, _, error) = cluster
+            .admin
+            .run(&cluster.nodes[0].client, &["access", "set", &policy.display().to_string()])
+            .await?;
+        ensure!(code == 0, "{error}");
+        let image = Image::random(&[300_000]);
+        ["a/app", "b/app"].iter().for_each(|repo| open.add(repo, "1", &image));
+        for _ in 0..2 {
+            let alice = cluster.clients().remove(0).authorized(ALICE);
+            for repo in ["f/open.example/a/app", "f/open.example/b/app"] {
+                pull(&alice, repo, "1", &image).await?;
+            }
+            open.down().await;
+            cluster.nodes[0].signal(rustix::process::Signal::TERM);
+            cluster.nodes[0].wait(LIMIT)?;
+            cluster.start_all().await?;
+        }
+        cluster.done();
+        Ok(())
+    })
+    .await;
 }

@@ -53,6 +53,8 @@ pub struct NamedUse {
     pub platforms: BTreeSet<String>,
     /// Up to [`USERS_MAX`] of the workloads that may pull it.
     pub users: BTreeSet<String>,
+    /// The namespaces of all those workloads.
+    pub namespaces: BTreeSet<String>,
     /// The digests that Pods report for it.
     pub digests: BTreeSet<Digest>,
 }

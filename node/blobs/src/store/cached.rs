@@ -190,6 +190,16 @@ impl CachedBlobs {
         }
     }
 
+    /// Returns whether `repo` was added with [`Self::add_extra_origin`] since the blob was stored.
+    pub fn has_extra_origin(&self, digest: &Digest, repo: &RepoName) -> bool {
+        self.index.has_extra_origin(digest, repo)
+    }
+
+    /// Records that the upstream of `repo` has also served a stored blob.
+    pub fn add_extra_origin(&self, digest: &Digest, repo: &RepoName) {
+        self.index.add_extra_origin(digest, repo);
+    }
+
     /// Discards the origin of a blob, to simulate a lost index.
     pub fn lose_origin(&self, digest: &Digest) {
         self.index.remove(digest);

@@ -42,6 +42,8 @@ struct Trees {
     cached: sled::Tree,
     /// The upstream repository of each cached blob.
     origins: sled::Tree,
+    /// Further repositories that have served a blob. The key is the digest, a space and the repository.
+    extra_origins: sled::Tree,
 }
 
 impl Index {
@@ -138,6 +140,19 @@ impl Index {
         }
     }
 
+    pub(super) fn has_extra_origin(&self, digest: &Digest, repo: &RepoName) -> bool {
+        self.trees().is_some_and(|trees| {
+            trees.extra_origins.contains_key(format!("{digest} {repo}")).unwrap_or(false)
+        })
+    }
+
+    pub(super) fn add_extra_origin(&self, digest: &Digest, repo: &RepoName) {
+        let Some(trees) = self.writable() else { return };
+        if let Err(err) = trees.extra_origins.insert(format!("{digest} {repo}"), &[]) {
+            tracing::debug!(%digest, cause = %err, "failed to index origin of cached blob");
+        }
+    }
+
     /// Records that the whole blob has just been verified.
     pub(super) fn set_verified(&self, digest: &Digest) {
         let Some(trees) = self.writable() else { return };
@@ -158,6 +173,9 @@ impl Index {
         if let Some(trees) = self.trees() {
             let _ = trees.verified.remove(digest.to_string());
             let _ = trees.origins.remove(digest.to_string());
+            for key in trees.extra_origins.scan_prefix(format!("{digest} ")).keys().map_while(Result::ok) {
+                let _ = trees.extra_origins.remove(key);
+            }
         }
     }
 }
@@ -177,8 +195,9 @@ impl Drop for Index {
 
 fn open(path: &Path) -> sled::Result<Trees> {
     let db = sled::Config::new().path(path).cache_capacity(4 << 20).flush_every_ms(Some(2000)).open()?;
-    let [verified, cached, origins] = ["verified", "cached", "origins"].map(|name| db.open_tree(name));
-    Ok(Trees { verified: verified?, cached: cached?, origins: origins?, db })
+    let [verified, cached, origins, extra_origins] =
+        ["verified", "cached", "origins", "extra-origins"].map(|name| db.open_tree(name));
+    Ok(Trees { verified: verified?, cached: cached?, origins: origins?, extra_origins: extra_origins?, db })
 }
 
 fn warn_unusable(path: &Path, why: &(dyn std::error::Error + 'static)) {

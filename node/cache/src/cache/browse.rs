@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trow_api_oci::http::body::ByteStream;
+use trow_api_oci::upstreams::Upstreams as _;
 use trow_api_spec::UpstreamName;
 use trow_raft_types::Digest;
 
-use super::Cache;
+use super::{Cache, CachedOnly};
 
 impl Cache {
     /// Returns whether `upstream.allow` and `upstream.deny` permit pulls of `name`.
@@ -21,11 +22,7 @@ impl Cache {
 
     /// Opens a blob of `size` bytes, if it is cached.
     pub async fn open_cached(&self, name: &UpstreamName, digest: Digest, size: u64) -> Option<ByteStream> {
-        self.wait_for_index().await.ok()?;
-        if !self.uncached(name, BTreeMap::from([(digest, size)])).await.is_empty() {
-            return None;
-        }
         let whole = |actual| (actual == size).then_some(0..size);
-        Some(self.blobs.open(name, &digest, &whole, false).await.ok()?.body)
+        Some(CachedOnly(self.clone()).blob(name, &digest, &whole).await.ok()?.body)
     }
 }

@@ -1,13 +1,14 @@
 //! Completes cached images in the background, so that they can be pulled in an outage.
 //!
 //! - After a client has pulled a layer, `pulled` finds its image, and the other blobs are downloaded.
-//! - After a tag has moved, `moved` downloads the platforms that were cached before.
+//! - After a tag has moved, `moved` downloads the platforms that were cached before, and `release` can end its fallback early.
 //!
 //! A repository's fetcher does this work, and `jobs` schedules it. A purge ends it.
 
 mod jobs;
 mod moved;
 mod pulled;
+mod release;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use super::local_manifests::LocalManifests;
 use super::manifests::Manifests;
 use crate::cooldown::Cooldowns;
 use crate::platform_images::{PlatformImage, select};
+use crate::signatures::RequiredSignatures;
 use crate::upstream::Registries;
 
 /// The maximum nesting depth of indexes.
@@ -39,6 +41,8 @@ pub struct Completer {
     pub(super) manifests: Arc<Manifests>,
     pub(super) blobs: Arc<UpstreamBlobs>,
     pub(super) cooldowns: Cooldowns,
+    /// Set in the handle that completes moved tags.
+    pub(super) signatures: Option<Arc<dyn RequiredSignatures>>,
 }
 
 impl Completer {

@@ -43,7 +43,7 @@ use super::refresh::{CLIENT_TIMEOUT, RETRY};
 use crate::cooldown::Cooldowns;
 use crate::expiry::UsageRecorder;
 use crate::upstream::Registries;
-pub(super) use fallback::has_client_pulled;
+pub(super) use fallback::{has_client_pulled, may_have_bypassed};
 use fetcher::ManifestFetcher;
 pub(super) use fetcher::is_outage;
 

@@ -38,7 +38,7 @@ pub(super) struct Origins {
     registries: Registries,
     /// None only in tests that run without consensus.
     rules: Option<CurrentRules>,
-    /// Repositories other than the origin whose upstream has sent a blob. A lost entry only causes a refetch.
+    /// Repositories other than the origin whose upstream has sent a blob. The store also has those of its replicas.
     extra_origins: Arc<Mutex<HashSet<(Digest, RepoName)>>>,
     /// The origins of small blobs from other nodes, which are only in memory. An entry may outlive its blob.
     reported: Arc<Mutex<HashMap<Digest, RepoName>>>,
@@ -86,6 +86,7 @@ impl Origins {
         let rules_allow = |rules: &CurrentRules| {
             rules.may_share(name.as_stored(), origin.as_ref(), digest, is_for_everybody).unwrap_or(false)
                 || self.extra_origins.lock().contains(&(*digest, name.as_stored().clone()))
+                || self.store.cached().has_extra_origin(digest, name.as_stored())
         };
         (is_for_everybody || needs_user) && by_document.is_none_or(rules_allow)
     }
@@ -103,6 +104,13 @@ impl Origins {
     /// Records that the whole blob was received for `repo`, from its upstream or from a node allowed to serve it.
     pub(super) fn record_fetch(&self, digest: &Digest, repo: &RepoName) {
         self.record_extra(digest, self.get(digest), repo);
+    }
+
+    /// Makes [`Origins::record_fetch`] last beyond a restart, once the blob is stored. `before` was its origin until then.
+    pub(super) fn record_stored(&self, digest: &Digest, before: Option<RepoName>, repo: &RepoName) {
+        if let Some(before) = before.filter(|before| before != repo) {
+            [&before, repo].into_iter().for_each(|it| self.store.cached().add_extra_origin(digest, it));
+        }
     }
 
     /// Records that the read cache received the whole blob for `repo`, from nodes that reported `origin`. Returns

@@ -34,13 +34,16 @@ pub struct PullLog {
     responses: Arc<ResponseCache>,
     served: Cache<(RepoName, Digest), Instant>,
     failed: Cache<(RepoName, Digest), (Instant, PullFailure)>,
+    /// The failures of clients that use this registry as a mirror.
+    bypassed: Cache<(RepoName, Digest), Instant>,
     reports: broadcast::Sender<(UpstreamName, Vec<Digest>)>,
 }
 
 impl PullLog {
     pub fn new(local: Arc<LocalManifests>, responses: Arc<ResponseCache>) -> PullLog {
-        let (served, failed) = (Cache::new(SERVED_MAX), Cache::new(FAILURES_MAX));
-        PullLog { local, responses, served, failed, reports: broadcast::Sender::new(QUEUE_MAX) }
+        let (served, failed, bypassed) =
+            (Cache::new(SERVED_MAX), Cache::new(FAILURES_MAX), Cache::new(FAILURES_MAX));
+        PullLog { local, responses, served, failed, bypassed, reports: broadcast::Sender::new(QUEUE_MAX) }
     }
 
     /// Returns a receiver for the blobs that clients receive from now on.
@@ -54,14 +57,18 @@ impl PullLog {
             self.served.insert((repo.clone(), *digest), Instant::now());
             self.failed.remove(&(repo.clone(), *digest));
         }
+        let is_bypassed = failed.as_ref().is_some_and(|(_, failure)| failure.is_of_mirror);
         if let Some((digest, failure)) = failed {
-            if failure.is_missing {
+            if failure.is_missing || is_bypassed {
                 // The error is logged, and the tags still expire in time.
                 let _ = self.expire_tags(&repo, digest);
             }
-            self.failed.insert((repo, digest), (Instant::now(), failure));
+            match is_bypassed {
+                true => self.bypassed.insert((repo, digest), Instant::now()),
+                false => self.failed.insert((repo, digest), (Instant::now(), failure)),
+            }
         }
-        if !served.is_empty() {
+        if !served.is_empty() || is_bypassed {
             let _ = self.reports.send((name, served));
         }
     }
@@ -77,8 +84,13 @@ impl PullLog {
         (at.elapsed() < FAILURE_TTL).then_some(failure)
     }
 
-    /// Forgets the upstream's responses for the tags whose image has a part that it no longer serves. They have
-    /// probably moved.
+    /// Returns whether a mirror's client recently failed to get the blob or manifest, and then tried the upstream.
+    pub fn was_bypassed(&self, repo: &RepoName, digest: Digest) -> bool {
+        self.bypassed.get(&(repo.clone(), digest)).is_some_and(|at| at.elapsed() < FAILURE_TTL)
+    }
+
+    /// Forgets the upstream's responses for the tags whose image has a part that it failed to serve. They may have
+    /// moved, or the upstream may be down.
     fn expire_tags(&self, repo: &RepoName, part: Digest) -> Result<(), PullError> {
         let view = self.local.state()?;
         let listing = view.manifests_listing(repo, &part).map_err(errors::from_state)?;

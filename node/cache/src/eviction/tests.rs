@@ -416,6 +416,7 @@ async fn blobs_in_use_are_evicted_last_only_as_far_as_needed_and_with_a_warning(
     // The low watermark allows four blobs, and the high one eight.
     node.evictor.free_space(0).await.unwrap();
     assert_eq!(node.here(&blobs), [&[true; 6][..], &[false; 3]].concat());
+    assert!(node.evictor.reserve(4 * FILE).await.is_none(), "another cached blob displaces none");
     assert!(node.evictor.evicted_in_use().warning().is_none());
 
     node.others.store(3 * FILE, Ordering::Relaxed);

@@ -11,17 +11,19 @@ use trow_api_admin::types::images::InUseTracking;
 use trow_api_admin::types::platform::Platform;
 use trow_api_oci::cooldown::{image_name, key};
 use trow_api_oci::records::Record as _;
+use trow_api_spec::UpstreamName;
 use trow_api_spec::image::{self, imported};
 use trow_blobs::ClusterState;
 use trow_blobs::gc::in_use::NamedUse;
 use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
-use trow_raft_types::{Digest, RepoName};
+use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::records::UsedImage;
 use super::{Image, ImagesInUse};
 use crate::expiry::ExpiryError;
 use crate::platform_images::{self, select};
+use crate::signatures::resolved;
 
 /// The number of images whose blobs are located concurrently.
 const CONCURRENCY: usize = 8;
@@ -34,8 +36,8 @@ const NO_NODES: &str = "the leader cannot list the Kubernetes nodes, so only its
 /// What the metadata shows about an image.
 enum Manifests {
     Unusable(CacheProblem, String),
-    /// The blobs that each platform needs from the cache, or `None` if it lacks a manifest.
-    Platforms(BTreeMap<String, Option<BTreeMap<Digest, u64>>>),
+    /// The image's digest, and the blobs that each platform needs from the cache, or `None` if it lacks a manifest.
+    Platforms(Digest, BTreeMap<String, Option<BTreeMap<Digest, u64>>>),
 }
 
 /// An image in use, with the parts that the metadata shows.
@@ -80,6 +82,7 @@ impl ImagesInUse {
             unknown: Some(why.to_owned()),
             checked: 0,
             ignored: 0,
+            need_login: 0,
             has_unreachable_nodes: false,
             images: Vec::new(),
         };
@@ -91,6 +94,8 @@ impl ImagesInUse {
         let is_ignored =
             |(name, _): &Image| self.parts.ignored.iter().any(|it| it.matches(&name.to_string()));
         let (ignored, needed): (Vec<_>, Vec<_>) = needed.partition(|(image, _)| is_ignored(image));
+        let need_login =
+            needed.iter().filter(|((name, _), _)| (self.parts.requires_login)(name)).count() as u64;
 
         let (this, view) = (self.clone(), ClusterState::from(&self.parts.metadata).confirmed().await?);
         let inspect = move || {
@@ -116,6 +121,7 @@ impl ImagesInUse {
             unknown,
             checked,
             ignored,
+            need_login,
             has_unreachable_nodes,
             images,
         })
@@ -139,6 +145,33 @@ impl ImagesInUse {
         Ok(Inspected { image, used, manifests, is_purged })
     }
 
+    /// Returns what else would keep a Pod from starting, although the image `root` is complete.
+    async fn other_problem(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+        root: Digest,
+        used: &NamedUse,
+    ) -> Option<String> {
+        let fallback = match reference {
+            Reference::Tag(tag) => {
+                self.parts.cache.completer.fallback(name, tag, &super::platforms(used)).await
+            }
+            Reference::Digest(_) => Ok(None),
+        };
+        let previous = match fallback {
+            Ok(Some((_, false))) => return Some("falls back to an incomplete earlier image".to_owned()),
+            Ok(fallback) => fallback.map(|(previous, _)| previous),
+            Err(error) => return Some(error.to_string()),
+        };
+        for digest in [root].into_iter().chain(previous) {
+            if !self.parts.signatures.are_cached(resolved(name, reference, digest), &used.namespaces).await {
+                return Some("lacks a signature or attestation that the image policy requires".to_owned());
+            }
+        }
+        None
+    }
+
     /// Locates an image's blobs. Returns its problem, and whether all nodes were searched.
     async fn locate(
         &self,
@@ -146,7 +179,7 @@ impl ImagesInUse {
     ) -> (Option<IncompleteImage>, bool) {
         let (problem, reason, platforms, is_certain) = match manifests {
             Manifests::Unusable(problem, reason) => (problem, reason, Vec::from_iter(used.platforms), true),
-            Manifests::Platforms(mut platforms) => {
+            Manifests::Platforms(root, mut platforms) => {
                 let blobs =
                     platforms.values().flatten().flatten().map(|(blob, size)| (*blob, *size)).collect();
                 let missing = self.parts.cache.missing_blobs(&name, blobs).await;
@@ -154,7 +187,13 @@ impl ImagesInUse {
                     blobs.as_ref().is_none_or(|it| it.keys().any(|blob| missing.blobs.contains_key(blob)))
                 });
                 if platforms.is_empty() {
-                    return (None, true);
+                    let Some(reason) = self.other_problem(&name, &reference, root, &used).await else {
+                        return (None, true);
+                    };
+                    let (image, problem) =
+                        (image_name(&name, &reference).to_string(), CacheProblem::Incomplete);
+                    let [platforms, workloads] = [used.platforms, used.users].map(Vec::from_iter);
+                    return (Some(IncompleteImage { image, problem, reason, platforms, workloads }), true);
                 }
                 let manifests = platforms.values().filter(|blobs| blobs.is_none()).count() as u64;
                 let bytes = human_bytes(missing.blobs.values().copied().fold(0, u64::saturating_add));
@@ -218,6 +257,6 @@ fn platforms(
     }
     Ok(match needs.is_empty() {
         true => Manifests::Unusable(CacheProblem::NoPlatform, "has none of these platforms".to_owned()),
-        false => Manifests::Platforms(needs),
+        false => Manifests::Platforms(root, needs),
     })
 }

@@ -12,7 +12,7 @@ pub(crate) async fn set_in_use(state: &ClusterState, images: &[(&str, &[Digest])
         let UpstreamImage { name, reference } = image.parse().unwrap();
         let (platforms, digests) =
             (BTreeSet::from(["linux/amd64".to_owned()]), digests.iter().copied().collect());
-        ((name, reference), NamedUse { platforms, digests, users: BTreeSet::new() })
+        ((name, reference), NamedUse { platforms, digests, ..NamedUse::default() })
     };
     records::update(state, images.iter().map(used).collect()).await.unwrap();
 }

@@ -15,6 +15,7 @@ use trow_raft_state::StateError;
 use super::ImagesInUse;
 use super::records::UsedImage;
 use crate::expiry::ExpiryError;
+use crate::signatures::resolved;
 
 /// The number of images that are fetched concurrently.
 const CONCURRENCY: usize = 4;
@@ -63,10 +64,12 @@ impl ImagesInUse {
         let (false, root) = read().map_err(|error| error.to_string())? else { return Ok(()) };
         let platforms: Vec<_> =
             incomplete.platforms.iter().filter_map(|platform| platform.parse().ok()).collect();
-        self.parts
+        let root = self
+            .parts
             .cache
             .prefetch(&name, &reference, root, &platforms)
             .await
-            .map_err(|error| error.to_string())
+            .map_err(|error| error.to_string())?;
+        self.parts.signatures.fetch(resolved(&name, &reference, root)).await
     }
 }

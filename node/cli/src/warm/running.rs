@@ -15,7 +15,7 @@ use crate::output::{Output, print_line};
 /// The maximum number of images in one request.
 const BATCH: usize = 500;
 /// How often the check is repeated, and the pause in between. The nodes store an image just after they have sent it.
-const CHECKS_MAX: usize = 10;
+const CHECKS_MAX: usize = 16;
 const PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) fn run(client: &Client, output: Output) -> Result<(), Failure> {

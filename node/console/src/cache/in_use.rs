@@ -29,7 +29,7 @@ pub(super) async fn section(visit: &PageRequest) -> Markup {
 
 fn result(check: &CacheCheck) -> Markup {
     html! {
-        (markup::remark(if check.complete { State::Up } else { State::Warn }, &check.summary()))
+        (markup::remark(if check.complete && check.need_login == 0 { State::Up } else { State::Warn }, &check.summary()))
         @if !check.images.is_empty() {
             @if let Some(why) = &check.unknown { (markup::remark(State::Warn, why)) }
             @if check.has_unreachable_nodes { p.soft { "Unreachable Trow nodes may have the missing blobs." } }

@@ -83,7 +83,8 @@ pub(super) fn state(
         trust_roots: Arc::new(content.trust_roots.clone()),
         scanning: Arc::new(Scanning { scans: content.scans.clone(), gc: content.gc }),
         warming: Arc::new(Warming {
-            warmer: Warmer::new(with_imports(metadata, &content.blobs, content.cache.without_read_cache())),
+            warmer: Warmer::new(with_imports(metadata, &content.blobs, content.cache.without_read_cache()))
+                .with_signatures(content.signatures.clone()),
             all_nodes: AllNodes { state: metadata.into(), cache: content.cache.clone() },
             hostnames: settings.hostnames.clone(),
             prefixes: settings.prefixes.clone(),

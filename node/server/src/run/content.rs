@@ -8,6 +8,7 @@ use trow_admin::StatsCollector;
 use trow_admin::recovery::survivors::QuorumRecovery;
 use trow_admin::recovery::{ClusterReplacer, RecoveryTransport};
 use trow_admin::trust_roots::TrustRoots;
+use trow_api_admission::PrivateUpstreams as _;
 use trow_api_admission::{Explainer, Namespaces, SeenImages};
 use trow_api_oci::ManifestCache;
 use trow_api_oci::imports::WithImports;
@@ -23,10 +24,11 @@ use trow_blobs::scrub::state::StateScrub;
 use trow_blobs::slow_disks::{DiskWatch, SlowDisks};
 use trow_blobs::store::Store;
 use trow_blobs::{ClusterBlobs, ClusterState, gc, store_health};
-use trow_cache::cache::{self, Cache};
+use trow_cache::cache::{self, Cache, CachedOnly};
 use trow_cache::cooldown::{Cooldowns, ReleaseDates};
 use trow_cache::eviction::Evictor;
 use trow_cache::in_use::{ImagesInUse, InUseParts};
+use trow_cache::signatures::RequiredSignatures;
 use trow_cache::upstream::Registries;
 use trow_cluster::call::PeerCalls;
 use trow_cluster::client::PeerClient;
@@ -41,6 +43,7 @@ use trow_scan::{ScanParts, Scans};
 use super::cluster::Cluster;
 use super::disk::OnDisk;
 use super::private_upstreams::UpstreamAccess;
+use super::required_signatures::PolicySignatures;
 use super::{settings, wiring};
 use crate::config::Config;
 
@@ -53,6 +56,7 @@ pub(super) struct Content {
     pub workloads: Option<Arc<WorkloadWatch>>,
     /// The upstream images that those workloads use.
     pub in_use: ImagesInUse,
+    pub signatures: Arc<dyn RequiredSignatures>,
     /// Applies the minimum release age to upstream tags.
     pub cooldowns: Cooldowns,
     pub release_dates: ReleaseDates,
@@ -169,17 +173,6 @@ pub(super) fn build(
         rules: cluster.rules.clone(),
         cooldowns: cooldowns.clone(),
     });
-    let workloads =
-        kubernetes.filter(|_| config.retention_running).cloned().map(WorkloadWatch::new).map(Arc::new);
-    let in_use = ImagesInUse::new(InUseParts {
-        metadata: metadata.clone(),
-        calls: calls.clone(),
-        cache: cache.clone(),
-        list: workloads.clone().map(|watch| Arc::new(move || watch.named_images()) as ListNamedImages),
-        resolver: RepositoryResolver::new(&config.server.hostnames, &registries.prefixes()),
-        warm_running: config.cache.warm_running,
-        ignored: config.cache.check_ignore.clone(),
-    });
     let replication = Replication::new(ReplicationParts {
         metadata: metadata.clone(),
         blobs: Arc::new(blobs.clone()),
@@ -197,20 +190,40 @@ pub(super) fn build(
         resolver: RepositoryResolver::new(&config.server.hostnames, &registries.prefixes()),
         hostnames: config.server.hostnames.clone(),
     });
-    let explainer = Explainer::new(
-        metadata.clone(),
-        Arc::new(blobs.clone()),
-        with_imports(metadata, &blobs, cache.clone()),
-        replication.migrations(),
-        (namespaces, Arc::new(scans.clone())),
-        &config.server.hostnames,
-        &registries.prefixes(),
-    )
-    .with_private_upstreams(Arc::new(UpstreamAccess {
+    let explainer = |upstreams| {
+        Explainer::new(
+            metadata.clone(),
+            Arc::new(blobs.clone()),
+            upstreams,
+            replication.migrations(),
+            (namespaces.clone(), Arc::new(scans.clone())),
+            &config.server.hostnames,
+            &registries.prefixes(),
+        )
+    };
+    let offline = explainer(with_imports(metadata, &blobs, CachedOnly(cache.clone())));
+    let explainer = explainer(with_imports(metadata, &blobs, cache.clone()));
+    let signatures = Arc::new(PolicySignatures::new(metadata.clone(), explainer.clone(), offline));
+    let workloads =
+        kubernetes.filter(|_| config.retention_running).cloned().map(WorkloadWatch::new).map(Arc::new);
+    let upstream_access = Arc::new(UpstreamAccess {
         registries: registries.clone(),
         rules: cluster.rules.clone(),
         anonymous_pull: config.auth.anonymous_pull,
-    }));
+    });
+    let access = upstream_access.clone();
+    let in_use = ImagesInUse::new(InUseParts {
+        metadata: metadata.clone(),
+        calls: calls.clone(),
+        cache: cache.clone(),
+        list: workloads.clone().map(|watch| Arc::new(move || watch.named_images()) as ListNamedImages),
+        resolver: RepositoryResolver::new(&config.server.hostnames, &registries.prefixes()),
+        requires_login: Box::new(move |name| access.requires_login(name)),
+        signatures: signatures.clone(),
+        warm_running: config.cache.warm_running,
+        ignored: config.cache.check_ignore.clone(),
+    });
+    let explainer = explainer.with_private_upstreams(upstream_access);
     let scrub =
         Scrub::open(disk.data.path(), config.scrub, store.clone(), cluster_state.clone(), state_scrub);
     let status = wiring::status(
@@ -236,6 +249,7 @@ pub(super) fn build(
             cache,
             workloads,
             in_use,
+            signatures,
             cooldowns,
             release_dates,
             trust_roots: TrustRoots::new(metadata.clone(), registries.clone(), config.trust_root_refresh),
@@ -280,13 +294,17 @@ impl Maintenance {
         tasks.spawn(self.evictor.run());
         tasks.spawn(content.blobs.read_cache().clone().run(self.read_cache_percent));
         tasks.spawn(content.cache.credential_sync.clone().run());
-        tasks.spawn(content.cache.clone().complete_images());
+        tasks.spawn(content.cache.clone().complete_images(content.signatures.clone()));
         tasks.spawn(content.in_use.clone().run());
         tasks.spawn(content.cache.egress_watch.clone().run());
     }
 }
 
 /// Returns the source of upstream content for the node's own lookups: the imported images, then `cache`.
-pub(super) fn with_imports(metadata: &Metadata, blobs: &ClusterBlobs, cache: Cache) -> Arc<dyn Upstreams> {
+pub(super) fn with_imports(
+    metadata: &Metadata,
+    blobs: &ClusterBlobs,
+    cache: impl Upstreams,
+) -> Arc<dyn Upstreams> {
     Arc::new(WithImports::new(metadata.clone(), Arc::new(blobs.clone()), Arc::new(cache)))
 }

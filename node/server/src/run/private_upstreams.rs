@@ -1,4 +1,4 @@
-//! Tells the image policy's warnings which upstream images require a login.
+//! Tells the image policy's warnings and the cache check which upstream images require a login.
 
 use trow_api_admission::PrivateUpstreams;
 use trow_api_oci::current_rules::CurrentRules;

@@ -250,6 +250,8 @@ pub struct PullFailure {
     pub why: String,
     /// Whether the upstream responded with 404.
     pub is_missing: bool,
+    /// Whether the client uses this registry as a mirror, and may therefore try the upstream itself.
+    pub is_of_mirror: bool,
 }
 
 /// `POST /cache/has`: asks which of these blobs are on the node's disk, including cached ones.

@@ -113,10 +113,17 @@ impl Fills {
         self.join_or_start(request, Some(reserved))
     }
 
-    /// Returns whether another blob is being downloaded from the request's registry.
-    pub fn is_fetching_others(&self, BlobRequest { name, digest, .. }: &BlobRequest) -> bool {
-        let is_other =
-            |fill: &Arc<UpstreamFill>| fill.name.host() == name.host() && fill.data.digest != *digest;
+    /// Returns whether another blob is being downloaded from the request's registry, in the background or for a client.
+    pub fn is_fetching_others(
+        &self,
+        BlobRequest { name, digest, .. }: &BlobRequest,
+        in_background: bool,
+    ) -> bool {
+        let is_other = |fill: &Arc<UpstreamFill>| {
+            fill.name.host() == name.host()
+                && fill.data.digest != *digest
+                && fill.is_background() == in_background
+        };
         self.inner.running.lock().values().any(|fill| is_other(fill) && !fill.data.has_ended())
     }
 

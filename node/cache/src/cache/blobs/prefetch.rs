@@ -21,7 +21,7 @@ use crate::cache::failover::Failover;
 use crate::cache::local_blobs::BlobRequest;
 use crate::cache::refresh::freshness::RepoRules;
 
-/// How long a download waits for others. A registry that is never idle must not keep images incomplete.
+/// How long a download waits for those of clients. A registry that is never idle must not keep images incomplete.
 const YIELD_MAX: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -56,6 +56,12 @@ impl UpstreamBlobs {
         }
         let members = self.cluster_state.view().and_then(|view| view.members());
         Missing { blobs, is_certain: members.is_ok_and(|members| members.len() <= found.len() + 1) }
+    }
+
+    /// Returns the size of a blob that a manifest of `name` lists, unless it is [`UpstreamBlobs::missing`].
+    pub async fn cached_size(&self, name: &UpstreamName, digest: &Digest) -> Result<Option<u64>, PullError> {
+        let Some(size) = (self.listed)(name.clone(), *digest).await? else { return Ok(None) };
+        Ok(self.missing(name, BTreeMap::from([(*digest, size)])).await.blobs.is_empty().then_some(size))
     }
 
     /// Downloads a blob on its fetcher, and waits until it is stored. A manifest of `name` must list it.
@@ -96,20 +102,29 @@ impl UpstreamBlobs {
         let request = BlobRequest { name: name.clone(), digest, size, range: size..size };
         let (fills, deadline) = (&self.fetcher.fills, Instant::now() + YIELD_MAX);
         let is_stored = || self.local.size(name, &digest) == Some(size);
-        while !is_stored()
-            && Instant::now() < deadline
-            && (fills.is_fetching_others(&request) || self.registries.is_busy(name))
-        {
+        // Background downloads must never compete for a connection, as they would preempt each other.
+        let must_wait = || {
+            fills.is_fetching_others(&request, true)
+                || Instant::now() < deadline
+                    && (fills.is_fetching_others(&request, false) || self.registries.is_busy(name))
+        };
+        let reserved = loop {
+            if is_stored() {
+                return Ok(());
+            }
+            if !must_wait() {
+                let reserved = self.local.store.stage_without_eviction(&digest, size).await.map_err(
+                    |error| match error {
+                        StoreError::NoSpace => PrefetchError::NoSpace,
+                        _ => PullError::Failed.into(),
+                    },
+                )?;
+                if !must_wait() {
+                    break reserved;
+                }
+            }
             sleep(POLL_INTERVAL).await;
-        }
-        if is_stored() {
-            return Ok(());
-        }
-        let reserved =
-            self.local.store.stage_without_eviction(&digest, size).await.map_err(|error| match error {
-                StoreError::NoSpace => PrefetchError::NoSpace,
-                _ => PullError::Failed.into(),
-            })?;
+        };
         if let Joined::Started(mut reader, fill) | Joined::Shared(mut reader, fill) =
             fills.join_in_background(&request, reserved)
         {

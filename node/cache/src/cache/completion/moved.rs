@@ -14,11 +14,11 @@ use trow_raft_types::{Command, Digest, Outcome, RecordChange, Reference, Tag, cl
 use super::Completer;
 use crate::cache::blobs::PrefetchError;
 use crate::cache::errors;
-use crate::cache::manifests::has_client_pulled;
 use crate::cache::refresh::RETRY;
 use crate::cache::refresh::record::TagMove;
 use crate::moved_tag::{MovedTag, Previous};
 use crate::platform_images::PlatformImage;
+use crate::signatures::resolved;
 
 /// The size of the largest config that is read for its platform.
 const CONFIG_MAX: u64 = 1 << 20;
@@ -56,7 +56,12 @@ impl Completer {
         if platforms.is_empty() {
             return Ok(());
         }
-        let previous = previous.filter(|previous| previous.digest != to.digest);
+        let mut previous = previous.filter(|previous| previous.digest != to.digest);
+        if let Some(old) = previous
+            && self.was_cached_before(name, to, old.digest).await?
+        {
+            previous = None;
+        }
         let (platforms, unknown) = (Vec::from_iter(platforms), Default::default());
         self.commit(
             MovedTag { digest: to.digest, revision: to.revision, platforms, previous, unknown }
@@ -66,7 +71,7 @@ impl Completer {
     }
 
     /// Returns the moved tags of the repositories with this prefix.
-    pub(super) fn moved_tags(&self, prefix: &str) -> Result<Vec<(UpstreamName, Tag)>, PullError> {
+    pub fn moved_tags(&self, prefix: &str) -> Result<Vec<(UpstreamName, Tag)>, PullError> {
         let mut tags = Vec::new();
         let scanned = self.local.state()?.scan_records(MovedTag::KIND, prefix, &mut |key, _| {
             if let Some((name, Reference::Tag(tag))) = parse_key(key) {
@@ -75,21 +80,6 @@ impl Completer {
             Ok(())
         });
         scanned.map(|()| tags).map_err(errors::from_state)
-    }
-
-    /// Ends the tag's fallback for good if a client has pulled the new image.
-    pub(super) async fn release_if_pulled(&self, name: &UpstreamName, tag: &Tag) -> Result<(), PullError> {
-        match MovedTag::current(&self.local.state()?, name.as_stored(), tag).map_err(errors::from_state)? {
-            Some(Stored { revision, value })
-                if value.previous.is_some() && self.is_released(name, &value)? =>
-            {
-                self.commit(
-                    MovedTag { previous: None, ..value }.put(&MovedTag::key(name.as_stored(), tag), revision),
-                )
-                .await
-            }
-            _ => Ok(()),
-        }
     }
 
     /// Completes the tag's new image and removes its record. Without `upstream.prefetch`, it only checks the image.
@@ -103,24 +93,19 @@ impl Completer {
         if let Some(Stored { value: moved, .. }) = current {
             if self.may_prefetch(name) {
                 self.complete(name, moved.digest, &moved.platforms()).await?;
+                if let Some(signatures) = &self.signatures {
+                    let image = resolved(name, &Reference::Tag(tag.clone()), moved.digest);
+                    signatures
+                        .fetch(image)
+                        .await
+                        .map_err(|why| PullError::Unavailable { why, retry: RETRY })?;
+                }
             }
             if !self.is_complete(name, moved.digest, &moved.platforms()).await? {
                 return Ok(());
             }
         }
         Ok(self.commit(MovedTag::KIND.change(&key, revision, None)).await?)
-    }
-
-    /// Returns whether the tag must no longer fall back.
-    fn is_released(&self, name: &UpstreamName, moved: &MovedTag) -> Result<bool, PullError> {
-        let Some(previous) = moved.previous else { return Ok(true) };
-        has_client_pulled(
-            &self.local,
-            self.manifests.pulls(),
-            name.as_stored(),
-            moved.digest,
-            previous.digest,
-        )
     }
 
     /// Returns the platforms of which all layers are cached. While a node is unreachable, one layer is enough.
@@ -155,7 +140,7 @@ impl Completer {
         serde_json::from_slice::<Platform>(&bytes).ok()?.normalized().to_string().parse().ok()
     }
 
-    async fn commit(&self, change: RecordChange) -> Result<(), PullError> {
+    pub(super) async fn commit(&self, change: RecordChange) -> Result<(), PullError> {
         let why = match self
             .state
             .propose(SYSTEM, Command::ChangeRecords { changes: vec![change], audit: None })

@@ -49,6 +49,9 @@ impl ManifestFetcher {
 
     /// Returns why a client failed to pull the new image, although the upstream resolves the tag.
     fn failed_pull(&self, name: &UpstreamName, moved: &MovedTag) -> Result<Option<String>, PullError> {
+        if may_have_bypassed(&self.local, &self.pulls, name.as_stored(), moved.digest)? {
+            return Ok(None);
+        }
         let images = self.local.platform_images(name.as_stored(), moved.digest)?;
         let selected = moved.platforms().into_iter().flat_map(|platform| select(&images, &platform));
         let parts = selected.flat_map(|image| image.blobs().map(|(blob, _)| blob).chain([image.digest]));
@@ -92,4 +95,16 @@ pub fn has_client_pulled(
         }
         own.into_iter().any(|blob| pulls.served_at(repo, blob).is_some())
     }))
+}
+
+/// Returns whether a client that falls back to the upstream has recently failed to get a part of `image`.
+pub fn may_have_bypassed(
+    local: &LocalManifests,
+    pulls: &PullLog,
+    repo: &RepoName,
+    image: Digest,
+) -> Result<bool, PullError> {
+    let images = local.platform_images(repo, image)?;
+    let mut parts = images.iter().flat_map(|image| image.blobs().map(|(blob, _)| blob).chain([image.digest]));
+    Ok(parts.any(|part| pulls.was_bypassed(repo, part)))
 }

@@ -26,6 +26,15 @@ const CONCURRENCY: usize = 16;
 /// The maximum number of repositories that wait for a report, and of blobs in each.
 const PENDING_MAX: usize = 1024;
 
+/// How a client uses this registry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Client {
+    /// The image name has this registry's host.
+    Direct,
+    /// As a mirror, so it may fall back to the upstream.
+    Mirror,
+}
+
 /// Sends the reports.
 pub struct PullReporter {
     ring: FetcherRing,
@@ -54,7 +63,13 @@ impl PullReporter {
     }
 
     /// Returns `blob` with a body that reports its end or its failure.
-    pub fn watch(self: &Arc<Self>, name: &UpstreamName, digest: Digest, blob: PulledBlob) -> PulledBlob {
+    pub fn watch(
+        self: &Arc<Self>,
+        client: Client,
+        name: &UpstreamName,
+        digest: Digest,
+        blob: PulledBlob,
+    ) -> PulledBlob {
         let (this, name, mut left) = (Arc::clone(self), name.clone(), blob.range.end - blob.range.start);
         // The server does not poll a body again once it has all its bytes.
         let body = blob.body.inspect(move |piece| match piece {
@@ -70,14 +85,14 @@ impl PullReporter {
                     "upstream {}: transfer of blob {digest} failed: {error}",
                     name.host()
                 ));
-                tokio::spawn(async move { this.failed(&name, digest, &error).await });
+                tokio::spawn(async move { this.failed(client, &name, digest, &error).await });
             }
         });
         PulledBlob { body: Box::pin(body), ..blob }
     }
 
     /// Reports that a client did not get a blob or manifest, if the upstream is the cause.
-    pub async fn failed(&self, name: &UpstreamName, digest: Digest, error: &PullError) {
+    pub async fn failed(&self, client: Client, name: &UpstreamName, digest: Digest, error: &PullError) {
         let why = match error {
             PullError::NotFound | PullError::Offline => {
                 format!("upstream {}: {digest}: {error}", name.host())
@@ -91,7 +106,14 @@ impl PullReporter {
             | PullError::Range { .. }
             | PullError::Failed => return,
         };
-        let failed = Some((digest, PullFailure { why, is_missing: matches!(error, PullError::NotFound) }));
+        let failed = Some((
+            digest,
+            PullFailure {
+                why,
+                is_missing: matches!(error, PullError::NotFound),
+                is_of_mirror: client == Client::Mirror,
+            },
+        ));
         self.send(PullReport { repo: name.as_stored().clone(), served: Vec::new(), failed }).await;
     }
 

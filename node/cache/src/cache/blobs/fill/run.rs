@@ -216,10 +216,14 @@ impl Download<'_> {
         let (digest, repo) = (&self.data.digest, self.fill.name.as_stored());
         // This repository counts as the origin only if its upstream sent every byte.
         let origin = if self.from_node { self.origin.take() } else { Some(repo.clone()) };
+        let before = self.local.origins.get(digest);
         self.local.origins.record_fetch(digest, repo);
         staged.set_origin(self.local.origins.preferred(digest, origin));
         match staged.cache(digest).await {
-            Ok(_) => Ok(FillOutcome::Stored { from_node: self.from_node }),
+            Ok(_) => {
+                self.local.origins.record_stored(digest, before, repo);
+                Ok(FillOutcome::Stored { from_node: self.from_node })
+            }
             Err(PersistError::DigestMismatch { .. }) => Err(self.sink_failed(SinkError::DigestMismatch)),
             Err(PersistError::Store(error)) => {
                 self.store_failed(&error);
