@@ -226,7 +226,7 @@ impl Evictor {
         }
     }
 
-    /// Evicts down to the low watermark, or further if needed to fit `bytes`. Images in use make no room for those.
+    /// Evicts down to the low watermark, or further if needed to fit `bytes`. Images in use are not evicted for that.
     /// The caller must hold `pass_lock`.
     async fn free_space(&self, bytes: u64) -> Result<Evicted, EvictError> {
         let Inner { space: room, unlinker, .. } = &*self.inner;

@@ -9,7 +9,7 @@ use trow_raft_types::{Digest, Reference};
 
 /// The signatures and attestations that the image policy requires of upstream images.
 pub trait RequiredSignatures: Send + Sync {
-    /// Caches those that any namespace requires, or returns why that failed.
+    /// Caches the ones that any namespace requires, or returns why that failed.
     fn fetch(&self, image: ImageName) -> BoxFuture<'_, Result<(), String>>;
 
     /// Returns whether `namespaces` can verify the image without its upstream registry.

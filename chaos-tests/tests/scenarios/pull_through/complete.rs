@@ -10,7 +10,7 @@ use super::fixture::{HERE, LIMIT, REPO, pull, through_three_nodes};
 /// Returns an image with the first layer of `base`, and a config and a layer of its own.
 pub fn on_top_of(base: &Image) -> Image {
     let mut blobs = Image::random(&[100_000]).blobs;
-    blobs.insert(1, base.blobs[1].clone());
+    blobs.insert(1, base.blobs[1]);
     Image::of(blobs)
 }
 

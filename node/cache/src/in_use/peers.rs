@@ -25,6 +25,10 @@ impl PeerCall for Check {
         if !images.parts.metadata.is_leader() {
             return Err("the leader has changed".to_owned());
         }
+        // An image that is reported as complete must already be protected.
+        if let Err(error) = images.record().await {
+            tracing::debug!(%error, "failed to record images in use before a check");
+        }
         images.check_here().await.map_err(|error| error.to_string())
     }
 }

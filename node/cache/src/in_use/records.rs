@@ -108,7 +108,7 @@ fn changes(view: &View, images: &HashMap<Image, NamedUse>) -> Result<Vec<RecordC
             Some(_) => {}
         }
     }
-    // At the limit, new records must not hold up the changes that make room.
+    // At the limit, new records must not block the deletions that free entries.
     changes.sort_by_key(|change| change.base == 0);
     Ok(changes)
 }

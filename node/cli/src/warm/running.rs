@@ -43,7 +43,7 @@ pub(super) fn run(client: &Client, output: Output) -> Result<(), Failure> {
             result = check()?;
         }
     }
-    match check::failure(&result, "see `trow cache check`, and check that the disks have room for them") {
+    match check::failure(&result, "see `trow cache check`, and check that the disks have enough free space") {
         Some(failure) => Err(failure),
         None if output == Output::Table => print_line(&result.summary()),
         None => Ok(()),
