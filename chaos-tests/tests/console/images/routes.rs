@@ -229,7 +229,7 @@ async fn refuses_what_is_wrong(bob: &Client) -> Result<()> {
         ("images?repo=shop/checkout:1", 400),
         ("images?repo=shop/checkout&after=1:2", 400),
         ("images?repo=shop/checkout&untagged=true&order=name", 400),
-        ("images?repo=f/docker.io/alpine", 404),
+        ("images?repo=f/docker.io/alpine", 403),
         ("images?repo=shop/none", 404),
         ("image?name=shop/checkout", 400),
         ("image?name=shop/checkout:none", 404),

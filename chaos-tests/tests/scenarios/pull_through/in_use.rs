@@ -104,6 +104,13 @@ async fn the_check_passes_only_with_a_current_list_and_every_blob_of_the_platfor
         }
         let output = cache.until_prints("cache check", 1, &["1 of 2", "linux/arm64", "lacks 1 blob"]).await?;
         ensure!(!output.contains("linux/amd64"), "{output}");
+        let leader = cache.cluster.leader(LIMIT).await?;
+        let url = format!("http://{}/metrics", cache.cluster.nodes[leader].ops);
+        let metrics = trow_kubernetes::testing::client().get(url).send().await?.text().await?;
+        for (state, count) in [("complete", 1), ("incomplete", 1), ("unknown", 0)] {
+            let sample = format!("trow_cache_images_in_use{{state=\"{state}\"}} {count}\n");
+            ensure!(metrics.contains(&sample), "no {sample}");
+        }
         cache.cluster.done();
         Ok(())
     })

@@ -54,7 +54,11 @@ impl ImagesInUse {
         let _turn = self.checking.lock().await;
         let check = self.check_images().await.inspect_err(|_| self.counts.clear())?;
         let unknown = match check.running {
-            InUseTracking::Off => return Ok(check),
+            // No image is known to be complete, and the other numbers are unknown.
+            InUseTracking::Off => {
+                self.counts.get_or_create(&[("state", "complete")]).set(0);
+                return Ok(check);
+            }
             InUseTracking::Stale => self.last_known_count().await?,
             InUseTracking::Fresh if check.unknown.is_some() => check.checked - check.images.len() as u64,
             InUseTracking::Fresh => 0,
