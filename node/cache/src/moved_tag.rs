@@ -7,7 +7,7 @@ use trow_api_oci::records::{Record, Stored, UnknownFields};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, RecordClass, RecordKind, Reference, RepoName, Tag};
 
-/// The state of such a tag. The key is that of a cooldown. It is removed when the new image is complete.
+/// The state of such a tag. The key is the repository and the tag. It is removed when the new image is complete.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct MovedTag {
     /// The tag's new digest.

@@ -59,7 +59,7 @@ impl Policy {
         }
     }
 
-    /// Returns the top-level policy and that of each override.
+    /// Returns the top-level policy, followed by the policy of each namespace override.
     pub fn sections(&self) -> impl Iterator<Item = EffectivePolicy<'_>> {
         std::iter::once(None).chain((0..self.overrides.len()).map(Some)).map(|at| self.for_override(at))
     }

@@ -38,7 +38,7 @@ pub(super) struct Origins {
     registries: Registries,
     /// None only in tests that run without consensus.
     rules: Option<CurrentRules>,
-    /// Repositories other than the origin whose upstream has sent a blob. The store also has those of its replicas.
+    /// Repositories other than the origin whose upstream has sent a blob. For replicas, the store also persists them.
     extra_origins: Arc<Mutex<HashSet<(Digest, RepoName)>>>,
     /// The origins of small blobs from other nodes, which are only in memory. An entry may outlive its blob.
     reported: Arc<Mutex<HashMap<Digest, RepoName>>>,

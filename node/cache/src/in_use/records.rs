@@ -22,7 +22,7 @@ const KEEP: u64 = 14 * 24 * 3_600_000;
 /// The maximum number of digests in a record.
 const DIGESTS_MAX: usize = 1000;
 
-/// An upstream image in use. The key is that of a cooldown.
+/// An upstream image in use. The key is the repository and the tag or digest.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct UsedImage {
