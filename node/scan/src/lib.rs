@@ -121,8 +121,16 @@ impl Scans {
         blocking(move || read(&parts.metadata.local(), &parts.settings)).await
     }
 
+    /// Returns the list of images, which may be some seconds old.
     async fn inventory(&self) -> Result<Arc<Inventory>, ScanError> {
-        let slow = || ScanError::Unavailable("the images are still being listed: try again".to_owned());
-        self.inventory.get(&self.parts.metadata, INVENTORY_TIMEOUT).await.ok_or_else(slow)
+        self.inventory.get(&self.parts.metadata, INVENTORY_TIMEOUT).await.ok_or_else(still_listing)
     }
+
+    async fn current_inventory(&self) -> Result<Arc<Inventory>, ScanError> {
+        self.inventory.current(&self.parts.metadata, INVENTORY_TIMEOUT).await.ok_or_else(still_listing)
+    }
+}
+
+fn still_listing() -> ScanError {
+    ScanError::Unavailable("the images are still being listed: try again".to_owned())
 }

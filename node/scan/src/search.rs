@@ -78,7 +78,7 @@ impl Scans {
             _ => {}
         }
         let is_limited = permissions.decide_cluster(ClusterPermission::Scan).is_none();
-        let (stale, inventory) = (self.is_stale().await, self.inventory().await?);
+        let (stale, inventory) = (self.is_stale().await, self.current_inventory().await?);
         let candidates =
             self.read(move |view, _| candidates(view, &inventory, &permissions, query.running)).await?;
         let coverage =

@@ -1,7 +1,7 @@
 //! Caches an aggregate that is expensive to compute over a large metadata store.
 //!
 //! Only one computation runs at a time, and slow computations use at most a tenth of the elapsed time. In
-//! between, callers get the previous result.
+//! between, callers get the previous result, unless they require the current one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,23 +37,29 @@ impl<T: Clone + Send + Sync + 'static> CachedCount<T> {
 
     /// Returns the current value, or the previous one if the computation is throttled or takes longer than `wait`.
     pub async fn get(&self, metadata: &Metadata, wait: Duration) -> Option<T> {
-        let asked = *metadata.applied().borrow();
-        let counted = async {
-            let mut turn = self.schedule.clone().lock_owned().await;
-            if turn.0 >= asked || turn.1 > Instant::now() {
-                return;
-            }
-            let (this, view, began) = (self.clone(), metadata.local(), Instant::now());
-            let _ = tokio::task::spawn_blocking(move || {
-                // An unreadable metadata store terminates the process elsewhere.
-                this.last.send_replace((this.count)(&view).ok());
-                let rest = began.elapsed().saturating_sub(THROTTLE_THRESHOLD) * 9;
-                *turn = (view.applied().unwrap_or_default(), Instant::now() + rest);
-            })
-            .await;
-        };
-        let _ = timeout(wait, counted).await;
+        let _ = timeout(wait, self.update(metadata, true)).await;
         self.last()
+    }
+
+    /// Returns the current value without throttling, or `None` if the computation takes longer than `wait`.
+    pub async fn current(&self, metadata: &Metadata, wait: Duration) -> Option<T> {
+        timeout(wait, self.update(metadata, false)).await.ok().and_then(|()| self.last())
+    }
+
+    async fn update(&self, metadata: &Metadata, is_throttled: bool) {
+        let asked = *metadata.applied().borrow();
+        let mut turn = self.schedule.clone().lock_owned().await;
+        if turn.0 >= asked || is_throttled && turn.1 > Instant::now() {
+            return;
+        }
+        let (this, view, began) = (self.clone(), metadata.local(), Instant::now());
+        let _ = tokio::task::spawn_blocking(move || {
+            // An unreadable metadata store terminates the process elsewhere.
+            this.last.send_replace((this.count)(&view).ok());
+            let rest = began.elapsed().saturating_sub(THROTTLE_THRESHOLD) * 9;
+            *turn = (view.applied().unwrap_or_default(), Instant::now() + rest);
+        })
+        .await;
     }
 
     /// Returns the most recently computed value.

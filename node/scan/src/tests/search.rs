@@ -10,7 +10,7 @@ use crate::records::ScanResult;
 
 async fn search(node: &Node, user: &str, query: Value) -> (Vec<AffectedImage>, Coverage) {
     let query: SearchVulnerabilities = serde_json::from_value(query).unwrap();
-    let mut lines = node.fresh().await.search(permissions(user), query, InUseTracking::Fresh).await.unwrap();
+    let mut lines = node.scans.search(permissions(user), query, InUseTracking::Fresh).await.unwrap();
     let (mut images, mut coverage) = (Vec::new(), Coverage::default());
     while let Some(line) = lines.recv().await {
         images.extend(line.image);
@@ -48,6 +48,19 @@ async fn a_search_of_running_images_names_the_workloads_and_the_unscanned_images
     assert_eq!(images[0].workloads, ["Deployment shop/web", "Pod shop/web-0"]);
     assert!(coverage.sentences(true)[0].starts_with("Searched 1 of 2 running images; 1 is not scanned."));
     assert_eq!(coverage.unscanned_images, ["a/app:pending"]);
+}
+
+#[tokio::test]
+async fn a_search_includes_an_image_that_started_running_after_a_slow_listing() {
+    let mut node = Node::start().await;
+    let (digest, settings) = (node.put("a/app:new", &image("a")).await, node.scans.parts.settings.clone());
+    node.scans.inventory = CachedCount::new(move |view| {
+        std::thread::sleep(Duration::from_millis(300));
+        Inventory::read(view, &settings).map(Arc::new)
+    });
+    assert_eq!(search(&node, "root", json!({ "running": true })).await.1.images, 0);
+    node.run(digest, "Pod shop/new").await;
+    assert_eq!(search(&node, "root", json!({ "running": true })).await.1.images, 1);
 }
 
 #[tokio::test]
