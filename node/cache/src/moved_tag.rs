@@ -18,6 +18,10 @@ pub struct MovedTag {
     pub platforms: Vec<String>,
     /// The image to serve in an outage, until a client has pulled the new one.
     pub previous: Option<Previous>,
+    /// When a client received a layer that only the new image has, in milliseconds since the Unix epoch. It is removed
+    /// if the pull fails shortly afterwards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pulled_at: Option<u64>,
     #[serde(flatten)]
     pub unknown: UnknownFields,
 }

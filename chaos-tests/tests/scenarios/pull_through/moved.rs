@@ -132,6 +132,20 @@ async fn a_tag_never_falls_back_after_a_pull_of_the_new_image_or_to_a_purged_one
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pull_that_fails_after_a_new_layer_does_not_end_the_fallback() {
+    through_three_nodes("interrupted pull", SHORT_TTL, async |cache| {
+        let ((old, new), clients) = (move_to_incomplete(cache).await?, cache.clients());
+        pull_parts(&clients, &new, &[0, 3]).await?;
+        cache.upstream.down().await;
+        until_resolved(&clients[0], new.digest, true).await?;
+        ensure!(clients[1].pull_blob(HERE, &new.blobs[2].0).await?.status != 200, "the layer is unavailable");
+        until_resolved(&clients[2], old.digest, true).await?;
+        pull(&clients[0], HERE, "stable", &old).await
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_part_that_the_upstream_has_deleted_expires_its_tag() {
     through_three_nodes("expired by 404", "", async |cache| {
         let (clients, (_, mut images)) = (cache.clients(), release(cache));

@@ -46,7 +46,7 @@ impl PullLog {
         PullLog { local, responses, served, failed, bypassed, reports: broadcast::Sender::new(QUEUE_MAX) }
     }
 
-    /// Returns a receiver for the blobs that clients receive from now on.
+    /// Returns a receiver for the blobs that clients receive from now on. A failed request sends an empty list.
     pub fn subscribe(&self) -> broadcast::Receiver<(UpstreamName, Vec<Digest>)> {
         self.reports.subscribe()
     }
@@ -57,8 +57,8 @@ impl PullLog {
             self.served.insert((repo.clone(), *digest), Instant::now());
             self.failed.remove(&(repo.clone(), *digest));
         }
-        let is_bypassed = failed.as_ref().is_some_and(|(_, failure)| failure.is_of_mirror);
         if let Some((digest, failure)) = failed {
+            let is_bypassed = failure.is_of_mirror;
             if failure.is_missing || is_bypassed {
                 // The error is logged, and the tags still expire in time.
                 let _ = self.expire_tags(&repo, digest);
@@ -68,9 +68,7 @@ impl PullLog {
                 false => self.failed.insert((repo, digest), (Instant::now(), failure)),
             }
         }
-        if !served.is_empty() || is_bypassed {
-            let _ = self.reports.send((name, served));
-        }
+        let _ = self.reports.send((name, served));
     }
 
     /// Returns when a client last received the blob, if that was recently.
@@ -82,6 +80,13 @@ impl PullLog {
     pub fn failure(&self, repo: &RepoName, digest: Digest) -> Option<PullFailure> {
         let (at, failure) = self.failed.get(&(repo.clone(), digest))?;
         (at.elapsed() < FAILURE_TTL).then_some(failure)
+    }
+
+    /// Returns when any client last failed to get the blob, unless one has received it since.
+    pub fn failed_at(&self, repo: &RepoName, blob: Digest) -> Option<Instant> {
+        let key = (repo.clone(), blob);
+        let failed = self.failed.get(&key).map(|(at, _)| at).max(self.bypassed.get(&key));
+        failed.filter(|at| Some(*at) > self.served.get(&key))
     }
 
     /// Returns whether a mirror's client recently failed to get the blob or manifest, and then tried the upstream.

@@ -85,7 +85,7 @@ impl Completer {
 impl Scheduler {
     fn served(&mut self, name: UpstreamName, blobs: Vec<Digest>) {
         self.release(&name);
-        if self.completer.may_prefetch(&name) {
+        if !blobs.is_empty() && self.completer.may_prefetch(&name) {
             self.batches
                 .entry(name)
                 .or_insert_with(|| (Instant::now() + SETTLE, HashSet::new()))

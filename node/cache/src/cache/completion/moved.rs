@@ -62,12 +62,15 @@ impl Completer {
         {
             previous = None;
         }
-        let (platforms, unknown) = (Vec::from_iter(platforms), Default::default());
-        self.commit(
-            MovedTag { digest: to.digest, revision: to.revision, platforms, previous, unknown }
-                .put(&key, base),
-        )
-        .await
+        let moved = MovedTag {
+            digest: to.digest,
+            revision: to.revision,
+            platforms: Vec::from_iter(platforms),
+            previous,
+            pulled_at: None,
+            unknown: Default::default(),
+        };
+        self.commit(moved.put(&key, base)).await
     }
 
     /// Returns the moved tags of the repositories with this prefix.

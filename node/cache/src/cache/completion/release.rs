@@ -1,4 +1,4 @@
-//! Ends the fallback of a moved tag for good, before its new image is complete.
+//! Ends the fallback of a moved tag before its new image is complete.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -6,7 +6,7 @@ use trow_api_admin::types::platform::Platform;
 use trow_api_oci::records::{Record as _, Stored};
 use trow_api_oci::upstreams::PullError;
 use trow_api_spec::UpstreamName;
-use trow_raft_types::{Digest, Reference, Tag};
+use trow_raft_types::{Digest, Reference, Tag, clock};
 
 use super::Completer;
 use crate::cache::errors;
@@ -16,18 +16,22 @@ use crate::moved_tag::MovedTag;
 use crate::platform_images::{PlatformImage, select};
 
 impl Completer {
-    /// Ends the fallback if a client has pulled the new image, or may have pulled it from the upstream.
+    /// Records whether a client has pulled the new image. Ends the fallback if one may have pulled it from the upstream.
     pub(super) async fn release_if_pulled(&self, name: &UpstreamName, tag: &Tag) -> Result<(), PullError> {
         let Some((moved, _)) = self.falling_back(name, tag)? else { return Ok(()) };
         let is_upstream_up = async || {
             let pulled = self.manifests.manifest(name, &Reference::Tag(tag.clone()), true).await;
             pulled.is_ok_and(|pulled| pulled.stale.is_none())
         };
-        if self.is_released(name, &moved.value)?
-            || may_have_bypassed(&self.local, self.manifests.pulls(), name.as_stored(), moved.value.digest)?
-                && is_upstream_up().await
+        if may_have_bypassed(&self.local, self.manifests.pulls(), name.as_stored(), moved.value.digest)?
+            && is_upstream_up().await
         {
-            self.release(name, tag, moved).await?;
+            return self.release(name, tag, moved).await;
+        }
+        let is_pulled = self.is_released(name, &moved.value)?;
+        if is_pulled != moved.value.pulled_at.is_some() {
+            let changed = MovedTag { pulled_at: is_pulled.then(clock::now), ..moved.value };
+            self.commit(changed.put(&MovedTag::key(name.as_stored(), tag), moved.revision)).await?;
         }
         Ok(())
     }
@@ -63,19 +67,15 @@ impl Completer {
         platforms: &[Platform],
     ) -> Result<Option<(Digest, bool)>, PullError> {
         let Some((moved, previous)) = self.falling_back(name, tag)? else { return Ok(None) };
+        if self.is_released(name, &moved.value)? {
+            return Ok(None);
+        }
         Ok(Some((previous, self.can_replace(name, previous, moved.value.digest, platforms).await?)))
     }
 
-    /// Returns whether the tag must no longer fall back.
+    /// Returns whether the tag must not fall back.
     pub(super) fn is_released(&self, name: &UpstreamName, moved: &MovedTag) -> Result<bool, PullError> {
-        let Some(previous) = moved.previous else { return Ok(true) };
-        has_client_pulled(
-            &self.local,
-            self.manifests.pulls(),
-            name.as_stored(),
-            moved.digest,
-            previous.digest,
-        )
+        has_client_pulled(&self.local, self.manifests.pulls(), name.as_stored(), moved)
     }
 
     /// Returns whether a platform of `new` that differs from `old` was cached before the tag moved, in which case clients

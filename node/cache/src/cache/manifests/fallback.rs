@@ -4,10 +4,11 @@
 //! was replaced before it had the minimum release age.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use trow_api_oci::upstreams::{PullError, PulledManifest};
 use trow_api_spec::UpstreamName;
-use trow_raft_types::{Digest, Reference, RepoName};
+use trow_raft_types::{Digest, Reference, RepoName, clock};
 
 use super::fetcher::{ManifestFetcher, is_outage};
 use crate::cache::errors;
@@ -15,6 +16,9 @@ use crate::cache::local_manifests::LocalManifests;
 use crate::cache::pulls::PullLog;
 use crate::moved_tag::{MovedTag, Previous};
 use crate::platform_images::{PlatformImage, select};
+
+/// The maximum time between two requests that count as one pull.
+const PULL_DURATION: Duration = Duration::from_secs(120);
 
 impl ManifestFetcher {
     /// Returns the previous image in place of `pulled`, if the tag must fall back.
@@ -36,7 +40,7 @@ impl ManifestFetcher {
             None => self.failed_pull(name, &moved)?,
         };
         let Some(why) = why else { return Ok(None) };
-        if has_client_pulled(&self.local, &self.pulls, repo, moved.digest, previous.digest)?
+        if has_client_pulled(&self.local, &self.pulls, repo, &moved)?
             || !self.was_released(name, reference, previous)?
         {
             return Ok(None);
@@ -77,24 +81,36 @@ impl ManifestFetcher {
     }
 }
 
-/// Returns whether a client has recently received a layer of `new` that `old` lacks, or the config of a platform without
-/// such a layer.
+/// Returns whether a client has pulled the tag's new image.
+///
+/// A client does not request the layers that it already has. One layer that the previous image lacks is therefore
+/// enough, unless another blob of the same platform failed within `PULL_DURATION` of it.
 pub fn has_client_pulled(
     local: &LocalManifests,
     pulls: &PullLog,
     repo: &RepoName,
-    new: Digest,
-    old: Digest,
+    moved: &MovedTag,
 ) -> Result<bool, PullError> {
-    let old = local.platform_images(repo, old)?;
+    let Some(previous) = moved.previous else { return Ok(true) };
+    let old = local.platform_images(repo, previous.digest)?;
     let old: HashSet<Digest> = old.iter().flat_map(PlatformImage::blobs).map(|(blob, _)| blob).collect();
-    Ok(local.platform_images(repo, new)?.iter().any(|image| {
+    let mut has_failed = false;
+    for image in local.platform_images(repo, moved.digest)? {
         let mut own: Vec<Digest> = image.layers().filter(|layer| !old.contains(layer)).collect();
         if own.is_empty() {
             own.extend(image.config().filter(|config| !old.contains(config)));
         }
-        own.into_iter().any(|blob| pulls.served_at(repo, blob).is_some())
-    }))
+        let Some(served) = own.into_iter().filter_map(|blob| pulls.served_at(repo, blob)).max() else {
+            continue;
+        };
+        let failed = image.blobs().filter_map(|(blob, _)| pulls.failed_at(repo, blob)).max();
+        if failed.is_none_or(|failed| failed + PULL_DURATION < served) {
+            return Ok(true);
+        }
+        has_failed = true;
+    }
+    let is_settled = |at| Duration::from_millis(clock::now().saturating_sub(at)) > PULL_DURATION;
+    Ok(moved.pulled_at.is_some_and(|at| !has_failed || is_settled(at)))
 }
 
 /// Returns whether a client that falls back to the upstream has recently failed to get a part of `image`.
