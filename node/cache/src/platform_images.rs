@@ -19,6 +19,8 @@ pub struct PlatformImage {
     pub digest: Digest,
     /// The platform according to its index, if there is one.
     pub platform: Option<Platform>,
+    /// Whether its index marks it as the platform's zstd image.
+    is_zstd: bool,
     /// `None` if the manifest is not cached. It may then be a nested index.
     pub content: Option<Content>,
 }
@@ -52,12 +54,12 @@ pub fn of<E>(
     root: Digest,
     read: impl Fn(&Digest) -> Result<Option<(String, Bytes)>, E>,
 ) -> Result<Vec<PlatformImage>, E> {
-    let (mut images, mut next, mut indexes) = (Vec::new(), vec![(root, None)], BTreeSet::new());
-    while let Some((digest, platform)) = next.pop() {
+    let (mut images, mut next, mut indexes) = (Vec::new(), vec![(root, None, false)], BTreeSet::new());
+    while let Some((digest, platform, is_zstd)) = next.pop() {
         let stored = if images.len() + indexes.len() < MANIFESTS_MAX { read(&digest)? } else { None };
         let parsed = stored.and_then(|(media_type, bytes)| parse(digest, Some(&media_type), bytes).ok());
         let Some(parsed) = parsed else {
-            images.push(PlatformImage { digest, platform, content: None });
+            images.push(PlatformImage { digest, platform, is_zstd, content: None });
             continue;
         };
         let manifest = &parsed.manifest;
@@ -65,13 +67,14 @@ pub fn of<E>(
             let blobs =
                 manifest.blobs.iter().map(|blob| (*blob, parsed.sizes.get(blob).copied().unwrap_or(0)));
             let content = Content { blobs: blobs.collect(), config: config_digest(&manifest.bytes) };
-            images.push(PlatformImage { digest, platform, content: Some(content) });
+            images.push(PlatformImage { digest, platform, is_zstd, content: Some(content) });
         } else if indexes.insert(digest) {
             let listed = children(&manifest.bytes).unwrap_or_default().into_iter().rev();
             let listed = listed.filter(|child| manifest.children.binary_search(&child.digest).is_ok());
-            let listed = listed.map(|child| (child.digest, child.platform.map(Platform::normalized)));
+            let listed =
+                listed.map(|child| (child.digest, child.platform.map(Platform::normalized), child.is_zstd));
             next.extend(
-                listed.filter(|(_, it)| it.as_ref().is_none_or(|it| it.to_string() != "unknown/unknown")),
+                listed.filter(|(_, it, _)| it.as_ref().is_none_or(|it| it.to_string() != "unknown/unknown")),
             );
         }
     }
@@ -98,7 +101,10 @@ pub fn select<'i>(images: &'i [PlatformImage], wanted: &Platform) -> Vec<&'i Pla
     let mut exact = with(&|platform| platform == Some(wanted));
     // Windows images differ by their OS version, and 32-bit ARM images by a variant that Kubernetes does not report.
     if wanted.is_linux() {
+        // containerd takes the first image, and CRI-O the first one with zstd.
+        let zstd = exact.iter().position(|image| image.is_zstd).filter(|at| *at > 0).map(|at| exact[at]);
         exact.truncate(1);
+        exact.extend(zstd);
     }
     let variants = with(&|platform| platform.is_some_and(|platform| wanted.matches(platform)));
     [exact, variants, with(&|platform| platform.is_none())]
@@ -114,6 +120,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::warm::platform::ZSTD_ANNOTATION;
 
     const IMAGE: &str = "application/vnd.oci.image.manifest.v1+json";
     const INDEX: &str = "application/vnd.oci.image.index.v1+json";
@@ -131,6 +138,10 @@ mod tests {
         let index = |entries: Vec<Value>| {
             json!({ "schemaVersion": 2, "mediaType": INDEX, "manifests": entries }).to_string()
         };
+        let zstd = |mut entry: Value| {
+            entry["annotations"] = json!({ ZSTD_ANNOTATION: "true" });
+            entry
+        };
         let inner = index(vec![
             entry("v8", "linux/arm64/v8"),
             entry("v6", "linux/arm/v6"),
@@ -139,7 +150,9 @@ mod tests {
         let outer = index(vec![
             entry("v3", "linux/amd64/v3"),
             entry("gzip", "linux/x86_64"),
-            entry("zstd", "linux/amd64"),
+            entry("duplicate", "linux/amd64"),
+            zstd(entry("zstd", "linux/amd64")),
+            zstd(entry("only zstd", "linux/riscv64")),
             entry("attestation", "unknown/unknown"),
             entry("2019", "windows/amd64"),
             entry("2022", "windows/amd64"),
@@ -151,7 +164,8 @@ mod tests {
         );
         let images = of(digest(&outer), |digest| Ok::<_, ()>(cached.get(digest).cloned())).unwrap();
         for (platform, expected) in [
-            ("linux/amd64", &["gzip"][..]),
+            ("linux/amd64", &["gzip", "zstd"][..]),
+            ("linux/riscv64", &["only zstd"]),
             ("linux/arm64", &["v8"]),
             ("linux/arm", &["v6", "v7"]),
             ("windows/amd64", &["2019", "2022"]),

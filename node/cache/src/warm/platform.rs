@@ -6,6 +6,9 @@ use serde::Deserialize;
 use trow_api_admin::types::platform::Platform;
 use trow_raft_types::Digest;
 
+/// Marks the entries of an index that CRI-O and Podman prefer to others of the same platform.
+pub(crate) const ZSTD_ANNOTATION: &str = "io.github.containers.compression.zstd";
+
 /// The platforms for which images are pulled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Platforms {
@@ -19,6 +22,8 @@ pub enum Platforms {
 pub(crate) struct Child {
     pub(crate) digest: Digest,
     pub(crate) platform: Option<Platform>,
+    /// Whether it has [`ZSTD_ANNOTATION`].
+    pub(crate) is_zstd: bool,
 }
 
 impl Platforms {
@@ -58,8 +63,13 @@ pub(crate) fn children(index: &[u8]) -> Option<Vec<Child>> {
         digest: String,
         #[serde(default)]
         platform: Option<Platform>,
+        #[serde(default)]
+        annotations: serde_json::Value,
     }
     let index: Index = serde_json::from_slice(index).ok()?;
-    let child = |entry: Entry| Some(Child { digest: entry.digest.parse().ok()?, platform: entry.platform });
+    let child = |entry: Entry| {
+        let is_zstd = entry.annotations[ZSTD_ANNOTATION] == "true";
+        Some(Child { digest: entry.digest.parse().ok()?, platform: entry.platform, is_zstd })
+    };
     index.manifests.into_iter().map(child).collect()
 }
