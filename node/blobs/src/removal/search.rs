@@ -98,17 +98,31 @@ impl Search {
         self.store.size_of(digest).is_some() || self.store.quarantine().contains(digest)
     }
 
+    /// Returns whether the file came from an upstream repository whose cached images still list it. The owners' replicas
+    /// cannot replace it, because a blob that was only pushed is not served under an upstream name.
+    fn serves_cached_image(&self, view: &View, digest: &Digest) -> Result<bool, StateError> {
+        let Some(origin) = self.store.cached().origin(digest) else { return Ok(false) };
+        Ok(!view.manifests_listing(&origin, digest)?.is_empty())
+    }
+
     fn classify(&self, view: &View, digest: &Digest, found: &mut Removable) -> Result<(), StateError> {
         let (store, unknown) = (&self.store, self.store.unknown());
-        if view.blob(digest)?.is_some() {
+        if let Some(row) = view.blob(digest)? {
             unknown.remove(digest);
-            if !is_needed(view, self.state.me, digest)? && store.size_of(digest).is_some() {
+            if !is_needed(view, self.state.me, digest)?
+                && store.size_of(digest).is_some()
+                && (row.lost || !self.serves_cached_image(view, digest)?)
+            {
                 found.candidates.push(*digest);
             }
         } else if store.cached().contains(digest) {
             // Cache eviction handles it.
         } else if self.state.collected.contains(view, digest) && !store.keeps_collected() {
             unknown.remove(digest);
+            // An upstream registry has served it too, so it is a cache entry again.
+            if store.cached().origin(digest).is_some() && store.cached().recover(digest).is_ok() {
+                return Ok(());
+            }
             let acknowledged = store.ledger().acknowledged(digest);
             match (acknowledged.current || acknowledged.previous) && !self.planted.is(Variant::C2NoFence) {
                 true => found.acknowledged.push(*digest),

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde_json::json;
+use trow_api_spec::manifest::parse::parse;
 use trow_raft_types::command::RestoreStep;
-use trow_raft_types::{ClusterId, Command, Digest, NodeId, Outcome, Planted};
+use trow_raft_types::{ClusterId, Command, Digest, NodeId, Outcome, Planted, RepoName};
 
 use super::blob;
 use crate::removal::Removal;
@@ -14,6 +16,8 @@ use crate::removal::worklist::Worklist;
 use crate::testing::sim::{Sim, until};
 
 const GRACE: Duration = Duration::from_secs(3600);
+const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+const UPSTREAM: &str = "f/docker.io/library/base";
 
 fn removal(sim: &Arc<Sim>) -> Removal {
     Removal::new(sim.store(1), sim.cluster_state(1), sim.peer_ops(), GRACE, Planted::NONE)
@@ -58,6 +62,39 @@ async fn a_collected_blob_is_deleted_immediately_and_an_unknown_file_only_after_
         passes(&sim).await;
     }
     assert!(sim.replicas(&unknown).is_empty());
+}
+
+#[tokio::test]
+async fn a_collected_blob_that_also_came_from_an_upstream_is_a_cache_entry_again() {
+    let (sim, (bytes, digest)) = (Sim::new(1, 1, &[1], Planted::NONE), blob("base layer"));
+    sim.push(&bytes, &[1]).await;
+    sim.store(1).cached().set_origin(&digest, UPSTREAM.parse().unwrap());
+    collect(&sim, &[digest]);
+    passes(&sim).await;
+    assert!(sim.replicas(&digest).contains(&1) && sim.store(1).cached().contains(&digest));
+    assert_eq!(removal(&sim).report(0, false).await.pending.files, 0);
+}
+
+#[tokio::test]
+async fn a_surplus_replica_is_kept_while_a_cached_image_of_its_origin_lists_it() {
+    let (sim, repo) = (Sim::new(2, 1, &[2], Planted::NONE), UPSTREAM.parse::<RepoName>().unwrap());
+    let (bytes, digest) = blob("base layer");
+    sim.push(&bytes, &[2]).await;
+    sim.persist(1, &bytes).await;
+    sim.store(1).cached().set_origin(&digest, repo.clone());
+    let layer = json!({ "digest": digest, "size": bytes.len() });
+    let body = Bytes::from(json!({ "schemaVersion": 2, "config": layer, "layers": [layer] }).to_string());
+    let manifest = parse(Digest::sha256(&body), Some(MANIFEST), body).unwrap().manifest;
+    let digests = vec![manifest.digest];
+    assert_eq!(
+        sim.commit(Command::PutCached { repo: repo.clone(), manifest, tag: None }),
+        Some(Outcome::Done)
+    );
+    passes(&sim).await;
+    assert_eq!(sim.replicas(&digest), [1, 2].into());
+    sim.commit(Command::DropCached { repo, digests });
+    passes(&sim).await;
+    assert_eq!(sim.replicas(&digest), [2].into());
 }
 
 #[tokio::test]
