@@ -136,7 +136,7 @@ impl Policy {
         let overrides = document.overrides.iter().enumerate();
         let overrides: Vec<_> = overrides.map(|(at, over)| top.with(&over.settings, Some(at))).collect();
         let mut warnings = lint::warnings(&document);
-        warnings.extend(mutation::warnings(&document.mutate, &top, &overrides));
+        warnings.extend(mutation::warnings(&document, &top, &overrides));
         Policy {
             is_set: true,
             top,

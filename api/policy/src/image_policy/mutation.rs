@@ -6,8 +6,8 @@ use std::sync::Arc;
 use trow_api_spec::ImageName;
 
 use super::decision::Verdict;
-use super::namespace::NamespacePolicy;
-use super::parse::Mutate;
+use super::namespace::{NamespacePolicy, PolicySettings};
+use super::parse::{Document, Mutate, Override};
 use super::pattern::{Glob, Segment};
 use super::rules::Rule;
 use super::scope::EffectivePolicy;
@@ -51,10 +51,23 @@ impl NamespacePolicy {
         let tag = rule.pattern.tag().map_or("x", Glob::as_str).replace('*', "x");
         let next =
             super::index::Index::new(rest.iter().map(|rule| &rule.pattern)).find(&segments, Some(&tag));
-        let next = rest.get(next?)?;
-        let is_older = self.release_age_for(Some(next)) > self.release_age_for(Some(rule));
-        let age = (is_older && rule.requirements.release_age.is_none()).then_some("minimumReleaseAge");
-        Some((signature_field(next).filter(|_| signature_field(rule).is_none()).or(age)?, next))
+        // That rule matches all of its images. Those before it may match some.
+        let replaced = &rest[..next.map_or(rest.len(), |next| next + 1)];
+        replaced.iter().filter(|other| other.pattern.may_overlap(&rule.pattern)).find_map(|other| {
+            let is_older = self.release_age_for(Some(other)) > self.release_age_for(Some(rule));
+            let age = (is_older && rule.requirements.release_age.is_none()).then_some("minimumReleaseAge");
+            Some((signature_field(other).filter(|_| signature_field(rule).is_none()).or(age)?, other))
+        })
+    }
+
+    /// Returns a requirement of the override `other` that this one, which states `settings`, does not repeat.
+    fn lacks(&self, settings: &PolicySettings, other: &NamespacePolicy) -> Option<&'static str> {
+        let inherits_rules = settings.allow.is_none() && !Arc::ptr_eq(&self.allow, &other.allow);
+        let mut rules = other.allow.ranked().iter().filter(|_| inherits_rules);
+        let is_older = |age| age > self.release_age;
+        let has_age = settings.release_age.is_none() && is_older(other.release_age)
+            || rules.clone().filter_map(|rule| rule.requirements.release_age).any(is_older);
+        rules.find_map(signature_field).or(has_age.then_some("minimumReleaseAge"))
     }
 }
 
@@ -64,7 +77,12 @@ fn signature_field(Rule { requirements, .. }: &Rule) -> Option<&'static str> {
 }
 
 /// Returns a warning for each `mutate: false` that weakens a signature or release age requirement.
-pub(super) fn warnings(mutate: &Mutate, top: &NamespacePolicy, overrides: &[NamespacePolicy]) -> Vec<String> {
+pub(super) fn warnings(
+    document: &Document,
+    top: &NamespacePolicy,
+    overrides: &[NamespacePolicy],
+) -> Vec<String> {
+    let mutate = &document.mutate;
     let unpinned = |place: String, field: &str| {
         format!(
             "{place} has `mutate: false`, which weakens {field}: a container runtime may pull another image under the \
@@ -100,8 +118,33 @@ pub(super) fn warnings(mutate: &Mutate, top: &NamespacePolicy, overrides: &[Name
             }
         }
     }
+    warnings.extend(shadowing(&document.overrides, overrides));
     let mut seen = HashSet::new();
     warnings.into_iter().filter(|warning| seen.insert(warning.clone())).take(WARNINGS_MAX).collect()
+}
+
+/// Returns a warning for each override with `mutate: false` that takes namespaces from a later one with requirements.
+fn shadowing(stated: &[Override], effective: &[NamespacePolicy]) -> Vec<String> {
+    let (mut warnings, mut budget) = (Vec::new(), RULES_MAX);
+    let entries = || stated.iter().zip(effective).enumerate();
+    for (at, (entry, policy)) in entries().filter(|(_, (_, policy))| !policy.mutate) {
+        for (later, (other, other_policy)) in entries().skip(at + 1) {
+            let cost =
+                entry.selector.names.len() * other.selector.names.len() + other_policy.allow.ranked().len();
+            let Some(rest) = budget.checked_sub(cost) else { return warnings };
+            budget = rest;
+            if entry.selector.overlaps(&other.selector)
+                && let Some(field) = policy.lacks(&entry.settings, other_policy)
+            {
+                warnings.push(format!(
+                    "namespaces[{at}] has `mutate: false` and replaces namespaces[{later}] where both match, which \
+                     weakens {field}: repeat that entry's settings to keep it"
+                ));
+                break;
+            }
+        }
+    }
+    warnings
 }
 
 #[cfg(test)]
@@ -132,6 +175,7 @@ mod tests {
     #[test]
     fn switching_mutation_off_warns_only_if_that_weakens_a_requirement() {
         let off = "namespaces: [{match: [mesh], mutate: false}]";
+        let before = |entry: &str| format!("namespaces: [{{match: [mesh], mutate: false}}, {entry}]");
         for (rest, expected) in [
             ("allow: [{image: a.io/b, mutate: false, signedBy: [ci]}]", Some(("allow[0]", "signedBy"))),
             ("allow: [{image: a.io/b, mutate: false, signedBy: [ci], requireDigest: true}]", None),
@@ -155,6 +199,19 @@ mod tests {
             ),
             (&format!("allow: [{{image: a.io/b, signedBy: [ci], mutate: true}}]\n{off}"), None),
             (&format!("default: allow\n{off}"), None),
+            (
+                "allow: [{image: a.io/*/proxy, signedBy: [ci]}, {image: a.io/mesh/*, mutate: false}]",
+                Some(("allow[1]", "signedBy")),
+            ),
+            (
+                &before("{match: ['m*'], allow: [{image: a.io/b, signedBy: [ci]}]}"),
+                Some(("namespaces[0]", "signedBy")),
+            ),
+            (
+                &before("{match: {labels: {env: prod}}, minimumReleaseAge: 3d}"),
+                Some(("namespaces[0]", "minimumReleaseAge")),
+            ),
+            (&before("{match: ['shop-*'], minimumReleaseAge: 3d}"), None),
         ] {
             let policy = policy(rest);
             let warnings: Vec<_> = policy.warnings().iter().filter(|it| it.contains("mutate")).collect();

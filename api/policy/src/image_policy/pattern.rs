@@ -88,6 +88,23 @@ impl Glob {
         self.matches(&other.0)
     }
 
+    /// Returns whether some string matches both globs.
+    pub(super) fn overlaps(&self, other: &Glob) -> bool {
+        match (self.ends(), other.ends()) {
+            (None, _) => other.matches(&self.0),
+            (_, None) => self.matches(&other.0),
+            (Some((start, end)), Some((other_start, other_end))) => {
+                (start.starts_with(other_start) || other_start.starts_with(start))
+                    && (end.ends_with(other_end) || other_end.ends_with(end))
+            }
+        }
+    }
+
+    /// Returns the text before the first `*` and after the last one, if there is one.
+    fn ends(&self) -> Option<(&str, &str)> {
+        Some((self.0.split_once('*')?.0, self.0.rsplit_once('*')?.1))
+    }
+
     pub(super) fn weight(&self) -> Weight {
         match self.0.bytes().filter(|b| *b != b'*').count() {
             length if length == self.0.len() => Weight::Literal,
@@ -121,6 +138,23 @@ impl ImagePattern {
             Segment::One(glob) => glob.weight(),
         };
         (self.segments.iter().map(weight).collect(), self.tag.as_ref().map(Glob::weight))
+    }
+
+    /// Returns whether some image may match both patterns. The segments between the first and the last `**` are not compared.
+    pub(super) fn may_overlap(&self, other: &ImagePattern) -> bool {
+        let overlap = |pair: (&Segment, &Segment)| match pair {
+            (Segment::One(one), Segment::One(other)) => Some(one.overlaps(other)),
+            _ => None,
+        };
+        let (ours, theirs) = (&self.segments, &other.segments);
+        let can_be_as_long = |one: &[Segment], other: &[Segment]| {
+            one.contains(&Segment::Any) || one.len() >= other.iter().filter(|it| **it != Segment::Any).count()
+        };
+        can_be_as_long(ours, theirs)
+            && can_be_as_long(theirs, ours)
+            && ours.iter().zip(theirs).map_while(overlap).all(|it| it)
+            && ours.iter().rev().zip(theirs.iter().rev()).map_while(overlap).all(|it| it)
+            && self.tag().zip(other.tag()).is_none_or(|(one, other)| one.overlaps(other))
     }
 
     /// Returns a sort key that orders the most specific pattern first.
@@ -236,6 +270,23 @@ mod tests {
             assert_eq!(pattern(first).specificity(), pattern(second).specificity(), "{first} {second}");
         }
         assert!(pattern("a.b/x*y").specificity() > pattern("a.b/*x*").specificity());
+    }
+
+    #[test]
+    fn patterns_overlap_if_an_image_can_match_both() {
+        for (one, other, overlaps) in [
+            ("a.io/istio/*", "a.io/*/proxy", true),
+            ("a.io/b*", "a.io/*c:1", true),
+            ("a.io/**", "**/b/c", true),
+            ("a.io/b*", "a.io/c*", false),
+            ("a.io/*b", "a.io/**/*c", false),
+            ("a.io/*", "a.io/*/*", false),
+            ("a.io/*", "a.io/b/c/**", false),
+            ("a.io/b:1*", "a.io/b:2", false),
+        ] {
+            let (one, other) = (pattern(one), pattern(other));
+            assert_eq!([one.may_overlap(&other), other.may_overlap(&one)], [overlaps; 2], "{one} {other}");
+        }
     }
 
     #[test]

@@ -22,6 +22,12 @@ pub(super) struct Selector {
 }
 
 impl Selector {
+    /// Returns whether some namespace matches both selectors.
+    pub(super) fn overlaps(&self, other: &Selector) -> bool {
+        self.names.iter().any(|name| other.names.iter().any(|it| it.overlaps(name)))
+            && self.labels.iter().all(|(key, value)| other.labels.get(key).is_none_or(|it| it == value))
+    }
+
     /// Parses a list of names, or a mapping with `names` and `labels`.
     pub(super) fn parse(reader: &mut Reader, place: FieldValue<'_>) -> Selector {
         let Value::Mapping(written) = &place.node.value else {
