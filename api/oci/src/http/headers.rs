@@ -25,6 +25,8 @@ pub const VISIBILITY: HeaderName = HeaderName::from_static("trow-visibility");
 pub const SPARSE: HeaderName = HeaderName::from_static("trow-sparse");
 /// Asks that a request for a manifest does not count as a pull for retention.
 pub const IGNORE_PULL: HeaderName = HeaderName::from_static("trow-ignore-pull");
+/// Marks a request of a mirror's client that does not fall back to the upstream registry.
+pub const STRICT_MIRROR: HeaderName = HeaderName::from_static("trow-strict-mirror");
 /// Marks a request of another cluster's replication rule. It is served only with a quorum, is never relayed, and does
 /// not count as a pull.
 pub const REPLICATION: HeaderName = HeaderName::from_static("trow-replication");

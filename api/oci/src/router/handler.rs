@@ -305,8 +305,9 @@ impl Handler {
             false => Audience::Anonymous { has_users: access.has_users() },
         };
         // containerd names the upstream in `ns`, and Docker's mirror URL has a path.
-        let is_mirror = request.query.get("ns").is_some() || !head.uri.path().starts_with("/v2/");
-        let upstreams = if is_mirror { &self.mirrored } else { &self.upstreams };
+        let is_mirror = request.has_other_namespace || !head.uri.path().starts_with("/v2/");
+        let may_bypass = is_mirror && !head.headers.contains_key(headers::STRICT_MIRROR);
+        let upstreams = if may_bypass { &self.mirrored } else { &self.upstreams };
         let upstreams = &(Arc::new(upstreams.for_audience(audience)) as Arc<dyn Upstreams>);
         if !is_trusted && upstreams.requires_auth(name) {
             let why = "authentication required for this private upstream registry";

@@ -25,6 +25,8 @@ pub(super) struct ParsedRequest {
     pub(super) route: Route,
     pub(super) query: Query,
     pub(super) target: Target,
+    /// Whether `ns` names another registry.
+    pub(super) has_other_namespace: bool,
 }
 
 impl ParsedRequest {
@@ -36,6 +38,7 @@ impl ParsedRequest {
         let query = Query::parse(query)?;
         let ns = query.get("ns");
         let namespace = resolver.namespace(ns)?;
+        let has_other_namespace = matches!(namespace, Namespace::Other(_));
         let own = || Target::Own(ns.map(str::to_owned));
         let target = match route.repo() {
             Some(repo) => match resolver.resolve(repo, &namespace)? {
@@ -47,7 +50,7 @@ impl ParsedRequest {
                 Namespace::Other(host) => Target::UpstreamRegistry(host),
             },
         };
-        Ok(ParsedRequest { route, query, target })
+        Ok(ParsedRequest { route, query, target, has_other_namespace })
     }
 
     /// Returns the upstream registry, if the request targets one.

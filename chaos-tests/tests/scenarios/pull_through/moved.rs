@@ -187,6 +187,19 @@ async fn a_tag_does_not_fall_back_while_the_client_of_a_mirror_can_reach_the_ups
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_tag_falls_back_after_the_failed_pull_of_a_strict_mirror() {
+    through_three_nodes("strict mirror", SHORT_TTL, async |cache| {
+        let ((old, new), clients) = (move_to_incomplete(cache).await?, cache.clients());
+        let path = format!("/v2/{REPO}/blobs/{}?ns=docker.io", new.blobs[2].0);
+        let request = clients[0].request(reqwest::Method::GET, &path).header("trow-strict-mirror", "1");
+        let response = clients[0].send("GET blob", request).await?;
+        ensure!(response.status == 503, "{response}");
+        pull(&clients[1], HERE, "stable", &old).await
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_tag_does_not_fall_back_from_an_image_that_was_pulled_before_a_restart() {
     through_three_nodes("pulled earlier", SHORT_TTL, async |cache| {
         let (clients, (_, old)) = (cache.clients(), release(cache));

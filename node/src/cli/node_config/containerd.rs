@@ -28,6 +28,9 @@ pub(super) const MANUAL_STEPS: [&str; 5] = [
 pub(super) const STRICT_WARNING: &str = "images from a --strict registry cannot be pulled while Trow is down, and \
     Pods' pull secrets for it are not used: the pause, kube-proxy and network plugin images must come from elsewhere";
 
+/// Tells Trow that containerd does not pull from the upstream registry after an error.
+const STRICT_HEADER: &str = "Trow-Strict-Mirror = \"1\"";
+
 /// The file that containerd reads in the directory of each registry.
 pub(super) const HOSTS: &str = "hosts.toml";
 /// The CA file, next to the `hosts.toml` that references it.
@@ -41,7 +44,7 @@ const HOSTED_DIAL_TIMEOUT: &str = "1s";
 
 pub(super) fn files(settings: &Settings) -> Vec<ConfigFile> {
     let upstreams = settings.upstreams.iter().map(|upstream| upstream_hosts(upstream, settings));
-    let own_hosts = || without_fallback("# These images exist only in Trow.", settings);
+    let own_hosts = || without_fallback("# These images exist only in Trow.", settings, &login(settings));
     let own = settings.hostnames.iter().map(|host| (host.to_string(), own_hosts()));
     upstreams.chain(own).flat_map(|(dir, text)| in_directory(&dir, text, settings)).collect()
 }
@@ -60,7 +63,8 @@ fn upstream_hosts(upstream: &Upstream, settings: &Settings) -> (String, String) 
     };
     if settings.strict.iter().any(|strict| strict.host() == upstream.host()) {
         let start = "# The registry itself is not a fallback.\ncapabilities = [\"pull\", \"resolve\"]";
-        return (dir, without_fallback(start, settings));
+        let headers = [login(settings), vec![STRICT_HEADER.to_owned()]].concat();
+        return (dir, without_fallback(start, settings, &headers));
     }
     let mut text = settings.heading.clone();
     match server {
@@ -71,13 +75,13 @@ fn upstream_hosts(upstream: &Upstream, settings: &Settings) -> (String, String) 
             "# Applies to every registry without its own directory. The registry itself is the fallback.\n",
         ),
     }
-    hosts(&mut text, settings, DIAL_TIMEOUT);
+    hosts(&mut text, settings, DIAL_TIMEOUT, &login(settings));
     (dir, text)
 }
 
 /// Returns a `hosts.toml` that begins with `start` and names only Trow. Without a `server`, containerd would fall back
 /// to the image's host name.
-fn without_fallback(start: &str, settings: &Settings) -> String {
+fn without_fallback(start: &str, settings: &Settings, headers: &[String]) -> String {
     let mut text = format!("{}{start}\n", settings.heading);
     if let Some(mirror) = settings.mirrors.first() {
         let _ = writeln!(text, "server = {}", quoted(&mirror.to_string()));
@@ -85,11 +89,16 @@ fn without_fallback(start: &str, settings: &Settings) -> String {
             let _ = writeln!(text, "ca = {}", quoted(CA));
         }
     }
-    if let Some(authorization) = &settings.authorization {
-        let _ = write!(text, "\n[header]\n  Authorization = {}\n", quoted(authorization));
+    if !headers.is_empty() {
+        let _ = write!(text, "\n[header]\n  {}\n", headers.join("\n  "));
     }
-    hosts(&mut text, settings, HOSTED_DIAL_TIMEOUT);
+    hosts(&mut text, settings, HOSTED_DIAL_TIMEOUT, headers);
     text
+}
+
+/// Returns the lines of a `header` table that log in to Trow, if any.
+fn login(settings: &Settings) -> Vec<String> {
+    settings.authorization.iter().map(|value| format!("Authorization = {}", quoted(value))).collect()
 }
 
 fn in_directory(dir: &str, text: String, settings: &Settings) -> Vec<ConfigFile> {
@@ -104,11 +113,11 @@ fn in_directory(dir: &str, text: String, settings: &Settings) -> Vec<ConfigFile>
 }
 
 /// Appends the mirrors.
-fn hosts(text: &mut String, settings: &Settings, dial: &str) {
+fn hosts(text: &mut String, settings: &Settings, dial: &str, headers: &[String]) {
     let Settings { mirrors, .. } = settings;
     if !mirrors.iter().any(Mirror::is_ipv6) {
         for mirror in mirrors {
-            table(text, &format!("host.{}", quoted(&mirror.to_string())), mirror, settings, dial);
+            table(text, &format!("host.{}", quoted(&mirror.to_string())), mirror, settings, dial, headers);
         }
         return;
     }
@@ -119,8 +128,7 @@ fn hosts(text: &mut String, settings: &Settings, dial: &str) {
     text.push_str("\n# For containerd 1, which cannot parse an IPv6 address in a table header.\n[host]\n");
     for mirror in mirrors {
         let key = quoted(&format!("{mirror}/v2"));
-        let header =
-            settings.authorization.iter().map(|value| format!("header.Authorization = {}", quoted(value)));
+        let header = headers.iter().map(|line| format!("header.{line}"));
         for line in options(mirror, settings, dial).into_iter().chain(header) {
             let _ = writeln!(text, "  {key}.{line}");
         }
@@ -128,18 +136,18 @@ fn hosts(text: &mut String, settings: &Settings, dial: &str) {
     text.push_str("\n# The same mirrors for containerd 2. The escapes hide them from containerd 1.");
     for mirror in mirrors {
         let url = quoted(&mirror.to_string()).replace('[', "\\u005B").replace(']', "\\u005D");
-        table(text, &format!("\"\\u0068ost\".{url}"), mirror, settings, dial);
+        table(text, &format!("\"\\u0068ost\".{url}"), mirror, settings, dial, headers);
     }
 }
 
 /// Appends the table `key` for a mirror.
-fn table(text: &mut String, key: &str, mirror: &Mirror, settings: &Settings, dial: &str) {
+fn table(text: &mut String, key: &str, mirror: &Mirror, settings: &Settings, dial: &str, headers: &[String]) {
     let _ = writeln!(text, "\n[{key}]");
     for line in options(mirror, settings, dial) {
         let _ = writeln!(text, "  {line}");
     }
-    if let Some(authorization) = &settings.authorization {
-        let _ = write!(text, "  [{key}.header]\n    Authorization = {}\n", quoted(authorization));
+    if !headers.is_empty() {
+        let _ = write!(text, "  [{key}.header]\n    {}\n", headers.join("\n    "));
     }
 }
 
