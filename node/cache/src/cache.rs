@@ -216,10 +216,14 @@ impl Cache {
         platforms: &[Platform],
     ) -> Result<Digest, PrefetchError> {
         self.wait_for_index().await?;
-        let root = match root {
-            Some(root) => root,
-            None => self.manifests.prefetch(name, reference).await?,
-        };
+        if let Some(root) = root {
+            match self.completer.complete(name, root, platforms).await {
+                // The tag may have moved.
+                Err(PrefetchError::Pull(PullError::NotFound)) if matches!(reference, Reference::Tag(_)) => {}
+                completed => return completed.map(|()| root),
+            }
+        }
+        let root = self.manifests.prefetch(name, reference).await?;
         self.completer.complete(name, root, platforms).await.map(|()| root)
     }
 

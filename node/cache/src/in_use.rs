@@ -11,7 +11,7 @@ mod records;
 pub(crate) mod tests;
 mod warm;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,8 +26,8 @@ use trow_blobs::gc::in_use::{ListNamedImages, NamedUse, USERS_MAX};
 use trow_cluster::call::PeerCalls;
 use trow_raft_consensus::{Job, Metadata, blocking};
 use trow_raft_state::StateError;
-use trow_raft_types::Reference;
 use trow_raft_types::command::RECORDS_LEVEL;
+use trow_raft_types::{Digest, Reference};
 
 use crate::cache::Cache;
 use crate::expiry::ExpiryError;
@@ -134,14 +134,19 @@ impl ImagesInUse {
     async fn end_fallbacks(&self) -> Result<(), StateError> {
         let completer = &self.parts.cache.completer;
         let moved = completer.moved_tags("").unwrap_or_default();
-        let uses = if moved.is_empty() { None } else { self.uses().await? };
+        let Some(uses) = (if moved.is_empty() { None } else { self.uses().await? }) else { return Ok(()) };
+        // A Pod may name the tag's new image by digest, as it does after mutation, or by another tag.
+        let mut running: HashMap<&UpstreamName, BTreeSet<Digest>> = HashMap::new();
+        for ((name, _), used) in &uses.images {
+            running.entry(name).or_default().extend(&used.digests);
+        }
         for (name, tag) in moved {
-            let image = (name, Reference::Tag(tag.clone()));
-            if let Some(used) = uses.as_ref().and_then(|uses| uses.images.get(&image))
-                && let Err(error) =
-                    completer.release_for(&image.0, &tag, &used.digests, &platforms(used)).await
+            let used = uses.images.get(&(name.clone(), Reference::Tag(tag.clone())));
+            let platforms = used.map(platforms).unwrap_or_default();
+            if let Some(running) = running.get(&name)
+                && let Err(error) = completer.release_for(&name, &tag, running, &platforms).await
             {
-                tracing::debug!(repo = %image.0, %tag, %error, "postponed ending the fallback of a tag");
+                tracing::debug!(repo = %name, %tag, %error, "postponed ending the fallback of a tag");
             }
         }
         Ok(())

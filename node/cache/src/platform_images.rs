@@ -107,7 +107,11 @@ pub fn select<'i>(images: &'i [PlatformImage], wanted: &Platform) -> Vec<&'i Pla
         exact.extend(zstd);
     }
     let variants = with(&|platform| platform.is_some_and(|platform| wanted.matches(platform)));
-    [exact, variants, with(&|platform| platform.is_none())]
+    let compatible = wanted.compatible();
+    let compatible = with(&|platform| {
+        compatible.as_ref().zip(platform).is_some_and(|(it, platform)| it.matches(platform))
+    });
+    [exact, variants, compatible, with(&|platform| platform.is_none())]
         .into_iter()
         .find(|it| !it.is_empty())
         .unwrap_or_default()
@@ -154,6 +158,7 @@ mod tests {
             zstd(entry("zstd", "linux/amd64")),
             zstd(entry("only zstd", "linux/riscv64")),
             entry("attestation", "unknown/unknown"),
+            entry("32-bit", "freebsd/386"),
             entry("2019", "windows/amd64"),
             entry("2022", "windows/amd64"),
             entry(&inner, ""),
@@ -169,6 +174,7 @@ mod tests {
             ("linux/arm64", &["v8"]),
             ("linux/arm", &["v6", "v7"]),
             ("windows/amd64", &["2019", "2022"]),
+            ("freebsd/amd64", &["32-bit"]),
             ("linux/s390x", &[]),
             ("unknown/unknown", &[]),
         ] {

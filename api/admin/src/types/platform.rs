@@ -50,6 +50,16 @@ impl Platform {
         self.os == "linux"
     }
 
+    /// Returns the 32-bit platform whose image containerd pulls if there is none for this one.
+    pub fn compatible(&self) -> Option<Platform> {
+        let architecture = match self.architecture.as_str() {
+            "amd64" => "386",
+            "arm64" => "arm",
+            _ => return None,
+        };
+        Some(Platform { os: self.os.clone(), architecture: architecture.to_owned(), variant: None })
+    }
+
     /// Returns whether an image for `other` matches this platform. Without a variant, all variants match.
     pub fn matches(&self, other: &Platform) -> bool {
         let variant = self.variant.is_none() || self.variant == other.variant;

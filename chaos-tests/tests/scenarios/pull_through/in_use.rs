@@ -162,11 +162,52 @@ async fn a_tag_in_use_does_not_fall_back_to_an_image_that_lacks_its_platform() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_tag_does_not_fall_back_from_an_image_that_a_pod_runs_by_digest() {
+    scenario("pinned Pod", SCENARIO_LIMIT, async {
+        let (mut cache, api) = start(1, "").await?;
+        let (clients, (previous, old)) = (cache.clients(), release(&cache, REPO));
+        ensure!(clients[0].manifest(HERE, "1").await?.status == 200, "GET of the index");
+        pull_parts(&clients, &old[0], &[0, 1]).await?;
+        cache.until_cached(&old[0]).await?;
+        let (digest, new) = release(&cache, REPO);
+        cache.upstream.rule(Rule::new(Effect::Response(404)).path(new[0].blobs[1].0.to_string()));
+        until_resolves(&clients[0], digest).await?;
+        cache.upstream.down().await;
+        until_resolves(&clients[0], previous).await?;
+
+        let spec = json!({ "containers": [{ "name": "main", "image": format!("app:1@{digest}") }] });
+        let container = json!({ "name": "main", "imageID": format!("docker.io/{REPO}@{digest}") });
+        let (metadata, status) = (json!({ "name": "web" }), json!({ "containerStatuses": [container] }));
+        api.put("/api/v1/pods/web", json!({ "metadata": metadata, "spec": spec, "status": status }));
+        until_resolves(&clients[0], digest).await?;
+        cache.cluster.done();
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn continuous_warming_follows_a_tag_whose_cached_image_is_deleted_upstream() {
+    scenario("warm a moved tag", SCENARIO_LIMIT, async {
+        let (mut cache, api) = start(1, "cache.warm_running = true\n").await?;
+        let (_, old) = release(&cache, REPO);
+        ensure!(cache.clients()[0].manifest(HERE, "1").await?.status == 200, "GET of the index");
+        cache.upstream.rule(Rule::new(Effect::Response(404)).path(old[0].digest.to_string()));
+        release(&cache, REPO);
+        run_pod(&api, "web", "app:1");
+        cache.until_prints("cache check", 0, &["complete: 1 of 1"]).await?;
+        cache.cluster.done();
+        Ok(())
+    })
+    .await;
+}
+
 async fn until_resolves(client: &Client, digest: Digest) -> Result<()> {
     let resolves = async || {
         Ok(head(client, HERE, "1").await?.header("docker-content-digest") == Some(&*digest.to_string()))
     };
-    until_strict("the tag has the new image", LIMIT, resolves).await.map(drop)
+    until_strict(&format!("the tag resolves to {digest}"), LIMIT, resolves).await.map(drop)
 }
 
 /// Publishes an image with a signature in the format of cosign 2. Returns its digest and that of the signature's payload.

@@ -27,15 +27,21 @@ pub(crate) struct Child {
 }
 
 impl Platforms {
-    /// Returns the `children` that match these platforms. A child without a platform always matches.
+    /// Returns the `children` that match these platforms, or the compatible one of a platform that has none. A child
+    /// without a platform always matches.
     pub(super) fn select(&self, children: &[Child]) -> Vec<Digest> {
-        let wanted = |child: &&Child| match (self, &child.platform) {
-            (Platforms::All, _) | (_, None) => true,
-            (Platforms::Only(platforms), Some(platform)) => {
-                platforms.iter().any(|wanted| wanted.matches(platform))
-            }
+        let Platforms::Only(platforms) = self else { return children.iter().map(|it| it.digest).collect() };
+        let listed = || children.iter().filter_map(|child| Some(child.platform.clone()?.normalized()));
+        let wanted = platforms.iter().filter_map(|wanted| match wanted.clone().normalized() {
+            wanted if listed().any(|platform| wanted.matches(&platform)) => Some(wanted),
+            wanted => wanted.compatible(),
+        });
+        let wanted: Vec<Platform> = wanted.collect();
+        let is_wanted = |child: &&Child| {
+            let platform = child.platform.clone().map(Platform::normalized);
+            platform.is_none_or(|platform| wanted.iter().any(|wanted| wanted.matches(&platform)))
         };
-        children.iter().filter(wanted).map(|child| child.digest).collect()
+        children.iter().filter(is_wanted).map(|child| child.digest).collect()
     }
 }
 
