@@ -27,6 +27,7 @@ use crate::evaluator::{
 };
 use crate::facts::{FactSources, ImageFacts};
 use crate::image_names::{ImageNameResolver, ResolvedImage};
+use crate::mutate::mutates;
 use crate::namespaces::Namespaces;
 use crate::policy_warnings::{self, PrivateUpstreams};
 use crate::scans::ScanResults;
@@ -74,6 +75,8 @@ pub struct ExplainedImage {
     pub unchecked: Vec<String>,
     /// The digest that the image's tag resolves to, if it was determined.
     pub resolved: Option<Digest>,
+    /// Whether the webhook would add the digest before it evaluates the image. False if the caller may not pull it.
+    pub adds_digest: bool,
     /// Its age and signers, if they were requested.
     pub details: ImageFacts,
 }
@@ -223,6 +226,10 @@ impl Explainer {
                 .boxed()
                 .await;
         }
+        let adds_digest = context.active.policy.mutate().tag_to_digest
+            && parsed
+                .as_ref()
+                .is_some_and(|(_, image)| context.scope.possible().any(|it| mutates(it, image)));
         let asks_others = question.resolve && matches!(decision.rule, DecidedBy::RequireDigest(_));
         let to_resolve = parsed.filter(|(_, image)| {
             image.name.digest.is_none()
@@ -233,7 +240,7 @@ impl Explainer {
             None => Fact::NotChecked,
         };
         let resolved = if let Fact::Known(digest) = resolved { digest } else { None };
-        ExplainedImage { decision, unchecked: Vec::new(), resolved, details }
+        ExplainedImage { decision, unchecked: Vec::new(), resolved, adds_digest, details }
     }
 }
 
@@ -258,6 +265,7 @@ fn explain_by_name(scope: &Scope<'_>, written: &ImageName, image: &ResolvedImage
         decision: with_written_name(decision, written),
         unchecked,
         resolved: None,
+        adds_digest: false,
         details: ImageFacts::default(),
     }
 }

@@ -91,7 +91,7 @@ async fn rewrite(
 }
 
 /// Returns whether `mutate` applies to the image. A rule for any name of a pushed image can switch it off.
-fn mutates(policy: EffectivePolicy<'_>, image: &ResolvedImage) -> bool {
+pub(crate) fn mutates(policy: EffectivePolicy<'_>, image: &ResolvedImage) -> bool {
     let is_pushed = matches!(image.repository, Some(Repository::Local(_)));
     policy.mutates(&image.name) && (!is_pushed || image.aliases.iter().all(|alias| policy.mutates(alias)))
 }

@@ -181,6 +181,9 @@ pub struct ImageDecision {
     /// The digest that the tag resolves to. Null if it was not resolved.
     #[serde(default)]
     pub resolved: Option<String>,
+    /// Whether the webhook adds the digest to this image before evaluation, given `mutate` in its rule and namespace.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub adds_digest: bool,
     /// The namespace in which the image was reviewed, if the request sets `seen`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
@@ -295,6 +298,7 @@ impl ImageDecision {
             line: None,
             last_line: None,
             resolved: None,
+            adds_digest: false,
             namespace: None,
             before: None,
             age_ms: None,

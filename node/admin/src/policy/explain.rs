@@ -178,12 +178,13 @@ impl PolicyEvaluation<'_> {
             tokio::try_join!(self.explainer.decide(&self.by.policy, self.by.revision, question), before)?;
         let mut before = before.into_iter();
         let document = |(image, explained_image): (&String, ExplainedImage)| {
-            let ExplainedImage { decision, unchecked, resolved, details } = explained_image;
+            let ExplainedImage { decision, unchecked, resolved, adds_digest, details } = explained_image;
             let lines = self.by.lines.find(&decision.rule, &explained.entry);
             ImageDecision {
                 line: lines.as_ref().map(|lines| *lines.start()),
                 last_line: lines.map(|lines| *lines.end()),
                 resolved: resolved.map(|digest| digest.to_string()),
+                adds_digest,
                 before: before.next().map(|before| before.decision.into()),
                 age_ms: details.age.and_then(|age| age.age).map(|age| age.as_millis() as u64),
                 held_back: details.held_back,

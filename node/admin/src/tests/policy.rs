@@ -31,6 +31,21 @@ async fn a_policy_that_comes_from_an_object_is_set_nowhere_else() {
 }
 
 #[tokio::test]
+async fn an_explanation_promises_a_digest_only_where_mutation_applies() {
+    let node = Node::start().await;
+    let document = format!(
+        "{POLICY}mutate: {{tagToDigest: true}}\nallow: [{{image: a.io/off, mutate: false}}]\n\
+         namespaces: [{{match: [mesh], mutate: false}}]"
+    );
+    for (namespace, expected) in [("shop", [true, false]), ("mesh", [false, false])] {
+        let images = ["a.io/on:1", "a.io/off:1"];
+        let question = serde_json::json!({ "images": images, "namespace": namespace, "document": document });
+        let body = node.send("POST", "policy/explain", Some(TOKEN), &question.to_string()).await.body;
+        assert_eq!([0, 1].map(|at| body["decisions"][at]["adds_digest"] == true), expected, "{body}");
+    }
+}
+
+#[tokio::test]
 async fn ignored_pullers_need_a_feature_level_at_which_every_node_can_parse_them() {
     let node = Node::upgrading(trow_raft_types::command::HISTORY_LEVEL - 1, Duration::from_secs(3600)).await;
     let set = async || {

@@ -45,7 +45,7 @@ pub(super) fn sections(answered: &CheckResult, shows_policy: bool) -> Markup {
         @for decision in &explained.decisions {
             @let by_digest = with_digest(decision).and_then(|name| by_digest.iter().find(|other| other.image == name));
             // The webhook adds the digest before it evaluates, so the decision by digest is the one that applies.
-            @let counts = by_digest.filter(|_| explained.adds_digests).unwrap_or(decision);
+            @let counts = by_digest.filter(|_| decision.adds_digest).unwrap_or(decision);
             @let (state, verdict) = outcome(counts);
             section class={ "answer " (state.class()) } {
                 h2 { (markup::icon(state)) span { (verdict) } }
@@ -55,7 +55,7 @@ pub(super) fn sections(answered: &CheckResult, shows_policy: bool) -> Markup {
                 }
                 @for (label, text) in counts.details() { p.wrap.soft { b { (label) } " " bdi { (text) } } }
                 @match by_digest {
-                    Some(by_digest) if explained.adds_digests => {
+                    Some(by_digest) if decision.adds_digest => {
                         p { "The webhook resolves the tag to a digest, so the Pod uses:" }
                         (markup::copy("", &by_digest.image))
                     }
