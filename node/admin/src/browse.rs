@@ -43,6 +43,7 @@ use trow_api_oci::registry::cached_count::CachedCount;
 use trow_api_oci::upstreams::Upstreams as _;
 use trow_api_policy::access::{ClusterPermission, Permissions, Verb};
 use trow_api_policy::retention::usage::QuotaReport;
+use trow_api_spec::repository_resolver::RepositoryResolver;
 use trow_api_spec::{UpstreamName, natural};
 use trow_blobs::ClusterBlobs;
 use trow_cache::cache::Cache;
@@ -95,6 +96,8 @@ pub struct Repositories {
     pub scans: Scans,
     /// `server.hostnames`.
     pub hostnames: Vec<String>,
+    /// Resolves the prefixes of upstream registries.
+    pub resolver: RepositoryResolver,
 }
 
 /// The caches and limits shared by browse requests. Cheap to clone.

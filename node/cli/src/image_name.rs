@@ -49,19 +49,19 @@ impl ImageName {
         self.ask(common, false)
     }
 
-    /// Like [`ImageName::resolve`], but also finds cached images, by their upstream names too.
+    /// Like [`ImageName::resolve`], but also finds cached images, by their upstream names and prefixes too.
     pub(crate) fn resolve_any(&self, common: &Common) -> Result<Target, Failure> {
         // Earlier versions reject the parameter `cached`.
         self.ask(common, true).or_else(|_| self.ask(common, false))
     }
 
-    /// Only the server knows its other host names and its repositories.
+    /// Only the server knows its other host names, its prefixes and its repositories.
     fn ask(&self, common: &Common, cached: bool) -> Result<Target, Failure> {
         let host = address::registry_host(&common.server.connection()?.base);
         let Some((first, _)) = self.text.split_once('/') else { return Ok(self.literal.clone()) };
         let (is_own, is_host) = (first.eq_ignore_ascii_case(host), is_certainly_host(first));
         let may_be_host = is_own || is_host || first.contains('.') || first == "localhost";
-        if !may_be_host || is_own && is_host {
+        if !cached && (!may_be_host || is_own && is_host) {
             return Ok(self.literal.clone());
         }
         let (client, question) = (

@@ -14,7 +14,7 @@ use super::private::{ALICE, with_a_login};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cached_image_is_shown_with_its_complete_platforms_without_upstream_requests() {
-    through_three_nodes("browse the cache", "", async |cache| {
+    through_three_nodes("browse the cache", "[prefixes]\nhub = \"docker.io\"\n", async |cache| {
         let (clients, images) = (cache.clients(), [(); 3].map(|()| Image::random(&[1000])));
         images.iter().for_each(|image| cache.upstream.add(REPO, "part", image));
         let platforms: Vec<_> = images.iter().zip(["amd64", "arm64", "s390x"]).collect();
@@ -25,7 +25,7 @@ async fn a_cached_image_is_shown_with_its_complete_platforms_without_upstream_re
         cache.until_cached(&images[1]).await?;
         let asked = cache.upstream.requests().len();
 
-        for name in [HERE, "f/docker.io/app", "docker.io/library/app"] {
+        for name in [HERE, "f/docker.io/app", "docker.io/library/app", "hub/app"] {
             cache.until_prints(&format!("ls {name}"), 0, &["CACHED", "linux/arm64"]).await?;
             let shown: Value = serde_json::from_str(
                 &cache.until_prints(&format!("inspect {name}:1 --output json"), 0, &[]).await?,

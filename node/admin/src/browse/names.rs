@@ -4,7 +4,8 @@ use axum::response::Response;
 use trow_api_admin::endpoints::browse::ResolveName;
 use trow_api_admin::types::browse::ResolvedName;
 use trow_api_admin::types::target::Target;
-use trow_api_spec::{ImageName, UpstreamName};
+use trow_api_spec::repository_resolver::{Namespace, RepositoryResolver};
+use trow_api_spec::{ImageName, Repository, UpstreamName};
 use trow_raft_state::{Page, StateError, View};
 use trow_raft_types::{Reference, RepoName};
 
@@ -23,8 +24,12 @@ pub(crate) async fn resolve(request: Request<ResolveName, Repositories>) -> Resu
         };
         let parse = |text: &str| if cached { Target::parse_any(text) } else { text.parse() };
         let full = parse(&name);
-        if let Some(upstream) = upstream(&name).filter(|it| cached && viewer.sees(&it.repo)) {
-            let pushed = full.as_ref().ok().map(|it| it.repo.clone()).filter(|it| viewer.sees(it));
+        let local =
+            parse(name.split_once('/').filter(|(first, _)| is_own(first)).map_or(&name, |(_, rest)| rest));
+        let prefixed = local.as_ref().ok().and_then(|it| by_prefix(&state.resolver, it));
+        for (upstream, pushed) in [(upstream(&name), &full), (prefixed, &local)] {
+            let Some(upstream) = upstream.filter(|it| cached && viewer.sees(&it.repo)) else { continue };
+            let pushed = pushed.as_ref().ok().map(|it| it.repo.clone()).filter(|it| viewer.sees(it));
             let repo = upstream.repo.clone();
             let is_meant = move |view: &View| {
                 Ok(view.repo_exists(&repo)? && !pushed.map_or(Ok(false), |it| view.repo_exists(&it))?)
@@ -63,6 +68,12 @@ fn upstream(text: &str) -> Option<Target> {
     let has_tag = text.rsplit('/').next()?.contains(':');
     let reference = digest.map(Reference::Digest).or(tag.filter(|_| has_tag).map(Reference::Tag));
     Some(Target { repo: UpstreamName::new(host, &path)?.as_stored().clone(), reference })
+}
+
+/// Returns the cached repository or image that `target` names if it starts with a prefix.
+fn by_prefix(resolver: &RepositoryResolver, target: &Target) -> Option<Target> {
+    let Ok(Repository::Upstream(name)) = resolver.resolve(&target.repo, &Namespace::Own) else { return None };
+    Some(Target { repo: name.as_stored().clone(), reference: target.reference.clone() })
 }
 
 /// Returns whether the repository exists or, if `with_deleted` is set, can be undeleted.

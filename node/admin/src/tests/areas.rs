@@ -127,5 +127,6 @@ fn repositories(metadata: &Metadata, blobs: ClusterBlobs, members: Arc<dyn Membe
         members,
         audit: audit::AuditQueries { logs, closing: Default::default(), records_pulls: true },
         hostnames: Vec::new(),
+        resolver: Default::default(),
     }
 }

@@ -19,6 +19,7 @@ use trow_admin::usage::Usage;
 use trow_admin::warm::Warming;
 use trow_api_admin::warnings::{MemberWarnings, WarningSource};
 use trow_api_oci::Settings;
+use trow_api_spec::repository_resolver::RepositoryResolver;
 use trow_auth::sso::RecheckWarnings;
 use trow_blobs::removal::peers::ClusterFiles;
 use trow_blobs::scrub::peers::ClusterScrub;
@@ -73,6 +74,7 @@ pub(super) fn state(
             replication: content.replication.clone(),
             scans: content.scans.clone(),
             hostnames: settings.hostnames.clone(),
+            resolver: RepositoryResolver::new(&settings.hostnames, &settings.prefixes),
         }),
         cache: Arc::new(Cache {
             members,
