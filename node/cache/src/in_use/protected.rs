@@ -4,8 +4,8 @@ use std::collections::HashSet;
 
 use trow_api_oci::cooldown::parse_key;
 use trow_api_oci::records::Record as _;
-use trow_api_spec::image;
 use trow_api_spec::image::attachment::{Subject, cosign_tags};
+use trow_api_spec::image::{self, imported};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, Reference, RepoName};
 
@@ -40,6 +40,14 @@ fn manifests_where(
     for ((name, reference), running) in images {
         let repo = name.as_stored();
         let mut next = Vec::from_iter(image::resolve(view, repo, &reference)?);
+        // The cache serves the platforms that an imported index lacks.
+        if let Some((own, root)) = imported::find(view, &name, &reference)? {
+            next.extend(
+                image::with_descendants(view, &own, Some(root))?
+                    .into_iter()
+                    .flat_map(|(_, row)| row.children),
+            );
+        }
         if let Reference::Tag(tag) = &reference {
             next.extend(
                 MovedTag::current(view, repo, tag)?.and_then(|moved| Some(moved.value.previous?.digest)),
