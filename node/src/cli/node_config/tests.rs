@@ -58,8 +58,8 @@ fn a_strict_registry_is_mirrored_and_has_trow_as_its_only_server() {
     );
     for (file, is_strict) in [(&files[0], true), (&files[2], false)] {
         let hosts = toml(file);
-        for table in [&hosts.clone().into(), &hosts["host"]["http://10.0.0.1:30500"]] {
-            let header = Value::get(table, "header").and_then(|it| it.get("Trow-Strict-Mirror"));
+        for table in [&hosts, &hosts["host"]["http://10.0.0.1:30500"]] {
+            let header = table.get("header").and_then(|it| it.get("Trow-Strict-Mirror"));
             assert_eq!(header.is_some(), is_strict, "{}", file.content);
         }
     }
