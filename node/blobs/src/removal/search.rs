@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use trow_raft_consensus::ChangeSet;
 use trow_raft_state::{StateError, View};
-use trow_raft_types::{Digest, PartitionId, Planted, Variant};
+use trow_raft_types::{Digest, PartitionId, Planted, RepoName, Variant};
 
 use super::RemovalError;
 use super::worklist::{Batch, Worklist};
@@ -98,11 +98,20 @@ impl Search {
         self.store.size_of(digest).is_some() || self.store.quarantine().contains(digest)
     }
 
-    /// Returns whether the file came from an upstream repository whose cached images still list it. The owners' replicas
+    /// Returns whether the file came from an upstream registry, and a cached image still lists it. The owners' replicas
     /// cannot replace it, because a blob that was only pushed is not served under an upstream name.
     fn serves_cached_image(&self, view: &View, digest: &Digest) -> Result<bool, StateError> {
         let Some(origin) = self.store.cached().origin(digest) else { return Ok(false) };
-        Ok(!view.manifests_listing(&origin, digest)?.is_empty())
+        let lists = |repo: &RepoName| view.manifests_listing(repo, digest).map(|it| !it.is_empty());
+        if lists(&origin)? {
+            return Ok(true);
+        }
+        for repo in view.cached_repos(None, usize::MAX)? {
+            if lists(&repo)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn classify(&self, view: &View, digest: &Digest, found: &mut Removable) -> Result<(), StateError> {

@@ -76,12 +76,12 @@ async fn a_collected_blob_that_also_came_from_an_upstream_is_a_cache_entry_again
 }
 
 #[tokio::test]
-async fn a_surplus_replica_is_kept_while_a_cached_image_of_its_origin_lists_it() {
+async fn a_surplus_replica_is_kept_while_it_has_an_origin_and_a_cached_image_lists_it() {
     let (sim, repo) = (Sim::new(2, 1, &[2], Planted::NONE), UPSTREAM.parse::<RepoName>().unwrap());
     let (bytes, digest) = blob("base layer");
     sim.push(&bytes, &[2]).await;
     sim.persist(1, &bytes).await;
-    sim.store(1).cached().set_origin(&digest, repo.clone());
+    sim.store(1).cached().set_origin(&digest, "f/docker.io/library/other".parse().unwrap());
     let layer = json!({ "digest": digest, "size": bytes.len() });
     let body = Bytes::from(json!({ "schemaVersion": 2, "config": layer, "layers": [layer] }).to_string());
     let manifest = parse(Digest::sha256(&body), Some(MANIFEST), body).unwrap().manifest;
