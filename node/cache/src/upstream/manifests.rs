@@ -1,8 +1,11 @@
 //! Fetches manifests from an upstream. A returned manifest always matches its returned digest and media type.
 
+use std::collections::HashMap;
+
 use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use serde::de::IgnoredAny;
 use trow_api_spec::UpstreamName;
 use trow_api_spec::manifest::kind;
 use trow_raft_types::{Digest, Reference};
@@ -135,7 +138,10 @@ async fn read(
     let digest = match (reference, named) {
         (Reference::Digest(digest), named) => check_digest(registry, digest, named)?,
         (Reference::Tag(_), Some(named)) => named,
-        (Reference::Tag(_), None) => Digest::sha256(&bytes),
+        (Reference::Tag(_), None) if is_manifest(&bytes) => Digest::sha256(&bytes),
+        (Reference::Tag(_), None) => {
+            return Err(registry.bad("sent something other than a manifest, such as an error page"));
+        }
     };
     if Digest::of(digest.algorithm(), &bytes) != digest {
         return Err(registry.bad(format_args!("sent a manifest whose digest is not {digest}")));
@@ -143,6 +149,12 @@ async fn read(
     let media_type = kind::detect(&bytes, media_type.as_deref()).filter(|kind| is_media_type(kind));
     let media_type = media_type.ok_or_else(|| registry.bad("sent a manifest without a media type"))?;
     Ok(Manifest { digest, media_type, bytes })
+}
+
+/// Returns whether a body could be a manifest of any format. A proxy may send its error page with status 200.
+fn is_manifest(body: &[u8]) -> bool {
+    let fields = serde_json::from_slice::<HashMap<String, IgnoredAny>>(body).unwrap_or_default();
+    fields.contains_key("schemaVersion") || fields.contains_key("mediaType")
 }
 
 fn request<'a>(method: Method, name: &'a UpstreamName, reference: &Reference) -> RegistryRequest<'a> {

@@ -51,6 +51,8 @@ async fn a_manifest_has_the_digest_that_was_asked_for_or_named() {
         "lied" => {
             with(200, &[("content-type", MANIFEST), ("docker-content-digest", &digest().to_string())], "{}")
         }
+        "page" => with(200, &[("content-type", "text/html")], "<html>maintenance</html>"),
+        "message" => with(200, &[("content-type", "application/json")], r#"{"message":"maintenance"}"#),
         "nameless" => with(200, &[], BODY),
         "large" => with(200, &[("content-type", MANIFEST)], vec![b' '; (4 << 20) + 1]),
         _ => with(200, &[("content-type", MANIFEST)], BODY),
@@ -62,7 +64,7 @@ async fn a_manifest_has_the_digest_that_was_asked_for_or_named() {
         assert_eq!((fetched.digest, fetched.media_type.as_str()), (digest(), MANIFEST), "{good}");
     }
     assert_eq!(registries.manifest(&name("app"), &tag("untyped")).await.unwrap().media_type, MANIFEST);
-    for bad in ["lied", "nameless", "large"] {
+    for bad in ["lied", "page", "message", "nameless", "large"] {
         let error = registries.manifest(&name("app"), &tag(bad)).await.unwrap_err();
         assert!(
             matches!(&error, UpstreamError::Bad(why) if why.starts_with("upstream registry.test: ")),
