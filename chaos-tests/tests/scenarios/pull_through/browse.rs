@@ -33,6 +33,7 @@ async fn a_cached_image_is_shown_with_its_complete_platforms_without_upstream_re
             let cached = [0, 1, 2].map(|at| shown["platforms"][at]["cached"].as_bool());
             ensure!(cached == [false, true, false].map(Some), "{shown}");
         }
+        cache.until_prints(&format!("inspect {REPO}:1"), 1, &["not found"]).await?;
         let page = clients[1].request(Method::GET, &format!("/ui/images/{HERE}:1"));
         let page = clients[1].send("the image page", page).await?;
         let text = String::from_utf8_lossy(&page.body);

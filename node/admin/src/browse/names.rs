@@ -63,6 +63,8 @@ pub(crate) async fn resolve(request: Request<ResolveName, Repositories>) -> Resu
 
 /// Returns the cached repository or image that `text` names if its first segment is an upstream registry.
 fn upstream(text: &str) -> Option<Target> {
+    // A name without a host would be parsed as one of Docker Hub.
+    text.split_once('/').filter(|(first, _)| first.contains(['.', ':']) || *first == "localhost")?;
     let ImageName { host, path, tag, digest } = text.parse().ok()?;
     // An image name without a reference is parsed as `latest`.
     let has_tag = text.rsplit('/').next()?.contains(':');
