@@ -175,6 +175,7 @@ mod tests {
             ("linux/arm", &["v6", "v7"]),
             ("windows/amd64", &["2019", "2022"]),
             ("freebsd/amd64", &["32-bit"]),
+            ("freebsd/amd64/v3", &[]),
             ("linux/s390x", &[]),
             ("unknown/unknown", &[]),
         ] {

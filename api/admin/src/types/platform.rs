@@ -53,6 +53,8 @@ impl Platform {
     /// Returns the 32-bit platform whose image containerd pulls if there is none for this one.
     pub fn compatible(&self) -> Option<Platform> {
         let architecture = match self.architecture.as_str() {
+            // With a variant, a lower variant would come first.
+            _ if self.variant.is_some() => return None,
             "amd64" => "386",
             "arm64" => "arm",
             _ => return None,
