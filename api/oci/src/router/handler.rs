@@ -306,7 +306,7 @@ impl Handler {
         };
         // containerd names the upstream in `ns`, and Docker's mirror URL has a path.
         let is_mirror = request.has_other_namespace || !head.uri.path().starts_with("/v2/");
-        let may_bypass = is_mirror && !head.headers.contains_key(headers::STRICT_MIRROR);
+        let may_bypass = is_mirror && head.headers.get(headers::STRICT_MIRROR).is_none_or(|it| it != "1");
         let upstreams = if may_bypass { &self.mirrored } else { &self.upstreams };
         let upstreams = &(Arc::new(upstreams.for_audience(audience)) as Arc<dyn Upstreams>);
         if !is_trusted && upstreams.requires_auth(name) {
