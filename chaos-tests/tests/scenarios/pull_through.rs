@@ -18,6 +18,7 @@ mod logins;
 mod moved;
 mod names;
 pub mod private;
+mod protected;
 mod registries;
 mod settings;
 mod space;

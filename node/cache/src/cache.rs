@@ -198,12 +198,13 @@ impl Cache {
         Cache { client: Some(Client::Direct), ..self.clone() }
     }
 
-    /// Completes pulled images and moved tags in the background. Never returns.
+    /// Completes pulled images and moved tags, and maintains the replicas of protected ones. Never returns.
     pub async fn complete_images(self, signatures: Arc<dyn RequiredSignatures>) {
         self.local_blobs.store.indexed().await;
         tokio::join!(
             Completer { signatures: Some(signatures), ..self.completer.clone() }.run(),
-            self.reporter.run()
+            self.reporter.run(),
+            self.blobs.protect()
         );
     }
 
@@ -311,9 +312,10 @@ impl Upstreams for Cache {
     ) -> BoxFuture<'a, Result<PulledManifest, PullError>> {
         Box::pin(async move {
             self.wait_for_index().await?;
+            let began = Instant::now();
             let pulled = self.manifests.manifest(name, reference, head).await;
             if let (Err(error), Reference::Digest(digest), Some(client)) = (&pulled, reference, self.client) {
-                self.reporter.failed(client, name, *digest, error).boxed().await;
+                self.reporter.failed(client, name, *digest, began, error).boxed().await;
             }
             pulled
         })
@@ -335,12 +337,13 @@ impl Upstreams for Cache {
     ) -> BoxFuture<'a, Result<PulledBlob, PullError>> {
         Box::pin(async move {
             self.wait_for_index().await?;
+            let began = Instant::now();
             let opened = self.blobs.open(name, digest, range, self.use_read_cache).await;
             let Some(client) = self.client else { return opened };
             match opened {
-                Ok(blob) => Ok(self.reporter.watch(client, name, *digest, blob)),
+                Ok(blob) => Ok(self.reporter.watch(client, name, *digest, began, blob)),
                 Err(error) => {
-                    self.reporter.failed(client, name, *digest, &error).boxed().await;
+                    self.reporter.failed(client, name, *digest, began, &error).boxed().await;
                     Err(error)
                 }
             }

@@ -136,9 +136,8 @@ async fn a_pull_that_fails_after_a_new_layer_does_not_end_the_fallback() {
     through_three_nodes("interrupted pull", SHORT_TTL, async |cache| {
         let ((old, new), clients) = (move_to_incomplete(cache).await?, cache.clients());
         pull_parts(&clients, &new, &[0, 3]).await?;
-        cache.upstream.down().await;
-        until_resolved(&clients[0], new.digest, true).await?;
         ensure!(clients[1].pull_blob(HERE, &new.blobs[2].0).await?.status != 200, "the layer is unavailable");
+        cache.upstream.down().await;
         until_resolved(&clients[2], old.digest, true).await?;
         pull(&clients[0], HERE, "stable", &old).await
     })

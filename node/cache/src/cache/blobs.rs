@@ -9,6 +9,7 @@ mod fetcher;
 mod fill;
 mod fills;
 mod prefetch;
+mod protection;
 mod read;
 mod replica;
 mod replication;

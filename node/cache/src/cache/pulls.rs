@@ -36,14 +36,22 @@ pub struct PullLog {
     failed: Cache<(RepoName, Digest), (Instant, PullFailure)>,
     /// The failures of clients that use this registry as a mirror.
     bypassed: Cache<(RepoName, Digest), Instant>,
+    /// The start of the last failed request of any client.
+    attempted: Cache<(RepoName, Digest), Instant>,
     reports: broadcast::Sender<(UpstreamName, Vec<Digest>)>,
 }
 
 impl PullLog {
     pub fn new(local: Arc<LocalManifests>, responses: Arc<ResponseCache>) -> PullLog {
-        let (served, failed, bypassed) =
-            (Cache::new(SERVED_MAX), Cache::new(FAILURES_MAX), Cache::new(FAILURES_MAX));
-        PullLog { local, responses, served, failed, bypassed, reports: broadcast::Sender::new(QUEUE_MAX) }
+        PullLog {
+            local,
+            responses,
+            served: Cache::new(SERVED_MAX),
+            failed: Cache::new(FAILURES_MAX),
+            bypassed: Cache::new(FAILURES_MAX),
+            attempted: Cache::new(FAILURES_MAX),
+            reports: broadcast::Sender::new(QUEUE_MAX),
+        }
     }
 
     /// Returns a receiver for the blobs that clients receive from now on. A failed request sends an empty list.
@@ -56,16 +64,19 @@ impl PullLog {
         for digest in &served {
             self.served.insert((repo.clone(), *digest), Instant::now());
             self.failed.remove(&(repo.clone(), *digest));
+            self.attempted.remove(&(repo.clone(), *digest));
         }
         if let Some((digest, failure)) = failed {
-            let is_bypassed = failure.is_of_mirror;
+            let (is_bypassed, now) = (failure.is_of_mirror, Instant::now());
+            let began = now.checked_sub(Duration::from_millis(failure.took_ms));
+            self.attempted.insert((repo.clone(), digest), began.unwrap_or(now));
             if failure.is_missing || is_bypassed {
                 // The error is logged, and the tags still expire in time.
                 let _ = self.expire_tags(&repo, digest);
             }
             match is_bypassed {
-                true => self.bypassed.insert((repo, digest), Instant::now()),
-                false => self.failed.insert((repo, digest), (Instant::now(), failure)),
+                true => self.bypassed.insert((repo, digest), now),
+                false => self.failed.insert((repo, digest), (now, failure)),
             }
         }
         let _ = self.reports.send((name, served));
@@ -82,11 +93,9 @@ impl PullLog {
         (at.elapsed() < FAILURE_TTL).then_some(failure)
     }
 
-    /// Returns when any client last failed to get the blob, unless one has received it since.
-    pub fn failed_at(&self, repo: &RepoName, blob: Digest) -> Option<Instant> {
-        let key = (repo.clone(), blob);
-        let failed = self.failed.get(&key).map(|(at, _)| at).max(self.bypassed.get(&key));
-        failed.filter(|at| Some(*at) > self.served.get(&key))
+    /// Returns the start of the last failed request for the blob, unless a client has received it since.
+    pub fn failed_request(&self, repo: &RepoName, blob: Digest) -> Option<Instant> {
+        self.attempted.get(&(repo.clone(), blob))
     }
 
     /// Returns whether a mirror's client recently failed to get the blob or manifest, and then tried the upstream.

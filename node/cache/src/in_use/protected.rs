@@ -26,6 +26,16 @@ pub fn blobs(view: &View) -> Result<HashSet<Digest>, StateError> {
     Ok(blobs)
 }
 
+/// Returns the blobs of the images that are pinned or in use, each with its repository. Blocks.
+pub fn blobs_with_pinned(view: &View) -> Result<HashSet<(RepoName, Digest)>, StateError> {
+    let mut blobs = HashSet::new();
+    for (repo, digest) in manifests(view)?.into_iter().chain(view.pinned()?) {
+        let row = view.manifest(&repo, &digest)?;
+        blobs.extend(row.iter().flat_map(|row| row.referenced_blobs()).map(|blob| (repo.clone(), *blob)));
+    }
+    Ok(blobs)
+}
+
 /// Returns the manifests of the selected images, with their children and attachments.
 fn manifests_where(
     view: &View,

@@ -252,6 +252,9 @@ pub struct PullFailure {
     pub is_missing: bool,
     /// Whether the client uses this registry as a mirror, and may therefore try the upstream itself.
     pub is_of_mirror: bool,
+    /// The time from the start of the request to its failure, in milliseconds.
+    #[serde(default)]
+    pub took_ms: u64,
 }
 
 /// `POST /cache/has`: asks which of these blobs are on the node's disk, including cached ones.

@@ -16,7 +16,7 @@ use crate::cache::origins::Origins;
 /// The maximum number of blobs waiting for replication.
 const QUEUE_MAX: usize = 4096;
 /// The maximum number of concurrent transfers.
-const CONCURRENCY: usize = 2;
+pub(super) const CONCURRENCY: usize = 2;
 
 /// The queue of blobs waiting for replication.
 pub struct ReplicationQueue(mpsc::Sender<(Digest, bool)>);
@@ -41,7 +41,7 @@ impl ReplicationQueue {
 }
 
 /// Replicates the blob to the node that would be its fetcher without `me`.
-async fn copy(
+pub(super) async fn copy(
     me: NodeId,
     ring: &FetcherRing,
     peers: &PeerBlobs,

@@ -17,8 +17,9 @@ use crate::cache::pulls::PullLog;
 use crate::moved_tag::{MovedTag, Previous};
 use crate::platform_images::{PlatformImage, select};
 
-/// The maximum time between two requests that count as one pull.
-const PULL_DURATION: Duration = Duration::from_secs(120);
+/// How long before and after the end of a layer another request of the same pull can start. Clients download several
+/// layers at a time, and request the next one immediately.
+const SAME_PULL: (Duration, Duration) = (Duration::from_secs(120), Duration::from_secs(10));
 
 impl ManifestFetcher {
     /// Returns the previous image in place of `pulled`, if the tag must fall back.
@@ -84,7 +85,7 @@ impl ManifestFetcher {
 /// Returns whether a client has pulled the tag's new image.
 ///
 /// A client does not request the layers that it already has. One layer that the previous image lacks is therefore
-/// enough, unless another blob of the same platform failed within `PULL_DURATION` of it.
+/// enough, unless a request for another blob of that platform failed, and may have been part of the same pull.
 pub fn has_client_pulled(
     local: &LocalManifests,
     pulls: &PullLog,
@@ -94,7 +95,7 @@ pub fn has_client_pulled(
     let Some(previous) = moved.previous else { return Ok(true) };
     let old = local.platform_images(repo, previous.digest)?;
     let old: HashSet<Digest> = old.iter().flat_map(PlatformImage::blobs).map(|(blob, _)| blob).collect();
-    let mut has_failed = false;
+    let mut last_failed = None;
     for image in local.platform_images(repo, moved.digest)? {
         let mut own: Vec<Digest> = image.layers().filter(|layer| !old.contains(layer)).collect();
         if own.is_empty() {
@@ -103,14 +104,16 @@ pub fn has_client_pulled(
         let Some(served) = own.into_iter().filter_map(|blob| pulls.served_at(repo, blob)).max() else {
             continue;
         };
-        let failed = image.blobs().filter_map(|(blob, _)| pulls.failed_at(repo, blob)).max();
-        if failed.is_none_or(|failed| failed + PULL_DURATION < served) {
+        let failed = image.blobs().filter_map(|(blob, _)| pulls.failed_request(repo, blob)).max();
+        if failed.is_none_or(|failed| failed + SAME_PULL.0 < served) {
             return Ok(true);
         }
-        has_failed = true;
+        last_failed = last_failed.max(failed);
     }
-    let is_settled = |at| Duration::from_millis(clock::now().saturating_sub(at)) > PULL_DURATION;
-    Ok(moved.pulled_at.is_some_and(|at| !has_failed || is_settled(at)))
+    Ok(moved.pulled_at.is_some_and(|at| {
+        let since_pull = Duration::from_millis(clock::now().saturating_sub(at));
+        last_failed.is_none_or(|failed| failed.elapsed() + SAME_PULL.1 < since_pull)
+    }))
 }
 
 /// Returns whether a client that falls back to the upstream has recently failed to get a part of `image`.

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
@@ -62,12 +62,13 @@ impl PullReporter {
         }
     }
 
-    /// Returns `blob` with a body that reports its end or its failure.
+    /// Returns `blob` with a body that reports its end or its failure. The request started at `began`.
     pub fn watch(
         self: &Arc<Self>,
         client: Client,
         name: &UpstreamName,
         digest: Digest,
+        began: Instant,
         blob: PulledBlob,
     ) -> PulledBlob {
         let (this, name, mut left) = (Arc::clone(self), name.clone(), blob.range.end - blob.range.start);
@@ -85,14 +86,21 @@ impl PullReporter {
                     "upstream {}: transfer of blob {digest} failed: {error}",
                     name.host()
                 ));
-                tokio::spawn(async move { this.failed(client, &name, digest, &error).await });
+                tokio::spawn(async move { this.failed(client, &name, digest, began, &error).await });
             }
         });
         PulledBlob { body: Box::pin(body), ..blob }
     }
 
     /// Reports that a client did not get a blob or manifest, if the upstream is the cause.
-    pub async fn failed(&self, client: Client, name: &UpstreamName, digest: Digest, error: &PullError) {
+    pub async fn failed(
+        &self,
+        client: Client,
+        name: &UpstreamName,
+        digest: Digest,
+        began: Instant,
+        error: &PullError,
+    ) {
         let why = match error {
             PullError::NotFound | PullError::Offline => {
                 format!("upstream {}: {digest}: {error}", name.host())
@@ -112,6 +120,7 @@ impl PullReporter {
                 why,
                 is_missing: matches!(error, PullError::NotFound),
                 is_of_mirror: client == Client::Mirror,
+                took_ms: began.elapsed().as_millis() as u64,
             },
         ));
         self.send(PullReport { repo: name.as_stored().clone(), served: Vec::new(), failed }).await;

@@ -1,0 +1,58 @@
+//! A pinned image survives changes to the cluster and to the pushed images that share its layers.
+
+use anyhow::ensure;
+use chaos_tests::cluster::{Cluster, Plan};
+use chaos_tests::image::Image;
+use chaos_tests::report::scenario;
+use chaos_tests::upstream::Upstream;
+use chaos_tests::wait::until_strict;
+
+use super::fixture::{
+    CacheFixture, HERE, KEEPS, LIMIT, REPO, SCENARIO_LIMIT, holders, pull, through_three_nodes,
+};
+use super::private::{ALICE, with_a_login};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pinned_image_has_two_replicas_again_after_a_drain() {
+    through_three_nodes("drained replica", "", async |cache| {
+        let image = Image::random(&[1000; 20]);
+        cache.upstream.add(REPO, "1", &image);
+        cache.until_prints("warm app:1", 0, &[]).await?;
+        cache.until_prints("cache pin app:1", 0, &[]).await?;
+        let has_two = |nodes| image.blobs.iter().all(|(blob, _)| holders(nodes, blob).len() >= 2);
+        until_strict("each blob has two replicas", LIMIT, async || Ok(has_two(&cache.cluster.nodes))).await?;
+        cache.until_prints("cluster drain n3 --timeout 90s", 0, &[]).await?;
+        let remaining = &cache.cluster.nodes[..2];
+        until_strict("both remaining nodes have each blob", LIMIT, async || Ok(has_two(remaining)))
+            .await
+            .map(drop)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_private_pinned_image_keeps_the_layers_of_a_pushed_image_that_is_collected() {
+    scenario("collected base layer", SCENARIO_LIMIT, async {
+        let (upstream, open, dir) =
+            (Upstream::start().await?, Upstream::start().await?, tempfile::tempdir()?);
+        let config = format!("{KEEPS}gc.grace = \"5s\"\n{}", with_a_login(dir.path(), &open, &upstream)?);
+        let mut cache =
+            CacheFixture { cluster: Cluster::start(Plan::of(1).config(&config)).await?, upstream };
+        let (alice, image) = (cache.clients().remove(0).authorized(ALICE), Image::random(&[1000]));
+        ensure!(image.push(&alice, "team/app", "1").await?.status == 201, "the push");
+        cache.upstream.add(REPO, "1", &image);
+        pull(&alice, HERE, "1", &image).await?;
+        cache.until_prints("cache pin app:1", 0, &[]).await?;
+        // A node looks for such layers when it starts.
+        cache.cluster.nodes[0].kill();
+        cache.cluster.start_all().await?;
+
+        cache.upstream.down().await;
+        cache.until_prints(&format!("delete team/app@{}", image.digest), 0, &[]).await?;
+        cache.until_prints("gc run", 0, &["collected 2 blobs", "all nodes have deleted"]).await?;
+        pull(&cache.clients().remove(0).authorized(ALICE), HERE, "1", &image).await?;
+        cache.cluster.done();
+        Ok(())
+    })
+    .await;
+}

@@ -1,0 +1,85 @@
+//! Keeps the blobs of pinned images and images in use when nodes leave, and when pushed images are deleted.
+
+use std::collections::{BTreeSet, HashSet};
+use std::time::Duration;
+
+use futures::{StreamExt as _, stream};
+use tokio::time::sleep;
+use trow_api_spec::UpstreamName;
+use trow_raft_consensus::blocking;
+use trow_raft_state::StateError;
+use trow_raft_types::{Digest, MemberState, NodeId};
+
+use super::{UpstreamBlobs, replication};
+use crate::in_use::protected;
+
+/// The interval at which the members are compared, and at which missing origins are recorded.
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
+const ORIGINS_INTERVAL: Duration = Duration::from_secs(30);
+
+impl UpstreamBlobs {
+    /// Runs both tasks. Never returns.
+    pub async fn protect(&self) {
+        let replicas = async {
+            let mut members = BTreeSet::new();
+            loop {
+                sleep(MEMBERS_INTERVAL).await;
+                if let Err(error) = self.replace_replicas(&mut members).await {
+                    tracing::debug!(%error, "failed to replicate protected cached blobs, will retry");
+                }
+            }
+        };
+        let origins = async {
+            loop {
+                if let Err(error) = self.record_origins().await {
+                    tracing::debug!(%error, "failed to record origins of protected blobs, will retry");
+                }
+                sleep(ORIGINS_INTERVAL).await;
+            }
+        };
+        tokio::join!(replicas, origins);
+    }
+
+    /// If the active members differ from the `known` ones, gives each protected blob on this node a second replica.
+    async fn replace_replicas(&self, known: &mut BTreeSet<NodeId>) -> Result<(), StateError> {
+        let members = self.cluster_state.view()?.members()?.into_iter();
+        let active: BTreeSet<_> =
+            members.filter(|it| it.state == MemberState::Active).map(|it| it.id).collect();
+        if *known != active {
+            let view = self.cluster_state.view()?;
+            let blobs = blocking(move || protected::blobs_with_pinned(&view)).await?.into_iter();
+            let cached: HashSet<Digest> =
+                blobs.map(|(_, blob)| blob).filter(|blob| self.local.store.cached().contains(blob)).collect();
+            let copy = |blob| {
+                replication::copy(self.ring.me(), &self.ring, &self.peers, &self.local.origins, (blob, true))
+            };
+            stream::iter(cached).for_each_concurrent(replication::CONCURRENCY, copy).await;
+        }
+        *known = active;
+        Ok(())
+    }
+
+    /// A private upstream repository may be served a pushed blob without a download. Recording the repository as the
+    /// blob's origin makes it a cache entry once it is collected, and gives nobody else access to it.
+    async fn record_origins(&self) -> Result<(), StateError> {
+        if !self.registries.had_credentials() {
+            return Ok(());
+        }
+        let (view, local, registries) =
+            (self.cluster_state.view()?, self.local.clone(), self.registries.clone());
+        blocking(move || {
+            for (repo, blob) in protected::blobs_with_pinned(&view)? {
+                if !local.store.cached().contains(&blob)
+                    && let Some(name) =
+                        UpstreamName::from_stored(&repo).filter(|it| registries.is_private(it))
+                    && local.size(&name, &blob).is_some()
+                    && local.store.cached().origin(&blob).is_none()
+                {
+                    local.store.cached().set_origin(&blob, repo);
+                }
+            }
+            Ok(())
+        })
+        .await
+    }
+}
