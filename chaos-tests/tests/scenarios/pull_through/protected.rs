@@ -50,7 +50,15 @@ async fn a_private_pinned_image_keeps_the_layers_of_a_pushed_image_that_is_colle
         cache.upstream.down().await;
         cache.until_prints(&format!("delete team/app@{}", image.digest), 0, &[]).await?;
         cache.until_prints("gc run", 0, &["collected 2 blobs", "all nodes have deleted"]).await?;
-        pull(&cache.clients().remove(0).authorized(ALICE), HERE, "1", &image).await?;
+        let alice = cache.clients().remove(0).authorized(ALICE);
+        pull(&alice, HERE, "1", &image).await?;
+
+        // The upstream has never sent the layer, so permission for its repository is not enough.
+        let policy = dir.path().join("access.yaml");
+        std::fs::write(&policy, "version: 1\nrules: [{who: [alice], can: [pull], repos: ['f/**']}]\n")?;
+        cache.until_prints(&format!("access set {}", policy.display()), 0, &[]).await?;
+        let status = alice.pull_blob(HERE, &image.blobs[1].0).await?.status;
+        ensure!(status == 503, "the layer is requested from the upstream: {status}");
         cache.cluster.done();
         Ok(())
     })

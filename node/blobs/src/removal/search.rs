@@ -128,7 +128,7 @@ impl Search {
             // Cache eviction handles it.
         } else if self.state.collected.contains(view, digest) && !store.keeps_collected() {
             unknown.remove(digest);
-            // An upstream registry has served it too, so it is a cache entry again.
+            // The cache uses it too, so it becomes a cache entry.
             if store.cached().origin(digest).is_some() && store.cached().recover(digest).is_ok() {
                 return Ok(());
             }

@@ -6,7 +6,8 @@
 //!
 //! Each cached blob therefore has an *origin*: the repository that it was fetched from, preferably a public
 //! one. A blob is served under a public name only if its origin is public. For that, a public upstream must
-//! have sent every byte. Claiming to have the blob is not enough.
+//! have sent every byte. Claiming to have the blob is not enough. The origin of a pushed blob that is kept for a private
+//! image is the repository that it was pushed to.
 //!
 //! Pushed blobs count as private. So do cached blobs of unknown origin, unless no upstream has ever had
 //! credentials. The API, not this module, authenticates callers.

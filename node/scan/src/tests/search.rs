@@ -55,6 +55,7 @@ async fn a_search_includes_an_image_that_started_running_after_a_slow_listing() 
     let mut node = Node::start().await;
     let (digest, settings) = (node.put("a/app:new", &image("a")).await, node.scans.parts.settings.clone());
     node.scans.inventory = CachedCount::new(move |view| {
+        // Only a slow listing is throttled.
         std::thread::sleep(Duration::from_millis(300));
         Inventory::read(view, &settings).map(Arc::new)
     });

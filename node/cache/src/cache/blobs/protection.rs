@@ -18,7 +18,7 @@ const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 const ORIGINS_INTERVAL: Duration = Duration::from_secs(30);
 
 impl UpstreamBlobs {
-    /// Runs both tasks. Never returns.
+    /// Maintains the replicas and origins of protected blobs. Never returns.
     pub async fn protect(&self) {
         let replicas = async {
             let mut members = BTreeSet::new();
@@ -40,7 +40,7 @@ impl UpstreamBlobs {
         tokio::join!(replicas, origins);
     }
 
-    /// If the active members differ from the `known` ones, gives each protected blob on this node a second replica.
+    /// Replicates this node's protected blobs to a second node if the active members differ from the `known` ones.
     async fn replace_replicas(&self, known: &mut BTreeSet<NodeId>) -> Result<(), StateError> {
         let members = self.cluster_state.view()?.members()?.into_iter();
         let active: BTreeSet<_> =
@@ -59,8 +59,11 @@ impl UpstreamBlobs {
         Ok(())
     }
 
-    /// A private upstream repository may be served a pushed blob without a download. Recording the repository as the
-    /// blob's origin makes it a cache entry once it is collected, and gives nobody else access to it.
+    /// Records an origin for the pushed blobs that protected private images use without a download, so that they become
+    /// cache entries when they are collected.
+    ///
+    /// The origin is the repository that the blob was pushed to. The upstream has only listed the blob, which must not
+    /// grant access to it.
     async fn record_origins(&self) -> Result<(), StateError> {
         if !self.registries.had_credentials() {
             return Ok(());
@@ -74,8 +77,9 @@ impl UpstreamBlobs {
                         UpstreamName::from_stored(&repo).filter(|it| registries.is_private(it))
                     && local.size(&name, &blob).is_some()
                     && local.store.cached().origin(&blob).is_none()
+                    && let Some(pushed_to) = view.repos_of(&blob)?.into_iter().next()
                 {
-                    local.store.cached().set_origin(&blob, repo);
+                    local.store.cached().set_origin(&blob, pushed_to);
                 }
             }
             Ok(())
